@@ -44,10 +44,12 @@ new_entry(struct bytes key, struct state_log_entry **out)
     if (name_bytes < 0 || name_bytes > key.len - KEY_HEAD_BYTES ||
         memchr(key.data + KEY_HEAD_BYTES, '\0', (size_t)name_bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "an entry of " OFFSETS_TOPIC " has an invalid key");
+
     struct state_log_entry *entry =
         calloc(1, sizeof *entry + (size_t)key.len + (size_t)name_bytes + 1);
     if (!entry)
         return err_no_memory();
+
     char *name = (char *)entry->bytes + key.len;
     int32_t suffix_at = KEY_HEAD_BYTES + name_bytes;
     memcpy(entry->bytes, key.data, (size_t)key.len);
@@ -128,9 +130,13 @@ set_value(
         return err_no_memory();
     if (value.len > 0)
         memcpy(copy, value.data, (size_t)value.len);
+
     free((void *)entry->value.data);
     entry->value = (struct bytes){copy, value.len};
     entry->uptime_ms = state_log_uptime_ms(log);
+
+    /* A new value may load, so it clears the mark. The entry that stands for an unusable record of
+     * Kafka's formats is always marked; see state_log_mark_record(). */
     state_log_entry_mark(
         partition_of(log, entry), entry, entry->key.type == STATE_LOG_UNUSABLE_RECORD);
     charge_entry(log, entry, user);
@@ -149,6 +155,7 @@ add_entry(
         free(entry);
         return err_no_memory();
     }
+
     if (entry->number >= log->next_entry_number)
         log->next_entry_number = entry->number + 1;
     int rc = set_value(log, entry, value, user);
@@ -161,18 +168,21 @@ int
 state_log_entry_apply(
     struct state_log *log, const struct state_log_record *record, const char *user)
 {
+    /* Making an entry validates the key, and yields the name that selects the partition. */
     struct state_log_entry *added = NULL;
     int rc = new_entry(record->key, &added);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         trace(TRACE_WARNING, "%s: skipping the record", err_text());
     if (!added)
         return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+
     struct state_log_partition *partition = partition_of(log, added);
     struct state_log_entry *entry = state_log_entry_find(partition, record->key);
     if (!entry && record->value.len >= 0) {
         added->number = log->next_entry_number;
         return add_entry(log, added, record->value, user);
     }
+
     free(added);
     if (record->value.len >= 0)
         return set_value(log, entry, record->value, user);
@@ -215,10 +225,12 @@ state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stor
         free(entry);
         return snapshot_fail_malformed(stored);
     }
+
     entry->number = bytes_get_u64((const uint8_t *)stored->key + 1);
     rc = add_entry(log, entry, value.value, NULL);
     if (rc < 0)
         return rc;
+
     snapshot_mark_loaded(log, &entry->node);
     entry->uptime_ms = value.uptime_ms;
     return 0;

@@ -39,6 +39,7 @@ may_be_replaced(const struct state_log_partition *partition)
 {
     const struct state_log *log = partition->state_log;
     int64_t now_ms = clock_source_mono_ms(log->options.clock);
+    /* A broker that has just started has no lease yet, which is no sign of a replacement. */
     bool is_starting =
         now_ms - log->opened_ms < state_log_setting(log, BROKER_BROKER_SESSION_TIMEOUT_MS);
     return (partition->handle && replica_is_handing_over(partition->handle)) ||
@@ -54,10 +55,15 @@ state_log_check_leader(const struct state_log_partition *partition)
         return not_coordinator(partition);
     if (info->replica_count == 1)
         return 0;
+
+    /* The image alone is not enough for a replicated partition. The replica must be able to append,
+     * and a state that was loaded in an earlier epoch may lack another leader's changes. */
     bool may_lead = partition->handle && partition->handle->replica &&
                     replica_check_append(partition->handle, false) == 0;
     if (may_lead && (!partition->ready || partition->epoch == image_leader_epoch(image, info)))
         return 0;
+
+    /* If this broker is only taking over, a search for the coordinator would lead here again. */
     if (may_be_replaced(partition))
         return not_coordinator(partition);
     return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
@@ -107,9 +113,13 @@ take_over(struct state_log_partition *partition, int32_t epoch)
     wait_list_add(&partition->handle->commit_waiters, &partition->load_waiter, &log->task);
     if (state_log_check_leader(partition) < 0 || log_bounds(partition->log, &bounds) < 0)
         return TAKEOVER_INTERVAL_MS;
+
+    /* The previous leader may have acknowledged any record of this log, but only committed records
+     * may be applied. So wait until all are committed. */
     if (replica_committed_offset(partition->handle) < bounds.end_offset &&
         replica_check_commit(partition->handle, epoch, bounds.end_offset) != 0)
         return TAKEOVER_INTERVAL_MS;
+
     int rc = replay_committed(partition, bounds.end_offset);
     if (rc == 0 && (rc = partition->load_error = state_log_partition_load(partition, epoch)) < 0)
         trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 " cannot be loaded: %s", partition->index,
@@ -127,6 +137,7 @@ state_log_follow_assignment(struct state_log_partition *partition)
     const struct metadata_image *image = &partition->state_log->options.controller->image;
     const struct partition_info *info = state_log_partition_info(partition);
     bool is_here = !info || image_has_local_replica(image, info);
+    /* An epoch of 0 or more means that the partition was replicated when it was loaded. */
     if (partition->ready &&
         (!is_here || (info && info->replica_count == 1 && partition->epoch >= 0))) {
         state_log_resign(partition);
@@ -134,6 +145,8 @@ state_log_follow_assignment(struct state_log_partition *partition)
     }
     if (is_here)
         return;
+
+    /* The replica has moved. If it ever returns, it is replayed from the start. */
     if (partition->applied >= 0)
         state_log_partition_discard(partition);
     state_log_partition_close_log(partition);
@@ -148,9 +161,14 @@ state_log_follow_role(struct state_log_partition *partition)
     const struct metadata_image *image = &options->controller->image;
     const struct partition_info *info = state_log_partition_info(partition);
     int64_t now_ms = clock_source_mono_ms(options->clock);
+
+    /* Resign when the leadership has ended. A partition that was unloaded after an error may still
+     * have jobs, which must fail before the next replay. */
     if (partition->ready ? state_log_check_leader(partition) < 0
                          : partition->pending || partition->jobs)
         state_log_resign(partition);
+
+    /* A leader tries to take over. A follower replays periodically, to keep a takeover short. */
     bool has_log = find_log(partition);
     if (info->leader == image->local_node && !partition->ready) {
         partition->retry_ms =

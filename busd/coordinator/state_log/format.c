@@ -40,6 +40,7 @@ check_round_trip(const struct state_log_message *message, struct bytes encoded)
     if (rc == 0 && !wire_equal(schema, message->content, decoded))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "version %d loses a field", message->version);
     arena_fini(&arena);
+
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
     return err_prefix(-BUS_ERR_INVALID_REQUEST, "a %s could not be loaded again", schema->name);
@@ -52,6 +53,7 @@ state_log_encode(const struct state_log_message *message, struct buf *out)
     int rc = stored_encode(message->format->schema, message->version, message->content, out);
     if (rc < 0)
         return rc;
+
     size_t n = out->length - at;
     if (n > INT32_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "a record of %zu bytes is too large", n);

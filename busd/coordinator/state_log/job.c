@@ -172,8 +172,11 @@ state_log_barrier_start(
     static const uint8_t key[] = {STATE_LOG_BARRIER >> 8, STATE_LOG_BARRIER & 0xff, 0, 0};
     const struct state_log_record tombstone = {{key, sizeof key}, {.len = -1}};
     *barrier = (struct state_log_barrier){.task = task};
+
+    /* An unreplicated partition can have no other coordinator, so there is nothing to prove. */
     if (log->partition_count == 0 || log->partitions[partition].epoch < 0)
         return;
+
     struct state_log_job *job = state_log_job_new(log, partition);
     barrier->rc = job ? state_log_job_add_record(job, &tombstone) : -BUS_ERR_NO_MEMORY;
     if (barrier->rc == 0)

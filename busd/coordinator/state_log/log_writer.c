@@ -1,5 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The partitions of __consumer_offsets: loading, appending, and waiting for flushes.
+ *
+ * A job is in one of three lists of its partition:
+ *
+ *     jobs --append--> pending --commit--> applied to the cache, and its callback runs
+ *       +--rejected--> finished: its callback runs later, as does that of an empty job
+ *
+ * Jobs are appended and applied in the order of queueing, and none is split across batches. A job
+ * that times out in `jobs` is dropped. One that times out in `pending` only loses its callback,
+ * since it is in the log, and must be applied if it is committed.
+ *
+ * A partition appends only while it is `ready`. This file loads the unreplicated partitions, and
+ * failover.c the replicated ones. See docs/design/metadata.md.
  */
 #include "coordinator/state_log/log_writer.h"
 
@@ -111,6 +123,7 @@ state_log_job_queue(struct state_log_job *job, const struct state_log_callback *
     job->deadline_ms = now_ms(partition) + timeout_ms;
     if (callback)
         job->callback = *callback;
+
     if (job->count > 0)
         DL_APPEND(partition->jobs, job);
     else
@@ -160,6 +173,7 @@ replay_log(struct state_log_partition *partition)
         rc = -BUS_ERR_CORRUPT_MESSAGE;
     if (rc != 0 || bounds.durable_offset >= bounds.end_offset)
         return rc;
+
     /* A crash may have left unflushed records. They must not be visible before they are durable. */
     if (bounds.state == SHM_STATE_OFFLINE)
         return err_set(
@@ -214,18 +228,23 @@ load_partition(struct state_log_partition *partition, const struct topic_image *
 {
     MUST(!partition->ready && !partition->pending);
     int rc = partition->log ? 0 : pin_log(partition, topic);
-    /* With that flag, the replication layer has yet to release the log. */
+
+    /* After a reassignment to one replica, wait until the replication layer has released the log,
+     * which clears SHM_FLAG_REPLICATED, and until the log is flushed. */
     if (rc == 0 &&
         (log_options(partition->log)->flags & SHM_FLAG_REPLICATED || awaits_flush(partition))) {
         retry_in(partition, LOG_RETRY_MS);
         return -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
     }
+
+    /* If the log has lost records, their offsets may be reused only in a new leader epoch. */
     if (rc == 0)
         rc = log_cache_count_loss(partition->handle);
     if (rc == 0)
         rc = replay_log(partition);
     if (rc == 0)
         rc = state_log_partition_load(partition, -1);
+
     if ((partition->load_error = rc) < 0) {
         trace(TRACE_ERROR,
             OFFSETS_TOPIC "-%" PRId32
@@ -235,6 +254,7 @@ load_partition(struct state_log_partition *partition, const struct topic_image *
         retry_in(partition, RETRY_MS);
         return rc;
     }
+
     partition->retry_ms = -1;
     return 0;
 }
@@ -246,6 +266,7 @@ state_log_partitions_open(struct state_log *log, const struct topic_image *topic
     log->partitions = calloc((size_t)topic->partition_count, sizeof *log->partitions);
     if (!log->partitions)
         return err_no_memory();
+
     log->partition_count = topic->partition_count;
     log->topic_id = topic->id;
     for (int32_t i = 0; i < log->partition_count; i++) {
@@ -286,6 +307,7 @@ select_jobs(const struct state_log_partition *partition, const struct state_log_
     size_t target = log_options(partition->log)->max_message_bytes;
     if (target > BATCH_BYTES_TARGET)
         target = BATCH_BYTES_TARGET;
+
     for (job = job->next; job && bytes + job->bytes_max <= target; job = job->next)
         bytes += job->bytes_max;
     *end = job;
@@ -331,6 +353,7 @@ append_batch(struct state_log_partition *partition, const struct state_log_job *
     struct append_result result;
     struct pending_batch *pending = calloc(1, sizeof *pending);
     const void *bytes;
+
     int rc = build_batch(partition, &builder, &batch.offset_count, end);
     if (rc == 0 && !pending)
         rc = err_no_memory();
@@ -339,11 +362,13 @@ append_batch(struct state_log_partition *partition, const struct state_log_job *
     if (rc == 0 && batch.size_bytes > METASTORE_VALUE_BYTES_MAX)
         rc = err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a change may have at most %d bytes",
             METASTORE_VALUE_BYTES_MAX);
+
     if (rc == 0) {
         batch.bytes = bytes;
         pending->commit.task = &partition->state_log->task;
         rc = commit_wait_append(&pending->commit, partition->handle, &batch, 0, &result);
     }
+
     if (rc == LOG_APPENDED)
         add_pending_batch(partition, *end, pending);
     else
@@ -380,6 +405,7 @@ reject_jobs(struct state_log_partition *partition, const struct state_log_job *e
     trace(is_logged ? TRACE_DEBUG : TRACE_ERROR,
         OFFSETS_TOPIC "-%" PRId32 ": cannot append offsets or group metadata: %s", partition->index,
         err_text());
+
     while (end && end->continues)
         end = end->next;
     while (partition->jobs != end) {
@@ -420,6 +446,7 @@ append_all(struct state_log_partition *partition)
             reject_jobs(partition, end, rc);
         appended = appended || rc == 0;
     }
+
     /* The check of the newest batch requests one flush for all of them. */
     if (appended && commit_wait_check(&partition->pending->prev->commit) != REPLICA_PENDING)
         task_wake(&partition->state_log->task);
@@ -427,6 +454,7 @@ append_all(struct state_log_partition *partition)
 
 /* ---- pending batches ------------------------------------------------------------------------- */
 
+/* Applies the jobs of a committed batch, and runs their callbacks. */
 static void
 complete_batch(struct state_log_partition *partition, struct pending_batch *pending)
 {
@@ -441,6 +469,7 @@ complete_batch(struct state_log_partition *partition, struct pending_batch *pend
         run_callback(job, rc);
         state_log_job_free(job);
     }
+
     if (partition->ready)
         partition->applied = pending->commit.end_offset;
 }
@@ -480,14 +509,17 @@ go_offline(struct state_log_partition *partition)
 }
 
 /**
- * After a storage error, only a replay shows which of the pending batches the log still has. After
- * any other error, they stay pending while their callbacks time out.
+ * Completes the committed batches, oldest first. After a storage error, only a replay shows which
+ * of the pending batches the log still has. After any other error, they stay pending while their
+ * callbacks time out.
  */
 static void
 complete_committed_batches(struct state_log_partition *partition)
 {
     bool is_replicated = partition->epoch >= 0;
     int rc = 0;
+    /* An unreplicated partition completes its batches even when unloaded, because it is loaded
+     * again only once none is pending. A replicated one resigns instead. */
     while (partition->pending && (partition->ready || !is_replicated)) {
         if ((rc = commit_wait_check(&partition->pending->commit)) != 0)
             break;
@@ -495,6 +527,7 @@ complete_committed_batches(struct state_log_partition *partition)
         complete_batch(partition, pending);
         free(pending);
     }
+
     if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && is_replicated)
         state_log_resign(partition);
     else if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
@@ -521,9 +554,12 @@ time_out_jobs(struct state_log_partition *partition)
         run_callback(job, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
         state_log_job_free(job);
     }
+
     /* A callback may have queued more jobs; keep those after the remaining ones. */
     DL_CONCAT(remaining, partition->jobs);
     partition->jobs = remaining;
+
+    /* An appended job may still be committed, so it stays pending without its callback. */
     for (struct pending_batch *pending = partition->pending; pending; pending = pending->next)
         for (job = pending->jobs; job; job = job->next)
             if (job->callback.done && now >= job->deadline_ms) {
@@ -540,14 +576,19 @@ run_unreplicated(struct state_log_partition *partition)
     struct state_log *log = partition->state_log;
     const struct topic_image *topic = image_find_topic(image_of(partition), OFFSETS_TOPIC);
     bool due = partition->retry_ms >= 0 && now_ms(partition) >= partition->retry_ms;
+    /* Load the partition, unless a failed attempt is in its backoff. Pending batches must end
+     * first, or the replay would apply their records too. */
     if (!partition->ready && !partition->pending && (partition->retry_ms < 0 || due) &&
         load_partition(partition, topic) == 0) {
         log->cache->on_ready(log->cache_context);
-        /* A single broker has served its names before it created the topic. But a log with records
-         * may have come from the last other broker, which has been removed since. */
+        /* A single broker has served its names before it created the topic, so none have moved. But
+         * a log with records may have come from another broker that was removed since, and its
+         * groups must be restored. */
         if (!state_log_is_single_broker(log) || partition->applied > 0)
             log->cache->on_names_moved(log->cache_context);
     }
+
+    /* While the partition is ready, retry_ms is the backoff after a busy append. */
     if (partition->ready) {
         if (due)
             partition->retry_ms = -1;
@@ -563,6 +604,7 @@ state_log_partition_run(struct state_log_partition *partition)
     const struct partition_info *info = state_log_partition_info(partition);
     if (!info || partition->failed)
         return;
+
     if (!image_has_local_replica(image_of(partition), info)) {
         state_log_follow_assignment(partition);
     } else if (info->replica_count > 1) {
@@ -573,6 +615,7 @@ state_log_partition_run(struct state_log_partition *partition)
     } else {
         run_unreplicated(partition);
     }
+
     notify_finished(partition);
     if (partition->jobs || partition->pending)
         time_out_jobs(partition);
@@ -597,6 +640,7 @@ state_log_append_now(struct state_log *log)
         struct log_bounds bounds;
         if (!partition->ready || !partition->jobs)
             continue;
+
         partition->retry_ms = -1;
         append_all(partition);
         if (log_cache_flushes_on_ack(partition->handle) && log_bounds(partition->log, &bounds) == 0)
@@ -626,10 +670,12 @@ flush_jobs(struct state_log_partition *partition)
     if (!partition->ready)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
             OFFSETS_TOPIC "-%" PRId32 " is not writable", partition->index);
+
     partition->retry_ms = -1;
     append_all(partition);
     if (!partition->pending || !log_cache_flushes_on_ack(partition->handle))
         return 0;
+
     int rc = log_bounds(partition->log, &bounds);
     if (rc == 0)
         rc = log_flush(
@@ -655,6 +701,7 @@ state_log_partitions_close(struct state_log *log, int rc)
     int32_t count = log->partition_count;
     for (int32_t i = 0; i < count; i++)
         state_log_partition_unload(&partitions[i]);
+
     log->partitions = NULL;
     log->partition_count = 0;
     for (int32_t i = 0; i < count; i++) {

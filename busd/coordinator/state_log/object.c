@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The coordinator's side of entries: owners, and the writes of their objects.
+ *
+ *     stored --touch--> changed --encode--> in flight --commit--> stored
+ *                          ^                    |
+ *                          +--------------------+  the write has failed, or there was another touch
+ *
+ * An object has at most one write in flight, and exists only while its partition is ready. A
+ * deleted object stays, without an owner, until its tombstone is stored.
+ *
+ * See docs/design/metadata.md.
  */
 #include "coordinator/state_log/object.h"
 
@@ -86,6 +95,7 @@ load_entry(struct state_log_partition *partition, const struct state_log_owner *
     int rc = owner->load(owner->context, &entry->key, entry->value);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_UNUSABLE_STATE)
         return rc;
+
     trace(TRACE_ERROR, "cannot load the stored state of %.200s: %s; see `" BUSCTL " health`",
         entry->key.name, err_text());
     state_log_entry_mark(partition, entry, true);
@@ -127,6 +137,7 @@ state_log_partition_load(struct state_log_partition *partition, int32_t epoch)
     MUST(!partition->ready && !partition->objects);
     partition->ready = true;
     partition->epoch = epoch;
+
     int rc = 0;
     for (struct state_log_owner *o = partition->state_log->owners; o && rc == 0; o = o->next)
         rc = load_entries(partition, o);
@@ -143,6 +154,8 @@ state_log_partition_unload(struct state_log_partition *partition)
     partition->ready = false;
     for (struct state_log_owner *o = partition->state_log->owners; o; o = o->next)
         o->unload(o->context, partition->index);
+
+    /* Only deleted objects remain, whose tombstones are not stored yet. */
     while (partition->objects) {
         MUST(!partition->objects->owner);
         free_object(partition->objects);
@@ -159,14 +172,17 @@ add_object(struct state_log_object *object)
     const struct state_log_entry *entry = state_log_entry_find(partition, key_of(object));
     if (entry && state_log_entry_is_unusable(entry))
         return err_set(BUS_ERR_UNUSABLE_STATE, "%s", bus_err_text(BUS_ERR_UNUSABLE_STATE));
+
     struct state_log_object *deleted;
     HASH_FIND(hh, partition->objects, object->key.data, object->key.length, deleted);
     MUST(!deleted || !deleted->owner);
     HASH_ADD_KEYPTR(hh, partition->objects, object->key.data, object->key.length, object);
     if (!hash_added(&object->hh))
         return err_no_memory();
+
     if (deleted) {
-        /* A retry of its tombstone would delete the new value, so that value replaces it. */
+        /* The key was deleted, and the tombstone is not stored yet. A retry of that tombstone would
+         * delete the new value, so a write of the new object takes its place. */
         free_object(deleted);
         state_log_touch(object);
     }
@@ -180,6 +196,7 @@ state_log_open(struct state_log *log, const struct state_log_key *key, void *sta
     int32_t index = state_log_writable_partition(log, key->name);
     if (index < 0)
         return index;
+
     struct state_log_object *object = calloc(1, sizeof *object);
     if (!object)
         return err_no_memory();
@@ -187,6 +204,7 @@ state_log_open(struct state_log *log, const struct state_log_key *key, void *sta
     object->owner = find_owner(log, key->type);
     object->state = state;
     MUST(object->owner);
+
     buf_init(&object->key);
     state_log_key_encode(key, &object->key);
     int rc = buf_failed(&object->key) ? err_no_memory() : add_object(object);
@@ -250,8 +268,10 @@ state_log_reserve_partitions(
     const struct value_summary value = {.bytes = value_bytes, .partition_count = partition_count};
     int64_t growth = state_log_cost(key_of(object), &value) - (entry ? entry->space.amount : 0) -
                      object->space.amount;
+    /* A state that does not grow is admitted even if the limits were lowered since. */
     if (entry && growth <= 0 && value_bytes <= (size_t)entry->value.len)
         return 0;
+
     int rc = check_size(object, value_bytes);
     if (rc < 0 || growth <= 0 || (rc = state_log_check_space(log, user, (size_t)growth)) < 0)
         return rc;
@@ -378,10 +398,13 @@ on_write_done(void *context, int rc)
         back_off(object);
         return;
     }
+
     object->backoff_ms = 0;
     object->stored_version = object->encoded_version;
+    /* The entry now carries the charge. A later change still needs its reservation. */
     if (!has_changed)
         fair_share_release(&object->partition->state_log->space, &object->space);
+
     if (object->owner)
         object->owner->stored(object->owner->context, object->state);
     else if (!has_changed)
@@ -396,6 +419,7 @@ encode_object(const struct state_log_object *object, struct state_log_job *job)
     buf_init(&value);
     int rc =
         owner ? owner->encode(owner->context, object->state, &value, job) : STATE_LOG_TOMBSTONE;
+
     struct state_log_record record = {key_of(object), {.len = -1}};
     if (rc == 0 &&
         (rc = buf_failed(&value) ? err_no_memory() : check_size(object, value.length)) == 0)
@@ -413,12 +437,14 @@ start_write(struct state_log_object *object)
     struct state_log_job *job = state_log_job_new(partition->state_log, partition->index);
     if (!job)
         return -BUS_ERR_NO_MEMORY;
+
     state_log_job_charge(job, fair_share_user(&object->space), 0);
     int rc = encode_object(object, job);
     if (rc < 0) {
         state_log_job_free(job);
         return rc;
     }
+
     DL_DELETE(partition->touched, object);
     object->has_changed = false;
     object->encoded_version = object->version ? *object->version : 0;

@@ -83,6 +83,7 @@ apply_bytes(struct state_log_partition *partition, const struct buf *bytes, int6
             partition->applied = end_offset;
             break;
         }
+
         rc = apply_batch(partition->state_log, batch, &header, partition->applied);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             report_lost_batch(partition, header.base_offset);
@@ -105,12 +106,14 @@ replay_chunk(struct state_log_partition *partition, int64_t end_offset)
     int rc = log_read(partition->log, &options, &slice);
     if (rc < 0)
         return rc;
+
     buf_init(&bytes);
     rc = log_slice_copy(&slice, &bytes);
     if (rc == 0)
         rc = apply_bytes(partition, &bytes, end_offset);
     if (rc == 0 && slice.bytes == 0)
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "no data at offset %" PRId64, partition->applied);
+
     buf_fini(&bytes);
     log_slice_release(&slice);
     return rc;
@@ -139,7 +142,10 @@ state_log_partition_replay(struct state_log_partition *partition, int64_t end_of
     int rc = log_bounds(partition->log, &bounds);
     if (rc < 0)
         return rc;
-    /* A follower may have fetched other records since its log was truncated. */
+
+    /* After a truncation, the cache may have records that the log has lost, and must be rebuilt.
+     * The log's end alone does not show that, because a follower may have fetched other records
+     * since. */
     int64_t valid_offset = partition->handle->truncated_to < bounds.end_offset
                                ? partition->handle->truncated_to
                                : bounds.end_offset;
@@ -153,11 +159,14 @@ state_log_partition_replay(struct state_log_partition *partition, int64_t end_of
         state_log_partition_discard(partition);
         partition->applied = partition->round_applied = -1;
     }
+
     if (partition->applied < bounds.start_offset)
         partition->applied = bounds.start_offset;
     /* A replica that lost committed records will fetch them again, so they must not be skipped. */
     if (end_offset > bounds.end_offset)
         end_offset = bounds.end_offset;
+
+    /* A corrupt batch is skipped, and reported as lost, only if no replica can repair it. */
     while (rc == 0 && partition->applied < end_offset) {
         rc = replay_chunk(partition, end_offset);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE &&

@@ -163,7 +163,10 @@ snapshot_buffer_clear(struct snapshot_buffer *batch)
 
 /* ---- dirty tracking -------------------------------------------------------------------------- */
 
-/** A replay must find every tombstone that follows the snapshot. */
+/**
+ * Returns the longest time between a change and its save. A replay must find every tombstone that
+ * follows the snapshot, so this stays well below the time for which compaction keeps them.
+ */
 static int64_t
 save_interval_ms(const struct state_log *log)
 {
@@ -225,6 +228,8 @@ static void
 queue_key_deletion(struct state_log *log, const struct snapshot_key *key)
 {
     put_key(&log->snapshot.deletions, key);
+    /* A later save would move the positions past a tombstone whose key stays in LMDB, and the next
+     * start would bring that key back. So stop saving. */
     if (buf_failed(&log->snapshot.deletions.bytes))
         log->snapshot.broken = true;
     schedule_save(log);
@@ -297,6 +302,8 @@ collect_dirty(struct state_log *log)
     if (log->snapshot.round_left == 0)
         begin_round(log);
     size_t left = log->snapshot.round_left;
+
+    /* Deletions come first, because a new node may have the key of a deleted one. */
     buf_put(
         &batch->bytes, log->snapshot.deletions.bytes.data, log->snapshot.deletions.bytes.length);
     batch->count += log->snapshot.deletions.count;
@@ -304,6 +311,8 @@ collect_dirty(struct state_log *log)
         put_node(log, batch, node);
         left -= left > 0;
     }
+
+    /* Nodes may have been freed during the round, so the end of the list ends it too. */
     left = node ? left : 0;
     if (left == 0)
         put_positions(log, batch);
@@ -311,6 +320,8 @@ collect_dirty(struct state_log *log)
         snapshot_buffer_clear(batch);
         return err_no_memory();
     }
+
+    /* Nothing can fail from here on, so the nodes count as saved. */
     log->snapshot.round_left = left;
     snapshot_buffer_clear(&log->snapshot.deletions);
     while (log->snapshot.dirty_head != node) {
@@ -342,6 +353,7 @@ end_save(struct state_log *log)
     int rc = atomic_load_explicit(&snapshot->rc, memory_order_acquire);
     if (rc == SAVING)
         return;
+
     snapshot->running = false;
     if (rc < 0)
         trace(TRACE_ERROR,
@@ -353,6 +365,8 @@ end_save(struct state_log *log)
         snapshot_buffer_clear(&snapshot->batch);
     else
         save_schedule_expedite(&snapshot->schedule);
+
+    /* Continue a round at once. Anything else that is unsaved waits for the next one. */
     snapshot->due_ms = -1;
     if (rc == 0 && snapshot->round_left > 0)
         snapshot->due_ms = clock_source_mono_ms(log->options.clock);
@@ -371,6 +385,7 @@ start_save(struct state_log *log)
         atomic_store_explicit(&snapshot->rc, -BUS_ERR_NO_MEMORY, memory_order_relaxed);
         return;
     }
+
     atomic_store_explicit(&snapshot->rc, SAVING, memory_order_relaxed);
     snapshot->running = true;
     if (worker_post(log->options.worker, run_save, log) < 0)
@@ -383,6 +398,7 @@ snapshot_run(struct state_log *log)
     struct snapshot *snapshot = &log->snapshot;
     if (snapshot->running)
         end_save(log);
+
     int64_t now = clock_source_mono_ms(log->options.clock);
     if (snapshot->running || snapshot->broken || snapshot->due_ms < 0 || now < snapshot->due_ms)
         return;
@@ -398,6 +414,8 @@ snapshot_flush(struct state_log *log)
         worker_drain(log->options.worker);
     if (snapshot->running)
         end_save(log);
+
+    /* Save the remainder on this thread, and give up at the first failure. */
     log->options.worker = worker_inline();
     snapshot->has_failed = false;
     while (!snapshot->broken && !snapshot->has_failed &&
@@ -472,11 +490,13 @@ load_stored(void *context, const struct metastore_entry *stored)
     struct state_log *log = loader->log;
     if (stored->key_bytes < SNAPSHOT_KEY_BYTES_MIN)
         return snapshot_fail_malformed(stored);
+
     uint8_t kind = *(const uint8_t *)stored->key;
     if (kind == SNAPSHOT_PARTITION)
         return load_partition(log, stored);
     if (kind == SNAPSHOT_UPTIME)
         return load_uptime(log, stored);
+
     loader->has_nodes = true;
     if (log->partition_count == 0)
         return 0;
@@ -519,6 +539,9 @@ snapshot_load(struct state_log *log)
     }
     if (rc < 0)
         return rc;
+
+    /* Nodes are valid only with a position in the current topic. Without one, they belong to a
+     * deleted topic, or to a first round that did not end. */
     if (log->partition_count == 0 && loader.has_nodes)
         return reset_snapshot(log);
     for (int32_t i = 0; i < log->partition_count; i++)

@@ -11,7 +11,7 @@ struct state_log;
 
 /**
  * Loads the snapshot. A corrupt one is discarded, so that the whole topic is replayed. Returns 0,
- * NO_MEMORY or an LMDB error.
+ * NO_MEMORY, an LMDB error, or DATA_VERSION if a newer busd has written it.
  */
 int snapshot_load(struct state_log *log);
 

@@ -74,6 +74,7 @@ state_log_partition_ready(const struct state_log *log, int32_t index)
     if (index < 0 || index >= log->partition_count)
         return err_set(BUS_ERR_NOT_COORDINATOR,
             OFFSETS_TOPIC " does not exist yet: find the coordinator again");
+
     const struct state_log_partition *partition = &log->partitions[index];
     int rc = state_log_check_leader(partition);
     if (rc < 0 || partition->ready)
@@ -137,6 +138,7 @@ create_offsets_topic(struct state_log *log)
     snprintf(reserve, sizeof reserve, "%d", PREALLOCATE_BYTES);
     snprintf(count, sizeof count, "%" PRId64,
         state_log_setting(log, BROKER_OFFSETS_TOPIC_NUM_PARTITIONS));
+
     struct setting_change settings[] = {
         {"cleanup.policy", "compact", SETTING_OP_SET},
         {"storage.type", "disk", SETTING_OP_SET},
@@ -150,6 +152,7 @@ create_offsets_topic(struct state_log *log)
         .settings = settings,
         .setting_count = sizeof settings / sizeof settings[0],
     };
+
     int rc = controller_new_id(&record.id);
     if (rc < 0)
         return rc;
@@ -179,6 +182,7 @@ state_log_find_coordinator(struct state_log *log, const char *name)
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             OFFSETS_TOPIC " is being created, which needs a quorum");
     }
+
     const struct state_log_partition *partition =
         &log->partitions[state_log_partition_for(log, name)];
     int32_t node = image_leader(image, state_log_partition_info(partition));
@@ -232,6 +236,7 @@ state_log_check_space(struct state_log *log, const char *user, size_t growth)
 {
     if (growth == 0 || fair_share_allows(&log->space, user, (int64_t)growth, space_limit(log)))
         return 0;
+
     /* Only administrators may learn the names of other users. */
     const char *largest = fair_share_largest_user(&log->space);
     bool is_largest = user && largest && strcmp(user, largest) == 0;
@@ -281,6 +286,7 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
     struct state_log *log = context;
     if (!log->started)
         return;
+
     bool is_offsets_topic = delta->topic && strcmp(delta->topic->name, OFFSETS_TOPIC) == 0;
     const struct topic_image *topic = find_offsets_topic(log);
     log->cache->on_metadata_changed(log->cache_context, delta);
@@ -288,9 +294,11 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
         on_offsets_topic_created(log, topic);
     else if (delta->type == METADATA_TOPIC_DELETE && is_offsets_topic)
         on_offsets_topic_deleted(log);
+
     for (int32_t i = 0; i < log->partition_count; i++)
         state_log_follow_assignment(&log->partitions[i]);
     task_set_deadline(&log->task, state_log_deadline_ms(log));
+
     if (state_log_is_single_broker(log))
         return;
     if (!topic) /* groups that joined a single broker, or the topic was deleted */
@@ -348,6 +356,7 @@ state_log_new(const struct state_log_options *options, struct state_log **out)
     log->snapshot.due_ms = -1;
     log->opened_ms = clock_source_mono_ms(options->clock);
     buf_init(&log->scratch);
+
     int rc = task_init(&log->task, options->tasks, TASK_SYSTEM, run_task, log);
     if (rc < 0)
         state_log_free(&log);
@@ -366,10 +375,12 @@ state_log_start(struct state_log *log, const struct state_log_cache_ops *ops, vo
         rc = snapshot_load(log);
     if (rc < 0)
         return rc;
+
     run_partitions(log);
     task_set_deadline(&log->task, state_log_deadline_ms(log));
     if (!state_log_is_single_broker(log))
         task_wake(&log->task);
+
     log->started = true;
     log->listener = (struct controller_listener){.changed = on_metadata_changed, .context = log};
     controller_listen(log->options.controller, &log->listener);
@@ -387,6 +398,7 @@ state_log_stop(struct state_log *log)
         snapshot_flush(log);
         err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "busd is shutting down");
     }
+
     log->started = false;
     controller_cancel(&log->proposal);
     state_log_partitions_close(log, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);

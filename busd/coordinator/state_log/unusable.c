@@ -36,6 +36,7 @@ state_log_check_usable(const struct state_log *log, enum state_log_name_kind kin
     if (log->unusable_count == 0 ||
         !find_unusable(first_unusable(log, state_log_partition_for(log, name)), kind, name))
         return 0;
+
     bool is_group = kind == STATE_LOG_GROUP_ID;
     return err_set(BUS_ERR_UNUSABLE_STATE,
         "busd cannot load the stored state of %s %.200s: an administrator can remove it with "
@@ -84,6 +85,7 @@ state_log_mark_record(struct state_log *log, const char *group, struct bytes key
 {
     if (!is_unusable && log->unusable_count == 0)
         return 0;
+
     struct buf entry_key = {0};
     state_log_key_encode(
         &(struct state_log_key){STATE_LOG_UNUSABLE_RECORD, group, key}, &entry_key);
