@@ -43,6 +43,7 @@ offsets_group_get(struct offsets *o, const char *name)
     struct offsets_group *group = offsets_group_find(o, name);
     if (group)
         return group;
+
     group = calloc(1, sizeof *group);
     if (group)
         group->name = strdup(name);
@@ -55,6 +56,7 @@ offsets_group_get(struct offsets *o, const char *name)
         err_no_memory();
         return NULL;
     }
+
     group->node.kind = SNAPSHOT_GROUP;
     group->number = o->next_number++;
     group->partition = state_log_partition_for(o->log, name);
@@ -70,6 +72,7 @@ classify_group(struct offsets_group *group)
     group->has_members = false;
     if (!group->metadata)
         return 0;
+
     struct arena arena;
     arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = offsets_metadata_read(group, &value, &arena);
@@ -90,6 +93,7 @@ offsets_group_set_metadata(struct offsets *o, struct offsets_group *group, const
             return err_no_memory();
         memcpy(copy, value, n);
     }
+
     free(group->metadata);
     group->metadata = copy;
     group->metadata_bytes = value ? n : 0;
@@ -155,6 +159,7 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
         err_no_memory();
         return NULL;
     }
+
     topic->node.kind = SNAPSHOT_TOPIC;
     topic->number = number;
     const struct topic_image *current = image_find_topic(o->image, name);
@@ -189,6 +194,7 @@ offsets_topic_get(struct offsets *o, const char *name, const struct uuid *id)
         HASH_FIND(hh, o->topics, id, sizeof *id, topic);
     if (topic)
         return topic;
+
     topic = offsets_topic_add(o, name, id, o->next_number);
     if (topic) {
         o->next_number++;
@@ -251,6 +257,7 @@ offsets_entry_get(
     struct offsets_entry *entry = offsets_entry_find(o, group, topic, partition);
     if (entry)
         return entry;
+
     entry = calloc(1, sizeof *entry);
     if (!entry) {
         err_no_memory();
@@ -266,6 +273,7 @@ offsets_entry_get(
         err_no_memory();
         return NULL;
     }
+
     DL_PREPEND(group->entries, entry);
     group->entry_count++;
     topic->entry_count++;
@@ -306,6 +314,7 @@ offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
     if (--entry->group->entry_count == 0)
         fair_share_release(state_log_space(o->log), &entry->group->space);
     fair_share_release(state_log_space(o->log), &entry->space);
+
     snapshot_mark_deleted(o->log, &entry->node);
     if (--entry->topic->entry_count == 0)
         offsets_topic_drop(o, entry->topic);
@@ -318,6 +327,7 @@ offsets_drop_superseded(struct offsets *o, struct offsets_group *group, const ch
     int32_t partition, const struct offsets_topic *kept)
 {
     struct offsets_topic *tables[] = {o->topics, o->unknown_topics};
+    /* Two cached topics can have the same name only if one of them is dead. */
     for (size_t i = 0; o->has_dead_topics && i < 2; i++)
         for (struct offsets_topic *topic = tables[i], *next; topic; topic = next) {
             next = topic->hh.next;

@@ -55,6 +55,7 @@ mark_subscribed(void *context, const char *bytes, size_t n)
         return false;
     memcpy(name, bytes, n);
     name[n] = '\0';
+
     struct offsets_topic *topic = offsets_topic_find(o, name);
     if (topic)
         topic->subscribed_scan = o->scan_id;
@@ -94,13 +95,17 @@ has_expired(const struct expiration_context *expiration, const struct offsets_en
     const struct offsets_group *group = entry->group;
     if (usage == OFFSETS_READS_ANY || entry->topic->subscribed_scan == expiration->offsets->scan_id)
         return false;
+
     /* The record that marks the group as empty may not be committed yet. */
     if (usage == OFFSETS_UNUSED && group->has_members)
         return false;
+
     bool expires_as_group = usage == OFFSETS_UNUSED;
     int64_t from_ms = entry->uptime_ms + entry->repeated_ms;
     if (expires_as_group && group->metadata_uptime_ms > from_ms)
         from_ms = group->metadata_uptime_ms;
+
+    /* A retention that the client has requested always counts from the commit. */
     int64_t retention_ms =
         entry->retention_ms >= 0 ? entry->retention_ms : expiration->retention_ms;
     if (entry->retention_ms >= 0)
@@ -115,10 +120,12 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
     MUST(state_log_partition_is_ready(o->log, group->partition));
     if (state_log_check_usable(o->log, STATE_LOG_GROUP_ID, group->name) < 0)
         return;
+
     /* A link stays known, however long it is stopped, until its topic is deleted. */
     struct link_status link;
     if (offsets_find_link(o, group->name, &link))
         return;
+
     enum offsets_usage usage = scan_subscriptions(o, group);
     size_t expired = 0;
     for (struct offsets_entry *entry = group->entries; entry; entry = entry->next)
@@ -126,6 +133,8 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
             expired++;
             remove_offset(o, group->name, entry->topic->name, entry->partition);
         }
+
+    /* An empty group is removed with its last offset. */
     bool idle = group->metadata && !group->has_members && usage == OFFSETS_UNUSED;
     if (!idle || expired < group->entry_count)
         return;
@@ -166,10 +175,13 @@ offsets_expire_run(struct offsets *o)
     int64_t now = clock_source_mono_ms(o->clock);
     if (now < o->expiration_check_ms)
         return;
+
     struct expiration_context expiration = {.offsets = o,
         .uptime_ms = state_log_uptime_ms(o->log),
         .retention_ms = default_retention_ms(o)};
     offsets_each_pending(o, -1, refresh_entry, &expiration);
+
+    /* A pass runs in time slices. Each slice skips the groups that the pass has already checked. */
     bool has_time = true;
     struct offsets_group *group = o->groups;
     for (; group && has_time; group = group->hh.next) {
@@ -183,6 +195,7 @@ offsets_expire_run(struct offsets *o)
     queue_tombstones(o);
     if (group)
         return; /* the check is still due, and continues after other work */
+
     o->expiration_passes++;
     int64_t interval_ms =
         settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
@@ -218,6 +231,7 @@ offsets_purge_dead_topics(struct offsets *o)
     offsets_topics_refresh(o);
     if (!o->has_dead_topics)
         return;
+
     for (struct offsets_group *group = o->groups, *next; group; group = next) {
         next = group->hh.next;
         if (!state_log_partition_is_ready(o->log, group->partition))
@@ -225,6 +239,7 @@ offsets_purge_dead_topics(struct offsets *o)
         purge_dead_entries(o, group);
         offsets_group_drop(o, group);
     }
+
     queue_tombstones(o);
     offsets_topics_refresh(o);
 }
@@ -251,7 +266,9 @@ offsets_topic_deleted(struct offsets *o, const struct topic_image *deleted_topic
     offsets_each_pending(o, -1, tombstone_pending_commit, &deleted);
     queue_tombstones(o);
     offsets_purge_dead_topics(o);
-    /* In a cluster, commits carry the topic's id instead. */
+
+    /* On a single broker, only the tombstones keep a new topic of this name from inheriting the
+     * offsets, so they are appended at once. In a cluster, commits carry the topic's id instead. */
     if (state_log_is_single_broker(o->log))
         state_log_append_now(o->log);
 }

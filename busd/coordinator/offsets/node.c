@@ -26,6 +26,7 @@ offsets_node_key(const struct snapshot_node *node)
         return snapshot_key_of(SNAPSHOT_GROUP, ((const struct offsets_group *)node)->number);
     if (node->kind == SNAPSHOT_TOPIC)
         return snapshot_key_of(SNAPSHOT_TOPIC, ((const struct offsets_topic *)node)->number);
+
     const struct offsets_entry *entry = (const struct offsets_entry *)node;
     struct snapshot_key key = snapshot_key_of(SNAPSHOT_OFFSET, entry->group->number);
     bytes_put_u32(key.bytes + 5, entry->topic->number);
@@ -213,6 +214,7 @@ load_entry(struct offsets *o, const struct metastore_entry *stored)
         find_node(loader->topics, loader->topic_count, bytes_get_u32(key + 5));
     if (!group || !topic)
         return snapshot_fail_malformed(stored);
+
     struct offsets_entry *entry = offsets_entry_get(
         o, (struct offsets_group *)group, (struct offsets_topic *)topic, bytes_get_i32(key + 9));
     return entry ? fill_entry(o, entry, &value) : -BUS_ERR_NO_MEMORY;

@@ -58,6 +58,7 @@ offsets_each(const struct offsets *o, const char *name,
     const struct offsets_group *group = offsets_group_find(o, name);
     if (!group || group->entry_count == 0)
         return 0;
+
     const struct offsets_entry **sorted =
         calloc(group->entry_count, sizeof(const struct offsets_entry *));
     if (!sorted)
@@ -68,6 +69,7 @@ offsets_each(const struct offsets *o, const char *name,
             sorted[count++] = entry;
     MUST(count <= group->entry_count);
     qsort(sorted, count, sizeof(const struct offsets_entry *), compare_entries);
+
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < count; i++) {
         struct offsets_position position = position_of(sorted[i]);
@@ -172,6 +174,7 @@ check_size(const struct offsets *o, int32_t partition, const struct offsets_comm
         const struct offsets_item *item = &commit->items[i];
         bytes += strlen(item->topic) + (item->metadata ? wire_text_bytes(item->metadata) : 0);
     }
+
     if (bytes <= state_log_batch_bytes_max(o->log, partition))
         return 0;
     return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
@@ -186,6 +189,7 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
     const struct offsets_group *group = offsets_group_find(o, commit->group);
     if (!group || !group->entries)
         growth = snapshot_stored_bytes(strlen(commit->group));
+
     for (size_t i = 0; i < commit->count; i++) {
         const struct offsets_item *item = &commit->items[i];
         const struct offsets_entry *entry =
@@ -216,12 +220,15 @@ renew_offset(struct offsets *o, const char *group, const struct offsets_item *it
     if (!entry || entry->topic->dead || entry->retention_ms >= 0 ||
         !is_same_position(position_of(entry), offsets_position_of(o, item)))
         return false;
+
     entry->repeated_ms = state_log_uptime_ms(o->log) - entry->uptime_ms;
     int64_t minutes = settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_MINUTES);
     return entry->repeated_ms < minutes * MS_PER_MINUTE / 100;
 }
 
-/** Returns true if the commit needs no write. A pending record may be about to change its offsets.
+/**
+ * Returns true if the commit only repeats offsets, and needs no write. That is never so while the
+ * partition has pending records, which may be about to change those offsets.
  */
 static bool
 renew_offsets(struct offsets *o, int32_t partition, const struct offsets_commit *commit)
@@ -244,8 +251,11 @@ offsets_commit(struct offsets *o, const struct offsets_commit *commit,
     struct state_log_job *new_job = rc == 0 ? state_log_job_new(o->log, partition) : NULL;
     if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
+
+    /* An empty job writes nothing, but runs the callback like any other. */
     if (renew_offsets(o, partition, commit))
         return submit_job(new_job, 0, callback, job);
+
     state_log_job_charge(new_job, commit->user, growth);
     int64_t wall_ms = clock_source_wall_ms(o->clock);
     for (size_t i = 0; i < commit->count && rc == 0; i++)
@@ -262,6 +272,7 @@ offsets_delete(struct offsets *o, const struct offsets_commit *request,
     struct state_log_job *new_job = rc == 0 ? state_log_job_new(o->log, partition) : NULL;
     if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < request->count && rc == 0; i++)
         rc = offsets_put_tombstone(
             new_job, request->group, request->items[i].topic, request->items[i].partition);
@@ -302,10 +313,13 @@ offsets_delete_group(struct offsets *o, const char *name, const struct state_log
     struct group_deletion deletion = {.group = name, .job = state_log_job_new(o->log, partition)};
     if (!deletion.job)
         return -BUS_ERR_NO_MEMORY;
+
+    /* Commits that are still pending are not in the cache, and would outlast the deletion. */
     offsets_each_pending(o, partition, tombstone_pending_commit, &deletion);
     const struct offsets_group *group = offsets_group_find(o, name);
     for (const struct offsets_entry *e = group ? group->entries : NULL; e; e = e->next)
         add_tombstone(&deletion, e->topic->name, e->partition);
+
     int rc = deletion.rc < 0 ? deletion.rc : offsets_put_group(o, deletion.job, name, NULL);
     if (rc == 0)
         rc = state_log_job_remove_unusable(&deletion.job, STATE_LOG_GROUP_ID, name);
@@ -390,6 +404,7 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
     o->log = options->state_log;
     o->image = &state_log_options(o->log)->controller->image;
     o->clock = state_log_options(o->log)->clock;
+
     int64_t interval_ms =
         settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     if (__builtin_add_overflow(
@@ -397,6 +412,7 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
         o->expiration_check_ms = INT64_MAX;
     buf_init(&o->scratch);
     arena_init(&o->arena, STATE_LOG_ARENA_BYTES_MAX);
+
     int rc = state_log_start(o->log, &cache_ops, o);
     free(o->loader.topics);
     free(o->loader.groups);

@@ -83,12 +83,16 @@ put_commit(const struct offsets *o, struct state_log_job *job, struct offset_com
         .expire_timestamp = -1,
         .expiry = -1,
     };
+
     const struct topic_image *topic = image_find_topic(o->image, key.topic);
     /* In a cluster, a topic can be deleted and recreated while its offsets have no coordinator to
      * write tombstones. The id keeps the new topic from inheriting them. */
     bool has_id = topic && !state_log_is_single_broker(o->log);
     if (has_id)
         value.topic_id = topic->id;
+
+    /* Use an untagged version of Kafka's if one has all the fields. The one with an expiry lacks
+     * the leader epoch, and the tagged one keeps the expiry in a tag. */
     bool expires = retention_ms >= 0;
     bool needs_tags = has_id || value.read_epoch != 0 || (expires && value.leader_epoch != -1);
     int64_t *expires_ms = needs_tags ? &value.expiry : &value.expire_timestamp;
@@ -97,6 +101,7 @@ put_commit(const struct offsets *o, struct state_log_job *job, struct offset_com
     int16_t version = needs_tags ? VALUE_COMMIT_TAGGED
                       : expires  ? VALUE_COMMIT_EXPIRES
                                  : VALUE_COMMIT;
+
     return state_log_job_add(job, &(struct state_log_message){&commit_key_format, KEY_COMMIT, &key},
         &(struct state_log_message){&commit_format, version, &value});
 }
@@ -135,9 +140,11 @@ offsets_put_group(const struct offsets *o, struct state_log_job *job, const char
         &group_key_format, KEY_GROUP, &(struct group_metadata_key){.group = group}};
     if (!metadata)
         return state_log_job_add(job, &key, NULL);
+
     struct group_metadata_value value = *metadata;
     if (value.current_state_timestamp < 0)
         value.current_state_timestamp = clock_source_wall_ms(o->clock);
+
     bool has_tags = value.is_consumer_group;
     for (int32_t i = 0; i < value.members_count; i++)
         has_tags |= value.members[i].principal_hash != 0 || boot_is_known(&value.members[i].boot);
@@ -246,6 +253,7 @@ apply_commit(struct offsets *o, const struct offsets_record *record, const char 
     if (!entry)
         return -BUS_ERR_NO_MEMORY;
     offsets_drop_superseded(o, group, record->topic, record->partition, topic);
+
     entry->offset = record->commit.offset;
     entry->repeated_ms = 0;
     entry->leader_epoch = record->commit.leader_epoch;
@@ -253,6 +261,7 @@ apply_commit(struct offsets *o, const struct offsets_record *record, const char 
     entry->commit_ms = record->commit.commit_timestamp;
     entry->retention_ms = retention_of(&record->commit);
     entry->uptime_ms = state_log_uptime_ms(o->log);
+
     snapshot_mark_dirty(o->log, &entry->node);
     offsets_entry_charge(o, entry, user);
     const char *metadata = record->commit.metadata;
@@ -270,6 +279,7 @@ apply_tombstone(struct offsets *o, const struct offsets_record *record)
     if (entry)
         offsets_entry_drop(o, entry);
     offsets_drop_superseded(o, group, record->topic, record->partition, NULL);
+
     if (offsets_group_drop(o, group) && o->options.ops->on_group_removed)
         o->options.ops->on_group_removed(o->options.context, record->group);
 }
@@ -284,6 +294,7 @@ apply_group(struct offsets *o, const struct state_log_record *raw, const char *n
                            state_log_uptime_ms(o->log))
                      : -BUS_ERR_NO_MEMORY;
     }
+
     group = offsets_group_find(o, name);
     if (!group)
         return 0;
@@ -299,6 +310,9 @@ offsets_apply(void *context, const struct state_log_record *raw, const char *use
     struct offsets *o = context;
     struct offsets_record record;
     int rc = read_record(o, raw, &record);
+
+    /* The key is readable, but the value is not. Skipping the record would let an offset go back or
+     * a group become empty, so the group is unusable until a later record replaces this one. */
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && record.group) {
         trace(TRACE_ERROR, "cannot load a record of group %.200s: %s; see `" BUSCTL " health`",
             record.group, err_text());
@@ -306,12 +320,15 @@ offsets_apply(void *context, const struct state_log_record *raw, const char *use
     }
     if (rc == 0 && record.group)
         rc = state_log_mark_record(o->log, record.group, raw->key, false);
+
     if (rc == 0 && record.type == OFFSETS_RECORD_GROUP)
         rc = apply_group(o, raw, record.group);
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT && record.is_tombstone)
         apply_tombstone(o, &record);
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT)
         rc = apply_commit(o, &record, user);
+
+    /* A record whose key is unreadable belongs to no group that could be marked. */
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY) {
         trace(TRACE_WARNING, OFFSETS_TOPIC ": %s: skipping the record", err_text());
         rc = 0;
