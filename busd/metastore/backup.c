@@ -63,6 +63,7 @@ format_backup(struct metastore *metastore, struct buf *out)
     buf_printf(out, "cluster %s\ninstance ", metastore->identity.cluster_id);
     put_hex(out, metastore->identity.instance_id, sizeof metastore->identity.instance_id);
     buf_printf(out, "\nnode %" PRId32 "\n", metastore->identity.node_id);
+
     int rc = metastore_each_entry(metastore, put_entry, out);
     if (rc < 0)
         return rc;
@@ -84,6 +85,7 @@ read_all(const char *path, struct buf *content)
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return errno == ENOENT ? BACKUP_NONE : err_sys(errno, "cannot open %s", path);
+
     struct stat st;
     int rc = 0;
     if (fstat(fd, &st) < 0 || st.st_size > BACKUP_BYTES_MAX)
@@ -91,6 +93,7 @@ read_all(const char *path, struct buf *content)
     uint8_t *to = rc == 0 ? buf_extend(content, (size_t)st.st_size + 1) : NULL;
     if (rc == 0 && !to)
         rc = err_no_memory();
+
     size_t done = 0;
     while (rc == 0 && done < (size_t)st.st_size) {
         ssize_t n = read(fd, to + done, (size_t)st.st_size - done);
@@ -100,6 +103,7 @@ read_all(const char *path, struct buf *content)
             rc = err_sys(errno, "cannot read %s", path);
         done += n > 0 ? (size_t)n : 0;
     }
+
     close(fd);
     content->length = done;
     return rc;
@@ -177,6 +181,7 @@ parse_entry(struct metastore *metastore, MDB_txn *txn, char *at)
     entry.key_bytes = parse_hex(&at);
     if (entry.key_bytes == 0 || *at != ' ')
         return bad_line(line);
+
     entry.value = ++at;
     entry.value_bytes = parse_hex(&at);
     if (entry.value_bytes == 0 || *at != '\0')
@@ -202,6 +207,7 @@ parse_line(struct metastore *metastore, MDB_txn *txn, char *line)
         return bad_line(line);
     *space = '\0';
     char *value = space + 1;
+
     if (strcmp(line, "row") == 0)
         return parse_entry(metastore, txn, value);
     if (strcmp(line, "instance") == 0)
@@ -222,20 +228,24 @@ check_frame(struct buf *content, char **lines)
 {
     static const char head[] = "shmbus-metadata ";
     char *text = (char *)content->data;
+    /* `busctl restore` keeps this word in the file until it has written everything else. */
     if (content->length > strlen("unfinished") &&
         memcmp(text, "unfinished", strlen("unfinished")) == 0)
         return err_set(BUS_ERR_INVALID_FORMAT,
             "`" BUSCTL " restore` did not finish: empty the data directory, and run it again");
+
     if (content->length < sizeof head + END_LINE_BYTES || memcmp(text, head, sizeof head - 1) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "not a metadata backup");
     long version = strtol(text + sizeof head - 1, lines, 10);
     if (version > BACKUP_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION, "written by a newer busd; start that version");
+
     char *end = text + content->length - END_LINE_BYTES;
     char expected[END_LINE_BYTES + 1];
     snprintf(expected, sizeof expected, "end %08" PRIx32 "\n", crc32c(text, (size_t)(end - text)));
     if (version < 1 || **lines != '\n' || memcmp(end, expected, END_LINE_BYTES) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch");
+
     ++*lines;
     *end = '\0';
     return 0;
@@ -312,6 +322,7 @@ backup_hint(const struct metastore *metastore, int rc)
     char text[ERR_TEXT_BYTES_MAX];
     err_save(text, sizeof text);
     const char *reason = without_dir(metastore, text);
+
     if (backup_is_usable(metastore))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s. To restore the metadata from its backup, run: cd %s && mv data.mdb "

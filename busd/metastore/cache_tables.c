@@ -31,6 +31,7 @@ metastore_table_save(struct metastore *metastore, enum metastore_table table,
     int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
+
     if (!only_deletes(entries, count))
         rc = env_check_reserve(&metastore->env);
     for (size_t i = 0; rc == 0 && i < count; i++)
@@ -54,11 +55,13 @@ metastore_table_bytes(struct metastore *metastore, enum metastore_table table)
     int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
+
     rc = env_call(
         call_stat, &(struct env_call){&metastore->env, txn, table_of(table), .context = &stat});
     env_end_read(&metastore->env, txn);
     if (rc != 0)
         return env_error(&metastore->env, rc, "cannot read table statistics");
+
     size_t pages = stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages;
     return (int64_t)(pages * stat.ms_psize);
 }
@@ -78,11 +81,13 @@ metastore_table_load(struct metastore *metastore, enum metastore_table table,
     int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
+
     struct metastore_entry found = *entry;
     rc = env_get(&metastore->env, txn, table_of(table), &found);
     if (rc == ENV_FOUND)
         buf_put(out, found.value, found.value_bytes);
     env_end_read(&metastore->env, txn);
+
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         trace(TRACE_WARNING, "%s; rebuilding the entry from the log", err_text());
     if (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == ENV_NONE)

@@ -87,6 +87,8 @@ int
 env_call(int (*function)(struct env_call *call), struct env_call *call)
 {
     struct attempt attempt = {function, call, EIO};
+    /* A fault leaves a write transaction in an unknown state, so all its further calls fail,
+     * including the commit. end_write() then closes the environment. */
     bool writes = call->txn && call->txn != call->env->snapshot;
     if (!(writes && call->env->has_fault) && !map_fault_try(run_attempt, &attempt) && writes)
         call->env->has_fault = true;
@@ -252,6 +254,7 @@ env_open(struct env *env, MDB_txn **txn)
     pthread_mutex_init(&env->write_lock, NULL);
     pthread_mutex_init(&env->read_lock, NULL);
     pthread_mutex_init(&env->reserve_lock, NULL);
+
     if (mkdir(env->dir, 0700) < 0 && errno != EEXIST)
         return err_sys(errno, "cannot create directory %s", env->dir);
     int rc = verify_file(env);
@@ -261,6 +264,7 @@ env_open(struct env *env, MDB_txn **txn)
         rc = env_begin(env, true, txn);
     if (rc < 0)
         return rc;
+
     rc = open_tables(env, *txn, MDB_CREATE);
     return rc < 0 ? env_end(env, *txn, rc) : 0;
 }
@@ -286,6 +290,7 @@ open_again(struct env *env)
         rc = open_lmdb(env);
     if (rc < 0)
         return rc;
+
     MDB_txn *txn;
     rc = mdb_txn_begin(env->lmdb, NULL, MDB_RDONLY, &txn);
     if (rc != 0)
@@ -304,6 +309,7 @@ ensure_open(struct env *env)
 {
     if (env->lmdb)
         return 0;
+
     pthread_mutex_lock(&env->read_lock);
     int rc = open_again(env);
     if (rc < 0)
@@ -330,10 +336,12 @@ extend_reserve(struct env *env)
     if (env_call(call_usage, &(struct env_call){.env = env, .context = &usage}) != 0 ||
         mdb_env_get_fd(env->lmdb, &fd) != 0)
         return true;
+
     int64_t used = (int64_t)(usage.info.me_last_pgno + 1) * usage.stat.ms_psize;
     int64_t reserve = (int64_t)RESERVE_PAGES * usage.stat.ms_psize;
     int64_t *reserved = &env->reserved_bytes;
     bool is_low = false;
+
     pthread_mutex_lock(&env->reserve_lock);
     if (*reserved < used)
         *reserved = used - used % RESERVE_CHUNK_BYTES;
@@ -361,6 +369,9 @@ begin_read(struct env *env, MDB_txn **txn)
         if ((*txn = env->snapshot))
             return 0;
         pthread_mutex_unlock(&env->read_lock);
+
+        /* An error has closed the environment. Reopening needs write_lock, which must be taken
+         * before read_lock, so another writer may fail before this thread has the snapshot. */
         pthread_mutex_lock(&env->write_lock);
         int rc = ensure_open(env);
         pthread_mutex_unlock(&env->write_lock);
@@ -369,6 +380,7 @@ begin_read(struct env *env, MDB_txn **txn)
     }
 }
 
+/* Publishes the last commit to the readers, or closes LMDB after a fault. Releases write_lock. */
 static void
 end_write(struct env *env)
 {
@@ -386,6 +398,7 @@ env_begin(struct env *env, bool write, MDB_txn **txn)
 {
     if (!write)
         return begin_read(env, txn);
+
     pthread_mutex_lock(&env->write_lock);
     int rc = ensure_open(env);
     if (rc == 0 &&
@@ -393,6 +406,7 @@ env_begin(struct env *env, bool write, MDB_txn **txn)
         env->has_fault = true;
         rc = env_error(env, rc, "cannot begin a transaction");
     }
+
     if (rc < 0)
         end_write(env);
     else
@@ -407,6 +421,7 @@ env_end(struct env *env, MDB_txn *txn, int rc)
     if (rc >= 0)
         btrfs_reserve_update(env->dir);
     int committed = rc < 0 ? 0 : env_call(call_commit, &(struct env_call){.env = env, .txn = txn});
+
     /* An abandoned transaction may refer to cursors on the stack, which an abort would free. */
     if (rc < 0 && !env->has_fault)
         mdb_txn_abort(txn);
@@ -446,11 +461,13 @@ env_put(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_en
             "invalid metadata entry size: key %zu and value %zu bytes; the limits are %d and %d",
             entry->key_bytes, entry->value_bytes, METASTORE_KEY_BYTES_MAX,
             METASTORE_VALUE_BYTES_MAX);
+
     struct env_call call = call_for(env, txn, table, entry);
     call.value.mv_size = CRC_BYTES + entry->value_bytes;
     int rc = env_call(call_put, &call);
     if (rc != 0)
         return env_error(env, rc, "cannot store metadata");
+
     uint8_t *at = call.value.mv_data;
     bytes_put_u32(at, crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes));
     if (entry->value_bytes > 0)
@@ -513,6 +530,7 @@ env_each(struct env *env, unsigned table,
     int rc = env_begin(env, false, &call.txn);
     if (rc < 0)
         return rc;
+
     rc = env_call(call_copy_table, &call);
     mdb_cursor_close(copy.cursor);
     env_end_read(env, call.txn);
@@ -520,6 +538,7 @@ env_each(struct env *env, unsigned table,
         rc = env_error(env, rc, "cannot read metadata");
     else if (buf_failed(&copy.entries))
         rc = err_no_memory();
+
     for (size_t at = 0; rc >= 0 && at < copy.entries.length;) {
         struct metastore_entry entry;
         size_t sizes[2];
@@ -531,6 +550,7 @@ env_each(struct env *env, unsigned table,
         if (rc == 0)
             rc = each(context, &entry);
     }
+
     buf_fini(&copy.entries);
     return rc < 0 ? rc : 0;
 }

@@ -126,6 +126,7 @@ check_free_list(struct verifier *verifier, uint64_t page, const uint8_t *list, u
     memcpy(&count, list, sizeof count);
     if (count > n / sizeof count - 1)
         return fail_corrupt(verifier, page, "truncated free-page list");
+
     for (uint64_t i = 1; i <= count; i++) {
         uint64_t number;
         memcpy(&number, list + i * sizeof number, sizeof number);
@@ -174,11 +175,13 @@ check_overflow(struct verifier *verifier, uint64_t first, uint64_t n)
                                      : fail_corrupt(verifier, first, "page number out of range");
     if (rc < 0)
         return rc;
+
     struct page_head head;
     memcpy(&head, page, sizeof head);
     /* A value that shrinks within the transaction that wrote it keeps its pages. */
     if (head.number != first || head.flags != PAGE_OVERFLOW || head.overflow_pages < count)
         return fail_corrupt(verifier, first, "overflow page header does not match its entry");
+
     rc = mark_pages(verifier, first, head.overflow_pages);
     if (rc < 0)
         return rc;
@@ -233,6 +236,7 @@ mark_bytes(struct verifier *verifier, struct page_state *page_state, size_t at, 
     n += n % 2;
     if (at < page_state->head.upper || at % 2 != 0 || n > verifier->page_bytes - at)
         return fail_corrupt(verifier, page_state->head.number, "entry out of bounds");
+
     for (size_t i = at / 2; i < (at + n) / 2; i++) {
         if (page_state->used[i / 8] & 1u << (i % 8))
             return fail_corrupt(verifier, page_state->head.number, "entries overlap");
@@ -269,12 +273,14 @@ check_value(struct verifier *verifier, const struct page_state *page_state, cons
         memcpy(&first, value, sizeof first);
         return check_overflow(verifier, first, n);
     }
+
     if (node->flags == NODE_TREE && page_state->sub_trees && n == sizeof(struct tree)) {
         struct tree tree;
         struct verifier sub = *verifier;
         memcpy(&tree, value, sizeof tree);
         return check_tree(&sub, &tree, false);
     }
+
     if (node->flags != 0)
         return fail_corrupt(verifier, page_state->head.number, "unknown entry type");
     return verifier->is_free_tree ? check_free_list(verifier, page_state->head.number, value, n)
@@ -304,10 +310,12 @@ check_leaf(struct verifier *verifier, struct page_state *page_state, size_t coun
         size_t at;
         if (read_node(verifier, page_state, i, &node, &at) < 0)
             return fail_corrupt(verifier, page_state->head.number, "entry out of bounds");
+
         uint64_t n = (uint64_t)node.high << 16 | node.low;
         size_t inside = node.flags & NODE_BIG ? sizeof(uint64_t) : n;
         if (n > INT32_MAX)
             return fail_corrupt(verifier, page_state->head.number, "invalid value length");
+
         int rc = mark_bytes(verifier, page_state, at, NODE_HEAD_BYTES + node.key_bytes + inside);
         struct key key = {page_state->page + at + NODE_HEAD_BYTES, node.key_bytes};
         if (rc == 0)
@@ -327,11 +335,15 @@ check_branch(struct verifier *verifier, struct page_state *page_state, size_t co
 {
     struct key low = {0}; /* the key of the first entry is ignored */
     uint64_t child = 0;
+    /* The upper bound of a child is the key of the next entry. So step i reads entry i, and checks
+     * the child of entry i - 1. One more step checks the last child against this page's own
+     * bound. */
     for (size_t i = 0; i <= count; i++) {
         struct node node = {0};
         struct key key = page_state->high;
         size_t at = 0;
         int rc = 0;
+
         if (i < count && read_node(verifier, page_state, i, &node, &at) < 0)
             return fail_corrupt(verifier, page_state->head.number, "entry out of bounds");
         if (i < count)
@@ -340,10 +352,12 @@ check_branch(struct verifier *verifier, struct page_state *page_state, size_t co
             key = (struct key){page_state->page + at + NODE_HEAD_BYTES, node.key_bytes};
             rc = check_order(verifier, page_state, &key, &low);
         }
+
         if (rc == 0 && i > 0)
             rc = check_page(verifier, child, page_state, low.at ? &low : &page_state->low, &key);
         if (rc < 0)
             return rc;
+
         if (i > 0)
             low = key;
         child = (uint64_t)node.flags << 32 | (uint64_t)node.high << 16 | (uint64_t)node.low;
@@ -374,10 +388,12 @@ check_page_content(struct verifier *verifier, struct page_state *page_state, uin
         rc = read_page(verifier, number, page_state->page);
     if (rc < 0)
         return rc;
+
     memcpy(&page_state->head, page_state->page, sizeof page_state->head);
     rc = check_head(verifier, page_state, number);
     if (rc < 0)
         return rc;
+
     size_t count = (size_t)(page_state->head.lower - PAGE_HEAD_BYTES) / 2;
     if (page_state->head.flags == PAGE_LEAF) {
         verifier->walked_leaves++;
@@ -387,6 +403,7 @@ check_page_content(struct verifier *verifier, struct page_state *page_state, uin
         verifier->walked_branches++;
         rc = check_branch(verifier, page_state, count);
     }
+
     if (rc == 0 && page_state->used_bytes != (size_t)verifier->page_bytes - page_state->head.upper)
         return fail_corrupt(verifier, number, "space not accounted for by any entry");
     return rc;
@@ -405,6 +422,7 @@ check_page(struct verifier *verifier, uint64_t number, const struct page_state *
     page_state->sub_trees = parent->sub_trees;
     page_state->low = *low;
     page_state->high = *high;
+
     int rc = check_page_content(verifier, page_state, number);
     free(page_state);
     return rc;
@@ -419,6 +437,7 @@ check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
         return fail_corrupt(verifier, tree->root, "unknown tree type");
     if (tree->depth > DEPTH_MAX || (tree->depth == 0) != (tree->root == NO_PAGE))
         return fail_corrupt(verifier, tree->root, "invalid tree depth");
+
     if (tree->depth > 0) {
         static const struct key none;
         struct page_state parent = {.depth = tree->depth + 1, .sub_trees = sub_trees};
@@ -426,6 +445,7 @@ check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
         if (rc < 0)
             return rc;
     }
+
     if (verifier->walked_branches != tree->branch_pages ||
         verifier->walked_leaves != tree->leaf_pages ||
         verifier->walked_overflows != tree->overflow_pages ||
@@ -444,6 +464,7 @@ read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
         int rc = read_page(verifier, i, page);
         if (rc < 0)
             return rc;
+
         memcpy(&both[i], page, sizeof both[i]);
         if (both[i].head.number != i || both[i].head.flags != PAGE_LMDB_META ||
             both[i].magic != LMDB_MAGIC)
@@ -453,12 +474,15 @@ read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
                 "%s has LMDB format version %" PRIu32 ", but this busd reads version %" PRIu32
                 "; start the busd that wrote it",
                 verifier->path, both[i].version, LMDB_DATA_VERSION);
+
+        /* The first page is read with the smallest size, and gives the position of the second. */
         uint32_t bytes = both[i].free_pages.page_bytes;
         if (bytes < PAGE_BYTES_MIN || bytes > PAGE_BYTES_MAX || (bytes & (bytes - 1)) != 0 ||
             (i == 1 && bytes != verifier->page_bytes))
             return fail_corrupt(verifier, i, "invalid page size");
         verifier->page_bytes = bytes;
     }
+
     /* Transactions alternate between the two pages, and LMDB selects one by the id's parity. */
     if (both[0].transaction % 2 != 0 || (both[1].transaction % 2 != 1 && both[1].transaction != 0))
         return fail_corrupt(verifier, 0, "transaction id belongs to the other meta page");
@@ -476,10 +500,14 @@ check_content(struct verifier *verifier, off_t file_bytes)
     if (meta_page.last_page < 1 ||
         meta_page.last_page >= (uint64_t)file_bytes / verifier->page_bytes)
         return fail_corrupt(verifier, meta_page.last_page, "the file is truncated");
+
     verifier->pages = meta_page.last_page + 1;
     verifier->seen = calloc(verifier->pages / 8 + 1, 1);
     if (!verifier->seen)
         return err_no_memory();
+
+    /* The values of the main tree are the tables. Both trees share `seen`, so a page that is both
+     * in use and free is detected. */
     rc = check_tree(verifier, &meta_page.main, true);
     verifier->is_free_tree = true;
     if (rc == 0)
@@ -496,6 +524,7 @@ lmdb_verify(const char *path)
     verifier.fd = open(path, O_RDONLY | O_CLOEXEC);
     if (verifier.fd < 0)
         return errno == ENOENT ? VERIFY_NO_FILE : err_sys(errno, "cannot open %s", path);
+
     int rc = VERIFY_NO_FILE;
     if (fstat(verifier.fd, &st) < 0)
         rc = err_sys(errno, "cannot stat %s", path);

@@ -14,8 +14,10 @@ static struct sigaction previous;
 static void
 on_sigbus(int number, siginfo_t *info, void *context)
 {
+    /* A positive code means a fault of this thread, and not a signal that a process has sent. */
     if (target && info->si_code > 0)
         siglongjmp(*target, 1);
+
     if (previous.sa_handler == SIG_DFL || previous.sa_handler == SIG_IGN) {
         signal(number, SIG_DFL);
         raise(number);
@@ -40,6 +42,7 @@ map_fault_try(void (*function)(void *context), void *context)
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     sigjmp_buf here;
     pthread_once(&once, install_handler);
+
     /* Saving the signal mask would take a system call each time. */
     if (sigsetjmp(here, 0) == 0) {
         target = &here;
@@ -47,6 +50,8 @@ map_fault_try(void (*function)(void *context), void *context)
         target = NULL;
         return true;
     }
+
+    /* The jump out of the handler has left SIGBUS blocked. */
     target = NULL;
     sigset_t blocked;
     sigemptyset(&blocked);

@@ -99,6 +99,7 @@ get_identity(struct metastore *metastore, MDB_txn *txn, struct metastore_identit
     int rc = env_get(&metastore->env, txn, TABLE_IDENTITY, &entry);
     if (rc != ENV_FOUND)
         return rc;
+
     const uint8_t *bytes = entry.value;
     if (entry.value_bytes > 0 && bytes[0] > IDENTITY_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
@@ -108,6 +109,7 @@ get_identity(struct metastore *metastore, MDB_txn *txn, struct metastore_identit
     if (entry.value_bytes != IDENTITY_BYTES)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the node identity is corrupt",
             metastore->env.dir);
+
     identity->node_id = bytes_get_i32(bytes + 1);
     memcpy(identity->instance_id, bytes + 5, 16);
     memcpy(identity->cluster_id, bytes + 21, METASTORE_CLUSTER_ID_BYTES);
@@ -151,6 +153,7 @@ check_no_logs(const struct metastore *metastore)
     DIR *topics = opendir(path);
     if (!topics)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open directory %s", path);
+
     const struct dirent *entry = readdir(topics);
     while (entry && !strchr(entry->d_name, '-')) /* look for <topic>-<partition> */
         entry = readdir(topics);
@@ -173,6 +176,7 @@ initialize_env(struct metastore *metastore, MDB_txn *txn, int32_t node_id)
         rc = backup_restore(metastore, txn);
     if (rc != BACKUP_NONE)
         return backup_hint(metastore, rc);
+
     rc = check_no_logs(metastore);
     if (rc == 0)
         rc = make_identity(metastore, node_id);
@@ -213,6 +217,7 @@ metastore_open(const struct metastore_options *options, struct metastore **metas
     *metastore = NULL;
     if (strlen(options->dir) > DIR_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", options->dir);
+
     struct metastore *m = calloc(1, sizeof *m);
     if (!m)
         return err_no_memory();
@@ -223,6 +228,7 @@ metastore_open(const struct metastore_options *options, struct metastore **metas
     m->env.hint =
         "stop busd, move the file away and restart to restore the metadata from its backup";
     pthread_mutex_init(&m->backup_mutex, NULL);
+
     int rc = open_all(m, options->node_id);
     if (rc < 0) {
         env_close(&m->env);
@@ -230,6 +236,7 @@ metastore_open(const struct metastore_options *options, struct metastore **metas
         free(m);
         return rc;
     }
+
     /* If the last run was killed, the backup may be stale. Relaxed: no other thread has the pointer
      * yet. */
     atomic_store_explicit(&m->backup_due, true, memory_order_relaxed);
@@ -259,6 +266,7 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
     int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
+
     if (change->replaces_all)
         rc = env_clear(&metastore->env, txn, TABLE_STATE);
     for (size_t i = 0; rc == 0 && i < change->entry_count; i++) {
@@ -271,6 +279,7 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
     if (rc == 0 && change->identity)
         rc = metastore_put_identity(metastore, txn, change->identity);
     rc = env_end(&metastore->env, txn, rc);
+
     if (rc == 0 && change->identity)
         metastore->identity = *change->identity;
     /* Release: pairs with the exchange in metastore_backup(), which then sees the commit. */
@@ -315,6 +324,7 @@ metastore_checkpoint_load(
     int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
+
     uint8_t key[CHECKPOINT_KEY_BYTES];
     checkpoint_key(key, topic_id, partition);
     struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
@@ -343,6 +353,7 @@ metastore_checkpoints_save(
     int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
+
     for (size_t i = 0; rc == 0 && i < count; i++) {
         uint8_t key[CHECKPOINT_KEY_BYTES];
         checkpoint_key(key, checkpoints[i].topic_id, checkpoints[i].partition);

@@ -23,6 +23,7 @@ delete_checkpoints(struct env_call *call)
     int rc = env_open_cursor(call, &cursor);
     if (rc != 0)
         return rc;
+
     rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
     while (rc == 0 && key.mv_size > TOPIC_ID_BYTES &&
            memcmp(key.mv_data, call->key.mv_data, TOPIC_ID_BYTES) == 0) {
@@ -31,6 +32,7 @@ delete_checkpoints(struct env_call *call)
         if (rc == 0)
             rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT);
     }
+
     mdb_cursor_close(cursor);
     return rc == MDB_NOTFOUND ? 0 : rc;
 }
@@ -43,6 +45,7 @@ metastore_finish_deletion(struct metastore *metastore, const uint8_t topic_id[TO
     int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
+
     struct env_call call = {&metastore->env, txn, TABLE_CHECKPOINTS,
         .key = {TOPIC_ID_BYTES, (void *)(uintptr_t)topic_id}};
     rc = env_call(delete_checkpoints, &call);

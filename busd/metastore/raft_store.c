@@ -39,7 +39,10 @@ owner_entry(const struct raft_store *store, uint8_t value[OWNER_BYTES])
     return (struct metastore_entry){"owner", value, 5, OWNER_BYTES};
 }
 
-/** The directories of a new store are flushed first, so a store that has an owner is durable. */
+/**
+ * Sets is_foreign, or records the owner of a new store. The directories of a new store are flushed
+ * first, so a store that has an owner is durable.
+ */
 static int
 check_owner(struct raft_store *store, MDB_txn *txn)
 {
@@ -51,6 +54,7 @@ check_owner(struct raft_store *store, MDB_txn *txn)
             found.value_bytes != OWNER_BYTES || memcmp(found.value, value, OWNER_BYTES) != 0;
     if (rc != ENV_NONE)
         return rc;
+
     rc = file_sync_dir(store->env.dir);
     if (rc == 0)
         rc = file_sync_dir(store->metastore->data_dir);
@@ -69,6 +73,7 @@ raft_store_open(const struct metastore *metastore, struct raft_store **store)
         .table_count = RAFT_TABLES,
         .hint = hint};
     snprintf(s->env.dir, sizeof s->env.dir, "%.*sraft", DIR_BYTES_MAX - 4, metastore->data_dir);
+
     MDB_txn *txn;
     int rc = env_open(&s->env, &txn);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
@@ -109,6 +114,7 @@ raft_store_reset(struct raft_store *store)
     int rc = raft_store_begin(store);
     if (rc < 0)
         return rc;
+
     rc = env_clear(&store->env, store->txn, LOG_TABLE);
     if (rc == 0)
         rc = env_put(&store->env, store->txn, OWNER_TABLE, &owner);
@@ -123,6 +129,7 @@ raft_store_read(struct raft_store *store, int64_t key, struct buf *value)
     uint8_t key_bytes[8];
     bytes_put_i64(key_bytes, key);
     struct metastore_entry entry = {.key = key_bytes, .key_bytes = sizeof key_bytes};
+
     MDB_txn *txn;
     int rc = env_begin(&store->env, false, &txn);
     if (rc < 0)
@@ -131,6 +138,7 @@ raft_store_read(struct raft_store *store, int64_t key, struct buf *value)
     if (rc == ENV_FOUND)
         buf_put(value, entry.value, entry.value_bytes);
     env_end_read(&store->env, txn);
+
     if (rc == ENV_FOUND && buf_failed(value))
         return err_no_memory();
     return rc == ENV_NONE ? RAFT_STORE_NONE : rc;
