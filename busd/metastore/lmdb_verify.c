@@ -25,6 +25,7 @@ enum {
     NODE_HEAD_BYTES = 8,
     DEPTH_MAX = 24, /* LMDB's cursor stack holds 32 */
     KEY_BYTES_MAX = 511,
+    UNWRITTEN_PAGES_MAX = 1 << 17, /* LMDB's limit on the dirty pages of a transaction */
 
     PAGE_BRANCH = 0x01,
     PAGE_LEAF = 0x02,
@@ -98,7 +99,9 @@ read_page(const struct verifier *verifier, uint64_t number, uint8_t page[PAGE_BY
         pread(verifier->fd, page, verifier->page_bytes, (off_t)(number * verifier->page_bytes));
     if (got < 0)
         return err_sys(errno, "cannot read %s", verifier->path);
-    return got == (ssize_t)verifier->page_bytes ? 0 : fail_corrupt(verifier, number, "missing");
+    return got == (ssize_t)verifier->page_bytes
+               ? 0
+               : fail_corrupt(verifier, number, "the file is truncated");
 }
 
 /** Marks a page as in use. Fails if it is out of range or already marked. */
@@ -183,6 +186,8 @@ check_overflow(struct verifier *verifier, uint64_t first, uint64_t n)
         return fail_corrupt(verifier, first, "overflow page header does not match its entry");
 
     rc = mark_pages(verifier, first, head.overflow_pages);
+    if (rc == 0) /* the file must not end within the value */
+        rc = read_page(verifier, first + head.overflow_pages - 1, page);
     if (rc < 0)
         return rc;
     verifier->walked_overflows += head.overflow_pages;
@@ -497,8 +502,11 @@ check_content(struct verifier *verifier, off_t file_bytes)
     int rc = read_meta_page(verifier, &meta_page);
     if (rc < 0)
         return rc;
-    if (meta_page.last_page < 1 ||
-        meta_page.last_page >= (uint64_t)file_bytes / verifier->page_bytes)
+
+    /* LMDB does not write a page that one transaction has both allocated and freed. After many
+     * deletions, a sound file can therefore end before its last page. */
+    uint64_t file_pages = (uint64_t)file_bytes / verifier->page_bytes;
+    if (meta_page.last_page < 1 || meta_page.last_page >= file_pages + UNWRITTEN_PAGES_MAX)
         return fail_corrupt(verifier, meta_page.last_page, "the file is truncated");
 
     verifier->pages = meta_page.last_page + 1;
@@ -512,6 +520,13 @@ check_content(struct verifier *verifier, off_t file_bytes)
     verifier->is_free_tree = true;
     if (rc == 0)
         rc = check_tree(verifier, &meta_page.free_pages, false);
+
+    /* Each page in use was found in the file, so a marked page past its end is a free one. */
+    for (uint64_t number = file_pages; rc == 0 && number < verifier->pages; number++) {
+        if (!(verifier->seen[number / 8] & 1u << (number % 8)))
+            rc = fail_corrupt(verifier, number, "the file is truncated");
+    }
+
     free(verifier->seen);
     return rc;
 }

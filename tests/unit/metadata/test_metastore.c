@@ -6,6 +6,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/math.h"
+#include "metastore/env.h"
 #include "unit/unit.h"
 
 #include <errno.h>
@@ -510,6 +511,56 @@ test_long_dir(void)
     nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
 
+/** Puts or deletes `count` keys in one transaction, in a scattered order. */
+static void
+change_keys(MDB_env *env, int count, bool deletes)
+{
+    MDB_txn *txn;
+    MDB_dbi table;
+    CU_ASSERT_EQUAL_FATAL(mdb_txn_begin(env, NULL, 0, &txn), 0);
+    CU_ASSERT_EQUAL_FATAL(mdb_dbi_open(txn, "table", MDB_CREATE, &table), 0);
+
+    for (int i = 0; i < count; i++) {
+        char name[16], zeros[100] = {0};
+        snprintf(name, sizeof name, "%08d", i * 7919 % count);
+        MDB_val key = {8, name}, value = {sizeof zeros, zeros};
+        int rc = deletes ? mdb_del(txn, table, &key, NULL) : mdb_put(txn, table, &key, &value, 0);
+        CU_ASSERT_EQUAL(rc, 0);
+    }
+    CU_ASSERT_EQUAL(mdb_txn_commit(txn), 0);
+}
+
+static void
+test_unwritten_last_pages(void)
+{
+    MDB_env *env;
+    MDB_envinfo info;
+    MDB_stat stats;
+    make_dir();
+    CU_ASSERT_EQUAL_FATAL(mdb_env_create(&env), 0);
+    CU_ASSERT_EQUAL(mdb_env_set_maxdbs(env, 1), 0);
+    CU_ASSERT_EQUAL(mdb_env_set_mapsize(env, 16 << 20), 0);
+    CU_ASSERT_EQUAL_FATAL(mdb_env_open(env, dir, MDB_NOSYNC | MDB_NOLOCK, 0600), 0);
+    mdb_env_stat(env, &stats);
+    int keys = 250 * (int)(stats.ms_psize / 4096);
+
+    change_keys(env, keys, false);
+    change_keys(env, 1, false);
+    change_keys(env, 1, false);
+    change_keys(env, keys, true);
+    mdb_env_info(env, &info);
+    mdb_env_close(env);
+
+    struct stat file;
+    CU_ASSERT_EQUAL_FATAL(stat(path_of("data.mdb"), &file), 0);
+    CU_ASSERT((size_t)file.st_size / stats.ms_psize <= info.me_last_pgno);
+    CU_ASSERT_EQUAL(lmdb_verify(path_of("data.mdb")), 0);
+
+    CU_ASSERT_EQUAL(truncate(path_of("data.mdb"), 3 * stats.ms_psize), 0);
+    CU_ASSERT_EQUAL(lmdb_verify(path_of("data.mdb")), -BUS_ERR_CORRUPT_MESSAGE);
+    remove_dir();
+}
+
 static const struct unit_case cases[] = {
     {"commits update the entries, and persist", test_entries},
     {"the identity is generated only once", test_identity},
@@ -526,6 +577,7 @@ static const struct unit_case cases[] = {
     {"a file with 16 KiB pages is accepted", test_large_pages},
     {"logs without metadata are detected when meta is a symlink", test_linked_dir},
     {"recovery instructions are complete even for a long path", test_long_dir},
+    {"a file that lacks only free pages is sound", test_unwritten_last_pages},
     {NULL, NULL},
 };
 
