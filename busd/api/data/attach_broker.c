@@ -18,11 +18,13 @@ handle_attach_broker(struct api_request *r)
     int fd = replication_broker_page_fd(r->api->deps.replication);
     if (fd >= 0 && (fd = fcntl(fd, F_DUPFD_CLOEXEC, 3)) < 0)
         fd = err_sys(errno, "cannot duplicate the descriptor of the broker page");
+
     if (fd >= 0) {
         request_add_fd(r, fd);
         out->clock_ms = clock_mono_ms();
         return HANDLED_DONE;
     }
+
     out->error_code = request_error_code(r, fd);
     out->error_message = request_error_text(r);
     return HANDLED_DONE;

@@ -34,11 +34,13 @@ has_same_bytes(const struct bytes *batch, const struct batch_header *stored)
     int added = stored->attributes & (BATCH_ATTR_LOG_APPEND | BATCH_ATTR_OFFSET_CHECK);
     if (added == 0)
         return bytes_get_u32(batch->data + BATCH_AT_CRC) == stored->crc;
+
     memcpy(head, batch->data, sizeof head);
     bytes_put_u16(
         head + BATCH_AT_ATTRIBUTES, (uint16_t)(bytes_get_u16(head + BATCH_AT_ATTRIBUTES) | added));
     if (added & BATCH_ATTR_LOG_APPEND)
         bytes_put_i64(head + BATCH_AT_MAX_TIMESTAMP, stored->max_timestamp);
+
     uint32_t crc = crc32c(head + BATCH_AT_ATTRIBUTES, sizeof head - BATCH_AT_ATTRIBUTES);
     return crc32c_extend(crc, batch->data + sizeof head, (size_t)batch->len - sizeof head) ==
            stored->crc;
@@ -62,6 +64,7 @@ hash_records(const uint8_t *batch, size_t size, uint32_t *hash)
     if (size > PRODUCE_INLINE_BYTES_MAX || batch_header_read(batch, size, &header) != BATCH_OK ||
         (batch_codec(&header) != CODEC_NONE && size > PRODUCE_INLINE_COMPRESSED_BYTES_MAX))
         return false;
+
     struct buf scratch = {0};
     struct batch_iter it;
     struct record record;
@@ -71,6 +74,7 @@ hash_records(const uint8_t *batch, size_t size, uint32_t *hash)
         *hash = hash_field(*hash, record.key, record.key_bytes);
         *hash = hash_field(*hash, record.value, record.value_bytes);
     }
+
     buf_fini(&scratch);
     return rc == 0;
 }
@@ -93,6 +97,8 @@ int
 duplicate_check(const struct api_request *r, struct log *log, const struct bytes *batch,
     int64_t original_offset)
 {
+    /* Read the original. It can be compared only if it is still there, and compaction has neither
+     * removed records from it nor given it a delete horizon. */
     struct batch_header stored = {.base_offset = -1};
     const struct log_read_options options = {.offset = original_offset,
         .max_bytes = 1,
@@ -104,6 +110,7 @@ duplicate_check(const struct api_request *r, struct log *log, const struct bytes
     bool is_whole = log_read(log, &options, &slice) == 0 && stored.base_offset == original_offset &&
                     stored.count > stored.last_offset_delta &&
                     !(stored.attributes & BATCH_ATTR_DELETE_HORIZON);
+
     bool differs = is_whole && !has_same_bytes(batch, &stored);
     int rc = PRODUCER_STATE_DUPLICATE;
     if (differs && r->session->library == CLIENT_LIBBUS) {
@@ -120,6 +127,7 @@ duplicate_check(const struct api_request *r, struct log *log, const struct bytes
             log_options(log)->topic, log_options(log)->partition, r->session->name,
             original_offset);
     }
+
     log_slice_release(&slice);
     return rc;
 }

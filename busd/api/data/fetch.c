@@ -8,6 +8,18 @@
  * each idle partition: one that was read to its end, and whose log has not woken the request since.
  * Its entry in the response stays as it was. No log announces a revoked right or a new leader
  * epoch, so every FETCH_RECHECK_MS, and when the request expires, an attempt skips nothing.
+ *
+ * After an attempt, read_or_park() does one of three things:
+ *
+ *   confirm   An offset is out of range, but this broker may no longer be the leader. The attempt
+ *             is repeated until the leadership is confirmed or denied.
+ *   respond   There are enough records, a partition has failed or was redirected, or max_wait_ms
+ *             has passed.
+ *   wait      The request is parked until a log wakes it, or until it is time to poll. If its
+ *             attempts have been expensive, the next one is delayed further (the backoff).
+ *
+ * A request holds no slices between two attempts, and each time slice checks the right to a topic
+ * before it reads that topic. See docs/design/requests.md.
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
@@ -132,6 +144,10 @@ add_aborted(void *context, const struct aborted_txn *txn)
     buf_put(context, &entry, sizeof entry);
 }
 
+/**
+ * Reads one partition within the limits that remain for this attempt, and charges the slice to
+ * those limits. `end_offset` may be NULL. Returns 0, or an error after releasing the slice.
+ */
 static int
 read_records(struct api_request *r, const struct cached_log *log,
     const struct fetch_request_topic_partition *requested, const int64_t *end_offset,
@@ -152,7 +168,9 @@ read_records(struct api_request *r, const struct cached_log *log,
         .context = &f->aborted,
     };
     int rc = read_slice(log->log, r->session->listener_kind == API_LISTENER_UNIX, &options, slice);
-    /* Clients retry after this error, but pass CORRUPT_MESSAGE on to the application. */
+
+    /* Clients pass CORRUPT_MESSAGE on to the application. While another replica may still supply
+     * the batch, return an error that they retry instead. */
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, requested->fetch_offset))
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
     if (rc >= 0)
@@ -161,11 +179,13 @@ read_records(struct api_request *r, const struct cached_log *log,
         log_slice_release(slice);
         return rc;
     }
+
     f->more = f->more || slice->has_more;
     /* Empty batches do not count towards min_bytes, unless they hold up the records after them. */
     if (slice->has_records || (slice->is_loss && slice->has_more))
         f->bytes += slice->bytes;
     f->left -= slice->bytes < f->left ? slice->bytes : f->left;
+
     /* Each slice keeps a file open until it is sent, so end the response as if it were full. */
     if (slice->has_records && files_are_scarce(slice->fd)) {
         f->left = 0;
@@ -187,13 +207,20 @@ read_durable_records(struct api_request *r, struct cached_log *log,
     int rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
+
+    /* No flush is needed yet if durable records remain to be read, or if nothing that the client
+     * could otherwise see was withheld. */
     int64_t end_offset = replica_durable_end(log, &bounds);
     rc = read_records(r, log, requested, &end_offset, slice);
     if (rc < 0 || slice->has_more ||
         bounds.stable_offset <= max_i64(end_offset, requested->fetch_offset))
         return rc;
+
     if (bounds.state == SHM_STATE_OPEN) {
         f->awaits_flush = true;
+
+        /* A consumer with min_bytes above 1 has chosen batches over latency, so it may cause
+         * flushes less often. */
         const struct fetch_request *request = r->message;
         enum read_urgency urgency = request->min_bytes > 1 ? READ_PATIENT : READ_URGENT;
         read_wait_hasten(r->api->deps.calls, log, bounds.stable_offset, urgency, request_now_ms(r));
@@ -213,18 +240,22 @@ check_divergence(struct api_request *r, const struct cached_log *log,
     struct log_epoch_end end;
     if (requested->last_fetched_epoch < 0)
         return 0;
+
     int rc = log_find_epoch_end(log->log, requested->last_fetched_epoch, &end);
     if (rc < 0)
         return rc;
     if (end.leader_epoch == requested->last_fetched_epoch &&
         end.end_offset >= requested->fetch_offset)
         return 0;
-    if ((rc = replica_check_leader(log)) < 0) /* a follower may only be behind */
+
+    /* A follower may merely lag, so only the leader can conclude that records were truncated. */
+    if ((rc = replica_check_leader(log)) < 0)
         return rc;
     if (end.leader_epoch < 0)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the last fetched leader epoch %d of the request is unknown",
             requested->last_fetched_epoch);
+
     out->diverging_epoch =
         wire_array(&fetch_response_topic_partition_diverging_epoch_schema, &r->arena, 1);
     if (!out->diverging_epoch)
@@ -250,6 +281,7 @@ select_read_replica(const struct api_request *r, const struct cached_log *log, i
     const struct node_info *follower =
         has_rack(r) ? replica_find_follower(log, request->rack_id, offset) : NULL;
     struct broker_address address;
+
     if (!follower || follower->fault != FAULT_NONE)
         return -1;
     placement_locate(r->api, r->session, follower, &address);
@@ -257,9 +289,9 @@ select_read_replica(const struct api_request *r, const struct cached_log *log, i
 }
 
 /**
- * As in Kafka, a follower also serves consumers without a rack. librdkafka 2.0 depends on that: if
- * the leader in its metadata changes and at once changes back, it keeps fetching from the other
- * broker.
+ * Gets the log from which this broker may serve a partition. As in Kafka, a follower also serves
+ * consumers without a rack. librdkafka 2.0 depends on that: if the leader in its metadata changes
+ * and at once changes back, it keeps fetching from the other broker.
  */
 static int
 find_log(struct api_request *r, const struct topic_image *topic,
@@ -270,6 +302,9 @@ find_log(struct api_request *r, const struct topic_image *topic,
         rc = request_get_readable_log(r, topic, requested->partition, log);
     else
         rc = request_get_log(r, topic, requested->partition, log);
+
+    /* A client with a rack stays with its follower. A follower without a lease may be out of sync
+     * without knowing it, so it sends the client back to the leader. */
     if (rc == 0 && has_rack(r))
         rc = replica_check_follower_lease(*log);
     if (rc == 0)
@@ -278,9 +313,10 @@ find_log(struct api_request *r, const struct topic_image *topic,
 }
 
 /**
- * Returns the error for an offset that is out of range, which makes the client reset its position.
- * A client that sends no leader epoch (KIP-320) may have read that far from a newer leader. A
- * follower cannot tell, because it lags.
+ * Returns the error for an offset that is outside the log. OFFSET_OUT_OF_RANGE makes the client
+ * reset its position, so it must be certain. A follower cannot be certain, because it lags. A
+ * client that sends no leader epoch (KIP-320) may have read that far from a newer leader, so the
+ * response then waits until this broker's leadership is confirmed.
  */
 static int
 check_out_of_range(struct api_request *r, const struct cached_log *log,
@@ -294,6 +330,7 @@ check_out_of_range(struct api_request *r, const struct cached_log *log,
     return rc < 0 ? rc : -BUS_ERR_OFFSET_OUT_OF_RANGE;
 }
 
+/** Reads or redirects one authorized partition, and fills in its offsets. Returns 0 or an error. */
 static int
 read_partition(struct api_request *r, const struct topic_image *topic,
     const struct fetch_request_topic_partition *requested, struct log_slice *slice,
@@ -303,11 +340,14 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     struct fetch *f = r->state;
     struct cached_log *log;
     struct log_bounds bounds;
+
     int rc = find_log(r, topic, requested, &log);
     if (rc == 0 && f->isolation == LOG_READ_STABLE)
         rc = replica_check_follower_txns(log);
     if (rc == 0)
         rc = check_divergence(r, log, requested, out);
+
+    /* A client that must first truncate its position, or go to a follower, gets no records. */
     if (rc == 0 && !out->diverging_epoch)
         out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
     bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
@@ -318,12 +358,16 @@ read_partition(struct api_request *r, const struct topic_image *topic,
         if (r->session->listener_kind == API_LISTENER_UNIX)
             out->resume_offset = slice->resume_offset;
     }
+
+    /* Take the bounds after the read, so that the high watermark covers the returned records. */
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return check_out_of_range(r, log, requested);
     if (rc < 0)
         return rc;
+
+    /* Like an error, a redirection ends the wait, so that the client can act on it at once. */
     f->failed = f->failed || is_redirected;
     f->waits[f->read_count].is_at_end =
         !is_redirected && requested->fetch_offset >= bounds.visible_offset;
@@ -345,9 +389,12 @@ read_history(struct api_request *r, const struct fetch_request_topic_partition *
     int rc = metadata_topic_open(r, requested->partition, &history);
     if (rc < 0)
         return rc;
+
+    /* As for any topic, the first records of a response are returned even beyond max_bytes. */
     size_t max = requested->partition_max_bytes > 0 ? (size_t)requested->partition_max_bytes : 0;
     if (f->left > 0 || f->bytes == 0)
         rc = history_read(history, requested->fetch_offset, max < f->left ? max : f->left, slice);
+
     f->bytes += slice->bytes;
     f->left -= slice->bytes < f->left ? slice->bytes : f->left;
     f->more = f->more || slice->bytes > 0;
@@ -365,6 +412,7 @@ is_history(const struct api_request *r, const struct fetch_request_topic *reques
     return metadata_topic_matches(by_id ? NULL : requested->topic, &requested->topic_id);
 }
 
+/** Returns the topic, or NULL with an error in *rc. For __cluster_metadata, returns NULL with 0. */
 static const struct topic_image *
 find_topic(const struct api_request *r, const struct fetch_request_topic *requested, int *rc)
 {
@@ -372,6 +420,7 @@ find_topic(const struct api_request *r, const struct fetch_request_topic *reques
     *rc = 0;
     if (is_history(r, requested))
         return NULL;
+
     const struct topic_image *topic = by_id ? request_find_topic_by_id(r, &requested->topic_id)
                                             : request_find_topic(r, requested->topic);
     if (!topic)
@@ -400,6 +449,7 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
     struct fetch_response *response = r->response;
     int32_t epoch;
     const struct node_info *leader = request_other_leader(r, topic, out->partition_index, &epoch);
+
     if (leader && !response->node_endpoints)
         response->node_endpoints =
             wire_array(&fetch_response_node_endpoint_schema, &r->arena, CLUSTER_NODES_MAX);
@@ -408,11 +458,15 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
             wire_array(&fetch_response_topic_partition_current_leader_schema, &r->arena, 1);
     if (!out->current_leader)
         return;
+
     out->current_leader->leader_id = leader->id;
     out->current_leader->leader_epoch = epoch;
+
     /* After the error alone, librdkafka keeps fetching from a follower for up to five minutes. */
     if (has_rack(r))
         out->preferred_read_replica = leader->id;
+
+    /* The response lists the address of each leader once. */
     for (int32_t i = 0; i < response->node_endpoints_count; i++)
         if (response->node_endpoints[i].node_id == leader->id)
             return;
@@ -512,6 +566,7 @@ begin_attempt(struct api_request *r, int64_t now_ms)
 {
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
+
     release_slices(f);
     f->failed = f->is_unconfirmed = f->awaits_flush = f->more = false;
     f->left = request->max_bytes > 0 ? (size_t)request->max_bytes : 0;
@@ -594,10 +649,12 @@ end_fetch(struct api_request *r)
         log_cache_wait_end(f->waits[i].log);
         partition_limits_release_pin(r->api, r->session);
     }
+
     if (f->slices)
         release_slices(f);
 }
 
+/** Pins the logs of the request, so that they stay open and can wake it while it is parked. */
 static void
 begin_waits(struct api_request *r)
 {
@@ -652,7 +709,8 @@ await_records(struct api_request *r)
 
     if (!f->awaits_flush)
         return watched ? FETCH_RECHECK_MS : FETCH_POLL_MS;
-    /* Nothing announces the end of a direct writer's flush. */
+
+    /* Nothing announces the end of a direct writer's flush, so poll at growing intervals. */
     f->flush_poll_ms = backoff_next(f->flush_poll_ms, 1, FETCH_POLL_MS);
     return f->flush_poll_ms;
 }
@@ -678,12 +736,14 @@ charge_attempt(struct fetch *f, int64_t now_ms)
     f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
 }
 
+/** Runs one time slice of an attempt; see the head of this file. Returns like a handler. */
 static int
 read_or_park(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     int64_t began_ms = request_now_ms(r);
+
     /* Back off: a request that rereads much data and never has enough would monopolize the event
      * loop. */
     r->wake = read_or_park;
@@ -701,6 +761,7 @@ read_or_park(struct api_request *r)
     }
 
     r->bytes = f->bytes;
+    /* See check_out_of_range(). This wait may outlast max_wait_ms. */
     if (f->is_unconfirmed) {
         release_slices(f);
         r->deadline_ms = now_ms + FETCH_CONFIRM_MS;
@@ -708,7 +769,8 @@ read_or_park(struct api_request *r)
     }
 
     /* As in Kafka, min_bytes is capped at max_bytes. Waiting is also pointless if a partition
-     * returned less than it has, as it does at the end of a segment. */
+     * returned less than it has, as it does at the end of a segment. The exception is a read that
+     * ran out of its budget for verification: the next attempt will get further. */
     int32_t min_bytes =
         request->min_bytes < request->max_bytes ? request->min_bytes : request->max_bytes;
     if (min_bytes > FETCH_BYTES_MAX)
@@ -786,12 +848,14 @@ init_fetch(struct api_request *r)
     f->isolation = isolation_of(r, request->isolation_level);
     if (f->isolation < 0)
         return f->isolation;
+
     if (is_from_replica(request))
         return err_set(BUS_ERR_REPLICA_NOT_AVAILABLE,
             "fetching as a replica is not supported: brokers replicate over cluster.listener");
     if (wants_session(request))
         return err_set(BUS_ERR_FETCH_SESSION_ID_NOT_FOUND,
             "unknown fetch session %d: send a full fetch request", request->session_id);
+
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     int64_t wait_ms = request->max_wait_ms > 0 ? request->max_wait_ms : 0;
     f->arrived_ms = request_now_ms(r);
@@ -807,6 +871,7 @@ handle_fetch(struct api_request *r)
     if (!r->state)
         return -BUS_ERR_NO_MEMORY;
     r->end = end_fetch;
+
     int rc = init_fetch(r);
     if (rc < 0 && r->header.api_version < ERROR_FROM_VERSION)
         return rc; /* no error field; an empty response would look valid */

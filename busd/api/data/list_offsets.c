@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ListOffsets: looks up the start and end offsets of partitions, and offsets by timestamp.
+ *
+ * The first pass over the partitions finds the offsets. A lookup by timestamp takes several visits,
+ * and may search a batch on the validator thread. If a Kafka client with read_committed would get
+ * an offset that is not durable, a second pass waits for the flushes; see "records that are read
+ * before their flush" in docs/design/replication.md.
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
@@ -82,18 +87,23 @@ find_time(struct api_request *r, struct log *log, int64_t timestamp, struct time
     struct lookup_job *job = l->job;
     if (!job || !job->lookup)
         return err_no_memory();
+
     const struct list_offsets_request *request = r->message;
     if (request->isolation_level == ISOLATION_READ_COMMITTED)
         time_lookup_set_isolation(job->lookup, LOG_READ_STABLE);
+
+    /* If the last step has left a batch to search, the validator thread does that first. */
     int rc = job->needs_scan ? request_job_run(r, &job->job) : 0;
     if (rc == REQUEST_JOB_PENDING) {
         partition_iter_retry(r, REQUEST_JOB_POLL_MS);
         return LOOKUP_PENDING;
     }
+
     if (rc == 0)
         rc = time_lookup_step(job->lookup, log, found);
     if (rc <= 0)
         return rc;
+
     job->needs_scan = rc == TIME_LOOKUP_NEEDS_SCAN;
     partition_iter_retry(r, 0);
     return LOOKUP_PENDING;
@@ -130,6 +140,7 @@ find_special_offset(
     int rc = log_bounds(log, &bounds);
     if (rc < 0)
         return rc;
+
     int16_t version = r->header.api_version;
     *found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
     if (timestamp == AT_LATEST)
@@ -138,9 +149,11 @@ find_special_offset(
         return find_earliest(log, &bounds, found);
     if (timestamp == AT_MAX_TIMESTAMP && version >= 7)
         return find_time(r, log, TIME_LOOKUP_MAX, found);
+    /* Without tiered storage these offsets do not exist, which the response reports as -1. */
     if ((timestamp == AT_LATEST_TIERED && version >= 9) ||
         (timestamp == AT_EARLIEST_PENDING_UPLOAD && version >= 11))
         return 0;
+
     return err_set(BUS_ERR_UNSUPPORTED_VERSION,
         "ListOffsets version %d does not support the special timestamp %lld", version,
         (long long)timestamp);
@@ -157,8 +170,9 @@ not_available(const struct api_request *r, const struct cached_log *log)
 }
 
 /**
- * Refuses an answer that depends on the high watermark of a new leader, which may still be below
- * the one that its predecessor reported (KIP-207).
+ * Rejects a result that depends on the high watermark of a new leader, which may still be below the
+ * one that its predecessor reported (KIP-207). That includes a timestamp that was not found, since
+ * its record may lie just above the high watermark.
  */
 static int
 check_high_watermark(const struct api_request *r, struct cached_log *log, int64_t timestamp,
@@ -182,6 +196,7 @@ flush_up_to(struct api_request *r, struct cached_log *log, int64_t offset)
     int rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
+
     int64_t end_offset = max_i64(replica_durable_end(log, &bounds), bounds.start_offset);
     if (offset > end_offset)
         read_wait_hasten(r->api->deps.calls, log, offset, READ_PATIENT, request_now_ms(r));
@@ -195,6 +210,7 @@ find_offset(struct api_request *r, const struct topic_image *topic,
     const struct list_offsets_request *request = r->message;
     struct listing *l = r->state;
     struct cached_log *log;
+
     int rc = check_topic_describe(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition_index, &log);
@@ -203,11 +219,15 @@ find_offset(struct api_request *r, const struct topic_image *topic,
             r, topic, requested->partition_index, requested->current_leader_epoch);
     if (rc < 0)
         return rc;
+
     rc = requested->timestamp < 0 ? find_special_offset(r, log->log, requested->timestamp, found)
                                   : find_time(r, log->log, requested->timestamp, found);
+
+    /* Only request the flush here. Setting expires_ms makes the second pass wait for it. */
     if (rc == 0 && isolation_awaits_flush(r, request->isolation_level) &&
         flush_up_to(r, log, found->offset) != found->offset)
         l->expires_ms = request_now_ms(r) + FLUSH_WAIT_MS;
+
     return rc != 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
 }
 
@@ -219,6 +239,7 @@ find_in_history(struct api_request *r, const struct list_offsets_request_topic_p
     int rc = metadata_topic_open(r, requested->partition_index, &history);
     if (rc < 0)
         return rc;
+
     *found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
     if (requested->timestamp == AT_LATEST)
         found->offset = history->end_offset;
@@ -249,6 +270,8 @@ list_old_style(struct api_request *r, const char *name,
 {
     struct list_offsets_request_topic_partition query = *requested;
     struct timestamp_offset exact = *found, start;
+
+    /* If no record is as new as the requested time, the consumer starts at the end. */
     query.timestamp = AT_LATEST;
     int rc = exact.offset < 0 ? find_by_name(r, name, &query, &exact) : 0;
     query.timestamp = AT_EARLIEST;
@@ -256,6 +279,7 @@ list_old_style(struct api_request *r, const char *name,
         rc = find_by_name(r, name, &query, &start);
     if (rc < 0 || requested->max_num_offsets < 1)
         return rc;
+
     int64_t *offsets = arena_array(&r->arena, 2, sizeof *offsets);
     if (!offsets)
         return err_no_memory();
@@ -294,13 +318,16 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     const struct list_offsets_request_topic *requested = &request->topics[topic];
     struct list_offsets_response *out = r->response;
     struct list_offsets_response_topic_partition *entry = &out->topics[topic].partitions[partition];
+
     struct timestamp_offset found;
     int rc = find_by_name(r, requested->name, &requested->partitions[partition], &found);
     if (rc == LOOKUP_PENDING)
         return;
+
     end_lookup(r);
     if (rc == 0 && r->header.api_version == 0)
         rc = list_old_style(r, requested->name, &requested->partitions[partition], &found, entry);
+
     entry->partition_index = requested->partitions[partition].partition_index;
     entry->error_code = request_error_code(r, rc);
     if (rc < 0)
@@ -312,7 +339,7 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
 
 /**
  * Waits until the offset in the response is durable: a consumer that started there would otherwise
- * skip the records that reuse offsets after a power loss. With a slow disk, it starts earlier.
+ * skip the records that reuse offsets after a power loss.
  */
 static void
 await_partition(struct api_request *r, int32_t topic, int32_t partition)
@@ -324,14 +351,19 @@ await_partition(struct api_request *r, int32_t topic, int32_t partition)
     struct cached_log *log;
     if (!image || entry->offset <= 0)
         return;
+
     int rc = request_get_log(r, image, entry->partition_index, &log);
     int64_t offset = rc < 0 ? rc : flush_up_to(r, log, entry->offset);
     if (offset == entry->offset)
         return;
+
     if (offset >= 0 && request_now_ms(r) < l->expires_ms) {
         partition_iter_retry(r, FLUSH_POLL_MS);
         return;
     }
+
+    /* The wait has failed or timed out. After a timeout, respond with the durable end, so that the
+     * consumer starts earlier. A new leader does not know that end until its epoch is committed. */
     if (offset >= 0 && !replica_is_epoch_committed(log))
         offset = not_available(r, log);
     if (offset < 0)
@@ -340,7 +372,9 @@ await_partition(struct api_request *r, int32_t topic, int32_t partition)
     entry->timestamp = -1;
 }
 
-/** The first pass has requested the flushes, so that they run in parallel. */
+/**
+ * Starts the second pass, if needed. The first has requested all flushes, so they run in parallel.
+ */
 static int
 await_flushes(struct api_request *r)
 {
@@ -364,6 +398,7 @@ handle_list_offsets(struct api_request *r)
     r->state = arena_alloc(&r->arena, sizeof(struct listing));
     if (!out->topics || !r->state)
         return -BUS_ERR_NO_MEMORY;
+
     r->end = end_lookup;
     return partition_iter_run(r, &ops, request->topics_count);
 }

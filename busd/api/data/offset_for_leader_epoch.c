@@ -17,9 +17,12 @@ find_end(struct api_request *r, const struct topic_image *topic,
     struct log_epoch_end *end)
 {
     struct cached_log *log;
+
+    /* As in Kafka, ClusterAction replaces Describe on the topic. No ACL overrides access.read. */
     bool acts_as_broker = request_has_cluster_acl(r, ACL_CLUSTER_ACTION) &&
                           authorize_by_settings(r->api, r->session, topic).read;
     int rc = acts_as_broker ? 0 : check_topic_describe(r, topic);
+
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition, &log);
     if (rc == 0)
@@ -56,9 +59,11 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     struct offset_for_leader_epoch_response *out = r->response;
     struct offset_for_leader_epoch_response_topic_partition *entry =
         &out->topics[topic].partitions[partition];
+
     struct log_epoch_end end = {-1, -1};
     int rc = found_topic ? find_end(r, found_topic, &requested->partitions[partition], &end)
                          : request_missing_topic(r, requested->topic);
+
     entry->partition = requested->partitions[partition].partition;
     entry->error_code = request_error_code(r, rc);
     entry->leader_epoch = end.leader_epoch;

@@ -4,6 +4,16 @@
  * Each partition of a request advances independently: it is validated, appended and, with acks=all,
  * committed. The request is parked while any partition waits for the append lock, its admission to
  * a transaction, or its commit.
+ *
+ *   CHECK  -> APPEND   the client is authorized, and the batch is valid
+ *   APPEND -> COMMIT   the batch is in the log, and acks=all or flush.messages requires a wait
+ *   APPEND -> DONE     the batch is in the log, and nothing requires a wait
+ *   COMMIT -> DONE     the batch may be acknowledged
+ *   any    -> DONE     an error; or, after the validation, the timeout
+ *
+ * The sequence number and the transaction of a batch are checked in the same turn of the event loop
+ * as its append. The next request of the connection starts only when no partition is in CHECK or
+ * APPEND, which keeps the batches in order. See docs/design/requests.md and transactions.md.
  */
 #include "api/data/duplicate.h"
 #include "api/data/produce_validate.h"
@@ -93,6 +103,7 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
     struct produce_response *response = r->response;
     int32_t epoch;
     const struct node_info *leader = request_other_leader(r, topic, out->index, &epoch);
+
     if (leader && !response->node_endpoints)
         response->node_endpoints =
             wire_array(&produce_response_node_endpoint_schema, &r->arena, CLUSTER_NODES_MAX);
@@ -101,8 +112,11 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
             wire_array(&produce_response_topic_partition_current_leader_schema, &r->arena, 1);
     if (!out->current_leader)
         return;
+
     out->current_leader->leader_id = leader->id;
     out->current_leader->leader_epoch = epoch;
+
+    /* The response lists the address of each leader once. */
     for (int32_t i = 0; i < response->node_endpoints_count; i++)
         if (response->node_endpoints[i].node_id == leader->id)
             return;
@@ -119,6 +133,7 @@ causes_failover(struct api_request *r, const struct produce_partition *partition
 {
     if (rc != -BUS_ERR_KAFKA_STORAGE_ERROR && rc != -BUS_ERR_PARTITION_OFFLINE)
         return false;
+
     const struct topic_image *topic = request_find_topic(r, partition->topic);
     const struct partition_info *p =
         topic ? image_find_partition(topic, partition->out->index) : NULL;
@@ -132,6 +147,7 @@ awaits_rebuild(struct api_request *r, const struct produce_partition *partition,
 {
     if (rc != -BUS_ERR_PARTITION_OFFLINE || partition->step != PARTITION_APPEND)
         return false;
+
     struct log_faults faults;
     struct cached_log *log =
         log_cache_find(r->api->deps.cache, partition->topic_id.b, partition->out->index);
@@ -159,25 +175,34 @@ expect_retry(struct api_request *r, const struct produce_partition *partition)
             BATCH_OK ||
         header.producer_id < 0)
         return;
+
     struct batch_metadata batch = producer_of(&header);
     rejected_batches_add(r->session, partition->topic, partition->out->index, &batch);
 }
 
+/** Ends a partition with the error `rc`, whose text must be in err_text(). */
 static void
 fail_partition(struct api_request *r, struct produce_partition *partition, int rc)
 {
     struct produce *p = r->state;
     if (is_bad_data(rc))
         request_log_bad_data(r);
+
     partition->out->error_code = request_error_code(r, rc);
     partition->out->error_message = request_error_text(r);
     partition->out->base_offset = -1;
-    /* libbus takes a storage error as final, which it is only for the last replica. */
+
+    /* libbus takes a storage error as final. If another replica will take over, or the log will be
+     * back soon, report an error after which the client looks up the leader and retries. */
     if (causes_failover(r, partition, rc) || awaits_rebuild(r, partition, rc))
         partition->out->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+
+    /* The client will send this batch again, and its later batches must not get ahead of it; see
+     * rejected_batches.h. */
     if (partition->step <= PARTITION_APPEND && !is_bad_data(rc) &&
         bus_err_retriable(partition->out->error_code))
         expect_retry(r, partition);
+
     partition->step = PARTITION_DONE;
     p->failed = true;
     if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
@@ -204,6 +229,9 @@ find_topic(const struct api_request *r, const struct produce_partition *partitio
         *topic = request_find_topic(r, partition->topic);
         return *topic ? 0 : request_missing_topic(r, partition->topic);
     }
+
+    /* The request has an id, which add_topic() has translated to a name when the request arrived.
+     * The later steps need that name, so the client must retry if the id was unknown then. */
     if (metadata_topic_matches(NULL, &partition->topic_id))
         return request_missing_topic(r, METADATA_TOPIC);
     *topic = request_find_topic_by_id(r, &partition->topic_id);
@@ -224,6 +252,9 @@ check_topic(const struct api_request *r, const struct topic_image *topic, int32_
     if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot write to topic %s: it is internal to busd", topic->name);
+
+    /* Only the leader reports too small an ISR. Another broker must return NOT_LEADER_OR_FOLLOWER,
+     * which request_get_log() does next. */
     const struct partition_info *partition = image_find_partition(topic, index);
     if (request->acks == ACKS_ALL && partition &&
         partition->leader == request_cluster(r)->local_node && !image_has_min_isr(topic, partition))
@@ -244,6 +275,7 @@ check_transactional(struct api_request *r, struct produce_partition *partition,
             "a transactional batch needs a transactional id");
     if (request->acks != ACKS_ALL)
         return err_set(BUS_ERR_INVALID_REQUIRED_ACKS, "a transactional batch needs acks=all");
+
     if (!(partition->admission = arena_alloc(&r->arena, sizeof *partition->admission)))
         return -BUS_ERR_NO_MEMORY;
     *partition->admission = (struct txn_question){.partition = {topic->id, partition->out->index},
@@ -263,6 +295,7 @@ check_partition(struct api_request *r, struct produce_partition *partition)
     struct batch_header header;
     struct cached_log *log;
     const struct topic_image *topic = NULL;
+
     int rc = check_request(r->message);
     if (rc == 0)
         rc = find_topic(r, partition, &topic);
@@ -270,6 +303,7 @@ check_partition(struct api_request *r, struct produce_partition *partition)
         rc = check_topic(r, topic, partition->out->index);
     if (rc == 0)
         rc = request_get_log(r, topic, partition->out->index, &log);
+
     if (rc == 0)
         rc = err_prefix(produce_validate(
                             r, topic, &partition->records, &header, partition->out, &p->validation),
@@ -280,6 +314,7 @@ check_partition(struct api_request *r, struct produce_partition *partition)
         rc = check_producer_id(r, header.producer_id);
     if (rc != 0)
         return rc;
+
     partition->step = PARTITION_APPEND;
     partition->topic_id = topic->id;
     partition->flush_messages = settings_int(&topic->settings, TOPIC_FLUSH_MESSAGES);
@@ -301,9 +336,11 @@ check_partitions(struct api_request *r)
         int rc = check_partition(r, partition);
         if (rc == PRODUCE_VALIDATE_PENDING)
             return false;
+
         produce_validate_end(&p->validation);
         if (rc < 0)
             fail_partition(r, partition, rc);
+
         p->checked++;
         if (request_yields(r, since_ms))
             break;
@@ -313,6 +350,9 @@ check_partitions(struct api_request *r)
 
 /* ---- append and commit ---------------------------------------------------------------------- */
 
+/**
+ * Looks the log up again for each step, since the metadata can change while the request is parked.
+ */
 static int
 find_log(struct api_request *r, const struct produce_partition *partition, struct cached_log **log)
 {
@@ -321,7 +361,9 @@ find_log(struct api_request *r, const struct produce_partition *partition, struc
     if (!topic)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "the topic was deleted while the request was in progress");
-    /* A commit can complete during a handover, or be noticed after it. */
+
+    /* A batch can be committed during a handover, or its commit be noticed only afterwards. So an
+     * appended batch keeps its replica's log, even if this broker no longer leads. */
     *log = partition->commit.log;
     if (*log && (*log)->replica)
         return 0;
@@ -343,8 +385,10 @@ check_sequence(struct api_request *r, const struct produce_partition *partition,
                  ? -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER
                  : trackers_check_batch(r->api->deps.trackers, log, batch, original);
     bool has_gap = rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER;
+
     /* When the leader changes, librdkafka can send a batch before it has queued the previous one
-     * for its retry. */
+     * for its retry. So on a replicated partition, it gets the final error only when it sends the
+     * same batch again. */
     enum client_library library = r->session->library;
     bool may_be_early = (library == CLIENT_LIBRDKAFKA || library == CLIENT_MAYBE_LIBRDKAFKA) &&
                         log->replica && relation != REJECTED_FIRST;
@@ -352,10 +396,13 @@ check_sequence(struct api_request *r, const struct produce_partition *partition,
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "topic %s partition %d expects an earlier batch to be sent again first",
             partition->topic, log->partition);
+
     if (has_gap && !replica_is_epoch_committed(log))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "topic %s partition %d has a new leader, whose followers have not caught up yet",
             partition->topic, log->partition);
+
+    /* The result is final, so the rejected batches need not be remembered any longer. */
     if (rc != TRACKER_CATCHING_UP)
         rejected_batches_remove(r->session, partition->topic, log->partition, batch);
     return rc;
@@ -374,8 +421,11 @@ check_transaction(
                    ? err_set(BUS_ERR_INVALID_TXN_STATE,
                          "the producer has an open transaction, but the batch is not transactional")
                    : 0;
+
+    /* With version 2 of transactions (KIP-890), each transaction has a new producer epoch. */
     partition->producer.starts_epoch = !is_open && r->header.api_version >= TXN_V2_FROM_VERSION;
     int rc = txn_participant_admit(&r->api->deps.txns->participant, partition->admission, log);
+
     /* Clients expect no error of a coordinator here, but retry this one, which Kafka sends too. */
     if (rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE)
         return -BUS_ERR_NOT_ENOUGH_REPLICAS;
@@ -415,10 +465,14 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         .offset_count = partition->offsets,
         .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
     struct batch_metadata original;
+
     bool idempotent = partition->producer.producer_id >= 0;
     int rc = idempotent ? check_transaction(r, partition, log) : 0;
     if (rc != 0)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
+
+    /* A duplicate is not appended. Its original may not be committed yet, so the response waits for
+     * that batch instead. */
     rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
     if (rc == PRODUCER_STATE_DUPLICATE && partition->admission)
         rc = check_txn_duplicate(log->log, &original);
@@ -432,13 +486,20 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     }
     if (rc != PRODUCER_STATE_NEW)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
+
+    /* Blocking on the append lock stops the event loop. So the request blocks only until it has met
+     * contention or has been parked (`copied`), and polls from then on. A transactional batch may
+     * have been parked merely for its admission, and keeps its chance to block. */
     rc = commit_wait_append(&partition->commit, log, &batch,
         p->busy || (p->copied && !partition->admission) ? 0 : LOCK_TIMEOUT_MS, result);
-    /* A parked request would delay the RetainRecords after it, which ends the wait. */
+
+    /* A retention lease keeps the log full until its requester sends RetainRecords. That request
+     * would wait on the connection behind this one, so fail instead of parking. */
     if (rc == LOG_APPEND_BUSY && r->session->listener_kind != API_LISTENER_TCP &&
         log_is_blocked_by_lease(log->log))
         return err_set(BUS_ERR_THROTTLING_QUOTA_EXCEEDED,
             "the service's topic is full of unanswered requests or unread replies");
+
     p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc == LOG_APPENDED && idempotent) {
         partition->producer.base_offset = result->base_offset;
@@ -456,6 +517,7 @@ append_partition(struct api_request *r, struct produce_partition *partition)
     struct append_result result;
     struct log_bounds bounds = {0};
     const struct produce_request *request = r->message;
+
     int rc = find_log(r, partition, &log);
     if (rc == 0)
         rc = replica_check_append(log, request->acks == ACKS_ALL);
@@ -463,10 +525,13 @@ append_partition(struct api_request *r, struct produce_partition *partition)
         rc = append_once(r, partition, log, &result);
     if (rc < 0 || rc == LOG_APPEND_BUSY)
         return rc < 0 ? rc : 0;
+
     partition->out->base_offset = result.base_offset;
     partition->out->log_append_time_ms = result.log_append_time_ms;
     if (log_bounds(log->log, &bounds) == 0)
         partition->out->log_start_offset = bounds.start_offset;
+
+    /* flush.messages makes the response wait for a flush even with acks=0 or 1. */
     partition->commit.must_flush =
         partition->commit.end_offset - bounds.durable_offset >= partition->flush_messages;
     partition->step = request->acks == ACKS_ALL || partition->commit.must_flush ? PARTITION_COMMIT
@@ -487,6 +552,7 @@ commit_partition(struct api_request *r, struct produce_partition *partition)
     return rc < 0 ? rc : 0;
 }
 
+/** Takes a validated partition through as many steps as it can go without waiting. */
 static void
 advance_partition(struct api_request *r, struct produce_partition *partition)
 {
@@ -496,6 +562,7 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
         rc = append_partition(r, partition);
     if (rc == 0 && partition->step == PARTITION_COMMIT)
         rc = commit_partition(r, partition);
+
     if (rc == 0 && partition->step != PARTITION_DONE && request_now_ms(r) >= p->expires_ms)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             partition->step == PARTITION_APPEND
@@ -503,6 +570,7 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
                 : "the records were appended, but their flush or replication timed out");
     if (rc < 0)
         fail_partition(r, partition, rc);
+
     if (partition->admission && partition->step != PARTITION_APPEND)
         txn_question_end(partition->admission);
     if (partition->step == PARTITION_DONE)
@@ -521,6 +589,7 @@ finish_produce(struct api_request *r)
         return HANDLED_DONE;
     if (!p->failed)
         return HANDLED_SILENT;
+
     /* With acks=0 there is no response, so closing the connection is the only way to report it. */
     r->can_pipeline = false;
     err_set(BUS_ERR_NETWORK_EXCEPTION, "a batch sent with acks=0 was rejected");
@@ -538,6 +607,7 @@ copy_pending_records(struct api_request *r)
         struct bytes *records = &p->partitions[i].records;
         if (p->partitions[i].step > PARTITION_APPEND || records->len <= 0)
             continue;
+
         uint8_t *copy = arena_alloc(&r->arena, (size_t)records->len);
         if (!copy)
             return -BUS_ERR_NO_MEMORY;
@@ -553,6 +623,7 @@ continue_produce(struct api_request *r)
 {
     struct produce *p = r->state;
     bool more = check_partitions(r);
+
     bool awaits_lock = false;
     bool awaits_commit = false;
     for (size_t i = 0; i < p->checked; i++) {
@@ -561,11 +632,16 @@ continue_produce(struct api_request *r)
         awaits_lock = awaits_lock || p->partitions[i].step == PARTITION_APPEND;
         awaits_commit = awaits_commit || p->partitions[i].step == PARTITION_COMMIT;
     }
+
     if (p->checked == p->count && !awaits_lock && !awaits_commit)
         return finish_produce(r);
+
     int rc = copy_pending_records(r);
     if (rc < 0)
         return rc;
+
+    /* Once all batches are in their logs, the next request cannot overtake them, and may start. A
+     * user with a quota is excepted, because it would get far ahead of that quota. */
     int64_t now_ms = request_now_ms(r);
     r->wake = continue_produce;
     r->can_pipeline = p->checked == p->count && !awaits_lock && !throttle_limits_produce(r);
@@ -593,16 +669,19 @@ add_topic(struct api_request *r, const struct produce_request_topic *requested,
 {
     const struct produce_request *request = r->message;
     struct produce *p = r->state;
+
     out->name = requested->name;
     out->topic_id = requested->topic_id;
     if (r->header.api_version >= TOPIC_IDS_FROM_VERSION &&
         request_copy_topic_name(r, &out->topic_id, &out->name) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     out->partition_responses_count = requested->partition_data_count;
     out->partition_responses = wire_array(&produce_response_topic_partition_schema, &r->arena,
         (size_t)requested->partition_data_count);
     if (!out->partition_responses)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < requested->partition_data_count; i++) {
         struct produce_partition *partition = &p->partitions[p->count++];
         partition->topic = out->name;
@@ -627,12 +706,14 @@ init_partitions(struct api_request *r)
     int rc = check_partition_count(r, count);
     if (rc < 0)
         return rc;
+
     r->state = p;
     if (p)
         p->partitions = arena_array(&r->arena, count, sizeof *p->partitions);
     if (!p || !p->partitions)
         return -BUS_ERR_NO_MEMORY;
     r->end = end_produce;
+
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);
     bool shorter = request->timeout_ms >= 0 && request->timeout_ms < limit_ms;
     p->expires_ms = request_now_ms(r) + (shorter ? request->timeout_ms : limit_ms);
@@ -647,11 +728,13 @@ handle_produce(struct api_request *r)
     int rc = init_partitions(r);
     if (rc < 0)
         return rc;
+
     out->responses_count = request->topic_data_count;
     out->responses =
         wire_array(&produce_response_topic_schema, &r->arena, (size_t)request->topic_data_count);
     if (!out->responses)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topic_data_count && rc == 0; i++)
         rc = add_topic(r, &request->topic_data[i], &out->responses[i]);
     return rc < 0 ? rc : continue_produce(r);

@@ -33,6 +33,7 @@ check_format(const uint8_t *batch, size_t size)
         return err_set(BUS_ERR_INVALID_RECORD,
             "unsupported record batch magic %d: only version 2 is accepted",
             (int8_t)batch[BATCH_AT_MAGIC]);
+
     if (size < BATCH_HEADER_BYTES)
         return 0;
     int codec = bytes_get_u16(batch + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CODEC;
@@ -47,10 +48,12 @@ read_one_batch(const struct bytes *records, struct batch_header *header)
 {
     if (records->len <= 0)
         return err_set(BUS_ERR_INVALID_RECORD, "the request contains no record batch");
+
     size_t size = (size_t)records->len;
     int kind = check_format(records->data, size);
     if (kind < 0)
         return kind;
+
     int rc = batch_header_read(records->data, size, header);
     if (rc < 0)
         return rc;
@@ -84,6 +87,7 @@ check_attributes(const struct api_request *r, const struct batch_header *header)
     if (header->attributes & BATCH_ATTR_LOG_APPEND)
         return err_set(BUS_ERR_INVALID_TIMESTAMP,
             "a producer must not set the timestamp type of a batch to LogAppendTime");
+
     int codec = batch_codec(header);
     if (codec == CODEC_ZSTD && r->header.api_version < ZSTD_FROM_VERSION)
         return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
@@ -116,11 +120,13 @@ policy_of(const struct api_request *r, const struct topic_image *topic)
         .decompressed_max =
             (size_t)settings_int(&request_cluster(r)->settings, BROKER_SOCKET_REQUEST_MAX_BYTES),
     };
+
     int64_t before_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
     int64_t after_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS);
     if (settings_int(s, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME ||
         (before_ms == INT64_MAX && after_ms == INT64_MAX))
         return policy;
+
     struct wall_range now = request_cluster_time(r);
     if (before_ms < INT64_MAX)
         policy.oldest_ms = max_i64(now.earliest_ms, 0) - before_ms;
@@ -165,6 +171,7 @@ collect_validation(
     int rc = request_job_run(r, &c->job);
     if (rc != 0)
         return rc < 0 ? rc : PRODUCE_VALIDATE_PENDING;
+
     rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
     *found = c->found;
     produce_validate_end(validation);
@@ -179,11 +186,13 @@ start_validation(struct api_request *r, const struct bytes *batch,
     struct validation_job *c = malloc(sizeof *c + (size_t)batch->len);
     if (!c)
         return err_no_memory();
+
     c->job = (struct request_job){.job = {.run = run_validation, .free = free_validation}};
     c->policy = *policy;
     c->header = *header;
     c->size = batch->len;
     memcpy(c->batch, batch->data, (size_t)batch->len);
+
     *validation = c;
     return collect_validation(r, validation, found);
 }
@@ -204,17 +213,22 @@ validate_records(struct api_request *r, const struct topic_image *topic, const s
 {
     if (*validation)
         return collect_validation(r, validation, found);
+
     struct record_policy policy = policy_of(r, topic);
     /* A large input can be slow to decompress even if it yields little output. */
     if (batch->len > (batch_codec(header) == CODEC_NONE ? PRODUCE_INLINE_BYTES_MAX
                                                         : PRODUCE_INLINE_COMPRESSED_BYTES_MAX))
         return start_validation(r, batch, header, &policy, found, validation);
+
+    /* The decompressed size is not known in advance. So try inline with a low limit, and repeat the
+     * work on the validator thread if only that limit was exceeded. */
     size_t max = policy.decompressed_max;
     if (max > PRODUCE_INLINE_BYTES_MAX)
         policy.decompressed_max = PRODUCE_INLINE_BYTES_MAX;
     int rc = record_validate(batch, header, &policy, found);
     if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || policy.decompressed_max == max)
         return rc;
+
     policy.decompressed_max = max;
     policy.crc_verified = true; /* decompression starts only after the CRC check */
     return start_validation(r, batch, header, &policy, found, validation);
@@ -228,6 +242,7 @@ add_record_errors(struct api_request *r, const struct record_validation *found,
 {
     if (found->fault_count == 0)
         return 0;
+
     out->record_errors = wire_array(
         &produce_response_topic_partition_record_error_schema, &r->arena, found->fault_count);
     if (!out->record_errors)
@@ -251,6 +266,7 @@ set_max_timestamp(struct api_request *r, struct bytes *records, struct batch_hea
     uint8_t *copy = arena_alloc(&r->arena, size);
     if (!copy)
         return -BUS_ERR_NO_MEMORY;
+
     memcpy(copy, records->data, size);
     bytes_put_i64(copy + BATCH_AT_MAX_TIMESTAMP, max_timestamp);
     batch_seal(copy, size);
@@ -269,6 +285,7 @@ reclassify_corruption(const struct bytes *records, const struct batch_header *he
     bool whole = header->length > 0 && batch_bytes(header) == size;
     if (rc != -BUS_ERR_CORRUPT_MESSAGE || !whole || !batch_crc_ok(records->data, size))
         return rc;
+
     char why[ERR_TEXT_BYTES_MAX];
     err_save(why, sizeof why);
     return err_set(BUS_ERR_INVALID_RECORD, "%s", why);
@@ -288,11 +305,13 @@ produce_validate(struct api_request *r, const struct topic_image *topic, struct 
         rc = check_attributes(r, header);
     if (rc < 0)
         return reclassify_corruption(records, header, rc);
+
     found.fault_count = 0;
     rc = reclassify_corruption(
         records, header, validate_records(r, topic, records, header, &found, validation));
     if (rc < 0 && add_record_errors(r, &found, out) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     if (rc == 0 && found.max_timestamp != header->max_timestamp)
         rc = set_max_timestamp(r, records, header, found.max_timestamp);
     return rc;

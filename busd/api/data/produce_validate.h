@@ -23,14 +23,15 @@ enum {
 struct validation_job;
 
 /**
- * Checks that `records` are one batch that fits the topic; where its largest timestamp is wrong
- * they become a copy with the right one, in the arena. 0 and *header, or the failure that Kafka
- * gives: INVALID_RECORD (with the records concerned in out->record_errors), CORRUPT_MESSAGE,
- * INVALID_TIMESTAMP, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE, UNSUPPORTED_COMPRESSION_TYPE,
- * INVALID_TXN_STATE.
+ * Checks that `records` are one batch that the topic accepts. If its maximum timestamp is wrong,
+ * replaces `records` with a corrected copy in the arena. Returns 0 and sets *header, or returns the
+ * error that Kafka would: INVALID_RECORD (with the invalid records in out->record_errors),
+ * CORRUPT_MESSAGE, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
+ * UNSUPPORTED_COMPRESSION_TYPE or INVALID_TXN_STATE.
  *
- * PRODUCE_VALIDATE_PENDING: it takes long, and another thread does it. The caller asks again with
- * the same `*checking` (NULL at first) when the request is woken, and ends it in any case.
+ * Returns PRODUCE_VALIDATE_PENDING while the validator thread has the batch. The caller repeats the
+ * call with the same `*validation` (NULL at first) when the request is woken, and calls
+ * produce_validate_end() in every case.
  */
 int produce_validate(struct api_request *r, const struct topic_image *topic, struct bytes *records,
     struct batch_header *header, struct produce_response_topic_partition *out,

@@ -17,6 +17,7 @@ fault_of(const struct record_policy *policy, const struct record *record, int *c
     *code = BUS_ERR_INVALID_RECORD;
     if (policy->require_keys && record->key_bytes < 0)
         return "a compacted topic requires a key in every record";
+
     *code = BUS_ERR_INVALID_TIMESTAMP;
     if (record->timestamp >= 0 && record->timestamp < policy->oldest_ms)
         return "the timestamp is older than message.timestamp.before.max.ms allows";
@@ -40,6 +41,7 @@ find_faults(
             return rc;
         if (!fault)
             continue;
+
         found->faults[found->fault_count++] = (struct record_fault){(int32_t)record.offset, fault};
         if (failure == 0)
             failure = err_set((enum bus_err)code, "record %lld of the batch: %s",
@@ -59,6 +61,7 @@ record_validate(const struct bytes *batch, const struct batch_header *header,
     buf_init(&scratch);
     int rc = batch_verify_produced(batch->data, size, header, &scratch, policy->decompressed_max,
         policy->crc_verified ? BATCH_VERIFY_SKIP_CRC : 0, &found->max_timestamp);
+
     /* For most topics the maximum timestamp suffices, so the records need no second pass. */
     bool needs_scan = policy->require_keys || policy->oldest_ms != INT64_MIN ||
                       found->max_timestamp > policy->newest_ms;
@@ -70,6 +73,7 @@ record_validate(const struct bytes *batch, const struct batch_header *header,
             batch_iter_over(&it, header, scratch.data, scratch.length);
         rc = find_faults(&it, policy, found);
     }
+
     buf_fini(&scratch);
     return rc;
 }

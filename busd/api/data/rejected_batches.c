@@ -55,9 +55,11 @@ insert_batch(struct session *session, struct rejected_key key)
 {
     if (HASH_COUNT(session->rejected_batches) >= REJECTED_BATCHES_MAX)
         remove_batch(session, session->rejected_batches);
+
     struct rejected_batch *rejected = calloc(1, sizeof *rejected);
     if (!rejected)
         return NULL;
+
     rejected->key = key;
     HASH_ADD(hh, session->rejected_batches, key, sizeof key, rejected);
     if (hash_added(&rejected->hh))
@@ -74,6 +76,7 @@ rejected_batches_add(struct session *session, const char *topic, int32_t partiti
     bool is_next = rejected && batch->first_sequence == rejected->next_sequence;
     if (!rejected && !(rejected = insert_batch(session, key_of(topic, partition, batch))))
         return;
+
     if (!is_next)
         rejected->first_sequence = batch->first_sequence;
     rejected->next_sequence =

@@ -35,9 +35,11 @@ resolve_current_epoch(struct api_request *r, struct cached_log *log, int64_t log
     if (request->end_offset > log_end_offset)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the log ends at offset %lld, before %lld",
             (long long)log_end_offset, (long long)request->end_offset);
+
     int rc = replica_check_commit(log, request->leader_epoch, request->end_offset);
     if (rc != 0)
         return rc < 0 ? rc : not_committed_error();
+
     out->end_offset = request->end_offset;
     out->last_epoch = request->leader_epoch;
     return 0;
@@ -51,16 +53,20 @@ find_epoch_at(struct log *log, int64_t offset, int32_t *leader_epoch)
         .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
     struct log_slice slice;
     int32_t found = -1;
-    /* In this order, a batch that is removed in between cannot be mistaken for its successor. */
+
+    /* Find the epoch first, and then check that the batch still exists. In the other order, a batch
+     * that is removed in between would be given the epoch of its successor. */
     int rc = log_find_epoch(log, offset, &found);
     if (rc == 0)
         rc = log_read(log, &options, &slice);
+
     *leader_epoch = -1;
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) { /* the table of epochs still knows it */
         int64_t epoch_end_offset;
         *leader_epoch = log_epoch_of(log, offset, &epoch_end_offset);
         return 0;
     }
+
     if (rc < 0)
         return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc;
     if (slice.bytes > 0 && slice.first_offset <= offset)
@@ -69,13 +75,17 @@ find_epoch_at(struct log *log, int64_t offset, int32_t *leader_epoch)
     return 0;
 }
 
+/** Resolves appends of an earlier epoch: those below that epoch's end in this log have survived. */
 static int
 resolve_ended_epoch(struct api_request *r, struct cached_log *log)
 {
     const struct resolve_appends_request *request = r->message;
     struct resolve_appends_response *out = r->response;
     struct log_epoch_end end;
-    /* With too small an ISR, an eligible replica that has not truncated could be elected. */
+
+    /* The end of the epoch must be final. With too small an ISR, or before this leader's epoch is
+     * committed, a replica that still has the truncated batches could be elected, and the writer's
+     * retries would duplicate them. */
     int rc = replica_check_append(log, true);
     if (rc == 0 && !replica_is_epoch_committed(log))
         rc = not_committed_error();
@@ -83,10 +93,12 @@ resolve_ended_epoch(struct api_request *r, struct cached_log *log)
         rc = log_find_epoch_end(log->log, request->leader_epoch, &end);
     if (rc < 0)
         return rc;
+
     /* A partition that has just become unreplicated may not have flushed those records yet. */
     if (end.end_offset < 0 ||
         (rc = replica_check_commit(log, log_options(log->log)->leader_epoch, end.end_offset)) != 0)
         return rc < 0 ? rc : not_committed_error();
+
     out->end_offset = end.end_offset;
     out->last_epoch = -1;
     return end.end_offset > 0 ? find_epoch_at(log->log, end.end_offset - 1, &out->last_epoch) : 0;
@@ -117,6 +129,7 @@ check_batches(struct api_request *r, const struct cached_log *log)
     int rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
+
     struct log_read_options options = {.offset = max_i64(request->base_offset, bounds.start_offset),
         .max_bytes = CHECK_BYTES_MAX,
         .isolation = LOG_READ_END,
@@ -125,12 +138,15 @@ check_batches(struct api_request *r, const struct cached_log *log)
         .context = out};
     if (options.offset >= out->end_offset)
         return 0;
+
     rc = log_read(log->log, &options, &slice);
     if (slice.next_offset > options.offset)
         out->checked_offset = slice.next_offset;
     log_slice_release(&slice);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
+
+    /* A corrupt range counts as lost only if its end is known and no replica can repair it. */
     if (out->checked_offset < 0 || replica_expects_repair(log, options.offset))
         return err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the batch is being repaired");
     out->lost_count = out->checked_offset - options.offset;
@@ -148,6 +164,7 @@ resolve(struct api_request *r)
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
     if (request->leader_epoch < 0 || request->end_offset < 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "the leader epoch or the end offset is negative");
+
     /* A writer that has just lost its permission may still learn what became of its records. */
     int rc = check_topic_id(r, topic);
     if (rc == 0)
@@ -156,6 +173,7 @@ resolve(struct api_request *r)
         rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
+
     if (request->leader_epoch > bounds.leader_epoch)
         return err_set(BUS_ERR_UNKNOWN_LEADER_EPOCH, "leader epoch %d is newer than this broker's",
             request->leader_epoch);

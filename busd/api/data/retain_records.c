@@ -16,11 +16,13 @@
 static int
 check_requester(const struct api_request *r, const struct topic_image *topic)
 {
+    /* A requester reads the reply topic of a service, and writes to the service's own topic. */
     const struct topic_image *service = origin_find_service(request_cluster(r), topic);
     if (service) {
         int rc = check_topic_read(r, topic);
         return rc < 0 ? rc : check_topic_write(r, service);
     }
+
     int rc = check_topic_write(r, topic);
     if (rc == 0 && !origin_is_service(request_cluster(r), topic))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION, "%s is not a service", topic->name);
@@ -35,6 +37,7 @@ retain_records(struct api_request *r)
     const struct topic_image *topic = request_find_topic(r, request->topic);
     if (!topic)
         return request_missing_topic(r, request->topic);
+
     bool ends_lease = request->offset <= RETAIN_NOTHING;
     struct cached_log *log;
     struct log_bounds bounds;
@@ -42,6 +45,7 @@ retain_records(struct api_request *r)
     if (rc < 0 || (rc = request_get_log(r, topic, request->partition, &log)) < 0 ||
         (rc = log_bounds(log->log, &bounds)) < 0)
         return rc;
+
     out->timestamp = clock_wall_ms();
     struct retention_lease lease = {.id = request->lease_id};
     if (!ends_lease) {

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The shmbus extensions for shared memory: AttachPartition, OpenSegment, DetachPartition and
  * ReportStall. Their responses carry file descriptors, in the order given in kafka.messages.
+ *
+ * A descriptor cannot be recalled. So before a client gets one through which it can reach future
+ * records of a log, a grant is recorded, by which a later revocation finds that log
+ * (api/request/attachments.h). See docs/design/shared-memory.md and security.md.
  */
 #include "api/request/attachments.h"
 #include "api/request/checks.h"
@@ -59,10 +63,14 @@ separate_pin(struct log_segment *segment, int wanted, int *pin)
 {
     if (!segment->is_recyclable || (wanted != SHM_REUSE_READER && wanted != SHM_REUSE_WRITER))
         return SHM_REUSE_NONE;
+
     if (wanted == SHM_REUSE_WRITER) {
         shm_unpin(segment->fd);
         return SHM_REUSE_WRITER;
     }
+
+    /* A duplicate would share the pin, so open the file again. If that fails, the reader gets the
+     * pinned descriptor alone, as if it had not requested reuse. */
     char path[32];
     snprintf(path, sizeof path, "/proc/self/fd/%d", segment->fd);
     int unpinned = open(path, O_RDONLY | O_CLOEXEC);
@@ -81,6 +89,9 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
 {
     const struct attach_partition_request *request = r->message;
     struct attach_partition_response *out = r->response;
+
+    /* A writer that may not append directly is not rejected if it may use Produce. It gets
+     * ATTACH_NONE, and the reason. */
     struct topic_access access = request_access(r, topic);
     enum via_broker_reason reason = attach_via_broker_reason(r->api, r->session, topic);
     if (reason == VIA_BROKER_NONE && request->layout_version != SHM_LAYOUT_VERSION)
@@ -89,9 +100,12 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
     out->via_broker = access.via_broker && !direct;
     if (out->via_broker && request->access == ATTACH_WRITE)
         out->via_broker_reason = (int8_t)reason;
+
     if (request->access == ATTACH_WRITE && topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot write to topic %s: it is internal to busd", topic->name);
+
+    /* The check_*() calls are reached only without the right, to make and log the error. */
     switch (request->access) {
     case ATTACH_WRITE:
         return direct              ? ATTACH_WRITE
@@ -112,6 +126,7 @@ add_kick_fd(struct api_request *r)
     int kick = r->session->ops->kick_fd(r->session);
     if (kick < 0)
         return kick;
+
     int copy = fcntl(kick, F_DUPFD_CLOEXEC, 3);
     if (copy < 0)
         return err_sys(errno, "cannot duplicate the eventfd of %s", r->session->name);
@@ -129,6 +144,7 @@ add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writabl
         wire_array(&attach_partition_response_segment_schema, &r->arena, API_SEGMENT_FDS_MAX);
     if (!out->segments)
         return -BUS_ERR_NO_MEMORY;
+
     out->generation = (int32_t)a->generation;
     request_add_fd(r, a->control);
     request_add_fd(r, a->doorbell);
@@ -140,6 +156,8 @@ add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writabl
         request_add_fd(r, a->writers);
         a->writers = -1;
     }
+
+    /* Only a reader gets a separate pin, and it gets one segment, so one variable suffices. */
     MUST(writable || a->segment_count == 1);
     int reuse = writable ? SHM_REUSE_WRITER : SHM_REUSE_READER, pin = -1;
     for (int i = 0; i < a->segment_count; i++) {
@@ -182,6 +200,7 @@ map_log(struct api_request *r, struct cached_log *log, bool writable)
     int rc = log_attach(log->log, writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ, &attachment);
     if (rc < 0)
         return rc;
+
     if (writable)
         log_cache_flush_directory(log);
     rc = add_epoch_end(r, log);
@@ -193,7 +212,10 @@ map_log(struct api_request *r, struct cached_log *log, bool writable)
     return rc;
 }
 
-/** No grant is recorded, because a mirror ends with busd and with every change of rights. */
+/**
+ * Attaches a reader to this broker's mirror of the partition. No grant is recorded, because a
+ * mirror ends with busd and with every change of rights.
+ */
 static int
 map_mirror(struct api_request *r, const struct topic_image *topic)
 {
@@ -204,15 +226,18 @@ map_mirror(struct api_request *r, const struct topic_image *topic)
     const struct mirror_log *log;
     struct log_attachment attachment;
     out->topic_id = topic->id;
+
     int rc = check_layout(request->layout_version);
     if (rc == 0)
         rc = mirrors_attach(replication, topic, request->partition, position, r->session, &log);
     if (rc < 0)
         return rc;
+
     struct log_epoch_end end = mirror_log_epoch_end(log, request->leader_epoch);
     out->access = ATTACH_READ;
     out->leader_epoch = end.leader_epoch;
     out->epoch_end_offset = end.end_offset;
+
     rc = mirror_log_attach(log, &attachment);
     if (rc == 0) {
         rc = add_attachment_fds(r, &attachment, false);
@@ -237,15 +262,18 @@ attach(struct api_request *r)
                       : err_set(
                             BUS_ERR_NOT_LEADER_OR_FOLLOWER, METADATA_TOPIC " has no shared memory");
     }
+
     const struct topic_image *topic = request_find_topic(r, request->topic_name);
     if (!topic)
         return request_missing_topic(r, request->topic_name);
+
     struct cached_log *log;
     int granted = grant_access(r, topic);
     if (granted < 0)
         return granted;
     if (granted == ATTACH_READ && request->mirror_offset > 0)
         return map_mirror(r, topic);
+
     rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
     if (rc < 0)
         return rc;
@@ -253,10 +281,14 @@ attach(struct api_request *r)
     out->access = (int8_t)granted;
     if (granted == ATTACH_NONE)
         return 0;
-    /* This comes last, because the reader then fetches, and needs the topic's id for that. */
+
+    /* A reader with another layout falls back to Fetch, and needs the topic's id for that. So the
+     * layout is checked only now that the id is in the response. */
     rc = check_layout(request->layout_version);
     if (rc < 0)
         return rc;
+
+    /* After a failure, keep an attachment that existed before: the client may still use it. */
     bool is_new = !attach_find(r->session, topic->id.b, request->partition);
     rc = attach_add(r->api, r->session, log, granted == ATTACH_WRITE);
     if (rc < 0)
@@ -264,7 +296,9 @@ attach(struct api_request *r)
     rc = map_log(r, log, granted == ATTACH_WRITE);
     if (rc < 0 && is_new)
         attach_end(r->session, attach_find(r->session, topic->id.b, request->partition));
-    /* The log may still have preallocated space, which the client can use through the broker. */
+
+    /* The disk is too full to attach a direct writer. The log may still have preallocated space,
+     * which the client can use via the broker. */
     if (rc == -BUS_ERR_DISK_FULL && granted == ATTACH_WRITE &&
         request_access(r, topic).via_broker) {
         out->access = ATTACH_NONE;
@@ -289,6 +323,7 @@ handle_attach_partition(struct api_request *r)
     int rc = attach(r);
     if (rc == 0)
         return HANDLED_DONE;
+
     discard_fds(r);
     out->error_code = request_error_code(r, rc);
     out->error_message = request_error_text(r);
@@ -299,7 +334,10 @@ handle_attach_partition(struct api_request *r)
 
 /* ---- OpenSegment ---------------------------------------------------------------------------- */
 
-/** The mirror has ended if the session has lost the right to read. */
+/**
+ * Opens a segment of a mirror. This needs no authorization: the mirror would have ended if the
+ * session had lost the right to read.
+ */
 static int
 open_mirror_segment(struct api_request *r, struct log_segment *segment)
 {
@@ -319,11 +357,15 @@ open_segment(struct api_request *r, struct log_segment *segment)
     int rc = check_layout(request->layout_version);
     if (rc < 0)
         return rc;
+
     const struct topic_image *topic = request_find_topic_by_id(r, &request->topic_id);
     if (!topic)
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
     if ((uint32_t)request->generation & MIRROR_GENERATION_BIT)
         return open_mirror_segment(r, segment);
+
+    /* Only an attached writer that still has its right gets a writable descriptor. Any other client
+     * is treated as a reader. */
     const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
     bool writable = a && a->writable && attach_may_write(r->api, r->session, topic);
     if (!writable && (rc = check_topic_id(r, topic)) == 0)
@@ -333,6 +375,7 @@ open_segment(struct api_request *r, struct log_segment *segment)
         rc = get_log(r, topic, request->partition, !writable, &log);
     if (rc < 0)
         return rc;
+
     struct log_segment_query requested = {
         .generation = (uint32_t)request->generation,
         .seq = request->seq,
@@ -340,8 +383,11 @@ open_segment(struct api_request *r, struct log_segment *segment)
         .access = writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ,
     };
     rc = log_open_segment(log->log, &requested, segment);
+
+    /* A closed segment receives no more records, so there would be nothing to revoke. A file that
+     * can be recycled will receive some, and needs a grant like the active segment. */
     if (rc < 0 || (segment->next_offset >= 0 && !segment->is_recyclable))
-        return rc; /* a closed segment receives no more records */
+        return rc;
     rc = attach_record_grant(r->api, r->session, log, writable);
     if (rc < 0)
         close(segment->fd);
@@ -360,11 +406,13 @@ handle_open_segment(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     int pin = -1;
     out->reuse = separate_pin(&segment, request->reuse, &pin);
     request_add_fd(r, segment.fd);
     if (pin >= 0)
         request_add_fd(r, pin);
+
     out->seq = segment.seq;
     out->base_offset = segment.base_offset;
     out->next_base_offset = segment.next_offset;
@@ -404,6 +452,7 @@ check_stall(struct api_request *r)
     if (!a || !a->writable)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "partition %d is not attached for writing on this connection", request->partition);
+
     if (!log_cache_is_live(a->log) && request_find_topic_by_id(r, &request->topic_id))
         return 0; /* the replica has moved, which has ended its shm generation */
     if (!log_cache_is_live(a->log))
@@ -421,6 +470,7 @@ handle_report_stall(struct api_request *r)
         r->wake = handle_report_stall;
         return HANDLED_PARKED;
     }
+
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
