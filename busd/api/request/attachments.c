@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Attachments: accounting, authorization of direct writes, and revocation.
+ *
+ * A mapping cannot be recalled, so access is revoked by starting a new shm generation, to which all
+ * clients must attach again. Two kinds of records show which logs need that: an attachment lasts as
+ * long as its connection, whereas a grant is kept in the shm directory, and outlives both the
+ * connection and busd, as a descriptor does. See docs/design/security.md.
  */
 #include "api/request/attachments.h"
 #include "api/request/authorize.h"
@@ -76,10 +81,12 @@ attach_add(struct api *api, struct session *session, struct cached_log *log, boo
     if (a && a->log != log) { /* the partition has moved away and back */
         attach_end(session, a);
     } else if (a) {
+        /* An earlier writable mapping still counts, unless it has been fenced. */
         a->writable = writable || (a->writable && !a->revoked);
         a->revoked = false;
         return 0;
     }
+
     int rc = charge_attachment(session);
     if (rc < 0)
         return rc;
@@ -97,6 +104,7 @@ attach_add(struct api *api, struct session *session, struct cached_log *log, boo
             partition_limits_release_pin(api, session);
         return rc < 0 ? rc : err_no_memory();
     }
+
     link_session(api, session);
     log_cache_pin(log);
     return 0;
@@ -173,6 +181,7 @@ attach_record_grant(struct api *api, struct session *session, struct cached_log 
 {
     if (session->uid == 0 || session->uid == api->deps.own_uid)
         return 0; /* they can open the files themselves */
+
     struct grant grant = {.uid = session->uid, .writable = writable};
     /* A group that does not fit can only cause a needless revocation. */
     grant.group_count = (uint32_t)authorize_select_groups(
@@ -209,6 +218,7 @@ revoke_log(struct reauthorization *state, struct cached_log *log)
 {
     if (log->revoked_in_pass == state->pass)
         return true;
+
     int rc = log_revoke(log->log);
     if (rc < 0)
         record_failure(state);
@@ -225,6 +235,7 @@ reauthorize_session(struct reauthorization *state, struct session *session)
     for (struct api_attachment *a = session->attachments; a; a = a->hh.next) {
         if (a->revoked || !log_cache_is_live(a->log))
             continue;
+
         /* Deleting the topic ends its shared memory anyway. */
         const struct topic_image *topic = find_topic(state->api, a->log->topic_id);
         if (topic && !is_authorized(state->api, session, topic, a->writable))
@@ -242,6 +253,8 @@ reauthorize_grant(void *context, struct grants_key key, const struct grant *gran
         topic ? image_find_partition(topic, key.partition) : NULL;
     if (!partition || !image_has_local_replica(&state->api->deps.controller->image, partition))
         return false;
+
+    /* Rebuild a session from the stored credentials, so that the ordinary rules apply. */
     gid_t groups[GRANT_GROUPS_MAX];
     struct session session = {.listener_kind = API_LISTENER_UNIX,
         .uid = grant->uid,
@@ -252,9 +265,12 @@ reauthorize_grant(void *context, struct grants_key key, const struct grant *gran
     for (uint32_t i = 0; i < grant->group_count && i < GRANT_GROUPS_MAX; i++)
         session.groups[session.group_count++] = grant->groups[i];
     gids_sort(groups, (size_t)session.group_count);
+
+    /* An unknown uid stands for users that did not fit in the file, and may have no right. */
     if (grant->uid != GRANT_UID_UNKNOWN &&
         is_authorized(state->api, &session, topic, grant->writable))
         return true;
+
     struct cached_log *log;
     if (log_cache_get(state->api->deps.cache, topic, key.partition, &log) < 0)
         record_failure(state);
@@ -271,9 +287,14 @@ attach_reauthorize(struct api *api)
         reauthorize_session(&state, session);
     if (log_manager_for_each_grant(api->deps.manager, reauthorize_grant, &state) < 0)
         record_failure(&state);
+
+    /* postponed_ms keeps the time of the first pass in a series of postponed ones. */
     api->revocation_failed = state.failed;
     if (!state.busy || api->postponed_ms < 0)
         api->postponed_ms = state.busy ? clock_source_mono_ms(api->deps.clock) : -1;
+
+    /* While a revocation is incomplete, replication must not bring new records to a log that an
+     * unauthorized client still maps. */
     replication_set_revoking(api->deps.replication, state.busy || state.failed);
     int64_t retry_ms =
         clock_source_mono_ms(api->deps.clock) + (state.busy ? LOG_RETRY_MS : REVOKE_RETRY_MS);
@@ -294,6 +315,7 @@ attach_preallocate(const struct api_deps *deps, struct session *session)
     for (struct api_attachment *a = session->attachments; a; a = a->hh.next) {
         if (!a->writable || !log_cache_is_live(a->log) || !log_needs_maintenance(a->log->log))
             continue;
+
         if (deps->wake_maintenance) {
             log_manager_request_prealloc(deps->manager);
             deps->wake_maintenance(deps->context); /* it serves all logs that need it */

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Authorization: principals, super users and ACL evaluation.
+ *
+ * authorize.h gives the order of the rules, and docs/design/security.md their reasons. An "origin"
+ * is a topic whose replies or dead letters another topic holds; see inherit.h.
  */
 #include "api/request/authorize.h"
 #include "api/request/inherit.h"
@@ -44,6 +47,7 @@ authorize_principal(const struct api *api, struct session *session)
     char name[API_PRINCIPAL_BYTES - sizeof user_prefix + 1];
     if (session->principal[0])
         return session->principal;
+
     if (session->uid == (uid_t)-1)
         snprintf(name, sizeof name, ANONYMOUS);
     else if (!names->name_of || !names->name_of(names->context, session->uid, name, sizeof name))
@@ -52,7 +56,10 @@ authorize_principal(const struct api *api, struct session *session)
     return session->principal;
 }
 
-/** Returns true if a password or a certificate names the client. A password may be ANONYMOUS's. */
+/**
+ * Returns true if a password or a certificate names the client. The principal alone does not show
+ * that, because a SASL user may be called ANONYMOUS.
+ */
 static bool
 has_login(const struct api *api, struct session *session)
 {
@@ -102,7 +109,8 @@ is_root_or_self(const struct api *api, const struct session *session)
 struct access_client
 authorize_credentials(const struct api *api, struct session *session)
 {
-    /* Over TCP, user:NAME can match only a SASL user, because no client has a uid. */
+    /* An entry user:NAME of an access list normally matches by uid. A SASL user and a Unix client
+     * of another broker have no uid here, so they match by name. */
     const struct remote_client *remote = session->remote;
     bool named = session->listener_kind == API_LISTENER_UNIX
                      ? remote != NULL
@@ -179,6 +187,7 @@ authorize_select_groups(const struct api *api, const struct session *session,
 {
     const struct metadata_image *image = &api->deps.controller->image;
     struct group_selection selection = {.api = api, .session = session, .gids = gids, .max = max};
+
     if (session->group_count > FEW_GROUPS) {
         select_if_member(&selection, ADMIN_GROUP);
         if (topic)
@@ -187,6 +196,7 @@ authorize_select_groups(const struct api *api, const struct session *session,
             for (size_t i = 0; (topic = image_topic_at(image, i)); i++)
                 topic_access_for_each_group(&topic->settings, select_if_member, &selection);
     }
+
     for (int i = 0; i < session->group_count && selection.count < max; i++)
         select_gid(&selection, session->groups[i]);
     return selection.count;
@@ -205,6 +215,8 @@ authorize_describe(
         .groups = calloc((size_t)count + 1, sizeof(char *) + ACCESS_GROUP_BYTES)};
     if (!client->groups)
         return err_no_memory();
+
+    /* The names follow the array of pointers in the same allocation. */
     char *name = (char *)(client->groups + count);
     for (int i = 0; i < count; i++, name += ACCESS_GROUP_BYTES) {
         if (!names->group_name_of ||
@@ -230,6 +242,7 @@ authorize_socket_owner(const struct api *api, struct session *session)
     struct socket_owner *owner = &session->owner;
     if (!owner->has_uid || owner->principal[0])
         return owner;
+
     struct session user = {.listener_kind = API_LISTENER_UNIX, .uid = owner->uid};
     authorize_load_groups(api, &user);
     snprintf(owner->principal, sizeof owner->principal, "%s", authorize_principal(api, &user));
@@ -292,17 +305,20 @@ authorize_query(const struct api *api, struct session *session, enum acl_operati
         return ACL_ALLOWED;
     if (acls_are_unused(api, session))
         return ACL_NO_MATCH;
+
     struct acl_action action = authorize_action(api, session, operation, resource, name);
     enum acl_result result = inherit_acls(&api->deps.controller->image, &action);
     return result == ACL_NO_MATCH && needs_acl(api, session) ? ACL_DENIED : result;
 }
 
+/** Returns the access that a topic's own access.* settings, or those of its parent, allow. */
 static struct topic_access
 evaluate_settings(const struct api *api, struct session *session, const struct topic_image *topic)
 {
     struct access_client identity = authorize_credentials(api, session);
     struct topic_access access =
         inherit_settings(&api->deps.controller->image, topic, &identity, api->deps.names);
+
     /* An internal topic has the groups of all users, so neither the defaults nor the patterns for
      * other topics open it. Super users read it to make backups. */
     if (topic_name_is_internal(topic->name)) {
@@ -324,16 +340,20 @@ struct access_query {
     enum inherit_scope scope;
 };
 
+/** The callback of inherit_access(): returns the rights on one topic, without its origins. */
 static struct topic_access
 evaluate_topic(void *context, const char *name, const struct topic_image *topic)
 {
     const struct access_query *query = context;
     const struct api *api = query->api;
     struct session *session = query->session;
+
+    /* An origin that does not exist has no settings, but the ACLs for its name still apply. */
     struct topic_access access =
         topic ? evaluate_settings(api, session, topic) : (struct topic_access){true, true, true};
     if (query->ignores_acls || acls_are_unused(api, session))
         return access;
+
     if (access.read)
         access.read = authorize_query(api, session, ACL_READ, ACL_TOPIC, name) != ACL_DENIED;
     if (access.via_broker &&
@@ -345,7 +365,8 @@ evaluate_topic(void *context, const char *name, const struct topic_image *topic)
 static struct topic_access
 evaluate_with_origins(struct access_query query, const struct topic_image *topic)
 {
-    /* No chain of origins that a client builds may keep a topic out of a backup. */
+    /* Origins do not restrict a super user. Otherwise a client could build a chain of them that
+     * keeps a topic out of a backup. */
     if (authorize_is_super(query.api, query.session))
         return evaluate_settings(query.api, query.session, topic);
     return inherit_access(
@@ -384,6 +405,9 @@ origin_allows(const struct api_request *r, enum acl_operation operation, const c
     struct topic_access listed = origin->topic
                                      ? authorize_by_settings(r->api, r->session, origin->topic)
                                      : (struct topic_access){true, true, true};
+
+    /* A caller of a service, which may only write to it, manages its private reply topics, whose
+     * names have a further dot. An ACL does not count if the access.* settings hide the origin. */
     bool is_private_reply_topic =
         origin->kind == ORIGIN_SERVICE && strchr(name + strlen(origin->name) + 1, '.');
     bool has_acl =
@@ -399,6 +423,7 @@ authorize_by_origins(const struct api_request *r, enum acl_operation operation, 
                          operation == ACL_ALTER || operation == ACL_ALTER_CONFIGS;
     if (!changes_topic || authorize_is_super(r->api, r->session))
         return true;
+
     const struct metadata_image *image = request_cluster(r);
     struct origin_iter iter = {
         .image = image, .name = name, .topic = image_find_topic(image, name)};
@@ -422,6 +447,7 @@ has_kafka_default(const struct api_request *r, enum acl_operation operation,
     if (resource == ACL_CLUSTER)
         return operation == ACL_CREATE || allow_everyone(r->api) == ALLOW_EVERYONE_TRUE ||
                is_socket_of_admin(r->api, r->session);
+
     const struct topic_image *topic =
         resource == ACL_TOPIC ? image_find_topic(request_cluster(r), name) : NULL;
     if (!topic)
@@ -436,6 +462,7 @@ authorize(const struct api_request *r, enum acl_operation operation, enum acl_re
 {
     if (resource == ACL_TOPIC && !authorize_by_origins(r, operation, name))
         return false;
+
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, name);
     if (result != ACL_NO_MATCH)
         return result == ACL_ALLOWED;
@@ -448,7 +475,8 @@ authorize_any(const struct api_request *r, enum acl_operation operation, enum ac
 {
     const struct acl_set *acls = &r->api->deps.controller->image.acls;
     struct acl_action action = authorize_action(r->api, r->session, operation, resource, "");
-    /* The result for the empty name says nothing about specific resources. */
+    /* Query the empty name for the rules that do not depend on a name: super users, wildcards and
+     * the default. A denial there says nothing about specific resources, so search the ACLs too. */
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, "");
     return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default) ||
            acl_authorize_any(acls, &action);

@@ -88,6 +88,7 @@ request_has_closed_topic(const struct api_request *r)
     int64_t next_index = r->api->deps.controller->applied_index + 1;
     if (request_is_admin(r))
         return false;
+
     if (known->next_index != next_index) {
         *known = (struct closed_topics){.next_index = next_index};
         for (size_t i = 0; i < image->topic_count && !known->exist; i++)
@@ -134,11 +135,14 @@ int
 check_topic_id(const struct api_request *r, const struct topic_image *topic)
 {
     char id[TOPIC_ID_BYTES];
-    /* As in Kafka, denying Describe takes no other right away. */
+    /* As in Kafka, denying Describe takes no other right away, so a client that may read or write
+     * passes. */
     struct topic_access access = request_access(r, topic);
     int rc = access.read || access.via_broker ? 0 : check_topic_visible(r, topic);
     if (rc == 0)
         return 0;
+
+    /* Replace the message of check_topic_visible(), which would reveal the topic's name. */
     return err_set((enum bus_err) - rc,
         "%s (%s) is not authorized to describe the topic with id %s: denied by the topic setting "
         "access.read or by the ACLs",
@@ -161,13 +165,21 @@ deny_by_origin(
     struct origin_iter iter = {
         .image = image, .name = topic, .topic = image_find_topic(image, topic)};
     for (struct origin origin; origin_next(&iter, &origin);) {
+        /* For a service the rights are crossed: its writers read the replies, and its readers write
+         * them. */
         bool is_service = origin.kind == ORIGIN_SERVICE;
         enum acl_operation needed = operation;
         if (is_service && (operation == ACL_READ || operation == ACL_WRITE))
             needed = operation == ACL_READ ? ACL_WRITE : ACL_READ;
+
+        /* Skip an origin whose ACLs are not the cause. The right to read an origin suffices for
+         * every operation but Write. */
         bool passes_as_reader = operation != ACL_WRITE && !acls_deny(r, ACL_READ, origin.name);
         if (passes_as_reader || !acls_deny(r, needed, origin.name))
             continue;
+
+        /* Name the origin only if the client can derive it from the topic's name, or may describe
+         * it. */
         bool is_known = is_service || origin_is_queue_of(topic, origin.name) ||
                         acls_allow_describe(r, origin.name);
         return deny_operation(r, needed, ACL_TOPIC, origin.name,
@@ -177,6 +189,7 @@ deny_by_origin(
             is_service ? "its name makes it a reply topic of" : "it is a dead-letter topic of",
             is_known ? origin.name : "a topic that busd's log names", acl_operation_name(needed));
     }
+
     return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
         "%s (%s) is not authorized to %s topic %s: check the access.* settings of this topic, and "
         "the rights on the topics whose replies or dead letters it is for",
@@ -199,6 +212,8 @@ check_topic_read(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).read)
         return 0;
+
+    /* The read is denied. What follows only chooses the message that names the cause. */
     struct access_client client = authorize_credentials(r->api, r->session);
     if (topic_name_is_internal(topic->name) &&
         topic_access_get(&topic->settings, &client, r->api->deps.names).read)
@@ -206,6 +221,7 @@ check_topic_read(const struct api_request *r, const struct topic_image *topic)
             "%s (%s) is not authorized to read topic %s: requires an ACL for Read with exactly "
             "that name, or being a super user",
             r->session->name, authorize_principal(r->api, r->session), topic->name);
+
     if (depends_on_origin(r, ACL_READ, topic))
         return deny_by_origin(r, ACL_READ, "read", topic->name);
     return deny_topic(r, ACL_READ, "read", topic->name,
@@ -226,6 +242,7 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 {
     if (request_access(r, topic).via_broker)
         return 0;
+
     if (topic_name_is_internal(topic->name))
         return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "cannot write to topic %s: it is internal to busd", topic->name);
@@ -262,8 +279,11 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
         return deny_request(r, BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "%s is not authorized to %s the internal topic %s: only super users may",
             r->session->name, what, topic);
+
     if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
+
+    /* The operation is denied. Give the details only to a client that may describe the topic. */
     if (acls_allow_describe(r, topic) && !authorize_by_origins(r, operation, topic))
         return deny_by_origin(r, operation, what, topic);
     if (by_default || !acls_allow_describe(r, topic))
@@ -317,10 +337,14 @@ check_new_origin(const struct api_request *r, const char *name)
     const struct metadata_image *image = request_cluster(r);
     if (image->acls.count == 0 || request_is_admin(r) || image_find_topic(image, name))
         return 0;
+
+    /* Creating T makes it the origin of an existing topic such as T.dead, by the name alone.
+     * Nothing changes for a topic that has already recorded T as its origin. */
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
         if (!origin_is_implied(topic, name) || origin_is_recorded(topic, name))
             continue;
+
         struct acl_action action =
             authorize_action(r->api, r->session, ACL_DESCRIBE, ACL_TOPIC, topic->name);
         if (acl_authorize(&image->acls, &action) == ACL_DENIED)
@@ -336,6 +360,8 @@ check_new_origin(const struct api_request *r, const char *name)
 int
 check_topic_create(const struct api_request *r, const char *topic)
 {
+    /* As in Kafka, Create on the cluster covers every name. It does not cover an internal topic, or
+     * override the rights on an origin. */
     bool cluster_allows = !topic_name_is_internal(topic) &&
                           authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
                           authorize_by_origins(r, ACL_CREATE, topic);
@@ -369,6 +395,7 @@ check_cluster_admin(const struct api_request *r, const char *what)
     return check_cluster_acl(r, ACL_ALTER, what, false);
 }
 
+/** Returns true for a setting with which a client could give itself further rights. */
 static bool
 grants_access(const char *name)
 {
@@ -381,7 +408,8 @@ int
 check_access_settings(
     const struct api_request *r, const struct setting_change *changes, size_t count)
 {
-    /* The names are not validated yet, and must not put a command into the log. */
+    /* The names are not validated yet, and a client could make one look like a command that the log
+     * suggests. So the message has only the leading characters that a setting can have. */
     static const char name_chars[] = "abcdefghijklmnopqrstuvwxyz.";
     for (size_t i = 0; i < count; i++)
         if (grants_access(changes[i].name) && !request_is_admin(r))
@@ -407,10 +435,12 @@ authorized_topic_operations(const struct api_request *r, const struct topic_imag
         ACL_CREATE, ACL_DELETE, ACL_ALTER, ACL_ALTER_CONFIGS};
     struct topic_access access = request_access(r, topic);
     int32_t bits = 0;
+
     if (access.read)
         bits |= 1 << ACL_READ;
     if (access.via_broker)
         bits |= 1 << ACL_WRITE;
+
     for (size_t i = 0; i < sizeof for_admins / sizeof for_admins[0]; i++)
         add_bit(r, &bits, for_admins[i], ACL_TOPIC, topic->name, false);
     add_bit(r, &bits, ACL_DESCRIBE, ACL_TOPIC, topic->name, true);
@@ -471,8 +501,11 @@ request_error_code(const struct api_request *r, int rc)
             bus_err_name(code));
     if (code == BUS_ERR_KAFKA_STORAGE_ERROR || code == BUS_ERR_SYSTEM)
         trace_server_error(r);
+
     if (r->session->listener_kind == API_LISTENER_UNIX)
         return err_to_wire(code);
+
+    /* Kafka clients do not know shmbus's own codes, which start at 1000. */
     switch (code) {
     case BUS_ERR_DISK_FULL:
     case BUS_ERR_SYSTEM:
@@ -522,6 +555,7 @@ request_find_topic_by_id(const struct api_request *r, const struct uuid *id)
     struct topic_image *topic = image_find_topic_by_id(request_cluster(r), id);
     if (topic)
         return topic;
+
     missing_log_topic_id(r, id);
     err_set(BUS_ERR_UNKNOWN_TOPIC_ID,
         "unknown topic id: the topic was deleted and possibly recreated; refresh the metadata");
@@ -640,6 +674,7 @@ duplicates_contain(const struct duplicates *duplicates, const char *name)
         &name, duplicates->sorted, duplicates->count, sizeof duplicates->sorted[0], compare_names);
     if (!at)
         return false;
+
     bool before = at > duplicates->sorted && strcmp(at[-1], name) == 0;
     bool after = at + 1 < duplicates->sorted + duplicates->count && strcmp(at[1], name) == 0;
     return before || after;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Authorizes dead letters with the rights of a stored client; see docs/design/security.md.
+ *
  * A stored client has the form NODE;LISTENER;ADDRESS;GROUPS;PRINCIPAL, as in
  * "1;unix;;staff,;User:anna". Other brokers than NODE treat it like a client that comes through a
  * tunnel.
@@ -47,14 +49,17 @@ dead_letter_format_user(struct api_request *r)
             return NULL;
         client.node = request_cluster(r)->local_node;
     }
+
     char groups[STORED_GROUPS_BYTES] = "";
     size_t used = 0;
-    /* The groups that give rights come first. */
+    /* Omit a group that does not fit or contains a separator. That is safe, because groups only add
+     * rights, and those that access lists name come first. */
     for (int i = 0; i < client.group_count && i < STORED_GROUPS_MAX; i++)
         if (!strpbrk(client.groups[i], ",;") && used + strlen(client.groups[i]) + 1 < sizeof groups)
             used += (size_t)snprintf(groups + used, sizeof groups - used, "%s,", client.groups[i]);
     if (!session->remote)
         free(client.groups);
+
     return arena_format(&r->arena, "%d;%s%s%s%s;%s;%s;%s", client.node,
         session->listener_kind == API_LISTENER_UNIX ? "unix" : "tcp",
         listener && listener->loopback ? "+loopback" : "", listener && listener->tls ? "+tls" : "",
@@ -70,6 +75,7 @@ resolve_ids(const struct user_resolver *names, struct stored_client *client)
     uint32_t id;
     if (!names->uid_of(names->context, session->principal + strlen("User:"), &id))
         return;
+
     session->uid = id;
     session->remote = NULL;
     session->groups = client->gids;
@@ -90,6 +96,7 @@ parse_user(const struct api *api, const char *text, struct stored_client *client
         fields[i] = strsep(&principal, ";");
     if (!principal || strncmp(principal, "User:", strlen("User:")) != 0)
         return false;
+
     bool is_unix = strstr(fields[LISTENER], "unix") != NULL;
     struct remote_client *remote = &client->remote;
     *remote = (struct remote_client){
@@ -97,6 +104,7 @@ parse_user(const struct api *api, const char *text, struct stored_client *client
     for (char *name;
          remote->group_count < STORED_GROUPS_MAX && (name = strsep(&fields[GROUPS], ",")) && *name;)
         remote->groups[remote->group_count++] = name;
+
     client->listener =
         (struct listener_info){.loopback = strstr(fields[LISTENER], "+loopback") != NULL,
             .tls = strstr(fields[LISTENER], "+tls") != NULL,
@@ -110,6 +118,7 @@ parse_user(const struct api *api, const char *text, struct stored_client *client
             .remote = remote,
             .authenticated = true};
     snprintf(client->session.principal, sizeof client->session.principal, "%s", principal);
+
     if (is_unix && remote->node == api->deps.controller->image.local_node)
         resolve_ids(api->deps.names, client);
     return true;
@@ -142,6 +151,8 @@ int
 dead_letter_check_target(
     const struct api_request *r, const char *group, const struct topic_image *target)
 {
+    /* Any worker of a queue may choose the queue's own dead-letter topic. Every other target
+     * requires the right to write to it. */
     const struct topic_image *jobs = find_declared_topic(r->api, group, target);
     if (jobs ? authorize_topic(r->api, r->session, jobs).read
              : authorize_letters_in(r->api, r->session, target))
@@ -159,13 +170,16 @@ dead_letter_check_write(const struct api *api, const char *group, const struct t
     struct settings settings = image_group_layer(&api->deps.controller->image, group);
     const char *user = settings_text(&settings, GROUP_DEAD_LETTER_USER);
     struct stored_client client;
+
     /* A queue's own dead-letter topic needs no user's rights: its letters stay with their topic. */
     if (!*user || find_declared_topic(api, group, target) == source)
         return 0;
+
     bool is_valid = parse_user(api, user, &client);
     bool may_read = is_valid && authorize_topic(api, &client.session, source).read;
     if (may_read && authorize_letters_in(api, &client.session, target))
         return 0;
+
     return err_set(BUS_ERR_INVALID_CONFIG,
         "%s has set errors.deadletterqueue.topic.name, but may not %s topic %s: set it again as a "
         "user that may",
@@ -179,10 +193,14 @@ dead_letter_check_worker(
 {
     if (strcmp(topic->name, group) == 0)
         return 0;
+
     struct settings settings = image_group_layer(request_cluster(r), group);
     const struct topic_image *target = image_find_topic(
         request_cluster(r), settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME));
     const struct topic_image *jobs = target ? find_queue_topic(r->api, group, target) : NULL;
+
+    /* The worker gains nothing if the target belongs to no queue or to this topic, if it cannot put
+     * records of its own into this topic, or if it may write to the target anyway. */
     if (!jobs || jobs == topic || !authorize_topic(r->api, r->session, topic).via_broker ||
         authorize_letters_in(r->api, r->session, target))
         return 0;

@@ -16,7 +16,10 @@
 #include <stdio.h>
 #include <string.h>
 
-/* With these, trace() never truncates a line, which could leave another valid command. */
+/*
+ * These limits keep trace() from truncating a line. A truncated command could still be valid, but
+ * grant a right on another name.
+ */
 enum { COMMAND_BYTES_MAX = 480, SHOWN_NAME_BYTES_MAX = 64 };
 
 static const struct {
@@ -77,10 +80,12 @@ put_operation(struct buf *out, enum acl_operation operation)
 static bool
 make_command(struct buf *out, const struct acl_action *action)
 {
+    /* busctl would read a wildcard as a pattern, and so grant more than this action. */
     size_t n = strlen(action->name);
     if (n == 0 || action->name[n - 1] == '*' ||
         strcmp(action->principal, ACL_WILDCARD_PRINCIPAL) == 0)
         return false;
+
     buf_printf(out, BUSCTL " acl add ");
     put_word(out, action->principal, COMMAND_BYTES_MAX);
     buf_printf(out, " %s", resources[action->resource].option);
@@ -105,6 +110,7 @@ put_hint(struct buf *out, const struct api_request *r, const struct acl_action *
             buf_printf(out, "; Write on any topic would also do");
         buf_printf(out, "; to allow the request, run: ");
         buf_put(out, command.data, command.length);
+        /* The first ACL of a resource would take the default rights from all other clients. */
         if (acl_authorize(acls, action) == ACL_NO_MATCH && !authorize_is_strict(r->api))
             buf_printf(out, " --keep-defaults");
     }
@@ -120,6 +126,7 @@ log_action(const struct api_request *r, const struct acl_action *action)
         acl_resource_name(action->resource));
     put_word(&line, action->name, SHOWN_NAME_BYTES_MAX);
     put_hint(&line, r, action);
+
     if (!buf_failed(&line))
         trace_failure(user_of(r), "denied %s request from %.80s: %.*s", request_name(r),
             r->session->name, (int)line.length, (const char *)line.data);
@@ -137,6 +144,7 @@ deny_operation(const struct api_request *r, enum acl_operation operation,
     va_start(arguments, format);
     vsnprintf(message, sizeof message, format, arguments);
     va_end(arguments);
+
     struct acl_action action = authorize_action(r->api, r->session, operation, resource, name);
     log_action(r, &action);
     return err_set(resources[resource].error, "%s", message);
@@ -150,7 +158,8 @@ deny_request(const struct api_request *r, enum bus_err code, const char *format,
     va_start(arguments, format);
     vsnprintf(message, sizeof message, format, arguments);
     va_end(arguments);
-    /* Most messages begin with the session's name. */
+
+    /* Most messages begin with the session's name, which the line should not have twice. */
     const char *client = r->session->name;
     bool is_named = strncmp(message, client, strlen(client)) == 0;
     const char *reason = is_named ? message + strlen(client) : message;

@@ -13,14 +13,19 @@ enum acl_result
 inherit_acls(const struct metadata_image *image, const struct acl_action *action)
 {
     enum acl_result result = acl_authorize(&image->acls, action);
-    /* The right to create one topic must not become the right to create any number. */
+
+    /* Only a topic that no ACL covers inherits. Create is never inherited: the right to create one
+     * topic must not become the right to create any number. */
     if (result != ACL_NO_MATCH || action->resource != ACL_TOPIC || action->operation == ACL_CREATE)
         return result;
+
     struct origin_iter iter = {
         .image = image, .name = action->name, .topic = image_find_topic(image, action->name)};
     struct origin origin;
     if (!origin_next(&iter, &origin) || origin.kind == ORIGIN_SOURCE)
         return ACL_NO_MATCH;
+
+    /* The replies of a service are written by the clients that read its requests. */
     struct acl_action inherited = *action;
     inherited.name = origin.name;
     if (origin.kind == ORIGIN_SERVICE && action->operation == ACL_WRITE)
@@ -44,6 +49,7 @@ inherit_settings(const struct metadata_image *image, const struct topic_image *t
     struct origin origin;
     if (!origin_next(&iter, &origin) || origin.kind != ORIGIN_PARENT || !origin.topic)
         return access;
+
     struct topic_access parent = topic_access_get(&origin.topic->settings, client, resolver);
     if (!settings_is_set(&topic->settings, TOPIC_ACCESS_READ))
         access.read = access.direct || parent.read;
@@ -76,18 +82,27 @@ is_on_path(const struct origin *origin, const struct path *path)
     return path != NULL;
 }
 
+/** Returns the rights on the last topic of `path`, reduced to what each of its origins permits. */
 static struct topic_access
 visit_topic(struct walk *walk, const struct path *path, enum inherit_scope scope)
 {
+    /* If the origins cannot all be checked, any of them might forbid the access, so grant
+     * nothing. */
     if (++walk->visits > VISITS_MAX || (path->topic && origins_are_unknown(path->topic)))
         return (struct topic_access){0};
+
     struct topic_access access = walk->own(walk->context, path->name, path->topic);
     struct origin_iter iter = {.image = walk->image, .name = path->name, .topic = path->topic};
     for (struct origin origin; (access.read || access.via_broker) && origin_next(&iter, &origin);) {
+        /* Origins can form a cycle. A topic on the path is being accounted for already. */
         if (is_on_path(&origin, path) || (origin.kind == ORIGIN_SOURCE && scope != INHERIT_ALL))
             continue;
+
         struct topic_access limit =
             visit_topic(walk, &(struct path){origin.name, origin.topic, path}, INHERIT_ALL);
+
+        /* Dead letters need the same right on their origin. Replies are read by both the servers
+         * and the callers of a service, and written by its servers, which read it. */
         bool is_service = origin.kind == ORIGIN_SERVICE;
         access.read &= limit.read || (is_service && limit.via_broker);
         access.via_broker &= is_service ? limit.read : limit.via_broker;

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Probes the brokers that a response is about to name.
+ *
+ * A probe is repeated until it succeeds, or until the limit that wait_limit_ms() derives from its
+ * last result. See "Kafka clients in a fail-over" in docs/design/requests.md.
  */
 #include "api/request/leader_wait.h"
 
@@ -52,8 +55,14 @@ add_probe(struct leader_wait *wait, int32_t node, int32_t partition)
 {
     struct api_request *r = wait->request;
     const struct metadata_image *image = request_cluster(r);
+
+    /* A session without a listener is libbus, which follows the broker page instead. A single
+     * broker has no fail-over. */
     if (!r->session->listener || image->node_count == 1)
         return;
+
+    /* Find or create the probe. The wait is only an optimization, so do without one if there are
+     * too many, or if memory is short. */
     int count = 0;
     struct probe *probe = wait->probes;
     for (; probe && (probe->node != node || probe->partition != partition); probe = probe->next)
@@ -72,7 +81,10 @@ leader_wait_add_leader(struct leader_wait *wait, int32_t node)
     const struct api_request *r = wait->request;
     if (node < 0)
         return;
-    /* A client that is starting has not noticed any failure before this broker has. */
+
+    /* An established client may be querying because it has seen a disconnect that this broker has
+     * not. A client that is just starting has seen none, so it needs a probe only during a known
+     * fail-over. */
     if (r->session->is_established || wait->has_seen_fail_over ||
         leader_wait_is_failing_over(r, node))
         add_probe(wait, node, NO_PARTITION);
@@ -104,8 +116,10 @@ advance_probe(struct leader_wait *wait, struct probe *probe)
                 .metadata_index = wait->index, .state_log_partition = probe->partition}};
         rc = peer_call_start(r->api->deps.calls, &probe->call, probe->node, &request, &r->task);
     }
+
     if (rc == 0 && (rc = peer_call_check(&probe->call, probe->node)) == PEER_CALL_PENDING)
         return;
+
     peer_call_end(&probe->call);
     probe->rc = rc;
     probe->is_needed = rc < 0;
@@ -156,12 +170,16 @@ poll_wait(struct api_request *r)
 {
     struct leader_wait *wait = r->state;
     struct controller *controller = r->api->deps.controller;
+
+    /* After a change of the image, the response may name other brokers, and earlier confirmations
+     * no longer count. */
     if (wait->index != controller->applied_index) {
         end_probes(r);
         wait->index = controller->applied_index;
         wait->awaits_change = false;
         wait->collect(r, wait);
     }
+
     int64_t waited_ms = request_now_ms(r) - wait->start_ms;
     bool must_wait = wait->awaits_change && waited_ms < FAIL_OVER_WAIT_MS;
     for (struct probe *probe = wait->probes; probe; probe = probe->next) {
@@ -171,12 +189,15 @@ poll_wait(struct api_request *r)
         wait->has_seen_fail_over |= is_being_replaced(wait, probe);
         must_wait |= probe->is_needed && waited_ms < wait_limit_ms(wait, probe);
     }
+
     if (must_wait) {
         r->deadline_ms = wait->probes ? request_now_ms(r) + PROBE_INTERVAL_MS
                                       : wait->start_ms + FAIL_OVER_WAIT_MS;
         request_wait(r, &controller->apply_waiters);
         return HANDLED_PARKED;
     }
+
+    /* Leave the request as a handler expects to find it. */
     end_probes(r);
     wait_list_remove(&r->waiter);
     r->state = NULL;
@@ -191,6 +212,7 @@ leader_wait_run(struct api_request *r, leader_wait_collect *collect, request_han
     struct leader_wait *wait = arena_alloc(&r->arena, sizeof *wait);
     if (!wait)
         return -BUS_ERR_NO_MEMORY;
+
     *wait = (struct leader_wait){
         .request = r, .collect = collect, .next = next, .start_ms = request_now_ms(r), .index = -1};
     r->state = wait;

@@ -22,12 +22,15 @@ resume_iteration(struct api_request *r)
     struct partition_iter *iter = r->state;
     int64_t since_ms = request_now_ms(r);
     r->wake = resume_iteration;
+
     for (; iter->topic < iter->topics; iter->topic++, iter->partition = 0) {
+        /* A request that resumes in the middle of a topic must not begin that topic again. */
         int rc =
             iter->ops->begin && iter->begun == iter->topic ? iter->ops->begin(r, iter->topic) : 0;
         if (rc < 0)
             return rc;
         iter->begun = iter->topic + 1;
+
         while (iter->partition < iter->ops->count(r, iter->topic)) {
             iter->delay_ms = 0;
             iter->ops->visit(r, iter->topic, iter->partition++);
@@ -39,6 +42,7 @@ resume_iteration(struct api_request *r)
                 return HANDLED_PARKED;
         }
     }
+
     return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
 }
 
@@ -51,6 +55,7 @@ partition_iter_run(struct api_request *r, const struct partition_iter_ops *ops, 
     int rc = check_partition_count(r, partitions);
     if (rc < 0)
         return rc;
+
     if (!r->state)
         r->state = arena_alloc(&r->arena, sizeof(struct partition_iter));
     if (!r->state)

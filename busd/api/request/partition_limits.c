@@ -25,7 +25,10 @@ struct topic_charge {
 
 /* ---- partitions.max -------------------------------------------------------------------------- */
 
-/** A client that may raise partitions.max gets all of it, but not by merely naming topics. */
+/**
+ * Returns true if the request adds partitions, and may use only its user's share. A client that may
+ * raise partitions.max is exempt, except when Metadata creates topics merely because it names them.
+ */
 static bool
 is_restricted(const struct api_request *r)
 {
@@ -81,6 +84,7 @@ charge_topic(struct partition_limits *limits, const char *user, const struct met
             return;
         }
     }
+
     int32_t added = delta->topic->partition_count - delta->first_partition;
     fair_share_charge(
         &limits->created, &charge->partitions, user, charge->partitions.amount + added);
@@ -135,8 +139,9 @@ partition_limits_fini(struct partition_limits *limits)
 /* ---- max.open.partitions --------------------------------------------------------------------- */
 
 /*
- * Many pins may be on one log, so their number overstates what a user keeps open. It therefore
- * counts only for the last tenth of the limit.
+ * Many pins may be on one log, so their number overstates what a user keeps open. A user's share is
+ * therefore enforced only within the last tenth of the limit, and only for a log that is not pinned
+ * yet.
  */
 int
 partition_limits_charge_pin(struct api *api, struct session *session, const struct cached_log *log)
@@ -150,6 +155,7 @@ partition_limits_charge_pin(struct api *api, struct session *session, const stru
             "%s keeps its share of max.open.partitions=%" PRId64
             " open: use fewer partitions, or raise the setting",
             session->account, max);
+
     if (session->pins.amount == 0)
         fair_share_charge(pins, &session->pins, session->account, 0);
     fair_share_adjust(pins, &session->pins, 1);
@@ -176,6 +182,7 @@ partition_limits_report(const struct api *api, const struct limit_visitor *visit
     };
     for (size_t i = 0; i < sizeof totals / sizeof totals[0]; i++)
         visitor->visit(visitor->context, &totals[i]);
+
     fair_share_report(&api->partition_limits.created, shared_partitions(api), BROKER_PARTITIONS_MAX,
         "partitions", visitor);
 }

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Turns what a request says about replicas into a metadata record, and finds brokers' addresses.
+ *
+ * All brokers must give a Kafka client the same addresses, because librdkafka closes a connection
+ * whenever the address of its broker changes. So one scope (loopback, network or tunnel) and one
+ * rank within that scope are chosen for the whole cluster; see docs/design/requests.md.
  */
 #include "api/request/placement.h"
 #include "api/request/request.h"
@@ -29,6 +33,7 @@ placement_add_storage_type(struct api_request *r, struct metadata_record *record
     if (settings_int(&request_cluster(r)->settings, BROKER_TOPIC_STORAGE_TYPE) ==
         TOPIC_STORAGE_DISK)
         return 0;
+
     struct setting_change *all = arena_array(&r->arena, record->setting_count + 1, sizeof *all);
     if (!all)
         return err_no_memory();
@@ -37,6 +42,7 @@ placement_add_storage_type(struct api_request *r, struct metadata_record *record
         if (all[i].op == SETTING_OP_SET && strcmp(all[i].name, name) == 0)
             return 0;
     }
+
     all[record->setting_count++] = (struct setting_change){name, "memory", SETTING_OP_SET_IMPLICIT};
     record->settings = all;
     return 0;
@@ -62,11 +68,15 @@ static void
 choose_replicas(const struct api_request *r, int16_t factor, const struct settings *settings,
     struct metadata_record *record)
 {
-    /* A higher min.insync.replicas requests more replicas: with one, it would have no effect. */
+    /* A memory topic has one replica by default. A min.insync.replicas above 1 would have no effect
+     * then, so it counts as a request for the ordinary default. */
     if (factor == -1 && is_in_memory(settings) &&
         settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS) == 1)
         factor = 1;
     record->factor = factor == -1 ? placement_default_factor(r) : factor;
+
+    /* Keep an unreplicated topic on the client's own broker, where the client can map it, unless
+     * that broker takes no replicas. */
     int32_t host =
         r->session->remote ? r->session->remote->node : controller_node_id(r->api->deps.controller);
     const struct node_info *node = image_find_node(request_cluster(r), host);
@@ -81,6 +91,8 @@ placement_choose(const struct api_request *r, int16_t factor, struct metadata_re
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "invalid replication factor %d: use 1 to %d, or -1 for the default", factor,
             CLUSTER_REPLICAS_MAX);
+
+    /* The choice depends on the settings that the topic will have. */
     struct settings settings;
     settings_init(
         &settings, &setting_table_topic, SETTING_FROM_TOPIC, &request_cluster(r)->settings);
@@ -89,9 +101,11 @@ placement_choose(const struct api_request *r, int16_t factor, struct metadata_re
         int id = settings_find(&setting_table_topic, record->settings[i].name);
         rc = id < 0 ? id : settings_set(&settings, (unsigned)id, record->settings[i].value);
     }
+
     if (rc == 0)
         choose_replicas(r, factor, &settings, record);
     settings_fini(&settings);
+
     /* Applying the record reports an invalid setting, unless the topic exists already. */
     return rc == -BUS_ERR_INVALID_CONFIG ? 0 : rc;
 }
@@ -113,6 +127,7 @@ placement_assign(const struct api_request *r, const int32_t *nodes, int32_t coun
         return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
             "invalid replica assignment: a partition needs 1 to %d brokers, not %d",
             CLUSTER_REPLICAS_MAX, count);
+
     for (int32_t i = 0; i < count; i++) {
         if (!image_find_node(request_cluster(r), nodes[i]))
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
@@ -136,6 +151,7 @@ placement_assign_new(const struct api_request *r, const int32_t *nodes, int32_t 
     int rc = placement_assign(r, nodes, count, assignment);
     if (rc < 0)
         return rc;
+
     for (int32_t i = 0; i < count; i++)
         if (!image_find_node(request_cluster(r), nodes[i])->is_fenced)
             return 0;
@@ -179,6 +195,7 @@ reaches_loopback(
     bool is_same_host =
         !*settings_text(&controller->image.settings, BROKER_CLUSTER_ADVERTISED_LISTENER) &&
         (endpoint_is_loopback(host) || strcmp(own_addresses(controller)->host, host) == 0);
+
     /* Brokers in containers advertise loopback ports of their host for listeners that are public.
      */
     bool is_forwarded = used->is_advertised && !used->loopback;
@@ -196,6 +213,7 @@ find_listeners(const struct controller *controller, const struct listener_info *
     if (scope == SCOPE_TUNNEL ||
         (is_loopback && !reaches_loopback(controller, used, addresses->host)))
         return 0;
+
     int count = 0, total = endpoint_parse_list(addresses->listeners, found);
     for (int i = 0; i < total; i++) {
         /* A client of "localhost" uses 127.0.0.1 and ::1 in turn, so these count as one. */
@@ -264,6 +282,7 @@ try_scope(const struct controller *controller, const struct listener_info *used,
         if (count == 0 && (is_own || may_lead))
             is_complete = false;
     }
+
     if (choice->rank > 0 && should_use_first(controller, used, *choice))
         choice->rank = 0;
     return is_complete;
@@ -279,6 +298,7 @@ choose_listeners(const struct controller *controller, const struct listener_info
     struct listener_choice choice = {SCOPE_LOOPBACK, 0, controller->applied_index + 1};
     if (try_scope(controller, used, &choice))
         return choice;
+
     choice.scope = SCOPE_NETWORK;
     if (!try_scope(controller, used, &choice) && placement_may_tunnel(used))
         choice.scope = SCOPE_TUNNEL;
@@ -296,6 +316,7 @@ select_listener(const struct controller *controller, const struct listener_info 
         count = find_listeners(controller, used, node, SCOPE_LOOPBACK, listeners);
     if (count <= choice.rank)
         return false;
+
     const struct endpoint *listener = &listeners[choice.rank];
     set_address(address, listener->host, listener->port);
     return true;
@@ -323,6 +344,9 @@ locate_listener(const struct controller *controller, struct session *session,
         if (select_listener(controller, used, session->listener_choice, node, address))
             return;
     }
+
+    /* No listener was selected. The client reaches this broker as it has already, and another one
+     * through a tunnel, if its listener has those. */
     if (node->id == controller_node_id(controller)) {
         set_address(address, used->host, used->port);
     } else if (session->ops->tunnel_port) {
@@ -364,10 +388,12 @@ placement_check_needed(struct api_request *r, int32_t node)
     /* In a tunnel, the addresses come from another broker, which may not know a new one yet. */
     if (!info || info->is_fenced || !r->session->listener || r->session->remote)
         return;
+
     struct broker_address address;
     placement_locate(r->api, r->session, info, &address);
     if (address.port > 0)
         return;
+
     struct missing_listener *missing = &r->api->missing_listener;
     *missing = (struct missing_listener){.node = node, .time_ms = request_now_ms(r)};
     snprintf(missing->used, sizeof missing->used, "%s", r->session->listener->name);

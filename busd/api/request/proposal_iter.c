@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Proposes the metadata records of a request, one after another.
+ *
+ * In a cluster, the request first proposes a barrier. Each item is then prepared by the handler,
+ * validated against this broker's image, proposed, and finished when its record has been applied or
+ * has failed. Each pending proposal has a slot in iter->pending. See docs/design/metadata.md.
  */
 #include "api/request/proposal_iter.h"
 
@@ -59,7 +63,10 @@ finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_
         iter->index = index;
 }
 
-/** Resumes the request after any proposal. The outcome matters only if it is a timeout. */
+/**
+ * Frees the slot of a proposal that has ended, including the barrier, and resumes the request. The
+ * result matters here only if it is a timeout.
+ */
 static void
 on_settled(void *context, int rc, const struct metadata_delta *delta)
 {
@@ -83,6 +90,9 @@ on_outcome(void *context, int rc, const struct metadata_delta *delta)
     on_settled(context, rc, delta);
 }
 
+/**
+ * Proposes a record in a free slot, which must exist. Takes over the reservation, even on failure.
+ */
 static int
 propose(struct api_request *r, int32_t index, const struct metadata_record *record,
     struct setting_reservation reservation, proposal_callback *done)
@@ -91,6 +101,7 @@ propose(struct api_request *r, int32_t index, const struct metadata_record *reco
     struct pending_item *item = iter->pending;
     while (item->proposal)
         item++;
+
     *item = (struct pending_item){r, index, NULL, reservation};
     int rc = controller_propose(r->api->deps.controller, record,
         request_now_ms(r) + iter->timeout_ms, done, item, &item->proposal);
@@ -141,18 +152,23 @@ static int
 check_settings(const struct metadata_record *record, const struct metadata_delta *delta)
 {
     const struct metadata_image *image = delta->image;
+    /* The delta has the result of the record: `next` for a topic, `named` for the layer of one
+     * group or one broker, and `settings` for the layer of the cluster. */
     if (delta->next)
         return check_topic_values(record, delta->next);
+
     int rc = delta->named ? check_values(record, &delta->named->settings) : 0;
     if (rc == 0 && record->type == METADATA_GROUP_ALTER) {
         struct settings group = image_group_layer(image, record->name);
         return settings_check_change(&group, &delta->named->settings);
     }
+
     if (rc < 0 || record->type != METADATA_BROKER_ALTER)
         return rc;
     rc = check_values(record, &delta->settings);
     if (rc == 0)
         rc = settings_check_change(&image->cluster_settings, &delta->settings);
+
     if (rc < 0 || record->node == -1)
         return rc;
     struct settings node = image_node_layer(image, record->node);
@@ -167,6 +183,7 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     struct metadata_image *image = &r->api->deps.controller->image;
     struct metadata_delta delta;
     struct setting_reservation reservation = {0};
+
     record->limit = metadata_record_limit(record->type, &image->settings);
     partition_limits_restrict(r, record);
     int rc = record->type == METADATA_TOPIC_CREATE ? placement_add_storage_type(r, record) : 0;
@@ -176,6 +193,7 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
         partition_limits_on_result(r, rc, NULL);
         return rc;
     }
+
     rc = check_settings(record, &delta);
     if (rc == 0)
         rc = offsets_topic_check_record(image, record);
@@ -184,6 +202,7 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     if (rc == 0 && iter->validate_only)
         finish_item(r, index, 0, &delta);
     metadata_delta_fini(&delta);
+
     if (rc == 0 && !iter->validate_only)
         return propose(r, index, record, reservation, on_outcome);
     setting_limits_end(r, &reservation);
@@ -196,6 +215,7 @@ resume_iteration(struct api_request *r)
     struct proposal_iter *iter = r->state;
     int64_t since_ms = request_now_ms(r);
     r->deadline_ms = -1; /* the controller ends a proposal at its deadline */
+
     while (!iter->awaits_barrier && iter->pending_count < iter->capacity && iter->error == 0 &&
            iter->index < iter->count) {
         struct metadata_record record = {0};
@@ -208,6 +228,8 @@ resume_iteration(struct api_request *r)
         peer_call_end(iter->call);
 
         int32_t index = iter->index++;
+        /* After one timeout, fail the remaining items without proposing them. Each would wait as
+         * long again, and its record could still take effect later. */
         if (rc >= 0 && iter->has_timed_out)
             rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
                 "nothing was changed, because no controller responded within %d ms: a majority of "
@@ -217,14 +239,19 @@ resume_iteration(struct api_request *r)
             rc = submit(r, index, &record);
         if (rc != 0)
             finish_item(r, index, rc == PROPOSAL_NONE ? 0 : rc, NULL);
+
+        /* Without a free slot, the request is about to be parked anyway. */
         if (iter->pending_count < iter->capacity && request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
+
     if (iter->pending_count > 0)
         return HANDLED_PARKED;
     if (iter->error < 0)
         return err_prefix(iter->error, "cannot complete %s request", r->info->name);
-    /* After the response, no client of this broker should have access that the change revokes. */
+
+    /* After the response, no client of this broker should have access that the change revokes. So
+     * wait while a revocation that was postponed during this request is incomplete. */
     if (r->api->postponed_ms >= iter->started_ms && proposal_iter_may_wait(r)) {
         r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
         return HANDLED_PARKED;
@@ -274,21 +301,25 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
         return -BUS_ERR_NO_MEMORY;
 
     iter->started_ms = request_now_ms(r);
-    /* Clients give up after a request.timeout.ms of their own, which has the same default. They
-     * learn the reason only from an earlier response. */
+    /* Clients give up after a request.timeout.ms of their own, which has the same default as the
+     * broker's. Time out after half of it, so that the client still receives the reason. */
     int32_t limit_ms = (int32_t)settings_int(&image->settings, BROKER_REQUEST_TIMEOUT_MS) / 2;
     if (limit_ms < TIMEOUT_LIMIT_MS_MIN)
         limit_ms = TIMEOUT_LIMIT_MS_MIN;
     if (iter->timeout_ms <= 0 || iter->timeout_ms > limit_ms)
         iter->timeout_ms = limit_ms;
+
     r->state = iter;
     r->wake = resume_iteration;
     r->end = cancel_iteration;
+
     /* A record that changes nothing, but is applied after all that were committed before it. */
     const struct metadata_record barrier = {
         .type = METADATA_PARTITION_CHANGE, .node = controller_node_id(r->api->deps.controller)};
-    /* A broker that has just joined knows neither the other brokers nor the ACLs yet. A client
-     * without any right is refused at once, or it could make every broker flush at will. */
+
+    /* Membership decides, and not the number of brokers in the image, because a broker that has
+     * just joined does not know the others yet. A client without any right gets no barrier, or it
+     * could make every broker flush at will. */
     iter->awaits_barrier =
         controller_is_member(r->api->deps.controller) && iter->count > 0 && may_change_anything(r);
     int rc = iter->awaits_barrier

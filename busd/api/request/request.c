@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The life cycle of a dispatched request: parking, waking, and responding in order.
+ *
+ * A request that is complete at once, with no earlier one outstanding, never enters the queue of
+ * its session. Any other request moves through these positions:
+ *
+ *   UNQUEUED -> QUEUED     it is parked, or its response must wait for earlier ones
+ *   QUEUED   -> PIPELINED  its handler allows the next request to start; see try_pipeline()
+ *
+ * Every request in the queue but the last is PIPELINED, and responses leave only from the head. An
+ * error of an UNQUEUED request is returned by api_dispatch(). A queued one owes the connection a
+ * call of ops->respond, so its error becomes a response that closes the connection. See
+ * docs/design/requests.md.
  */
 #include "api/request/request.h"
 #include "api/request/authorize.h"
@@ -29,6 +40,7 @@ encoded_response_fini(struct encoded_response *response)
     for (int i = 0; i < response->fd_count; i++)
         close(response->fds[i]);
     response->fd_count = 0;
+
     for (size_t i = 0; i < response->region_count; i++)
         log_slice_release(&response->regions[i].slice);
     free(response->regions);
@@ -117,6 +129,7 @@ request_new(struct api *api, struct session *session)
         free(r);
         return NULL;
     }
+
     r->api = api;
     r->session = session;
     r->start_ns = clock_mono_ns();
@@ -183,6 +196,7 @@ park(struct api_request *r)
      * would leave a gap before the responses that are queued after it. */
     if (rc < 0 && r->position != REQUEST_PIPELINED)
         return rc;
+
     if (r->position == REQUEST_UNQUEUED)
         enqueue_request(r);
     r->parked = true;
@@ -198,6 +212,7 @@ take_file_regions(struct encoded_response *response, const struct wire_gaps *gap
     response->regions = calloc(gaps->count, sizeof *response->regions);
     if (!response->regions)
         return err_no_memory();
+
     for (size_t i = 0; i < gaps->count; i++) {
         /* The handler stored a slice where the codec expects bytes; see request.h. */
         struct log_slice *slice = (struct log_slice *)gaps->items[i].data;
@@ -218,6 +233,7 @@ response_encode(const struct api_info *info, const struct request_header *header
     struct buf *out = &encoded->frame;
     struct wire_gaps gaps = {0};
     out->limit = REQUEST_RESPONSE_BYTES_MAX; /* shared data is encoded once per reference */
+
     size_t start = frame_begin(out);
     response_header_encode(out, info, header->api_version, header->correlation_id);
     int rc = wire_encode_gaps(info->response, header->api_version, response, out, &gaps);
@@ -225,6 +241,7 @@ response_encode(const struct api_info *info, const struct request_header *header
         rc = frame_end(out, start, gaps.bytes);
     if (rc == 0)
         rc = take_file_regions(encoded, &gaps);
+
     wire_gaps_fini(&gaps);
     if (rc < 0)
         buf_clear(out);
@@ -235,11 +252,13 @@ response_encode(const struct api_info *info, const struct request_header *header
 static void
 try_pipeline(struct session *session)
 {
+    /* The limits on the number and the size of the requests bound the memory of a connection. */
     struct api_request *last = session->requests ? session->requests->prev : NULL;
     if (!last || !last->can_pipeline || last->position == REQUEST_PIPELINED ||
         !session->ops->pipeline || session->request_count > API_PIPELINED_MAX ||
         last->arena.used > PIPELINED_BYTES_MAX)
         return;
+
     last->position = REQUEST_PIPELINED;
     session->ops->pipeline(session);
 }
@@ -257,6 +276,8 @@ send_response(struct api_request *r)
     if (r->close_reason)
         err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", r->close_reason);
     request_free(r);
+
+    /* If this response closes the connection, no later one may be sent after it. */
     for (struct api_request *next = session->requests; next && response.close;
          next = next->queue_next)
         next->discarded = true;
@@ -268,13 +289,17 @@ static int
 hold_response(struct api_request *r)
 {
     r->completed = true;
+    /* Other requests will overwrite err_text() before this response is sent. */
     if (r->encoded.close)
         r->close_reason = request_error_text(r);
+
+    /* Only a request that is still being dispatched can fail for the memory limit. */
     int rc = charge_memory(r);
     if (rc < 0 && r->position == REQUEST_UNQUEUED) {
         request_free(r);
         return rc;
     }
+
     if (r->position == REQUEST_UNQUEUED)
         enqueue_request(r);
     try_pipeline(r->session);
@@ -288,6 +313,7 @@ complete_request(struct api_request *r)
     struct session *session = r->session;
     if (session->requests && session->requests != r)
         return hold_response(r);
+
     send_response(r);
     while (session->requests && session->requests->completed)
         send_response(session->requests);
@@ -311,6 +337,7 @@ request_handle_result(struct api_request *r, int rc)
 {
     if (rc >= 0)
         throttle_end(r, rc != HANDLED_PARKED);
+
     if (rc == HANDLED_PARKED && park(r) < 0)
         rc = -BUS_ERR_LIMIT_REACHED;
     if (rc == HANDLED_PARKED) {
@@ -318,10 +345,13 @@ request_handle_result(struct api_request *r, int rc)
         try_pipeline(r->session);
         return API_PARKED;
     }
+
     record_metrics(r, rc);
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
         rc = response_encode(r->info, &r->header, r->response, &r->encoded);
+
+    /* During the dispatch, the caller closes the connection. Later, the response must do that. */
     if (rc < 0 && r->position == REQUEST_UNQUEUED) {
         request_free(r);
         return rc;
@@ -336,6 +366,7 @@ request_wake(struct api_request *r)
     struct coordinator *coordinator = r->api->deps.coordinator;
     r->parked = false;
     throttle_begin(r);
+    /* The password may have been changed or deleted while the request was parked. */
     int rc = r->outlives_login ? 0 : authorize_check_login(r->api, r->session);
     request_handle_result(r, rc < 0 ? rc : r->wake(r));
     coordinator_schedule(coordinator);

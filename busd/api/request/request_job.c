@@ -46,6 +46,7 @@ request_job_run(struct api_request *r, struct request_job *job)
     }
     if (rc < 0)
         return rc;
+
     if (!async_job_is_done(&job->job))
         return REQUEST_JOB_PENDING;
     release_slot(job);
@@ -97,6 +98,7 @@ static void
 end_encoding(struct api_request *r)
 {
     struct encoding_job *job = r->state;
+    /* The validator thread may still be reading the response, so the job takes over the arena. */
     job->arena = r->arena;
     arena_init(&r->arena, 0);
     request_job_release(&job->job);
@@ -113,6 +115,7 @@ poll_encoding(struct api_request *r)
     }
     if (rc < 0 || job->rc < 0)
         return rc < 0 ? rc : err_set((enum bus_err) - job->rc, "%s", job->error);
+
     r->encoded.frame = job->encoded.frame;
     buf_init(&job->encoded.frame);
     r->raw = true;
@@ -125,6 +128,7 @@ request_job_respond(struct api_request *r)
     MUST(!r->end);
     if (r->arena.used <= INLINE_RESPONSE_BYTES_MAX)
         return HANDLED_DONE;
+
     struct encoding_job *job = malloc(sizeof *job);
     if (!job)
         return err_no_memory();
@@ -132,6 +136,7 @@ request_job_respond(struct api_request *r)
         .info = r->info,
         .header = r->header,
         .response = r->response};
+
     r->state = job;
     r->wake = poll_encoding;
     r->end = end_encoding;

@@ -57,9 +57,11 @@ partition_memory(const struct settings *s)
     if (settings_int(s, TOPIC_STORAGE_TYPE) != TOPIC_STORAGE_MEMORY ||
         settings_int(s->parent, BROKER_TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY)
         return 0;
+
     int64_t retention = min_i64(settings_int(s, TOPIC_RETENTION_BYTES), UNBOUNDED);
     if (retention < 0 || !settings_list_has(s, TOPIC_CLEANUP_POLICY, "delete"))
         return UNBOUNDED;
+
     int64_t segment = segment_memory(s);
     return ((retention - 1) / segment + 3) * segment; /* with the active segment and the spare */
 }
@@ -118,6 +120,7 @@ get_charge(struct setting_limits *limits, enum setting_resource resource, const 
     size_t length = strlen(name);
     if (charge || !(charge = calloc(1, sizeof *charge + length + 1)))
         return charge;
+
     memcpy(charge->name, name, length);
     HASH_ADD_KEYPTR(hh, limits->charges[resource], charge->name, length, charge);
     if (hash_added(&charge->hh))
@@ -143,9 +146,11 @@ update_charge(
     struct setting_limits *limits = &r->api->setting_limits;
     if (charge->reservations > 0)
         return;
+
     int64_t cost = current_cost(request_cluster(r), resource, charge->name);
     if (resource == SETTING_RESOURCE_MEMORY && cost < charge->share.amount)
         cost += excess_memory(r, image_find_topic(request_cluster(r), charge->name));
+
     if (cost == 0)
         free_charge(limits, resource, charge);
     else if (cost < charge->share.amount)
@@ -160,6 +165,7 @@ uncharged_total(const struct api_request *r, enum setting_resource resource, int
     const struct metadata_image *image = request_cluster(r);
     if (resource == SETTING_RESOURCE_GROUPS)
         return max_i64((int64_t)image->group_settings.count - limits->shares[resource].total, 0);
+
     int64_t total = 0;
     for (size_t i = 0; i < image->topic_count; i++) {
         int64_t cost = topic_memory(image->by_id[i]);
@@ -186,11 +192,14 @@ check_growth(const struct api_request *r, enum setting_resource resource, int64_
 {
     if (growth <= remaining_share(r, resource))
         return 0;
-    /* Deletions are noticed only here, where they matter. */
+
+    /* Charges are not lowered when a topic or a group is deleted or shrinks. Bring them up to date
+     * now that it matters, and check again. */
     for (struct setting_charge *c = r->api->setting_limits.charges[resource], *next; c; c = next) {
         next = c->hh.next;
         update_charge(r, resource, c);
     }
+
     int64_t remaining = remaining_share(r, resource);
     if (growth <= remaining)
         return 0;
@@ -204,17 +213,22 @@ reserve_cost(const struct api_request *r, enum setting_resource resource, const 
     int64_t cost, struct setting_reservation *reservation)
 {
     struct setting_limits *limits = &r->api->setting_limits;
+    /* A client that may alter the cluster's settings is exempt, since it could raise the limits. */
     int64_t growth = cost - current_cost(request_cluster(r), resource, name);
     if (growth <= 0 || authorize(r, ACL_ALTER_CONFIGS, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         return 0;
-    /* More partitions and a greater size would each fit the share, but their product need not. */
+
+    /* One request may add partitions to an existing topic while another raises their size. Each
+     * could fit the share although their product does not, so only one may be pending. */
     const struct setting_charge *pending = find_charge(limits, resource, name);
     if (growth < cost && pending && pending->reservations > 0)
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "cannot enlarge memory topic %s while another request does: try again", name);
+
     int rc = check_growth(r, resource, growth);
     if (rc < 0)
         return rc;
+
     struct setting_charge *charge = get_charge(limits, resource, name);
     if (!charge)
         return err_no_memory();
@@ -225,7 +239,10 @@ reserve_cost(const struct api_request *r, enum setting_resource resource, const 
     return 0;
 }
 
-/** Large segments outlast their settings, and a broker without a replica cannot measure them. */
+/**
+ * Rejects smaller segments for a memory topic unless every broker has a replica. The old, large
+ * segments outlast the change, and a broker without a replica could not measure and charge them.
+ */
 static int
 check_shrinking(const struct api_request *r, const struct topic_image *next)
 {
@@ -235,6 +252,7 @@ check_shrinking(const struct api_request *r, const struct topic_image *next)
         segment_memory(&next->settings) >= segment_memory(&topic->settings) ||
         authorize(r, ACL_ALTER_CONFIGS, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         return 0;
+
     for (int32_t i = 0; i < topic->partition_count; i++)
         if ((size_t)topic->partitions[i].replica_count < image->node_count)
             return err_set(BUS_ERR_POLICY_VIOLATION,
@@ -280,6 +298,7 @@ setting_limits_reserve(const struct api_request *r, const struct metadata_delta 
             !settings_is_empty(&delta->named->settings), reservation);
     if (!delta->next)
         return 0;
+
     int rc = check_shrinking(r, delta->next);
     if (rc == 0)
         rc = reserve_cost(

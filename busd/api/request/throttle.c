@@ -23,7 +23,6 @@ enum {
     PAUSE_MS_MAX = 10000,
     BUSY_PAUSE_MS_MAX = 1000, /* as in Kafka; this quota also delays heartbeats */
     NAME_BYTES = API_PRINCIPAL_BYTES + 64,
-    /* Log at most one line per second, and log a user again only after this long unthrottled. */
 };
 
 /** The quantities that have a quota. */
@@ -85,9 +84,12 @@ get_client_quota(const struct api_request *r)
     char name[NAME_BYTES];
     if (session->client_quota)
         return session->client_quota;
+
+    /* All anonymous clients have one principal, so they are distinguished by their address. */
     const char *principal = authorize_principal(api, session);
     bool anonymous = strcmp(principal, "User:ANONYMOUS") == 0;
     snprintf(name, sizeof name, "%s%s", principal, anonymous ? session->address : "");
+
     free_idle_quotas(api, request_now_ms(r));
     struct client_quota *user;
     HASH_FIND_STR(api->quotas, name, user);
@@ -102,6 +104,7 @@ get_client_quota(const struct api_request *r)
             return NULL;
         }
     }
+
     user->sessions++;
     session->client_quota = user;
     return user;
@@ -145,6 +148,7 @@ record_usage(const struct api_request *r, enum usage usage, int64_t amount)
     struct client_quota *user = limit < INT64_MAX ? get_client_quota(r) : NULL;
     if (!user)
         return 0;
+
     struct token_rate size = {
         limit, WINDOW_MS, usage == USAGE_BUSY ? BUSY_PAUSE_MS_MAX : PAUSE_MS_MAX};
     int64_t pause_ms = token_bucket_take(&user->buckets[usage], &size, amount, request_now_ms(r));
@@ -181,16 +185,20 @@ throttle_end(struct api_request *r, bool done)
     int64_t pause_ms = 0, bytes_ms = 0;
     if (!r->session->authenticated || !r->response)
         return;
+
     /* Most handlers take less than one clock tick and measure 0. Those that span a tick make up for
      * them, so the sum is accurate. */
     if (r->since_ms >= 0)
         pause_ms = record_usage(r, USAGE_BUSY, request_now_ms(r) - r->since_ms);
     if (!done)
         return;
+
+    /* Time is charged after each time slice, but bytes only once, when the request is done. */
     if (r->info->key == API_PRODUCE)
         bytes_ms = record_usage(r, USAGE_PRODUCED, (int64_t)r->bytes);
     else if (r->info->key == API_FETCH || r->info->key == API_SHARE_FETCH)
         bytes_ms = record_usage(r, USAGE_FETCHED, (int64_t)r->bytes);
+
     r->encoded.mute_ms = bytes_ms > pause_ms ? bytes_ms : pause_ms;
     if (r->encoded.mute_ms > 0)
         set_throttle_time(r, (int32_t)r->encoded.mute_ms);

@@ -55,6 +55,7 @@ unsupported_request(const struct api_request *r)
             "%s request (API key %d version %d) from client id \"%.100s\" is not supported, only "
             "versions %d to %d; configure the client for Kafka 0.11 to 4.0",
             r->info->name, key, version, client, r->info->min, r->info->max);
+
     const char *name = r->info ? r->info->name : NULL;
     if (!name && key >= 0 && (size_t)key < sizeof names / sizeof names[0])
         name = names[key];
