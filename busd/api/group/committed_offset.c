@@ -16,13 +16,18 @@ committed_offset_resolve(const struct api_deps *deps, const char *topic, int32_t
     const struct metadata_image *image = &deps->controller->image;
     const struct topic_image *found = image_find_topic(image, topic);
     const struct partition_info *p = found ? image_find_partition(found, partition) : NULL;
+
+    /* An offset that was read in or after the truncation epoch needs no query of the leader. */
     if (!p || position->offset <= 0 || position->read_epoch >= image_truncation_epoch(image, p))
         return 0;
+
     struct log_epoch_end end;
     int rc = epoch_ends_find(deps->replication, found, partition, position->read_epoch, &end);
     if (rc != EPOCH_END_FOUND || position->offset <= end.end_offset)
         return rc;
+
     position->offset = end.end_offset;
+    /* A client that has committed no epoch gets none back. */
     if (position->leader_epoch >= 0)
         position->leader_epoch = end.leader_epoch;
     return 0;
@@ -38,16 +43,24 @@ offset_check_begin(struct offset_check *check, const struct api_deps *deps, cons
     *check = (struct offset_check){0};
     if (!p)
         return;
+
     check->wait = (struct read_wait){
         .task = task, .topic_id = topic->id, .partition = item->partition, .offset = item->offset};
+
+    /* Without an earlier commit, assume that the group has been reading since before the last
+     * truncation. */
     int32_t truncation_epoch = image_truncation_epoch(image, p);
     struct offsets_position last;
     if (!offsets_find(deps->offsets, group, item->topic, item->partition, &last))
         last = (struct offsets_position){.offset = -1, .read_epoch = truncation_epoch - 1};
-    /* An idle partition needs no leader. */
+
+    /* Consumers keep committing the unchanged offsets of idle partitions. Unless the log may have
+     * been truncated since, that needs no call to the leader. */
     check->wait.is_finished = last.offset == item->offset && last.read_epoch >= truncation_epoch;
+
     check->read_epoch = offsets_position_of(deps->offsets, item).read_epoch;
-    /* A member can be beyond the end only if it has read records that the log has lost. */
+    /* A member can be beyond the end only if it has read records that the log has lost. If it names
+     * no epoch, take that of its previous commit. A tool may commit beyond the end on purpose. */
     check->earlier_epoch =
         is_member && item->leader_epoch < 0 ? last.read_epoch : check->read_epoch;
 }
@@ -60,6 +73,8 @@ offset_check_old_epoch(
     const struct topic_image *topic = image_find_topic_by_id(image, &check->wait.topic_id);
     if (!read_wait_applies(topic))
         return -1;
+
+    /* The wait has lowered its offset if the item is beyond the end of the leader's log. */
     int32_t epoch = check->wait.offset < item->offset ? check->earlier_epoch : check->read_epoch;
     return epoch < image_truncation_epoch(image, &topic->partitions[item->partition]) ? epoch : -1;
 }

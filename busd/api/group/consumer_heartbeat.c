@@ -4,6 +4,11 @@
  * A member's subscription is authorized, and its pattern is resolved, in its own heartbeats and so
  * with the rights of its connection. Both happen again after each change of the metadata, which
  * therefore ends the heartbeats that wait.
+ *
+ * A heartbeat can be parked in two phases. continue_heartbeat() resumes it while its pattern is
+ * matched against the topics. Once submit() has passed it to the coordinator, end_wait() resumes
+ * it: the response then awaits a write of the group or, for libbus, a new assignment. See
+ * docs/design/metadata.md.
  */
 #include "api/group/group_authorize.h"
 #include "api/group/membership.h"
@@ -87,6 +92,7 @@ list_assignment(struct api_request *r, const struct consumer_member *member)
     int32_t count = consumer_list_topics(member, CONSUMER_ASSIGNMENT, &r->arena, &topics);
     if (count < 0 || !(out->assignment = arena_alloc(&r->arena, sizeof *out->assignment)))
         return -BUS_ERR_NO_MEMORY;
+
     struct consumer_group_heartbeat_response_assignment_topic *items =
         arena_array(&r->arena, (size_t)count, sizeof *items);
     for (int32_t i = 0; items && i < count; i++)
@@ -104,16 +110,21 @@ respond(struct api_request *r, const struct consumer_result *result)
     struct consumer_group_heartbeat_response *out = r->response;
     if (result->error)
         return reject_for_group(r, result->error);
+
     out->member_id = request->identity.id;
     out->member_epoch = member ? member->epoch : request->epoch;
     if (!member)
         return HANDLED_DONE;
+
     int64_t interval_ms = min_i64(member->session_timeout_ms / HEARTBEATS_PER_SESSION,
         image_group_setting(
             request_cluster(r), request->group_id, GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS));
+    /* A Kafka client learns only from its next heartbeat that the previous owner has released the
+     * partition, so have it send that one soon. */
     if (consumer_awaits_partition(member))
         interval_ms = min_i64(interval_ms, AWAITING_INTERVAL_MS);
     out->heartbeat_interval_ms = (int32_t)(interval_ms > 0 ? interval_ms : 1);
+
     return result->has_assignment ? list_assignment(r, member) : HANDLED_DONE;
 }
 
@@ -125,6 +136,7 @@ find_fault(const struct api_request *r)
 {
     const struct consumer_group_heartbeat_request *request = r->message;
     bool joins = request->member_epoch == CONSUMER_EPOCH_JOIN;
+
     if (request->group_id[0] == '\0')
         return "GroupId is empty";
     if (request->member_id[0] == '\0' &&
@@ -138,6 +150,7 @@ find_fault(const struct api_request *r)
         return "MemberEpoch is below -2";
     if (request->member_epoch == CONSUMER_EPOCH_STATIC_LEAVE && !request->instance_id)
         return "MemberEpoch is -2, but there is no InstanceId";
+
     if (joins && request->rebalance_timeout_ms < 0)
         return "a join needs a RebalanceTimeoutMs";
     if (joins && request->topic_partitions_count != 0)
@@ -160,12 +173,17 @@ read_assignor(const char *name, enum consumer_assignor *assignor)
                 : 0;
 }
 
+/**
+ * Sets the session timeout: the one that libbus requests, or else that of the group. An invalid
+ * value does not keep a member from leaving. Returns 0 or INVALID_SESSION_TIMEOUT.
+ */
 static int
 read_session_timeout(const struct api_request *r, int32_t *ms)
 {
     const struct consumer_group_heartbeat_request *request = r->message;
     const struct group_config *config = &coordinator_groups(r->api->deps.coordinator)->config;
     *ms = uses_private_tags(r) ? request->session_timeout_ms : 0;
+
     if (*ms == 0)
         *ms = (int32_t)image_group_setting(
             request_cluster(r), request->group_id, GROUP_CONSUMER_SESSION_TIMEOUT_MS);
@@ -188,6 +206,7 @@ read_owned(struct api_request *r, struct consumer_report *owned)
         count += (size_t)topics[i].partitions_count;
     if (!(owned->items = arena_array(&r->arena, count, sizeof *owned->items)))
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topic_partitions_count; i++)
         for (int32_t j = 0; j < topics[i].partitions_count; j++)
             owned->items[owned->count++] = (struct consumer_report_item){
@@ -205,6 +224,7 @@ read_request(struct api_request *r, struct heartbeat *h)
     const char *fault = find_fault(r);
     if (fault)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid ConsumerGroupHeartbeat: %s", fault);
+
     bool has_owned = request->topic_partitions_count >= 0;
     *out = (struct consumer_heartbeat){
         .group_id = request->group_id,
@@ -226,8 +246,11 @@ read_request(struct api_request *r, struct heartbeat *h)
         .may_wait = uses_private_tags(r) && request->wait_ms > 0,
         .replaces = uses_private_tags(r) && request->replaces,
     };
+
+    /* In version 0, the coordinator chooses the id of a new member. */
     if (request->member_id[0] == '\0' && !(out->identity.id = membership_new_id(r, NULL)))
         return -BUS_ERR_NO_MEMORY;
+
     int rc = read_assignor(request->server_assignor, &out->assignor);
     if (rc == 0)
         rc = read_session_timeout(r, &out->session_timeout_ms);
@@ -248,14 +271,17 @@ scan_topics(struct api_request *r, struct topic_scan *scan)
 {
     const struct metadata_image *image = request_cluster(r);
     int64_t since_ms = request_now_ms(r);
+    /* Topics may be created or deleted between two time slices, so continue by name. */
     size_t i = array_lower_bound(scan->next, image->by_name, image->topic_count,
         sizeof(struct topic_image *), compare_topic_name);
+
     for (; i < image->topic_count; i++) {
         const struct topic_image *topic = image->by_name[i];
         if (request_yields(r, since_ms)) {
             memcpy(scan->next, topic->name, sizeof scan->next);
             return HANDLED_PARKED;
         }
+
         if (topic_name_is_internal(topic->name) || !request_access(r, topic).read)
             continue;
         int rc = pattern_match(scan->pattern, topic->name);
@@ -279,6 +305,7 @@ resolve_pattern(struct api_request *r, struct heartbeat *h, const char *text)
         scan->text = arena_string(&r->arena, text, strlen(text));
         rc = scan->text ? pattern_new(text, &scan->pattern) : -BUS_ERR_NO_MEMORY;
     }
+
     if (rc == 0)
         rc = scan_topics(r, scan);
     h->interest.pattern = scan->text;
@@ -300,6 +327,9 @@ resolve_interest(struct api_request *r, struct heartbeat *h, const struct consum
     const char *pattern = request->subscribed_topic_regex;
     if (is_current && request->subscribed_topic_names_count < 0 && !pattern)
         return HANDLED_DONE;
+
+    /* A field that the request omits is unchanged, and an empty pattern removes the pattern. The
+     * earlier matches remain valid only for the same pattern and the same metadata. */
     struct consumer_interest *interest = &h->interest;
     *interest = member ? member->subscription->interest : (struct consumer_interest){0};
     pattern = pattern ? pattern : interest->pattern;
@@ -310,6 +340,7 @@ resolve_interest(struct api_request *r, struct heartbeat *h, const struct consum
         if (rc != HANDLED_DONE)
             return rc;
     }
+
     if (request->subscribed_topic_names_count >= 0)
         interest->named = consumer_sort_names(
             request->subscribed_topic_names, request->subscribed_topic_names_count);
@@ -351,11 +382,18 @@ submit(struct api_request *r, struct heartbeat *h)
         request->epoch > 0 && group && group->consumer
             ? consumer_find(group->consumer, request->identity.id)
             : NULL;
+    /* A member that leaves, or that the coordinator will reject as unknown, needs no
+     * subscription. */
     int rc = member || request->epoch == CONSUMER_EPOCH_JOIN ? resolve_interest(r, h, member) : 0;
     if (rc != HANDLED_DONE)
         return rc;
+
+    /* New metadata or further input ends a wait. If either arrived while the topics were scanned,
+     * no wake-up will report it again, so the heartbeat must not begin to wait. */
     if (request->credentials.authorized_as_of != coordinator_rights_version(r) || !r->ends_on_input)
-        request->may_wait = false; /* its end has come while the topics were scanned */
+        request->may_wait = false;
+
+    /* Report the records that the group has missed before the new member's commit hides that. */
     if (request->epoch == CONSUMER_EPOCH_JOIN)
         unread_records_check_group(&r->api->deps, request->group_id);
     rc = consumer_heartbeat(
@@ -364,6 +402,8 @@ submit(struct api_request *r, struct heartbeat *h)
         rc = membership_leave_on_disconnect(r->session, request->group_id, request->identity.id);
     if (rc < 0)
         return rc;
+
+    /* The wait must leave the member time to renew its session. */
     r->wake = end_wait;
     r->deadline_ms = -1;
     if (request->may_wait) {
@@ -383,6 +423,7 @@ continue_heartbeat(struct api_request *r)
         return reject(r, err_set(error, "the group is a share group: use another group.id"));
     if (error)
         return reject_for_group(r, error);
+
     int rc = submit(r, h);
     return rc < 0 && rc != -BUS_ERR_NO_MEMORY ? reject(r, rc) : rc;
 }
@@ -401,12 +442,14 @@ handle_consumer_group_heartbeat(struct api_request *r)
 {
     /* Even an invalid heartbeat cancels the last one's LeaveOnDisconnect. libbus relies on it. */
     membership_stay_on_disconnect(r->session);
+
     struct heartbeat *h = r->state = arena_alloc(&r->arena, sizeof *h);
     if (!h)
         return -BUS_ERR_NO_MEMORY;
     h->wait = (struct member_wait){.request = r, .respond = respond, .result = HANDLED_PARKED};
     r->wake = continue_heartbeat;
     r->end = end_heartbeat;
+
     int rc = read_request(r, h);
     if (rc < 0)
         return reject(r, rc);

@@ -69,6 +69,7 @@ grow_list(struct listing *l)
         wire_array(&list_groups_response_group_schema, &l->r->arena, (size_t)capacity);
     if (!entries)
         return -BUS_ERR_NO_MEMORY;
+
     if (out->groups_count > 0)
         memcpy(entries, out->groups, (size_t)out->groups_count * sizeof *entries);
     out->groups = entries;
@@ -84,12 +85,14 @@ list_summary(struct listing *l, const char *id, struct group_summary summary)
     if (!matches_filter(request->states_filter, request->states_filter_count, summary.state) ||
         !matches_filter(request->types_filter, request->types_filter_count, summary.type))
         return 0;
+
     if (out->groups_count == l->capacity && grow_list(l) < 0)
         return -BUS_ERR_NO_MEMORY;
     char *type = arena_string(&l->r->arena, summary.protocol_type, strlen(summary.protocol_type));
     char *copy = arena_string(&l->r->arena, id, strlen(id));
     if (!type || !copy)
         return -BUS_ERR_NO_MEMORY;
+
     out->groups[out->groups_count++] = (struct list_groups_response_group){.group_id = copy,
         .protocol_type = type,
         .group_state = summary.state,
@@ -109,7 +112,10 @@ list_share_group(struct listing *l, const struct share_group *group)
     return group->is_deleted ? 0 : list_summary(l, group->id, share_group_summarize(group));
 }
 
-/** Removes the groups that the client may not see, in time slices; each has its subscriptions. */
+/**
+ * Removes the groups that the client may not see. This takes time slices, because the check of each
+ * group covers all its subscriptions.
+ */
 static int
 continue_list(struct api_request *r)
 {
@@ -118,13 +124,15 @@ continue_list(struct api_request *r)
     int64_t since_ms = request_now_ms(r);
     while (l->checked < out->groups_count) {
         const struct list_groups_response_group *entry = &out->groups[l->checked++];
-        /* A group that has moved to another broker no longer has the subscriptions that hide it. */
+        /* A group may have moved to another broker while the request yielded. Its subscriptions,
+         * which might hide it, are then unknown here, so it is omitted. */
         if (l->sees_all || (coordinator_check_any_group(r, entry->group_id) == BUS_ERR_NONE &&
                                coordinator_allows(r, entry->group_id, ACL_DESCRIBE)))
             out->groups[l->kept++] = *entry;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
+
     out->groups_count = l->kept;
     return request_job_respond(r);
 }
@@ -137,16 +145,19 @@ handle_list_groups(struct api_request *r)
     struct listing *l = r->state = arena_alloc(&r->arena, sizeof *l);
     if (!l)
         return -BUS_ERR_NO_MEMORY;
+
     l->r = r;
     sort_filter(request->states_filter, request->states_filter_count);
     sort_filter(request->types_filter, request->types_filter_count);
     l->sees_all = request_has_cluster_acl(r, ACL_DESCRIBE);
+
     if (coordinator_is_loading(r->api->deps.coordinator))
         out->error_code = coordinator_error_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
     int rc = coordinator_each_group(r->api->deps.coordinator, list_group, l);
     for (const struct share_group *g = r->api->deps.shares->groups.by_id; g && rc == 0;
          g = g->hh.next)
         rc = list_share_group(l, g);
+
     r->wake = continue_list;
     return rc < 0 ? rc : continue_list(r);
 }
@@ -190,13 +201,16 @@ describe_members(
     const struct bytes none = {NULL, 0};
     bool is_stable = group->state == GROUP_STABLE;
     bool shows_topics = is_stable && coordinator_shows_classic_topics(r, group);
+
     out->group_state = group_state_name(group->state);
     out->protocol_type = copy_text(c, group->protocol_type);
     out->protocol_data = is_stable ? copy_text(c, group->protocol) : "";
+
     out->members = wire_array(
         &describe_groups_response_group_member_schema, &r->arena, (size_t)group->member_count);
     if (!out->members)
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct group_member *m = group->first; m; m = m->next)
         out->members[out->members_count++] = (struct describe_groups_response_group_member){
             .member_id = copy_text(c, m->id),
@@ -211,7 +225,7 @@ describe_members(
 
 /**
  * Describes a consumer group as a classic one, for tools that predate ConsumerGroupDescribe. Kafka
- * tells those that the group is dead.
+ * would report the group as dead.
  */
 static int
 describe_as_classic(
@@ -220,23 +234,29 @@ describe_as_classic(
     struct copier copier = {.arena = &r->arena}, *c = &copier;
     const struct consumer_group *consumer = group->consumer;
     bool shows_topics = coordinator_allows_topics(r, group, ACL_DESCRIBE);
+
+    /* These tools know only the classic states, so any rebalance is shown as one of those. */
     out->group_state = group_summarize(group).state;
     if (consumer->first && strcmp(out->group_state, group_state_name(GROUP_STABLE)) != 0)
         out->group_state = group_state_name(GROUP_COMPLETING);
     out->protocol_type = SUBSCRIPTION_CONSUMER;
     out->protocol_data = consumer->first ? consumer_assignor_name(consumer->assignor) : "";
+
     out->members = wire_array(
         &describe_groups_response_group_member_schema, &r->arena, (size_t)consumer->member_count);
     if (!out->members)
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct consumer_member *m = consumer->first; m && !copier.failed; m = m->next) {
         struct describe_groups_response_group_member *item = &out->members[out->members_count++];
         item->member_id = copy_text(c, m->identity.id);
         item->group_instance_id = copy_text(c, m->identity.instance_id);
         item->client_id = copy_text(c, m->identity.client_id);
         item->client_host = copy_text(c, m->identity.client_host);
+
         if (!shows_topics)
             continue;
+        /* A subscription can be long, so neighbours that share one also share its encoding. */
         if (m != consumer->first && m->subscription == m->prev->subscription)
             item->member_metadata = item[-1].member_metadata;
         else
@@ -259,6 +279,7 @@ describe_simple(struct api_request *r, const char *id, struct describe_groups_re
     out->group_state = is_known ? "Empty" : "Dead";
     if (is_known)
         return;
+
     enum bus_err error = coordinator_missing(r, id);
     if (r->header.api_version < NOT_FOUND_FROM_VERSION)
         return;
@@ -279,17 +300,23 @@ describe_group(struct api_request *r, int32_t index)
     out->error_code = coordinator_error_code(r, error);
     if (error)
         return 0;
+
     if (request->include_authorized_operations)
         out->authorized_operations = authorized_group_operations(r, id);
+
     const struct group *group = coordinator_find(r, id);
     if (!group) {
         describe_simple(r, id, out);
         return 0;
     }
+
     if (!group->consumer)
         return describe_members(r, group, out);
     if (r->header.api_version < NOT_FOUND_FROM_VERSION)
         return describe_as_classic(r, group, out);
+
+    /* A client of this version knows ConsumerGroupDescribe, and gets the same error as from
+     * Kafka. */
     out->group_state = "Dead";
     out->error_code = coordinator_error_code(r, coordinator_not_found(r, id));
     out->error_message = request_error_text(r);
@@ -323,10 +350,12 @@ describe_partitions(struct copier *c, const struct consumer_member *member,
     c->failed |= assigned_count < 0 || target_count < 0 || !a || !t;
     if (c->failed)
         return;
+
     a->topic_partitions =
         arena_array(c->arena, (size_t)assigned_count, sizeof *a->topic_partitions);
     t->topic_partitions = arena_array(c->arena, (size_t)target_count, sizeof *t->topic_partitions);
     c->failed |= !a->topic_partitions || !t->topic_partitions;
+
     for (; !c->failed && a->topic_partitions_count < assigned_count; assigned++)
         a->topic_partitions[a->topic_partitions_count++] =
             (struct consumer_group_describe_response_group_member_assignment_topic){
@@ -335,6 +364,7 @@ describe_partitions(struct copier *c, const struct consumer_member *member,
         t->topic_partitions[t->topic_partitions_count++] =
             (struct consumer_group_describe_response_group_member_target_topic){
                 target->id, target->name, target->partitions, target->partition_count};
+
     out->assignment = a;
     out->target_assignment = t;
 }
@@ -361,9 +391,11 @@ describe_consumers(struct api_request *r, const struct consumer_group *group,
     out->group_state = group_summarize(group->base).state;
     out->group_epoch = out->assignment_epoch = group->epoch;
     out->assignor_name = consumer_assignor_name(group->assignor);
+
     out->members = arena_array(&r->arena, (size_t)group->member_count, sizeof *out->members);
     if (!out->members)
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct consumer_member *m = group->first; m && !copier.failed; m = m->next) {
         struct consumer_group_describe_response_group_member *item =
             &out->members[out->members_count++];
@@ -400,9 +432,11 @@ describe_consumer_group(struct api_request *r, int32_t index)
         error = coordinator_not_found(r, id);
         out->error_message = request_error_text(r);
     }
+
     out->error_code = coordinator_error_code(r, error);
     if (error)
         return 0;
+
     if (request->include_authorized_operations)
         out->authorized_operations = authorized_group_operations(r, id);
     return describe_consumers(r, group->consumer, out);
@@ -440,21 +474,26 @@ struct group_delete_state {
 static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
+    /* A group whose stored state is unusable is rejected by other requests, but can be deleted. */
     enum bus_err error = coordinator_check_any_group(r, id);
     bool is_unusable = error == BUS_ERR_UNUSABLE_STATE;
     if (!error || is_unusable)
         error = coordinator_check_offsets(r, id, ACL_DELETE);
     if (error)
         return error;
+
     const struct share_group *share_group = coordinator_find_share(r, id);
     if (share_group)
         return share_group->members ? BUS_ERR_NON_EMPTY_GROUP : BUS_ERR_NONE;
+
     const struct group *group = coordinator_find(r, id);
     if (!group && !is_unusable && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);
     if (group && (group->state != GROUP_EMPTY || group_member_count(group) > 0))
         return BUS_ERR_NON_EMPTY_GROUP;
-    /* The record of the empty group would follow the deletion. */
+
+    /* The last member may have left without that being stored yet. If the group were deleted now,
+     * the pending write would follow the deletion and recreate the group. Let the client retry. */
     bool is_storing = group && group->consumer && !consumer_is_stored_empty(group->consumer);
     return is_storing ? BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS : BUS_ERR_NONE;
 }
@@ -492,6 +531,7 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
     enum bus_err error = check_delete(r, id);
     int rc = 0;
     entry->result->group_id = id;
+
     struct share_group *share_group = error ? NULL : coordinator_find_share(r, id);
     if (share_group) {
         for (struct share_topic *t = share_group->topics; t; t = t->hh.next)
@@ -499,9 +539,12 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
         share_group_delete(share_group);
         share_retention_remove_group(&r->api->deps.shares->deps, id);
         share_wait_begin(&entry->wait, share_group, &r->task);
+
+        /* If the id also has unusable records, go on to delete those. */
         if (state_log_check_usable(r->api->deps.state_log, STATE_LOG_GROUP_ID, id) == 0)
             return;
     }
+
     if (!error)
         rc = offsets_delete_group(r->api->deps.offsets, id, &waiter, &entry->job);
     if (rc != 0)
@@ -541,6 +584,8 @@ continue_delete(struct api_request *r)
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
+
+    /* The callback of the last job wakes the request. Only the waits for share groups time out. */
     r->deadline_ms = all->left > 0 ? -1 : all->expires_ms;
     return all->left == 0 && complete_share_deletions(all) ? HANDLED_DONE : HANDLED_PARKED;
 }
@@ -555,12 +600,14 @@ handle_delete_groups(struct api_request *r)
     out->results = wire_array(&delete_groups_response_result_schema, &r->arena, count);
     if (!all || !out->results)
         return -BUS_ERR_NO_MEMORY;
+
     all->r = r;
     all->expires_ms =
         request_now_ms(r) + settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);
     all->entries = arena_array(&r->arena, count, sizeof *all->entries);
     if (!all->entries)
         return -BUS_ERR_NO_MEMORY;
+
     r->state = all;
     r->wake = continue_delete;
     r->end = end_deletions;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Authorization for groups. A group has no owner or access list of its own: unless an ACL covers
  * it, a client may use a group if it may read the topics that the group reads.
+ *
+ * There is one exception. A classic client resolves its patterns itself, and so may subscribe to a
+ * topic that it can see but not read: a "closed" topic. That is tolerated while the group has no
+ * other user, from which the member would keep the partitions. See docs/design/security.md.
  */
 #include "api/group/group_authorize.h"
 
@@ -45,6 +49,8 @@ check_ready(const struct api_request *r, const char *id)
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
     if (error || !is_unusable(r, id))
         return error;
+
+    /* Only a client that may describe the group learns that its state is unusable. */
     error = coordinator_check_acls(r, id, ACL_DESCRIBE);
     return error ? error : BUS_ERR_UNUSABLE_STATE;
 }
@@ -55,6 +61,7 @@ coordinator_check_any_group(const struct api_request *r, const char *group)
     size_t bytes = strlen(group);
     if (bytes <= GROUP_ID_BYTES_MAX)
         return check_ready(r, group);
+
     err_set(BUS_ERR_INVALID_GROUP_ID, "a group id of %zu bytes exceeds the limit of %d bytes",
         bytes, GROUP_ID_BYTES_MAX);
     request_log_bad_data(r);
@@ -154,6 +161,10 @@ struct topic_check {
     enum acl_operation operation;
 };
 
+/**
+ * Returns true if the client lacks the right on a topic that the operation on its group needs. The
+ * name has `n` bytes, and no NUL. A name that is too long for any topic forbids nothing.
+ */
 static bool
 is_forbidden(void *context, const char *bytes, size_t n)
 {
@@ -163,13 +174,18 @@ is_forbidden(void *context, const char *bytes, size_t n)
         return false;
     memcpy(name, bytes, n);
     name[n] = '\0';
-    /* Describe on a topic, which its producers have too, only shows its groups. */
+
+    /* Producers have Describe on a topic too, so that right suffices only to see the topic's
+     * groups. Any other operation needs the right to read the topic, if it exists. */
     const struct topic_image *topic =
         check->operation == ACL_DESCRIBE ? NULL : request_find_topic(check->r, name);
     return topic ? !request_access(check->r, topic).read : !coordinator_may_read(check->r, name);
 }
 
-/** A pattern also matches internal topics, which only Fetch and OffsetCommit then reject. */
+/**
+ * Like is_forbidden(), for a topic in a subscription. A client's pattern may also match
+ * __consumer_offsets, so Describe suffices for that topic; Fetch and OffsetCommit still reject it.
+ */
 static bool
 is_forbidden_to_members(void *context, const char *bytes, size_t n)
 {
@@ -179,6 +195,7 @@ is_forbidden_to_members(void *context, const char *bytes, size_t n)
         is_internal ? &(struct topic_check){check->r, ACL_DESCRIBE} : context, bytes, n);
 }
 
+/** Returns true for a forbidden topic that the client may not even see. */
 static bool
 is_invisible(void *context, const char *bytes, size_t n)
 {
@@ -186,6 +203,7 @@ is_invisible(void *context, const char *bytes, size_t n)
     char name[CLUSTER_TOPIC_NAME_MAX + 1];
     if (!is_forbidden_to_members(context, bytes, n))
         return false;
+
     snprintf(name, sizeof name, "%.*s", (int)n, bytes);
     const struct topic_image *topic = request_find_topic(check->r, name);
     return !topic || !request_may_describe(check->r, topic);
@@ -220,6 +238,7 @@ allows_subscription(const struct api_request *r, struct bytes metadata)
            SUBSCRIPTION_FOUND;
 }
 
+/** Returns true if the client may read the member's topics. Only consumers have known topics. */
 static bool
 allows_member(const struct api_request *r, const struct group_member *member)
 {
@@ -312,6 +331,8 @@ allows_share_group(
 {
     if (!coordinator_allows_share_topics(r, group, operation))
         return false;
+    /* The topics that the group has read count too. As with the offsets of other groups, they hide
+     * the group only if it has no members and all of them are forbidden. */
     size_t forbidden = count_forbidden_topics(r, group, operation);
     return forbidden == 0 ||
            (operation == ACL_DESCRIBE && (group->members || forbidden < HASH_COUNT(group->topics)));
@@ -323,6 +344,7 @@ coordinator_check_share_topic(const struct api_request *r, const char *id, const
     int rc = check_topic_shareable(r, name);
     if (rc < 0)
         return rc;
+
     struct settings settings = image_group_layer(request_cluster(r), id);
     const char *target_name = settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME);
     const struct topic_image *target = image_find_topic(request_cluster(r), target_name);
@@ -330,11 +352,14 @@ coordinator_check_share_topic(const struct api_request *r, const char *id, const
         origin_is_recorded(target, name) ||
         authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
         return 0;
+
+    /* A topic that the group already reads gains no new way into the dead-letter topic. */
     const struct share_group *group = coordinator_find_share(r, id);
     const struct topic_image *topic = image_find_topic(request_cluster(r), name);
     if (group &&
         ((topic && share_topic_find(group, &topic->id)) || share_group_subscribes(group, name)))
         return 0;
+
     return deny_operation(r, ACL_READ, ACL_GROUP, id,
         "%s is not authorized to add topic %.100s to share group %.100s: that needs the right to "
         "write to the group's dead-letter topic, or an ACL on the group",
@@ -371,13 +396,18 @@ coordinator_allows(const struct api_request *r, const char *id, enum acl_operati
         return result == ACL_ALLOWED;
     if (is_unusable(r, id)) /* its topics are unknown */
         return false;
+
     const struct share_group *share_group = coordinator_find_share(r, id);
     if (share_group)
         return allows_share_group(r, share_group, operation);
+
     const struct group *group = coordinator_find(r, id);
     if (group && group_member_count(group) > 0)
         return coordinator_allows_topics(r, group, operation) ||
                (operation == ACL_READ && is_only_user(r, group));
+
+    /* A group without members may be used by any client. It is only hidden if all its offsets
+     * are. */
     return operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r);
 }
 
@@ -395,8 +425,10 @@ coordinator_check_join(const struct api_request *r, struct group_join *join)
     enum bus_err error = coordinator_check_access(r, id, ACL_READ);
     if (error || authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
+
     if (metadata.len > JOINING_BYTES_MAX || subscription_is_too_long(metadata))
         return BUS_ERR_INVALID_REQUEST;
+
     join->has_closed_topic = !allows_subscription(r, metadata);
     bool is_allowed = !join->has_closed_topic || (is_only_user(r, coordinator_find(r, id)) &&
                                                      may_describe_subscription(r, metadata));
@@ -436,6 +468,7 @@ may_use_member(const struct api_request *r, const struct group_member_ref *ref)
         authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, ref->group_id);
     if (result != ACL_NO_MATCH)
         return result == ACL_ALLOWED;
+
     const struct group *group = coordinator_find(r, ref->group_id);
     if (!group)
         return true;
@@ -445,6 +478,7 @@ may_use_member(const struct api_request *r, const struct group_member_ref *ref)
         return may_act_for_consumer(
             r, instance ? instance : consumer_find(group->consumer, ref->member_id));
     }
+
     const struct group_member *member = group_member_find(group, ref->member_id);
     if (!member && ref->instance_id)
         member = group_instance_find(group, ref->instance_id);
@@ -466,12 +500,15 @@ coordinator_rights_version(const struct api_request *r)
 bool
 coordinator_keeps_access(const struct api_request *r, const char *id, const char *member_id)
 {
+    /* Only classic members, in either type of group, are checked here. The others are authorized by
+     * ConsumerGroupHeartbeat. */
     const struct group *group = member_id ? coordinator_find(r, id) : NULL;
     struct group_member *member = group ? group_member_find(group, member_id) : NULL;
     struct consumer_member *converted =
         group && group->consumer ? consumer_find(group->consumer, member_id) : NULL;
     if (!member && !(converted && converted->identity.classic_protocol))
         return true;
+
     /* A subscription can be long, so it is checked again only after a change or a reload. */
     struct group_credentials *credentials = member ? &member->credentials : &converted->credentials;
     if (credentials->authorized_as_of != coordinator_rights_version(r)) {
@@ -483,6 +520,8 @@ coordinator_keeps_access(const struct api_request *r, const char *id, const char
         credentials->has_closed_topic = !reads_all;
         credentials->authorized_as_of = coordinator_rights_version(r);
     }
+
+    /* Another user can join without any change of the rights, so this result is not cached. */
     return !credentials->has_closed_topic || is_only_user(r, group);
 }
 
@@ -501,6 +540,7 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
     enum bus_err error = coordinator_check_access(r, id, operation);
     if (error || authorize_query(r->api, r->session, operation, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
+
     int rc =
         offsets_each(r->api->deps.offsets, id, check_position, &(struct topic_check){r, operation});
     if (rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED)

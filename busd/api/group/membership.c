@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * FindCoordinator, JoinGroup, SyncGroup, Heartbeat and LeaveGroup, and members that leave when
  * their client disconnects.
+ *
+ * These handlers authorize a request, and pass it to the state machine in coordinator/group. That
+ * completes a JoinGroup or a SyncGroup through a callback, either during the call or after the
+ * request has been parked. A classic client may also be a member of a consumer group (KIP-848),
+ * for which both requests have a second path. See docs/design/metadata.md.
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
@@ -57,6 +62,7 @@ coordinator_at(struct api_request *r, const char *key, int32_t node)
         .key = key, .node_id = node, .host = at.host, .port = at.port};
 }
 
+/** Returns the entry of the response for one key, and adds its coordinator to `wait`. */
 static struct find_coordinator_response_coordinator
 find_coordinator(struct api_request *r, int8_t type, const char *key, struct leader_wait *wait)
 {
@@ -67,17 +73,20 @@ find_coordinator(struct api_request *r, int8_t type, const char *key, struct lea
         found.error_message = "invalid key type: expected 0 (group) or 1 (transaction)";
         return found;
     }
+
     enum bus_err error = type == KEY_GROUP
                              ? coordinator_check_acls(r, key, ACL_DESCRIBE)
                              : coordinator_error(check_transactional_id(r, ACL_DESCRIBE, key));
     if (error && type == KEY_TRANSACTION)
         found.error_message = request_error_text(r);
+
     struct state_log *log = r->api->deps.state_log;
     int32_t node = error ? -1 : state_log_find_coordinator(log, key);
     if (node >= 0)
         leader_wait_add_coordinator(wait, node, state_log_partition_for(log, key));
     else if (node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         leader_wait_add_change(wait); /* __consumer_offsets is being created */
+
     if (!error && node < 0) {
         error = BUS_ERR_COORDINATOR_NOT_AVAILABLE;
         found.error_message = request_error_text(r);
@@ -134,7 +143,10 @@ member_code(const struct api_request *r, const char *group, enum bus_err error)
     return coordinator_error_code(r, error);
 }
 
-/** Authorizes a member's request. One that has lost a topic must rejoin, which then removes it. */
+/**
+ * Authorizes a member's request. A member that has lost the right to one of its topics is made to
+ * rejoin, and that JoinGroup then removes it; see drop_member().
+ */
 static enum bus_err
 check_member(const struct api_request *r, const struct group_member_ref *ref)
 {
@@ -201,8 +213,8 @@ membership_on_answered(
     struct member_wait *wait = (struct member_wait *)(void *)waiter;
     (void)context;
     wait->result = wait->respond(wait->request, result);
-    /* One write can complete the heartbeats of all members. As tasks, they take turns with others.
-     */
+    /* One write can complete the heartbeats of all members. So wake the task instead of responding
+     * here, in order that these requests take turns with other work. */
     if (wait->request->parked)
         task_wake(&wait->request->task);
 }
@@ -217,6 +229,7 @@ list_members(struct api_request *r, const struct group *group)
         wire_array(&join_group_response_member_schema, &r->arena, (size_t)group->member_count);
     if (!out->members)
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct group_member *m = group->first; m; m = m->next)
         out->members[out->members_count++] = (struct join_group_response_member){
             .member_id = m->id,
@@ -245,6 +258,7 @@ membership_on_joined(
     struct join_group_response *out = r->response;
     int rc = HANDLED_DONE;
     (void)context;
+
     set_join_status(r, result->error, result->member_id);
     if (!result->error) {
         out->generation_id = result->group->generation;
@@ -315,6 +329,7 @@ check_subscriptions(const struct api_request *r, const struct group_join *join)
         GROUP_TOPICS_BASE + GROUP_TOPICS_PER_TOPIC * (int64_t)request_cluster(r)->topic_count;
     if (subscription_count_topics(coordinator_find(r, join->group_id), join) <= max)
         return BUS_ERR_NONE;
+
     err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
         "the distinct subscriptions of group %.200s would list more than %" PRId64
         " topics (%d, and %d for each existing topic): give its members the same subscription",
@@ -332,6 +347,8 @@ check_join(const struct api_request *r, struct group_join *join)
     enum bus_err error = coordinator_check_group(r, request->group_id);
     if (error)
         return error;
+
+    /* Only the consumer protocol has subscriptions that busd can parse and authorize. */
     bool reads = request->protocols_count > 0 && request->protocol_type &&
                  strcmp(request->protocol_type, SUBSCRIPTION_CONSUMER) == 0;
     if (!reads)
@@ -351,7 +368,10 @@ drop_member(const struct api_request *r)
         group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
-/** Responds to a classic member of a consumer group. Without a leader, no client assigns. */
+/**
+ * Responds to a classic member of a consumer group. busd assigns the partitions there, so the
+ * response names no leader.
+ */
 static int
 respond_to_classic_join(struct api_request *r, const struct consumer_result *result)
 {
@@ -392,9 +412,11 @@ join_consumer_group(
         .request = r, .respond = respond_to_classic_join, .result = HANDLED_PARKED};
     r->wake = poll_classic_join;
     r->end = end_classic_join;
+
     int rc = consumer_join_classic(group, request_now_ms(r), join, &wait->waiter, &r->arena);
     if (rc == 0)
         return wait->result;
+
     if (rc == -BUS_ERR_INCONSISTENT_GROUP_PROTOCOL)
         request_log_bad_data(r); /* the response has no message */
     set_join_status(r, coordinator_error(rc),
@@ -428,6 +450,7 @@ handle_join_group(struct api_request *r)
     };
     if (!join.new_id || !join.protocols)
         return -BUS_ERR_NO_MEMORY;
+
     enum bus_err error = check_join(r, &join);
     if (error) {
         if (error == BUS_ERR_GROUP_AUTHORIZATION_FAILED)
@@ -436,10 +459,12 @@ handle_join_group(struct api_request *r)
         return HANDLED_DONE;
     }
 
+    /* Report the records that the group has missed before the new member's commit hides that. */
     unread_records_check_group(&r->api->deps, request->group_id);
     struct group *group = coordinator_find(r, request->group_id);
     if (consumer_takes_join(group))
         return join_consumer_group(r, group->consumer, &join);
+
     struct group_wait *wait = start_waiting(r);
     if (!wait)
         return -BUS_ERR_NO_MEMORY;
@@ -478,6 +503,7 @@ sync_consumer_group(
     out->error_code = member_code(r, request->group_id, coordinator_error(rc));
     if (rc < 0)
         return HANDLED_DONE;
+
     out->protocol_type = SUBSCRIPTION_CONSUMER;
     out->protocol_name = member->identity.classic_protocol;
     return consumer_classic_assignment(member, CONSUMER_ASSIGNMENT, &r->arena, &out->assignment);
@@ -498,6 +524,7 @@ handle_sync_group(struct api_request *r)
         .assignments = assignments,
         .assignment_count = request->assignments_count,
     };
+
     enum bus_err error = coordinator_check_group(r, request->group_id);
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_REBALANCE_IN_PROGRESS; /* the code clients expect here; they rejoin */
@@ -507,15 +534,18 @@ handle_sync_group(struct api_request *r)
         out->error_code = coordinator_error_code(r, error);
         return HANDLED_DONE;
     }
+
     const struct group *group = coordinator_find(r, request->group_id);
     if (group && group->consumer)
         return sync_consumer_group(r, group->consumer, &sync);
+
     struct group_wait *wait = start_waiting(r);
     if (!wait || !assignments)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->assignments_count; i++)
         assignments[i] = (struct group_assignment){
             request->assignments[i].member_id, request->assignments[i].assignment};
+
     group_sync(all_groups(r), request_now_ms(r), &sync, &wait->waiter);
     return poll_wait(r);
 }
@@ -523,8 +553,9 @@ handle_sync_group(struct api_request *r)
 /* ---- Heartbeat ------------------------------------------------------------------------------ */
 
 /**
- * As in Kafka, the member is checked after the load, which starts its session again. But a broker
- * that has restarted may have a successor, at which the session is running out.
+ * Returns the result of a heartbeat for a group that is still being loaded. As in Kafka, it
+ * succeeds, because the load starts the member's session again. But a broker without a lease may
+ * have a successor, at which the session is running out, so the member must look for that one.
  */
 static enum bus_err
 heartbeat_error_while_loading(const struct api_request *r)
@@ -540,6 +571,7 @@ handle_heartbeat(struct api_request *r)
     struct heartbeat_response *out = r->response;
     const struct group_member_ref ref = {
         request->group_id, request->member_id, request->group_instance_id, request->generation_id};
+
     enum bus_err error = coordinator_check_group(r, request->group_id);
     if (!error)
         error = check_member(r, &ref);
@@ -547,6 +579,7 @@ handle_heartbeat(struct api_request *r)
         error = group_heartbeat(all_groups(r), request_now_ms(r), &ref);
     else if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = heartbeat_error_while_loading(r);
+
     out->error_code = member_code(r, request->group_id, error);
     return HANDLED_DONE;
 }
@@ -576,6 +609,7 @@ continue_leave(struct api_request *r)
     struct leave_group_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
     r->wake = continue_leave;
+
     while (out->members_count < request->members_count) {
         const struct leave_group_request_member *m = &request->members[out->members_count];
         out->members[out->members_count++] = (struct leave_group_response_member){
@@ -610,6 +644,7 @@ handle_leave_group(struct api_request *r)
                              : coordinator_check_group(r, request->group_id);
     if (!error)
         error = coordinator_check_acls(r, request->group_id, ACL_READ);
+
     if (!error && r->header.api_version > ONE_MEMBER_UNTIL_VERSION)
         return leave_all(r);
     if (!error)
@@ -633,6 +668,7 @@ membership_leave_on_disconnect(struct session *session, const char *group, const
     struct session_member *member = malloc(sizeof *member + group_bytes + id_bytes);
     if (!member)
         return err_no_memory();
+
     memcpy(member->group_id, group, group_bytes);
     member->member_id = memcpy(member->group_id + group_bytes, id, id_bytes);
     membership_stay_on_disconnect(session);

@@ -1,5 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * OffsetCommit, TxnOffsetCommit and OffsetDelete.
+ *
+ * A record can be read before it is durable, so a commit is confirmed only after the records below
+ * its offsets are; see check_records() for the exception. The steps, each of which may park, are:
+ *
+ *   OffsetCommit      check the member and the partitions; await the records; await transactions
+ *                     that have committed earlier; check again; store the offsets
+ *   TxnOffsetCommit   check; await the admission to the transaction; check again; write the pending
+ *                     offsets; await the records and that write
+ *   OffsetDelete      check; store the deletion
+ *
+ * An "item" is a partition that has passed the checks. The others have their errors in the response
+ * already. See docs/design/replication.md, metadata.md and transactions.md.
  */
 #include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
@@ -139,9 +151,11 @@ submit_change(struct api_request *r, const char *group, int64_t retention_ms,
         .user = r->session->account,
     };
     const struct state_log_callback waiter = {on_stored, r};
+
     int rc = change->count > 0 ? submit(r->api->deps.offsets, &commit, &waiter, &change->job) : 0;
     if (rc != 0 || change->count == 0)
         complete_change(r, coordinator_error(rc));
+
     r->wake = poll_change;
     r->deadline_ms = -1;
     return poll_change(r);
@@ -176,12 +190,17 @@ find_committer(const struct api_request *r, const struct consumer_group *group,
         return coordinator_error(rc);
     if ((*member)->has_left)
         return BUS_ERR_STALE_MEMBER_EPOCH;
+
+    /* A member of the consumer protocol needs a version of OffsetCommit that has member epochs. */
     bool is_too_old = !change_of(r)->admission && !(*member)->identity.classic_protocol &&
                       r->header.api_version < MEMBER_EPOCH_FROM_VERSION;
     return is_too_old ? BUS_ERR_UNSUPPORTED_VERSION : BUS_ERR_NONE;
 }
 
-/** The member of a link's group is only a lock. Unlike an operator, a forwarder adds metadata. */
+/**
+ * Returns true for a commit of shmbus-forward, which may be made outside the membership: the member
+ * of a link's group serves only as a lock. Unlike an operator, a forwarder adds metadata.
+ */
 static bool
 is_from_forwarder(const struct offset_commit_request *request)
 {
@@ -199,24 +218,32 @@ check_commit(const struct api_request *r, struct consumer_member **member)
     const struct offset_commit_request *request = change_of(r)->request;
     const struct group_member_ref claim = {request->group_id, request->member_id,
         request->group_instance_id, request->generation_id_or_member_epoch};
+
     enum bus_err error = coordinator_check_group(r, request->group_id);
     if (!error)
         error = coordinator_check_member(r, &claim);
     if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
         error = coordinator_deny(r, request->group_id, ACL_READ);
-    /* Before KIP-447, a producer did not know the member for which it committed. */
+
+    /* A transaction may name no member, even if the group has some: before KIP-447, a producer did
+     * not know the member for which it committed. Such a commit needs access to the whole group. */
     bool is_transactional = change_of(r)->admission != NULL;
     if (!error && (is_transactional || is_from_forwarder(request)) && claim.generation < 0 &&
         !*claim.member_id && !claim.instance_id)
         return coordinator_check_access(r, request->group_id, ACL_READ);
+
     const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
     if (group && group->consumer && group->consumer->first)
         return find_committer(r, group->consumer, &claim, member);
+
     if (!error)
         error = group_check_commit(
             coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &claim);
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS && is_transactional)
         return BUS_ERR_NONE; /* as in Kafka: the next owner waits for stable offsets */
+
+    /* The coordinator does not know the group. If it has offsets, it exists, and only the member is
+     * unknown. Otherwise older versions expect ILLEGAL_GENERATION. */
     if (error != BUS_ERR_GROUP_ID_NOT_FOUND)
         return error;
     if (offsets_has_group(r->api->deps.offsets, request->group_id))
@@ -243,6 +270,7 @@ check_commit_partition(const struct api_request *r, const char *topic,
     int rc = check_partition(r, topic, entry->partition_index);
     if (rc < 0)
         return rc;
+
     if (is_recreated(r, topic, &entry->topic_id))
         return -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (entry->committed_metadata &&
@@ -264,11 +292,13 @@ add_commit_partition(struct api_request *r, const char *topic,
         .offset = entry->committed_offset,
         .metadata = entry->committed_metadata,
     };
+
     int rc = topic_rc < 0 ? topic_rc : check_commit_partition(r, topic, entry);
     out->partition_index = entry->partition_index;
     out->error_code = request_error_code(r, rc);
     if (rc < 0)
         return;
+
     struct offset_change *change = r->state;
     change->epochs[change->count] = &entry->committed_leader_epoch;
     add_item(change, &item, &out->error_code);
@@ -290,6 +320,7 @@ alloc_commit_response(struct api_request *r)
         if (r->header.api_version >= TOPIC_IDS_FROM_VERSION &&
             request_copy_topic_name(r, &topic->topic_id, &topic->name) < 0)
             return -BUS_ERR_NO_MEMORY;
+
         topic->partitions = wire_array(&offset_commit_response_topic_partition_schema, &r->arena,
             (size_t)requested->partitions_count);
         if (!topic->partitions)
@@ -309,6 +340,7 @@ check_commit_topic(const struct api_request *r, const struct offset_commit_respo
     return check_topic(r, topic->name);
 }
 
+/** Checks that the member has owned the partition since the epoch in its request. */
 static int
 check_epoch(const struct api_request *r, const struct consumer_member *member, const char *topic,
     int32_t partition)
@@ -321,6 +353,7 @@ check_epoch(const struct api_request *r, const struct consumer_member *member, c
                                              : -BUS_ERR_STALE_MEMBER_EPOCH;
 }
 
+/** Checks the request, and builds its items from the start. May be called again after a wait. */
 static void
 add_commit_partitions(struct api_request *r)
 {
@@ -329,9 +362,11 @@ add_commit_partitions(struct api_request *r)
     struct offset_change *change = r->state;
     struct consumer_member *member = NULL;
     enum bus_err rejected = check_commit(r, &member);
+
     if (!rejected && member && member->epoch == request->generation_id_or_member_epoch &&
         consumer_is_up_to_date(member, request_now_ms(r)))
         member = NULL; /* no partition needs a check */
+
     change->count = 0;
     for (int32_t i = 0; i < request->topics_count; i++) {
         int rc = rejected ? -(int)rejected : check_commit_topic(r, &out->topics[i]);
@@ -360,20 +395,27 @@ check_records(struct api_request *r, struct offset_check *check, size_t index)
     struct offset_change *change = r->state;
     struct offsets_item *item = &change->items[index];
     int64_t now_ms = request_now_ms(r);
+
     int rc = read_wait_check(&check->wait, deps->calls, now_ms);
     if (rc == REPLICA_PENDING || (rc < 0 && change->admission))
         return (int)(check->wait.retry_ms - now_ms);
     check->wait.is_finished = true;
+
     struct offsets_position position = {
         .offset = item->offset, .read_epoch = offset_check_old_epoch(check, deps, item)};
     if (position.read_epoch < 0)
         return 0;
+
+    /* The log may have been truncated since the client read it, so store the old epoch. It also
+     * goes into the request, from which add_commit_partitions() may build the items again. Only a
+     * transaction must find out now whether it has read lost records. */
     item->leader_epoch = *change->epochs[index] = position.read_epoch;
     if (change->admission &&
         committed_offset_resolve(deps, item->topic, item->partition, &position) != 0)
         return TXN_RETRY_MS;
     if (position.offset == item->offset)
         return 0;
+
     /* Older clients abort after ILLEGAL_GENERATION too, and then read again. */
     bool is_old = r->header.api_version < ABORTABLE_FROM_VERSION;
     return err_set(is_old ? BUS_ERR_ILLEGAL_GENERATION : BUS_ERR_TRANSACTION_ABORTABLE,
@@ -393,7 +435,10 @@ begin_check(struct api_request *r)
     (void)read_wait_check(&check->wait, r->api->deps.calls, request_now_ms(r));
 }
 
-/** Repeats the checks that have begun, and ends them after 0. Returns like check_records(). */
+/**
+ * Repeats the checks that have begun, and ends them once all have passed. Returns like
+ * check_records(), with the shortest of the pauses.
+ */
 static int
 poll_checks(struct api_request *r)
 {
@@ -406,6 +451,7 @@ poll_checks(struct api_request *r)
         if (rc > 0 && (pause_ms == 0 || rc < pause_ms))
             pause_ms = rc;
     }
+
     if (pause_ms == 0) {
         change->ready += change->check_count;
         end_checks(change);
@@ -423,6 +469,7 @@ park_change(struct api_request *r, int64_t ms)
         complete_change(r, coordinator_error(-BUS_ERR_REQUEST_TIMED_OUT));
         return HANDLED_DONE;
     }
+
     change->waited = true;
     r->deadline_ms = min_i64(request_now_ms(r) + ms, change->expires_ms);
     return HANDLED_PARKED;
@@ -438,11 +485,13 @@ await_records(struct api_request *r)
     struct offset_change *change = r->state;
     int64_t since_ms = request_now_ms(r);
     while (change->ready < change->count) {
+        /* Begin up to CHECKS_MAX checks before waiting for any, so that their flushes overlap. */
         int rc = 0;
         if (change->check_count < CHECKS_MAX && change->ready + change->check_count < change->count)
             begin_check(r);
         else
             rc = poll_checks(r);
+
         if (rc > 0)
             return park_change(r, rc);
         if (rc < 0)
@@ -455,7 +504,7 @@ await_records(struct api_request *r)
     return HANDLED_DONE;
 }
 
-/** After any wait, membership and authorization are checked again. */
+/** Continues an OffsetCommit until its write is submitted. Returns like a handler. */
 static int
 commit(struct api_request *r)
 {
@@ -464,13 +513,17 @@ commit(struct api_request *r)
     int rc = await_records(r);
     if (rc == HANDLED_PARKED || change->done)
         return rc;
-    /* A transaction that has committed earlier must not overwrite this commit. */
+
+    /* A transaction that committed before this request arrived may still await its marker. That
+     * marker would overwrite these newer offsets, so let it go first. */
     struct wait_list *earlier = pending_offsets_find_committing(
         &r->api->deps.txns->offsets, request->group_id, change->pending_serial);
     if (earlier) {
         request_wait(r, earlier);
         return park_change(r, FLUSH_POLL_MS);
     }
+
+    /* During a wait, the member may have lost its partitions, or the client its rights. */
     if (change->waited)
         add_commit_partitions(r);
     return submit_change(r, request->group_id, request->retention_time_ms, offsets_commit);
@@ -483,6 +536,7 @@ start_commit(struct api_request *r, const struct offset_commit_request *request,
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
+
     struct offset_change *change = make_change(r, partitions);
     if (!change)
         return -BUS_ERR_NO_MEMORY;
@@ -491,12 +545,14 @@ start_commit(struct api_request *r, const struct offset_commit_request *request,
         &r->arena, partitions < CHECKS_MAX ? partitions : CHECKS_MAX, sizeof *change->checks);
     if (!change->epochs || !change->checks)
         return -BUS_ERR_NO_MEMORY;
+
     change->request = request;
     change->response = response;
     change->admission = admission;
     change->pending_serial = r->api->deps.txns->offsets.serial;
     change->expires_ms = request_now_ms(r) + settings_int(&request_cluster(r)->settings,
                                                  BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
+
     int rc = alloc_commit_response(r);
     if (rc == 0)
         add_commit_partitions(r);
@@ -531,6 +587,7 @@ finish_txn_commit(struct api_request *r, int rc)
     struct txn_offset_commit_response *out = r->response;
     out->error_message = request_private_error_text(r, rc);
     int16_t code = coordinator_error_code(r, coordinator_error(rc));
+
     out->topics_count = from->topics_count;
     out->topics =
         wire_array(&txn_offset_commit_response_topic_schema, &r->arena, (size_t)from->topics_count);
@@ -556,7 +613,10 @@ park_txn_commit(struct api_request *r, int64_t ms)
     return park_change(r, ms) == HANDLED_PARKED ? HANDLED_PARKED : finish_txn_commit(r, 0);
 }
 
-/** The offsets count only with the decision, so they and their records are flushed in parallel. */
+/**
+ * Waits until both the pending offsets and their records are durable. The offsets take effect only
+ * when the transaction commits, so they need not be written after the records.
+ */
 static int
 await_pending_offsets(struct api_request *r)
 {
@@ -567,10 +627,12 @@ await_pending_offsets(struct api_request *r)
         return rc;
     if (rc < 0 || change->done)
         return finish_txn_commit(r, rc < 0 ? rc : 0);
+
     rc = pending_offsets_check_stored(&r->api->deps.txns->offsets, change->request->group_id,
         change->pending_serial, change->admission->producer, &list);
     if (rc != TXN_WAIT)
         return finish_txn_commit(r, rc);
+
     request_wait(r, list);
     return park_txn_commit(r, FLUSH_POLL_MS);
 }
@@ -584,9 +646,11 @@ await_admission(struct api_request *r)
     if (rc == TXN_WAIT)
         return park_txn_commit(r, TXN_RETRY_MS);
     txn_question_end(change->admission);
+
     /* The member must own the partitions at the moment when their offsets become unstable. */
     if (rc == 0 && change->waited)
         add_commit_partitions(r);
+
     const struct offsets_commit offsets = {.group = change->request->group_id,
         .items = change->items,
         .count = change->count,
@@ -595,6 +659,7 @@ await_admission(struct api_request *r)
         (rc = pending_offsets_put(
              &txns->offsets, change->admission->producer, change->admission->number, &offsets)) < 0)
         return finish_txn_commit(r, rc);
+
     change->pending_serial = txns->offsets.serial;
     r->wake = await_pending_offsets;
     return await_pending_offsets(r);
@@ -610,6 +675,7 @@ convert_txn_request(struct api_request *r, struct offset_commit_request *to)
         .group_instance_id = from->group_instance_id,
         .topics = arena_array(&r->arena, (size_t)from->topics_count, sizeof *to->topics),
         .topics_count = from->topics_count};
+
     for (int32_t i = 0; to->topics && i < from->topics_count; i++) {
         const struct txn_offset_commit_request_topic_partition *p = from->topics[i].partitions;
         struct offset_commit_request_topic *topic = &to->topics[i];
@@ -639,15 +705,19 @@ handle_txn_offset_commit(struct api_request *r)
     if (!parts || convert_txn_request(r, &parts->request) < 0 ||
         start_commit(r, &parts->request, &parts->response, &parts->admission) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = check_transactional_id(r, ACL_WRITE, request->transactional_id);
     if (rc == 0 && check_producer_id(r, request->producer_id) < 0)
         rc = -BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+
+    /* Without a state log there can be no transaction, and no partition of the group to admit. */
     if (rc == 0 && state_log_partition_count(r->api->deps.state_log) == 0 &&
         change_of(r)->count > 0)
         rc = err_set(
             BUS_ERR_INVALID_PRODUCER_ID_MAPPING, "no transactional id exists: close the producer");
     if (rc < 0 || change_of(r)->count == 0)
         return finish_txn_commit(r, rc);
+
     parts->admission = (struct txn_question){
         .partition = txn_partition_of_group(&r->api->deps.txns->deps, request->group_id),
         .producer = {request->producer_id, request->producer_epoch},
@@ -674,6 +744,7 @@ check_delete(const struct api_request *r)
         error = coordinator_check_access(r, request->group_id, ACL_DELETE);
     if (error)
         return error;
+
     const struct group *group = coordinator_find(r, request->group_id);
     if (!group && !offsets_has_group(r->api->deps.offsets, request->group_id))
         return coordinator_missing(r, request->group_id);
@@ -710,6 +781,7 @@ find_subscribed(struct api_request *r)
     struct subscription_query *queries = arena_array(&r->arena, count, sizeof *queries);
     if (!subscribed || !queries)
         return NULL;
+
     for (size_t i = 0; i < count; i++) {
         const char *name = request->topics[i].name;
         queries[i] = (struct subscription_query){name, strlen(name), &subscribed[i]};
@@ -727,6 +799,7 @@ add_delete_partitions(struct api_request *r)
     const bool *subscribed = find_subscribed(r);
     if (!subscribed)
         return -BUS_ERR_NO_MEMORY;
+
     out->topics =
         wire_array(&offset_delete_response_topic_schema, &r->arena, (size_t)request->topics_count);
     for (; out->topics && out->topics_count < request->topics_count; out->topics_count++) {
@@ -738,6 +811,7 @@ add_delete_partitions(struct api_request *r)
         if (!topic->partitions)
             return -BUS_ERR_NO_MEMORY;
         topic->partitions_count = requested->partitions_count;
+
         int rc = check_topic(r, requested->name);
         for (int32_t i = 0; i < requested->partitions_count; i++)
             add_delete_partition(r, requested->name, requested->partitions[i].partition_index, rc,
@@ -757,6 +831,7 @@ handle_offset_delete(struct api_request *r)
         out->error_code = coordinator_error_code(r, error);
         return HANDLED_DONE;
     }
+
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
     if (!make_change(r, partitions))

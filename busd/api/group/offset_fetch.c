@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * OffsetFetch. Every response is built in the multi-group layout and then converted for older
  * versions, which request a single group.
+ *
+ * A request first collects the offsets of each group, waiting for transactions where it must. It
+ * then lowers those that lie beyond a truncation of their log (committed_offset.h). An offset that
+ * is still uncertain after a limited wait is withheld, because a wrong one would make the group
+ * skip or repeat records. See docs/design/metadata.md and transactions.md.
  */
 #include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
@@ -51,7 +56,7 @@ struct offset_fetch {
     int64_t pending_expires_ms; /* the request waits for transactions until then */
 };
 
-/** Clients repeat the request after this error. */
+/** Replaces an offset by an error after which clients repeat the request. */
 static void
 withhold_offset(struct offset_fetch_response_group_topic_partition *entry)
 {
@@ -61,7 +66,10 @@ withhold_offset(struct offset_fetch_response_group_topic_partition *entry)
 
 /* ---- transactions ---------------------------------------------------------------------------- */
 
-/** Returns the list to wait in if the client wants a stable offset (KIP-447), and this is none. */
+/**
+ * Returns the list to wait in if the client requires a stable offset (KIP-447), and a transaction
+ * has a pending one for the partition. Otherwise returns NULL.
+ */
 static struct wait_list *
 find_unstable(const struct api_request *r, const char *group, const char *topic, int32_t partition)
 {
@@ -83,18 +91,18 @@ waits_in(struct api_request *r, struct wait_list *list)
     return true;
 }
 
-/**
- * Returns true until the offsets of a group include the transactions that have committed. A
- * deposed coordinator would miss some, and their records would be processed again.
- */
+/** Returns true until the offsets of a group include the transactions that have committed. */
 static bool
 waits_for_commits(struct api_request *r, const char *group)
 {
     const struct offset_fetch_request *request = r->message;
     struct offset_fetch *f = r->state;
     struct state_log *log = r->api->deps.state_log;
+    /* A deposed coordinator would miss some transactions, and their records would be processed
+     * again. The barrier is a write, which only the current coordinator can complete. */
     if (request->require_stable && !f->barrier.task)
         state_log_barrier_start(log, state_log_partition_for(log, group), &f->barrier, &r->task);
+
     r->deadline_ms = -1;
     return f->barrier.job ||
            waits_in(r, pending_offsets_find_committing(
@@ -124,6 +132,8 @@ fill_partition(struct api_request *r, struct offset_fetch_response_group_topic_p
         .committed_leader_epoch = position ? position->leader_epoch : -1,
         .metadata = metadata[0] ? arena_string(&r->arena, metadata, strlen(metadata)) : "",
     };
+
+    /* Only an offset above 0 can lie beyond a truncation. */
     if (position && position->offset > 0) {
         struct unresolved *item = arena_alloc(&r->arena, sizeof *item);
         if (!item)
@@ -142,6 +152,8 @@ fill_topic(struct api_request *r, const char *group,
 {
     const struct offset_fetch *f = r->state;
     bool by_id = r->header.api_version >= TOPIC_IDS_FROM_VERSION;
+
+    /* This part runs again after each pause, since the topic and the rights may have changed. */
     out->name = requested->name;
     out->topic_id = requested->topic_id;
     if (by_id && request_copy_topic_name(r, &out->topic_id, &out->name) < 0)
@@ -151,15 +163,20 @@ fill_topic(struct api_request *r, const char *group,
             (size_t)requested->partition_indexes_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     if (!error && by_id && !*out->name)
         error = BUS_ERR_UNKNOWN_TOPIC_ID;
     if (!error)
         error = coordinator_error(coordinator_check_read(r, out->name));
+
     while (out->partitions_count < requested->partition_indexes_count) {
         int32_t partition = requested->partition_indexes[out->partitions_count];
+        /* Wait for the end of a transaction that has a pending offset here. Once the time for that
+         * is used up, withhold the offset. */
         struct wait_list *unstable = error ? NULL : find_unstable(r, group, out->name, partition);
         if (waits_in(r, unstable))
             return HANDLED_PARKED;
+
         struct offset_fetch_response_group_topic_partition *entry =
             &out->partitions[out->partitions_count++];
         struct offsets_position position;
@@ -172,6 +189,7 @@ fill_topic(struct api_request *r, const char *group,
         entry->error_code = coordinator_error_code(r, error);
         if (unstable)
             withhold_offset(entry);
+
         if (request_yields(r, f->since_ms))
             return HANDLED_PARKED;
     }
@@ -187,6 +205,7 @@ fill_named(struct api_request *r, const struct offset_fetch_request_group *reque
             &offset_fetch_response_group_topic_schema, &r->arena, (size_t)requested->topics_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (; out->topics_count < requested->topics_count; out->topics_count++) {
         int rc = fill_topic(r, requested->group_id, &requested->topics[out->topics_count], error,
             &out->topics[out->topics_count]);
@@ -246,10 +265,12 @@ add_partition(
     if (!coordinator_may_read(w->r, name) ||
         (!image && w->r->header.api_version >= TOPIC_IDS_FROM_VERSION))
         return 0;
+
     bool is_next =
         out->topics_count == 0 || strcmp(out->topics[out->topics_count - 1].name, name) != 0;
     if (is_next && start_topic(w, name, image) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count - 1];
     struct offset_fetch_response_group_topic_partition *entry = w->entries++;
     bool is_stable = !find_unstable(w->r, out->group_id, name, partition);
@@ -267,6 +288,7 @@ fill_all(struct api_request *r, const char *group, struct offset_fetch_response_
     int rc = offsets_each(r->api->deps.offsets, group, count_partition, &w);
     if (rc < 0)
         return rc;
+
     out->topics = wire_array(&offset_fetch_response_group_topic_schema, &r->arena, w.count);
     w.entries = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena, w.count);
     if (!out->topics || !w.entries)
@@ -286,9 +308,11 @@ resolve_offset(struct api_request *r, const struct unresolved *item)
         .leader_epoch = entry->committed_leader_epoch,
         .read_epoch = item->read_epoch};
     struct cached_log *log;
+
     /* An unreplicated log is opened on first use, and only then finds that it has lost records. */
     if (topic)
         (void)request_get_log(r, topic, entry->partition_index, &log);
+
     int rc =
         committed_offset_resolve(&r->api->deps, item->topic, entry->partition_index, &position);
     entry->committed_offset = position.offset;
@@ -305,11 +329,14 @@ resolve_offsets(struct api_request *r)
         f->cursor = &f->unresolved;
         f->expires_ms = request_now_ms(r) + LEADER_WAIT_MS;
     }
+
     while (*f->cursor) {
         struct unresolved *item = *f->cursor;
         int rc = resolve_offset(r, item);
         if (rc < 0)
             return rc;
+
+        /* Keep the item for the next pass while its leader may still respond. */
         if (rc == EPOCH_END_PENDING && request_now_ms(r) < f->expires_ms) {
             f->cursor = &item->next;
         } else {
@@ -320,6 +347,7 @@ resolve_offsets(struct api_request *r)
         if (*f->cursor && request_yields(r, f->since_ms))
             return HANDLED_PARKED;
     }
+
     if (!f->unresolved)
         return HANDLED_DONE;
     f->cursor = &f->unresolved;
@@ -336,13 +364,17 @@ check_member(const struct api_request *r, const struct offset_fetch_request_grou
     const struct group *group = coordinator_find(r, requested->group_id);
     if (!group || !group->consumer || !requested->member_id || requested->member_epoch < 0)
         return BUS_ERR_NONE;
+
     const struct consumer_member *member = consumer_find(group->consumer, requested->member_id);
     if (!member)
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     return member->epoch == requested->member_epoch ? BUS_ERR_NONE : BUS_ERR_STALE_MEMBER_EPOCH;
 }
 
-/** Each time slice checks the group again: on a former coordinator, it seems to have no offsets. */
+/**
+ * Continues with one group. Returns like a handler. Each time slice checks the group again, because
+ * on a broker that has ceased to be its coordinator it would seem to have no offsets.
+ */
 static int
 fill_group(struct api_request *r, const struct offset_fetch_request_group *requested,
     struct offset_fetch_response_group *out)
@@ -353,12 +385,16 @@ fill_group(struct api_request *r, const struct offset_fetch_request_group *reque
         error = coordinator_check_acls(r, requested->group_id, ACL_DESCRIBE);
     if (!error)
         error = check_member(r, requested);
+
     if (!error && waits_for_commits(r, requested->group_id))
         return HANDLED_PARKED;
     if (!error)
         error = coordinator_error(f->barrier.rc);
+
+    /* Keep an error from an earlier time slice, whose partitions have no offsets. */
     if (out->error_code == 0)
         out->error_code = coordinator_error_code(r, error);
+
     if (requested->topics_count >= 0)
         return fill_named(r, requested, error, out);
     return error ? 0 : fill_all(r, requested->group_id, out);
@@ -372,6 +408,7 @@ convert_single_request(struct api_request *r, struct offset_fetch_request_group 
     requested->topics_count = request->topics_count;
     if (request->topics_count < 0)
         return 0;
+
     requested->topics = wire_array(
         &offset_fetch_request_group_topic_schema, &r->arena, (size_t)request->topics_count);
     for (int32_t i = 0; requested->topics && i < request->topics_count; i++)
@@ -389,6 +426,7 @@ convert_single_response(struct api_request *r, const struct offset_fetch_respons
     out->error_code = group->error_code;
     out->topics =
         wire_array(&offset_fetch_response_topic_schema, &r->arena, (size_t)group->topics_count);
+
     for (; out->topics && out->topics_count < group->topics_count; out->topics_count++) {
         const struct offset_fetch_response_group_topic *from = &group->topics[out->topics_count];
         struct offset_fetch_response_topic *to = &out->topics[out->topics_count];
@@ -414,6 +452,7 @@ continue_fetch(struct api_request *r)
     struct offset_fetch *f = r->state;
     int rc;
     f->since_ms = request_now_ms(r);
+
     while (f->done < f->count) {
         const struct offset_fetch_request_group *requested = &f->requested[f->done];
         struct offset_fetch_response_group *entry = &f->groups[f->done];
@@ -425,14 +464,18 @@ continue_fetch(struct api_request *r)
             rc = fill_group(r, requested, entry);
         if (rc != HANDLED_DONE)
             return rc;
+
         end_barrier(r);
         if (++f->done < f->count && request_yields(r, f->since_ms))
             return HANDLED_PARKED;
     }
+
+    /* No barrier remains, and request_job_respond() needs r->end for itself. */
     r->end = NULL;
     rc = resolve_offsets(r);
     if (rc != HANDLED_DONE)
         return rc;
+
     if (r->header.api_version > ONE_GROUP_UNTIL_VERSION) {
         out->groups = f->groups;
         out->groups_count = f->count;
@@ -449,6 +492,7 @@ handle_offset_fetch(struct api_request *r)
     struct offset_fetch *f = r->state = arena_alloc(&r->arena, sizeof *f);
     if (!f)
         return -BUS_ERR_NO_MEMORY;
+
     *f = (struct offset_fetch){.requested = request->groups, .count = request->groups_count};
     if (r->header.api_version <= ONE_GROUP_UNTIL_VERSION) {
         struct offset_fetch_request_group *single = arena_alloc(&r->arena, sizeof *single);
@@ -456,6 +500,7 @@ handle_offset_fetch(struct api_request *r)
             return -BUS_ERR_NO_MEMORY;
         *f = (struct offset_fetch){.requested = single, .count = 1};
     }
+
     f->groups = wire_array(&offset_fetch_response_group_schema, &r->arena, (size_t)f->count);
     if (!f->groups || duplicates_init(&f->whole, &r->arena, (size_t)f->count) < 0)
         return -BUS_ERR_NO_MEMORY;
@@ -463,6 +508,7 @@ handle_offset_fetch(struct api_request *r)
         duplicates_add(
             &f->whole, f->requested[i].topics_count < 0 ? f->requested[i].group_id : NULL);
     duplicates_sort(&f->whole);
+
     f->pending_serial = r->api->deps.txns->offsets.serial;
     f->pending_expires_ms = request_now_ms(r) + TXN_PARK_MS;
     r->end = end_barrier;

@@ -35,11 +35,13 @@ compile(const char *text, pcre2_code **code)
                        PCRE2_NO_AUTO_POSSESS | PCRE2_NO_START_OPTIMIZE;
     size_t bytes = strlen(text), at;
     int error;
+
     if (bytes > TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
             "a topic pattern of %zu bytes exceeds the limit of %d bytes", bytes, TEXT_BYTES_MAX);
     if ((*code = pcre2_compile((PCRE2_SPTR)text, bytes, options, &error, &at, NULL)))
         return 0;
+
     PCRE2_UCHAR reason[REASON_BYTES];
     pcre2_get_error_message(error, reason, sizeof reason);
     return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
@@ -52,6 +54,7 @@ pattern_new(const char *text, struct pattern **out)
     struct pattern *pattern = calloc(1, sizeof *pattern);
     if (!pattern)
         return err_no_memory();
+
     pattern->limits = pcre2_match_context_create(NULL);
     pattern->match = pcre2_match_data_create(1, NULL);
     int rc = pattern->limits && pattern->match ? compile(text, &pattern->code) : err_no_memory();
@@ -59,7 +62,9 @@ pattern_new(const char *text, struct pattern **out)
         pattern_free(&pattern);
         return rc;
     }
-    /* Only what RE2 lacks, such as an assertion or a recursion, needs a further pass. */
+
+    /* Allow one pass over a name. Only constructs that RE2 lacks, such as an assertion or a
+     * recursion, need more, and so they fail. */
     pcre2_set_match_limit(pattern->limits, 1);
     *out = pattern;
     return 0;
@@ -87,6 +92,7 @@ pattern_match(struct pattern *pattern, const char *name)
         return pcre2_get_ovector_pointer(pattern->match)[1] == bytes;
     if (rc == PCRE2_ERROR_NOMATCH)
         return 0;
+
     if (rc == PCRE2_ERROR_DFA_WSSIZE)
         return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
             "the topic pattern has too many alternatives and repetitions for the name %s: "

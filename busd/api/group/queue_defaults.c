@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Stores the default settings of a queue during a worker's heartbeat; see docs/design/queues.md.
+ *
  * Item 0 of the proposals changes the group. Each further item adds the group to retention.queues
  * of one of the member's topics.
  */
@@ -53,10 +55,14 @@ add_queue_defaults(struct api_request *r, const char *group, struct defaults *d)
     add_default(d, GROUP_SHARE_RETRY_BACKOFF_MS, "1000");
     add_default(d, GROUP_SHARE_RETRY_BACKOFF_MAX_MS, "600000");
     add_default(d, GROUP_SHARE_DELIVERY_COUNT_LIMIT, "20");
+
     dead_letter_topic_name(group, d->dead_letter_topic);
     if (!add_default(d, GROUP_DEAD_LETTER_TOPIC_NAME, d->dead_letter_topic))
         return 0;
     add_default(d, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE, "true");
+
+    /* busd will write the letters with this client's rights; see
+     * api/request/dead_letter_rights.h. */
     if (request_is_admin(r))
         return 0;
     const char *user = dead_letter_format_user(r);
@@ -71,15 +77,18 @@ prepare_group(struct api_request *r, struct metadata_record *record)
     const struct share_group_heartbeat_request *request = r->message;
     if (request->member_epoch != SHARE_EPOCH_OPEN)
         return PROPOSAL_NONE;
+
     struct defaults *d = arena_alloc(&r->arena, sizeof *d);
     if (!d)
         return -BUS_ERR_NO_MEMORY;
+
     d->group = image_group_layer(request_cluster(r), request->group_id);
     add_default(d, GROUP_SHARE_ISOLATION_LEVEL, "read_committed");
     int rc =
         request->purpose == SHARE_PURPOSE_QUEUE ? add_queue_defaults(r, request->group_id, d) : 0;
     if (rc < 0 || d->count == 0)
         return rc < 0 ? rc : PROPOSAL_NONE;
+
     *record = (struct metadata_record){.type = METADATA_GROUP_ALTER,
         .name = request->group_id,
         .settings = d->items,
@@ -87,7 +96,10 @@ prepare_group(struct api_request *r, struct metadata_record *record)
     return group_settings_check_id(request->group_id);
 }
 
-/** Only a writer may keep records beyond their retention, since it could fill the disk anyway. */
+/**
+ * Adds the group to the topic's retention.queues, which keeps unfinished jobs beyond the retention.
+ * That can fill the disk, so it is done only for a writer, which could do so anyway.
+ */
 static int
 prepare_topic(
     struct api_request *r, const struct topic_image *topic, struct metadata_record *record)
@@ -98,6 +110,7 @@ prepare_topic(
         settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, request->group_id) ||
         !request_access(r, topic).via_broker)
         return PROPOSAL_NONE;
+
     struct setting_change *change = arena_alloc(&r->arena, sizeof *change);
     if (!change)
         return -BUS_ERR_NO_MEMORY;
@@ -124,10 +137,12 @@ finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_
 {
     struct share_group_heartbeat_response *out = r->response;
     (void)delta;
+    /* A deleted topic needs no setting. Of several errors, the response has the first. */
     bool is_topic_deleted =
         rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (rc == 0 || is_topic_deleted || out->error_code != 0)
         return 0;
+
     err_prefix(rc, "cannot store %s", index == 0 ? "the group's settings" : "retention.queues");
     if (index > 0 && rc == -BUS_ERR_INVALID_CONFIG)
         err_hint(rc, "delete the unused queues that this setting of the topic lists");
@@ -160,9 +175,12 @@ queue_defaults_apply(struct api_request *r)
     if (!member || r->session->listener_kind != API_LISTENER_UNIX ||
         (!is_queue && request->purpose != SHARE_PURPOSE_SERVICE))
         return HANDLED_DONE;
+
     const struct proposal_iter iter = {
         .ops = &ops, .count = 1 + (is_queue ? member->topics.count : 0), .are_independent = true};
-    /* The iteration waits for the controller, which an ordinary heartbeat must not. */
+
+    /* The iteration waits for the controller, which an ordinary heartbeat must not. So start it
+     * only if a trial finds something to change. */
     for (int32_t i = 0; i < iter.count; i++)
         if (prepare_item(r, i, &(struct metadata_record){0}) != PROPOSAL_NONE)
             return proposal_iter_run(r, &iter);

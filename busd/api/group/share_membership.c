@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ShareGroupHeartbeat and ShareGroupDescribe (KIP-932).
+ *
+ * Every member is assigned all partitions of its topics, so there is no ownership to hand over, and
+ * a heartbeat waits for no write of the group. See docs/design/queues.md.
  */
 #include "api/group/group_authorize.h"
 #include "api/group/membership.h"
@@ -40,6 +43,7 @@ list_assignment(struct api_request *r, const struct share_member *member)
     if (!a || !(a->topic_partitions = arena_array(
                     &r->arena, (size_t)member->topics.count, sizeof *a->topic_partitions)))
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < member->topics.count; i++) {
         const struct topic_image *topic =
             image_find_topic(request_cluster(r), member->topics.items[i]);
@@ -81,6 +85,7 @@ check_heartbeat(struct api_request *r, const struct consumer_names *topics)
     const struct share_group *group = coordinator_find_share(r, id);
     const struct share_member *member =
         group ? share_group_find_member(group, request->member_id) : NULL;
+
     enum bus_err error = coordinator_check_share_group(r, id);
     if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
         return err_set(error, "group %.200s is not a share group: use another group.id", id);
@@ -90,9 +95,13 @@ check_heartbeat(struct api_request *r, const struct consumer_names *topics)
                     : coordinator_check_acls(r, id, ACL_READ);
     if (error)
         return err_set(error, "group %.200s: %s", id, bus_err_text((int)error));
+
     if (member && strcmp(member->identity.principal, authorize_principal(r->api, r->session)) != 0)
         return deny_request(
             r, BUS_ERR_GROUP_AUTHORIZATION_FAILED, "the member id belongs to another principal");
+
+    /* A heartbeat without topics keeps its subscription, to which the client may have lost the
+     * right. It may leave in any case. */
     if (member && topics->count < 0 && request->member_epoch != SHARE_EPOCH_CLOSE)
         return coordinator_check_topics(r, id, &member->topics);
     int rc = coordinator_check_topics(r, id, topics);
@@ -118,18 +127,23 @@ continue_membership(struct api_request *r, struct share_group *group, struct con
         .epoch = request->member_epoch,
         .user = r->session->account,
     };
+
     const struct share_member *member;
     int rc = share_group_heartbeat(group, &heartbeat, &member);
     if (rc == 0 && request->leave_on_disconnect && r->session->listener_kind == API_LISTENER_UNIX)
         rc = membership_leave_on_disconnect(r->session, group->id, request->member_id);
     if (rc < 0)
         return rc;
+
     const struct metadata_image *image = request_cluster(r);
     out->member_epoch = member->epoch;
     out->heartbeat_interval_ms =
         (int32_t)min_i64(image_group_setting(image, group->id, GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
             image_group_setting(image, group->id, GROUP_SHARE_SESSION_TIMEOUT_MS) /
                 HEARTBEATS_PER_SESSION);
+
+    /* Each new assignment has a new epoch, so a request with the current epoch confirms that the
+     * member has it. */
     return member->epoch != request->member_epoch || topics.count >= 0 ? list_assignment(r, member)
                                                                        : 0;
 }
@@ -142,10 +156,12 @@ serve_heartbeat(struct api_request *r)
     const char *fault = find_fault(request);
     if (fault)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid ShareGroupHeartbeat: %s", fault);
+
     struct consumer_names topics = {NULL, -1};
     if (request->subscribed_topic_names_count >= 0)
         topics = consumer_sort_names(
             request->subscribed_topic_names, request->subscribed_topic_names_count);
+
     struct share_group *group = coordinator_find_share(r, request->group_id);
     const char *kind = request->purpose == SHARE_PURPOSE_SERVICE ? "service" : "queue";
     int rc = check_heartbeat(r, &topics);
@@ -153,9 +169,11 @@ serve_heartbeat(struct api_request *r)
         rc = queue_find_or_create(r, kind, request->group_id, &group);
     if (rc < 0)
         return rc;
+
     /* Kafka's clients join again after this error, but give up after GROUP_ID_NOT_FOUND. */
     if (!group)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "group %.200s does not exist", request->group_id);
+
     if (request->member_epoch != SHARE_EPOCH_CLOSE)
         return continue_membership(r, group, topics);
     out->member_epoch = SHARE_EPOCH_CLOSE;
@@ -173,6 +191,7 @@ handle_share_group_heartbeat(struct api_request *r)
         out->member_id = request->member_id;
         return queue_defaults_apply(r);
     }
+
     out->error_message = request_error_text(r);
     if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED)
         request_log_bad_data(r);
@@ -201,6 +220,7 @@ describe_topics(struct api_request *r, const struct share_member *member,
     if (!a || !names ||
         !(a->topic_partitions = arena_array(&r->arena, count, sizeof *a->topic_partitions)))
         return false;
+
     for (size_t i = 0; i < count; i++) {
         const struct topic_image *topic =
             image_find_topic(request_cluster(r), member->topics.items[i]);
@@ -211,6 +231,7 @@ describe_topics(struct api_request *r, const struct share_member *member,
                 (struct share_group_describe_response_group_member_assignment_topic){
                     topic->id, names[i], all_partitions(), topic->partition_count};
     }
+
     out->subscribed_topic_names = names;
     out->subscribed_topic_names_count = member->topics.count;
     out->assignment = a;
@@ -226,6 +247,7 @@ describe_members(struct api_request *r, const struct share_group *group,
     bool shows_topics = coordinator_allows_share_topics(r, group, ACL_DESCRIBE);
     if (!(out->members = arena_array(arena, HASH_COUNT(group->members), sizeof *out->members)))
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct share_member *m = group->members; m; m = m->hh.next) {
         struct share_group_describe_response_group_member *item =
             &out->members[out->members_count++];
@@ -248,6 +270,7 @@ describe_group(struct api_request *r, int32_t index)
     struct share_group_describe_response_group *out = &response->groups[response->groups_count++];
     const char *id = request->group_ids[index];
     const struct share_group *group = coordinator_find_share(r, id);
+
     enum bus_err error = id[0] ? coordinator_check_any_group(r, id) : BUS_ERR_INVALID_GROUP_ID;
     if (!error)
         error = coordinator_check_access(r, id, ACL_DESCRIBE);
@@ -255,10 +278,12 @@ describe_group(struct api_request *r, int32_t index)
         error = coordinator_not_found(r, id);
         out->error_message = request_error_text(r);
     }
+
     out->group_id = id;
     out->error_code = coordinator_error_code(r, error);
     if (error)
         return 0;
+
     if (request->include_authorized_operations)
         out->authorized_operations = authorized_group_operations(r, id);
     const struct group_summary summary = share_group_summarize(group);

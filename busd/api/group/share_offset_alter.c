@@ -33,6 +33,7 @@ static int
 await_store(struct api_request *r)
 {
     const struct change *change = r->state;
+    /* wait.group is set until the wait has ended. */
     if (change->wait.group && request_now_ms(r) < r->deadline_ms)
         return HANDLED_PARKED;
     if (!change->wait.group && change->wait.result == 0)
@@ -54,6 +55,7 @@ begin_change(struct api_request *r, int16_t *error_code, const char **error_mess
     struct change *change = r->state = arena_alloc(&r->arena, sizeof *change);
     if (!change)
         return false;
+
     change->error_code = error_code;
     change->error_message = error_message;
     r->wake = await_store;
@@ -103,6 +105,7 @@ reset_partition(struct api_request *r, struct share_group *group, const struct t
             topic->name, requested->partition_index);
     if (requested->start_offset < 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "the start offset must not be negative");
+
     const struct share_reset reset = {
         topic->id, requested->partition_index, requested->start_offset, r->session->account};
     return share_entries_reset(&r->api->deps.shares->entries, group, &reset);
@@ -117,12 +120,14 @@ reset_topic(struct api_request *r, struct share_group *group,
     int topic_rc = find_topic(r, requested->topic_name, &topic);
     if (topic_rc == 0)
         topic_rc = coordinator_check_share_topic(r, group->id, topic->name);
+
     out->topic_name = requested->topic_name;
     out->topic_id = topic_rc == 0 ? topic->id : out->topic_id;
     out->partitions =
         arena_array(&r->arena, (size_t)requested->partitions_count, sizeof *out->partitions);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < requested->partitions_count; i++) {
         int rc =
             topic_rc < 0 ? topic_rc : reset_partition(r, group, topic, &requested->partitions[i]);
@@ -144,6 +149,7 @@ handle_alter_share_group_offsets(struct api_request *r)
     out->responses = arena_array(&r->arena, (size_t)request->topics_count, sizeof *out->responses);
     if (!out->responses || !begin_change(r, &out->error_code, &out->error_message))
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count; i++)
         partition_count += (size_t)request->topics[i].partitions_count;
     int rc = check_partition_count(r, partition_count);
@@ -153,6 +159,7 @@ handle_alter_share_group_offsets(struct api_request *r)
         rc = queue_find_or_create(r, "queue", request->group_id, &group);
     if (rc < 0)
         return reject(r, rc);
+
     for (int32_t i = 0; i < request->topics_count; i++)
         if (reset_topic(r, group, &request->topics[i], &out->responses[out->responses_count++]) < 0)
             return -BUS_ERR_NO_MEMORY;
@@ -169,6 +176,7 @@ delete_topic(struct api_request *r, const struct share_group *group,
     int rc = find_topic(r, out->topic_name, &topic);
     if (rc < 0)
         return rc;
+
     out->topic_id = topic->id;
     struct share_topic *entries = share_topic_find(group, &topic->id);
     if (!entries)
@@ -187,11 +195,13 @@ handle_delete_share_group_offsets(struct api_request *r)
     out->responses = arena_array(&r->arena, (size_t)request->topics_count, sizeof *out->responses);
     if (!out->responses || !begin_change(r, &out->error_code, &out->error_message))
         return -BUS_ERR_NO_MEMORY;
+
     int rc = check_topic_count(r, request->topics_count);
     if (rc < 0 || (rc = check_group(r, request->group_id, ACL_DELETE)) < 0)
         return reject(r, rc);
     if (!group)
         return reject(r, -(int)coordinator_missing(r, request->group_id));
+
     for (int32_t i = 0; i < request->topics_count; i++) {
         struct delete_share_group_offsets_response_topic *topic =
             &out->responses[out->responses_count++];

@@ -62,6 +62,7 @@ list_topic(struct api_request *r, const char *group, const struct topic_image *t
     size_t count = (size_t)(requested ? requested->partitions_count : topic->partition_count);
     int rc =
         topic ? check_topic_describe(r, topic) : request_missing_topic(r, requested->topic_name);
+
     out->topic_name = requested ? requested->topic_name
                                 : arena_string(&r->arena, topic->name, strlen(topic->name));
     out->topic_id = rc == 0 ? topic->id : out->topic_id;
@@ -69,12 +70,14 @@ list_topic(struct api_request *r, const char *group, const struct topic_image *t
     if (!out->topic_name || !out->partitions ||
         !ARRAY_RESERVE(d->queries, d->capacity, d->count + count))
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < count; i++) {
         const struct share_key key = {
             group, out->topic_id, requested ? requested->partitions[i] : (int32_t)i};
         bool has_started = rc == 0 && find_entry(r, &key);
         if (!requested && !has_started)
             continue;
+
         struct describe_share_group_offsets_response_group_topic_partition *p =
             &out->partitions[out->partitions_count++];
         p->partition_index = key.partition;
@@ -93,6 +96,7 @@ list_all_topics(struct api_request *r, struct describe_share_group_offsets_respo
     const struct share_group *group = coordinator_find_share(r, out->group_id);
     if (!group)
         return 0;
+
     out->topics = arena_array(&r->arena, HASH_COUNT(group->topics), sizeof *out->topics);
     int rc = out->topics ? 0 : -BUS_ERR_NO_MEMORY;
     for (const struct share_topic *t = group->topics; t && rc == 0; t = t->hh.next) {
@@ -115,6 +119,7 @@ list_group(struct api_request *r,
     out->error_code = coordinator_error_code(r, error);
     if (error)
         return 0;
+
     if (requested->topics_count < 0)
         return list_all_topics(r, out);
     out->topics = arena_array(&r->arena, (size_t)requested->topics_count, sizeof *out->topics);
@@ -127,13 +132,15 @@ list_group(struct api_request *r,
 
 /* ---- describing them ------------------------------------------------------------------------- */
 
-/** `log` is the leader's response, or NULL. */
+/** Fills in one partition of the response. `log` is the leader's response, or NULL. */
 static void
 describe(struct api_request *r, const struct query *query, const struct share_describe_result *log)
 {
     struct describe_share_group_offsets_response_group_topic_partition *out = query->out;
     const struct share_entry *entry = find_entry(r, &query->key);
     struct share_stats stats;
+
+    /* The group may have moved, or the entry been deleted, since the partition was listed. */
     int rc = -(int)coordinator_check_any_group(r, query->key.group);
     if (rc == 0 && entry)
         rc = share_stats_count(&entry->monitor, log, &stats);
@@ -141,6 +148,7 @@ describe(struct api_request *r, const struct query *query, const struct share_de
         fail_partition(r, rc, out);
     if (rc < 0 || !entry)
         return;
+
     out->start_offset = stats.start_offset;
     out->lag = stats.lag;
     out->leader_epoch = entry->leader_epoch;
@@ -175,6 +183,7 @@ complete_call(struct api_request *r)
     r->deadline_ms = d->expires_ms[d->done % CALLS_MAX];
     if (rc == PEER_CALL_PENDING && request_now_ms(r) < r->deadline_ms)
         return false;
+
     describe(r, query, rc == 0 ? &call->response.share_describe : NULL);
     peer_call_end(call);
     d->done++;
@@ -191,6 +200,9 @@ continue_describe(struct api_request *r)
     while (out->groups_count < request->groups_count || d->done < d->count) {
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
+
+        /* List all groups first. Then keep up to CALLS_MAX calls in flight, and end them in
+         * order. */
         if (out->groups_count < request->groups_count) {
             int32_t i = out->groups_count++;
             if (list_group(r, &request->groups[i], &out->groups[i]) < 0)
@@ -221,6 +233,7 @@ handle_describe_share_group_offsets(struct api_request *r)
     out->groups = arena_array(&r->arena, (size_t)request->groups_count, sizeof *out->groups);
     if (!out->groups || !(r->state = arena_alloc(&r->arena, sizeof(struct description))))
         return -BUS_ERR_NO_MEMORY;
+
     r->wake = continue_describe;
     r->end = end_describe;
     return continue_describe(r);

@@ -112,6 +112,7 @@ unread_records_is_reporter(const struct api_deps *deps, const char *group,
     if (!state_topic || !data || data->leader != image->local_node)
         return false;
 
+    /* A coordinator that has a replica of the partition reports the loss itself. */
     const struct partition_info *state =
         image_find_partition(state_topic, state_log_partition_for(deps->state_log, group));
     if (!state || state->leader < 0 ||
@@ -129,7 +130,10 @@ struct copy_check {
     const char *group;
 };
 
-/** The copy lags by a second, in which a memory topic may turn over. So those are left out. */
+/**
+ * Checks an offset in a follower's copy of the state log. The copy lags by a second, in which a
+ * memory topic may turn over, so memory topics are left out.
+ */
 static int
 check_copied_position(
     void *context, const char *name, int32_t partition, const struct offsets_position *position)
