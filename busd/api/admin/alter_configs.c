@@ -46,7 +46,11 @@ check_no_paths(const struct change_list *changes)
     return 0;
 }
 
-/** Tools set these lists on every topic that they move. They have no effect on an internal one. */
+/**
+ * Returns true if only the lists of throttled replicas change. Kafka's tools set those on every
+ * topic that they move, and they have no effect on an internal topic, so they need no super user
+ * there.
+ */
 static bool
 changes_only_throttles(const struct change_list *changes)
 {
@@ -59,6 +63,10 @@ changes_only_throttles(const struct change_list *changes)
     return changes->count > 0;
 }
 
+/**
+ * Fills in the record, and makes the checks that depend on which settings change. Returns 0,
+ * PROPOSAL_WAIT for a group, or an error.
+ */
 static int
 make_record(struct api_request *r, const struct resource *resource,
     const struct change_list *changes, struct metadata_record *record)
@@ -74,6 +82,7 @@ make_record(struct api_request *r, const struct resource *resource,
     };
     if (resource->topic)
         record->id = resource->topic->id;
+
     int rc = 0;
     if (resource->topic && topic_name_is_internal(resource->name) &&
         !changes_only_throttles(changes))
@@ -124,7 +133,10 @@ trace_client(const struct api_request *r, const char *name, const struct metadat
         r->header.client_id ? r->header.client_id : "", values);
 }
 
-/** Returns the error code for an outcome. The client named a topic that was deleted meanwhile. */
+/**
+ * Returns the error code for a result. The record names a topic by its id, but the client by its
+ * name, so a topic that was deleted meanwhile is reported as an unknown name.
+ */
 static int16_t
 error_code_of(struct api_request *r, int rc, const char *name)
 {
@@ -162,6 +174,7 @@ add_change(struct change_list *changes, const char *name, const char *value, enu
 
 /* ---- duplicate resources --------------------------------------------------------------------- */
 
+/** Returns the key of a resource for the check of duplicates, or NULL if out of memory. */
 static const char *
 name_of(struct api_request *r, int8_t type, const char *name)
 {
@@ -245,8 +258,9 @@ list_increments(struct api_request *r, const struct setting_table *table,
 }
 
 /**
- * Turns a change to a list that only this broker's file has into its result. A cluster would apply
- * the change to the default, and so enable items that the file omits.
+ * Turns an APPEND or a SUBTRACT into a SET of its result, if the list comes from this broker's own
+ * configuration file. A cluster would apply the change to the default instead, and so enable items
+ * that the file omits.
  */
 static int
 resolve_list_change(
@@ -255,10 +269,12 @@ resolve_list_change(
     int found = settings_find(current->table, change->name);
     if (found < 0 || change->op == SETTING_OP_SET || change->op == SETTING_OP_DELETE)
         return 0;
+
     unsigned id = (unsigned)found;
     if (settings_source(current, id) != SETTING_FROM_STATIC ||
         setting_is_shared(current->table->parent_first + id))
         return 0;
+
     char buffer[SETTING_FORMAT_BYTES];
     struct settings result;
     settings_init(&result, current->table, current->source, current);
@@ -278,6 +294,9 @@ prepare_declaration(struct api_request *r,
     struct metadata_record *record, const char **differences)
 {
     const char *name = requested->resource_name;
+
+    /* A client that may only describe the group may still declare it. Its changes are then not
+     * made, but listed as differences. */
     if (!authorize(r, ACL_DESCRIBE, ACL_GROUP, name, true)) {
         int rc = resource_authorize(r, ACL_ALTER_CONFIGS, RESOURCE_GROUP, name);
         if (rc < 0)
@@ -355,10 +374,12 @@ handle_incremental_alter_configs(struct api_request *r)
         (size_t)request->resources_count);
     if (!out->responses || !duplicates)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->resources_count; i++)
         duplicates_add(duplicates,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
     duplicates_sort(duplicates);
+
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->resources_count,
         .validate_only = request->validate_only,
@@ -387,7 +408,10 @@ repeats_fixed(const struct settings *settings, const char *name, const char *val
            strcmp(value, settings_format(settings, TOPIC_STORAGE_TYPE, buffer)) == 0;
 }
 
-/** Resets the overrides that the request does not list, except protections. */
+/**
+ * Resets the overrides that the request does not list. Keeps the protections (config/protection.h),
+ * and the values that a restore has copied from a configuration file.
+ */
 static int
 list_others(
     const struct api_request *r, const struct resource *resource, struct change_list *changes)
@@ -396,6 +420,7 @@ list_others(
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
         const char *name = settings->table->defs[index].name;
+
         bool is_from_file =
             resource->type == RESOURCE_BROKER && shared_static_is_copy(request_cluster(r), index);
         if (resource_has_value(r, resource, index) && !is_from_file &&
@@ -415,6 +440,7 @@ list_replacement(struct api_request *r, const struct resource *resource,
         if (config->value && !repeats_fixed(&resource->settings, config->name, config->value))
             rc = add_change(changes, config->name, config->value, SETTING_OP_SET);
     }
+
     bool is_internal = resource->topic && topic_name_is_internal(resource->topic->name);
     return rc < 0 || is_internal ? rc : list_others(r, resource, changes);
 }
@@ -439,6 +465,7 @@ finish_replacement(struct api_request *r, int32_t index, int rc, const struct me
     struct alter_configs_response *response = r->response;
     struct alter_configs_response_response *out = &response->responses[response->responses_count++];
     trace_client(r, request->resources[index].resource_name, delta);
+
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);
@@ -458,10 +485,12 @@ handle_alter_configs(struct api_request *r)
         &alter_configs_response_response_schema, &r->arena, (size_t)request->resources_count);
     if (!out->responses || !duplicates)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->resources_count; i++)
         duplicates_add(duplicates,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
     duplicates_sort(duplicates);
+
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->resources_count,
         .validate_only = request->validate_only,

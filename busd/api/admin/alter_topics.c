@@ -31,13 +31,16 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
             "topic deletion is disabled: set delete.topic.enable=true");
     if (duplicates_contain(proposal_iter_context(r), name))
         return err_set(BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", name);
+
     static const struct uuid none;
     bool has_id = memcmp(id, &none, sizeof none) != 0;
     if ((name != NULL) == has_id)
         return err_set(BUS_ERR_INVALID_REQUEST, "specify either a topic name or a topic id");
+
     *topic = has_id ? request_find_topic_by_id(r, id) : request_find_topic(r, name);
     if (!*topic)
         return has_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : request_missing_topic(r, name);
+
     int rc = has_id ? check_topic_id(r, *topic) : 0;
     return rc < 0 ? rc : check_topic_acl(r, ACL_DELETE, (*topic)->name, "delete", false);
 }
@@ -51,6 +54,7 @@ prepare_dependent(struct api_request *r, const struct topic_image *dependent,
     const char *value = arena_string(&r->arena, change->value, strlen(change->value));
     if (!copy || !value)
         return -BUS_ERR_NO_MEMORY;
+
     *copy = *change;
     copy->value = value;
     if (copy->op == SETTING_OP_SET)
@@ -66,6 +70,7 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *response = r->response;
     struct delete_topics_response_topic *out = &response->responses[index];
+
     response->responses_count = index + 1;
     if (index < request->topics_count) {
         out->name = request->topics[index].name;
@@ -73,14 +78,19 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
     } else {
         out->name = request->topic_names[index - request->topics_count];
     }
+
     const struct topic_image *topic = NULL;
     int rc = find_to_delete(r, out->name, &out->topic_id, &topic);
     if (rc < 0)
         return rc;
+
+    /* Reply and dead-letter topics would lose the restrictions that they inherit from this topic.
+     * Those are first copied to them, one record at a time, until only the deletion remains. */
     struct origin_change change;
     const struct topic_image *dependent = origin_plan_deletion(request_cluster(r), topic, &change);
     if (dependent)
         return prepare_dependent(r, dependent, &change.setting, record);
+
     *record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = topic->id};
     out->topic_id = topic->id;
     out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
@@ -93,12 +103,16 @@ finish_deletion(struct api_request *r, int32_t index, int rc, const struct metad
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *response = r->response;
     struct delete_topics_response_topic *out = &response->responses[index];
+
+    /* The record has only prepared a dependent topic. */
     if (delta && delta->type == METADATA_TOPIC_ALTER)
         return PROPOSAL_AGAIN;
+
     /* Another request has deleted the topic first. This client knows it by name. */
     bool by_name = index >= request->topics_count || request->topics[index].name;
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID && by_name)
         rc = request_missing_topic(r, out->name);
+
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return 0;
@@ -116,11 +130,13 @@ handle_delete_topics(struct api_request *r)
     out->responses = wire_array(&delete_topics_response_topic_schema, &r->arena, count);
     if (!duplicates || !out->responses || duplicates_init(duplicates, &r->arena, count) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count; i++)
         duplicates_add(duplicates, request->topics[i].name);
     for (int32_t i = 0; i < request->topic_names_count; i++)
         duplicates_add(duplicates, request->topic_names[i]);
     duplicates_sort(duplicates);
+
     const struct proposal_iter iter = {.ops = &ops,
         .count = (int32_t)count,
         .timeout_ms = request->timeout_ms,
@@ -138,10 +154,12 @@ place_partitions(struct api_request *r, const struct create_partitions_request_t
         placement_extend(r, topic, record);
         return 0;
     }
+
     if (requested->assignments_count != requested->count - topic->partition_count)
         return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
             "topic %s would gain %d partitions, but the assignment lists %d", topic->name,
             requested->count - topic->partition_count, requested->assignments_count);
+
     size_t count = (size_t)requested->assignments_count;
     struct replica_assignment *all = arena_array(&r->arena, count, sizeof *all);
     int rc = all ? 0 : -BUS_ERR_NO_MEMORY;
@@ -164,10 +182,13 @@ prepare_partitions(struct api_request *r, int32_t index, struct metadata_record 
     if (duplicates_contain(proposal_iter_context(r), requested->name))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", requested->name);
+
     const struct topic_image *topic = request_find_topic(r, requested->name);
     if (!topic)
         return request_missing_topic(r, requested->name);
-    /* Groups are mapped to partitions by the partition count. */
+
+    /* Groups are mapped to partitions by the partition count, so more would separate them from
+     * their stored state. */
     if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot add partitions to topic %s: it is internal to busd, and its partition count is "
@@ -177,6 +198,7 @@ prepare_partitions(struct api_request *r, int32_t index, struct metadata_record 
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic %s already has %d partitions: the count can only increase, but %d was requested",
             topic->name, topic->partition_count, requested->count);
+
     *record = (struct metadata_record){.type = METADATA_TOPIC_ADD_PARTITIONS,
         .id = topic->id,
         .topic.partition_count = requested->count};
@@ -211,9 +233,11 @@ handle_create_partitions(struct api_request *r)
     if (!duplicates || !out->results ||
         duplicates_init(duplicates, &r->arena, (size_t)request->topics_count) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count; i++)
         duplicates_add(duplicates, request->topics[i].name);
     duplicates_sort(duplicates);
+
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->topics_count,
         .timeout_ms = request->timeout_ms,

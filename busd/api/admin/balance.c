@@ -30,7 +30,10 @@ fail(struct api_request *r, int rc)
 
 /* ---- plans ----------------------------------------------------------------------------------- */
 
-/** The controller would start a move off a draining broker again, and likewise an internal one. */
+/**
+ * Returns true if a partition is moving, and a cancellation would last. The controller would start
+ * a move off a draining broker again, and likewise one that adds replicas to an internal topic.
+ */
 static bool
 can_be_cancelled(const struct metadata_image *image, const struct topic_image *topic,
     const struct partition_info *p)
@@ -65,11 +68,13 @@ plan_moves(struct api_request *r, const struct topic_image *only, struct plan *p
         .topic = only,
         .factor = request->factor};
     struct plan made;
+
     if (only && topic_name_is_internal(only->name) && request->factor < 3)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "topic %s is internal: the controller gives it three replicas, or one on each broker "
             "if there are fewer",
             only->name);
+
     int rc = planner_run(request_cluster(r), &goal, &made);
     for (; plan->count < made.count; plan->count++) {
         plan->moves[plan->count] = made.moves[plan->count];
@@ -89,6 +94,7 @@ broker_of(const struct api_request *r, int32_t id)
     return &out->brokers[image_find_node(image, id) - image->nodes];
 }
 
+/** Counts a partition for its brokers before and after its move. `new` is NULL if it stays. */
 static void
 count_replicas(const struct api_request *r, const struct partition_info *p,
     const struct replica_assignment *old, const struct replica_assignment *new)
@@ -97,6 +103,7 @@ count_replicas(const struct api_request *r, const struct partition_info *p,
         broker_of(r, old->nodes[i])->old_replicas++;
     for (int32_t i = 0; i < (new ? new : old)->count; i++)
         broker_of(r, (new ? new : old)->nodes[i])->new_replicas++;
+
     if (p->leader < 0)
         return;
     broker_of(r, p->leader)->old_leaders++;
@@ -112,6 +119,7 @@ add_move(struct api_request *r, const struct topic_image *topic, int32_t index,
     const char *name = arena_string(&r->arena, topic->name, strlen(topic->name));
     if (!lists || !name)
         return err_no_memory();
+
     lists[0] = *old;
     lists[1] = *new;
     out->moves[out->moves_count++] = (struct rebalance_response_move){.topic = name,
@@ -135,10 +143,14 @@ describe_topic(struct api_request *r, const struct topic_image *topic, bool is_l
         const struct partition_info *p = &topic->partitions[i];
         const struct partition_change *move = *next < plan->count ? &plan->moves[*next] : NULL;
         bool is_planned = move && move->partition == i && uuid_equal(&move->topic_id, &topic->id);
+
+        /* Show the planned moves together with those in progress. A cancellation shows only the
+         * moves that it ends. A planned move has its target in the field `isr`. */
         bool is_cancel = request->action == BUS_REBALANCE_CANCEL;
         bool moves = is_planned || (p->target.count > 0 && is_listed && !is_cancel);
         struct replica_assignment old = reassignment_origin(p);
         const struct replica_assignment *new = is_planned && !is_cancel ? &move->isr : &p->target;
+
         *next += is_planned;
         count_replicas(r, p, &old, moves ? new : NULL);
         if (moves && request_may_list(r, ACL_DESCRIBE, topic))
@@ -156,6 +168,7 @@ describe(struct api_request *r, const struct topic_image *only, const struct pla
         wire_array(&rebalance_response_move_schema, &r->arena, (size_t)image->partition_total);
     out->brokers = wire_array(&rebalance_response_broker_schema, &r->arena, image->node_count);
     int rc = out->moves && out->brokers ? 0 : err_no_memory();
+
     for (size_t i = 0; rc == 0 && i < image->node_count; i++) {
         const struct node_info *node = &image->nodes[i];
         const char *rack = arena_format(&r->arena, "%s", node->addresses.rack);
@@ -163,6 +176,7 @@ describe(struct api_request *r, const struct topic_image *only, const struct pla
             .node_id = node->id, .rack = rack, .is_fenced = node->is_fenced};
         rc = rack ? 0 : err_no_memory();
     }
+
     for (size_t t = 0, next = 0; rc == 0 && t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
         rc = describe_topic(r, topic, !only || only == topic, plan, &next);
@@ -181,8 +195,10 @@ make_plan(struct api_request *r, struct plan *plan)
     const struct topic_image *only = request->topic ? request_find_topic(r, request->topic) : NULL;
     if (request->topic && (!only || !request_may_list(r, ACL_DESCRIBE, only)))
         return request_missing_topic(r, request->topic);
+
     if (request->action == BUS_REBALANCE_STATUS)
         return describe(r, only, plan);
+
     plan->moves = arena_array(&r->arena, (size_t)image->partition_total, sizeof *plan->moves);
     if (!plan->moves)
         return err_no_memory();
@@ -194,6 +210,7 @@ make_plan(struct api_request *r, struct plan *plan)
     return rc < 0 ? rc : describe(r, only, plan);
 }
 
+/** Proposes the next part of the plan. The first call makes the plan, from an up-to-date image. */
 static int
 prepare(struct api_request *r, int32_t index, struct metadata_record *record)
 {
@@ -230,16 +247,21 @@ handle_rebalance(struct api_request *r)
     if (!state)
         return -BUS_ERR_NO_MEMORY;
     *state = (struct rebalance){0};
+
     if (request->action < BUS_REBALANCE_STATUS || request->action > BUS_REBALANCE_START_ALL)
         return fail(r, err_set(BUS_ERR_INVALID_REQUEST, "invalid action %d", request->action));
+
     /* Planning takes milliseconds in a large cluster, so it is not open to every user. */
     int rc = request->action == BUS_REBALANCE_STATUS
                  ? check_cluster_acl(r, ACL_DESCRIBE, "list partition reassignments", true)
                  : check_cluster_admin(r, "reassign partitions");
+
+    /* Only the actions that change something need the controller. */
     if (rc == 0 && request->action >= BUS_REBALANCE_START &&
         request->action != BUS_REBALANCE_PLAN_ALL)
         return proposal_iter_run(
             r, &(struct proposal_iter){.ops = &ops, .count = 1, .context = state});
+
     if (rc == 0)
         rc = make_plan(r, &state->plan);
     return rc < 0 ? fail(r, rc) : HANDLED_DONE;

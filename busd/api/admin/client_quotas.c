@@ -73,6 +73,7 @@ add_entry(struct api_request *r)
         wire_array(&describe_client_quotas_response_entry_value_schema, &r->arena, QUOTAS);
     if (!entry->entity || !entry->values)
         return -BUS_ERR_NO_MEMORY;
+
     entry->entity[entry->entity_count++].entity_type = user_entity_type;
     for (size_t i = 0; i < QUOTAS; i++)
         if (settings_source(settings, quotas[i].setting) != SETTING_FROM_DEFAULT)
@@ -98,6 +99,7 @@ handle_describe_client_quotas(struct api_request *r)
         out->entries_count = -1;
         return HANDLED_DONE;
     }
+
     out->entries = wire_array(&describe_client_quotas_response_entry_schema, &r->arena, 1);
     if (!out->entries)
         return -BUS_ERR_NO_MEMORY;
@@ -142,6 +144,8 @@ format_value(const char *key, double value, char text[VALUE_BYTES])
         snprintf(text, VALUE_BYTES, "%" PRId64, INT64_MAX);
         return 0;
     }
+
+    /* The negated comparison also rejects NaN. */
     if (!(value > 0) || (double)(int64_t)value != value)
         return err_set(BUS_ERR_INVALID_REQUEST, "quota %s must be a positive integer", key);
     snprintf(text, VALUE_BYTES, "%" PRId64, (int64_t)value);
@@ -156,6 +160,7 @@ list_changes(const struct alter_client_quotas_request_entry *entry,
     if (entry->ops_count > QUOTAS)
         return err_set(
             BUS_ERR_INVALID_REQUEST, "too many operations: there are only %d quotas", QUOTAS);
+
     for (int32_t i = 0; i < entry->ops_count && rc == 0; i++) {
         const struct alter_client_quotas_request_entry_op *op = &entry->ops[i];
         changes[i] = (struct setting_change){NULL, NULL, SETTING_OP_DELETE};
@@ -185,6 +190,7 @@ prepare_entry(struct api_request *r, int32_t index, struct metadata_record *reco
         .node = -1,
         .settings = current->changes,
         .setting_count = (size_t)entry->ops_count};
+
     int rc = check_cluster_acl(r, ACL_ALTER_CONFIGS, "change quotas", false);
     if (rc == 0)
         rc = check_entity(entry);

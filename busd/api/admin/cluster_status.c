@@ -40,6 +40,8 @@ add_brokers(const struct api_request *r, struct cluster_status_response *out)
             .is_lost = node->is_lost,
         };
     }
+
+    /* Add what only the heartbeats show. */
     struct quorum_status quorum;
     controller_status(r->api->deps.controller, &quorum);
     out->controller_id = quorum.controller;
@@ -66,6 +68,7 @@ count_partition(const struct metadata_image *image, const struct topic_image *to
     out->under_replicated_partitions +=
         partition->isr_count < partition->replica_count - partition->adding_count;
     out->under_min_isr_partitions += leader >= 0 && !image_has_min_isr(topic, partition);
+
     for (int32_t i = 0; i < partition->replica_count; i++) {
         struct cluster_status_response_broker *broker = find_broker(out, partition->replicas[i]);
         if (!broker)
@@ -87,12 +90,14 @@ handle_cluster_status(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     out->cluster_id = metastore_identity(controller->metastore)->cluster_id;
     out->node_id = controller_node_id(controller);
     out->metadata_version = (int16_t)image->version;
     out->brokers = wire_array(&cluster_status_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
+
     add_brokers(r, out);
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
@@ -104,6 +109,10 @@ handle_cluster_status(struct api_request *r)
 
 /* ---- UpgradeCluster -------------------------------------------------------------------------- */
 
+/**
+ * Checks that the other brokers support `version`, since a broker stops at a record that it does
+ * not know. Only a running broker reports what it supports.
+ */
 static int
 check_upgradable(const struct api_request *r, int32_t version)
 {
@@ -114,6 +123,7 @@ check_upgradable(const struct api_request *r, int32_t version)
         const struct quorum_member *member = &quorum.members[i];
         if (member->node == controller_node_id(r->api->deps.controller))
             continue;
+
         if (!member->is_connected && !request->is_forced)
             return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
                 "broker %d is down, so its version is unknown: start it, or add --force, after "
@@ -134,6 +144,7 @@ prepare_upgrade(struct api_request *r, int32_t index, struct metadata_record *re
     (void)index;
     record->type = METADATA_UPGRADE;
     record->upgrade.version = version_max(request_cluster(r));
+
     int rc = check_cluster_admin(r, "upgrade the cluster");
     if (rc < 0)
         return rc;

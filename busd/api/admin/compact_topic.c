@@ -59,6 +59,7 @@ fill_status(struct api_request *r, struct log *log, struct compact_topic_respons
     out->bytes_before = status.bytes_before;
     out->bytes_after = status.bytes_after;
     out->records_removed = status.records_dropped;
+
     if (status.failure[0] == '\0')
         return 0;
     out->failure = arena_string(&r->arena, status.failure, strlen(status.failure));
@@ -92,6 +93,7 @@ fill_partitions(struct api_request *r, const struct topic_image *topic)
         wire_array(&compact_topic_response_partition_schema, &r->arena, (size_t)count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = 0;
     for (int32_t i = 0; rc == 0 && i < count; i++)
         rc = fill_partition(
@@ -114,6 +116,7 @@ handle_compact_topic(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     rc = fill_partitions(r, topic);
     return rc < 0 ? rc : HANDLED_DONE;
 }

@@ -19,15 +19,19 @@ resource_authorize(
 {
     bool is_describe = operation == ACL_DESCRIBE_CONFIGS;
     const char *what = is_describe ? "describe the settings of" : "change the settings of";
-    /* For an internal topic, the handler also checks which settings change. */
+
+    /* check_topic_acl() would reserve an internal topic for super users. Some of its settings are
+     * open to other clients, so the handler makes that check once it knows which ones change. */
     if (type == RESOURCE_TOPIC && topic_name_is_internal(name) && request_find_topic(r, name) &&
         authorize(r, operation, ACL_TOPIC, name, is_describe))
         return 0;
     if (type == RESOURCE_TOPIC)
         return check_topic_acl(r, operation, name, what, is_describe);
+
     if (type != RESOURCE_GROUP)
         return check_cluster_acl(r, operation,
             is_describe ? "describe broker settings" : "change broker settings", is_describe);
+
     if (authorize(r, operation, ACL_GROUP, name, is_describe))
         return 0;
     return deny_operation(r, operation, ACL_GROUP, name,
@@ -62,6 +66,7 @@ find_broker(const struct metadata_image *image, struct resource *resource)
         resource->settings = image->cluster_settings;
         return 0;
     }
+
     /* A broker that has just joined is not in its own image yet. */
     if (names_node(resource->name, image->local_node))
         resource->node = image->local_node;
@@ -73,6 +78,7 @@ find_broker(const struct metadata_image *image, struct resource *resource)
             "broker \"%.100s\" is not part of the cluster: use %" PRId32
             " for this broker, or \"\" for all brokers",
             resource->name, image->local_node);
+
     resource->settings = image_node_layer(image, resource->node);
     return 0;
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * CreateTopics.
+ * CreateTopics, and the records for automatic creation. The topics of a request are independent, so
+ * their records are pending together and share flushes; see docs/design/administration.md.
  */
 #include "api/admin/create_topics.h"
 #include "api/admin/config_resource.h"
@@ -43,6 +44,7 @@ take_assignments(struct api_request *r, const struct create_topics_request_topic
     if (requested->num_partitions != -1 || requested->replication_factor != -1)
         return err_set(BUS_ERR_INVALID_REQUEST, "the partition count and replication factor must "
                                                 "be -1 when a replica assignment is given");
+
     int32_t count = requested->assignments_count;
     int rc = topic_check_partition_count(count);
     if (rc < 0)
@@ -50,6 +52,7 @@ take_assignments(struct api_request *r, const struct create_topics_request_topic
     struct replica_assignment *all = arena_array(&r->arena, (size_t)count, sizeof *all);
     if (!all)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < count && rc == 0; i++) {
         const struct create_topics_request_topic_assignment *one = &requested->assignments[i];
         int32_t partition = one->partition_index;
@@ -60,6 +63,7 @@ take_assignments(struct api_request *r, const struct create_topics_request_topic
                 count, count - 1, partition);
         rc = placement_assign_new(r, one->broker_ids, one->broker_ids_count, &all[partition]);
     }
+
     record->topic.partition_count = count;
     record->assignments = all;
     record->assignment_count = (size_t)count;
@@ -85,6 +89,7 @@ take_settings(struct api_request *r, const struct create_topics_request_topic *r
         arena_array(&r->arena, (size_t)requested->configs_count, sizeof *settings);
     if (!settings)
         return -BUS_ERR_NO_MEMORY;
+
     record->settings = settings;
     for (int32_t i = 0; i < requested->configs_count; i++) {
         const struct create_topics_request_topic_config *config = &requested->configs[i];
@@ -142,11 +147,14 @@ prepare_topic(struct api_request *r, int32_t index, struct metadata_record *reco
         rc = topic_check_name(requested->name);
     if (rc < 0)
         return rc;
+
+    /* A deleted topic of this name may still occupy the directories. Wait for its files to go. */
     rc = check_no_pending_deletion(r, requested->name);
     if (rc < 0 && proposal_iter_may_wait(r)) {
         request_wait(r, &r->api->deps.cache->deletions.waiters);
         return PROPOSAL_WAIT;
     }
+
     if (rc == 0)
         rc = take_settings(r, requested, record);
     if (rc == 0)
@@ -167,6 +175,7 @@ fill_settings(struct api_request *r, const struct topic_image *topic,
         &create_topics_response_topic_config_schema, &r->arena, setting_table_topic.count);
     if (!out->configs)
         return -BUS_ERR_NO_MEMORY;
+
     out->configs_count = 0;
     for (unsigned index = 0; index < setting_table_topic.count; index++) {
         char buffer[SETTING_FORMAT_BYTES];
@@ -176,6 +185,7 @@ fill_settings(struct api_request *r, const struct topic_image *topic,
                                 : settings_written(&topic->settings, index, buffer);
         if (resource_reports_as_default(r, &topic->settings, index))
             source = SETTING_FROM_DEFAULT;
+
         struct create_topics_response_topic_config *config = &out->configs[out->configs_count++];
         config->name = setting_table_topic.defs[index].name;
         config->value = arena_string(&r->arena, value, strlen(value));
@@ -202,8 +212,11 @@ finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata
     struct create_topics_response_topic *out = &response->topics[index];
     out->name = request->topics[index].name;
     out->configs_count = -1;
+
     if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
         rc = report_existing(r, &request->topics[index], out);
+
+    /* With validate_only, the delta is not committed, and has the topic as it would be. */
     if (delta) {
         const struct topic_image *topic = delta->committed ? delta->topic : delta->next;
         out->num_partitions = topic->partition_count;
@@ -213,6 +226,7 @@ finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata
         if (r->header.api_version >= 5)
             rc = fill_settings(r, topic, out);
     }
+
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
@@ -232,9 +246,11 @@ handle_create_topics(struct api_request *r)
     if (!duplicates || !out->topics ||
         duplicates_init(duplicates, &r->arena, (size_t)request->topics_count) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count; i++)
         duplicates_add(duplicates, request->topics[i].name);
     duplicates_sort(duplicates);
+
     out->topics_count = request->topics_count;
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->topics_count,

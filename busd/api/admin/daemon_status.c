@@ -24,6 +24,7 @@ memory_bytes(void)
         return -1;
     ssize_t length = read(fd, text, sizeof text - 1);
     close(fd);
+
     text[length > 0 ? length : 0] = '\0';
     if (sscanf(text, "%lld %lld %lld", &all, &resident, &shared) != 3 || shared > resident)
         return -1;

@@ -33,6 +33,7 @@ check_delete(const struct api_request *r, const struct topic_image *topic)
 {
     bool direct = request_access(r, topic).direct;
     bool is_authorized = authorize(r, ACL_DELETE, ACL_TOPIC, topic->name, direct);
+
     if (topic_name_is_internal(topic->name))
         return deny_request(r,
             is_authorized ? BUS_ERR_INVALID_TOPIC_EXCEPTION : BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
@@ -44,6 +45,7 @@ check_delete(const struct api_request *r, const struct topic_image *topic)
             "%s is not authorized to delete records of topic %s: denied by the topic setting "
             "access.direct or by the ACLs",
             r->session->name, topic->name);
+
     if (strcmp(settings_text(&topic->settings, TOPIC_CLEANUP_POLICY), "compact") == 0)
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "cannot delete records of topic %s: its cleanup.policy does not include delete",
@@ -51,13 +53,18 @@ check_delete(const struct api_request *r, const struct topic_image *topic)
     return 0;
 }
 
-/** Returns 0, LOG_DELETE_RECORDS_BUSY if it must be called again, or a negative error. */
+/**
+ * Advances the start of one log, and then waits for its followers; deletion->start is set between
+ * the two phases. Returns 0, LOG_DELETE_RECORDS_BUSY if it must be called again, or a negative
+ * error.
+ */
 static int
 delete_below(struct api_request *r, const struct topic_image *topic,
     const struct delete_records_request_topic_partition *requested)
 {
     struct deletion *deletion = r->state;
     struct cached_log *log;
+
     int rc = check_delete(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition_index, &log);
@@ -68,11 +75,16 @@ delete_below(struct api_request *r, const struct topic_image *topic,
     if (requested->offset < -1)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "topic %s partition %d has no offset %lld",
             topic->name, requested->partition_index, (long long)requested->offset);
+
+    /* An offset of -1 means the current end. A repeated call continues with the offset that the
+     * first one has chosen, so that it does not chase the producers. */
     int64_t start = deletion->start;
     int64_t offset = deletion->offset < 0 ? requested->offset : deletion->offset;
     if (start < 0) {
         rc = log_delete_records(log->log, offset, &start);
-        /* If retention has passed the requested offset, this request has deleted nothing. */
+        /* Record the deletion, so that health does not report it as a loss through retention. But
+         * if retention has already passed the requested offset, this request has deleted
+         * nothing. */
         if (rc >= 0 && (offset < 0 || offset == start))
             loss_marks_set_deleted(log->cache, &topic->id, log->partition, start);
     }
@@ -127,6 +139,7 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
         partition_iter_retry(r, LOG_RETRY_MS);
         return;
     }
+
     entry->partition_index = requested->partitions[partition].partition_index;
     entry->error_code = request_error_code(r, rc);
     entry->low_watermark = rc < 0 ? -1 : deletion->start;
@@ -143,6 +156,7 @@ handle_delete_records(struct api_request *r)
     struct deletion *deletion = r->state = arena_alloc(&r->arena, sizeof *deletion);
     if (!deletion)
         return -BUS_ERR_NO_MEMORY;
+
     deletion->offset = deletion->start = -1;
     deletion->expires_ms = request_now_ms(r) + request->timeout_ms;
     out->topics =

@@ -43,9 +43,12 @@ departure_give_up(const struct api_request *r, int32_t node, struct metadata_rec
     int rc = departure_check_down(r, node);
     if (rc == 0)
         rc = controller_check(r->api->deps.controller, record);
+
     *record = (struct metadata_record){.type = METADATA_NODE_LOST,
         .node = node,
         .loss.raft_id = info ? (int32_t)info->raft_id : 0};
+
+    /* This error means that data would be lost, which is what --force accepts. */
     return rc == -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE ? 0 : rc;
 }
 
@@ -58,14 +61,18 @@ prepare_drain(struct api_request *r, int32_t step, struct metadata_record *recor
 {
     const struct drain_broker_request *request = r->message;
     const struct drain_broker_response *out = r->response;
+
+    /* Skip a step after an error. Giving the broker up is only for a forced drain. */
     if (out->error_code != 0 || (request->is_cancel && step != DRAIN_COMMIT) ||
         (step == DRAIN_GIVE_UP && !request->is_forced))
         return PROPOSAL_NONE;
+
     record->type = METADATA_NODE_DRAIN;
     record->node = request->node_id;
     record->drain.mode = request->is_cancel          ? DRAIN_CANCEL
                          : request->reduces_replicas ? DRAIN_START_REDUCING
                                                      : DRAIN_START;
+
     int rc = check_cluster_admin(r, "drain brokers");
     if (rc < 0 || step == DRAIN_COMMIT)
         return rc;
@@ -122,6 +129,7 @@ await_removal(struct api_request *r, int32_t node)
     struct controller *controller = r->api->deps.controller;
     if (node == controller_node_id(controller) || !image_find_node(&controller->image, node))
         return PROPOSAL_NONE;
+
     if (!proposal_iter_may_wait(r))
         return err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "broker %d has not left yet; it will when the other voters are running and can do "
@@ -138,6 +146,7 @@ prepare_remove(struct api_request *r, int32_t step, struct metadata_record *reco
     const struct unregister_broker_response *out = r->response;
     if (step == REMOVE_AWAIT)
         return out->error_code != 0 ? PROPOSAL_NONE : await_removal(r, request->broker_id);
+
     record->type = METADATA_NODE_REMOVE;
     record->node = request->broker_id;
     record->removal.step = REMOVAL_BEGIN;

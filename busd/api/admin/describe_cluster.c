@@ -33,11 +33,13 @@ add_brokers(struct api_request *r, struct describe_cluster_response *out)
         wire_array(&describe_cluster_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < image->node_count; i++) {
         bool is_fenced = !broker_is_live(r, &image->nodes[i]);
         if (is_fenced ? !request->include_fenced_brokers
                       : !broker_is_reachable(r, &image->nodes[i]))
             continue;
+
         struct describe_cluster_response_broker *broker = &out->brokers[out->brokers_count++];
         broker->broker_id = image->nodes[i].id;
         struct placement_address at = placement_node_address(r, &image->nodes[i]);
@@ -58,12 +60,14 @@ handle_describe_cluster(struct api_request *r)
     out->cluster_id = metastore_identity(controller->metastore)->cluster_id;
     out->controller_id = controller_node_id(controller);
     out->endpoint_type = request->endpoint_type;
+
     int rc = check_endpoint(request->endpoint_type);
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     if (request->include_cluster_authorized_operations)
         out->cluster_authorized_operations = authorized_cluster_operations(r);
     rc = add_brokers(r, out);

@@ -51,15 +51,19 @@ add_synonyms(struct api_request *r, const struct settings *settings, unsigned in
         &describe_configs_response_result_config_synonym_schema, &r->arena, SYNONYMS_MAX);
     if (!out->synonyms)
         return -BUS_ERR_NO_MEMORY;
+
     for (const struct settings *layer = settings; layer; layer = layer->parent) {
         lowest = &layer->table->defs[index];
         if (settings_is_set(layer, index) && out->synonyms_count < SYNONYMS_MAX - 1)
             add_synonym(out, lowest->name, format_value(r, layer, index), layer->source);
         if (!settings_inherits(layer, index))
             break;
+        /* Below a topic or a group, the setting has another index and name in the broker's
+         * table. */
         if (layer->parent && layer->parent->table != layer->table)
             index += layer->table->parent_first;
     }
+
     add_synonym(out, lowest->name, lowest->default_value, SETTING_FROM_DEFAULT);
     return 0;
 }
@@ -87,7 +91,10 @@ chosen_value(struct api_request *r, unsigned index)
     return NULL;
 }
 
-/** MirrorMaker copies a topic setting unless it is read-only, and Kafka would reject our own. */
+/**
+ * Returns true if a setting is reported as read-only. MirrorMaker copies every other setting of a
+ * topic, and Kafka would reject shmbus's own, so a Kafka client sees those as read-only.
+ */
 static bool
 is_read_only(const struct api_request *r, const struct setting_table *table, unsigned index)
 {
@@ -117,6 +124,7 @@ fill_config(struct api_request *r, const struct settings *settings, unsigned ind
     return request->include_synonyms ? add_synonyms(r, settings, index, out) : 0;
 }
 
+/** Replaces the table's default by `value`, since a topic's default can depend on the topic. */
 static void
 set_default(struct describe_configs_response_result_config *out, const char *value)
 {
@@ -171,6 +179,7 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
     bool is_unix = r->session->listener_kind == API_LISTENER_UNIX;
     const struct settings *settings =
         is_broker && is_unix ? &request_cluster(r)->settings : &resource->settings;
+
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
         bool has_value = resource_has_value(r, resource, index);
@@ -178,11 +187,15 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
                           (resource->node < 0 || is_unset_throttle(settings, index));
         if (is_omitted || !is_requested(requested, settings->table->defs[index].name))
             continue;
+
         struct describe_configs_response_result_config *config =
             &out->configs[out->configs_count++];
         rc = fill_config(r, settings, index, config);
         if (resource->topic)
             set_default(config, topic_default_value(resource->topic, index));
+
+        /* For a Kafka client, the source of a stored value is the resource that it has named,
+         * unless busd itself has stored that value. */
         if (is_unix || !has_value)
             continue;
         config->is_default = resource_reports_as_default(r, settings, index);
@@ -223,6 +236,7 @@ fill_alias(struct api_request *r, const struct settings *settings, const struct 
     out->config_source = out->is_default ? SETTING_FROM_DEFAULT : SETTING_FROM_STATIC;
     if (rc < 0 || alias->unit_ms == 0)
         return rc;
+
     int64_t ms = settings_int(settings, alias->setting);
     int64_t units = ms <= 0 ? ms : (ms - 1) / alias->unit_ms + 1;
     out->config_type = SETTING_INT;
@@ -245,16 +259,19 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
         rc = resource_find(r, requested->resource_type, requested->resource_name, &resource);
     if (rc < 0)
         return rc;
-    /* Only that broker knows its static settings. */
+
+    /* The static settings of another broker are known only to that broker. */
     if (resource.node >= 0 && resource.node != request_cluster(r)->local_node)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "broker \"%s\" is not this broker: send the request to that broker, or use %" PRId32
             " for this broker or \"\" for all brokers",
             resource.name, request_cluster(r)->local_node);
+
     out->configs = wire_array(&describe_configs_response_result_config_schema, &r->arena,
         resource.settings.table->count + ALIASES);
     if (!out->configs)
         return -BUS_ERR_NO_MEMORY;
+
     rc = fill_configs(r, requested, &resource, out);
     for (size_t i = 0; resource.node >= 0 && i < ALIASES && rc == 0; i++)
         if (is_requested(requested, aliases[i].name))
@@ -271,6 +288,7 @@ describe_resource(struct api_request *r, int32_t index)
     struct describe_configs_response_result *result = &out->results[out->results_count++];
     result->resource_type = request->resources[index].resource_type;
     result->resource_name = request->resources[index].resource_name;
+
     int rc = fill_resource(r, &request->resources[index], result);
     if (rc == -BUS_ERR_NO_MEMORY)
         return rc;
@@ -285,7 +303,9 @@ handle_describe_configs(struct api_request *r)
     const struct describe_configs_request *request = r->message;
     struct describe_configs_response *out = r->response;
     const struct metadata_image *image = request_cluster(r);
-    /* Kafka's tools describe all groups in one request, also those without settings. */
+
+    /* Bound the size of the response. Groups have a limit of their own, because Kafka's tools
+     * describe all of them in one request, also those without settings. */
     size_t max = NAMES_BASE_LIMIT + 2 * image->topic_count;
     size_t group_count = 0;
     for (int32_t i = 0; i < request->resources_count; i++)
@@ -298,6 +318,7 @@ handle_describe_configs(struct api_request *r)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the request lists %d resources, but only %zu topics exist: list each resource once",
             request->resources_count, image->topic_count);
+
     out->results = wire_array(
         &describe_configs_response_result_schema, &r->arena, (size_t)request->resources_count);
     if (!out->results)

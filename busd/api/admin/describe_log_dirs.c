@@ -48,6 +48,7 @@ add_partition(struct api_request *r, const struct topic_selection *requested, in
         if (!l->entry->partitions)
             return -BUS_ERR_NO_MEMORY;
     }
+
     struct describe_log_dirs_response_result_topic_partition *entry =
         &l->entry->partitions[l->entry->partitions_count++];
     entry->partition_index = partition;
@@ -67,11 +68,14 @@ describe_partition(
     if (!info || !request_may_list(r, ACL_DESCRIBE, topic) ||
         !nodes_contain(info->replicas, info->replica_count, request_cluster(r)->local_node))
         return 0;
+
     int rc = log_cache_get(r->api->deps.cache, topic, partition, &log);
     if (rc < 0) {
+        /* This call is made only to log the error. */
         request_error_code(r, rc);
         return 0;
     }
+
     /* This notices what direct writers have appended since the last maintenance pass. */
     (void)log_bounds(log->log, &(struct log_bounds){0});
     log_usage(log->log, &usage);
@@ -85,6 +89,7 @@ continue_describe(struct api_request *r)
     struct listing *l = r->state;
     int64_t since_ms = request_now_ms(r);
     r->wake = continue_describe;
+
     while (l->at < l->count) {
         const struct topic_selection *requested = &l->topics[l->at];
         if (l->partition == requested->count) {
@@ -93,6 +98,7 @@ continue_describe(struct api_request *r)
             l->entry = NULL;
             continue;
         }
+
         int32_t i = l->partition++;
         int rc =
             describe_partition(r, requested, requested->partitions ? requested->partitions[i] : i);
@@ -144,6 +150,7 @@ fill_disk_space(struct api_request *r, struct describe_log_dirs_response_result 
     struct statvfs disk;
     if (r->header.api_version < DISK_FROM_VERSION || statvfs(dir->log_dir, &disk) < 0)
         return;
+
     dir->total_bytes = (int64_t)(disk.f_blocks * disk.f_frsize);
     struct space_status space = log_manager_disk_report(r->api->deps.manager).space;
     if (space.is_limited)
@@ -161,6 +168,7 @@ handle_describe_log_dirs(struct api_request *r)
         out->error_code = request_error_code(r, rc);
         return HANDLED_DONE;
     }
+
     struct listing *l = arena_alloc(&r->arena, sizeof *l);
     out->results = wire_array(&describe_log_dirs_response_result_schema, &r->arena, 1);
     if (!l || !out->results)
@@ -168,10 +176,12 @@ handle_describe_log_dirs(struct api_request *r)
     out->results_count = 1;
     out->results[0].log_dir = r->api->deps.data_dir;
     fill_disk_space(r, &out->results[0]);
+
     r->state = l;
     rc = request->topics_count < 0 ? select_all(r, l) : select_named(r, l);
     if (rc < 0)
         return rc;
+
     out->results[0].topics =
         wire_array(&describe_log_dirs_response_result_topic_schema, &r->arena, l->count);
     return out->results[0].topics ? continue_describe(r) : -BUS_ERR_NO_MEMORY;

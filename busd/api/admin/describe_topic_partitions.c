@@ -51,9 +51,11 @@ list_named(struct api_request *r, struct page *page)
     page->names = arena_array(&r->arena, (size_t)request->topics_count, sizeof(char *));
     if (!page->names)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count; i++)
         page->names[i] = request->topics[i].name;
     qsort(page->names, (size_t)request->topics_count, sizeof(char *), compare);
+
     for (int32_t i = 0; i < request->topics_count; i++)
         if (page->count == 0 || strcmp(page->names[page->count - 1], page->names[i]) != 0)
             page->names[page->count++] = page->names[i];
@@ -62,6 +64,7 @@ list_named(struct api_request *r, struct page *page)
 
 /* ---- one topic ------------------------------------------------------------------------------ */
 
+/** Sets the cursor at which the client's next request continues. */
 static int
 end_page(struct api_request *r, const char *name, int32_t partition)
 {
@@ -81,6 +84,7 @@ fill_topic(struct api_request *r, struct page *page, const struct topic_image *t
 {
     int32_t more = topic->partition_count > first ? topic->partition_count - first : 0;
     int32_t count = more < page->left ? more : page->left;
+
     out->topic_id = topic->id;
     out->is_internal = topic_name_is_internal(topic->name);
     out->topic_authorized_operations = authorized_topic_operations(r, topic);
@@ -88,6 +92,7 @@ fill_topic(struct api_request *r, struct page *page, const struct topic_image *t
         &describe_topic_partitions_response_topic_partition_schema, &r->arena, (size_t)count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     out->partitions_count = count;
     for (int32_t i = 0; i < count; i++) {
         const struct partition_info *partition = &topic->partitions[first + i];
@@ -95,6 +100,7 @@ fill_topic(struct api_request *r, struct page *page, const struct topic_image *t
         out->partitions[i].eligible_leader_replicas = (int32_t *)partition->eligible;
         out->partitions[i].eligible_leader_replicas_count = partition->eligible_count;
     }
+
     page->left -= count;
     return count < more ? end_page(r, out->name, first + count) : 0;
 }
@@ -105,6 +111,7 @@ add_topic(struct api_request *r, struct page *page, const char *name, int32_t fi
 {
     const struct topic_image *topic = image_find_topic(request_cluster(r), name);
     out->name = name;
+
     /* Do not reveal whether the topic exists to a client that may not describe it. */
     if (check_topic_acl(r, ACL_DESCRIBE, name, "describe", true) < 0) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
@@ -112,6 +119,7 @@ add_topic(struct api_request *r, struct page *page, const char *name, int32_t fi
     }
     if (topic && request_may_describe(r, topic))
         return fill_topic(r, page, topic, first, out);
+
     int rc = topic_check_name(name);
     if (rc == 0)
         rc = topic ? check_topic_visible(r, topic) : request_missing_topic(r, name);
@@ -130,6 +138,7 @@ fill_page(struct api_request *r, struct page *page)
     int rc = 0;
     for (size_t i = 0; i < page->count && rc == 0 && !out->next_cursor; i++) {
         const char *name = page->names[i];
+        /* Skip the topics before the cursor. Only its own topic starts after partition 0. */
         int order = from ? strcmp(name, from->topic_name) : 1;
         if (order < 0)
             continue;
@@ -151,9 +160,11 @@ handle_describe_topic_partitions(struct api_request *r)
     if (request->cursor && request->cursor->partition_index < 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid cursor: negative partition %d",
             request->cursor->partition_index);
+
     int rc = request->topics_count == 0 ? list_all(r, &page) : list_named(r, &page);
     if (rc < 0)
         return rc;
+
     out->topics =
         wire_array(&describe_topic_partitions_response_topic_schema, &r->arena, page.count);
     if (!out->topics)

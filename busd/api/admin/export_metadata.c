@@ -21,6 +21,7 @@ list_topics(struct api_request *r, struct export_metadata_response *out)
     out->topics = wire_array(&export_metadata_response_topic_schema, &r->arena, image->topic_count);
     if (!out->topics)
         return err_no_memory();
+
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
         out->topics[out->topics_count++] = (struct export_metadata_response_topic){
@@ -58,6 +59,8 @@ export_settings(const struct settings *from, struct settings *to)
         if (!settings_is_set(from, id) && is_exported_static(from, id))
             rc = settings_set(to, id, settings_format(from, id, buffer));
     }
+
+    /* The restored bus has one broker, which could not satisfy these settings. */
     settings_unset(to, BROKER_TOPIC_MIN_INSYNC_REPLICAS);
     settings_unset(to, BROKER_DEFAULT_REPLICATION_FACTOR);
     return rc;
@@ -89,6 +92,7 @@ export_topic(const struct api_request *r, const struct topic_image *from, int32_
     settings_init(&to->settings, &setting_table_topic, SETTING_FROM_DYNAMIC, NULL);
     if (!(to->partitions = calloc((size_t)count, sizeof *to->partitions)))
         return err_no_memory();
+
     for (int32_t i = 0; i < count; i++) {
         int32_t epoch = image_leader_epoch(request_cluster(r), &from->partitions[i]);
         to->partitions[i] = (struct partition_info){.leader = RESTORED_NODE,
@@ -99,6 +103,7 @@ export_topic(const struct api_request *r, const struct topic_image *from, int32_
             .isr_count = 1};
         to->partitions[i].truncation_epoch = to->partitions[i].leader_epoch;
     }
+
     int rc = settings_copy(&to->settings, &from->settings);
     settings_unset(&to->settings, TOPIC_MIN_INSYNC_REPLICAS);
     return rc;
@@ -119,6 +124,7 @@ export_topics(const struct api_request *r, struct metadata_image *image, struct 
         if (copied->partitions < 1 || copied->partitions > from->partition_count)
             return err_set(BUS_ERR_INVALID_REQUEST, "topic %s has %d partitions, not %d",
                 from->name, from->partition_count, copied->partitions);
+
         image->by_id[image->topic_count++] = &topics[i];
         rc = export_topic(r, from, copied->partitions, &topics[i]);
     }
@@ -140,10 +146,12 @@ export_image(struct api_request *r, struct buf *entries)
         .shared_static.table = &setting_table_broker,
         .acls = from->acls,
         .users = from->users};
+
     size_t count = (size_t)request->copied_count + 1;
     struct topic_image *topics = calloc(count, sizeof *topics);
     image.by_id = calloc(count, sizeof(struct topic_image *));
     settings_init(&image.cluster_settings, &setting_table_broker, SETTING_FROM_DYNAMIC, NULL);
+
     int rc = topics && image.by_id ? export_topics(r, &image, topics) : err_no_memory();
     if (rc == 0)
         rc = export_settings(&from->cluster_settings, &image.cluster_settings);
@@ -151,6 +159,7 @@ export_image(struct api_request *r, struct buf *entries)
         rc = mark_copies(from, &image);
     if (rc == 0)
         rc = image_store_export(&image, entries);
+
     for (size_t i = 0; i < image.topic_count; i++) {
         settings_fini(&image.by_id[i]->settings);
         free(image.by_id[i]->partitions);
@@ -168,6 +177,7 @@ export_entries(struct api_request *r, struct export_metadata_response *out)
     const struct export_metadata_request *request = r->message;
     if (request->leader_epoch >= INT32_MAX - CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "a copied batch has an invalid leader epoch");
+
     struct buf entries = {0};
     int rc = export_image(r, &entries);
     uint8_t *copy = rc == 0 ? arena_alloc(&r->arena, entries.length) : NULL;
@@ -195,6 +205,7 @@ handle_export_metadata(struct api_request *r)
             "this broker has not received the metadata yet: run the command on another");
     else
         rc = request->copied_count < 0 ? list_topics(r, out) : export_entries(r, out);
+
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return HANDLED_DONE;

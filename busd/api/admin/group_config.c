@@ -202,7 +202,8 @@ check_group(struct api_request *r, const char *id)
     if (rc == 0 || rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED)
         return rc;
 
-    /* The coordinator is down or loading. No list of topics could exclude such a client. */
+    /* The coordinator is down or loading. A client that may read every topic need not wait for it,
+     * because no list of topics could exclude that client. */
     if (rc < 0 && may_read_all(r))
         return 0;
 
@@ -261,12 +262,16 @@ record_user(
     if (given && given->value && !target)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "only busd sets %s: set errors.deadletterqueue.topic.name instead", name);
+
+    /* The choice of a super user needs no stored user; its letters are always authorized. */
     struct setting_change *changes =
         arena_array(&r->arena, record->setting_count + 1, sizeof *changes);
     bool has_user = target && target->value && !request_is_admin(r);
     const char *user = has_user ? dead_letter_format_user(r) : NULL;
     if (!changes || (has_user && !user))
         return -BUS_ERR_NO_MEMORY;
+
+    /* Drop any value that the client has given for the user, and add busd's own. */
     size_t count = 0;
     for (size_t i = 0; i < record->setting_count; i++)
         if (&record->settings[i] != given)

@@ -69,15 +69,18 @@ make_token(struct api_request *r, struct metadata_record *record, const char **o
     struct join_token token = {.port = self->port};
     struct public_key key;
     char text[TOKEN_TEXT_BYTES];
+
     snprintf(token.host, sizeof token.host, "%s", self->host);
     snprintf(token.cluster_id, sizeof token.cluster_id, "%s",
         metastore_identity(controller->metastore)->cluster_id);
     memcpy(token.key, self->key, sizeof token.key);
+
     int rc = key_generate(token.seed);
     if (rc == 0)
         rc = key_derive(token.seed, &key);
     if (rc < 0)
         return rc;
+
     memcpy(record->invitation, key.hash, sizeof record->invitation);
     token_format(&token, text);
     *out = arena_string(&r->arena, text, strlen(text));
@@ -92,6 +95,7 @@ prepare_invitation(
     record->name = authorize_principal(r->api, r->session);
     record->node = request_cluster(r)->local_node;
     record->time_ms = *expires_ms = request_cluster_time(r).earliest_ms + INVITATION_LIFETIME_MS;
+
     int rc = check_request(r);
     if (rc == 0)
         rc = add_shared_settings(r, record);
@@ -143,6 +147,9 @@ prepare_replace(struct api_request *r, int32_t step, struct metadata_record *rec
     struct replace_broker_response *out = r->response;
     if (out->error_code != 0 || (step == REPLACE_GIVE_UP && !request->is_forced))
         return PROPOSAL_NONE;
+
+    /* Both steps build the invitation. Giving a broker up cannot be undone, so the first step
+     * checks that the invitation would be accepted before it replaces the record. */
     record->invite.uses = 1;
     record->replicas = (struct replica_assignment){{request->node_id}, 1};
     int rc = prepare_invitation(r, record, &out->token, &out->expires_ms);
@@ -195,10 +202,12 @@ handle_list_tokens(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     out->tokens =
         wire_array(&list_tokens_response_token_schema, &r->arena, CLUSTER_INVITATIONS_MAX);
     if (!out->tokens)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < image->admission.invitation_count; i++) {
         const struct invitation *at = &image->admission.invitations[i];
         if (at->uses_left > 0 && at->expires_ms >= request_cluster_time(r).earliest_ms)

@@ -25,6 +25,7 @@ requested_types(const struct api_request *r)
     const struct list_config_resources_request *request = r->message;
     if (r->header.api_version == 0)
         return RESOURCE_CLIENT_METRICS;
+
     int types = 0;
     for (int32_t i = 0; i < request->resource_types_count; i++) {
         int type = request->resource_types[i];
@@ -75,6 +76,9 @@ list_resources(struct api_request *r, int types)
     out->config_resources = wire_array(&list_config_resources_response_config_resource_schema,
         &r->arena, groups + brokers + topics);
     int rc = out->config_resources ? 0 : -BUS_ERR_NO_MEMORY;
+
+    /* The topics of a group are unknown here. So if any topic is hidden from the client, a group is
+     * listed only by an ACL. */
     bool needs_acl = groups > 0 && may_have_hidden_groups(r);
     bool sees_all =
         request_has_cluster_acl(r, ACL_DESCRIBE_CONFIGS) && !request_has_closed_topic(r);
@@ -85,9 +89,11 @@ list_resources(struct api_request *r, int types)
         if (sees_all || result == ACL_ALLOWED || (result == ACL_NO_MATCH && !needs_acl))
             rc = add_resource(r, RESOURCE_GROUP, name);
     }
+
     for (size_t i = 0; rc == 0 && i < brokers; i++)
         rc = add_resource(
             r, RESOURCE_BROKER, arena_format(&r->arena, "%" PRId32, image->nodes[i].id));
+
     for (size_t i = 0; rc == 0 && i < topics; i++)
         if (request_may_list(r, ACL_DESCRIBE_CONFIGS, image_topic_at(image, i)))
             rc = add_resource(r, RESOURCE_TOPIC, image_topic_at(image, i)->name);

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Metadata: reports nodes, topics, partitions and their leaders.
+ *
+ * A request passes up to three stages, which this file has in reverse order. A Kafka client of a
+ * cluster first waits until the leaders are ready (api/request/leader_wait.h). Missing topics are
+ * then created, if that is enabled. Last, the response is built in one step, since it borrows from
+ * the image. See "Kafka clients in a fail-over" in docs/design/requests.md.
  */
 #include "api/admin/create_topics.h"
 #include "api/admin/partition_info.h"
@@ -49,6 +54,7 @@ add_brokers(struct api_request *r, struct metadata_response *out)
     out->brokers = wire_array(&metadata_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < image->node_count; i++) {
         if (!is_listed(r, &image->nodes[i]))
             continue;
@@ -74,6 +80,7 @@ fill_topic(
         &metadata_response_topic_partition_schema, &r->arena, (size_t)topic->partition_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     out->partitions_count = topic->partition_count;
     for (int32_t i = 0; i < topic->partition_count; i++)
         FILL_PARTITION_INFO(&out->partitions[i], r, topic, i);
@@ -93,6 +100,7 @@ fill_history(struct api_request *r, struct metadata_response_topic *out)
     out->error_code = request_error_code(r, metadata_topic_open(r, 0, &history));
     if (out->error_code != 0)
         return 0;
+
     int32_t *node = arena_alloc(&r->arena, sizeof *node);
     out->partitions = wire_array(&metadata_response_topic_partition_schema, &r->arena, 1);
     if (!node || !out->partitions)
@@ -130,10 +138,12 @@ named_topic(const struct api_request *r, int32_t index, int *rc)
 {
     const struct metadata_request *request = r->message;
     const struct metadata_request_topic *requested = &request->topics[index];
+    /* r->state is set only if the request has tried to create topics. */
     const int *creations = r->state ? proposal_iter_context(r) : NULL;
     const struct topic_image *topic = find_topic(r, requested);
     if (topic)
         return topic;
+
     if (creations && creations[index] < 0)
         *rc = creations[index];
     else if (!requested->name)
@@ -170,25 +180,31 @@ has_early_ids(const struct api_request *r)
     return false;
 }
 
+/** Fills in the entry for one named topic. `rejected` is the result of has_early_ids(). */
 static int
 add_named(struct api_request *r, struct metadata_response_topic *out, int32_t index, bool rejected)
 {
     const struct metadata_request *request = r->message;
     const struct metadata_request_topic *requested = &request->topics[index];
     int rc = 0;
+
+    /* The ACLs come first, so that the error does not reveal whether the topic exists. */
     if (requested->name &&
         check_topic_acl(r, ACL_DESCRIBE, requested->name, "describe", true) < 0) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
         out->name = requested->name;
         return 0;
     }
+
     if (!rejected && metadata_topic_matches(requested->name, &requested->topic_id))
         return fill_history(r, out);
+
     const struct topic_image *topic = rejected ? NULL : named_topic(r, index, &rc);
     if (rejected)
         rc = -BUS_ERR_INVALID_REQUEST;
     if (topic && request_may_describe(r, topic))
         return fill_topic(r, out, topic);
+
     out->error_code = request_error_code(r, topic ? check_topic_visible(r, topic) : rc);
     out->name = requested->name;
     out->topic_id = requested->topic_id;
@@ -202,6 +218,7 @@ add_all_topics(struct api_request *r, struct metadata_response *out)
     out->topics = wire_array(&metadata_response_topic_schema, &r->arena, image->topic_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = 0;
     for (size_t i = 0; i < image->topic_count && rc == 0; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
@@ -211,7 +228,10 @@ add_all_topics(struct api_request *r, struct metadata_response *out)
     return rc;
 }
 
-/** Checks the leaders of a topic that the client has named, and that the response does not list. */
+/**
+ * Reports to health each leader of a named topic that the response does not list among its brokers,
+ * if the reason is that the client has no address for it.
+ */
 static void
 check_leaders(struct api_request *r, const struct metadata_response_topic *topic)
 {
@@ -236,11 +256,14 @@ add_named_topics(struct api_request *r, struct metadata_response *out)
         wire_array(&metadata_response_topic_schema, &r->arena, (size_t)request->topics_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     bool rejected = has_early_ids(r);
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count && rc == 0; i++) {
         rc = add_named(r, &out->topics[out->topics_count], i, rejected);
         check_leaders(r, &out->topics[out->topics_count]);
+
+        /* A request that repeats a large topic must not produce an unbounded response. */
         partitions += (size_t)out->topics[out->topics_count++].partitions_count;
         if (rc == 0)
             rc = check_partition_count(r, partitions);
@@ -264,6 +287,7 @@ fill_response(struct api_request *r)
     int rc = add_brokers(r, out);
     if (rc == 0)
         rc = requests_all_topics(r) ? add_all_topics(r, out) : add_named_topics(r, out);
+
     out->cluster_id = metastore_identity(r->api->deps.controller->metastore)->cluster_id;
     /* Clients send administrative requests there. This broker accepts them, and is alive. */
     out->controller_id = controller_node_id(r->api->deps.controller);
@@ -304,6 +328,7 @@ should_auto_create(const struct api_request *r)
     if (!request->allow_auto_topic_creation || has_early_ids(r) ||
         !settings_bool(&request_cluster(r)->settings, BROKER_AUTO_CREATE_TOPICS_ENABLE))
         return false;
+
     for (int32_t i = 0; i < request->topics_count; i++)
         if (is_missing(r, i))
             return true;
@@ -327,6 +352,7 @@ finish_creation(struct api_request *r, int32_t index, int rc, const struct metad
     (void)delta;
     if (rc == -BUS_ERR_POLICY_VIOLATION)
         request_log_bad_data(r); /* the response has no message that could name the limit */
+
     /* A deletion of the same name may be pending, or an election; clients retry on this error. */
     if (is_missing(r, index))
         creations[index] = rc == -BUS_ERR_REQUEST_TIMED_OUT ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
@@ -341,6 +367,7 @@ create_and_respond(struct api_request *r)
     create_offsets_topic(r);
     if (!should_auto_create(r))
         return fill_response(r);
+
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->topics_count,
         .timeout_ms = controller_is_member(r->api->deps.controller) ? AUTO_CREATE_TIMEOUT_MS : 0,
@@ -358,6 +385,7 @@ collect_leaders(struct api_request *r, struct leader_wait *wait)
     bool all = requests_all_topics(r);
     size_t count = all ? image->topic_count : (size_t)request->topics_count;
     int64_t remaining = image->partition_total; /* bounds a request that repeats a topic */
+
     for (size_t i = 0; i < count && remaining > 0; i++) {
         const struct topic_image *topic =
             all ? image_topic_at(image, i) : find_topic(r, &request->topics[i]);
@@ -375,10 +403,12 @@ int
 handle_metadata(struct api_request *r)
 {
     struct metadata_request *request = r->message;
+
     /* As in Kafka, an id takes precedence. The Java client sends the name "" with it. */
     for (int32_t i = 0; i < request->topics_count; i++)
         if (r->header.api_version >= IDS_FROM_VERSION && has_id(&request->topics[i]))
             request->topics[i].name = NULL;
+
     if (!r->session->listener || request_cluster(r)->node_count == 1)
         return create_and_respond(r);
     return leader_wait_run(r, collect_leaders, create_and_respond);

@@ -40,6 +40,7 @@ fill_log(struct api_request *r, struct describe_quorum_response_topic_partition 
         &describe_quorum_response_topic_partition_observer_schema, &r->arena, status.member_count);
     if (!out->current_voters || !out->observers)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < status.member_count; i++) {
         const struct quorum_member *member = &status.members[i];
         int64_t heard_ms = member->silent_ms < 0 ? -1 : request_wall_ms(r) - member->silent_ms;
@@ -53,6 +54,7 @@ fill_log(struct api_request *r, struct describe_quorum_response_topic_partition 
             out->observers_count++;
         }
     }
+
     out->leader_id = status.controller;
     out->leader_epoch = (int32_t)status.term;
     out->high_watermark = status.commit_index + 1;
@@ -84,6 +86,7 @@ describe_topic(struct api_request *r, const struct describe_quorum_request_topic
         (size_t)requested->partitions_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < requested->partitions_count && rc == 0; i++)
         rc = describe_partition(r, requested->topic_name, requested->partitions[i].partition_index,
             &out->partitions[out->partitions_count++]);
@@ -97,12 +100,14 @@ add_nodes(struct api_request *r, struct describe_quorum_response *out)
     out->nodes = wire_array(&describe_quorum_response_node_schema, &r->arena, image->node_count);
     if (!out->nodes)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < image->node_count; i++) {
         struct describe_quorum_response_node *node = &out->nodes[out->nodes_count++];
         struct placement_address at = placement_node_address(r, &image->nodes[i]);
         node->node_id = image->nodes[i].id;
         if (at.port == 0)
             continue;
+
         node->listeners = wire_array(&describe_quorum_response_node_listener_schema, &r->arena, 1);
         if (!node->listeners)
             return -BUS_ERR_NO_MEMORY;
@@ -133,10 +138,12 @@ handle_describe_quorum(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     out->topics = wire_array(
         &describe_quorum_response_topic_schema, &r->arena, (size_t)request->topics_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count && rc == 0; i++)
         rc = describe_topic(r, &request->topics[i], &out->topics[out->topics_count++]);
     if (rc == 0 && r->header.api_version >= TEXT_FROM_VERSION)
@@ -167,6 +174,7 @@ reject_each(struct api_request *r)
         &update_features_response_result_schema, &r->arena, (size_t)request->feature_updates_count);
     if (!out->results)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->feature_updates_count; i++) {
         const char *name = request->feature_updates[i].feature;
         int rc = reject_feature(name);
@@ -186,6 +194,7 @@ handle_update_features(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     if (rc == 0 && request->feature_updates_count > 0)
         rc = reject_feature(request->feature_updates[0].feature);
+
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return HANDLED_DONE;

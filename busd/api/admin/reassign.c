@@ -50,7 +50,8 @@ item_at(const struct api_request *r, int32_t index)
 
 /**
  * Returns an item's partition and names it in `record`, or returns NULL with the error in *rc. The
- * client is authorized again, because the handler may have seen stale rights.
+ * client is authorized again, because the handler did so before this broker had caught up with the
+ * metadata.
  */
 static const struct partition_info *
 find_partition(
@@ -58,6 +59,7 @@ find_partition(
 {
     if ((*rc = check_cluster_admin(r, "change the replicas or leaders of partitions")) < 0)
         return NULL;
+
     const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic) {
         *rc = request_unknown_topic(r, item->topic);
@@ -68,6 +70,7 @@ find_partition(
                     : err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
                           "topic %s has no partition %d: it has %d, numbered from 0", item->topic,
                           item->index, topic->partition_count);
+
     item->change = (struct partition_change){.partition = item->index, .partition_epoch = -1};
     *record = (struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
         .id = topic->id,
@@ -133,14 +136,19 @@ prepare_election(struct api_request *r, int32_t index, struct metadata_record *r
     const struct partition_info *p = find_partition(r, item, record, &rc);
     if (!p)
         return rc;
+
     if (!needs_election(r, p))
         return err_set(BUS_ERR_ELECTION_NOT_NEEDED,
             "topic %s partition %d already has a leader: broker %d", item->topic, item->index,
             p->leader);
+
     if (request->election_type == ELECTION_UNCLEAN) {
         record->type = METADATA_PARTITION_ELECT;
         return 0;
     }
+
+    /* The field `isr` carries the target. The partition epoch voids the record if the partition
+     * changes first, and the election must not replace a move that is in progress. */
     item->change.partition_epoch = p->partition_epoch;
     item->change.isr = reassignment_origin(p);
     if (p->target.count > 0 && !assignments_equal(&p->target, &item->change.isr))
@@ -162,6 +170,7 @@ await_leaders(struct api_request *r)
             request_now_ms(r) + (request->timeout_ms > 0 && request->timeout_ms < HANDOVER_WAIT_MS
                                         ? request->timeout_ms
                                         : HANDOVER_WAIT_MS);
+
     for (int32_t i = 0; i < items->count; i++) {
         struct item *item = &items->all[i];
         struct metadata_record record;
@@ -170,6 +179,8 @@ await_leaders(struct api_request *r)
             *item->error_code == 0 ? find_partition(r, item, &record, &rc) : NULL;
         if (!p || !needs_election(r, p))
             continue;
+
+        /* A handover is in progress while the partition has both a leader and a target. */
         if (p->leader >= 0 && p->target.count > 0 && request_now_ms(r) < items->deadline_ms) {
             request_wait(r, &r->api->deps.controller->apply_waiters);
             r->deadline_ms = items->deadline_ms;
@@ -192,6 +203,7 @@ add_elections(
         (size_t)requested->partitions_count);
     if (!out->topic || !out->partition_result)
         return -BUS_ERR_NO_MEMORY;
+
     out->partition_result_count = requested->partitions_count;
     for (int32_t i = 0; i < requested->partitions_count; i++) {
         struct elect_leaders_response_topic_partition *result = &out->partition_result[i];
@@ -212,6 +224,7 @@ add_needed_elections(struct api_request *r, struct items *items)
     struct elect_leaders_response *response = r->response;
     int32_t *indexes = arena_array(&r->arena, CLUSTER_PARTITIONS_MAX, sizeof *indexes);
     int rc = indexes ? 0 : -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < image->topic_count && rc == 0; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
         struct elect_leaders_request_topic needed = {.topic = topic->name, .partitions = indexes};
@@ -220,6 +233,7 @@ add_needed_elections(struct api_request *r, struct items *items)
                 indexes[needed.partitions_count++] = j;
         if (needed.partitions_count == 0)
             continue;
+
         rc = add_elections(r, &needed, items);
         /* The elections take place, but the response omits a hidden topic. */
         if (!request_may_list(r, ACL_ALTER, topic))
@@ -251,15 +265,18 @@ handle_elect_leaders(struct api_request *r)
     size_t partitions = all ? (size_t)request_cluster(r)->partition_total : 0;
     for (int32_t i = 0; i < request->topic_partitions_count; i++)
         partitions += (size_t)request->topic_partitions[i].partitions_count;
+
     int rc = check_elect(r, partitions);
     out->error_code = request_error_code(r, rc);
     if (rc < 0)
         return HANDLED_DONE;
+
     struct items *items = new_items(r, partitions);
     out->replica_election_results = wire_array(&elect_leaders_response_topic_schema, &r->arena,
         all ? request_cluster(r)->topic_count : (size_t)request->topic_partitions_count);
     if (!items || !out->replica_election_results)
         return -BUS_ERR_NO_MEMORY;
+
     if (all)
         rc = add_needed_elections(r, items);
     for (int32_t i = 0; i < request->topic_partitions_count && rc == 0; i++)
@@ -277,11 +294,13 @@ prepare_reassignment(struct api_request *r, int32_t index, struct metadata_recor
     const struct alter_partition_reassignments_request_topic_partition *requested = item->request;
     int rc;
     const struct partition_info *partition = find_partition(r, item, record, &rc);
+
     if (partition && requested->replicas_count < 0 && partition->target.count == 0)
         return err_set(BUS_ERR_NO_REASSIGNMENT_IN_PROGRESS,
             "no reassignment is in progress for topic %s partition %d", item->topic, item->index);
     if (!partition || requested->replicas_count < 0) /* a null list cancels */
         return rc;
+
     struct replica_assignment result = reassignment_result(partition);
     rc = placement_assign(r, requested->replicas, requested->replicas_count, &item->change.isr);
     if (rc == 0 && !request->allow_replication_factor_change &&
@@ -290,6 +309,8 @@ prepare_reassignment(struct api_request *r, int32_t index, struct metadata_recor
             "the replication factor of topic %s partition %d would change from %d to %d, which the "
             "request does not allow",
             item->topic, item->index, result.count, requested->replicas_count);
+
+    /* The partition may have these replicas already, or be moving to them. */
     return rc == 0 && assignments_equal(&item->change.isr, &result) ? PROPOSAL_NONE : rc;
 }
 
@@ -305,6 +326,7 @@ add_reassignments(struct api_request *r,
         &r->arena, (size_t)requested->partitions_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     out->partitions_count = requested->partitions_count;
     for (int32_t i = 0; i < requested->partitions_count; i++) {
         out->partitions[i].partition_index = requested->partitions[i].partition_index;
@@ -326,6 +348,7 @@ handle_alter_partition_reassignments(struct api_request *r)
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
+
     out->allow_replication_factor_change = request->allow_replication_factor_change;
     int rc = check_cluster_admin(r, "reassign partitions");
     if (rc == 0)
@@ -335,11 +358,13 @@ handle_alter_partition_reassignments(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     struct items *items = new_items(r, partitions);
     out->responses = wire_array(&alter_partition_reassignments_response_topic_schema, &r->arena,
         (size_t)request->topics_count);
     if (!items || !out->responses)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < request->topics_count && rc == 0; i++)
         rc = add_reassignments(r, &request->topics[i], items);
     return rc < 0 ? rc : run_items(r, &ops, items, request->timeout_ms);
@@ -358,6 +383,7 @@ describe_reassignment(struct api_request *r, const struct partition_info *p,
     out->removing_replicas = arena_array(&r->arena, (size_t)p->replica_count, sizeof(int32_t));
     if (!out->adding_replicas || !out->removing_replicas)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < p->replica_count; i++) {
         if (!nodes_contain(result.nodes, result.count, p->replicas[i]))
             out->removing_replicas[out->removing_replicas_count++] = p->replicas[i];
@@ -379,6 +405,7 @@ list_topic(
         const struct partition_info *partition = image_find_partition(topic, index);
         if (!partition || (partition->target.count == 0 && partition->adding_count == 0))
             continue;
+
         if (!out) {
             if (!request_may_list(r, ACL_DESCRIBE, topic))
                 return 0;
@@ -390,6 +417,7 @@ list_topic(
             if (!out->partitions)
                 return -BUS_ERR_NO_MEMORY;
         }
+
         out->partitions[out->partitions_count].partition_index = index;
         int rc = describe_reassignment(r, partition, &out->partitions[out->partitions_count++]);
         if (rc < 0)
@@ -409,11 +437,13 @@ handle_list_partition_reassignments(struct api_request *r)
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     if (rc < 0)
         return HANDLED_DONE;
+
     bool all = request->topics_count < 0;
     size_t count = all ? image->topic_count : (size_t)request->topics_count;
     out->topics = wire_array(&list_partition_reassignments_response_topic_schema, &r->arena, count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < count && rc == 0; i++) {
         const struct topic_image *topic =
             all ? image_topic_at(image, i) : request_find_topic(r, request->topics[i].name);

@@ -15,6 +15,10 @@
 
 enum { RECOVERY_TIMEOUT_MS = 10000 };
 
+/**
+ * Checks that another broker does not forbid a recovery here. The recovery must run on the survivor
+ * with the newest log, so that it overwrites no entry that a survivor has applied.
+ */
 static int
 check_member(const struct quorum_member *member)
 {
@@ -38,6 +42,7 @@ find_lost(struct api_request *r, struct recover_cluster_response *out)
     out->lost = arena_array(&r->arena, CLUSTER_NODES_MAX, sizeof *out->lost);
     if (!out->lost)
         return err_no_memory();
+
     for (size_t i = 0; i < status.member_count; i++) {
         const struct quorum_member *member = &status.members[i];
         voters += member->is_voter;
@@ -45,6 +50,7 @@ find_lost(struct api_request *r, struct recover_cluster_response *out)
         if (!member->is_connected)
             out->lost[out->lost_count++] = member->node;
     }
+
     if (status.member_count == 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "this broker has not received the metadata yet: run the command on another");
@@ -56,8 +62,11 @@ find_lost(struct api_request *r, struct recover_cluster_response *out)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "this broker is being removed from the cluster, so it cannot become the only voter: "
             "stop it, and run the command on another");
-    /* Otherwise each majority includes a survivor, so a survivor has each committed entry. */
+
+    /* Committed metadata can be lost only if the lost voters are a majority. Otherwise each
+     * majority includes a survivor, so a survivor has each committed entry. */
     out->may_lose_metadata = 2 * lost_voters > voters;
+
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < status.member_count; i++)
         rc = check_member(&status.members[i]);
@@ -84,6 +93,7 @@ find_partitions(struct api_request *r, struct recover_cluster_response *out)
         &recover_cluster_response_partition_schema, &r->arena, (size_t)image->partition_total);
     if (!out->partitions)
         return err_no_memory();
+
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
         const char *name = arena_string(&r->arena, topic->name, strlen(topic->name));
@@ -119,12 +129,14 @@ await_recovery(struct api_request *r)
         const struct node_info *node = image_find_node(&controller->image, out->lost[i]);
         is_done = is_done && (!node || node->is_lost);
     }
+
     if (is_done)
         return HANDLED_DONE;
     if (request_now_ms(r) >= *(const int64_t *)r->state)
         return fail(r, err_set(BUS_ERR_REQUEST_TIMED_OUT,
                            "the recovery has not taken effect, because a broker has returned or "
                            "the disk fails: see `" BUSCTL " cluster status` and the log of busd"));
+
     r->deadline_ms = *(const int64_t *)r->state;
     request_wait(r, &controller->apply_waiters);
     return HANDLED_PARKED;
@@ -140,17 +152,22 @@ handle_recover_cluster(struct api_request *r)
                            "%s is not authorized to recover the cluster: only root, busd's user, "
                            "the group " ADMIN_GROUP " and super.users are",
                            r->session->name));
+
     int rc = find_lost(r, out);
     if (rc == 0)
         rc = find_partitions(r, out);
     if (rc < 0)
         return fail(r, rc);
+
+    /* A request without brokers only queries the cost. To recover, the client repeats the list, so
+     * that no broker is given up of which the operator has not been warned. */
     if (request->lost_count == 0)
         return HANDLED_DONE;
     if (request->lost_count != out->lost_count ||
         memcmp(request->lost, out->lost, (size_t)out->lost_count * sizeof *out->lost) != 0)
         return fail(r, err_set(BUS_ERR_INVALID_REQUEST,
                            "other brokers are down than a moment ago: run the command again"));
+
     int64_t *deadline_ms = r->state = arena_alloc(&r->arena, sizeof *deadline_ms);
     if (!deadline_ms)
         return -BUS_ERR_NO_MEMORY;
