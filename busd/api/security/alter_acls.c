@@ -27,7 +27,10 @@ trace_acl_change(const struct api_request *r, const char *what, const struct acl
 
 /* ---- CreateAcls ----------------------------------------------------------------------------- */
 
-/** Unlike an access list, an ACL matches a Unix user by its number only if it has no name. */
+/**
+ * Rejects a deny ACL that names a Unix user by its uid, and so would silently deny nothing. Unlike
+ * an access list, an ACL matches a user by its number only if it has no name.
+ */
 static int
 check_not_uid(const struct api_request *r, const char *user)
 {
@@ -35,9 +38,12 @@ check_not_uid(const struct api_request *r, const char *user)
     const struct user_set *logins = &request_cluster(r)->users;
     char name[API_PRINCIPAL_BYTES];
     uint32_t uid;
+
+    /* A number may also be the name of a SASL user. */
     if (user[strspn(user, "0123456789")] != '\0' || user_set_find(logins, user, SCRAM_SHA_256) ||
         user_set_find(logins, user, SCRAM_SHA_512))
         return 0;
+
     if (!names->name_of || !names->uid_of(names->context, user, &uid) ||
         !names->name_of(names->context, uid, name, sizeof name) || strcmp(name, user) == 0)
         return 0;
@@ -61,6 +67,7 @@ prepare_creation(struct api_request *r, int32_t index, struct metadata_record *r
         .permission = (enum acl_permission)requested->permission_type,
     };
     *record = (struct metadata_record){.type = METADATA_ACL_ADD, .acl = rule};
+
     int rc = check_cluster_admin(r, "change ACLs");
     if (rc == 0)
         rc = acl_check(rule);
@@ -70,6 +77,7 @@ prepare_creation(struct api_request *r, int32_t index, struct metadata_record *r
         rc = check_not_uid(r, rule->principal + strlen("User:"));
     if (rc < 0)
         return rc;
+
     /* Creating an ACL that already exists succeeds. */
     return acl_set_find(&request_cluster(r)->acls, rule) ? PROPOSAL_NONE
                                                          : controller_new_id(&record->id);
@@ -139,17 +147,20 @@ find_matches(struct api_request *r, const struct delete_acls_request_filter *req
     struct acl_deletion *deletion = proposal_iter_context(r);
     struct acl_binding filter = filter_of(requested);
     *deletion = (struct acl_deletion){.begun = true};
+
     int rc = check_cluster_admin(r, "change ACLs");
     if (rc == 0)
         rc = acl_check_filter(&filter);
     if (rc < 0)
         return rc;
+
     deletion->ids = arena_array(&r->arena, set->count, sizeof *deletion->ids);
     if (!deletion->ids)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < set->count; i++)
         if (acl_matches(&filter, &set->items[i]->binding))
             deletion->ids[deletion->count++] = set->items[i]->id;
+
     out->matching_acls =
         wire_array(&delete_acls_response_result_acl_schema, &r->arena, deletion->count);
     return out->matching_acls ? 0 : -BUS_ERR_NO_MEMORY;
@@ -178,11 +189,13 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
     struct delete_acls_response_result *out = &response->filter_results[index];
     struct acl_deletion *deletion = proposal_iter_context(r);
     const struct acl *acl = NULL;
+
     int rc = deletion->begun ? 0 : find_matches(r, &request->filters[index], out);
     while (rc == 0 && !acl && deletion->at < deletion->count)
         acl = acl_set_find_by_id(&request_cluster(r)->acls, &deletion->ids[deletion->at++]);
     if (!acl)
         return rc < 0 ? rc : PROPOSAL_NONE;
+
     *record = (struct metadata_record){.type = METADATA_ACL_REMOVE, .id = acl->id};
     deletion->entry = &out->matching_acls[out->matching_acls_count++];
     return fill_matching_acl(r, &acl->binding, deletion->entry);
@@ -196,10 +209,12 @@ finish_deletion(struct api_request *r, int32_t index, int rc, const struct metad
     struct acl_deletion *deletion = proposal_iter_context(r);
     if (rc == -BUS_ERR_NO_MEMORY)
         return rc;
+
     if (delta)
         trace_acl_change(r, "removed", &delta->acl->binding);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) /* another request has deleted it first */
         rc = 0;
+
     int16_t code = request_error_code(r, rc);
     const char *message = rc < 0 ? request_error_text(r) : NULL;
     if (deletion->entry) {
@@ -208,6 +223,7 @@ finish_deletion(struct api_request *r, int32_t index, int rc, const struct metad
         deletion->entry = NULL;
         return PROPOSAL_AGAIN;
     }
+
     out->filter_results[index].error_code = code;
     out->filter_results[index].error_message = message;
     out->filter_results_count++;

@@ -79,6 +79,7 @@ list_acls(struct api_request *r, const struct acl_binding *filter)
     size_t matches = count_matches(set, filter);
     out->resources = wire_array(&describe_acls_response_resource_schema, &r->arena, matches);
     int rc = out->resources ? 0 : -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0, run; rc == 0 && i < set->count; i += run) {
         bool begun = false;
         run = count_same_resource(set, i);
@@ -110,6 +111,7 @@ handle_describe_acls(struct api_request *r)
         .operation = (enum acl_operation)request->operation,
         .permission = (enum acl_permission)request->permission_type,
     };
+
     int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe ACLs", false);
     if (rc == 0)
         rc = acl_check_filter(&filter);
@@ -118,6 +120,7 @@ handle_describe_acls(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+
     rc = list_acls(r, &filter);
     return rc < 0 ? rc : HANDLED_DONE;
 }

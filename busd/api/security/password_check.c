@@ -41,9 +41,11 @@ password_check_start(struct api *api, struct task *task, struct sasl_password **
         sasl_password_free(password);
         return err_no_memory();
     }
+
     l->job = (struct async_job){.run = verify_password, .free = password_check_free};
     l->password = *password;
     *password = NULL;
+
     int rc = async_job_start(&l->job, task, api->deps.auth_worker);
     if (rc == 0)
         *check = l;

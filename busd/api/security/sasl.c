@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * SaslHandshake and SaslAuthenticate. The exchange itself is in security/sasl.h; this file handles
  * framing, the delay after a failure, closing the connection, and session expiry.
+ *
+ * The handshake chooses the mechanism, after a delay if logins from the client's network have been
+ * failing. The tokens follow in SaslAuthenticate requests or, after version 0 of the handshake, as
+ * bare frames. A PLAIN password is verified on the auth worker while its request is parked. A
+ * failed login ends the connection, after a further delay. See docs/design/security.md.
  */
 #include "api/security/sasl.h"
 #include "api/request/handlers.h"
@@ -55,6 +60,7 @@ enabled_mechanisms(const struct api_request *r)
     unsigned mechanisms = 0;
     if (!listener || !listener->sasl)
         return 0;
+
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
         if (settings_list_has(settings, BROKER_SASL_ENABLED_MECHANISMS, sasl_name(all[i])))
             mechanisms |= all[i];
@@ -111,6 +117,7 @@ make_secret(struct api *api)
     uint8_t secret[CRYPTO_BYTES_MAX];
     if (api->has_sasl_secret)
         return 0;
+
     int rc = crypto_hmac(CRYPTO_SHA256, identity->instance_id, sizeof identity->instance_id,
         purpose, sizeof purpose - 1, secret);
     memcpy(api->sasl_secret, secret, sizeof api->sasl_secret);
@@ -170,6 +177,7 @@ record_failed_login(const struct api_request *r)
     int64_t allowed = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
     int64_t now_ms = request_now_ms(r);
     metrics_add(METRIC_FAILED_LOGINS, 1);
+
     bool waited = login_limiter_wait_ms(r->api->limiter, session->network, allowed, now_ms) > 0;
     if (login_limiter_record_failure(r->api->limiter, session->network, allowed, now_ms) > 0 &&
         !waited)
@@ -189,9 +197,11 @@ set_authenticated(struct api_request *r)
     int64_t lifetime_ms =
         settings_int(&request_cluster(r)->settings, BROKER_CONNECTIONS_MAX_REAUTH_MS);
     int64_t now_ms = request_now_ms(r);
+
     sasl->since_ms = now_ms;
     sasl->expires_ms =
         lifetime_ms > 0 && lifetime_ms < INT64_MAX - now_ms ? now_ms + lifetime_ms : -1;
+
     snprintf(session->principal, sizeof session->principal, "User:%s", sasl->machine.user);
     memcpy(session->account, session->principal, sizeof session->account);
     session->credential = &sasl->machine.credential;
@@ -205,11 +215,13 @@ put_token(struct api_request *r, int result, const struct buf *token)
 {
     if (buf_failed(token))
         return err_no_memory();
+
     if (r->raw) {
         size_t start = frame_begin(&r->encoded.frame);
         buf_put(&r->encoded.frame, token->data, token->length);
         return frame_end(&r->encoded.frame, start, 0);
     }
+
     struct sasl_authenticate_response *out = r->response;
     uint8_t *copy = arena_alloc(&r->arena, token->length);
     if (!copy)
@@ -217,6 +229,7 @@ put_token(struct api_request *r, int result, const struct buf *token)
     if (token->length > 0)
         memcpy(copy, token->data, token->length);
     out->auth_bytes = (struct bytes){copy, (int32_t)token->length};
+
     if (result == SASL_DONE)
         out->session_lifetime_ms =
             settings_int(&request_cluster(r)->settings, BROKER_CONNECTIONS_MAX_REAUTH_MS);
@@ -232,10 +245,13 @@ finish_step(struct api_request *r, int result, const struct buf *token)
     int rc = result < 0 ? result : put_token(r, result, token);
     if (rc == 0)
         return HANDLED_DONE;
+
     if (rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED)
         record_failed_login(r);
+    /* A bare token has no field for an error, so the client sees only the closed connection. */
     if (r->raw)
         return fail_later(r);
+
     /* Details of a server-side error go to the log, not to the client. */
     struct sasl_authenticate_response *out = r->response;
     bool client_error =
@@ -264,6 +280,7 @@ await_password_check(struct api_request *r)
     int rc;
     if (!password_check_is_done(r->state, &rc))
         return HANDLED_PARKED;
+
     rc = sasl_finish_verify(machine, password_check_password(r->state), rc);
     end_password_check(r);
     return finish_step(r, rc, &nothing);
@@ -277,6 +294,7 @@ begin_password_check(struct api_request *r)
     int rc = password_check_start(r->api, &r->task, &r->session->sasl->machine.password, &check);
     if (rc < 0)
         return finish_step(r, rc, &nothing);
+
     r->state = check;
     r->end = end_password_check;
     r->wake = await_password_check;
@@ -290,6 +308,7 @@ run_step(struct api_request *r, const uint8_t *token, size_t n, struct buf *out)
     char nonce[NONCE_TEXT_BYTES];
     struct sasl_context context = {
         .users = &request_cluster(r)->users, .secret = api->sasl_secret, .nonce = nonce};
+
     int rc = sasl_of(r->session) ? 0 : -BUS_ERR_NO_MEMORY;
     if (rc == 0)
         rc = make_secret(api);
@@ -359,6 +378,7 @@ choose_mechanism(struct api_request *r, unsigned mechanisms)
     struct api_sasl *sasl = sasl_of(r->session);
     if (!sasl)
         return -BUS_ERR_NO_MEMORY;
+
     if (sasl->machine.authenticated && request_now_ms(r) - sasl->since_ms < REAUTH_INTERVAL_MS_MIN)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "cannot reauthenticate less than one second after the previous authentication");
@@ -366,6 +386,7 @@ choose_mechanism(struct api_request *r, unsigned mechanisms)
         return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
             "SASL mechanism PLAIN would send the password over the network without TLS: use SCRAM "
             "or a SASL_SSL listener, or set allow.anonymous.remote=true if the network is trusted");
+
     return sasl_handshake(
         &sasl->machine, mechanisms, request->mechanism, r->header.api_version == 0);
 }
@@ -386,11 +407,13 @@ complete_handshake(struct api_request *r)
     struct sasl_handshake_response *out = r->response;
     if (request_now_ms(r) < r->deadline_ms)
         return HANDLED_PARKED;
+
     int rc = choose_mechanism(r, enabled_mechanisms(r));
     if (rc == 0)
         return HANDLED_DONE;
     if (rc == -BUS_ERR_NO_MEMORY)
         return rc;
+
     out->error_code = (int16_t)-rc;
     return fail_later(r);
 }
@@ -403,11 +426,13 @@ handle_sasl_handshake(struct api_request *r)
     int rc = list_mechanisms(r, mechanisms);
     if (rc < 0)
         return rc;
+
     /* On a listener without SASL, the connection stays usable. */
     if (!has_sasl(r->session)) {
         out->error_code = BUS_ERR_ILLEGAL_SASL_STATE;
         return HANDLED_DONE;
     }
+
     r->deadline_ms = request_now_ms(r) + login_delay_ms(r);
     r->wake = complete_handshake;
     return complete_handshake(r);

@@ -34,6 +34,7 @@ add_user(struct api_request *r, const char *name)
         &describe_user_scram_credentials_response_result_info_schema, &r->arena, MECHANISMS);
     if (!entry->user || !entry->credential_infos)
         return -BUS_ERR_NO_MEMORY;
+
     for (int i = 0; i < MECHANISMS; i++) {
         const struct user_credential *user =
             user_set_find(&request_cluster(r)->users, name, all[i]);
@@ -42,6 +43,7 @@ add_user(struct api_request *r, const char *name)
                 (struct describe_user_scram_credentials_response_result_info){
                     (int8_t)all[i], user->credential.iterations};
     }
+
     if (entry->credential_infos_count > 0)
         return 0;
     int rc = err_set(BUS_ERR_RESOURCE_NOT_FOUND, "User:%.100s has no SCRAM credentials", name);
@@ -84,9 +86,11 @@ add_named(struct api_request *r, int32_t index)
     const char *name = request->users[index].name;
     if (is_named(request, 0, index, name))
         return 0;
+
     int rc = add_user(r, name);
     if (rc < 0 || !is_named(request, index + 1, request->users_count, name))
         return rc;
+
     struct describe_user_scram_credentials_response_result *entry =
         &out->results[out->results_count - 1];
     entry->error_code = BUS_ERR_DUPLICATE_RESOURCE;
@@ -104,6 +108,7 @@ list_named(struct api_request *r)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the request lists %d users, but the maximum is %d; list none to describe all",
             request->users_count, NAMED_MAX);
+
     out->results = wire_array(&describe_user_scram_credentials_response_result_schema, &r->arena,
         (size_t)request->users_count);
     int rc = out->results ? 0 : -BUS_ERR_NO_MEMORY;
@@ -182,11 +187,13 @@ make_credential(const struct alter_user_scram_credentials_request_upsertion *req
     int rc = scram_check(credential);
     if (rc < 0)
         return rc;
+
     size_t n = crypto_bytes(scram_hash(credential->mechanism));
     if ((size_t)requested->salted_password.len != n)
         return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL,
             "a salted password for %s must be %zu bytes long, not %d",
             scram_name(credential->mechanism), n, requested->salted_password.len);
+
     memcpy(credential->salt, requested->salt.data, credential->salt_bytes);
     return scram_derive_keys(credential, requested->salted_password.data);
 }
@@ -203,6 +210,7 @@ make_record(const struct api_request *r, int32_t index, struct metadata_record *
             .user.mechanism = (int32_t)change.mechanism};
         return 0;
     }
+
     *record = (struct metadata_record){
         .type = METADATA_USER_SET, .name = change.name, .credential = credential};
     return make_credential(change.upsertion, credential);
@@ -234,6 +242,7 @@ check_user(const struct api_request *r, const char *name)
         struct metadata_record record;
         if (strcmp(change_at(request, i).name, name) != 0)
             continue;
+
         rc = make_record(r, i, &record);
         if (rc == 0 && is_duplicate(request, i))
             rc = err_set(BUS_ERR_DUPLICATE_RESOURCE,
@@ -260,6 +269,8 @@ prepare_change(struct api_request *r, int32_t index, struct metadata_record *rec
     const char *name = change_at(r->message, index).name;
     const struct alter_user_scram_credentials_response_result *result =
         find_result(r->response, name);
+
+    /* A user's first change validates all of them, and after a failure the others are skipped. */
     if (result && result->error_code != 0)
         return PROPOSAL_NONE;
     int rc = result ? 0 : check_user(r, name);
@@ -278,6 +289,7 @@ trace_remaining_rights(const struct metadata_image *image, const char *name)
     if (user_set_find(&image->users, name, SCRAM_SHA_256) ||
         user_set_find(&image->users, name, SCRAM_SHA_512))
         return;
+
     snprintf(principal, sizeof principal, "User:%s", name);
     for (size_t i = 0; i < image->acls.count; i++)
         acls += strcmp(image->acls.items[i]->binding.principal, principal) == 0;
@@ -285,6 +297,7 @@ trace_remaining_rights(const struct metadata_image *image, const char *name)
         topics += topic_access_names_user(&image_topic_at(image, i)->settings, name);
     bool is_super =
         acl_lists_principal(settings_text(&image->settings, BROKER_SUPER_USERS), principal);
+
     if (acls > 0 || topics > 0 || is_super)
         trace(TRACE_WARNING,
             "%.105s was deleted, but is still named in %zu ACL%s%s and in the access settings of "
@@ -301,15 +314,21 @@ finish_change(struct api_request *r, int32_t index, int rc, const struct metadat
     struct credential_change change = change_at(r->message, index);
     struct alter_user_scram_credentials_response_result *result = find_result(out, change.name);
     crypto_wipe(proposal_iter_context(r), sizeof(struct scram_credential));
+
     if (delta)
         trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->session->name,
             authorize_principal(r->api, r->session), change.upsertion ? "set" : "removed",
             scram_name(change.mechanism), change.name);
     if (delta && !change.upsertion)
         trace_remaining_rights(request_cluster(r), change.name);
+
+    /* A client that changes its own password has just invalidated its login. It must still get this
+     * response. */
     if (delta && r->session->credential &&
         strcmp(r->session->principal + strlen("User:"), change.name) == 0)
         r->outlives_login = true;
+
+    /* The response has one result for each user, which keeps the first error. */
     if (!result)
         result = &out->results[out->results_count++];
     if (result->error_code == 0)
@@ -349,6 +368,7 @@ handle_alter_user_scram_credentials(struct api_request *r)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "too many credential changes in one request: %d, the maximum is %d",
             count_changes(request), CHANGES_MAX);
+
     const struct proposal_iter iter = {.ops = &ops,
         .count = count_changes(request),
         .context = arena_alloc(&r->arena, sizeof(struct scram_credential))};
