@@ -31,11 +31,13 @@ api_new(const struct api_deps *deps, struct api **out)
         free(limiter);
         return err_no_memory();
     }
+
     api->deps = *deps;
     api->limiter = limiter;
     api->postponed_ms = -1;
     api->started_ms = clock_source_mono_ms(deps->clock);
     api->renewal_ms = INT64_MAX;
+
     int rc = task_init(&api->renewal_task, deps->tasks, TASK_SYSTEM, renewal_run, api);
     if (rc < 0)
         api_free(&api);

@@ -50,6 +50,7 @@ list_features(struct api_request *r, struct api_versions_response *response)
         wire_array(&api_versions_response_finalized_feature_schema, &r->arena, FEATURE_COUNT);
     if (!response->supported_features || !response->finalized_features)
         return -BUS_ERR_NO_MEMORY;
+
     response->finalized_features_epoch = image->version;
     for (const struct feature *f = features; f < features + FEATURE_COUNT; f++) {
         if (r->header.api_version >= LEVEL_ZERO_FROM_VERSION)
@@ -69,6 +70,7 @@ list_api_versions(struct api_request *r, struct api_versions_response *response)
     response->api_keys = wire_array(schema, &r->arena, handler_table_count);
     if (!response->api_keys)
         return -BUS_ERR_NO_MEMORY;
+
     for (size_t i = 0; i < handler_table_count; i++) {
         const struct api_info *info = api_find(handler_table[i].key);
         if (!info || !session_offers(r->session, info))
@@ -87,17 +89,21 @@ handle_api_versions(struct api_request *r)
 {
     const struct api_versions_request *request = r->message;
     struct api_versions_response *response = r->response;
+
     if (r->header.api_version >= 3 &&
         (!is_valid_software_name(request->client_software_name) ||
             !is_valid_software_name(request->client_software_version))) {
         response->error_code = BUS_ERR_INVALID_REQUEST;
         return HANDLED_DONE;
     }
+
+    /* libbus learns here whether it must look up leaders, which a single broker does not need. */
     if (r->session->listener_kind == API_LISTENER_UNIX) {
         const struct metadata_image *image = request_cluster(r);
         response->node_id = controller_node_id(r->api->deps.controller);
         response->is_cluster = *settings_text(&image->settings, BROKER_CLUSTER_LISTENER) != '\0';
     }
+
     int rc = list_features(r, response);
     return rc < 0 ? rc : list_api_versions(r, response);
 }

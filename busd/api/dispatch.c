@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Decodes a request frame and calls its handler.
+ *
+ * An error before the handler runs closes the connection, because Kafka's protocol has no general
+ * error response. api/request/request.c takes over when the handler returns. See
+ * docs/design/requests.md.
  */
 #include "api/api.h"
 #include "api/data/rejected_batches.h"
@@ -55,11 +59,13 @@ reject_newer_api_versions(struct api_request *r)
     r->header.api_version = 0;
     if (make_response(r) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     struct api_versions_response *response = r->response;
     struct api_versions_response_api_key *own =
         wire_array(&api_versions_response_api_key_schema, &r->arena, 1);
     if (!own)
         return -BUS_ERR_NO_MEMORY;
+
     *own =
         (struct api_versions_response_api_key){r->info->key, r->info->min_announced, r->info->max};
     response->error_code = BUS_ERR_UNSUPPORTED_VERSION;
@@ -74,6 +80,7 @@ decode_body(struct api_request *r, const uint8_t *body, size_t n)
     r->message = arena_alloc(&r->arena, r->info->request->size);
     if (!r->message || make_response(r) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     /* Ignore trailing bytes, as Kafka does. librdkafka (seen with 2.12) depends on that: its
      * request for all topics has three extra bytes (librdkafka issue 5049). */
     size_t max = r->arena.limit;
@@ -83,6 +90,7 @@ decode_body(struct api_request *r, const uint8_t *body, size_t n)
     int rc = wire_decode_limited(
         r->info->request, r->header.api_version, body, n, items_max, r->message, &r->arena);
     r->arena.limit = max;
+
     if (rc == -BUS_ERR_LIMIT_REACHED)
         return err_hint(rc,
             "the limit is %d, and %d more for each existing partition; split the request",
@@ -96,6 +104,7 @@ call_handler(struct api_request *r, const uint8_t *body, size_t n)
     int rc = decode_body(r, body, n);
     if (rc < 0)
         return err_prefix(rc, "%s", r->info->name);
+
     activity_note_request(r);
     r->session->library = client_library_of(r);
     rc = handler_find(r->info->key)(r);
@@ -124,6 +133,7 @@ await_metadata(struct api_request *r)
         r->deadline_ms = -1;
         return call_handler(r, body->data, (size_t)body->len);
     }
+
     if (request_now_ms(r) >= r->deadline_ms)
         return err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "%s request: this broker has not received the metadata of its cluster yet; check that "
@@ -141,6 +151,7 @@ postpone(struct api_request *r, const uint8_t *body, size_t n)
     const char *data = arena_string(&r->arena, body, n);
     if (!copy || !data)
         return -BUS_ERR_NO_MEMORY;
+
     *copy = (struct bytes){.data = (const uint8_t *)data, .len = (int32_t)n};
     r->state = copy;
     r->wake = await_metadata;
@@ -154,9 +165,13 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
     int at = request_header_decode(frame, n, &r->header, &r->arena);
     if (at < 0)
         return at;
+
     r->info = api_find(r->header.api_key);
     if (!r->info || !handler_find(r->info->key) || !session_offers(r->session, r->info))
         return unsupported_request(r);
+
+    /* The requests that log in are exempt from these three checks, so that a client can log in
+     * again after its session has expired or its password has changed. */
     if (!r->session->authenticated && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "%s request before authentication: this listener requires SASL", r->info->name);
@@ -168,10 +183,12 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
     r->outlives_login = is_allowed_before_auth(r);
     if (!r->outlives_login && authorize_check_login(r->api, r->session) < 0)
         return -BUS_ERR_SASL_AUTHENTICATION_FAILED;
+
     if (r->info->key == API_API_VERSIONS && r->header.api_version > r->info->max)
         return reject_newer_api_versions(r);
     if (!api_supports_version(r->info, r->header.api_version))
         return unsupported_request(r);
+
     if (is_too_early(r))
         return postpone(r, frame + at, n - (size_t)at);
     return call_handler(r, frame + at, n - (size_t)at);
@@ -183,11 +200,14 @@ api_dispatch(struct api *api, struct session *session, const uint8_t *frame, siz
     struct api_request *r = request_new(api, session);
     if (!r)
         return -BUS_ERR_NO_MEMORY;
+
     r->bytes = n;
     throttle_begin(r);
     int result = request_handle_result(r, sasl_expects_raw_token(session)
                                               ? sasl_handle_raw_token(r, frame, n)
                                               : handle_request(r, frame, n));
+
+    /* The request may have given the group coordinator work, or an earlier deadline. */
     coordinator_schedule(api->deps.coordinator);
     return result;
 }
@@ -259,6 +279,7 @@ api_session_closed(struct api *api, struct session *session)
         request_cancel(session->requests);
     group_drop_pending_ids(coordinator_groups(api->deps.coordinator),
         clock_source_mono_ms(api->deps.clock), &session->pending_ids);
+
     offsets_watch_end(session);
     txn_request_end_session(api, session);
     membership_end_session(api, session);

@@ -13,6 +13,7 @@ handle_route(struct api_request *r)
     struct route_response *response = r->response;
     if (request->node_id == controller_node_id(r->api->deps.controller))
         return HANDLED_DONE;
+
     int rc = r->session->ops->route
                  ? r->session->ops->route(r->session, request->node_id)
                  : err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "this connection cannot be routed");
