@@ -727,9 +727,11 @@ charge_attempt(struct fetch *f, int64_t now_ms)
 
     /* Most attempts are measured as 0 or 1 ms, which is correct on average. But the time includes
      * any wait for a CPU, which the backoff would multiply on a busy host. The cost of an attempt
-     * that has read no records is known, so it is charged no more than that. */
+     * that has read no records is known, so it is charged no more than that. This does not hold
+     * if a log has no pin, because each attempt may have to open that log again. */
     int64_t cost_ms = f->attempt_ms;
-    if (f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX)
+    bool has_read_nothing = f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX;
+    if (has_read_nothing && (f->pin_count == f->partition_count || cost_ms <= 1))
         cost_ms = min_i64(cost_ms, (int64_t)(f->visited_count / EMPTY_READS_PER_MS));
 
     f->read_time_ms += cost_ms;
