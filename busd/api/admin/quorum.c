@@ -105,7 +105,7 @@ add_nodes(struct api_request *r, struct describe_quorum_response *out)
         struct describe_quorum_response_node *node = &out->nodes[out->nodes_count++];
         struct placement_address at = placement_node_address(r, &image->nodes[i]);
         node->node_id = image->nodes[i].id;
-        if (at.port == 0)
+        if (at.port <= 0)
             continue;
 
         node->listeners = wire_array(&describe_quorum_response_node_listener_schema, &r->arena, 1);
