@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Applying metadata records: validate a record, prepare its delta without modifying the image, then
  * commit the delta.
+ *
+ * The prepare step does everything that can fail, including all allocations. It builds the new
+ * state in the delta, and the commit only exchanges that with the state in the image. A prepare
+ * function may return an error at any point, because image_prepare() frees what the delta has by
+ * then.
+ *
+ * This file has the records about topics and settings; apply_node.c and apply_security.c have the
+ * others. See docs/design/metadata.md.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -56,9 +64,12 @@ check_new_name(const struct metadata_image *image, const char *name)
     int rc = topic_check_name(name);
     if (rc < 0)
         return rc;
+
     if (image_find_topic(image, name))
         return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
             "topic \"%s\" already exists: choose another name, or alter the existing topic", name);
+
+    /* Only a name with '.' or '_' can collide, so other names need no scan. */
     for (size_t i = 0; i < image->topic_count && strpbrk(name, "._"); i++)
         if (names_collide(image->by_name[i]->name, name))
             return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
@@ -75,6 +86,7 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "invalid replication factor %" PRId32 ": expected 1 to %d", replicas->count,
             CLUSTER_REPLICAS_MAX);
+
     for (int32_t i = 0; i < replicas->count; i++) {
         const struct node_info *node = image_find_node(image, replicas->nodes[i]);
         if (!node)
@@ -84,6 +96,7 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
                 "broker %" PRId32 " takes no replicas, because %s: choose another", node->id,
                 node->is_draining ? "it is draining" : "its node.roles lacks \"replica\"");
+
         for (int32_t j = 0; j < i; j++)
             if (replicas->nodes[i] == replicas->nodes[j])
                 return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
@@ -99,6 +112,7 @@ image_check_factor(const struct metadata_image *image, int32_t factor)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "invalid replication factor %" PRId32 ": expected 1 to %d", factor,
             CLUSTER_REPLICAS_MAX);
+
     if (factor > image_replica_node_count(image))
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "replication factor %" PRId32 " is larger than the number of brokers, %" PRId32
@@ -114,6 +128,7 @@ static int
 check_partition_limit(
     const struct metadata_image *image, const struct metadata_record *record, int32_t added)
 {
+    /* record->limit is one more than partitions.max, or 0 for no limit. */
     if (record->limit == 0 || image->partition_total + added < record->limit)
         return 0;
     return err_set(BUS_ERR_POLICY_VIOLATION,
@@ -127,6 +142,7 @@ apply_setting_change(struct settings *settings, const struct setting_change *cha
     int id = settings_find(settings->table, change->name);
     if (id < 0)
         return id;
+
     if (!is_create && settings->table == &setting_table_topic && id == TOPIC_STORAGE_TYPE)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "storage.type cannot be changed after a topic is created: create a new topic");
@@ -134,6 +150,7 @@ apply_setting_change(struct settings *settings, const struct setting_change *cha
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s cannot be changed while busd is running: set it in busd.conf and restart",
             change->name);
+
     int rc = settings_alter(settings, (unsigned)id, change->op, change->value);
     if (rc == 0 && change->op == SETTING_OP_SET)
         rc = settings_keep_spelling(settings, (unsigned)id, change->value);
@@ -160,15 +177,18 @@ copy_assignments(const struct metadata_image *image, const struct metadata_recor
         return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
             "%zu replica assignments were given for %zu new partitions", record->assignment_count,
             count);
+
     for (size_t i = 0; i < count; i++) {
         const struct replica_assignment *replicas =
             record->assignment_count > 0 ? &record->assignments[i] : &record->replicas;
         int rc = check_replicas(image, replicas);
         if (rc < 0)
             return rc;
+
         struct partition_info *partition = &topic->partitions[(size_t)first + i];
         partition->replica_count = replicas->count;
         memcpy(partition->replicas, replicas->nodes, (size_t)replicas->count * sizeof(int32_t));
+
         int32_t factor = reassignment_result(&topic->partitions[0]).count;
         if (replicas->count != factor)
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
@@ -182,9 +202,13 @@ copy_assignments(const struct metadata_image *image, const struct metadata_recor
 static void
 start_partition(const struct metadata_image *image, struct partition_info *partition)
 {
+    /* All logs are empty, so every unfenced replica is in sync. */
     for (int32_t i = 0; i < partition->replica_count; i++)
         if (!image_find_node(image, partition->replicas[i])->is_fenced)
             partition->isr[partition->isr_count++] = partition->replicas[i];
+
+    /* If all replicas are fenced, the first one enters the ISR, which must never be empty. It leads
+     * at once only in an unreplicated partition, which has no elections. */
     bool has_leader = partition->isr_count > 0 || partition->replica_count == 1;
     if (partition->isr_count == 0)
         partition->isr[partition->isr_count++] = partition->replicas[0];
@@ -197,16 +221,21 @@ assign_replicas(const struct metadata_image *image, const struct metadata_record
     struct topic_image *topic, int32_t first)
 {
     MUST(first >= 0 && first < topic->partition_count);
+
+    /* Without a factor in the record, added partitions get that of the topic's first partition, and
+     * a new topic gets up to three replicas. */
     int32_t brokers = image_replica_node_count(image);
     int32_t factor = record->factor != 0 ? record->factor
                      : first > 0         ? reassignment_result(&topic->partitions[0]).count
                      : brokers < 3       ? brokers
                                          : 3;
+
     int rc;
     if (record->assignment_count > 0 || record->replicas.count != 0)
         rc = copy_assignments(image, record, topic, first);
     else if ((rc = image_check_factor(image, factor)) == 0)
         rc = placement_spread(image, topic->partitions, first, topic->partition_count, factor);
+
     for (int32_t i = first; rc == 0 && i < topic->partition_count; i++)
         start_partition(image, &topic->partitions[i]);
     return rc;
@@ -226,13 +255,16 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
         rc = image_reserve_topic(image);
     if (rc < 0)
         return rc;
+
     if (uuid_equal(&record->id, &zero_id) || image_find_topic_by_id(image, &record->id))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "the id of the new topic is zero or already in use");
+
     delta->next = topic_image_new(image, record->name, record->topic.partition_count);
     if (!delta->next)
         return err_no_memory();
     delta->next->id = record->id;
+
     rc = assign_replicas(image, record, delta->next, 0);
     if (rc == 0)
         rc = apply_setting_changes(&delta->next->settings, record, true);
@@ -255,9 +287,11 @@ copy_topic(struct metadata_image *image, struct metadata_delta *delta, int32_t p
 {
     const struct topic_image *old = delta->topic;
     MUST(!delta->next && partition_count >= old->partition_count);
+
     struct topic_image *next = topic_image_new(image, old->name, partition_count);
     if (!next)
         return err_no_memory();
+
     delta->next = next;
     next->id = old->id;
     memcpy(next->partitions, old->partitions,
@@ -274,17 +308,20 @@ prepare_add_partitions(struct metadata_image *image, const struct metadata_recor
         rc = topic_check_partition_count(record->topic.partition_count);
     if (rc < 0)
         return rc;
+
     int32_t old = delta->topic->partition_count;
     if (record->topic.partition_count <= old)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic \"%s\" has %" PRId32
             " partitions; the count can only be increased, not set to %" PRId32,
             delta->topic->name, old, record->topic.partition_count);
+
     rc = check_partition_limit(image, record, record->topic.partition_count - old);
     if (rc == 0)
         rc = copy_topic(image, delta, record->topic.partition_count);
     if (rc < 0)
         return rc;
+
     delta->first_partition = old;
     return assign_replicas(image, record, delta->next, old);
 }
@@ -298,6 +335,7 @@ prepare_reassign(struct metadata_image *image, const struct metadata_record *rec
         rc = copy_topic(image, delta, delta->topic->partition_count);
     if (rc < 0)
         return rc;
+
     struct partition_info *partitions = election_edit(delta, delta->topic);
     return partitions ? reassignment_prepare(record, delta, partitions) : err_no_memory();
 }
@@ -321,6 +359,9 @@ prepare_alter(struct metadata_image *image, const struct metadata_record *record
         rc = apply_setting_changes(&delta->next->settings, record, false);
     if (rc == 0)
         rc = offsets_topic_fix_settings(delta->next);
+
+    /* A new min.insync.replicas or unclean.leader.election.enable can change which replicas may
+     * lead. */
     return rc < 0 ? rc : election_settle(image, delta);
 }
 
@@ -332,9 +373,13 @@ prepare_group(struct metadata_image *image, const struct metadata_record *record
     int rc = group_settings_check_id(record->name);
     if (rc < 0)
         return rc;
+
     if (!(delta->named = settings_map_edit(groups, record->name, &setting_table_group, NULL)))
         return err_no_memory();
     rc = apply_setting_changes(&delta->named->settings, record, false);
+
+    /* Only a group that gets its first setting counts against the limit, so the settings of the
+     * other groups can still be changed or unset. */
     bool is_added =
         !settings_map_find(groups, record->name) && !settings_is_empty(&delta->named->settings);
     if (rc == 0 && is_added && record->limit > 0 && (int64_t)groups->count + 1 >= record->limit)
@@ -345,12 +390,17 @@ prepare_group(struct metadata_image *image, const struct metadata_record *record
     return rc;
 }
 
+/**
+ * Applies a BROKER_ALTER that names one broker. A shared setting must be the same on all brokers,
+ * so it goes to the cluster's layer if there is only one broker. Otherwise it can only be deleted.
+ */
 static int
 apply_node_changes(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
     if (!(delta->named = image_edit_node_settings(image, record->node, &delta->settings)))
         return err_no_memory();
+
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
         const struct setting_change *change = &record->settings[i];
@@ -374,12 +424,14 @@ apply_node_changes(struct metadata_image *image, const struct metadata_record *r
 static int
 edit_cluster_settings(const struct metadata_image *image, struct metadata_delta *delta)
 {
-    /* In a cluster, not even appending to a list may depend on this broker's static settings. */
+    /* In a cluster, the copies do not inherit from this broker's file. Appending to a list starts
+     * from the inherited value, so brokers with different files would get different results. */
     settings_init(&delta->shared_static, &setting_table_broker, SETTING_FROM_STATIC,
         image->shared_static.ends_shared ? NULL : image->shared_static.parent);
     settings_init(
         &delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, &delta->shared_static);
     delta->changes_settings = true;
+
     int rc = settings_copy(&delta->shared_static, &image->shared_static);
     return rc < 0 ? rc : settings_copy(&delta->settings, &image->cluster_settings);
 }
@@ -391,18 +443,25 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
     if (record->node != -1 && !image_find_node(image, record->node))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " is not part of the cluster", record->node);
+
     int rc = edit_cluster_settings(image, delta);
     if (rc == 0 && record->broker.layer == LAYER_STATIC)
         rc = shared_static_prepare_report(image, record, delta);
     else if (rc == 0 && (rc = shared_static_prepare_alter(image, record, delta)) == 0)
         rc = record->node == -1 ? apply_setting_changes(&delta->settings, record, false)
                                 : apply_node_changes(image, record, delta);
+
+    /* The record may have changed super.users, or a default of topics on which elections depend. */
     if (rc == 0)
         rc = node_revoke_tokens_of_former_admins(image, delta);
     return rc < 0 ? rc : election_settle(image, delta);
 }
 
-/** Only the first invitation's settings count: they are the ones that were in effect until then. */
+/**
+ * Prepares a NODE_INVITE. The first one turns a single broker into a cluster, and the shared
+ * settings of that broker's file become the cluster's static layer. The settings of later
+ * invitations are ignored.
+ */
 static int
 prepare_invite(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -421,6 +480,7 @@ prepare_upgrade(struct metadata_image *image, const struct metadata_record *reco
         record->upgrade.version > METADATA_VERSION_NEWEST)
         return err_set(
             BUS_ERR_INVALID_REQUEST, "unknown metadata.version %" PRId32, record->upgrade.version);
+
     delta->version = record->upgrade.version > image->version ? record->upgrade.version : 0;
     return 0;
 }
@@ -485,6 +545,9 @@ image_prepare(struct metadata_image *image, const struct metadata_record *record
 {
     *delta = (struct metadata_delta){.type = record->type, .image = image};
     int rc = prepare_record(image, record, delta);
+
+    /* The report of a broker's file lists all its shared settings, changed or not. For that record,
+     * shared_static_prepare_report() has set changes_rights from the actual changes. */
     if (rc < 0)
         metadata_delta_fini(delta);
     else if (record->type != METADATA_BROKER_ALTER || record->broker.layer != LAYER_STATIC)
@@ -498,6 +561,7 @@ commit_add_partitions(struct metadata_image *image, struct metadata_delta *delta
     struct topic_image *topic = delta->topic, *next = delta->next;
     struct partition_info *partitions = topic->partitions;
     MUST(next->partition_count > topic->partition_count);
+
     image->partition_total += next->partition_count - topic->partition_count;
     topic->partitions = next->partitions;
     topic->partition_count = next->partition_count;
@@ -521,6 +585,7 @@ void
 image_commit(struct metadata_image *image, struct metadata_delta *delta)
 {
     MUST(!delta->committed && delta->image == image);
+
     switch (delta->type) {
     case METADATA_TOPIC_CREATE:
         image_add_topic(image, delta->next);
@@ -546,12 +611,15 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
     default:
         break;
     }
+
+    /* The delta keeps the old partitions, so that listeners can see what has changed. */
     for (size_t i = 0; i < delta->change_count; i++) {
         struct topic_change *change = &delta->changes[i];
         struct partition_info *old = change->topic->partitions;
         change->topic->partitions = change->partitions;
         change->partitions = old;
     }
+
     commit_settings(image, delta);
     if (delta->removes_node)
         image_remove_node(image, delta->node->id);
@@ -559,6 +627,7 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         image_set_node(image, delta->node);
     if (delta->admission)
         image_set_admission(image, delta->admission);
+
     if (delta->version > 0)
         image->version = delta->version;
     image->rights_epoch += delta->changes_rights;
@@ -571,11 +640,13 @@ metadata_delta_fini(struct metadata_delta *delta)
     topic_image_free(&delta->next);
     if (delta->committed && delta->type == METADATA_TOPIC_DELETE)
         topic_image_free(&delta->topic);
+
     settings_fini(&delta->settings);
     settings_fini(&delta->shared_static);
     named_settings_free(&delta->node_static);
     named_settings_free(&delta->named);
     security_delta_fini(delta);
+
     for (size_t i = 0; i < delta->change_count; i++)
         free(delta->changes[i].partitions);
     free(delta->changes);

@@ -1,5 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Inviting, joining, registering, fencing, draining, replacing and removing brokers.
+ *
+ * The states of a broker are flags in its struct node_info:
+ *
+ *     record                effect
+ *     NODE_JOIN             adds the broker, fenced and new; or replaces a fenced broker
+ *     NODE_FENCE, _UNFENCE  sets or clears is_fenced; a lost broker stays fenced
+ *     NODE_BALANCED         clears is_new
+ *     NODE_DRAIN            sets is_draining, or clears it unless the broker is being removed
+ *     NODE_REMOVE (begin)   sets is_removing, if the broker has no replicas
+ *     NODE_REMOVE (finish)  revokes the key, and takes the broker out of the image
+ *     NODE_LOST             sets is_lost and is_fenced, revokes the key, and gives up the replicas
+ *
+ * A Raft id is never used twice. A node id is used again only by a replacement. The consequences
+ * for partitions are decided in election.c. See docs/design/cluster.md.
  */
 #include "metadata/apply_node.h"
 
@@ -21,6 +35,7 @@ unknown_node(int32_t id)
     return err_set(BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " is not part of the cluster", id);
 }
 
+/** Sets delta->node to a copy of `node`, for the caller to change. */
 static int
 edit_node(struct metadata_delta *delta, const struct node_info *node)
 {
@@ -31,6 +46,7 @@ edit_node(struct metadata_delta *delta, const struct node_info *node)
     return 0;
 }
 
+/** Sets delta->admission to a copy of the image's, for the caller to change. */
 static int
 edit_admission(const struct metadata_image *image, struct metadata_delta *delta)
 {
@@ -49,11 +65,13 @@ add_node(struct metadata_image *image, struct metadata_delta *delta, int32_t id)
             "cannot add broker %" PRId32
             ": a cluster has at most %d brokers, with ids from 0 to %d",
             id, CLUSTER_NODES_MAX, CLUSTER_NODE_ID_MAX);
+
     int rc = image_reserve_node(image);
     if (rc == 0)
         rc = edit_admission(image, delta);
     if (rc < 0)
         return rc;
+
     struct node_info node = {.id = id, .raft_id = ++delta->admission->last_raft_id};
     return edit_node(delta, &node);
 }
@@ -67,6 +85,7 @@ is_revoked(const struct metadata_image *image, const uint8_t key[CLUSTER_KEY_BYT
     return false;
 }
 
+/** Ends an invitation. One that was used up is still reported as used, not as revoked. */
 static void
 revoke_invitation(struct invitation *invitation)
 {
@@ -75,8 +94,9 @@ revoke_invitation(struct invitation *invitation)
 }
 
 /**
- * Notes why a broker's key is no longer accepted, unless that was noted when it was lost. Revokes
- * the tokens that it has issued, which any other broker would accept.
+ * Records why a broker's key is no longer accepted, and revokes the tokens that the broker has
+ * issued, which any other broker would accept. For a lost broker, both have been done before. On
+ * success, delta->admission is always set.
  */
 static int
 revoke_key(const struct metadata_image *image, struct metadata_delta *delta,
@@ -85,9 +105,11 @@ revoke_key(const struct metadata_image *image, struct metadata_delta *delta,
     int rc = edit_admission(image, delta);
     if (rc < 0 || node->is_lost)
         return rc;
+
     for (int32_t i = 0; i < delta->admission->invitation_count; i++)
         if (delta->admission->invitations[i].issuer_node == node->id)
             revoke_invitation(&delta->admission->invitations[i]);
+
     struct revocation *all = delta->admission->revocations;
     int32_t *count = &delta->admission->revocation_count;
     if (*count == CLUSTER_REVOCATIONS_MAX)
@@ -130,6 +152,7 @@ check_dispensable(const struct metadata_image *image, const struct node_info *no
                 name = image->by_name[t]->name;
                 index = i;
             }
+
     if (count == 0)
         return 0;
     return err_set(BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE,
@@ -154,6 +177,7 @@ check_room(const struct metadata_image *image, const struct node_info *node, boo
             " is the only one that takes replicas: first add another with `" BUSCTL
             " cluster invite`",
             node->id);
+
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image->by_name[t];
         if (topic_name_is_internal(topic->name)) /* its factor follows the size of the cluster */
@@ -164,6 +188,7 @@ check_room(const struct metadata_image *image, const struct node_info *node, boo
             int32_t factor = replicas.count;
             if (!nodes_contain(replicas.nodes, factor, node->id))
                 continue;
+
             if (factor == CLUSTER_REPLICAS_MAX && factor <= others)
                 return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
                     "topic \"%.100s\" has %d replicas, which leaves no room for one more during a "
@@ -185,15 +210,21 @@ prepare_drain(struct metadata_image *image, const struct node_info *old, int32_t
     struct metadata_delta *delta)
 {
     int rc = mode == DRAIN_CANCEL && old->is_removing ? being_removed(old) : 0;
-    /* A drain that is repeated has been allowed to drop replicas, or has had no need to. */
+
+    /* A repeated drain may drop replicas without the flag: the first request either had the flag,
+     * or needed to drop none. */
     if (mode != DRAIN_CANCEL)
         rc = check_room(image, old, mode == DRAIN_START_REDUCING || old->is_draining);
     if (rc == 0 && mode != DRAIN_CANCEL)
         rc = check_dispensable(image, old);
+
     if (rc == 0)
         rc = edit_node(delta, old);
     if (rc < 0)
         return rc;
+
+    /* A lost broker cannot pass its records on. Once it is draining, election_discard() restarts
+     * the partitions that only it had on other brokers. */
     delta->node->is_draining = mode != DRAIN_CANCEL;
     return old->is_lost ? election_discard(image, delta) : 0;
 }
@@ -204,12 +235,14 @@ check_removable(const struct metadata_image *image, const struct node_info *node
     if (image->node_count == 1)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "broker %" PRId32 " is the only broker and holds all partitions", node->id);
+
     int32_t replicas = image_count_replicas(image, node->id), voters = 0;
     if (replicas > 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "broker %" PRId32 " still has %" PRId32 " replica%s: first run `" BUSCTL
             " cluster drain %" PRId32 "`",
             node->id, replicas, replicas == 1 ? "" : "s", node->id);
+
     for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++)
         voters += at != node && node_may_vote(at);
     if (voters == 0)
@@ -217,6 +250,7 @@ check_removable(const struct metadata_image *image, const struct node_info *node
             "broker %" PRId32 " is the only one that may vote: first restart another with "
             "\"voter\" in its node.roles",
             node->id);
+
     return check_room(image, node, true);
 }
 
@@ -224,16 +258,21 @@ static int
 prepare_remove(struct metadata_image *image, const struct node_info *old, int32_t step,
     struct metadata_delta *delta)
 {
+    /* The conditions are checked only when the removal begins, since it cannot be undone. */
     int rc = old->is_removing ? 0 : check_removable(image, old);
     if (rc == 0)
         rc = edit_node(delta, old);
     if (rc < 0)
         return rc;
+
     delta->node->is_draining = delta->node->is_removing = true;
     if (step != REMOVAL_FINISH)
         return 0;
+
     if (!old->is_removing || image_count_replicas(image, old->id) > 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " cannot leave yet", old->id);
+
+    /* The broker leaves with its settings: committing an empty layer deletes the entry. */
     delta->removes_node = true;
     if (!(delta->named = image_edit_node_settings(image, old->id, NULL)))
         return err_no_memory();
@@ -241,6 +280,7 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
     rc = image_clear_node_static(image, old->id, delta);
     if (rc == 0)
         rc = revoke_key(image, delta, old, REVOKED_BY_REMOVAL);
+
     if (rc == 0 && delta->admission->next_node_id <= old->id)
         delta->admission->next_node_id = old->id + 1;
     return rc;
@@ -262,12 +302,14 @@ static int
 prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t raft_id,
     struct metadata_delta *delta)
 {
-    /* A proposal can be committed long after its request has timed out and been repeated. */
+    /* A proposal can be committed long after its request has timed out and been repeated. The
+     * broker may have been replaced by then, and the replacement must not be given up. */
     if (raft_id != 0 && raft_id != (int32_t)old->raft_id)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "cannot give up broker %" PRId32
             ": it has been replaced since this was requested; see `" BUSCTL " cluster status`",
             old->id);
+
     int rc = edit_node(delta, old);
     if (rc == 0)
         rc = revoke_key(image, delta, old, REVOKED_AS_LOST);
@@ -280,8 +322,10 @@ prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t 
     if (may_lose_state)
         delta->admission->recovery_epoch++;
 
-    /* A quorum that was lost may have given Raft ids to further brokers. */
+    /* A quorum that was lost may have admitted brokers of which this image knows nothing. Skip the
+     * Raft ids that they may have. */
     delta->admission->last_raft_id += old->is_lost ? 0 : CLUSTER_NODES_MAX;
+
     delta->node->is_lost = delta->node->is_fenced = true;
     delta->node->epoch++;
     return election_discard(image, delta);
@@ -294,6 +338,7 @@ prepare_departure(struct metadata_image *image, const struct metadata_record *re
     const struct node_info *old = image_find_node(image, record->node);
     if (!old)
         return not_registered(record->node);
+
     if (record->type == METADATA_NODE_DRAIN)
         return prepare_drain(image, old, record->drain.mode, delta);
     if (record->type == METADATA_NODE_REMOVE)
@@ -326,6 +371,7 @@ find_replaced(const struct metadata_image *image, const struct invitation *invit
     for (size_t i = 0; i < image->node_count; i++)
         if (image->nodes[i].raft_id == invitation->replaced_raft_id)
             *old = &image->nodes[i];
+
     if (*old)
         return check_replaceable(image, *old);
     if (invitation->replaced_raft_id == 0)
@@ -344,8 +390,12 @@ replace_node(struct metadata_image *image, struct metadata_delta *delta,
         return err_set(BUS_ERR_INVALID_REQUEST,
             "broker %" PRId32 " has replicas, so its replacement needs \"replica\" in node.roles",
             old->id);
+
     int rc = revoke_key(image, delta, old, REVOKED_BY_REPLACEMENT);
-    if (rc == 0) /* what the new host's file lacks has not been deleted from it */
+
+    /* Forget the old host's file. Otherwise a setting that the new host's file lacks would count as
+     * deleted by the operator, and could leave the cluster's static layer. */
+    if (rc == 0)
         rc = image_clear_node_static(image, old->id, delta);
     if (rc == 0)
         rc = edit_node(delta, &(struct node_info){.id = old->id,
@@ -373,17 +423,23 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
         return err_set(BUS_ERR_INVALID_REQUEST,
             "cannot register broker %" PRId32 ": its count of reboots is out of range",
             record->node);
+
     int rc = old ? edit_node(delta, old) : add_node(image, delta, record->node);
     if (rc < 0)
         return rc;
     if (image->node_count == 0) /* a new cluster; this record is not in any log */
         delta->version = METADATA_VERSION_NEWEST;
+
     struct node_info *node = delta->node;
     bool has_rebooted = !uuid_equal(&node->boot, &unknown) && !uuid_equal(&node->boot, &record->id);
-    /* The count can fall if the broker's metadata was restored from a backup. */
+
+    /* The broker has raised the leader epochs of its unreplicated partitions by one for each reboot
+     * that it counted, and the image now catches up. The count can fall if the broker's metadata
+     * was restored from a backup; a new boot id then counts as one reboot. */
     int32_t epochs = record->registration.boots > node->boots
                          ? record->registration.boots - node->boots
                          : has_rebooted;
+
     node->epoch += has_rebooted;
     node->boot = record->id;
     node->boots = record->registration.boots;
@@ -402,6 +458,7 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
             CLUSTER_NODES_MAX - 1);
     if (image_find_invitation(image, record->invitation))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this token has been issued before");
+
     const struct node_info *replaced = NULL;
     if (record->replicas.count > 0 &&
         !(replaced = image_find_node(image, record->replicas.nodes[0])))
@@ -411,10 +468,12 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
         rc = edit_admission(image, delta);
     if (rc < 0)
         return rc;
+
     struct invitation *all = delta->admission->invitations;
     int32_t *count = &delta->admission->invitation_count;
     if (*count == CLUSTER_INVITATIONS_MAX)
         memmove(all, all + 1, (size_t)(--*count) * sizeof *all);
+
     struct invitation *added = &all[(*count)++];
     *added = (struct invitation){.uses_left = record->invite.uses,
         .expires_ms = record->time_ms,
@@ -425,6 +484,10 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
     return 0;
 }
 
+/**
+ * Revokes the invitation `id`, or all for -1. Repeating a revocation succeeds. Naming a token that
+ * was used up fails.
+ */
 static int
 prepare_revoke(struct metadata_image *image, int32_t id, struct metadata_delta *delta)
 {
@@ -437,6 +500,7 @@ prepare_revoke(struct metadata_image *image, int32_t id, struct metadata_delta *
         is_found = is_found || invitation->uses_left > 0 || invitation->is_revoked;
         revoke_invitation(invitation);
     }
+
     if (rc < 0 || is_found)
         return rc;
     return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
@@ -449,10 +513,12 @@ node_revoke_tokens_of_former_admins(struct metadata_image *image, struct metadat
 {
     const char *old = settings_text(&image->settings, BROKER_SUPER_USERS);
     const char *now = settings_text(&delta->settings, BROKER_SUPER_USERS);
+
     for (int32_t i = 0; i < image->admission.invitation_count; i++) {
         const char *issuer = image->admission.invitations[i].issuer;
         if (!acl_lists_principal(old, issuer) || acl_lists_principal(now, issuer))
             continue;
+
         if (!delta->admission && edit_admission(image, delta) < 0)
             return -BUS_ERR_NO_MEMORY;
         revoke_invitation(&delta->admission->invitations[i]);
@@ -460,7 +526,7 @@ node_revoke_tokens_of_former_admins(struct metadata_image *image, struct metadat
     return 0;
 }
 
-/** A broker that repeats its join, because it did not get the response, is given the same ids. */
+/** Admits a broker with a token, either as a new member or as the replacement of one. */
 static int
 prepare_join(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -472,9 +538,14 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     if (is_revoked(image, joiner->key))
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "the cluster has revoked the key in this data directory: join with an empty one");
+
+    /* A broker repeats its join if it did not get the response. Its first attempt may have used up
+     * the token, so recognize it by its key before the token is validated, and give it the same
+     * ids. */
     for (size_t i = 0; invitation && i < image->node_count; i++)
         if (memcmp(image->nodes[i].addresses.key, joiner->key, sizeof joiner->key) == 0)
             return edit_node(delta, &image->nodes[i]);
+
     const char *problem = !invitation                  ? "is not known to this cluster"
                           : invitation->is_revoked     ? "has been revoked"
                           : invitation->uses_left == 0 ? "has already been used"
@@ -483,10 +554,13 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     if (problem)
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "the token %s: get a new one with `" BUSCTL " cluster invite` on any broker", problem);
+
     const struct node_info *old;
     int rc = find_replaced(image, invitation, &old);
     if (rc < 0)
         return rc;
+
+    /* Only a replacement may have the address of a member, namely of the one that it replaces. */
     for (size_t i = 0; i < image->node_count; i++) {
         const struct node_addresses *member = &image->nodes[i].addresses;
         if (&image->nodes[i] != old && member->port == joiner->port &&
@@ -497,12 +571,16 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
                 " cluster invite --replace %" PRId32 "`",
                 image->nodes[i].id, member->host, member->port, image->nodes[i].id);
     }
+
+    /* A new id is above those of all members, and of all brokers that have been removed. */
     int32_t id = image->nodes[image->node_count - 1].id + 1;
     if (id < image->admission.next_node_id)
         id = image->admission.next_node_id;
+
     rc = old ? replace_node(image, delta, old, joiner) : add_node(image, delta, id);
     if (rc < 0)
         return rc;
+
     delta->admission->invitations[invitation - image->admission.invitations].uses_left--;
     delta->node->addresses = *joiner;
     delta->node->is_fenced = true;
@@ -515,6 +593,9 @@ set_fault(struct node_info *node, int32_t cause)
 {
     if (!fault_is_valid(cause))
         return err_set(BUS_ERR_INVALID_REQUEST, "%" PRId32 " is not the number of a fault", cause);
+
+    /* fault_count rises when a healthy broker becomes faulty, and outlasts the recovery. A further
+     * FAULT_NONE for a broker that is already healthy clears it. */
     if (node->fault == FAULT_NONE && cause == FAULT_NONE)
         node->fault_count = 0;
     else if (node->fault == FAULT_NONE && node->fault_count < UINT8_MAX)
@@ -538,16 +619,20 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
     if (record->type == METADATA_NODE_DRAIN || record->type == METADATA_NODE_REMOVE ||
         record->type == METADATA_NODE_LOST)
         return prepare_departure(image, record, delta);
+
     const struct node_info *old = image_find_node(image, record->node);
     if (!old)
         return unknown_node(record->node);
+
     if (record->type == METADATA_PARTITION_CHANGE)
         return election_change(image, record, delta);
     if (record->type == METADATA_REPLICA_REPORT)
         return election_report(image, record, delta);
+
     int rc = edit_node(delta, old);
     if (rc < 0)
         return rc;
+
     if (record->type == METADATA_NODE_FAULT)
         return set_fault(delta->node, record->fault.cause);
     if (record->type == METADATA_NODE_DEPOSE)
@@ -557,9 +642,13 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
         return 0;
     }
     if (record->type == METADATA_REPLICA_LOST) {
+        /* The new node epoch invalidates pending reports and ISR changes that rely on the broker's
+         * logs from before the loss. */
         delta->node->epoch++;
         return election_change(image, record, delta);
     }
+
+    /* What remains is NODE_FENCE or NODE_UNFENCE. A lost broker is never unfenced. */
     delta->node->is_fenced = record->type == METADATA_NODE_FENCE || old->is_lost;
     return delta->node->is_fenced ? election_fence(image, delta) : election_settle(image, delta);
 }

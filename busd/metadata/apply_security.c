@@ -34,15 +34,18 @@ security_prepare_acl(struct metadata_image *image, const struct metadata_record 
     static const struct uuid zero_id;
     const struct acl_binding *binding = record->acl;
     MUST(binding);
+
     int rc = acl_check(binding);
     if (rc == 0)
         rc = check_count_limit(record, BROKER_ACLS_MAX, "rules", image->acls.count);
     if (rc < 0)
         return rc;
+
     if (acl_set_find(&image->acls, binding))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this ACL already exists");
     if (uuid_equal(&record->id, &zero_id) || acl_set_find_by_id(&image->acls, &record->id))
         return err_set(BUS_ERR_INVALID_REQUEST, "the id of the new ACL is zero or already in use");
+
     rc = acl_set_reserve(&image->acls);
     if (rc < 0)
         return rc;
@@ -64,6 +67,7 @@ security_prepare_user(struct metadata_image *image, const struct metadata_record
 {
     const struct scram_credential *credential = record->credential;
     MUST(credential);
+
     int rc = user_check_name(record->name);
     if (rc == 0)
         rc = scram_check(credential);
@@ -73,6 +77,7 @@ security_prepare_user(struct metadata_image *image, const struct metadata_record
         rc = user_set_reserve(&image->users);
     if (rc < 0)
         return rc;
+
     delta->user = user_credential_new(record->name, credential);
     return delta->user ? 0 : err_no_memory();
 }
@@ -85,6 +90,7 @@ security_find_user(struct metadata_image *image, const struct metadata_record *r
     delta->user = record->name ? user_set_find(&image->users, record->name, mechanism) : NULL;
     if (delta->user)
         return 0;
+
     return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "User:%.80s has no credential for %s",
         record->name ? record->name : "(null)",
         mechanism == SCRAM_SHA_256 || mechanism == SCRAM_SHA_512 ? scram_name(mechanism)
@@ -100,8 +106,11 @@ security_changes_rights(const struct metadata_image *image, const struct metadat
     case METADATA_USER_REMOVE:
         return true;
     case METADATA_USER_SET:
+        /* A new password ends the sessions that used the old one. A new user has none. */
         return user_set_find(&image->users, record->name, record->credential->mechanism) != NULL;
     default:
+        /* No client has rights on a new topic yet. Its access settings can only restrict existing
+         * topics that inherit from it. */
         for (size_t i = 0; i < record->setting_count; i++)
             if (setting_controls_rights(record->settings[i].name))
                 return record->type != METADATA_TOPIC_CREATE ||

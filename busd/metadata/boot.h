@@ -10,7 +10,7 @@
 
 struct metadata_image;
 
-/** Returns the stamp of this host's current boot; zero until all brokers can read stamps. */
+/** Returns the stamp of this host's current boot, or zero if the boot id is unknown. */
 struct uuid boot_stamp(const struct metadata_image *image);
 
 /** Returns true if the stamp is not zero. */

@@ -41,6 +41,7 @@ image_group_setting(const struct metadata_image *image, const char *group_id, en
     struct settings group = image_group_layer(image, group_id);
     if (id == GROUP_CONSUMER_SESSION_TIMEOUT_MS)
         return session_timeout_ms(&group);
+
     int64_t value = settings_int(&group, id);
     if (id == GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS && value >= session_timeout_ms(&group))
         return (session_timeout_ms(&group) + 2) / 3;

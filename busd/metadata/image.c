@@ -36,6 +36,7 @@ image_fini(struct metadata_image *image)
     free(image->by_name);
     free(image->by_id);
     free(image->nodes);
+
     settings_fini(&image->cluster_settings);
     settings_fini(&image->shared_static);
     settings_map_fini(&image->node_static);
@@ -108,6 +109,7 @@ struct topic_image *
 topic_image_new(const struct metadata_image *image, const char *name, int32_t partition_count)
 {
     MUST(partition_count > 0);
+
     struct topic_image *topic = calloc(1, sizeof *topic);
     if (!topic)
         return NULL;
@@ -116,6 +118,7 @@ topic_image_new(const struct metadata_image *image, const char *name, int32_t pa
         free(topic);
         return NULL;
     }
+
     size_t n = strlen(name);
     MUST(n < sizeof topic->name);
     memcpy(topic->name, name, n);
@@ -221,6 +224,7 @@ image_add_topic(struct metadata_image *image, struct topic_image *topic)
     MUST(!image_find_topic(image, topic->name) && !image_find_topic_by_id(image, &topic->id));
     size_t count = image->topic_count;
     MUST(count < image->by_name_capacity && count < image->by_id_capacity);
+
     insert_at(image->by_name, count, lower_bound_by_name(image, topic->name), topic);
     insert_at(image->by_id, count, lower_bound_by_id(image, &topic->id), topic);
     image->topic_count++;
@@ -234,6 +238,7 @@ image_remove_topic(struct metadata_image *image, struct topic_image *topic)
     size_t at_id = lower_bound_by_id(image, &topic->id);
     MUST(at_name < image->topic_count && at_id < image->topic_count);
     MUST(image->by_name[at_name] == topic && image->by_id[at_id] == topic);
+
     remove_at(image->by_name, image->topic_count, at_name);
     remove_at(image->by_id, image->topic_count, at_id);
     image->topic_count--;
@@ -344,11 +349,13 @@ image_leader(const struct metadata_image *image, const struct partition_info *pa
 int32_t
 image_leader_epoch(const struct metadata_image *image, const struct partition_info *partition)
 {
-    /* Replicas that are being added do not count, so that the epoch does not fall when they appear
-     * before the registration does. */
+    /* A broker serves its unreplicated partitions without a quorum, and so adds the reboots that it
+     * has yet to register. Replicas that are being added do not count. Otherwise the epoch would
+     * fall if a reassignment were applied before the registration. */
     bool is_only_copy = partition->replica_count - partition->adding_count == 1 &&
                         partition->isr[0] == image->local_node;
     const struct node_info *node = is_only_copy ? image_find_node(image, image->local_node) : NULL;
+
     if (!node || image->local_boots <= node->boots)
         return partition->leader_epoch;
     return partition->leader_epoch + (image->local_boots - node->boots);
@@ -357,6 +364,8 @@ image_leader_epoch(const struct metadata_image *image, const struct partition_in
 int32_t
 image_truncation_epoch(const struct metadata_image *image, const struct partition_info *partition)
 {
+    /* An epoch above the stored one stands for a reboot that is not registered yet, in which the
+     * end of the log may have been lost. */
     int32_t epoch = image_leader_epoch(image, partition);
     return epoch > partition->leader_epoch ? epoch : partition->truncation_epoch;
 }
@@ -382,6 +391,8 @@ topic_default_value(const struct topic_image *topic, unsigned id)
 {
     if (id != TOPIC_MIN_INSYNC_REPLICAS)
         return setting_table_topic.defs[id].default_value;
+
+    /* The default depends on each partition's replicas. Report the lowest. */
     for (int32_t i = 0; i < topic->partition_count; i++)
         if (default_min_insync_replicas(&topic->partitions[i]) == 1)
             return "1";
@@ -486,6 +497,7 @@ void
 image_install(struct metadata_image *image, struct metadata_image *snapshot,
     void (*changed)(void *context, const struct metadata_delta *delta), void *context)
 {
+    /* Report the topics that the snapshot lacks as ordinary deletions. */
     for (size_t i = image->topic_count; i-- > 0;) {
         struct metadata_delta deletion = {.type = METADATA_TOPIC_DELETE,
             .topic = image->by_name[i],
@@ -497,16 +509,25 @@ image_install(struct metadata_image *image, struct metadata_image *snapshot,
         changed(context, &deletion);
         topic_image_free(&deletion.topic);
     }
+
+    /* Other modules hold pointers to the remaining topics, so move those structs into the snapshot,
+     * which owns them from here on. */
     for (size_t i = 0; i < image->topic_count; i++)
         keep_address(snapshot, image->by_name[i]);
     image->topic_count = 0;
+
+    /* Exchange the images, but keep this broker's own state. */
     snapshot->local_boot = image->local_boot;
     snapshot->local_boots = image->local_boots;
+
     SWAP(struct metadata_image, *image, *snapshot);
+
+    /* The layers of settings still point to their parents in `snapshot`. */
     image->cluster_settings.parent = &image->shared_static;
     image_set_local_node(image, snapshot->local_node);
     for (size_t i = 0; i < image->topic_count; i++)
         image->by_name[i]->settings.parent = &image->settings;
+
     struct metadata_delta delta = {.type = METADATA_SNAPSHOT, .image = image, .committed = true};
     changed(context, &delta);
 }

@@ -10,6 +10,9 @@
  *     ... act on the delta ...
  *     metadata_delta_fini(&delta);
  *
+ * Every broker must derive the same image from the same records. Applying a record therefore never
+ * depends on this broker's own state or settings. See docs/design/metadata.md.
+ *
  * Thread: event loop. No function blocks.
  */
 #ifndef METADATA_IMAGE_H
@@ -100,7 +103,8 @@ bool node_accepts_replicas(const struct node_info *node);
 /** Returns true if a broker has the voter role, and is neither lost nor being removed. */
 bool node_may_vote(const struct node_info *node);
 
-/** A one-time key with which brokers may join. It is kept after its last use, for error messages.
+/**
+ * A one-time key with which brokers may join. It is kept after its last use, for error messages.
  */
 struct invitation {
     uint8_t key[CLUSTER_KEY_BYTES];
@@ -118,7 +122,10 @@ int32_t invitation_id(const struct invitation *invitation);
 /** These values are stored on disk. */
 enum revocation_cause { REVOKED_BY_REMOVAL = 1, REVOKED_BY_REPLACEMENT = 2, REVOKED_AS_LOST = 3 };
 
-/** The key of a former member. It grants nothing, and is kept only to tell its holder why. */
+/**
+ * The key of a former member. It grants nothing, and is kept only so that its holder can be
+ * notified of the cause.
+ */
 struct revocation {
     uint8_t key[CLUSTER_KEY_BYTES];
     int64_t raft_id;
@@ -229,7 +236,8 @@ int32_t image_truncation_epoch(
 /** Returns the default (static) of a setting of a topic, which may depend on its replicas. */
 const char *topic_default_value(const struct topic_image *topic, unsigned id);
 
-/** Returns settings_format() for a setting of a topic, with topic_default_value() as its default.
+/**
+ * Returns settings_format() for a setting of a topic, with topic_default_value() as its default.
  */
 const char *topic_format_setting(
     const struct topic_image *topic, unsigned id, char buffer[SETTING_FORMAT_BYTES]);

@@ -2,6 +2,9 @@
  * The stored form of the metadata image: one entry per topic, node, ACL and credential, one for
  * each group or broker with its own settings, two for the settings of all brokers, one for the
  * invitations, and two for the state of this broker.
+ *
+ * Stored entries are untrusted. The decoders check the ranges and invariants on which the state
+ * machine relies. See docs/design/metadata.md.
  */
 #include "base/buf.h"
 #include "base/bytes.h"
@@ -56,6 +59,7 @@ put_settings(struct buf *out, const struct settings *settings)
     for (unsigned i = 0; i < settings->table->count; i++)
         count += settings_is_set(settings, i);
     pack_i32(out, count);
+
     for (unsigned i = 0; i < settings->table->count; i++) {
         char name[SETTING_NAME_BYTES], buffer[SETTING_FORMAT_BYTES];
         if (!settings_is_set(settings, i))
@@ -97,6 +101,7 @@ emit(struct encoder *e, enum entry_kind kind, const void *suffix, size_t n)
     MUST(n < sizeof entry.key);
     if (n > 0)
         memcpy(entry.key + 1, suffix, n);
+
     if (e->rc == 0)
         e->rc = buf_failed(&e->value) ? err_no_memory() : e->each(e->context, &entry);
     e->value.length = 0;
@@ -109,7 +114,10 @@ finish(struct encoder *e)
     return e->rc;
 }
 
-/** The 0 distinguishes it from a reassignment. */
+/**
+ * Appends the comparison of partition `index`. It has a 0 where a reassignment has its
+ * original_count, which is how get_transitions() distinguishes the two.
+ */
 static void
 put_comparison(struct buf *out, int32_t index, const struct log_comparison *c)
 {
@@ -120,6 +128,7 @@ put_comparison(struct buf *out, int32_t index, const struct log_comparison *c)
     pack_u8(out, c->reported);
     if (!c->reported)
         return;
+
     pack_u8(out, c->waited);
     pack_i32(out, c->best.node);
     pack_log_summary(out, &c->best);
@@ -131,6 +140,7 @@ emit_topic(struct encoder *e, const struct topic_image *topic, const struct part
     struct buf *out = begin(e);
     pack_string(out, topic->name);
     pack_i32(out, topic->partition_count);
+
     for (const struct partition_info *p = all; p < all + topic->partition_count; p++) {
         pack_i32(out, p->leader);
         pack_i32(out, p->leader_epoch);
@@ -141,7 +151,10 @@ emit_topic(struct encoder *e, const struct topic_image *topic, const struct part
         pack_nodes(out, p->eligible, p->eligible_count);
         pack_nodes(out, p->adding, p->adding_count);
     }
+
     put_settings(out, &topic->settings);
+
+    /* Comparisons and reassignments follow, only for the partitions that have one in progress. */
     for (int32_t i = 0; i < topic->partition_count; i++) {
         if (all[i].comparison.recovering || all[i].comparison.reported)
             put_comparison(out, i, &all[i].comparison);
@@ -151,6 +164,7 @@ emit_topic(struct encoder *e, const struct topic_image *topic, const struct part
         pack_u8(out, (unsigned)all[i].original_count);
         pack_nodes(out, all[i].target.nodes, all[i].target.count);
     }
+
     emit(e, ENTRY_TOPIC, &topic->id, sizeof topic->id);
 }
 
@@ -184,6 +198,7 @@ emit_node_static(struct encoder *e, const struct named_settings *named)
     emit_layer(e, ENTRY_NODE_STATIC, named->name, &named->settings);
 }
 
+/** Emits the entry of a node. As in emit(), it is a deletion unless a value was begun. */
 static void
 emit_node_key(struct encoder *e, const struct node_info *node)
 {
@@ -203,6 +218,7 @@ emit_node(struct encoder *e, const struct node_info *node)
     pack_i32(out, node->boots);
     pack_addresses(out, &node->addresses);
     pack_node_tags(out, &node->addresses);
+
     unsigned state = (node->is_draining ? STATE_DRAINING : 0U) |
                      (node->is_removing ? STATE_REMOVING : 0U) | (node->is_lost ? STATE_LOST : 0U) |
                      (node->is_new ? STATE_NEW : 0U);
@@ -210,11 +226,13 @@ emit_node(struct encoder *e, const struct node_info *node)
         pack_u8(out, NODE_TAG_STATE);
         pack_u8(out, state);
     }
+
     if (node->fault_count > 0) {
         pack_u8(out, NODE_TAG_FAULT);
         pack_u8(out, node->fault);
         pack_u8(out, node->fault_count);
     }
+
     emit_node_key(e, node);
 }
 
@@ -224,20 +242,24 @@ put_departures(struct buf *out, const struct admission *admission)
 {
     if (admission->invitation_count == 0 && admission->revocation_count == 0)
         return;
+
     for (int32_t i = 0; i < admission->invitation_count; i++)
         pack_i64(out, admission->invitations[i].replaced_raft_id);
     pack_i32(out, admission->next_node_id);
+
     pack_i32(out, admission->revocation_count);
     for (int32_t i = 0; i < admission->revocation_count; i++) {
         buf_put(out, admission->revocations[i].key, CLUSTER_KEY_BYTES);
         pack_i64(out, admission->revocations[i].raft_id);
         pack_u8(out, admission->revocations[i].cause);
     }
+
     for (int32_t i = 0; i < admission->invitation_count; i++) {
         pack_u8(out, admission->invitations[i].is_revoked);
         pack_i32(out, admission->invitations[i].issuer_node);
         pack_string(out, admission->invitations[i].issuer);
     }
+
     if (admission->recovery_epoch > 0)
         pack_i32(out, admission->recovery_epoch);
 }
@@ -300,6 +322,7 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
     MUST(!delta->committed);
     struct encoder e = {.each = each, .context = context};
     buf_init(&e.value);
+
     /* A record with new settings for a topic changes the partitions of no other topic. */
     MUST(!delta->next || delta->change_count <= 1);
     for (size_t i = 0; i < delta->change_count; i++)
@@ -309,6 +332,7 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit_topic(&e, delta->next, delta->next->partitions);
     if (delta->type == METADATA_TOPIC_DELETE)
         emit(&e, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
+
     if (delta->changes_settings) {
         emit_settings(&e, &delta->settings);
         emit_layer(&e, ENTRY_SHARED_STATIC, "", &delta->shared_static);
@@ -317,18 +341,21 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit_node_static(&e, delta->node_static);
     if (delta->named)
         emit_named_settings(&e, delta->named);
+
     if (delta->removes_node)
         emit_node_key(&e, delta->node);
     else if (delta->node)
         emit_node(&e, delta->node);
     if (delta->admission)
         emit_admission(&e, delta->admission);
+
     if (delta->changes_rights)
         emit_rights_epoch(&e, delta->image->rights_epoch + 1);
     if (delta->acl)
         emit_acl(&e, delta->acl, delta->type == METADATA_ACL_ADD);
     if (delta->user)
         emit_user(&e, delta->user, delta->type == METADATA_USER_SET);
+
     emit_version(&e, delta->version);
     return finish(&e);
 }
@@ -338,9 +365,11 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
 {
     struct encoder e = {.each = each, .context = context};
     buf_init(&e.value);
+
     emit_version(&e, image->version);
     emit_admission(&e, &image->admission);
     emit_rights_epoch(&e, image->rights_epoch);
+
     emit_settings(&e, &image->cluster_settings);
     if (!settings_is_empty(&image->shared_static))
         emit_layer(&e, ENTRY_SHARED_STATIC, "", &image->shared_static);
@@ -350,6 +379,7 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
         emit_named_settings(&e, image->node_settings.items[i]);
     for (size_t i = 0; i < image->group_settings.count; i++)
         emit_named_settings(&e, image->group_settings.items[i]);
+
     for (size_t i = 0; i < image->node_count; i++)
         emit_node(&e, &image->nodes[i]);
     for (size_t i = 0; i < image->topic_count; i++)
@@ -358,6 +388,7 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
         emit_acl(&e, image->acls.items[i], true);
     for (size_t i = 0; i < image->users.count; i++)
         emit_user(&e, image->users.entries[i], true);
+
     return finish(&e);
 }
 
@@ -380,21 +411,26 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
     int32_t count = unpack_i32(in);
     if (count < 0 || count > (int32_t)settings->table->count)
         in->bad = true;
+
     for (int32_t i = 0; !in->bad && i < count; i++) {
         const char *name = unpack_string(in, arena);
         const char *value = unpack_string(in, arena);
         in->bad = in->bad || !name || !value;
         if (in->bad)
             break;
+
         bool is_implicit = name[0] == IMPLICIT_MARK[0];
         name += is_implicit;
-        /* An unknown setting may be a protection, for which this busd knows no safe value. */
+
+        /* Do not skip an unknown setting: it may protect records, and this busd knows no safe value
+         * for it. */
         int id = settings_find(settings->table, name);
         if (id < 0)
             return err_set(BUS_ERR_DATA_VERSION,
                 "this busd does not support the stored setting %.64s=%.64s; start the version that "
                 "wrote it",
                 name, value);
+
         if (settings_load(settings, (unsigned)id, value) < 0)
             return -BUS_ERR_NO_MEMORY;
         if (is_implicit)
@@ -412,11 +448,15 @@ load_named_settings(struct metadata_image *image, struct settings_map *map,
     if (n == 0 || n >= sizeof name || memchr(entry->key + 1, 0, n))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt key of a settings entry");
     memcpy(name, entry->key + 1, n);
+
     struct named_settings *named = settings_map_edit(map, name,
         map == &image->group_settings ? &setting_table_group : &setting_table_broker, NULL);
     int rc = named ? get_settings(in, &named->settings, arena) : err_no_memory();
     if (rc == 0)
         settings_map_put(map, &named);
+
+    /* image->settings borrows the values of this broker's entry, which may have just been
+     * replaced. */
     image_set_local_node(image, image->local_node);
     named_settings_free(&named);
     return rc;
@@ -432,7 +472,10 @@ are_replicas(const struct partition_info *p, const int32_t *nodes, int32_t count
     return found == count;
 }
 
-/** The nodes have been loaded, because their entries come before those of the topics. */
+/**
+ * Returns true if the lists of a partition are consistent, and name only known brokers. The brokers
+ * have been loaded, because their entries come before those of the topics.
+ */
 static bool
 is_valid_partition(const struct metadata_image *image, const struct partition_info *p)
 {
@@ -440,6 +483,7 @@ is_valid_partition(const struct metadata_image *image, const struct partition_in
         if (!image_find_node(image, p->replicas[i]) ||
             nodes_contain(p->replicas, i, p->replicas[i]))
             return false;
+
     return p->leader_epoch >= 0 && p->isr_count >= 1 && p->adding_count < p->replica_count &&
            (p->leader == -1 || nodes_contain(p->isr, p->isr_count, p->leader)) &&
            are_replicas(p, p->isr, p->isr_count) &&
@@ -458,6 +502,8 @@ get_partition(const struct metadata_image *image, struct unpack *in, struct part
     p->isr_count = unpack_nodes(in, p->isr);
     p->eligible_count = unpack_nodes(in, p->eligible);
     p->adding_count = unpack_nodes(in, p->adding);
+
+    /* The leader epoch must leave room for the reboots that image_leader_epoch() adds. */
     if (!is_valid_partition(image, p) || p->leader_epoch > INT32_MAX - CLUSTER_BOOTS_MAX ||
         p->truncation_epoch < 0 || p->truncation_epoch > p->leader_epoch + 1)
         in->bad = true;
@@ -476,6 +522,9 @@ get_comparison(struct unpack *in, struct partition_info *p)
         c->best = unpack_log_summary(in, node);
         in->bad |= !(c->reported & set_of(p, &node, 1));
     }
+
+    /* An empty comparison is never stored. Only candidates can be recovering, only recovering ones
+     * incomplete, and no bit may lie beyond the replicas. */
     in->bad |= !(c->recovering | c->reported) || (c->recovering & ~candidates_of(p)) ||
                (c->incomplete & ~c->recovering) || (c->reported | c->waited) >> p->replica_count;
 }
@@ -498,11 +547,15 @@ get_transitions(struct unpack *in, struct topic_image *topic)
     for (int64_t last = -1; !in->bad && in->at < in->end;) {
         int32_t index = unpack_i32(in);
         int32_t original_count = (int32_t)unpack_u8(in);
+
+        /* Items are sorted by partition, with a comparison before a reassignment. Requiring that
+         * order also rejects duplicates and negative indexes. */
         int64_t order = 2 * (int64_t)index + (original_count > 0);
         in->bad = in->bad || order <= last || index >= topic->partition_count;
         if (in->bad)
             return;
         last = order;
+
         if (original_count > 0)
             get_reassignment(in, &topic->partitions[index], original_count);
         else
@@ -518,16 +571,19 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     if (entry->key_bytes != 1 + sizeof id)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of a topic entry has the wrong length");
     memcpy(&id, entry->key + 1, sizeof id);
+
     const char *name = unpack_string(in, arena);
     int32_t count = unpack_i32(in);
     if (in->bad || topic_check_name(name) < 0 || topic_check_partition_count(count) < 0 ||
         image_find_topic(image, name) || image_find_topic_by_id(image, &id))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt topic entry");
+
     struct topic_image *topic = topic_image_new(image, name, count);
     if (!topic || image_reserve_topic(image) < 0) {
         topic_image_free(&topic);
         return err_no_memory();
     }
+
     topic->id = id;
     for (int32_t i = 0; i < count; i++)
         get_partition(image, in, &topic->partitions[i]);
@@ -537,6 +593,7 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for topic \"%s\"", name);
     if (rc == 0)
         rc = offsets_topic_fix_settings(topic);
+
     if (rc < 0)
         topic_image_free(&topic);
     else
@@ -556,27 +613,32 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     node.boots = unpack_i32(in);
     unpack_addresses(in, &node.addresses, arena);
     unpack_node_tags(in, &node.addresses);
+
     unsigned state = unpack_tag(in, NODE_TAG_STATE) ? unpack_u8(in) : 0;
     node.is_draining = state & STATE_DRAINING;
     node.is_removing = state & STATE_REMOVING;
     node.is_lost = state & STATE_LOST;
     node.is_new = state & STATE_NEW;
     in->bad = in->bad || state > STATES_ALL;
+
     if (unpack_tag(in, NODE_TAG_FAULT)) {
         unsigned fault = unpack_u8(in);
         node.fault = (enum broker_fault)fault;
         node.fault_count = (uint8_t)unpack_u8(in);
         in->bad = in->bad || !fault_is_valid(fault) || node.fault_count == 0;
     }
+
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
     if (in->bad || node.id < 0 || node.id > CLUSTER_NODE_ID_MAX || node.raft_id < 1 ||
         node.raft_id > INT32_MAX || node.boots < 0 || node.boots > CLUSTER_BOOTS_MAX ||
         image->node_count >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node entry");
+
     int rc = image_reserve_node(image);
     if (rc < 0)
         return rc;
     image_set_node(image, &node);
+
     if (image->admission.last_raft_id < node.raft_id) /* a single broker has no admission entry */
         image->admission.last_raft_id = node.raft_id;
     return 0;
@@ -588,6 +650,7 @@ get_departures(struct unpack *in, struct admission *admission)
     for (int32_t i = 0; i < admission->invitation_count; i++)
         admission->invitations[i].replaced_raft_id = unpack_i64(in);
     admission->next_node_id = unpack_i32(in);
+
     admission->revocation_count = unpack_i32(in);
     if (admission->revocation_count < 0 || admission->revocation_count > CLUSTER_REVOCATIONS_MAX)
         in->bad = true;
@@ -621,18 +684,22 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
     if (admission.last_raft_id < 0 || admission.last_raft_id > INT32_MAX ||
         admission.invitation_count < 0 || admission.invitation_count > CLUSTER_INVITATIONS_MAX)
         in->bad = true;
+
     for (int32_t i = 0; !in->bad && i < admission.invitation_count; i++) {
         unpack_copy(in, admission.invitations[i].key, CLUSTER_KEY_BYTES);
         admission.invitations[i].uses_left = unpack_i32(in);
         admission.invitations[i].expires_ms = unpack_i64(in);
         in->bad = in->bad || admission.invitations[i].uses_left < 0;
     }
+
+    /* The remaining parts are optional; see put_departures(). */
     if (!in->bad && in->at != in->end)
         get_departures(in, &admission);
     for (int32_t i = 0; !in->bad && i < admission.invitation_count && in->at != in->end; i++)
         get_issuer(in, &admission.invitations[i], arena);
     if (!in->bad && in->at != in->end)
         admission.recovery_epoch = unpack_i32(in);
+
     if (in->bad || admission.recovery_epoch < 0 || admission.recovery_epoch > INT32_MAX / 2)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the invitations");
     image_set_admission(image, &admission);
@@ -648,6 +715,7 @@ load_boot(struct metadata_image *image, struct unpack *in)
     int32_t boots = unpack_i32(in);
     if (in->bad || boots < 0 || boots > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node boot entry");
+
     image->local_boot = boot;
     image->local_boots = boots;
     return 0;
@@ -685,6 +753,7 @@ load_acl(struct metadata_image *image, const struct image_entry *entry, struct u
     unpack_acl(in, &binding, arena);
     if (in->bad || entry->key_bytes != 1 + sizeof id || acl_set_find(&image->acls, &binding))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt ACL entry");
+
     memcpy(&id, entry->key + 1, sizeof id);
     struct acl *acl = acl_set_reserve(&image->acls) == 0 ? acl_new(&id, &binding) : NULL;
     if (!acl)
@@ -702,11 +771,14 @@ load_user(struct metadata_image *image, const struct image_entry *entry, struct 
     if (in->bad || entry->key_bytes < 3 || entry->key[1] != credential.mechanism ||
         memchr(entry->key + 2, 0, entry->key_bytes - 2))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt user entry");
+
     memcpy(name, entry->key + 2, entry->key_bytes - 2);
     struct user_credential *user =
         user_set_reserve(&image->users) == 0 ? user_credential_new(name, &credential) : NULL;
     if (!user)
         return err_no_memory();
+
+    /* user_set_put() returns the credential that it has replaced, if any. */
     user = user_set_put(&image->users, user);
     user_credential_free(&user);
     return 0;
@@ -759,10 +831,12 @@ image_load_entry(struct metadata_image *image, const struct image_entry *entry)
         return err_set(BUS_ERR_DATA_VERSION,
             "metadata of format version %u was written by %s busd; start that version",
             entry->value[0], entry->value[0] > PACK_FORMAT_VERSION ? "a newer" : "an older");
+
     struct arena arena;
     arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
     int rc = load_entry(image, entry, &in, &arena);
     arena_fini(&arena);
+
     if (rc == 0 && (in.bad || in.at != in.end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata entry");
     return rc;

@@ -17,6 +17,9 @@ enum {
     REPLICATED_MIN_ISR = 2, /* allowed with any factor, since that grows with the cluster */
 };
 
+/**
+ * Returns true if __consumer_offsets, with `factor` replicas, may have this value of setting `id`.
+ */
 static bool
 is_allowed(const struct settings *settings, unsigned id, int32_t factor)
 {
@@ -57,19 +60,25 @@ offsets_topic_fix_settings(struct topic_image *topic)
     struct settings *settings = &topic->settings;
     if (strcmp(topic->name, OFFSETS_TOPIC) != 0)
         return 0;
+
     for (unsigned id = 0; id < settings->table->count; id++)
         if (settings_is_set(settings, id) && !is_allowed(settings, id, factor_of(topic)))
             settings_unset(settings, id);
+
     int rc = settings_set(settings, TOPIC_CLEANUP_POLICY, "compact");
     return rc < 0 ? rc : settings_set(settings, TOPIC_STORAGE_TYPE, "disk");
 }
 
+/**
+ * Tries a change on a scratch layer, and checks the result. `topic` is NULL before its creation.
+ */
 static int
 check_change(const struct topic_image *topic, const struct setting_change *change)
 {
     int id = settings_find(&setting_table_topic, change->name);
     if (id < 0 || change->op == SETTING_OP_DELETE)
         return id < 0 ? id : 0;
+
     struct settings changed;
     settings_init(
         &changed, &setting_table_topic, SETTING_FROM_TOPIC, topic ? &topic->settings : NULL);
@@ -91,6 +100,7 @@ offsets_topic_check_record(const struct metadata_image *image, const struct meta
         record->type == METADATA_TOPIC_CREATE && strcmp(record->name, OFFSETS_TOPIC) == 0;
     bool alters =
         record->type == METADATA_TOPIC_ALTER && topic && uuid_equal(&record->id, &topic->id);
+
     int rc = 0;
     for (size_t i = 0; (creates || alters) && rc == 0 && i < record->setting_count; i++)
         rc = check_change(topic, &record->settings[i]);

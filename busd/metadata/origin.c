@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds the origins of a topic from its name and its settings.
+ * Also plans the changes that keep a topic closed when one of its origins is deleted.
+ * See docs/design/security.md.
  */
 #include "metadata/origin.h"
 
@@ -56,6 +58,7 @@ is_reply_suffix(const char *rest)
     return strncmp(rest, replies_suffix, n) == 0 && (rest[n] == '\0' || rest[n] == '.');
 }
 
+/** Returns the topic's own value of a setting, or "" if it has none or `topic` is NULL. */
 static const char *
 own_text(const struct topic_image *topic, enum topic_setting id)
 {
@@ -63,12 +66,16 @@ own_text(const struct topic_image *topic, enum topic_setting id)
                                                           : "";
 }
 
-/** Returns false if no topic can have a name of this length. */
+/**
+ * Fills in `origin` for the first `length` bytes of `name`. Returns false if no topic can have a
+ * name of this length.
+ */
 static bool
 resolve(const struct origin_iter *iter, const char *name, size_t length, struct origin *origin)
 {
     if (length == 0 || length >= sizeof origin->name)
         return false;
+
     memcpy(origin->name, name, length);
     origin->name[length] = '\0';
     origin->topic = image_find_topic(iter->image, origin->name);
@@ -89,7 +96,10 @@ has_acls(const struct metadata_image *image, const char *name)
     return acl_covers(&image->acls, ACL_TOPIC, name);
 }
 
-/** Finds the service with the longest name. It is itself a reply topic of any other candidate. */
+/**
+ * Finds the service whose replies the topic has. A name such as a.replies.b.replies has several
+ * candidates. The longest suffices, because it is itself a reply topic of the others.
+ */
 static bool
 find_service(struct origin_iter *iter, struct origin *origin)
 {
@@ -98,16 +108,21 @@ find_service(struct origin_iter *iter, struct origin *origin)
         size_t length = (size_t)(at - iter->name);
         if (!is_reply_suffix(at) || !resolve(iter, iter->name, length, &candidate))
             continue;
-        /* A deleted reply topic can record nothing, but may still be a source of dead letters. */
+
+        /* A deleted reply topic may still be a source of dead letters, but has no settings that
+         * could record its service. Assume the first candidate that has ACLs. */
         bool is_assumed =
             !iter->topic && iter->service_length == 0 && has_acls(iter->image, candidate.name);
         if (is_assumed || resolve_prefix(iter, length, &candidate))
             iter->service_length = length;
     }
+
     return resolve(iter, iter->name, iter->service_length, origin);
 }
 
-/** Returns true if an item of access.sources only records the service, and stands for no letters.
+/**
+ * Returns true if an item of access.sources only records the topic's service, and is no source of
+ * dead letters.
  */
 static bool
 is_service_item(const struct origin_iter *iter, const char *item, size_t length)
@@ -122,6 +137,9 @@ find_parent(const struct origin_iter *iter, struct origin *origin)
     const char *parent = own_text(iter->topic, TOPIC_ACCESS_PARENT);
     if (*parent)
         return resolve(iter, parent, strlen(parent), origin);
+
+    /* An existing T.dead may be an ordinary topic. Its name implies the parent T only if it accepts
+     * dead letters. */
     return resolve_prefix(iter, origin_queue_length(iter->name), origin) &&
            (!iter->topic || settings_bool(&iter->topic->settings, TOPIC_DEAD_LETTER_ENABLE));
 }
@@ -135,11 +153,13 @@ origins_of(const struct metadata_image *image, const struct topic_image *topic)
 bool
 origin_next(struct origin_iter *iter, struct origin *origin)
 {
+    /* A topic has at most one parent and one service, and then any number of sources. */
     while ((origin->kind = iter->next_kind) != ORIGIN_SOURCE) {
         iter->next_kind++;
         if (origin->kind == ORIGIN_PARENT ? find_parent(iter, origin) : find_service(iter, origin))
             return true;
     }
+
     const char *sources = own_text(iter->topic, TOPIC_ACCESS_SOURCES);
     while (sources[iter->sources_at]) {
         const char *name = sources + iter->sources_at;
@@ -198,18 +218,29 @@ static const char *
 list_after_deletion(
     const struct topic_image *topic, enum topic_setting id, const struct origin *origin)
 {
+    /* The clients that write a service's requests read its replies, and the reverse. */
     const struct settings *from = &origin->topic->settings;
     enum topic_setting from_id = id;
     if (origin->kind == ORIGIN_SERVICE && id != TOPIC_ACCESS_DIRECT)
         from_id = id == TOPIC_ACCESS_READ ? TOPIC_ACCESS_WRITE : TOPIC_ACCESS_READ;
+
+    /* Nothing needs copying if the topic's own list is at least as strict, or if the origin has no
+     * list of its own that restricts anything. */
     const char *list = settings_text(from, from_id), *own = settings_text(&topic->settings, id);
     bool is_as_closed = strcmp(own, list) == 0 || strcmp(own, "self") == 0 || !*own;
     if (is_as_closed || !settings_is_set(from, from_id) || settings_list_has(from, from_id, "*"))
         return NULL;
-    /* No list expresses the intersection of two that may have groups. */
+
+    /* A client had to be on both lists. If the topic's admits all, the origin's replaces it.
+     * Otherwise only busd's own user remains, because no list expresses the intersection of two
+     * that may name groups. */
     return settings_list_has(&topic->settings, id, "*") ? list : "self";
 }
 
+/**
+ * Finds an access list of `topic` that must change before `origin` is deleted. Returns false if
+ * there is none.
+ */
 static bool
 plan_change(
     const struct topic_image *topic, const struct origin *origin, struct setting_change *change)
@@ -223,6 +254,7 @@ plan_change(
     return false;
 }
 
+/** Returns true if the topic's access.sources has room for `name`. */
 static bool
 can_record(const struct topic_image *topic, const char *name)
 {
@@ -254,8 +286,11 @@ plan_source(const struct topic_image *topic, const char *name, struct origin_cha
     const struct setting_def *defs = setting_table_topic.defs;
     if (origin_is_recorded(topic, name))
         return false;
+
+    /* Without room to record the origin, its restrictions would end. Close the topic instead. */
     if (!can_record(topic, name))
         return plan_closing(topic, &change->setting);
+
     snprintf(change->source, sizeof change->source, "%.*s", (int)sizeof change->source - 1, name);
     change->setting =
         (struct setting_change){defs[TOPIC_ACCESS_SOURCES].name, change->source, SETTING_OP_APPEND};
@@ -273,6 +308,7 @@ plan_sources(const struct metadata_image *image, const struct topic_image *topic
         if (origin.kind != ORIGIN_SERVICE && has_rights && plan_source(topic, origin.name, change))
             return true;
     }
+
     return has_acls(image, deleted->name) && plan_source(topic, deleted->name, change);
 }
 
@@ -284,6 +320,7 @@ origin_plan_deletion(const struct metadata_image *image, const struct topic_imag
         const struct topic_image *topic = image_topic_at(image, i);
         if (!may_depend_on(topic, origin->name) || origins_are_unknown(topic))
             continue;
+
         struct origin_iter iter = origins_of(image, topic);
         for (struct origin each; origin_next(&iter, &each);)
             if (each.topic == origin && (plan_change(topic, &each, &change->setting) ||

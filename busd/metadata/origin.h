@@ -72,7 +72,8 @@ bool origin_is_recorded(const struct topic_image *topic, const char *source);
 /** Returns true if `topic` is named like a reply topic or the dead-letter topic of `name`. */
 bool origin_is_implied(const struct topic_image *topic, const char *name);
 
-/** Returns true if a topic has the origin `name`, or will when that is created. Scans all topics.
+/**
+ * Returns true if a topic has the origin `name`, or will once `name` is created. Scans all topics.
  */
 bool origin_has_dependents(const struct metadata_image *image, const char *name);
 

@@ -88,12 +88,14 @@ unpack_string(struct unpack *in, struct arena *arena)
     const uint8_t *length = unpack_bytes(in, 2);
     if (!length || bytes_get_u16(length) == NULL_STRING)
         return NULL;
+
     size_t n = bytes_get_u16(length);
     const uint8_t *bytes = unpack_bytes(in, n);
     if (!bytes || memchr(bytes, 0, n)) {
         in->bad = true;
         return NULL;
     }
+
     char *text = arena_string(arena, bytes, n);
     in->bad = !text;
     return text;
@@ -124,6 +126,7 @@ unpack_nodes(struct unpack *in, int32_t *nodes)
         in->bad = true;
         return 0;
     }
+
     for (int32_t i = 0; i < count; i++)
         nodes[i] = unpack_i32(in);
     return count;
@@ -146,12 +149,14 @@ unpack_addresses(struct unpack *in, struct node_addresses *addresses, struct are
     const char *host = unpack_string(in, arena);
     addresses->port = unpack_i32(in);
     const char *listeners = unpack_string(in, arena);
+
     if (!host || strlen(host) >= sizeof addresses->host || !listeners ||
         strlen(listeners) >= sizeof addresses->listeners || addresses->port < 0 ||
         addresses->port > UINT16_MAX) {
         in->bad = true;
         return;
     }
+
     memcpy(addresses->host, host, strlen(host));
     memcpy(addresses->listeners, listeners, strlen(listeners));
 }
@@ -186,6 +191,7 @@ unpack_node_tags(struct unpack *in, struct node_addresses *addresses)
         if (addresses->omitted_roles == 0 || addresses->omitted_roles > NODE_ROLES_ALL)
             in->bad = true;
     }
+
     if (unpack_tag(in, NODE_TAG_RACK)) {
         size_t n = unpack_u8(in);
         in->bad = in->bad || n == 0 || n > CLUSTER_RACK_BYTES_MAX;

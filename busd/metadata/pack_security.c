@@ -62,6 +62,7 @@ unpack_credential(struct unpack *in, struct scram_credential *credential)
         in->bad = true;
         return;
     }
+
     size_t n = crypto_bytes(scram_hash(credential->mechanism));
     unpack_copy(in, credential->salt, credential->salt_bytes);
     unpack_copy(in, credential->stored_key, n);

@@ -42,13 +42,16 @@ pending_deletion_decode(
     struct unpack in = {.at = bytes, .end = bytes + n};
     struct arena arena;
     *deletion = (struct pending_deletion){.id = *id};
+
     if (unpack_u8(&in) > PACK_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "a pending deletion was written by a newer busd; start that version");
+
     arena_init(&arena, DELETION_ARENA_BYTES_MAX);
     const char *topic = unpack_string(&in, &arena);
     deletion->partition_count = unpack_i32(&in);
     deletion->memory = unpack_u8(&in) != 0;
+
     bool bad = in.bad || in.at != in.end || topic_check_name(topic) < 0 ||
                topic_check_partition_count(deletion->partition_count) < 0;
     if (!bad)

@@ -66,6 +66,10 @@ is_better(const struct placement *s, const struct partition_info *p, size_t a, s
         return nodes[b].is_fenced;
     if (!nodes_share_rack(&nodes[a], &nodes[b]) && count_in_rack(s, p, a) != count_in_rack(s, p, b))
         return count_in_rack(s, p, a) < count_in_rack(s, p, b);
+
+    /* Compare the load within the topic first, then in the cluster. The first replica is the
+     * preferred leader, so leaderships count for it. The second takes over if the first fails, so a
+     * tie goes to the broker that inherits the fewest partitions from that leader. */
     const int32_t *criteria[3] = {s->topic.replicas, s->cluster.replicas, s->cluster.leaders};
     if (p->replica_count == 0) {
         criteria[0] = s->topic.leaders;
@@ -74,6 +78,7 @@ is_better(const struct placement *s, const struct partition_info *p, size_t a, s
     } else if (p->replica_count == 1) {
         criteria[2] = s->cluster.successors[index_of(s->image, p->replicas[0])];
     }
+
     for (size_t i = 0; i < 3; i++)
         if (criteria[i][a] != criteria[i][b])
             return criteria[i][a] < criteria[i][b];
@@ -90,6 +95,7 @@ add_replica(struct placement *s, struct partition_info *p)
             !nodes_contain(p->replicas, p->replica_count, image->nodes[i].id) &&
             (best == image->node_count || is_better(s, p, i, best)))
             best = i;
+
     MUST(best < image->node_count && p->replica_count < CLUSTER_REPLICAS_MAX);
     p->replicas[p->replica_count++] = image->nodes[best].id;
     count_replicas(image, &s->topic, p, p->replica_count - 1);
@@ -105,11 +111,13 @@ placement_spread(const struct metadata_image *image, struct partition_info *part
     if (!s)
         return err_no_memory();
     s->image = image;
+
     for (size_t t = 0; t < image->topic_count; t++)
         for (int32_t i = 0; i < image->by_name[t]->partition_count; i++)
             count_replicas(image, &s->cluster, &image->by_name[t]->partitions[i], 0);
     for (int32_t i = 0; i < count; i++)
         count_replicas(image, &s->topic, &partitions[i], 0);
+
     /* All leaders come first, so that the followers can even out the load that they leave. */
     for (int32_t i = first; i < count; i++)
         if (partitions[i].replica_count == 0)
@@ -117,6 +125,7 @@ placement_spread(const struct metadata_image *image, struct partition_info *part
     for (int32_t i = first; i < count; i++)
         while (partitions[i].replica_count < factor)
             add_replica(s, &partitions[i]);
+
     free(s);
     return 0;
 }

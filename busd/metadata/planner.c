@@ -5,6 +5,8 @@
  * Leveling is a flow problem. It repeatedly finds a shortest path of steps from a broker with much
  * to one with at least two less, where each step passes one replica or leadership on. Steps that
  * copy no data are tried first.
+ *
+ * See "moving replicas" in docs/design/replication.md.
  */
 #include "metadata/planner.h"
 
@@ -138,6 +140,9 @@ choose_broker(const struct planner *s, const struct slot *slot, uint64_t candida
     for (int b = 0; b < s->broker_count; b++) {
         if (!is_in(candidates, b) || position_of(slot, b) >= 0 || !has_room(slot, from, b))
             continue;
+
+        /* Prefer an unfenced broker, then a rack with few of the partition's replicas, then a
+         * broker that has the data already, then one with few replicas. */
         int32_t cost[] = {!is_in(s->available, b), count_in_rack(s, slot, b, from),
             !is_in(slot->stored, b), s->replicas[b]};
         if (best < 0 || is_less(cost, best_cost, 4)) {
@@ -158,6 +163,8 @@ drop_replica(const struct planner *s, struct slot *slot)
     int32_t worst_cost[5];
     for (int i = 0; i < replicas->count; i++) {
         int b = replicas->nodes[i];
+        /* Drop first a replica whose broker is draining or accepts none, then one that is out of
+         * sync, then one in a crowded rack, then a follower, then the one on the fullest broker. */
         int32_t cost[] = {s->image->nodes[b].is_draining + !is_in(s->accepting, b),
             !nodes_contain(p->isr, p->isr_count, s->image->nodes[b].id),
             count_in_rack(s, slot, b, b), i > 0, s->replicas[b]};
@@ -166,11 +173,13 @@ drop_replica(const struct planner *s, struct slot *slot)
             memcpy(worst_cost, cost, sizeof cost);
         }
     }
+
     replicas->count--;
     memmove(&replicas->nodes[worst], &replicas->nodes[worst + 1],
         (size_t)(replicas->count - worst) * sizeof replicas->nodes[0]);
 }
 
+/** Returns the number of replicas that the plan gives a partition. */
 static int32_t
 wanted_factor(const struct planner *s, const struct slot *slot)
 {
@@ -178,6 +187,7 @@ wanted_factor(const struct planner *s, const struct slot *slot)
     int32_t internal = min_i32(INTERNAL_FACTOR, __builtin_popcountll(s->available));
     if (!s->goal->topic && factor < internal && topic_name_is_internal(slot->topic->name))
         factor = internal;
+
     /* Only a drain, which the operator has confirmed, may lower the factor for lack of brokers. */
     uint64_t holders = s->accepting;
     for (int i = 0; i < slot->replicas.count; i++)
@@ -186,28 +196,39 @@ wanted_factor(const struct planner *s, const struct slot *slot)
     return min_i32(factor, __builtin_popcountll(holders));
 }
 
+/** The first stage: gives a partition the right number of replicas, on brokers that accept them. */
 static void
 repair_slot(struct planner *s, struct slot *slot)
 {
     struct replica_assignment *replicas = &slot->replicas, before = *replicas;
     int32_t factor = wanted_factor(s, slot);
+
+    /* The slot is left out of the loads while it changes. */
     count_slot(s, slot, -1);
     while (replicas->count > factor)
         drop_replica(s, slot);
+
+    /* A replica must leave a broker that accepts none, even for a fenced one. Any other replica
+     * moves only in order to reach a less crowded rack. */
     for (int i = replicas->count; i-- > 0;) {
         int from = replicas->nodes[i];
         bool must_move = !is_in(s->accepting, from);
         if (!must_move && !(slot->is_movable && is_in(s->available, from)))
             continue;
+
         int to = choose_broker(s, slot, must_move ? s->usable : s->available, from);
         if (to >= 0 &&
             (must_move || count_in_rack(s, slot, to, from) < count_in_rack(s, slot, from, from)))
             replicas->nodes[i] = to;
     }
+
     for (int to; replicas->count < factor && (to = choose_broker(s, slot, s->usable, -1)) >= 0;)
         replicas->nodes[replicas->count++] = to;
     count_slot(s, slot, +1);
-    /* A partition that is reduced to one replica stays with its leader, like one created so. */
+
+    /* A partition that changes anyway may also be used for leveling. The exception is one that is
+     * reduced to its leader: like one that was created unreplicated, it stays with the programs of
+     * that host. */
     bool stays = replicas->count == 1 && replicas->nodes[0] == before.nodes[0];
     slot->is_movable = slot->is_movable || (!stays && !assignments_equal(replicas, &before));
     slot->keeps_leader = !s->goal->balances && replicas->count > before.count;
@@ -215,6 +236,7 @@ repair_slot(struct planner *s, struct slot *slot)
 
 /* ---- leveling -------------------------------------------------------------------------------- */
 
+/** Returns true if a replica can move from `from` to `to` without a worse spread over the racks. */
 static bool
 may_move(const struct planner *s, const struct slot *slot, int from, int to)
 {
@@ -232,6 +254,7 @@ is_free(const struct planner *s, const struct slot *slot, int from, int to)
            nodes_contain(p->isr, p->isr_count, s->image->nodes[to].id);
 }
 
+/** Returns true if `from` can pass load to `to` by a step of this kind in this partition. */
 static bool
 allows(const struct planner *s, const struct slot *slot, enum step step, int from, int to)
 {
@@ -241,6 +264,8 @@ allows(const struct planner *s, const struct slot *slot, enum step step, int fro
     case STEP_FREE:
         return may_move(s, slot, from, to) && is_free(s, slot, from, to);
     case STEP_UNREPLICATED:
+        /* The leadership of an unreplicated partition moves only with its data. Move one if the
+         * broker's other unreplicated partitions already make up its share of all leaderships. */
         return slot->replicas.count == 1 && may_move(s, slot, from, to) &&
                (size_t)(s->unreplicated[from] - 1) * (size_t)__builtin_popcountll(s->available) >=
                    s->slot_count;
@@ -265,11 +290,15 @@ find_return(struct planner *s, int from, int to)
     return NULL;
 }
 
+/** Returns the next partition that allows the step, or NULL. */
 static struct slot *
 find_step(struct planner *s, enum step step, int from, int to)
 {
+    /* An exchange must not undo the leveling of the replicas. Unless `from` has more of them than
+     * `to`, it must get a follower in return. */
     if (step == STEP_EXCHANGE && s->replicas[from] <= s->replicas[to] && !find_return(s, from, to))
         return NULL;
+
     for (uint32_t *at = &s->cursors[from][to]; *at < s->slot_count; ++*at)
         if (allows(s, &s->slots[*at], step, from, to))
             return &s->slots[*at];
@@ -294,6 +323,7 @@ take_step(struct planner *s, enum step step, int from, int to)
     struct slot *slot = find_step(s, step, from, to);
     if (!slot)
         return false;
+
     if (step == STEP_EXCHANGE && s->replicas[from] <= s->replicas[to])
         substitute(s, find_return(s, from, to), to, from);
     substitute(s, slot, from, to);
@@ -306,6 +336,8 @@ relieve(struct planner *s, enum step step, const int32_t *load, int source, int3
 {
     int queue[CLUSTER_NODES_MAX] = {source}, previous[CLUSTER_NODES_MAX], count = 1, best = source;
     uint64_t unvisited = s->available & ~(UINT64_C(1) << source);
+
+    /* Search breadth first, and stop at a broker with the lowest load, since none can be better. */
     for (int at = 0; at < count && load[best] > lowest; at++) {
         for (int to = 0; to < s->broker_count && load[best] > lowest; to++) {
             if (!is_in(unvisited, to) || !find_step(s, step, queue[at], to))
@@ -317,15 +349,22 @@ relieve(struct planner *s, enum step step, const int32_t *load, int source, int3
                 best = to;
         }
     }
+
+    /* With a difference of one, the two brokers would only swap their loads. */
     if (load[best] + 2 > load[source])
         return false;
+
+    /* Each broker within the path gains one unit and loses one, so only the two ends change. */
     for (int to = best; to != source; to = previous[to])
         if (!take_step(s, step, previous[to], to))
             return false; /* an earlier step of the path has changed the slot */
     return true;
 }
 
-/** Relieves the most loaded broker for as long as there is a way. Returns true if there was. */
+/**
+ * Runs one round: relieves the most loaded broker for as long as possible. Returns true if any load
+ * has moved.
+ */
 static bool
 level(struct planner *s, enum step step)
 {
@@ -333,6 +372,7 @@ level(struct planner *s, enum step step)
     bool has_changed = false;
     memset(s->cursors, 0, sizeof s->cursors);
     memset(s->return_cursors, 0, sizeof s->return_cursors);
+
     for (uint64_t sources = s->available; sources != 0;) {
         int source = -1;
         int32_t lowest = INT32_MAX;
@@ -342,6 +382,7 @@ level(struct planner *s, enum step step)
             if (is_in(s->available, b))
                 lowest = min_i32(lowest, load[b]);
         }
+
         if (load[source] < lowest + 2)
             break;
         if (relieve(s, step, load, source, lowest))
@@ -349,9 +390,11 @@ level(struct planner *s, enum step step)
         else
             sources &= ~(UINT64_C(1) << source);
     }
+
     return has_changed;
 }
 
+/** Repeats level(), because a step can enable another in a slot that the cursors have passed. */
 static void
 level_fully(struct planner *s, enum step step)
 {
@@ -359,6 +402,10 @@ level_fully(struct planner *s, enum step step)
         continue;
 }
 
+/**
+ * Levels the replicas, and then the leaders. Steps that copy more data are taken only for a goal
+ * that balances.
+ */
 static void
 level_all(struct planner *s)
 {
@@ -367,6 +414,7 @@ level_all(struct planner *s)
         level_fully(s, STEP_UNREPLICATED);
         level_fully(s, STEP_REPLICA);
     }
+
     level_fully(s, STEP_LEADER);
     for (int round = 0; s->goal->balances && round < ROUNDS_MAX && level(s, STEP_EXCHANGE); round++)
         level_fully(s, STEP_LEADER);
@@ -386,6 +434,8 @@ static int
 compare_interleaved(const void *left, const void *right)
 {
     const struct slot *a = left, *b = right;
+    /* Compare (index + 1/2) / partition_count, the relative position in the topic, without
+     * dividing. */
     int32_t x = (2 * a->index + 1) * b->topic->partition_count;
     int32_t y = (2 * b->index + 1) * a->topic->partition_count;
     return x != y ? (x < y ? -1 : 1) : compare_by_name(left, right);
@@ -414,6 +464,7 @@ load_slots(struct planner *s, const struct topic_image *topic)
         *slot = (struct slot){.topic = topic, .index = i, .replicas = reassignment_result(p)};
         slot->is_movable = s->goal->balances && p->leader >= 0 &&
                            (slot->replicas.count > 1 || s->goal->moves_unreplicated);
+
         for (int j = 0; j < slot->replicas.count; j++)
             slot->replicas.nodes[j] = broker_of(s, slot->replicas.nodes[j]);
         for (int j = 0; j < p->replica_count; j++)
@@ -422,6 +473,7 @@ load_slots(struct planner *s, const struct topic_image *topic)
     }
 }
 
+/** Adds a move to the plan for each partition whose replicas have changed. */
 static void
 list_moves(struct planner *s, struct plan *plan)
 {
@@ -445,10 +497,12 @@ make_plan(struct planner *s, struct plan *plan)
     for (size_t t = 0; t < s->image->topic_count; t++)
         load_slots(s, s->image->by_name[t]);
     qsort(s->slots, s->slot_count, sizeof *s->slots, compare_interleaved);
+
     for (size_t i = 0; i < s->slot_count; i++)
         if (!s->goal->topic || s->goal->topic == s->slots[i].topic)
             repair_slot(s, &s->slots[i]);
     level_all(s);
+
     list_moves(s, plan);
 }
 
@@ -460,6 +514,7 @@ planner_run(const struct metadata_image *image, const struct plan_goal *goal, st
     int rc = goal->topic ? image_check_factor(image, goal->factor) : 0;
     if (rc < 0 || image->partition_total == 0 || image_replica_node_count(image) == 0)
         return rc;
+
     struct planner *s = calloc(1, sizeof *s);
     struct slot *slots = calloc((size_t)image->partition_total, sizeof *slots);
     plan->moves = calloc((size_t)image->partition_total, sizeof *plan->moves);
@@ -472,6 +527,7 @@ planner_run(const struct metadata_image *image, const struct plan_goal *goal, st
         plan_fini(plan);
         rc = err_no_memory();
     }
+
     free(slots);
     free(s);
     return rc;
@@ -494,6 +550,7 @@ needs_repair(const struct metadata_image *image)
     int32_t available = 0;
     for (size_t i = 0; i < image->node_count; i++)
         available += node_accepts_replicas(&image->nodes[i]) && !image->nodes[i].is_fenced;
+
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image->by_name[t];
         int32_t least =
@@ -535,6 +592,7 @@ plan_record(const struct plan *plan, size_t first, struct metadata_record *recor
     size_t end = first;
     while (end < plan->count && uuid_equal(&plan->moves[end].topic_id, id))
         end++;
+
     *record = (struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
         .id = *id,
         .partitions = &plan->moves[first],

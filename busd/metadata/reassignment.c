@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Starting, cancelling and completing the reassignment of a partition.
+ * reassignment.h describes the steps; see also "moving replicas" in docs/design/replication.md.
  */
 #include "metadata/reassignment.h"
 
@@ -42,14 +43,13 @@ assignments_equal(const struct replica_assignment *a, const struct replica_assig
 
 /* ---- completion ------------------------------------------------------------------------------ */
 
-/*
- * An old replica of the target may be down, or a dead broker could never be drained while another
- * is down too. But the ISR must not get smaller than the old replicas alone would make it.
- */
 int32_t
 reassignment_next_leader(const struct partition_info *p, int32_t min_isr)
 {
     int32_t leader = -1, in_target = 0, in_origin = 0;
+
+    /* Every new replica must be in sync. An old one that stays may be down; otherwise a dead broker
+     * could never be drained while another is down too. */
     for (int32_t i = 0; i < p->target.count; i++) {
         int32_t node = p->target.nodes[i];
         bool is_in_sync = nodes_contain(p->isr, p->isr_count, node);
@@ -58,6 +58,9 @@ reassignment_next_leader(const struct partition_info *p, int32_t min_isr)
         if (is_in_sync && in_target++ == 0)
             leader = node;
     }
+
+    /* The move must not leave a smaller ISR than the old replicas have, or than min_isr, unless the
+     * target itself is smaller. */
     for (int32_t i = 0; i < p->original_count; i++)
         in_origin += nodes_contain(p->isr, p->isr_count, p->replicas[i]);
     int32_t needed = min_i32(in_origin > min_isr ? in_origin : min_isr, p->target.count);
@@ -76,6 +79,7 @@ restrict_list(int32_t *nodes, int32_t count, const struct replica_assignment *re
     return kept.count;
 }
 
+/** Replaces the replicas, and adapts all lists and sets that refer to them. */
 static void
 set_replicas(struct partition_info *p, const struct replica_assignment *replicas)
 {
@@ -83,6 +87,7 @@ set_replicas(struct partition_info *p, const struct replica_assignment *replicas
     memset(p->replicas, 0, sizeof p->replicas);
     memcpy(p->replicas, replicas->nodes, (size_t)replicas->count * sizeof p->replicas[0]);
     p->replica_count = replicas->count;
+
     p->isr_count = restrict_list(p->isr, p->isr_count, replicas);
     p->eligible_count = restrict_list(p->eligible, p->eligible_count, replicas);
     p->adding_count = restrict_list(p->adding, p->adding_count, replicas);
@@ -141,6 +146,7 @@ combine(const struct partition_info *p, const struct replica_assignment *target,
         if (nodes_contain(target->nodes, target->count, p->replicas[i]) ||
             !nodes_contain(p->adding, p->adding_count, p->replicas[i]))
             all->nodes[all->count++] = p->replicas[i];
+
     for (int32_t i = 0; i < target->count; i++) {
         if (nodes_contain(all->nodes, all->count, target->nodes[i]))
             continue;
@@ -165,6 +171,7 @@ update_leader(
     for (int32_t i = 0; i < old->replica_count; i++)
         has_removed |= !nodes_contain(p->replicas, p->replica_count, old->replicas[i]);
     p->leader_epoch += has_removed || (old->replica_count == 1 && p->replica_count > 1);
+
     /* Only an unreplicated partition keeps a leader that is fenced. */
     if (p->replica_count == 1)
         p->leader = p->replicas[0];
@@ -172,6 +179,10 @@ update_leader(
         p->leader = -1;
 }
 
+/**
+ * Starts or redirects the reassignment of a partition. An empty `requested` cancels it, which is a
+ * move back to the original replicas.
+ */
 static int
 reassign(const struct metadata_delta *delta, struct partition_info *p,
     const struct replica_assignment *requested)
@@ -182,24 +193,30 @@ reassign(const struct metadata_delta *delta, struct partition_info *p,
     const struct replica_assignment *target = is_cancel ? &origin : requested;
     if (is_cancel && p->target.count == 0)
         return 0; /* it has just ended */
+
     int rc = check_target(delta->image, p, target);
     if (rc == 0)
         rc = combine(p, target, &all);
     if (rc < 0)
         return rc;
+
     set_replicas(p, &all);
     for (int32_t i = 0; i < all.count; i++)
         if (!nodes_contain(old.replicas, old.replica_count, all.nodes[i]))
             p->adding[p->adding_count++] = all.nodes[i];
+
     p->target = *target;
     p->target.count = restrict_list(p->target.nodes, target->count, target); /* zeroes the tail */
     p->original_count = origin.count;
     update_leader(delta->image, &old, p);
-    /* The leader is needed only to add or remove a replica, or to hand over. */
+
+    /* The leader completes a move that adds or removes a replica, or that needs a handover. A move
+     * that only reorders the replicas and keeps the leader is complete at once. */
     int32_t leader = reassignment_next_leader(p, partition_min_isr(&delta->topic->settings, p));
     if (all.count == origin.count && all.count == target->count &&
         (is_cancel || leader < 0 || leader == p->leader))
         adopt_target(p);
+
     p->partition_epoch++;
     return 0;
 }
@@ -240,6 +257,8 @@ reassignment_prepare(const struct metadata_record *record, struct metadata_delta
         if (!image_find_partition(topic, change->partition))
             return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %" PRId32,
                 topic->name, change->partition);
+
+        /* Skip a move that was planned for an older state of the partition. */
         struct partition_info *p = &partitions[change->partition];
         if (change->partition_epoch >= 0 && change->partition_epoch != p->partition_epoch)
             continue;
@@ -247,17 +266,23 @@ reassignment_prepare(const struct metadata_record *record, struct metadata_delta
         if (rc < 0)
             return err_prefix(rc, "topic %s partition %" PRId32, topic->name, change->partition);
     }
+
     int rc = adjust_min_isr(delta, lowest_factor(topic->partitions, topic->partition_count),
         lowest_factor(partitions, topic->partition_count));
-    /* With a lower minimum, an ISR may commit records that the eligible replicas lack. */
+
+    /* A lower factor can lower the minimum ISR. An ISR that now suffices will commit records that
+     * the eligible replicas lack, so they stop being candidates. During a recovery they stay; see
+     * set_isr() in election.c. */
     for (struct partition_info *p = partitions; p < partitions + topic->partition_count; p++) {
         if (p->eligible_count == 0 || p->comparison.recovering ||
             p->isr_count < partition_min_isr(&delta->next->settings, p))
             continue;
+
         comparison_end(p);
         memset(p->eligible, 0, sizeof p->eligible);
         p->eligible_count = 0;
         p->partition_epoch++;
     }
+
     return rc;
 }

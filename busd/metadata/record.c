@@ -96,6 +96,7 @@ put_partitions(struct buf *out, const struct metadata_record *record)
     pack_i32(out, (int32_t)record->assignment_count);
     for (size_t i = 0; i < record->assignment_count; i++)
         pack_nodes(out, record->assignments[i].nodes, record->assignments[i].count);
+
     pack_i32(out, (int32_t)record->partition_count);
     for (size_t i = 0; i < record->partition_count; i++) {
         const struct partition_change *change = &record->partitions[i];
@@ -149,6 +150,7 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
             "metadata record is too large: at most %d settings, %d partitions and %d replicas are "
             "allowed",
             METADATA_SETTINGS_MAX, METADATA_PARTITIONS_MAX, CLUSTER_REPLICAS_MAX);
+
     size_t before = out->length;
     pack_u8(out, PACK_FORMAT_VERSION);
     pack_u8(out, record->type);
@@ -159,6 +161,7 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     pack_i64(out, record->limit);
     pack_i32(out, record->factor);
     pack_nodes(out, record->replicas.nodes, record->replicas.count);
+
     put_partitions(out, record);
     put_node(out, record);
     put_settings(out, record);
@@ -167,6 +170,7 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
         put_reports(out, record);
     if (record->addresses)
         pack_node_tags(out, record->addresses);
+
     if (buf_failed(out))
         return err_no_memory();
     if (out->length - before <= METADATA_RECORD_BYTES_MAX)
@@ -180,10 +184,12 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
 static void *
 get_list(struct unpack *in, size_t item_bytes, size_t *count, struct arena *arena)
 {
+    /* Each item takes at least one byte, so a count above the remaining input is corrupt. */
     int32_t n = unpack_i32(in);
     in->bad = in->bad || n < 0 || n > METADATA_PARTITIONS_MAX || n > in->end - in->at;
     if (in->bad || n == 0)
         return NULL;
+
     void *items = arena_array(arena, (size_t)n, item_bytes);
     in->bad = !items;
     *count = items ? (size_t)n : 0;
@@ -198,6 +204,7 @@ get_partitions(struct unpack *in, struct metadata_record *record, struct arena *
     for (size_t i = 0; i < record->assignment_count; i++)
         assignments[i].count = unpack_nodes(in, assignments[i].nodes);
     record->assignments = assignments;
+
     struct partition_change *changes =
         get_list(in, sizeof *changes, &record->partition_count, arena);
     for (size_t i = 0; i < record->partition_count; i++) {
@@ -244,6 +251,7 @@ get_node(struct unpack *in, struct metadata_record *record, struct arena *arena)
             in->bad = true;
         record->addresses = addresses;
     }
+
     if (has_invitation(record)) {
         unpack_copy(in, record->invitation, sizeof record->invitation);
         record->time_ms = unpack_i64(in);
@@ -259,6 +267,7 @@ get_settings(struct unpack *in, struct metadata_record *record, struct arena *ar
         in->bad = true;
         return;
     }
+
     struct setting_change *settings = arena_array(arena, (size_t)count, sizeof *settings);
     in->bad = !settings;
     for (int32_t i = 0; !in->bad && i < count; i++) {
@@ -280,11 +289,13 @@ get_security(struct unpack *in, struct metadata_record *record, struct arena *ar
 {
     if (in->bad || (record->type != METADATA_ACL_ADD && record->type != METADATA_USER_SET))
         return;
+
     struct acl_binding *acl = arena_alloc(arena, sizeof *acl);
     struct scram_credential *credential = arena_alloc(arena, sizeof *credential);
     in->bad = !acl || !credential;
     if (in->bad)
         return;
+
     if (record->type == METADATA_ACL_ADD) {
         unpack_acl(in, acl, arena);
         record->acl = acl;
@@ -300,6 +311,7 @@ metadata_record_decode(
 {
     struct unpack in = {.at = bytes, .end = bytes + n};
     *record = (struct metadata_record){0};
+
     unsigned version = unpack_u8(&in);
     unsigned type = unpack_u8(&in);
     if (!in.bad && (version > PACK_FORMAT_VERSION || type > METADATA_TYPE_LAST))
@@ -307,6 +319,7 @@ metadata_record_decode(
             "metadata record with format version %u and type %u was written by a newer busd; start "
             "that version",
             version, type);
+
     record->type = (enum metadata_record_type)type;
     record->name = unpack_string(&in, arena);
     unpack_copy(&in, record->id.b, sizeof record->id.b);
@@ -316,9 +329,11 @@ metadata_record_decode(
         return err_set(BUS_ERR_DATA_VERSION,
             "the cluster has been upgraded to metadata.version %" PRId32 "; start a newer busd",
             record->upgrade.version);
+
     record->limit = unpack_i64(&in);
     record->factor = unpack_i32(&in);
     record->replicas.count = unpack_nodes(&in, record->replicas.nodes);
+
     get_partitions(&in, record, arena);
     struct node_addresses *addresses = get_node(&in, record, arena);
     get_settings(&in, record, arena);
@@ -327,6 +342,7 @@ metadata_record_decode(
         get_reports(&in, record, arena);
     if (addresses)
         unpack_node_tags(&in, addresses);
+
     if (in.bad || in.at != in.end || record->limit < 0 || version != PACK_FORMAT_VERSION ||
         type == 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata record of %zu bytes", n);

@@ -66,6 +66,7 @@ settings_map_edit(struct settings_map *map, const char *name, const struct setti
     struct named_settings *named = malloc(sizeof *named + n + 1);
     if (!named)
         return NULL;
+
     struct settings current = settings_map_layer(map, name, table, parent);
     settings_init(&named->settings, table, current.source, parent);
     memcpy(named->name, name, n + 1);
@@ -85,10 +86,12 @@ settings_map_put(struct settings_map *map, struct named_settings **edited)
         named_settings_free(slot);
         memmove(slot, slot + 1, (--map->count - at) * sizeof *slot);
     }
+
     if (settings_is_empty(&(*edited)->settings)) {
         named_settings_free(edited);
         return;
     }
+
     memmove(slot + 1, slot, (map->count++ - at) * sizeof *slot);
     (*edited)->settings.parent = NULL;
     *slot = *edited;

@@ -54,9 +54,14 @@ is_adopted(
     const struct settings *current = &image->shared_static;
     if (layers_agree(file, current, id))
         return false;
+
+    /* The current value, or its absence, ends when the last file that had it changes. */
     struct settings old_file = image_node_static(image, node);
     if (layers_agree(&old_file, current, id) && count_others(image, node, current, id) == 0)
         return true;
+
+    /* Otherwise a value needs all files to agree, so that one host cannot delete or expose the
+     * records of all. Only the strict access rule needs no agreement. */
     char buffer[SETTING_FORMAT_BYTES];
     const char *value = settings_stored(file, id, buffer);
     if (!value)
@@ -71,7 +76,9 @@ shared_static_needs_report(const struct metadata_image *image)
     const struct settings *file = image->shared_static.parent;
     if (!file || !image->shared_static.ends_shared)
         return false;
+
     struct settings reported = image_node_static(image, image->local_node);
+    /* An unchanged file is reported again if one of its values would now be adopted. */
     for (unsigned id = 0; id < BROKER_SETTINGS; id++)
         if (setting_is_shared(id) &&
             (!layers_agree(file, &reported, id) || is_adopted(image, image->local_node, file, id)))
@@ -105,6 +112,7 @@ copy_setting(struct settings *to, const struct settings *from, unsigned id)
     return value ? settings_load(to, id, value) : 0;
 }
 
+/** Puts the record's settings into the delta as the new file of record->node. */
 static int
 record_file(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -128,6 +136,7 @@ shared_static_prepare_report(struct metadata_image *image, const struct metadata
     if (record->node == -1 || !image->shared_static.ends_shared)
         return err_set(
             BUS_ERR_INVALID_REQUEST, "only a broker of a cluster reports static settings");
+
     int rc = record_file(image, record, delta);
     for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++) {
         const struct settings *file = &delta->node_static->settings;
@@ -146,6 +155,7 @@ shared_static_is_copy(const struct metadata_image *image, unsigned id)
     return settings_is_set(&copies, id);
 }
 
+/** Sets delta->node_static to a copy of the marked values, for the caller to change. */
 static int
 edit_copies(struct metadata_image *image, struct metadata_delta *delta)
 {
@@ -175,6 +185,7 @@ shared_static_prepare_alter(struct metadata_image *image, const struct metadata_
         int id = settings_find(&setting_table_broker, record->settings[i].name);
         if (id < 0 || !shared_static_is_copy(image, (unsigned)id))
             continue;
+
         int rc = delta->node_static ? 0 : edit_copies(image, delta);
         if (rc < 0)
             return rc;
