@@ -22,6 +22,7 @@
 #include <errno.h>
 #include <sys/random.h>
 
+/** Returns the number of replicas that are in the ISR of `of`, but not in that of `in`. */
 static int
 count_missing(const struct partition_info *of, const struct partition_info *in)
 {
@@ -31,7 +32,10 @@ count_missing(const struct partition_info *of, const struct partition_info *in)
     return count;
 }
 
-/** Only the new leader counts a change, so that the sum over the brokers counts it once. */
+/**
+ * Counts elections and ISR changes for the metrics. Only a partition's new leader counts a change,
+ * so that the sum over the brokers has it once.
+ */
 static void
 count_changes(const struct metadata_delta *delta)
 {
@@ -43,6 +47,7 @@ count_changes(const struct metadata_delta *delta)
             if (now->leader != delta->image->local_node ||
                 now->partition_epoch == old->partition_epoch)
                 continue;
+
             metrics_add(METRIC_LEADER_ELECTIONS, now->leader != old->leader);
             metrics_add(METRIC_ISR_SHRINKS, count_missing(old, now));
             metrics_add(METRIC_ISR_EXPANDS, count_missing(now, old));
@@ -54,20 +59,28 @@ static void
 on_metadata_change(void *context, const struct metadata_delta *delta)
 {
     struct broker *broker = context;
+
     count_changes(delta);
     replication_on_metadata_change(broker->replication, delta);
     partition_limits_on_metadata_change(broker->api, delta);
+
+    /* A registration can show that a host has rebooted. Its clients have then ended, and their
+     * groups and transactions need not wait for a timeout. */
     if (delta->type == METADATA_NODE_REGISTER || delta->type == METADATA_SNAPSHOT) {
         coordinator_check_boots(broker->coordinator);
         share_groups_check_boots(&broker->shares->groups);
     }
     if (delta->node || delta->type == METADATA_SNAPSHOT)
         txn_coordinator_check_producers(&broker->txns->coordinator);
+
     switch (delta->type) {
     case METADATA_TOPIC_CREATE:
+        /* Existing reply or dead-letter topics now inherit rights from the new topic. */
         if (origin_has_dependents(delta->image, delta->topic->name))
             api_reauthorize(broker->api);
-        /* The second topic of a service makes the first one, which may be open, expect leases. */
+
+        /* A service exists once it has both a request topic and a reply topic. The logs of the one
+         * that was created first may be open, and must now expect retention leases. */
         if (origin_belongs_to_service(delta->image, delta->topic))
             log_cache_configure(&broker->cache, NULL);
         return;
@@ -109,6 +122,10 @@ prepare_deletion(void *context, const struct topic_image *topic)
     return topic_deletions_prepare(&broker->cache.deletions, topic);
 }
 
+/**
+ * Delays the removal of a deleted topic's files until the tombstones of its committed offsets are
+ * durable; see offsets_has_unflushed_tombstones().
+ */
 static bool
 may_delete_files(void *context)
 {
@@ -116,7 +133,11 @@ may_delete_files(void *context)
     return !broker->offsets || !offsets_has_unflushed_tombstones(broker->offsets);
 }
 
-/** The coordinator does not exist yet while the offsets are being opened. */
+/**
+ * Reports which committed offsets of a group are in use, and so must not expire. All are while a
+ * transaction has offsets of the group. The coordinators do not exist yet while the offsets are
+ * being opened.
+ */
 static enum offsets_usage
 usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
 {
@@ -150,6 +171,7 @@ open_partitions(struct broker *broker, const struct broker_options *options)
     int rc = options->loop ? watcher_start(broker->tasks, &broker->watcher) : 0;
     if (rc < 0)
         return rc;
+
     broker->cache = (struct log_cache){
         .manager = deps->manager,
         .flusher = options->flusher,
@@ -167,6 +189,7 @@ open_partitions(struct broker *broker, const struct broker_options *options)
             },
         .tasks = broker->tasks,
     };
+
     const struct producer_tracker_options trackers = {
         .clock = deps->clock,
         .tasks = broker->tasks,
@@ -200,10 +223,13 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .prepare_handover = prepare_handover,
         .context = broker,
     };
-    /* Random, so that a response to this broker's previous process matches no call. */
+
+    /* The first call id is random, so that a late response to this broker's previous process
+     * matches no call. */
     uint64_t call_id;
     if (getrandom(&call_id, sizeof call_id, 0) != (ssize_t)sizeof call_id)
         return err_sys(errno, "getrandom");
+
     int rc = replication_new(&replication, &broker->replication);
     broker->calls = (struct peer_calls){broker->controller, broker->replication, broker_serve_call,
         broker, NULL, (int64_t)(call_id >> 2)};
@@ -224,10 +250,12 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
         .worker = options->checkpointer,
     };
     int rc = state_log_new(&state_log, &broker->state_log);
+
     const struct offsets_options offsets = {
         .ops = &ops, .context = broker, .state_log = broker->state_log};
     if (rc < 0 || (rc = offsets_open(&offsets, &broker->offsets)) < 0)
         return rc;
+
     const struct coordinator_options groups = {
         .clock = deps->clock,
         .tasks = broker->tasks,
@@ -318,6 +346,7 @@ broker_open(struct broker *broker, const struct broker_options *options)
         .context = options->api.context,
         .time_slice_ms = REQUEST_TIME_SLICE_MS,
     };
+
     int rc = task_queue_new(&tasks, &broker->tasks);
     if (rc == 0)
         rc = controller_start(broker->controller, broker->tasks, options->api.clock);
@@ -337,6 +366,7 @@ broker_open(struct broker *broker, const struct broker_options *options)
         broker_close(broker);
         return rc;
     }
+
     replication_subscribe_calls(broker->replication, peer_calls_on_message, &broker->calls);
     controller_listen(options->api.controller, &broker->listener);
     controller_set_saver(broker->controller, options->saver);
@@ -349,16 +379,19 @@ broker_close(struct broker *broker)
     api_free(&broker->api);
     if (broker->replication)
         replication_subscribe_calls(broker->replication, NULL, NULL);
+
     txn_component_free(&broker->txns);
     shares_free(&broker->shares);
     offsets_close(&broker->offsets);
     coordinator_free(&broker->coordinator);
     state_log_free(&broker->state_log);
+
     replication_free(&broker->replication);
     trackers_checkpoint(broker->trackers);
     log_cache_fini(&broker->cache);
     trackers_free(&broker->trackers);
     watcher_stop(&broker->watcher);
+
     if (broker->tasks)
         controller_stop(broker->controller);
     task_queue_free(&broker->tasks);

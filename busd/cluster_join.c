@@ -2,7 +2,8 @@
  * What busd does at start-up to take part in a cluster.
  *
  * A join survives a crash at any point. The key is saved first, and the cluster gives a key that
- * asks again the same ids. The list of members is saved next, and the new identity last.
+ * joins again the same ids. The list of members is saved next, and the new identity last.
+ * See docs/design/cluster.md.
  */
 #include "config.h"
 
@@ -58,6 +59,7 @@ parse_bootstrap_servers(const struct settings *settings, struct cluster_addresse
         size_t n = strcspn(list, ",");
         snprintf(text, sizeof text, "%.*s", (int)n, list);
         list += n + (list[n] == ',');
+
         rc = endpoint_parse_cluster(name, text, server);
         if (rc == 0)
             rc = endpoint_check_advertised(name, server);
@@ -68,7 +70,9 @@ parse_bootstrap_servers(const struct settings *settings, struct cluster_addresse
     return rc;
 }
 
-/** Without a cluster.listener, it only validates the other settings. */
+/**
+ * Parses the cluster.* addresses. Without a cluster.listener, only validates the other settings.
+ */
 static int
 parse_addresses(const struct settings *settings, struct cluster_addresses *addresses)
 {
@@ -77,15 +81,18 @@ parse_addresses(const struct settings *settings, struct cluster_addresses *addre
     const char *name = advertised[0] ? "cluster.advertised.listener" : "cluster.listener";
     if (!listener[0] && advertised[0])
         return err_set(BUS_ERR_INVALID_CONFIG, "%s needs a cluster.listener: set that too", name);
+
     int rc = parse_bootstrap_servers(settings, addresses);
     if (rc < 0 || !listener[0])
         return rc;
+
     rc = endpoint_parse_cluster("cluster.listener", listener, &addresses->listener);
     if (rc == 0)
         rc = endpoint_parse_cluster(
             name, advertised[0] ? advertised : listener, &addresses->advertised);
     if (rc < 0)
         return rc;
+
     rc = endpoint_check_advertised(name, &addresses->advertised);
     return advertised[0] ? rc : err_hint(rc, "or also set cluster.advertised.listener");
 }
@@ -117,6 +124,9 @@ load_key(struct local_member *m)
 {
     if (!controller_is_member(m->controller))
         return key_file_load(m->key_path, m->seed);
+
+    /* A member must not get a new key, so a missing file is an error. A broker that has only just
+     * joined is not in its own image yet, and has no registered key to compare with. */
     const struct node_info *node =
         image_find_node(&m->controller->image, controller_node_id(m->controller));
     struct public_key key;
@@ -124,6 +134,7 @@ load_key(struct local_member *m)
     int rc = exists ? key_file_load(m->key_path, m->seed) : 0;
     if (rc == 0 && exists)
         rc = key_derive(m->seed, &key);
+
     if (rc == 0 &&
         (!exists || (node && memcmp(node->addresses.key, key.hash, PEER_KEY_BYTES) != 0)))
         rc = err_set(BUS_ERR_INVALID_CONFIG,
@@ -134,6 +145,7 @@ load_key(struct local_member *m)
     return rc;
 }
 
+/** Joins the cluster that has issued the token, and adopts the identity that it assigns. */
 static int
 join(struct local_member *m, const char *token_path)
 {
@@ -143,6 +155,7 @@ join(struct local_member *m, const char *token_path)
     int rc = token_read(token_path, &token);
     if (rc < 0)
         return rc;
+
     if (strcmp(token.cluster_id, cluster_id(m)) == 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "cannot join: the token was issued by the broker of %s, or of a copy of it; give the "
@@ -153,6 +166,7 @@ join(struct local_member *m, const char *token_path)
             "cannot join: %s already has topics, such as %s; use an empty data directory, or "
             "start busd without the token in %s and delete them",
             m->data_dir, image_topic_at(&m->controller->image, 0)->name, token_path);
+
     rc = join_cluster(&token, &self, controller_omitted_roles(m->controller),
         version_max(&m->controller->image), m->members_path, &result);
     if (rc == 0)
@@ -162,14 +176,20 @@ join(struct local_member *m, const char *token_path)
     return rc;
 }
 
-/** The last broker of a cluster that has shrunk may still have --join in its command line. */
+/**
+ * Returns true if the broker is or was part of a cluster. The last broker of a cluster that has
+ * shrunk may still have --join in its command line, and must not use that token again.
+ */
 static bool
 has_been_member(const struct controller *controller)
 {
     return controller_is_member(controller) || controller->image.admission.revocation_count > 0;
 }
 
-/** Standard input and pipes could block, and can be read only once. */
+/**
+ * Returns true for standard input or a pipe. A mere check must not read those: they could block,
+ * and can be read only once.
+ */
 static bool
 is_stream(const char *path)
 {
@@ -177,7 +197,10 @@ is_stream(const char *path)
     return strcmp(path, "-") == 0 || (stat(path, &status) == 0 && !S_ISREG(status.st_mode));
 }
 
-/** A member needs its token no longer, but one of another cluster shows a mistake. */
+/**
+ * Checks the token of a broker that has already joined. It may be missing or unreadable by now, but
+ * a token of another cluster shows that the operator has made a mistake.
+ */
 static int
 check_old_token(const struct local_member *m, const char *token_path)
 {
@@ -273,6 +296,7 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
     struct local_member m = {.controller = controller, .data_dir = data_dir};
     const char *listener = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
     const char *token_path = config->token[0] ? config->token : NULL;
+
     int rc = parse_addresses(&config->settings, &m.addresses);
     if (rc == 0)
         rc = controller_check_revoked(controller);
@@ -290,8 +314,12 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
         rc = has_been_member(controller) ? check_old_token(&m, token_path) : join(&m, token_path);
     if (rc < 0)
         return rc;
+
     struct transport_options options = own_options(&m);
     rc = transport_new(&options, transport);
+
+    /* Until a new member has received the metadata, it knows the other brokers only from the list
+     * that it saved when it joined. */
     if (rc == 0 && controller_is_member(controller) &&
         !image_find_node(&controller->image, options.node))
         rc = join_load_members(m.members_path, *transport);

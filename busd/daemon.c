@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Start-up and shutdown of busd's components, its background threads, and signal handling.
+ *
+ * The table `components` at the end of this file gives the order. daemon_run() starts each entry,
+ * runs the event loop until a signal or a failure stops it, and then stops the entries in reverse.
+ * If a start fails, only the entries before it are stopped. ARCHITECTURE.md lists the threads.
  */
 #include "config.h"
 
@@ -195,6 +199,7 @@ start_storage(struct daemon *d)
         .clock = clock_monitor_age_clock(&d->clock_monitor),
         .append_lock_timeout_ms = settings_int(&d->config->settings, BROKER_APPEND_LOCK_TIMEOUT_MS),
     };
+
     int rc = clock_monitor_init(&d->clock_monitor, d->data_dir);
     if (rc == 0)
         rc = log_manager_open(&options, &d->manager);
@@ -241,7 +246,9 @@ start_metastore(struct daemon *d)
         .map_bytes = (size_t)settings_int(&d->config->settings, BROKER_METADATA_MAP_BYTES),
         .node_id = (int32_t)settings_int(&d->config->settings, BROKER_NODE_ID),
     };
-    /* The default follows the memory, but the file may have grown while busd had more of it. */
+
+    /* The default of this setting falls with the host's memory, but the file may have grown while
+     * busd had more memory. Unless the operator has set a size, map the full default. */
     if (!settings_is_set(&d->config->settings, BROKER_METADATA_MAP_BYTES))
         options.map_bytes = DEFAULT_MAP_BYTES;
 
@@ -271,6 +278,7 @@ apply_settings(struct daemon *d)
             d->checkpointer, settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS));
     if (d->server)
         server_configure(d->server);
+
     struct maintenance_config config = maintenance_config_from_settings(effective_settings(d));
     log_manager_configure(d->manager, &config);
 }
@@ -291,12 +299,17 @@ start_controller(struct daemon *d)
         rc = controller_open(&d->controller, d->metastore, &d->config->settings);
     if (rc < 0)
         return rc;
+
     d->metadata_listener =
         (struct controller_listener){.changed = on_metadata_changed, .context = d};
     controller_listen(&d->controller, &d->metadata_listener);
     set_trace_level(effective_settings(d));
     settings_log_overrides(effective_settings(d));
+
     controller_set_boot(&d->controller, &boot);
+
+    /* The stored id always applies. A member got its id from the cluster, so a difference from the
+     * default node.id is normal there. */
     int64_t node_id = settings_int(&d->config->settings, BROKER_NODE_ID);
     if (node_id != controller_node_id(&d->controller) &&
         (!controller_is_member(&d->controller) ||
@@ -317,7 +330,10 @@ on_consensus_failure(void *context, int rc)
     loop_stop(d->loop);
 }
 
-/** The thread stops with the broker. */
+/**
+ * Starts the consensus thread, which broker_close() stops. A broker with a transport registers
+ * later, in start_peers(), when its addresses are known.
+ */
 static int
 start_consensus(struct daemon *d)
 {
@@ -341,18 +357,27 @@ start_background_flushes(void *context)
     (void)log_manager_flush(d->manager); /* it logs its errors */
 }
 
+/** Passes the cluster's wall-clock time to the age clock, if this host's clock is synchronized. */
 static void
 poll_clock(struct daemon *d)
 {
     struct wall_range wall;
     bool is_known = clock_source_is_synchronized() &&
                     controller_wall_time(&d->controller, &clock_source_system, &wall);
-    /* Brokers with equally stale clocks may outvote this one. Their correction is no downtime. */
+
+    /* Brokers with equally stale clocks may outvote this one. When their clocks are corrected, the
+     * jump could be taken for downtime and age the records. Include this broker's own time in the
+     * range. */
     if (is_known && d->clock_monitor.phase == CLOCK_RUNNING)
         wall.latest_ms = max_i64(wall.latest_ms, clock_wall_ms());
+
     clock_monitor_poll(&d->clock_monitor, is_known ? &wall : NULL);
 }
 
+/**
+ * Runs on each tick of the maintenance thread, and whenever a log wakes it. Only one pass in each
+ * MAINTENANCE_TICK_MS covers all logs.
+ */
 static void
 run_maintenance(void *context)
 {
@@ -364,10 +389,12 @@ run_maintenance(void *context)
         trace_flush_repeats(false);
         poll_clock(d);
     }
+
     size_t remaining = log_manager_maintain(d->manager, all);
     if (log_manager_reclaim(d->manager) || remaining > 0)
         worker_wake_in(
             atomic_load_explicit(&d->maintenance, memory_order_acquire), MAINTENANCE_RETRY_MS);
+
     if (all && metastore_backup(d->metastore) < 0)
         trace(TRACE_ERROR, "%s", err_text());
 }
@@ -466,13 +493,17 @@ start_maintenance(struct daemon *d)
         .tick = run_maintenance,
         .context = d,
         .jobs_max = WORKER_JOBS_MAX};
-    /* Recovery must obey the limit. Retention and compaction begin with start_cleaner(). */
+
+    /* The recovery of logs must already obey data.max.bytes, so configure only that limit now.
+     * Retention and compaction begin with start_cleaner(). */
     struct maintenance_config config = {
         .data_max_bytes = settings_int(effective_settings(d), BROKER_DATA_MAX_BYTES)};
     log_manager_configure(d->manager, &config);
+
     struct disk_report disk = log_manager_disk_report(d->manager);
     if (space_is_short(&disk.space))
         (void)log_manager_reclaim(d->manager); /* so that the first writers wait for space */
+
     struct worker *maintenance;
     int rc = worker_start(&options, &maintenance);
     /* Release: pairs with the loads in wake_maintenance() and run_maintenance(). */
@@ -508,8 +539,10 @@ start_cleaner(struct daemon *d)
     int rc = worker_start(&options, &cleaner);
     if (rc < 0)
         return rc;
+
     /* Release: pairs with the load in wake_cleaner(). */
     atomic_store_explicit(&d->cleaner, cleaner, memory_order_release);
+
     struct maintenance_config config = maintenance_config_from_settings(effective_settings(d));
     log_manager_configure(d->manager, &config);
     return 0;
@@ -525,16 +558,23 @@ stop_cleaner(struct daemon *d)
 
 /* ---- scan of idle partitions ----------------------------------------------------------------- */
 
+/**
+ * Runs one step of the scan that opens the closed logs which are due for retention or compaction.
+ */
 static void
 on_idle_scan(void *context)
 {
     struct daemon *d = context;
     int64_t interval_ms =
         settings_int(effective_settings(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS);
+
+    /* When disk space is short, closed logs may hold the records that should be deleted first. Open
+     * all of them, once and at full speed. */
     if (!d->has_opened_all && log_manager_needs_all_logs(d->manager)) {
         d->has_opened_all = true;
         d->idle_scan = (struct idle_scan){.opens_all = true};
     }
+
     bool opens_all = d->idle_scan.opens_all;
     if (opens_all || clock_mono_ms() - d->idle_scan_ended_ms >= interval_ms) {
         if (api_idle_scan(&d->broker.cache, &d->idle_scan)) {
@@ -543,6 +583,7 @@ on_idle_scan(void *context)
         }
         d->idle_scan_ended_ms = clock_mono_ms();
     }
+
     if (opens_all)
         log_manager_set_all_logs_open(d->manager);
     loop_timer_start(d->idle_scan_timer, min_i64(interval_ms, MAINTENANCE_TICK_MS), 0);
@@ -607,15 +648,18 @@ start_api(struct daemon *d)
         .checkpointer = d->checkpointer,
         .saver = d->flusher,
         .deleter = d->deleter};
+
     user_cache_init(&d->user_cache);
     int rc = loop_timer_new(d->loop, on_api_timer, d, &d->api_timer);
     if (rc < 0)
         return rc;
+
     rc = broker_open(&d->broker, &options);
     if (rc < 0) {
         loop_timer_free(&d->api_timer);
         return rc;
     }
+
     /* The configuration file may have changed, or busd may have died before a revocation. */
     api_reauthorize(d->broker.api);
     return 0;
@@ -663,6 +707,7 @@ start_listeners(struct daemon *d)
         .inherited_fds = d->inherited_fds,
         .take_event = console_take_event,
         .context = d->console};
+
     int rc = server_open(&options, &d->server);
     if (rc == 0)
         rc = unix_listener_open(d->server, d->socket, &d->unix_listener);
@@ -682,6 +727,7 @@ stop_listeners(struct daemon *d)
     unix_listener_quiesce(d->unix_listener);
     tcp_listener_quiesce(d->tcp_listener);
     server_quiesce(d->server);
+
     worker_drain(d->flusher);
     int64_t deadline_ms = clock_mono_ms() + DRAIN_TIMEOUT_MS;
     do {
@@ -689,6 +735,7 @@ stop_listeners(struct daemon *d)
         if (server_busy(d->server))
             poll(NULL, 0, 1);
     } while (server_busy(d->server) && clock_mono_ms() < deadline_ms);
+
     close_listeners(d);
 }
 
@@ -735,6 +782,7 @@ start_peers(struct daemon *d)
 {
     if (!d->transport)
         return 0;
+
     int rc = join_handler_start(&d->join_handler, &d->controller, d->broker.tasks);
     if (rc == 0)
         rc = transport_start(d->transport);
@@ -742,8 +790,10 @@ start_peers(struct daemon *d)
         join_handler_stop(&d->join_handler);
         return rc;
     }
+
     if (transport_check_listener(d->transport) < 0)
         trace(TRACE_WARNING, "%s; busd keeps trying", err_text());
+
     const struct transport_peer *self = transport_self(d->transport);
     struct node_addresses addresses = {.port = self->port};
     memcpy(addresses.key, self->key, sizeof addresses.key);
@@ -809,6 +859,7 @@ on_reload(void *context)
         tcp_listener_reload(d->tcp_listener);
         http_server_reload(d->http);
     }
+
     systemd_notify("READY=1");
 }
 
@@ -879,9 +930,11 @@ announce_ready(const struct daemon *d)
         (double)(clock_mono_ns() - d->start_ns) / 1e6, d->socket, d->data_dir, image->topic_count,
         image->partition_total, metastore_identity(d->metastore)->cluster_id,
         controller_node_id(&d->controller));
+
     if (tcp_listener_addresses(d->tcp_listener)[0] != '\0')
         trace(TRACE_INFO, "listening for Kafka clients on %s",
             tcp_listener_addresses(d->tcp_listener));
+
     systemd_notify("READY=1");
 }
 
@@ -893,11 +946,13 @@ daemon_run(struct config *config, int64_t start_ns)
     *d = (struct daemon){.config = config, .start_ns = start_ns};
     set_trace_level(&config->settings);
     trace_limit_repeats();
+
     int rc = 0;
     size_t started = 0;
     while (rc == 0 && started < COMPONENTS)
         if ((rc = components[started].start(d)) == 0)
             started++;
+
     if (rc == 0) {
         announce_ready(d);
         loop_run(d->loop);
@@ -906,12 +961,15 @@ daemon_run(struct config *config, int64_t start_ns)
         else
             graceful_stop(&d->broker, d->loop);
     }
+
+    /* Stopping a component can overwrite the error text, so save it first. */
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);
     while (started-- > 0)
         if (components[started].stop)
             components[started].stop(d);
     trace_flush_repeats(true);
+
     if (rc < 0)
         return err_set((enum bus_err) - rc, "%s", reason);
     trace(TRACE_INFO, "shutdown complete");

@@ -32,6 +32,7 @@ sync_parent(const char *path)
     /* A directory that is writable but not readable cannot be synced. */
     if (fd < 0)
         return errno == EACCES ? 0 : err_sys(errno, "cannot open the parent directory of %s", path);
+
     int rc = fsync(fd) == 0 ? 0 : err_sys(errno, "cannot sync the parent directory of %s", path);
     close(fd);
     return rc;
@@ -78,7 +79,11 @@ create_dir(const char *path, mode_t permissions, enum directories_mode mode)
         "create it or choose another directory");
 }
 
-/** Checks before, so that nothing is created through another user's link, and after a race. */
+/**
+ * Creates a directory unless it exists. The path is checked before, so that nothing is created
+ * through another user's link, and again afterwards, in case another user has created it in
+ * between.
+ */
 static int
 make_dir(const char *path, mode_t permissions, enum directories_mode mode)
 {
@@ -96,6 +101,7 @@ make_parents(const char *path, enum directories_mode mode)
     size_t n = strlen(path);
     if (n >= sizeof dir)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", path);
+
     for (size_t i = 1; i < n; i++) {
         if (path[i] != '/')
             continue;
@@ -103,6 +109,7 @@ make_parents(const char *path, enum directories_mode mode)
         dir[i] = '\0';
         if (access(dir, F_OK) == 0)
             continue;
+
         int rc = make_dir(dir, 0755, mode);
         if (rc != 0)
             return rc;
@@ -123,7 +130,10 @@ check_dir(const char *path, struct stat *st)
     return 0;
 }
 
-/** A previous owner of the data directory may have left files or links in it. */
+/**
+ * Checks that no other user controls an entry of the data directory. A previous owner of the
+ * directory may have left files or links in it.
+ */
 static int
 check_entry(void *context, int dir_fd, const char *name)
 {
@@ -152,6 +162,7 @@ stop_at_entry(void *context, int dir_fd, const char *name)
 static int
 restrict_if_empty(const char *path, const struct stat *st, enum directories_mode mode)
 {
+    /* The system's shared directories have that mode too, and must keep it. */
     static const char *const shared[] = {"/tmp", "/var/tmp", "/dev/shm"};
     for (size_t i = 0; i < sizeof shared / sizeof *shared; i++) {
         struct stat other;
@@ -159,9 +170,11 @@ restrict_if_empty(const char *path, const struct stat *st, enum directories_mode
             other.st_ino == st->st_ino)
             return 0;
     }
+
     if (st->st_uid != geteuid() || (st->st_mode & 07777) != 01777 ||
         files_for_each(path, stop_at_entry, NULL) != 0)
         return 0;
+
     if (mode != DIRECTORIES_CREATE)
         return WOULD_SET_UP;
     return chmod(path, 0700) == 0 ? 0 : err_sys(errno, "cannot change the mode of %s", path);
@@ -187,6 +200,7 @@ directories_prepare_data(const char *path, enum directories_mode mode)
 
     if (access(path, R_OK | W_OK | X_OK) == 0)
         return err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
+
     if (errno == EROFS)
         return err_hint(err_sys(errno, "cannot write to data directory %s", path),
             "under systemd, add it to ReadWritePaths=; otherwise remount it, or choose another "
@@ -231,6 +245,7 @@ directories_prepare_socket(const char *path, enum directories_mode mode)
 {
     char dir[PATH_BYTES_MAX], private_dir[64];
     const char *slash = strrchr(path, '/');
+    /* The working directory and the root directory need no creation. */
     if (!slash || slash == path) {
         const char *parent = slash ? "/" : ".";
         int rc = trusted_path_check(parent, TRUSTED_PARENT);

@@ -29,7 +29,7 @@ enum {
     PROBE_BYTES = 4096,
 };
 
-/** Returns true for the errors with which file systems and seccomp filters refuse an operation. */
+/** Returns true for the errors with which file systems and seccomp filters reject an operation. */
 static bool
 is_refusal(int error)
 {
@@ -80,8 +80,8 @@ probe_getrandom(void)
 }
 
 /*
- * Features are tried instead of comparing versions, which says nothing about a sandbox. The first
- * one is the newest. The same release made syncfs() report errors, which cannot be tried.
+ * Features are tried, because a kernel version says nothing about a sandbox. The first feature is
+ * the newest, from Linux 5.8. That release also made syncfs() report errors, which cannot be tried.
  */
 int
 environment_check_kernel(void)
@@ -95,6 +95,7 @@ environment_check_kernel(void)
         {probe_statx, "statx()"},
         {probe_getrandom, "getrandom()"},
     };
+
     for (size_t i = 0; i < sizeof features / sizeof features[0]; i++) {
         int error = features[i].probe();
         struct utsname system;
@@ -104,6 +105,7 @@ environment_check_kernel(void)
                 "call in the seccomp filter of the container or the service",
                 uname(&system) == 0 ? system.release : "unknown");
     }
+
     if (access("/proc/self/fd", F_OK) < 0)
         return err_hint(err_sys(errno, "cannot access /proc/self/fd"), "mount /proc");
     return 0;
@@ -117,11 +119,13 @@ raise_limit(unsigned resource, rlim_t min, const char *what, const char *hint)
     struct rlimit limit;
     if (getrlimit(resource, &limit) < 0)
         return 0;
+
     const struct rlimit raised = {limit.rlim_max, limit.rlim_max};
     if (limit.rlim_cur == limit.rlim_max || setrlimit(resource, &raised) == 0)
         limit = raised;
     else
         trace(TRACE_WARNING, "cannot raise the %s limit: %s", what, strerror(errno));
+
     if (limit.rlim_cur >= min)
         return 0;
     return err_set(BUS_ERR_SYSTEM, "the %s limit is %ju, but busd needs at least %ju: raise %s",
@@ -133,7 +137,7 @@ environment_raise_limits(void)
 {
     int rc = raise_limit(
         RLIMIT_NOFILE, OPEN_FILES_MIN, "open file", "ulimit -n, or LimitNOFILE= of the service");
-    /* Any topic may ask for segments of the largest size, and SIGXFSZ would kill busd. */
+    /* Any topic may be given segments of the largest size, and SIGXFSZ would then kill busd. */
     return rc < 0 ? rc
                   : raise_limit(RLIMIT_FSIZE, (rlim_t)INT32_MAX + 1, "file size",
                         "ulimit -f, or LimitFSIZE= of the service");
@@ -146,27 +150,35 @@ exceeds_fd_limit(const struct rlimit *limit)
     int pair[2];
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) < 0)
         return false;
+
     const struct encoded_response probe = {.fds = {pair[0]}, .fd_count = 1};
     union fd_passing_buffer control;
     struct msghdr message = {.msg_iov = &(struct iovec){pair, 1}, .msg_iovlen = 1};
     fd_passing_attach(&message, &control, &probe);
+
     struct rlimit before;
     MUST(getrlimit(RLIMIT_NOFILE, &before) == 0);
     bool exceeds = setrlimit(RLIMIT_NOFILE, limit) == 0 && sendmsg(pair[0], &message, 0) < 0 &&
                    errno == ETOOMANYREFS;
     MUST(setrlimit(RLIMIT_NOFILE, &before) == 0);
+
     close(pair[1]);
     close(pair[0]);
     return exceeds;
 }
 
-/* The kernel does not show the number, but compares it with the limit at each send; see unix(7). */
+/*
+ * The kernel does not show the number of descriptors in flight, but rejects a send while that
+ * number exceeds the limit on open files; see unix(7). A binary search finds the lowest limit at
+ * which a send succeeds.
+ */
 int64_t
 environment_count_fds_in_flight(void)
 {
     struct rlimit limit;
     if (getrlimit(RLIMIT_NOFILE, &limit) < 0)
         return 0;
+
     rlim_t low = 0, high = limit.rlim_cur;
     for (limit.rlim_cur = 0; low < high; limit.rlim_cur = low + (high - low) / 2) {
         if (exceeds_fd_limit(&limit))
@@ -195,7 +207,10 @@ probe_mapping(int fd, size_t segment_bytes)
     return 0;
 }
 
-/** Topics whose names differ only in case would share their directories. */
+/**
+ * Returns true if the file system ignores case. Topics whose names differ only in case would then
+ * share their directories.
+ */
 static bool
 ignores_case(int dir_fd, int fd)
 {
@@ -227,6 +242,7 @@ probe_dir(const char *path, const char *name, size_t segment_bytes, const char *
     int dir_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir_fd < 0)
         return err_sys(errno, "cannot open %s", path);
+
     int rc = 0;
     int fd = openat(dir_fd, "probe", O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0 && is_refusal(errno))
@@ -239,7 +255,10 @@ probe_dir(const char *path, const char *name, size_t segment_bytes, const char *
         close(fd);
         unlinkat(dir_fd, "probe", 0);
     }
+
     close(dir_fd);
+
+    /* A lack of address space has its own hint, and another directory would not help. */
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY)
         rc = err_hint(err_prefix(rc, "cannot store logs in %s", name), "%s", hint);
     return rc;

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The steps of a graceful stop.
+ *
+ * 1. Store the state of the share groups, so that finished jobs do not run again.
+ * 2. Give the workers time to learn that their acknowledgements are stored.
+ * 3. In a cluster, hand the replicated partitions over to other brokers.
+ * 4. Have the controller fence this broker.
+ *
+ * Each step runs the event loop, and a timer polls for its completion or its deadline.
  */
 #include "graceful_stop.h"
 
@@ -43,23 +50,28 @@ has_quorum(const struct controller *controller)
     return 2 * connected > voters;
 }
 
+/** Polls the handover, and then the fencing of this broker. */
 static void
 on_timer(void *context)
 {
     struct stop *stop = context;
     struct controller *controller = stop->broker->controller;
     int64_t now_ms = clock_mono_ms();
+
     if (stop->is_leaving) {
         if (controller_has_left(controller) || now_ms >= stop->deadline_ms)
             loop_stop(stop->loop);
         return;
     }
+
+    /* A handover is a metadata record, so waiting is pointless without a quorum. */
     if (!replication_is_handed_over(stop->broker->replication)) {
         if (now_ms < stop->deadline_ms && has_quorum(controller))
             return;
         trace(TRACE_WARNING, "stopping without having handed over all partitions, because %s",
             now_ms < stop->deadline_ms ? "there is no quorum" : "that takes too long");
     }
+
     stop->is_leaving = true;
     stop->deadline_ms = now_ms + LEAVE_TIMEOUT_MS;
     controller_leave(controller);

@@ -8,7 +8,7 @@
 #include "http/health.h"
 #include "http/metrics_page.h"
 
-/** Tells the client which principal the ACLs see. */
+/** Responds with the principal that the ACLs see for this client. */
 static int
 handle_principal(struct http_request *r)
 {

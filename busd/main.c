@@ -59,7 +59,9 @@ static const char help[] =
     "  busd --data /srv/bus --socket /run/bus.sock --set log.retention.ms=30d\n"
     "  " BUSCTL " config explain   describe all settings\n";
 
-/** The failure of a daemon is a line of its log; that of --check-config is a message to the user.
+/**
+ * Reports err_text(), and returns the exit status. The failure of a daemon is a line of its log;
+ * that of --check-config is a message to the user.
  */
 static int
 report_failure(enum config_command command, int rc)
@@ -132,6 +134,7 @@ run(enum config_command command, const struct config_flags *flags, int64_t start
         report_failure(command, rc);
         return EX_CONFIG;
     }
+
     int code;
     if (command == CONFIG_CHECK)
         code = check_config(&config);
@@ -139,6 +142,7 @@ run(enum config_command command, const struct config_flags *flags, int64_t start
         code = report_failure(command, rc);
     else
         code = EXIT_OK;
+
     config_fini(&config);
     return code;
 }
@@ -149,10 +153,14 @@ main(int argc, char **argv)
     fd_reserve_standard();
     int64_t start_ns = clock_mono_ns();
     crash_install_handlers();
+
     /* busd has few threads and they allocate little, so extra arenas cost more than contention. */
     mallopt(M_ARENA_MAX, 2);
-    /* nng's threads have state in OpenSSL, and outlast main(). */
+
+    /* nng's threads have state in OpenSSL and outlast main(), so OpenSSL must not clean up at
+     * exit. */
     OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
+
     struct config_flags flags;
     enum config_command command = config_parse_flags(argc, argv, &flags);
     switch (command) {

@@ -24,9 +24,11 @@ systemd_notify(const char *state)
     size_t n = path ? strlen(path) : 0;
     if (n < 2 || n >= sizeof address.sun_path || (path[0] != '/' && path[0] != '@'))
         return;
+
     memcpy(address.sun_path, path, n);
     if (path[0] == '@')
         address.sun_path[0] = '\0'; /* abstract namespace */
+
     int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd < 0)
         return;
