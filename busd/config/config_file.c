@@ -38,6 +38,7 @@ add_set(struct config_flags *flags, const char *set)
             CONFIG_SETS_MAX);
         return false;
     }
+
     flags->sets[flags->set_count++] = set;
     return true;
 }
@@ -115,11 +116,14 @@ config_parse_flags(int argc, char **argv, struct config_flags *flags)
     int flag;
     while ((flag = getopt_long(argc, argv, "h", options, NULL)) != -1) {
         enum config_command result = parse_flag(flag, flags);
+        /* --check-config does not end the parsing, because the options after it are part of what it
+         * checks. */
         if (result == CONFIG_CHECK)
             command = CONFIG_CHECK;
         else if (result != CONFIG_RUN)
             return result;
     }
+
     if (optind == argc)
         return command;
     fprintf(stderr, "busd: unexpected argument \"%s\"; see busd --help\n", argv[optind]);
@@ -155,6 +159,7 @@ read_line(char *line, int n, void *stream)
     struct config_parser *parser = stream;
     if (parser->failed_line > 0 || !fgets(line, n, parser->stream))
         return NULL;
+
     parser->line++;
     size_t length = strlen(line);
     if (length + 1 < (size_t)n || line[length - 1] == '\n')
@@ -180,9 +185,11 @@ apply_line(struct config_parser *parser, const char *section, const char *name, 
     if (section[0] != '\0' && strcmp(section, "busd") != 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "unknown section [%s]; put settings in [busd] or before the first section", section);
+
     int id = settings_find(parser->settings->table, name);
     if (id < 0)
         return id;
+
     if (parser->seen[id])
         return apply_duplicate(parser->settings, (unsigned)id, value);
     parser->seen[id] = true;
@@ -205,6 +212,7 @@ config_read(FILE *stream, const char *path, struct settings *settings)
 {
     struct config_parser parser = {.stream = stream, .settings = settings};
     int line = ini_parse_stream(read_line, &parser, on_line, &parser);
+
     if (parser.failed_line > 0)
         return err_set(
             (enum bus_err) - parser.rc, "%s:%d: %s", path, parser.failed_line, parser.reason);
@@ -222,10 +230,12 @@ read_file(const char *path, struct settings *settings)
     int rc = trusted_path_check(path, TRUSTED_FILE);
     if (rc < 0)
         return err_prefix(rc, "cannot open configuration file %s", path);
+
     FILE *stream = fopen(path, "re");
     if (!stream)
         return err_hint(err_sys(errno, "cannot open configuration file %s", path),
             "specify a readable file or omit --config");
+
     rc = config_read(stream, path, settings);
     fclose(stream);
     return rc;
@@ -313,6 +323,7 @@ find_default_file(char path[CONFIG_PATH_BYTES_MAX])
         fits = format_path(path, config_home, "/shmbus/busd.conf");
     else if (geteuid() != 0 && getenv_dir("HOME"))
         fits = format_path(path, getenv_dir("HOME"), "/.config/shmbus/busd.conf");
+
     if (fits && access(path, F_OK) == 0)
         return;
     if (!format_path(path, SYSTEM_FILE, "") || access(path, F_OK) < 0)
@@ -341,10 +352,12 @@ fail_unknown_variable(const struct setting_table *table, const char *variable)
     snprintf(name, sizeof name, "%s", variable + strlen(VARIABLE_PREFIX));
     for (char *c = name; *c; c++)
         *c = *c == '_' ? '.' : (char)tolower((unsigned char)*c);
+
     struct suggest suggest;
     suggest_init(&suggest, name);
     for (unsigned id = 0; id < table->count; id++)
         suggest_try(&suggest, table->defs[id].name);
+
     if (!suggest.best)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "environment variable %s names no setting: unset it, or take a name from `" BUSCTL
@@ -370,6 +383,7 @@ apply_variable(struct settings *settings, const char *entry)
     char variable[VARIABLE_BYTES], known[VARIABLE_BYTES];
     size_t n = strcspn(entry, "=");
     snprintf(variable, sizeof variable, "%.*s", (int)n, entry);
+
     for (unsigned id = 0; entry[n] == '=' && id < settings->table->count; id++) {
         format_variable(known, settings->table->defs[id].name);
         if (strcmp(known, variable) == 0)
@@ -439,7 +453,10 @@ apply_system_defaults(struct settings *settings)
     return rc;
 }
 
-/** The system service has a fixed command line, so it finds its token beside its configuration. */
+/**
+ * Sets config->token. The system service has a fixed command line without --join, so it uses the
+ * file "token" beside its configuration, if that exists.
+ */
 static int
 find_token(struct config *config)
 {
@@ -447,6 +464,7 @@ find_token(struct config *config)
     if (config->flags.join)
         return format_path(config->token, config->flags.join, "") ? 0
                                                                   : fail_path_too_long("--join");
+
     int n = snprintf(config->token, sizeof config->token, "%.*stoken",
         slash ? (int)(slash - file) + 1 : 0, file);
     if (!config->flags.system || n >= CONFIG_PATH_BYTES_MAX || access(config->token, F_OK) < 0)
@@ -459,11 +477,14 @@ config_load(const struct config_flags *flags, struct config *config)
 {
     *config = (struct config){.flags = *flags};
     settings_init(&config->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+
     int rc = 0;
     if (!flags->file)
         find_default_file(config->file);
     else if (!format_path(config->file, flags->file, ""))
         rc = fail_path_too_long("--config");
+
+    /* Each source overrides the ones before it. */
     if (rc == 0 && config->file[0] != '\0')
         rc = read_file(config->file, &config->settings);
     if (rc == 0)
@@ -472,12 +493,15 @@ config_load(const struct config_flags *flags, struct config *config)
         rc = apply_flags(flags, &config->settings);
     if (rc == 0 && flags->system)
         rc = apply_system_defaults(&config->settings);
+
     if (rc == 0)
         rc = find_token(config);
+
     for (unsigned id = 0; rc == 0 && id < BROKER_SETTINGS; id++)
         rc = settings_check_value(&config->settings, id);
     if (rc == 0)
         rc = settings_check_broker(&config->settings);
+
     if (rc < 0)
         config_fini(config);
     return rc;
@@ -500,6 +524,7 @@ apply_dynamic(struct settings *settings, const struct settings *loaded)
         bool same = strcmp(old, new) == 0;
         if (same && settings_is_set(settings, i) == settings_is_set(loaded, i))
             continue;
+
         if (settings->table->defs[i].when == SETTING_RESTART) {
             if (!same)
                 trace(TRACE_WARNING,
@@ -507,9 +532,11 @@ apply_dynamic(struct settings *settings, const struct settings *loaded)
                     settings->table->defs[i].name, new, old);
             continue;
         }
+
         if (!same)
             trace(TRACE_NOTICE, "%s=%s (was %s)", settings->table->defs[i].name, units_display(new),
                 units_display(old));
+
         int rc = 0;
         if (settings_is_set(loaded, i))
             rc = settings_set(settings, i, new);

@@ -38,6 +38,7 @@ parse_protocol(const char **text, size_t *n, struct endpoint *endpoint)
     const char *separator = memmem(*text, *n, "://", 3);
     if (!separator)
         return true;
+
     size_t length = (size_t)(separator - *text);
     for (int i = 0; i < PROTOCOLS; i++) {
         if (strlen(protocols[i].name) != length ||
@@ -62,6 +63,7 @@ parse_port(const char *text, size_t n, uint16_t *port)
         at--;
     if (at == 0 || at == n || n - at > 5)
         return -1;
+
     for (size_t i = at; i < n; i++) {
         if (text[i] < '0' || text[i] > '9')
             return -1;
@@ -71,6 +73,10 @@ parse_port(const char *text, size_t n, uint16_t *port)
     return number <= UINT16_MAX ? (long)at - 1 : -1;
 }
 
+/**
+ * Returns true if all characters may occur in a host. Those of an IPv6 address and its zone need
+ * brackets.
+ */
 static bool
 is_host(const char *host, size_t n, bool bracketed)
 {
@@ -93,9 +99,11 @@ endpoint_parse(const char *text, size_t n, struct endpoint *endpoint)
     if (!parse_protocol(&address, &address_bytes, endpoint))
         return reject_endpoint(
             text, n, "the protocol must be PLAINTEXT, SASL_PLAINTEXT, SSL or SASL_SSL");
+
     long host_bytes = parse_port(address, address_bytes, &endpoint->port);
     if (host_bytes < 0)
         return reject_endpoint(text, n, "the port is missing or not in the range 0 to 65535");
+
     bool bracketed = host_bytes >= 2 && address[0] == '[' && address[host_bytes - 1] == ']';
     if (bracketed) {
         address++;
@@ -104,6 +112,7 @@ endpoint_parse(const char *text, size_t n, struct endpoint *endpoint)
     if (host_bytes > ENDPOINT_HOST_BYTES_MAX || !is_host(address, (size_t)host_bytes, bracketed))
         return reject_endpoint(
             text, n, "invalid host name or address (an IPv6 address needs brackets)");
+
     memcpy(endpoint->host, address, (size_t)host_bytes);
     if (host_classify(endpoint->host) == HOST_INVALID)
         return reject_endpoint(text, n,

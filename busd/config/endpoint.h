@@ -48,7 +48,9 @@ int endpoint_parse_http(const char *text, struct endpoint *endpoint);
  */
 int endpoint_parse_cluster(const char *setting, const char *text, struct endpoint *endpoint);
 
-/** Returns 0 if others can connect to the host of an endpoint, and INVALID_CONFIG for a wildcard.
+/**
+ * Returns 0 if other hosts can connect to the host of an endpoint, and INVALID_CONFIG for a
+ * wildcard.
  */
 int endpoint_check_advertised(const char *setting, const struct endpoint *endpoint);
 

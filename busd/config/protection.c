@@ -98,6 +98,7 @@ principal_list_next(const char **list, size_t *bytes)
 static bool
 is_one_name(const char *name, size_t n)
 {
+    /* The subject of a certificate, such as CN=*.example.com,O=x, may contain those characters. */
     bool is_subject = memchr(name, '=', n) != NULL;
     for (size_t i = 0; i < n; i++)
         if (iscntrl((unsigned char)name[i]) || (!is_subject && strchr("*,;", name[i])) ||
@@ -131,6 +132,7 @@ check_access_list(const char *setting, const char *list)
                 (int)n, list,
                 needs_acl ? "this list names Unix and SASL users, so use an ACL"
                           : "write one whole name in each item, or * alone");
+
         list += n + (list[n] == ',');
     }
     return 0;
@@ -141,11 +143,13 @@ settings_check_value(const struct settings *settings, unsigned id)
 {
     if (!settings_is_set(settings, id))
         return 0;
+
     const struct setting_def *def = &settings->table->defs[id];
     if (settings_is_set_aside(settings, id))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s: \"%.60s\" cannot be read back as it is stored: use another value", def->name,
             settings->values[id].unusable);
+
     if (settings->table->parent_first + id == BROKER_SUPER_USERS)
         return check_super_users(settings_text(settings, id));
     if (strcmp(def->unit, "access") == 0)
@@ -167,13 +171,19 @@ needs_own_limits(const struct settings *settings)
 bool
 settings_survives_replacement(const struct settings *settings, unsigned id)
 {
+    /* AlterConfigs replaces all settings of a resource. A tool that does not know a setting omits
+     * it, which must not remove a protection. */
     if (settings_is_set_aside(settings, id) ||
         setting_controls_rights(settings->table->defs[id].name))
         return true;
+
+    /* Keep the topic settings that Kafka lacks, and their defaults in a broker's layer. For an id
+     * before the topic settings, the unsigned difference wraps around and fails the comparison. */
     unsigned broker_id = settings->table->parent_first + id;
     unsigned topic_id = broker_id - setting_table_topic.parent_first;
     if (topic_id < setting_table_topic.count && topic_setting_is_own(topic_id))
         return true;
+
     switch (broker_id) {
     case BROKER_TOPIC_DEAD_LETTER_ENABLE:
     case BROKER_GROUP_DEAD_LETTER_TOPIC_NAME:

@@ -51,11 +51,13 @@ check_group(const struct settings *settings)
     int64_t session_ms = settings_int(settings, id);
     int64_t min_ms = settings_int(settings->parent, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS);
     int64_t max_ms = settings_int(settings->parent, BROKER_GROUP_MAX_SESSION_TIMEOUT_MS);
+
     if (settings_is_set(settings, id) && (session_ms < min_ms || session_ms > max_ms))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s=%" PRId64 ": expected %" PRId64 " to %" PRId64
             ", which are group.min.session.timeout.ms and group.max.session.timeout.ms",
             settings->table->defs[id].name, session_ms, min_ms, max_ms);
+
     return check_heartbeat(settings, GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS, id);
 }
 
@@ -82,6 +84,7 @@ check_advertised_listeners(const struct settings *settings)
     return rc;
 }
 
+/** Rejects a SASL listener on which the only enabled mechanism would not be offered. */
 static int
 check_mechanisms(const struct settings *settings)
 {
@@ -89,6 +92,7 @@ check_mechanisms(const struct settings *settings)
     if (strcmp(settings_text(settings, BROKER_SASL_ENABLED_MECHANISMS), "PLAIN") != 0 ||
         settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE))
         return 0;
+
     int count = endpoint_parse_list(settings_text(settings, BROKER_LISTENERS), endpoints);
     for (int i = 0; i < count; i++)
         if (endpoints[i].sasl && !endpoints[i].tls && !endpoint_is_loopback(endpoints[i].host))
@@ -101,6 +105,7 @@ check_mechanisms(const struct settings *settings)
     return 0;
 }
 
+/** Rejects ssl.client.auth=required if there are Kafka listeners, but no listener has TLS. */
 static int
 check_client_auth(const struct settings *settings)
 {
@@ -111,6 +116,7 @@ check_client_auth(const struct settings *settings)
         strncasecmp(settings_text(settings, BROKER_HTTP_LISTENER), "https:", strlen("https:")) == 0;
     for (int i = 0; i < count; i++)
         has_tls |= endpoints[i].tls;
+
     if (has_tls || count <= 0 ||
         strcmp(settings_format(settings, BROKER_SSL_CLIENT_AUTH, buffer), "required") != 0)
         return 0;
@@ -143,6 +149,7 @@ settings_check_broker(const struct settings *settings)
         {BROKER_OFFSETS_TOPIC_NUM_PARTITIONS, BROKER_PARTITIONS_MAX},
     };
     MUST(settings->table == &setting_table_broker);
+
     int rc = check_replicas(settings, BROKER_DEFAULT_REPLICATION_FACTOR);
     for (size_t i = 0; rc == 0 && i < sizeof ordered / sizeof ordered[0]; i++)
         rc = check_order(settings, ordered[i][0], ordered[i][1]);
@@ -159,10 +166,12 @@ settings_check_broker(const struct settings *settings)
         rc = check_client_auth(settings);
     if (rc < 0)
         return rc;
+
     if (settings_int(settings, BROKER_TOPIC_MAX_MESSAGE_BYTES) < OFFSETS_BATCH_BYTES_MIN)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "message.max.bytes must be at least %d, or no consumer can commit an offset",
             OFFSETS_BATCH_BYTES_MIN);
+
     struct endpoint endpoint;
     const char *http = settings_text(settings, BROKER_HTTP_LISTENER);
     return http[0] ? endpoint_parse_http(http, &endpoint) : 0;
@@ -198,6 +207,7 @@ settings_log_changes(const char *owner, const struct settings *current, const st
         bool is_set = settings_is_set(&changed, id);
         if (is_set == settings_is_set(current, id) && strcmp(old, new) == 0)
             continue;
+
         trace(TRACE_NOTICE, "%s: %s=%.300s (was %.300s): %s %s", owner,
             current->table->defs[id].name, units_display(new), units_display(old),
             is_set ? "set" : "unset",
@@ -211,10 +221,12 @@ settings_log_overrides(const struct settings *broker)
     const struct settings *file = broker;
     while (file->parent)
         file = file->parent;
+
     for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
         bool is_dynamic = settings_is_set(broker, id) || settings_is_set(broker->parent, id);
         if (!settings_is_set(file, id) || !is_dynamic)
             continue;
+
         char own_buffer[SETTING_FORMAT_BYTES], effective_buffer[SETTING_FORMAT_BYTES];
         const char *name = broker->table->defs[id].name;
         const char *own = settings_format(file, id, own_buffer);
@@ -225,6 +237,7 @@ settings_log_overrides(const struct settings *broker)
                 " config unset %s%s`",
                 name, own, effective, settings_is_set(broker, id) ? "--broker ID " : "", name);
     }
+
     if (settings_check_broker(broker) < 0)
         trace(TRACE_WARNING, "with the settings made at run time, %s", err_text());
 }

@@ -21,12 +21,14 @@ reject_number(const struct setting_def *def, const char *text)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s=%s: expected permissions in octal, 0000 to %04" PRIo64, def->name, text,
             (uint64_t)def->max);
+
     char range[64];
     if (def->max == INT64_MAX)
         snprintf(range, sizeof range, "from %" PRId64 " to " UNITS_UNLIMITED,
             def->min == INT64_MIN ? -1 : def->min);
     else
         snprintf(range, sizeof range, "from %" PRId64 " to %" PRId64, def->min, def->max);
+
     return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number %s%s%s%s", def->name, text,
         range, *def->unit ? ", in " : "", def->unit, units_hint(def->unit));
 }
@@ -221,21 +223,29 @@ list_add(char *list, size_t *used, const char *word, size_t n)
     *used += n;
 }
 
+/**
+ * Validates the items of `text`, and writes them to `list` in canonical form: without blanks, empty
+ * items or duplicates.
+ */
 static int
 parse_items(const struct setting_def *def, const char *text, char *list)
 {
-    /* The search for duplicates takes quadratic time, and a list has thousands of replicas. */
+    /* The search for duplicates takes quadratic time. A list of replicas can have thousands of
+     * items, so it keeps its duplicates. */
     bool keeps_duplicates = strcmp(def->unit, "replica") == 0;
     int64_t count = 0;
     size_t used = 0;
+
     while (*text) {
         text += strspn(text, " \t");
         size_t length = strcspn(text, ",");
         size_t n = length;
         while (n > 0 && strchr(" \t", text[n - 1]))
             n--;
+
         if (n > 0 && !item_is_allowed(def, text, n))
             return reject_item(def, text, n);
+
         /* Choices may be given in any case, but settings_list_has() compares exactly. */
         int64_t choice = strchr(def->unit, '|') ? find_choice(def->unit, text, n) : -1;
         const char *item = choice >= 0 ? choice_at(def->unit, choice) : text;
@@ -243,8 +253,10 @@ parse_items(const struct setting_def *def, const char *text, char *list)
             list_add(list, &used, item, n);
             count++;
         }
+
         text += length + (text[length] == ',');
     }
+
     if (count < def->min || count > def->max)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s: expected %" PRId64 " to %" PRId64 " items, got %" PRId64, def->name, def->min,
@@ -293,11 +305,13 @@ setting_value_parse(const struct setting_def *def, const char *text, struct sett
     *value = (struct setting_value){0};
     if (!text)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: missing value", def->name);
+
     size_t bytes_max =
         strcmp(def->unit, "replica") == 0 ? SETTING_REPLICAS_BYTES_MAX : SETTING_TEXT_BYTES_MAX;
     if (strnlen(text, bytes_max) == bytes_max)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %zu bytes", def->name,
             bytes_max - 1);
+
     /* As in Kafka, spaces around a value are ignored, except that a string may need them. */
     char trimmed[SETTING_REPLICAS_BYTES_MAX];
     const char *start = text + strspn(text, " \t\r\n");
@@ -306,6 +320,7 @@ setting_value_parse(const struct setting_def *def, const char *text, struct sett
         n--;
     memcpy(trimmed, start, n);
     trimmed[n] = '\0';
+
     int rc = parse_any(def, def->type == SETTING_STRING ? text : trimmed, value);
     value->set = rc == 0;
     return rc;
@@ -377,16 +392,19 @@ setting_spelling_is_portable(const struct setting_def *def, const char *text, co
 {
     if (strlen(text) > 2 * strlen(canonical) + SETTING_FORMAT_BYTES)
         return false;
+
     switch (def->type) {
     case SETTING_BOOL:
         return strcasecmp(text, canonical) == 0;
     case SETTING_INT:
     case SETTING_LONG:
-        /* In many languages, a leading zero means octal. */
+        /* Only a plus sign is kept. Leading zeros are not, since they mean octal in many
+         * languages. */
         return text[0] == '+' && strcmp(text + 1, canonical) == 0;
     case SETTING_DOUBLE:
         return consists_of(text, "0123456789+-.eE");
     case SETTING_LIST:
+        /* The text may differ from the canonical list only by spaces. */
         for (; *text; text++)
             if (*text == *canonical)
                 canonical++;

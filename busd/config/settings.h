@@ -224,7 +224,9 @@ enum setting_source settings_source(const struct settings *settings, unsigned id
 /** Returns the effective value of a BOOL, INT or LONG setting, or the index of an ENUM choice. */
 int64_t settings_int(const struct settings *settings, unsigned id);
 
-/** Returns a topic's retention.ms. A memory topic that its size bounds inherits none, and has -1.
+/**
+ * Returns a topic's retention.ms. A memory topic with a limit on its size does not inherit that
+ * setting: without a value of its own, the result is -1.
  */
 int64_t settings_retention_ms(const struct settings *topic);
 
