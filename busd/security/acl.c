@@ -26,6 +26,7 @@ acl_new(const struct uuid *id, const struct acl_binding *binding)
     struct acl *acl = malloc(sizeof *acl + name + principal + host);
     if (!acl)
         return NULL;
+
     char *strings = (char *)(acl + 1);
     acl->id = *id;
     acl->binding = *binding;
@@ -69,12 +70,17 @@ acl_check_host(const char *host)
     int family = strchr(host, ':') ? AF_INET6 : AF_INET;
     if (strcmp(host, "*") == 0)
         return 0;
+
     if (inet_pton(family, host, address) != 1)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "invalid ACL host \"%.60s\": expected a numeric address, or * for all hosts", host);
+
+    /* Hosts are compared as text, so any other spelling of an address would never match. */
     if (strcmp(inet_ntop(family, address, canonical, sizeof canonical), host) != 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "ACL host %.60s is not in canonical form: write it as %s", host, canonical);
+
+    /* Nor would a wildcard address, or an IPv4 address that is written as IPv6. */
     if (strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0 ||
         (family == AF_INET6 && strchr(host, '.')))
         return err_set(BUS_ERR_INVALID_REQUEST,
@@ -96,6 +102,7 @@ acl_check(const struct acl_binding *binding)
         return reject_acl("invalid ACL operation");
     if (binding->permission != ACL_DENY && binding->permission != ACL_ALLOW)
         return reject_acl("the permission type of an ACL must be allow or deny");
+
     if (!binding->name || !*binding->name || strlen(binding->name) > ACL_NAME_BYTES_MAX)
         return reject_acl("the resource name is empty or too long");
     if (binding->resource == ACL_CLUSTER && strcmp(binding->name, ACL_CLUSTER_NAME) != 0)
@@ -106,6 +113,10 @@ acl_check(const struct acl_binding *binding)
     return check_principal(binding->principal);
 }
 
+/**
+ * Rejects a principal that no client can have: another type than User, or a name with surrounding
+ * blanks or a wildcard. A lone * is valid, and so is one in the subject of a certificate.
+ */
 static int
 check_principal_matches(const char *principal)
 {
@@ -128,7 +139,10 @@ check_name_matches(const struct acl_binding *binding)
         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
     enum { TOPIC_NAME_BYTES_MAX = 249 };
     size_t n = strlen(binding->name);
+
     bool is_topic_name = n <= TOPIC_NAME_BYTES_MAX && strspn(binding->name, of_topics) == n;
+    /* The name * is a wildcard only as a literal. Any other name is valid, unless it is for topics
+     * and no topic can have it. */
     if (strcmp(binding->name, "*") == 0 ? binding->pattern == ACL_LITERAL
                                         : binding->resource != ACL_TOPIC || is_topic_name)
         return 0;
@@ -137,6 +151,7 @@ check_name_matches(const struct acl_binding *binding)
         binding->name, acl_resource_name(binding->resource));
 }
 
+/** Returns true if the operation exists for this type of resource. */
 static bool
 has_operation(enum acl_resource resource, enum acl_operation operation)
 {
@@ -176,13 +191,15 @@ acl_check_effect(const struct acl_binding *binding)
     if (strcmp(binding->principal, BUS_ACL_KEEP_DEFAULTS) == 0)
         return check_keep_defaults(binding);
 
-    /* Tools allow a list of operations on a list of resources, and such an ACL has an effect: it
-     * closes its resource, and most operations imply Describe. */
+    /* Only a Deny is rejected for an operation that its resource lacks. Tools allow a list of
+     * operations on a list of resources, and each of those ACLs has an effect: it closes its
+     * resource, and most operations imply Describe. */
     if (binding->permission == ACL_DENY && !has_operation(binding->resource, binding->operation))
         return err_set(BUS_ERR_INVALID_REQUEST,
             "no request needs %s on a %s, so the ACL denies nothing: deny another operation, or "
             "All",
             acl_operation_name(binding->operation), acl_resource_name(binding->resource));
+
     int rc = check_principal_matches(binding->principal);
     if (rc == 0)
         rc = check_name_matches(binding);

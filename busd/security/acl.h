@@ -159,7 +159,8 @@ enum acl_result {
  */
 enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action *action);
 
-/** Returns true if an ACL with exactly the resource's name allows the action, and none denies it.
+/**
+ * Returns true if an ACL with exactly the resource's name allows the action, and none denies it.
  */
 bool acl_allows_by_name(const struct acl_set *set, const struct acl_action *action);
 

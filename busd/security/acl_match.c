@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Authorization: finds the ACLs that apply to a resource and combines their permissions.
+ *
+ * Three kinds of pattern can apply to a name: the name itself, the literal *, and its prefixes. The
+ * set is sorted by pattern, so each is found by binary search. See docs/design/security.md.
  */
 #include "security/acl_internal.h"
 
@@ -77,8 +80,9 @@ compare_principal(const void *principal, const void *item)
 }
 
 /**
- * Returns true if the ACLs of one pattern, from `first` to before `end`, keep the default rights.
- * That entry sorts after "User:", so a request that deletes all ACLs closes nothing meanwhile.
+ * Returns true if the ACLs of one pattern, from `first` to before `end`, include the entry that
+ * keeps the default rights. Its principal sorts after "User:". A request that deletes all ACLs thus
+ * deletes that entry last, and does not close the resource meanwhile.
  */
 static bool
 keeps_defaults(const struct acl_set *set, size_t first, size_t end)
@@ -141,6 +145,7 @@ evaluate_prefixes(
         const struct acl_binding *binding = &set->items[at - 1]->binding;
         if (binding->resource != action->resource || binding->pattern != ACL_PREFIXED)
             return;
+
         size_t common = common_bytes(binding->name, action->name);
         key.name_bytes = common;
         at = binding->name[common] == '\0' ? evaluate_pattern(set, &key, action, found)
@@ -154,6 +159,7 @@ evaluate_all(const struct acl_set *set, const struct acl_action *action)
     struct match_result found = {0};
     if (set->count == 0)
         return found;
+
     evaluate_literals(set, action->name, action, &found);
     if (strcmp(action->name, "*") != 0)
         evaluate_literals(set, "*", action, &found);
@@ -204,6 +210,7 @@ covers(const struct acl_binding *wide, const struct acl_binding *narrow)
     return strncmp(narrow->name, wide->name, strlen(wide->name)) == 0;
 }
 
+/** Returns true if a Deny ACL for the action covers every resource that `allow` does. */
 static bool
 is_overridden(
     const struct acl_set *set, const struct acl_binding *allow, const struct acl_action *action)
@@ -237,6 +244,8 @@ matches_name(const struct acl_binding *filter, const struct acl_binding *binding
         return false;
     if (!filter->name || strcmp(filter->name, binding->name) == 0)
         return true;
+
+    /* A MATCH filter also selects the wildcard and the prefixes that apply to its name. */
     if (filter->pattern != ACL_PATTERN_MATCH)
         return false;
     if (binding->pattern == ACL_LITERAL)

@@ -107,6 +107,7 @@ user_set_put(struct user_set *set, struct user_credential *entry)
         set->entries[at] = entry;
         return old;
     }
+
     MUST(set->count < set->capacity);
     memmove(set->entries + at + 1, set->entries + at, (set->count - at) * sizeof set->entries[0]);
     set->entries[at] = entry;
@@ -120,6 +121,7 @@ user_set_remove(struct user_set *set, const char *name, enum scram_mechanism mec
     size_t at = lower_bound(set, name, mechanism);
     if (!is_at(set, at, name, mechanism))
         return NULL;
+
     struct user_credential *entry = set->entries[at];
     set->count--;
     memmove(set->entries + at, set->entries + at + 1, (set->count - at) * sizeof set->entries[0]);
@@ -182,6 +184,7 @@ scram_derive_keys(struct scram_credential *credential, const uint8_t *salted)
         rc = crypto_digest(hash, client_key, n, credential->stored_key);
     if (rc == 0)
         rc = crypto_hmac(hash, salted, n, "Server Key", 10, credential->server_key);
+
     crypto_wipe(client_key, sizeof client_key);
     return rc;
 }

@@ -43,6 +43,8 @@ login_limiter_wait_ms(
 {
     const struct login_source *source = &limiter->sources[find_slot(limiter, network)];
     struct token_rate rate = failure_rate(per_minute);
+
+    /* Taking no tokens from a copy of the bucket yields the delay without changing it. */
     struct token_bucket failures = source->failures;
     return source->network == network ? token_bucket_take(&failures, &rate, 0, now_ms) : 0;
 }

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The SASL state machine and the PLAIN mechanism (RFC 4616). SCRAM is in scram.c.
+ *
+ *     IDLE        -> CHOSEN      a handshake names an offered mechanism
+ *     CHOSEN      -> CHALLENGED  SCRAM: the first token names the user
+ *     CHALLENGED  -> IDLE        SCRAM: the proof is right
+ *     CHOSEN      -> VERIFYING   PLAIN: the token has the password
+ *     VERIFYING   -> IDLE        PLAIN: the password is right
+ *     any         -> FAILED      a token or a password is rejected
+ *
+ * A return to IDLE sets `authenticated`. A further exchange must keep the mechanism and the user.
+ * See docs/design/security.md.
  */
 #include "security/sasl.h"
 
@@ -62,6 +72,7 @@ sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool 
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "this connection authenticated with %s and cannot reauthenticate with %s",
             sasl_name(sasl->used), sasl_name(requested));
+
     scram_fini(&sasl->scram);
     sasl->chosen = requested;
     sasl->raw = raw;
@@ -77,6 +88,7 @@ accept_user(struct sasl *sasl, const char *user, const struct scram_credential *
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "cannot change the principal from User:%.80s to User:%.80s during reauthentication",
             sasl->user, user);
+
     memcpy(sasl->user, user, strlen(user) + 1);
     sasl->credential = *credential;
     sasl->authenticated = true;
@@ -121,6 +133,7 @@ parse_plain(const uint8_t *token, size_t n, struct sasl_password *password)
     if (authzid[0] && strcmp(authzid, password->user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "User:%.80s may not act as another user",
             password->user);
+
     password->bytes = (size_t)(end - at);
     memcpy(password->text, at, password->bytes);
     return 0;
@@ -137,6 +150,7 @@ find_credential(const struct sasl_context *context, struct sasl_password *passwo
         user_set_find(context->users, password->user, SCRAM_SHA_256);
     if (!entry)
         entry = user_set_find(context->users, password->user, SCRAM_SHA_512);
+
     password->known = entry != NULL;
     if (!entry)
         return scram_mock_credential(SCRAM_SHA_256, password->user, &server, &password->credential);
@@ -151,6 +165,7 @@ step_plain(struct sasl *sasl, const struct sasl_context *context, const uint8_t 
     sasl->password = calloc(1, sizeof *sasl->password);
     if (!sasl->password)
         return err_no_memory();
+
     int rc = parse_plain(token, n, sasl->password);
     if (rc == 0)
         rc = find_credential(context, sasl->password);
@@ -158,6 +173,7 @@ step_plain(struct sasl *sasl, const struct sasl_context *context, const uint8_t 
         sasl_password_free(&sasl->password);
         return rc;
     }
+
     sasl->state = SASL_VERIFYING;
     return SASL_VERIFY;
 }
@@ -171,11 +187,13 @@ sasl_verify_password(const struct sasl_password *password)
     uint8_t salted[CRYPTO_BYTES_MAX];
     struct crypto_password input = {password->text, password->bytes, credential->salt,
         credential->salt_bytes, credential->iterations};
+
     int rc = crypto_pbkdf2(hash, &input, salted);
     if (rc == 0)
         rc = scram_derive_keys(&derived, salted);
     bool valid = rc == 0 && password->known &&
                  crypto_equal(derived.stored_key, credential->stored_key, crypto_bytes(hash));
+
     crypto_wipe(salted, sizeof salted);
     crypto_wipe(&derived, sizeof derived);
     if (rc < 0)
@@ -194,6 +212,7 @@ sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int 
             "Authentication failed: Invalid username or password");
     else
         rc = err_set((enum bus_err) - rc, "cannot verify the password");
+
     if (rc < 0)
         sasl->state = SASL_FAILED;
     return rc;
@@ -211,11 +230,13 @@ step_first(struct sasl *sasl, const struct sasl_context *context, const uint8_t 
     int rc = scram_first(scram, token, n);
     if (rc < 0)
         return rc;
+
     const struct user_credential *entry =
         user_set_find(context->users, scram->user, scram->mechanism);
     rc = scram_challenge(scram, entry ? &entry->credential : NULL, &server, out);
     if (rc < 0)
         return rc;
+
     sasl->state = SASL_CHALLENGED;
     return SASL_MORE;
 }
@@ -247,6 +268,7 @@ sasl_step(struct sasl *sasl, const struct sasl_context *context, const uint8_t *
         rc = step_plain(sasl, context, token, n);
     else
         rc = step_first(sasl, context, token, n, out);
+
     if (rc < 0)
         sasl->state = SASL_FAILED;
     return rc;

@@ -50,6 +50,7 @@ parse_attribute(struct scram_parser *in, char letter, const char **value, size_t
 {
     if (in->end - in->at < 2 || in->at[0] != letter || in->at[1] != '=')
         return false;
+
     *value = in->at + 2;
     const char *comma = memchr(*value, ',', (size_t)(in->end - *value));
     const char *end = comma ? comma : in->end;
@@ -74,10 +75,12 @@ parse_name(const char *value, size_t n, char name[USER_NAME_BYTES_MAX + 1])
                 return false;
             i += 2;
         }
+
         if (c == '\0' || length == USER_NAME_BYTES_MAX)
             return false;
         name[length++] = c;
     }
+
     name[length] = '\0';
     return length > 0;
 }
@@ -100,6 +103,7 @@ parse_gs2_header(struct scram_parser *in, char authzid[USER_NAME_BYTES_MAX + 1])
     authzid[0] = '\0';
     if (in->end - in->at < 3 || (in->at[0] != 'n' && in->at[0] != 'y') || in->at[1] != ',')
         return false;
+
     in->at += 2;
     if (parse_attribute(in, 'a', &value, &n))
         return parse_name(value, n, authzid);
@@ -116,8 +120,10 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
     char authzid[USER_NAME_BYTES_MAX + 1];
     const char *name, *nonce;
     size_t name_bytes, nonce_bytes;
+
     if (n > SCRAM_MESSAGE_BYTES_MAX || !parse_gs2_header(&in, authzid))
         return fail_malformed();
+
     const char *bare = in.at;
     if (!parse_attribute(&in, 'n', &name, &name_bytes) ||
         !parse_name(name, name_bytes, scram->user) ||
@@ -126,6 +132,7 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
     if (authzid[0] && strcmp(authzid, scram->user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "User:%.80s may not act as another user",
             scram->user);
+
     buf_put(&scram->binding, message, (size_t)(bare - (const char *)message));
     buf_put(&scram->nonce, nonce, nonce_bytes);
     scram->client_nonce_bytes = nonce_bytes;
@@ -147,6 +154,7 @@ find_template(const struct user_set *users, enum scram_mechanism mechanism, uint
     uint32_t count = 0;
     for (size_t i = 0; i < users->count; i++)
         count += users->entries[i]->credential.mechanism == mechanism;
+
     uint32_t skip = count > 0 ? number % count : 0;
     for (size_t i = 0; count > 0 && i < users->count; i++)
         if (users->entries[i]->credential.mechanism == mechanism && skip-- == 0)
@@ -171,6 +179,8 @@ put_base36(uint8_t number[NUMBER_BYTES], uint8_t *out)
     uint8_t text[2 * NUMBER_BYTES];
     size_t first = sizeof text;
     bool any = true;
+
+    /* Each long division yields one digit, starting with the last. */
     for (number[0] &= 3; any;) {
         unsigned remainder = 0;
         any = false;
@@ -182,6 +192,7 @@ put_base36(uint8_t number[NUMBER_BYTES], uint8_t *out)
         }
         text[--first] = (uint8_t)digits[remainder];
     }
+
     memcpy(out, text + first, sizeof text - first);
     return sizeof text - first;
 }
@@ -208,19 +219,28 @@ scram_mock_credential(enum scram_mechanism mechanism, const char *user,
     uint8_t bytes[CRYPTO_BYTES_MAX];
     *credential = (struct scram_credential){
         .mechanism = mechanism, .iterations = SCRAM_ITERATIONS, .salt_bytes = SCRAM_SALT_BYTES};
+
+    /* The seed depends only on the secret and the name, so repeated attempts see the same salt, as
+     * they would for a real user. */
     int rc = crypto_hmac(
         scram_hash(mechanism), server->secret, SCRAM_SECRET_BYTES, user, strlen(user), bytes);
     if (rc < 0)
         return rc;
+
+    /* Imitate an existing credential. Otherwise the iteration count or the form of the salt would
+     * reveal that the user is unknown. */
     const struct scram_credential *model =
         find_template(server->users, mechanism, bytes_get_u32(bytes));
     if (model) {
         credential->iterations = model->iterations;
         credential->salt_bytes = model->salt_bytes;
     }
+
     rc = make_salt(server->secret, bytes, credential);
     if (rc == 0 && model && salt_is_base36(model))
         credential->salt_bytes = put_base36(bytes, credential->salt);
+
+    /* No password matches random keys. */
     if (rc == 0)
         rc = crypto_random(credential->stored_key, sizeof credential->stored_key);
     if (rc == 0)
@@ -254,11 +274,13 @@ scram_challenge(struct scram *scram, const struct scram_credential *credential,
         return rc;
     if (credential)
         scram->credential = *credential;
+
     buf_put(&scram->nonce, server->nonce, strlen(server->nonce));
     size_t start = out->length;
     rc = put_challenge(scram, out);
     if (rc < 0)
         return rc;
+
     buf_put(&scram->auth, ",", 1);
     buf_put(&scram->auth, out->data + start, out->length - start);
     return buf_failed(&scram->auth) || buf_failed(&scram->nonce) ? err_no_memory() : 0;
@@ -292,10 +314,12 @@ check_binding_and_nonce(const struct scram *scram, struct scram_parser *in)
     struct buf binding;
     if (!parse_attribute(in, 'c', &value, &n))
         return false;
+
     buf_init(&binding);
     bool same = base64_decode(&binding, value, n) == 0 && binding.length == scram->binding.length &&
                 memcmp(binding.data, scram->binding.data, binding.length) == 0;
     buf_fini(&binding);
+
     return same && parse_attribute(in, 'r', &value, &n) && is_our_nonce(scram, value, n);
 }
 
@@ -320,6 +344,9 @@ check_proof(const struct scram *scram, const struct buf *proof)
     enum crypto_hash hash = scram_hash(scram->mechanism);
     size_t n = crypto_bytes(hash);
     uint8_t key[CRYPTO_BYTES_MAX], stored[CRYPTO_BYTES_MAX];
+
+    /* The proof is ClientKey XOR HMAC(StoredKey, AuthMessage). Recover ClientKey, whose hash must
+     * be StoredKey (RFC 5802, section 3). */
     int rc = crypto_hmac(
         hash, scram->credential.stored_key, n, scram->auth.data, scram->auth.length, key);
     for (size_t i = 0; rc == 0 && i < n; i++)
@@ -329,6 +356,7 @@ check_proof(const struct scram *scram, const struct buf *proof)
     crypto_wipe(key, sizeof key);
     if (rc < 0)
         return rc;
+
     bool valid = crypto_equal(stored, scram->credential.stored_key, n);
     if (valid && scram->known)
         return 0;
@@ -348,6 +376,7 @@ put_signature(const struct scram *scram, struct buf *out)
         hash, scram->credential.server_key, n, scram->auth.data, scram->auth.length, signature);
     if (rc < 0)
         return rc;
+
     buf_put(out, "v=", 2);
     base64_encode(out, signature, n);
     return buf_failed(out) ? err_no_memory() : 0;
@@ -359,6 +388,7 @@ scram_final(struct scram *scram, const uint8_t *message, size_t n, struct buf *o
     struct buf proof;
     size_t before = 0;
     buf_init(&proof);
+
     int rc = 0;
     if (n > SCRAM_MESSAGE_BYTES_MAX || !parse_proof(message, n, &proof, &before) ||
         proof.length != crypto_bytes(scram_hash(scram->mechanism)))
@@ -367,13 +397,17 @@ scram_final(struct scram *scram, const uint8_t *message, size_t n, struct buf *o
         struct scram_parser in = {(const char *)message, (const char *)message + before};
         rc = check_binding_and_nonce(scram, &in) ? 0 : fail_malformed();
     }
+
+    /* AuthMessage ends with the client's final message, without the proof. */
     if (rc == 0) {
         buf_put(&scram->auth, ",", 1);
         buf_put(&scram->auth, message, before);
         rc = buf_failed(&scram->auth) ? err_no_memory() : check_proof(scram, &proof);
     }
+
     if (rc == 0)
         rc = put_signature(scram, out);
+
     crypto_wipe(proof.data, proof.length);
     buf_fini(&proof);
     return rc;

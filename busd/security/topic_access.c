@@ -36,9 +36,12 @@ static bool
 in_group(const struct access_client *client, const char *name, const struct user_resolver *resolver)
 {
     static_assert(ACCESS_GROUP_BYTES == ACCESS_NAME_BYTES_MAX + 1, "any listed name fits");
+
+    /* A client on another host brings the names of its groups, and a local one has gids. */
     for (size_t i = 0; i < client->group_name_count; i++)
         if (strcmp(client->group_names[i], name) == 0)
             return true;
+
     uint32_t gid;
     if (client->gid_count == 0 || !resolver->gid_of(resolver->context, name, &gid))
         return false;

@@ -23,6 +23,7 @@ resolve_id(const char *name, bool is_group, uint32_t *id)
         *id = (uint32_t)number;
         return true;
     }
+
     char *buffer = malloc(ENTRY_BYTES_MAX);
     if (!buffer)
         return false;
@@ -34,6 +35,7 @@ resolve_id(const char *name, bool is_group, uint32_t *id)
     if (!is_group && getpwnam_r(name, &user, buffer, ENTRY_BYTES_MAX, &found_user) == 0 &&
         found_user)
         *id = user.pw_uid;
+
     free(buffer);
     return found_user || found_group;
 }
@@ -44,6 +46,7 @@ resolve_cached(struct user_cache *cache, const char *name, bool is_group, uint32
     size_t n = strlen(name), oldest = 0;
     if (n >= sizeof cache->entries[0].name)
         return false;
+
     int64_t now = clock_mono_ms();
     for (size_t i = 0; i < USER_CACHE_ENTRIES; i++) {
         if (cache->entries[i].expires_ms > now && cache->entries[i].is_group == is_group &&
@@ -54,6 +57,7 @@ resolve_cached(struct user_cache *cache, const char *name, bool is_group, uint32
         if (cache->entries[i].expires_ms < cache->entries[oldest].expires_ms)
             oldest = i;
     }
+
     memcpy(cache->entries[oldest].name, name, n + 1);
     cache->entries[oldest].is_group = is_group;
     cache->entries[oldest].found = resolve_id(name, is_group, id);
@@ -85,6 +89,7 @@ name_of(void *context, uint32_t uid, char *name, size_t bytes)
     (void)context;
     if (!buffer)
         return false;
+
     bool exists = getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found &&
                   strlen(user.pw_name) < bytes;
     if (exists)
@@ -102,6 +107,7 @@ group_name_of(void *context, uint32_t gid, char *name, size_t bytes)
     (void)context;
     if (!buffer)
         return false;
+
     bool exists = getgrgid_r(gid, &group, buffer, ENTRY_BYTES_MAX, &found) == 0 && found &&
                   strlen(group.gr_name) < bytes;
     if (exists)
@@ -118,12 +124,14 @@ groups_of(void *context, uint32_t uid, uint32_t **gids)
     char *buffer = malloc(ENTRY_BYTES_MAX);
     int count = 0;
     (void)context;
+
     *gids = malloc(NGROUPS_MAX * sizeof **gids);
     if (*gids && buffer && getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found) {
         count = NGROUPS_MAX;
         if (getgrouplist(user.pw_name, user.pw_gid, *gids, &count) < 0)
             count = 0;
     }
+
     uint32_t *smaller = realloc(*gids, ((size_t)count + 1) * sizeof **gids);
     if (smaller)
         *gids = smaller;
