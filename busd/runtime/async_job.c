@@ -34,12 +34,14 @@ run(void *context)
     struct async_job *job = context;
     if (get_progress(job) != ASYNC_JOB_ABANDONED)
         job->run(job);
+
     pthread_mutex_lock(&lock);
     bool abandoned = job->progress == ASYNC_JOB_ABANDONED;
     job->progress = ASYNC_JOB_DONE;
     if (!abandoned)
         task_wake(job->task);
     pthread_mutex_unlock(&lock);
+
     if (abandoned)
         job->free(job);
 }
@@ -67,6 +69,7 @@ async_job_release(struct async_job *job)
 {
     if (!job)
         return;
+
     pthread_mutex_lock(&lock);
     bool done = job->progress == ASYNC_JOB_DONE;
     job->progress = ASYNC_JOB_ABANDONED;

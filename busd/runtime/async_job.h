@@ -23,8 +23,9 @@ struct async_job {
 };
 
 /**
- * Has it run by the worker; `task` is woken when it is done, unless async_job_release() came first.
- * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
+ * Queues the job on `worker`. `task` is woken when the job is done, unless async_job_release() is
+ * called first. Returns 0, QUEUE_FULL or NO_MEMORY; after a failure, the job may be started again
+ * or released.
  */
 int async_job_start(struct async_job *job, struct task *task, struct worker *worker);
 

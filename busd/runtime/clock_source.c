@@ -24,7 +24,10 @@ wall_ms(void *context)
 
 const struct clock_source clock_source_system = {mono_ms, wall_ms, NULL};
 
-/* Some NTP daemons leave STA_UNSYNC set, so that the kernel does not write the hardware clock. */
+/*
+ * This tests the maximum error and not STA_UNSYNC. Some NTP daemons leave that flag set, so that
+ * the kernel does not write the hardware clock.
+ */
 bool
 clock_source_is_synchronized(void)
 {

@@ -53,11 +53,14 @@ on_timeout(int number)
 static void
 on_crash(int number)
 {
+    /* Only the first thread that crashes writes a report. Any other waits for the process to
+     * end. */
     int none = 0;
     if (!atomic_compare_exchange_strong_explicit(
             &fatal_signal, &none, number, memory_order_relaxed, memory_order_relaxed))
         for (;;)
             pause();
+
     /* The report can block on a full pipe, or on a lock of libc that this thread holds. The process
      * must end nevertheless, so that it is restarted. */
     unblock_signal(SIGALRM, on_timeout);
@@ -83,6 +86,7 @@ crash_install_handlers(void)
     void *frame;
     backtrace(&frame, 1); /* the first call allocates memory, which the handler must not do */
     crash_stack_new();
+
     for (size_t i = 0; i < sizeof signals / sizeof signals[0]; i++) {
         struct sigaction previous;
         sigaction(signals[i], NULL, &previous);
@@ -97,6 +101,7 @@ crash_stack_new(void)
     stack_t current;
     if (sigaltstack(NULL, &current) < 0 || !(current.ss_flags & SS_DISABLE))
         return NULL;
+
     void *stack = mmap(
         NULL, STACK_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
     if (stack == MAP_FAILED)

@@ -35,6 +35,7 @@ classify_ipv6(const char *host)
     if (strlen(host) >= sizeof text || inet_pton(AF_INET6, text, &address) != 1 ||
         IN6_IS_ADDR_MULTICAST(&address) || (IN6_IS_ADDR_LINKLOCAL(&address) && !has_zone))
         return HOST_INVALID;
+
     if (IN6_IS_ADDR_V4MAPPED(&address))
         return classify_ipv4((struct in_addr){address.s6_addr32[3]});
     if (IN6_IS_ADDR_UNSPECIFIED(&address))
@@ -52,6 +53,7 @@ host_classify(const char *host)
         return classify_ipv6(host);
     if (inet_pton(AF_INET, host, &address) == 1)
         return classify_ipv4(address);
+
     /* A mistyped address must not pass for a name. Nor must forms such as "0x0", which resolvers
      * take for addresses. */
     if (host[strspn(host, "0123456789.")] == '\0' || inet_aton(host, &address))
@@ -69,10 +71,12 @@ probe(const char *host, bool connects)
     struct addrinfo hints = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_DGRAM}, *found;
     if (getaddrinfo(host, connects ? "9" : "0", &hints, &found) != 0)
         return 0;
+
     int fd = socket(found->ai_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     bool ok = fd >= 0 && (connects ? connect(fd, found->ai_addr, found->ai_addrlen)
                                    : bind(fd, found->ai_addr, found->ai_addrlen)) == 0;
     int errnum = ok ? 0 : errno;
+
     if (fd >= 0)
         close(fd);
     freeaddrinfo(found);

@@ -24,7 +24,10 @@ read_limit(const char *path)
     return bytes;
 }
 
-/** A container may see only its own cgroup, at `mount`, so missing directories are skipped. */
+/**
+ * Returns the lowest limit in the file `name` of a cgroup and its ancestors. A container may see
+ * only its own cgroup, at `mount`, so missing directories are skipped.
+ */
 static int64_t
 lowest_limit(const char *mount, const char *cgroup, const char *name)
 {
@@ -42,6 +45,7 @@ static int64_t
 cgroup_limit(const char *line)
 {
     const char *cgroup = strchr(line, '/');
+    /* A line of cgroup version 2 starts with "0::". In version 1, each controller has a line. */
     if (cgroup && strncmp(line, "0::", 3) == 0)
         return min_i64(lowest_limit("/sys/fs/cgroup", cgroup, "memory.max"),
             lowest_limit("/sys/fs/cgroup", cgroup, "memory.high"));
@@ -56,6 +60,7 @@ host_memory_bytes(void)
     char line[PATH_MAX];
     int64_t pages = sysconf(_SC_PHYS_PAGES);
     int64_t bytes = pages > 0 ? pages * sysconf(_SC_PAGESIZE) : INT64_MAX;
+
     FILE *file = fopen("/proc/self/cgroup", "re");
     if (!file)
         return bytes;

@@ -55,11 +55,13 @@ loop_new(struct loop **loop)
     struct loop *l = calloc(1, sizeof *l);
     if (!l)
         return err_no_memory();
+
     int rc = uv_loop_init(&l->uv);
     if (rc < 0) {
         free(l);
         return uv_error(rc, "cannot create the event loop");
     }
+
     *loop = l;
     return 0;
 }
@@ -125,6 +127,7 @@ loop_timer_new(
     struct loop_timer *t = calloc(1, sizeof *t);
     if (!t)
         return err_no_memory();
+
     uv_timer_init(&loop->uv, &t->uv);
     t->uv.data = t;
     t->fire = fire;
@@ -176,11 +179,13 @@ loop_fd_new(struct loop *loop, int fd, void (*ready)(void *context, unsigned wha
     struct loop_fd *w = calloc(1, sizeof *w);
     if (!w)
         return err_no_memory();
+
     int rc = uv_poll_init(&loop->uv, &w->uv, fd);
     if (rc < 0) {
         free(w);
         return uv_error(rc, "cannot poll a file descriptor");
     }
+
     w->uv.data = w;
     w->ready = ready;
     w->context = context;
@@ -194,6 +199,7 @@ on_poll(uv_poll_t *uv, int status, int events)
     struct loop_fd *watch = uv->data;
     if (!watch)
         return;
+
     unsigned what = status < 0 || (events & UV_DISCONNECT) ? LOOP_BROKEN : 0;
     if (events & UV_READABLE)
         what |= LOOP_READABLE;
@@ -212,6 +218,7 @@ loop_fd_set_events(struct loop_fd *watch, unsigned mask)
         events |= UV_WRITABLE;
     if (mask & LOOP_BROKEN)
         events |= UV_DISCONNECT;
+
     if (events == 0)
         uv_poll_stop(&watch->uv);
     else
@@ -244,11 +251,13 @@ loop_async_new(
     struct loop_async *p = calloc(1, sizeof *p);
     if (!p)
         return err_no_memory();
+
     int rc = uv_async_init(&loop->uv, &p->uv, on_async);
     if (rc < 0) {
         free(p);
         return uv_error(rc, "cannot create a wake-up handle for the event loop");
     }
+
     p->uv.data = p;
     p->run = run;
     p->context = context;
@@ -287,11 +296,13 @@ loop_signal_new(struct loop *loop, int number, void (*run)(void *context), void 
     struct loop_signal *w = calloc(1, sizeof *w);
     if (!w)
         return err_no_memory();
+
     int rc = uv_signal_init(&loop->uv, &w->uv);
     if (rc < 0) {
         free(w);
         return uv_error(rc, "cannot create a signal handle");
     }
+
     w->uv.data = w;
     w->run = run;
     w->context = context;
@@ -300,6 +311,7 @@ loop_signal_new(struct loop *loop, int number, void (*run)(void *context), void 
         close_handle((uv_handle_t *)&w->uv);
         return uv_error(rc, "cannot install a signal handler");
     }
+
     *watch = w;
     return 0;
 }

@@ -43,8 +43,10 @@ priority_lower(enum priority priority)
     struct scheduling attr = {.size = sizeof attr};
     if (priority == PRIORITY_NORMAL)
         return 0;
+
     if (syscall(SYS_sched_getattr, 0, &attr, sizeof attr, 0) < 0)
         return err_sys(errno, "cannot read the thread priority");
+
     set_low_priority(&attr);
     if (syscall(SYS_sched_setattr, 0, &attr, 0) < 0 ||
         syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_LOWEST_BEST_EFFORT) < 0)

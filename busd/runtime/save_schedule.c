@@ -31,10 +31,14 @@ save_schedule_due_ms(const struct save_schedule *schedule, int64_t interval_ms, 
 {
     if (!schedule->has_changes)
         return INT64_MAX;
+
     int64_t bytes = (int64_t)state_bytes;
     bool has_grown =
         schedule->appended_bytes >= max_i64(SAVE_APPENDED_BYTES_MIN, SAVE_APPENDED_FACTOR * bytes);
     if (!schedule->may_wait || has_grown || interval_ms == 0)
         return schedule->changed_ms;
+
+    /* Round up to a multiple of the interval, so that the saves of all logs coincide. A large state
+     * waits for one more interval for each page. */
     return (schedule->changed_ms / interval_ms + 1 + bytes / SAVE_BYTES_PER_INTERVAL) * interval_ms;
 }

@@ -31,15 +31,20 @@ struct task_queue {
 
 /* ---- deadlines ------------------------------------------------------------------------------ */
 
+/**
+ * Arms the timer for the earliest deadline. During a run, task_queue_run() does so once at its end.
+ */
 static void
 arm_timer(struct task_queue *queue)
 {
     if (queue->running)
         return;
+
     const struct heap_node *first = heap_first(&queue->deadlines);
     int64_t deadline_ms = queue->has_backlog ? 0 : first ? first->key : -1;
     if (deadline_ms == queue->armed_ms)
         return;
+
     queue->armed_ms = deadline_ms;
     queue->options.arm(queue->options.context, deadline_ms);
 }
@@ -51,6 +56,7 @@ task_set_deadline(struct task *task, int64_t deadline_ms)
     struct heap_node *node = &task->deadline;
     if (deadline_ms == (heap_node_is_queued(node) ? node->key : -1))
         return;
+
     heap_remove(&queue->deadlines, node);
     node->order = queue->next_order++;
     if (deadline_ms >= 0)
@@ -78,10 +84,12 @@ task_fini(struct task *task)
     if (!queue)
         return;
     task_set_deadline(task, -1);
+
     pthread_mutex_lock(&queue->lock);
     if (task->ready)
         DL_DELETE(queue->ready[task->priority], task);
     pthread_mutex_unlock(&queue->lock);
+
     queue->task_count--;
     task->queue = NULL;
 }
@@ -97,6 +105,7 @@ task_wake(struct task *task)
         DL_APPEND(queue->ready[task->priority], task);
     task->ready = true;
     pthread_mutex_unlock(&queue->lock);
+
     if (notify && queue->wakeup)
         loop_async_send(queue->wakeup);
 }
@@ -130,9 +139,11 @@ run_ready_tasks(struct task_queue *queue, int64_t start_ms)
             task = pop_ready(queue, TASK_REQUEST);
         if (!task)
             return;
+
         bool is_request = task->priority == TASK_REQUEST;
         task_set_deadline(task, -1);
         task->run(task->context); /* may free the task */
+
         if (is_request)
             has_time = clock_source_mono_ms(queue->options.clock) - start_ms <
                        queue->options.time_slice_ms;
@@ -159,6 +170,7 @@ task_queue_run(struct task_queue *queue)
     queue->running = false;
     bool has_backlog = queue->ready[TASK_SYSTEM] || queue->ready[TASK_REQUEST];
     pthread_mutex_unlock(&queue->lock);
+
     /* The backlog waits for the next loop iteration, so that the sockets are served first. */
     if (has_backlog && queue->wakeup)
         loop_async_send(queue->wakeup);
@@ -179,11 +191,13 @@ task_queue_new(const struct task_queue_options *options, struct task_queue **que
     struct task_queue *q = calloc(1, sizeof *q);
     if (!q)
         return err_no_memory();
+
     int rc = options->loop ? loop_async_new(options->loop, on_wakeup, q, &q->wakeup) : 0;
     if (rc < 0) {
         free(q);
         return rc;
     }
+
     q->options = *options;
     q->armed_ms = -1;
     pthread_mutex_init(&q->lock, NULL);

@@ -49,6 +49,7 @@ tls_context_new(const struct tls_policy *policy, SSL_CTX **context)
     bool ok = *context && apply_policy(*context, policy);
     const char *reason = ERR_reason_error_string(ERR_peek_last_error());
     ERR_clear_error();
+
     if (ok)
         return 0;
     SSL_CTX_free(*context);

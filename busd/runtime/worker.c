@@ -65,6 +65,7 @@ wait_for_work(struct worker *worker)
     }
 }
 
+/** Runs the oldest queued job. The caller holds the mutex, which is released during the job. */
 static void
 run_next_job(struct worker *worker)
 {
@@ -73,15 +74,18 @@ run_next_job(struct worker *worker)
     worker->queued--;
     DL_APPEND(worker->running, job);
     worker->running_count++;
+
     pthread_mutex_unlock(&worker->mutex);
     job->run(job->context);
     pthread_mutex_lock(&worker->mutex);
+
     DL_DELETE(worker->running, job);
     worker->running_count--;
     free(job);
     pthread_cond_broadcast(&worker->idle);
 }
 
+/** Runs the tick. The caller holds the mutex, which is released meanwhile. */
 static void
 run_tick(struct worker *worker)
 {
@@ -112,6 +116,7 @@ run_worker(void *arg)
     pthread_setname_np(pthread_self(), worker->options.name);
     void *signal_stack = crash_stack_new();
     lower_priority(worker);
+
     pthread_mutex_lock(&worker->mutex);
     for (;;) {
         wait_for_work(worker);
@@ -120,12 +125,14 @@ run_worker(void *arg)
         } else if (worker->stopping) {
             break;
         }
+
         /* Check the tick after every job, so that a stream of jobs cannot starve it. */
         if (!worker->stopping && worker->tick_at_ms <= clock_mono_ms()) {
             worker->tick_at_ms = next_tick(worker);
             run_tick(worker);
         }
     }
+
     pthread_mutex_unlock(&worker->mutex);
     crash_stack_free(signal_stack);
     return NULL;
@@ -162,11 +169,13 @@ start_thread(struct worker *worker)
     sigset_t before;
     pthread_attr_init(&attributes);
     pthread_attr_setstacksize(&attributes, STACK_BYTES);
+
     thread_block_signals(&before);
     int rc =
         pthread_create(&worker->threads[worker->thread_count], &attributes, run_worker, worker);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     pthread_attr_destroy(&attributes);
+
     worker->thread_count += rc == 0;
     return rc;
 }
@@ -180,20 +189,24 @@ worker_start(const struct worker_options *options, struct worker **worker)
     struct worker *w = calloc(1, sizeof *w + threads_max * sizeof w->threads[0]);
     if (!w)
         return err_no_memory();
+
     w->options = *options;
     w->tick_at_ms = next_tick(w);
     init_locks(w);
+
     int errnum = start_thread(w);
     if (errnum != 0) {
         fini_locks(w);
         free(w);
         int error = err_sys(errnum, "cannot start thread %s", options->name);
-        /* The C library falls back to clone() only after ENOSYS. */
+        /* An old seccomp filter rejects clone3() with EPERM, and the C library falls back to
+         * clone() only after ENOSYS. */
         return errnum == EPERM
                    ? err_hint(error,
                          "allow clone3() in the seccomp filter, or upgrade the container runtime")
                    : error;
     }
+
     *worker = w;
     return 0;
 }
@@ -246,10 +259,12 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
         run(context);
         return 0;
     }
+
     struct job *job = malloc(sizeof *job);
     if (!job)
         return err_no_memory();
     *job = (struct job){.run = run, .context = context};
+
     pthread_mutex_lock(&worker->mutex);
     MUST(!worker->stopping);
     bool full = worker->queued >= worker->options.jobs_max;
@@ -263,11 +278,14 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
             (void)start_thread(worker);
     }
     pthread_mutex_unlock(&worker->mutex);
+
     if (!full) {
-        /* A thread that is woken under the mutex often has to sleep again for it. */
+        /* Signal after unlocking: a thread that is woken while the mutex is held often has to sleep
+         * again for it. */
         pthread_cond_signal(&worker->work);
         return 0;
     }
+
     free(job);
     return err_set(BUS_ERR_QUEUE_FULL, "job queue is full: %zu jobs are waiting for thread %s",
         worker->options.jobs_max, worker->options.name);
@@ -287,6 +305,9 @@ worker_drain(struct worker *worker)
 {
     if (worker == worker_inline())
         return;
+
+    /* Jobs start in order but end in any order, so wait until the oldest unfinished one was posted
+     * after this call. */
     pthread_mutex_lock(&worker->mutex);
     uint64_t upto = worker->posted;
     for (;;) {
@@ -306,6 +327,7 @@ worker_join(struct worker *worker)
     worker->stopping = true;
     pthread_cond_broadcast(&worker->work);
     pthread_mutex_unlock(&worker->mutex);
+
     for (size_t i = 0; !joined && i < worker->thread_count; i++)
         pthread_join(worker->threads[i], NULL);
 }
