@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Accounts of the users that share a resource.
+ * docs/design/security.md explains the shares and the reserves.
  */
 #include "quota/fair_share.h"
 
@@ -38,11 +39,13 @@ get_account(struct fair_share *share, const char *user)
     struct share_account *account = find_account(share, user);
     if (account)
         return account;
+
     size_t n = strlen(user);
     account = calloc(1, sizeof *account + n + 1);
     if (!account)
         return NULL;
     memcpy(account->user, user, n);
+
     HASH_ADD_KEYPTR(hh, share->accounts, account->user, n, account);
     if (hash_added(&account->hh))
         return account;
@@ -59,6 +62,7 @@ share_of(const struct fair_share *share, int64_t used, int64_t limit)
     return available == 1 ? 1 : available * 3 / 4;
 }
 
+/** Returns the account that uses the most, or NULL if the unknown users together use more. */
 static const struct share_account *
 find_largest(const struct fair_share *share)
 {
@@ -91,8 +95,10 @@ is_overcommitted(const struct fair_share *share, int64_t limit)
 }
 
 /**
- * Returns the share of an overcommitted resource. Each reserve is divided among the users that have
- * no more than its size, so those with more cannot exhaust it.
+ * Returns the total that a user with `used` may have of an overcommitted resource. There are
+ * reserves of a quarter of the limit, a sixteenth, and so on. Each is divided among the users that
+ * have no more than its size, so those with more cannot exhaust it. The user gets its best share of
+ * any reserve.
  */
 static int64_t
 share_of_reserves(const struct fair_share *share, int64_t used, int64_t limit)
@@ -135,6 +141,7 @@ fair_share_charge(
     struct share_account *account = is_known(user) ? get_account(share, user) : NULL;
     if (account)
         account->charge_count++;
+
     fair_share_release(share, charge);
     charge->account = account;
     fair_share_adjust(share, charge, amount);
@@ -158,6 +165,7 @@ fair_share_release(struct fair_share *share, struct share_charge *charge)
     charge->account = NULL;
     if (!account || --account->charge_count > 0)
         return;
+
     HASH_DEL(share->accounts, account);
     free(account);
 }
@@ -172,7 +180,8 @@ void
 fair_share_report(const struct fair_share *share, int64_t limit, unsigned setting, const char *unit,
     const struct limit_visitor *visitor)
 {
-    /* The other users are not the cause, although no share is left for them. */
+    /* In an overcommitted resource, no ordinary share is left for any user. Report only the largest
+     * one, because the others are not the cause. */
     if (is_overcommitted(share, limit)) {
         const struct share_account *a = find_largest(share);
         struct limit_usage usage = {setting, unit, NULL, share->total, limit};
@@ -182,6 +191,7 @@ fair_share_report(const struct fair_share *share, int64_t limit, unsigned settin
         visitor->visit(visitor->context, &usage);
         return;
     }
+
     visitor->visit(
         visitor->context, &(struct limit_usage){setting, unit, NULL, share->total, limit});
     for (const struct share_account *a = share->accounts; a; a = a->hh.next)

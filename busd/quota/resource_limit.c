@@ -32,7 +32,10 @@ resource_limit_set(struct resource_limit *limits, enum resource_kind kind, int64
     limits->setting[kind] = setting;
 }
 
-/* Avoids a sum, which could overflow. `used` may be above a limit that was lowered. */
+/**
+ * Returns true if `amount` more does not fit. It avoids a sum, which could overflow. `used` may be
+ * above a limit that was lowered.
+ */
 static bool
 exceeds(const struct resource_limit *limits, enum resource_kind kind, int64_t amount)
 {
@@ -61,6 +64,7 @@ resource_limit_charge(struct resource_limit *limits, enum resource_kind kind, in
                 " more: the limit is set by %s",
                 at->owner, at->used[kind], at->limit[kind], kind_names[kind], amount,
                 setting_table_broker.defs[at->setting[kind]].name);
+
     for (struct resource_limit *at = limits; at; at = at->parent)
         at->used[kind] += amount;
     return 0;
