@@ -100,7 +100,10 @@ has_error_codes(const struct schema *schema)
     return false;
 }
 
-/** Finds the error codes by the schema, so that no handler can forget to count one. */
+/**
+ * Counts the error codes in a response. They are found by the schema, so that no handler can forget
+ * to count one.
+ */
 static void
 record_errors(
     const struct api_info *api, int16_t version, const struct schema *schema, const char *message)
@@ -109,6 +112,7 @@ record_errors(
         const struct field *field = &schema->fields[i];
         if (version < field->first || version > field->last)
             continue;
+
         if (field->type == FIELD_I16 && !field->array) {
             int16_t value;
             memcpy(&value, message + field->offset, sizeof value);
@@ -120,8 +124,11 @@ record_errors(
             memcpy(&items, message + field->offset, sizeof items);
             if (field->array)
                 memcpy(&count, message + field->count_offset, sizeof count);
+
+            /* An array can hold millions of settings or members. Skip it if its items cannot
+             * have an error code. */
             if (count > 1 && !has_error_codes(field->schema))
-                continue; /* such arrays hold millions of settings or members */
+                continue;
             for (int32_t k = 0; items && k < count; k++)
                 record_errors(api, version, field->schema, items + (size_t)k * field->schema->size);
         }
@@ -140,7 +147,7 @@ metrics_record_request(
 
 /* ---- output ---------------------------------------------------------------------------------- */
 
-/** Omits the histogram of an API that has not been used. `api` is NULL for no label. */
+/** Appends a histogram, unless it is that of an unused API. `api` is NULL for no label. */
 static void
 put_histogram(struct buf *out, const char *name, const char *api, struct histogram *histogram)
 {
@@ -150,10 +157,12 @@ put_histogram(struct buf *out, const char *name, const char *api, struct histogr
         totals[i] = total += atomic_load_explicit(&histogram->counts[i], memory_order_relaxed);
     if (api && total == 0)
         return;
+
     if (api) {
         snprintf(first, sizeof first, "api=\"%s\",", api);
         snprintf(only, sizeof only, "{api=\"%s\"}", api);
     }
+
     for (size_t i = 0; i < BOUNDS; i++)
         buf_printf(out, "%s_bucket{%sle=\"%g\"} %" PRId64 "\n", name, first,
             (double)bounds_us[i] / 1e6, totals[i]);
