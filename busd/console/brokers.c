@@ -27,8 +27,10 @@ describe_brokers(struct view *view, json_t *brokers)
     view->request.response = &status;
     if (handle_cluster_status(&view->request) < 0)
         return err_no_memory();
+
     view_set(view, view->page, "cluster_id", view_text(status.cluster_id));
     view_set(view, view->page, "controller", json_integer(status.controller_id));
+
     for (int32_t i = 0; i < status.brokers_count; i++) {
         const struct cluster_status_response_broker *broker = &status.brokers[i];
         const struct node_info *node =
@@ -51,10 +53,13 @@ view_cluster(struct view *view)
     const char *principal = authorize_principal(r->api, r->session);
     view_set(view, view->page, "broker", json_integer(image->local_node));
     view_set(view, view->page, "user", view_text(principal + strlen("User:")));
+
     json_t *brokers = view_set(view, view->page, "brokers", json_array());
     if (may_describe_cluster(view))
         return describe_brokers(view, brokers);
-    /* Any client learns this much from Metadata, and the page needs it to ask the brokers. */
+
+    /* Without that right, list only what any client learns from Metadata. The page needs the ids in
+     * order to query the brokers. */
     for (size_t i = 0; i < image->node_count; i++)
         view_append(view, brokers,
             json_pack("{si sb}", "id", image->nodes[i].id, "fenced", image->nodes[i].is_fenced));
@@ -68,6 +73,7 @@ describe_resources(struct view *view)
     struct disk_report disk = log_manager_disk_report(view->request.api->deps.manager);
     view->request.response = &status;
     (void)handle_daemon_status(&view->request);
+
     view_set(view, view->page, "version", view_text(status.version));
     view_set(view, view->page, "uptime_ms", json_integer(status.uptime_ms));
     view_set(view, view->page, "connections", json_integer(status.connections));
@@ -87,8 +93,10 @@ view_broker(struct view *view)
     int rc = health_check(r->api, r->session, &r->arena, &report);
     if (rc < 0)
         return rc;
+
     if (may_describe_cluster(view))
         describe_resources(view);
+
     json_t *problems = view_set(view, view->page, "problems", json_array());
     for (size_t i = 0; i < report.count; i++) {
         const struct health_problem *problem = &report.problems[i];
@@ -107,12 +115,14 @@ describe_client(struct view *view, json_t *clients, struct client_list *list)
     int rc = clients_select(list, view->entry, client);
     if (rc < 0)
         return rc;
+
     json_t *entry = view_append(view, clients,
         json_pack("{si so so so si so si so si sI}", "index", view->entry, "user",
             view_text(client->user), "client_id", view_text(client->client_id), "command",
             view_text(client->command), "pid", client->pid, "address", view_text(client->address),
             "broker", client->node, "group", view_text(client->group), "connections",
             client->connections, "connected_ms", (json_int_t)client->connected_ms));
+
     json_t *topics = view_set(view, entry, "topics", json_array());
     while (!view->is_full && clients_next_topic(list)) {
         struct client_topic topic;
@@ -136,11 +146,13 @@ view_clients(struct view *view)
     int count = clients_begin(r->api, r->session, &r->arena, &list);
     if (count < 0)
         return count;
+
     json_t *clients = view_set(view, view->page, "clients", json_array());
     int rc = 0;
     for (int i = 0; i < count && rc == 0 && !view->is_full; i++)
         if (view_next_entry(view))
             rc = describe_client(view, clients, list);
+
     clients_end(list);
     return rc;
 }

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The console's life cycle, and both ends of a query between brokers.
+ *
+ * Outgoing queries wait in console->calls for their response, their timeout, or the end of their
+ * connection. Incoming queries wait in a ring, and are served one at a time with the identity of
+ * the other broker's client. See docs/design/http.md.
  */
 #include "console/console.h"
 
@@ -42,12 +46,17 @@ console_run_view(struct console *console, struct view_run *run, struct session *
 {
     struct worker_options options = {.name = "busd-console", .jobs_max = WORKER_JOBS_MAX};
     const char *principal = authorize_principal(console->api, session);
+
+    /* Only the view of records needs the worker, which starts on first use. */
     bool starts_job = !run->job && view_find(query->view) == view_records;
     int rc = starts_job ? check_user_jobs(console, principal) : 0;
     if (rc == 0 && starts_job && !console->worker)
         rc = worker_start(&options, &console->worker);
+
     if (rc == 0)
         rc = view_run(run, console->api, session, query, console->worker, task, out);
+
+    /* List the run while it has a job, so that check_user_jobs() counts it. */
     if (run->job && !run->list) {
         snprintf(run->principal, sizeof run->principal, "%s", principal);
         run->list = &console->runs;
@@ -64,8 +73,10 @@ transport_of(const struct console *console)
 
 /* ---- asking another broker ------------------------------------------------------------------- */
 
-/** Returns the outbound connection to a broker that can answer. Otherwise sets the error message
- * and returns 0. */
+/**
+ * Returns the outbound connection to a broker that can answer. Otherwise sets the error message and
+ * returns 0.
+ */
 static uint64_t
 find_connection(const struct console *console, int32_t node)
 {
@@ -87,9 +98,11 @@ peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     uint64_t connection = find_connection(console, node);
     if (!connection)
         return -BUS_ERR_BROKER_NOT_AVAILABLE;
+
     struct remote_client client;
     if (authorize_describe(console->api, session, &client) < 0)
         return -BUS_ERR_NO_MEMORY;
+
     struct peer_console_request message = *query;
     message.id = ++console->last_id;
     message.principal = authorize_principal(console->api, session);
@@ -101,8 +114,10 @@ peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     message.groups = client.groups;
     message.groups_count = client.group_count;
     message.rights_epoch = console->api->deps.controller->image.rights_epoch;
+
     transport_send(transport_of(console), connection, PEER_CONSOLE_REQUEST, &message);
     free(client.groups);
+
     *call = (struct peer_query){.console = console,
         .node = node,
         .id = message.id,
@@ -119,6 +134,7 @@ peer_query_poll(struct peer_query *call)
 {
     if (!call->console)
         return call->rc < 0 ? err_set((enum bus_err) - call->rc, "%s", call->error) : 0;
+
     if (clock_mono_ms() >= call->deadline_ms)
         return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "broker %d did not respond within %d seconds",
             call->node, PEER_QUERY_TIMEOUT_MS / 1000);
@@ -150,8 +166,11 @@ on_response(struct console *console, const struct transport_event *event)
     struct peer_query *call = console->calls;
     while (call && (call->id != response->id || call->connection != event->connection))
         call = call->next;
+
+    /* The query may have timed out or been cancelled. */
     if (!call)
         return;
+
     int rc = err_from_wire(response->error_code);
     if (rc < 0)
         err_set((enum bus_err) - rc, "%.*s", response->body.len, (const char *)response->body.data);
@@ -201,6 +220,7 @@ copy_name(char *to, size_t bytes, const char *name)
     return (size_t)snprintf(to, bytes, "%s", name) < bytes;
 }
 
+/** Builds the session of the client on whose behalf another broker has sent a query. */
 static int
 read_identity(struct remote_session *remote, const struct transport_event *event)
 {
@@ -220,6 +240,7 @@ read_identity(struct remote_session *remote, const struct transport_event *event
             .groups = query->groups,
             .group_count = query->groups_count},
         .listener = {.sasl = query->is_sasl}};
+
     bool is_valid = strncmp(query->principal, "User:", strlen("User:")) == 0 &&
                     copy_name(session->principal, sizeof session->principal, query->principal);
     if (is_valid)
@@ -228,7 +249,10 @@ read_identity(struct remote_session *remote, const struct transport_event *event
         BUS_ERR_INVALID_REQUEST, "broker %d sent an invalid client identity", event->node);
 }
 
-/** The other broker has checked the password, and this one checks the ACLs: both must be current.
+/**
+ * Checks that both brokers have applied the same changes of rights. The other broker has checked
+ * the password and this one checks the ACLs, so a revoked right could still work if either were
+ * behind.
  */
 static int
 check_rights_epoch(const struct console *console, const struct transport_event *event)
@@ -263,12 +287,14 @@ serve_first_query(struct console *console)
     struct remote_session remote;
     struct buf page;
     buf_init(&page);
+
     int rc = read_identity(&remote, event);
     if (rc == 0)
         rc = check_rights_epoch(console, event);
     if (rc == 0)
         rc = console_run_view(
             console, &console->run, &remote.session, event->message, &console->task, &page);
+
     if (rc != VIEW_PENDING) {
         respond(console, event, rc, &page);
         console->first_query = (console->first_query + 1) % PEER_QUERIES_MAX;
@@ -277,6 +303,10 @@ serve_first_query(struct console *console)
     buf_fini(&page);
 }
 
+/**
+ * Serves the oldest query of another broker, and then pauses in proportion to the time that it
+ * took.
+ */
 static void
 serve_queries(void *context)
 {
@@ -284,13 +314,18 @@ serve_queries(void *context)
     int64_t start_ms = clock_mono_ms();
     if (console->query_count > 0 && start_ms >= console->pause_until_ms) {
         serve_first_query(console);
+
         int64_t end_ms = clock_mono_ms();
-        /* A broker that was stopped meanwhile must not pause for long. */
+        /* The time is capped, so that a process that was stopped during the query does not pause
+         * for long. */
         int64_t took_ms = end_ms - start_ms;
         console->pause_until_ms = end_ms + PAUSE_FACTOR * (took_ms < 20 ? took_ms : 20);
+
+        /* The job wakes this task when it is done. */
         if (console->run.job)
             return;
     }
+
     if (console->query_count > 0)
         task_set_deadline(&console->task, console->pause_until_ms);
 }
@@ -311,16 +346,20 @@ bool
 console_take_event(void *context, struct transport_event *event)
 {
     struct console *console = context;
+
+    /* Connection events are only observed here, and the caller handles them too. */
     if (event->type == TRANSPORT_CONNECTED && event->outbound)
         on_connected(console, event);
     if (event->type == TRANSPORT_CLOSED)
         on_closed(console, event);
     if (event->type != TRANSPORT_MESSAGE)
         return false;
+
     if (event->message_type == PEER_CONSOLE_REQUEST) {
         on_query(console, event);
         return true;
     }
+
     if (event->message_type != PEER_CONSOLE_RESPONSE)
         return false;
     on_response(console, event);
@@ -336,6 +375,7 @@ console_open(struct api *api, struct console **out)
     struct console *console = calloc(1, sizeof *console);
     if (!console)
         return err_no_memory();
+
     console->api = api;
     int rc = task_init(&console->task, api->deps.tasks, TASK_REQUEST, serve_queries, console);
     if (rc < 0)
@@ -352,11 +392,13 @@ console_close(struct console **console)
     *console = NULL;
     if (!old)
         return;
+
     MUST(!old->calls);
     view_cancel(&old->run);
     for (size_t i = 0; i < old->query_count; i++)
         transport_event_fini(
             transport_of(old), &old->queries[(old->first_query + i) % PEER_QUERIES_MAX]);
+
     worker_stop(&old->worker);
     task_fini(&old->task);
     free(old);

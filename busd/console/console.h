@@ -20,7 +20,8 @@ struct transport_event;
 /** Creates a console, without threads. `api` must outlive it. Returns 0 or NO_MEMORY. */
 int console_open(struct api *api, struct console **console);
 
-/** Frees `*console`, which may be NULL. Its HTTP requests must have ended. Blocks: for its thread.
+/**
+ * Frees `*console`, which may be NULL. Its HTTP requests must have ended. Blocks: for its thread.
  */
 void console_close(struct console **console);
 

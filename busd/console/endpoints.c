@@ -27,7 +27,7 @@ parse_i32(const struct http_request *r, const char *name, int32_t min, int32_t m
     return rc;
 }
 
-/** Parses a query for records. Sets `*node` to the leader, unless the local view is to fail. */
+/** Parses a query for records, and sets `*node` to the leader of its partition. */
 static int
 parse_records(struct http_request *r, struct peer_console_request *query, int32_t *node)
 {
@@ -35,6 +35,7 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
     query->topic = http_parameter(r, "topic");
     if (!query->topic || topic_check_name(query->topic) < 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the parameter topic must be the name of a topic");
+
     if ((rc = parse_i32(r, "partition", 0, INT32_MAX, &query->partition)) < 0 ||
         (rc = parse_i32(r, "limit", 1, VIEW_RECORDS_MAX, &query->limit)) < 0 ||
         (rc = http_parameter_int(r, "offset", 0, INT64_MAX, &query->offset)) < 0 ||
@@ -43,15 +44,20 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
     if (query->offset >= 0 && query->timestamp >= 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "give either offset or timestamp, not both");
     query->search = http_parameter(r, "search");
+
     if (r->only_describes)
         return deny_request(&(struct api_request){.api = r->api, .session = r->session},
             BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "reading records requires a login, or http.anonymous.access=read");
+
+    /* If the partition is missing or the client may not read it, the query stays on this broker.
+     * view_records() then fails without revealing whether a hidden topic exists. */
     const struct topic_image *topic = image_find_topic(http_cluster(r), query->topic);
     const struct partition_info *partition =
         topic ? image_find_partition(topic, query->partition) : NULL;
     if (!partition || !http_may_read(r, topic))
         return 0;
+
     *node = image_leader(http_cluster(r), partition);
     if (*node < 0)
         return err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "topic %s partition %d has no leader",
@@ -67,6 +73,7 @@ parse_name(const struct http_request *r, struct peer_console_request *query)
     return query->topic ? 0 : err_set(BUS_ERR_INVALID_ARGUMENT, "the parameter name is missing");
 }
 
+/** Parses the request, and starts its view on this broker or on the one that has the data. */
 static int
 start(struct http_request *r, struct view_request *v)
 {
@@ -75,6 +82,7 @@ start(struct http_request *r, struct view_request *v)
     int32_t node = image->local_node;
     *query = (struct peer_console_request){
         .view = r->path + strlen("/api/"), .offset = -1, .timestamp = -1, .limit = DEFAULT_LIMIT};
+
     view_builder *build = view_find(query->view);
     if (!build)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such endpoint: see busd(8) for the list");
@@ -86,9 +94,11 @@ start(struct http_request *r, struct view_request *v)
         rc = parse_name(r, query);
     else
         rc = parse_i32(r, "broker", 0, INT32_MAX, &node);
+
     if (rc < 0 || (rc = parse_i32(r, "entry", 0, INT32_MAX, &query->entry)) < 0 ||
         (rc = parse_i32(r, "item", 0, INT32_MAX, &query->item)) < 0)
         return rc;
+
     v->is_local = node == image->local_node;
     if (v->is_local)
         return console_run_view(r->context, &v->run, r->session, query, &r->task, &r->body);
@@ -132,6 +142,9 @@ console_serve_view(struct http_request *r)
 {
     struct view_request *v = r->state;
     int rc;
+
+    /* The first call starts the view. Later calls continue it, or poll for the other broker's
+     * response. */
     if (v && v->is_local) {
         rc = console_run_view(r->context, &v->run, r->session, &v->query, &r->task, &r->body);
     } else if (v) {
@@ -142,6 +155,7 @@ console_serve_view(struct http_request *r)
     } else {
         rc = err_no_memory();
     }
+
     if (rc == VIEW_PENDING)
         return HTTP_PENDING;
     if (rc < 0)

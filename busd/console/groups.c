@@ -81,9 +81,11 @@ describe_classic_members(struct view *view, json_t *members, const struct group 
     bool shows_topics = group->state == GROUP_STABLE &&
                         strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
                         coordinator_shows_classic_topics(&view->request, group);
+
     for (const struct group_member *m = group->first; m && !view->is_full; m = m->next) {
         if (!view_next_item(view))
             continue;
+
         json_t *member = add_member(view, members,
             &(struct member_identity){.id = m->id,
                 .instance_id = m->instance_id,
@@ -102,6 +104,7 @@ describe_consumer_members(struct view *view, json_t *members, const struct consu
     for (const struct consumer_member *m = group->first; m && !view->is_full; m = m->next) {
         if (!view_next_item(view))
             continue;
+
         json_t *member = add_member(view, members, &m->identity);
         view_set(view, member, "epoch",
             json_integer(m->has_left ? CONSUMER_EPOCH_STATIC_LEAVE : m->epoch));
@@ -130,10 +133,12 @@ static json_t *
 add_group(struct listing *l, const char *id, struct group_summary summary)
 {
     struct view *view = l->view;
-    /* Hidden groups count as entries, so that a page authorizes only the groups within it. */
+    /* Hidden groups count as entries too. Otherwise each page would have to authorize all earlier
+     * groups in order to find its start. */
     if (view->is_full || !view_next_entry(view) ||
         !coordinator_allows(&view->request, id, ACL_DESCRIBE))
         return NULL;
+
     json_t *entry = view_append(view, l->groups,
         json_pack("{so ss ss si so}", "name", view_text(id), "type", summary.type, "state",
             summary.state, "epoch", summary.epoch, "assignor", view_text(summary.assignor)));
@@ -166,6 +171,7 @@ describe_group(void *context, const char *id, const struct group *group)
     json_t *entry = add_group(l, id, group_summarize(group));
     if (!entry)
         return 0;
+
     describe_link(view, entry, id);
     if (group && group->consumer)
         describe_consumer_members(view, l->members, group->consumer);
@@ -182,6 +188,7 @@ describe_share_members(struct listing *l, const struct share_group *group)
     for (const struct share_member *m = group->members; m && !view->is_full; m = m->hh.next) {
         if (!view_next_item(view))
             continue;
+
         json_t *member = add_member(view, l->members, &m->identity);
         view_set(view, member, "type", json_string("share"));
         view_set(view, member, "epoch", json_integer(m->epoch));
@@ -200,9 +207,12 @@ describe_share_partition(struct listing *l, const char *topic, const struct shar
         int64_t value;
     } counts[] = {{"lag", stats->lag}, {"waiting", stats->waiting}, {"running", stats->acquired},
         {"delayed", stats->delayed}, {"dead", stats->dead}, {"oldest_ms", share_monitor_age_ms(m)}};
+
     json_t *row = view_append(l->view, l->offsets,
         json_pack("{ss si sI}", "topic", topic, "partition", m->key.partition, "offset",
             (json_int_t)stats->start_offset));
+
+    /* A negative count is unknown, and is left out. */
     for (size_t i = 0; stats->lag >= 0 && i < sizeof counts / sizeof *counts; i++)
         if (counts[i].value >= 0)
             view_set(l->view, row, counts[i].name, json_integer(counts[i].value));
@@ -216,10 +226,12 @@ describe_share_group(struct listing *l, const struct share_group *group)
     json_t *entry = add_group(l, group->id, share_group_summarize(group));
     if (!entry)
         return;
+
     const struct topic_image *topic = share_find_dead_letter_topic(image, group->id);
     if (topic && request_may_describe(&view->request, topic))
         view_set(view, entry, "dead_letter_topic", json_string(topic->name));
     describe_share_members(l, group);
+
     for (const struct share_topic *t = group->topics; t && !view->is_full; t = t->hh.next) {
         topic = image_find_topic_by_id(image, &t->id);
         if (!topic || !coordinator_may_read(&view->request, topic->name))
@@ -236,6 +248,7 @@ view_groups(struct view *view)
     const struct api_deps *deps = &view->request.api->deps;
     if (coordinator_is_loading(deps->coordinator))
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "the broker is loading its groups");
+
     struct listing l = {.view = view, .groups = view_set(view, view->page, "groups", json_array())};
     for (const struct share_group *g = deps->shares->groups.by_id; g; g = g->hh.next)
         if (!g->is_deleted)

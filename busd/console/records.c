@@ -50,16 +50,19 @@ struct records_job {
 
 /* ---- on the worker --------------------------------------------------------------------------- */
 
+/** Returns the size of a field and up to `max` of its bytes, and charges them to the page. */
 static json_t *
 describe_bytes(struct records_job *job, const uint8_t *data, int32_t size, int32_t max)
 {
     if (size < 0)
         return json_null();
+
     struct buf text;
     buf_init(&text);
     base64_encode(&text, data, (size_t)(size < max ? size : max));
     buf_put(&text, "", 1);
     job->bytes_left -= (int64_t)text.length + 32;
+
     json_t *value =
         buf_failed(&text) ? NULL : json_pack("{si ss}", "size", size, "base64", (char *)text.data);
     buf_fini(&text);
@@ -91,6 +94,7 @@ add_record(
         record->header_count, "headers", "transaction", transaction);
     if (json_array_append_new(records, entry) < 0)
         return err_no_memory();
+
     struct record_header_cursor cursor = {0};
     struct record_header header;
     int rc = 0;
@@ -101,6 +105,7 @@ add_record(
         if (json_array_append_new(json_object_get(entry, "headers"), pair) < 0)
             return err_no_memory();
     }
+
     job->records_left--;
     job->next_offset = record->offset + 1;
     return rc < 0 ? rc : 0;
@@ -118,6 +123,7 @@ record_matches(const struct records_job *job, const struct record *record)
     if (job->search_bytes == 0 || field_matches(job, record->key, record->key_bytes) ||
         field_matches(job, record->value, record->value_bytes))
         return true;
+
     struct record_header_cursor cursor = {0};
     struct record_header header;
     while (record_header_next(record, &cursor, &header) > 0)
@@ -140,14 +146,19 @@ add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
     struct record record;
     struct buf scratch;
     buf_init(&scratch);
+
     int rc = batch_iter_init(
         &iter, batch, batch_bytes(header), header, &scratch, DECOMPRESSED_BYTES_MAX);
     while (rc >= 0 && has_room(job) && (rc = batch_iter_next(&iter, &record)) > 0)
         if (batch_has_data(header) && record.offset >= job->next_offset &&
             record_matches(job, &record))
             rc = add_record(job, records, &record, transaction_status(job, header));
+
+    /* The whole batch was read, so the next page starts after it, even if its last records did not
+     * match. */
     if (rc == 0 && has_room(job))
         job->next_offset = batch_next_offset(header);
+
     job->decompressed_bytes += scratch.length;
     buf_fini(&scratch);
     return err_prefix(rc < 0 ? rc : 0, "cannot read offsets %lld to %lld",
@@ -161,6 +172,7 @@ add_batches(struct records_job *job, json_t *records)
     struct buf batches;
     int64_t first_offset = job->next_offset;
     buf_init(&batches);
+
     int rc = job->slice.bytes > 0 ? log_slice_copy(&job->slice, &batches) : 0;
     for (size_t at = 0; rc == 0 && at < batches.length && has_room(job) &&
                         job->decompressed_bytes < DECOMPRESSED_BYTES_MAX;
@@ -172,6 +184,7 @@ add_batches(struct records_job *job, json_t *records)
                 (long long)job->next_offset);
     }
     buf_fini(&batches);
+
     /* The records before a bad batch are shown. The request for the next ones gets the error. */
     return job->next_offset > first_offset ? 0 : rc;
 }
@@ -180,13 +193,18 @@ static void
 run_job(struct async_job *base)
 {
     struct records_job *job = (struct records_job *)base;
+
+    /* While the lookup of a timestamp is unfinished, the job builds no page. view_records()
+     * continues the lookup in a new job. */
     if (job->needs_scan)
         time_lookup_scan(job->lookup);
     if (job->lookup)
         return;
+
     int64_t offset = job->next_offset;
     json_t *records = json_array();
     job->rc = add_batches(job, records);
+
     json_t *page = json_pack("{sI sI sI sI sb so}", "start_offset",
         (json_int_t)job->bounds.start_offset, "end_offset", (json_int_t)job->bounds.visible_offset,
         "offset", (json_int_t)offset, "next_offset", (json_int_t)job->next_offset, "is_filtered",
@@ -211,18 +229,23 @@ free_job(struct async_job *base)
 
 /* ---- on the event loop ----------------------------------------------------------------------- */
 
-/** Advances the lookup for the time of one page. job->lookup is NULL once it has ended. */
+/**
+ * Advances the lookup of a timestamp for at most VIEW_TIME_NS. job->lookup is NULL once the lookup
+ * has ended.
+ */
 static int
 find_time(
     struct records_job *job, struct log *log, int64_t timestamp, struct timestamp_offset *found)
 {
     if (!job->lookup && !(job->lookup = time_lookup_new(timestamp)))
         return err_no_memory();
+
     int64_t end_ns = clock_mono_ns() + VIEW_TIME_NS;
     int rc;
     do
         rc = time_lookup_step(job->lookup, log, found);
     while (rc == TIME_LOOKUP_MORE && clock_mono_ns() < end_ns);
+
     job->needs_scan = rc == TIME_LOOKUP_NEEDS_SCAN;
     if (rc <= 0)
         time_lookup_free(&job->lookup);
@@ -235,12 +258,15 @@ seek(struct records_job *job, struct log *log, const struct peer_console_request
 {
     int rc = log_bounds(log, &job->bounds);
     int64_t start = job->bounds.start_offset, end = job->bounds.visible_offset;
+
+    /* Without an offset or a timestamp, the page shows the newest records. */
     int64_t offset = query->offset >= 0 ? query->offset : end - job->records_left;
     if (rc == 0 && query->timestamp >= 0) {
         struct timestamp_offset found = {.offset = -1};
         rc = find_time(job, log, query->timestamp, &found);
         offset = found.offset >= 0 ? found.offset : end;
     }
+
     job->next_offset = offset < start ? start : offset > end ? end : offset;
     return rc;
 }
@@ -265,6 +291,7 @@ read_slice(struct records_job *job, struct log *log)
     int rc = log_read(log, &options, &job->slice);
     if (rc < 0)
         return rc;
+
     log_each_open_txn(log, add_open_txn, job);
     job->has_aborted_list =
         aborted_list_load(&job->aborted, log, job->next_offset, job->slice.next_offset) == 0;
@@ -277,12 +304,14 @@ view_records(struct view *view)
     const struct peer_console_request *query = view->query;
     struct api_request *r = &view->request;
     const struct topic_image *topic = request_find_topic(r, query->topic);
+
     if (query->limit < 1 || query->limit > VIEW_RECORDS_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "limit must be 1 to %d", VIEW_RECORDS_MAX);
     size_t search_bytes = query->search ? strlen(query->search) : 0;
     if (search_bytes > SEARCH_BYTES_MAX)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "search must be at most %d bytes long", SEARCH_BYTES_MAX);
+
     /* The answer must not reveal whether a hidden topic exists. */
     int rc = topic ? check_topic_read(r, topic)
                    : check_topic_acl(r, ACL_DESCRIBE, query->topic, "describe", true);
@@ -290,6 +319,7 @@ view_records(struct view *view)
         return rc;
     if (!topic)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "there is no topic %s", query->topic);
+
     struct cached_log *log;
     if ((rc = request_get_log(r, topic, query->partition, &log)) < 0)
         return rc;
@@ -304,11 +334,14 @@ view_records(struct view *view)
         .search_bytes = search_bytes};
     if (search_bytes > 0)
         memcpy(job->search, query->search, search_bytes);
+
+    /* Take over an unfinished lookup of a timestamp. */
     struct records_job *previous = (struct records_job *)view->previous_job;
     if (previous) {
         job->lookup = previous->lookup;
         previous->lookup = NULL;
     }
+
     rc = seek(job, log->log, query);
     if (rc == 0 && !job->lookup)
         rc = read_slice(job, log->log);
@@ -316,6 +349,7 @@ view_records(struct view *view)
         free_job(&job->job);
         return rc;
     }
+
     view->job = &job->job;
     return 0;
 }

@@ -19,6 +19,7 @@ describe_topic(struct view *view, json_t *topics, const struct topic_image *topi
     json_t *entry = view_append(view, topics,
         json_pack("{ss ss sb}", "name", topic->name, "id", topic_id_text(topic->id.b, id),
             "internal", topic_name_is_internal(topic->name)));
+
     if (authorize(&view->request, ACL_DESCRIBE_CONFIGS, ACL_TOPIC, topic->name, true))
         view_set(view, entry, "settings",
             json_pack("{ss ss sI sI}", "cleanup.policy",
@@ -26,6 +27,7 @@ describe_topic(struct view *view, json_t *topics, const struct topic_image *topi
                 settings_int(settings, TOPIC_STORAGE_TYPE) ? "memory" : "disk", "retention.ms",
                 (json_int_t)settings_retention_ms(settings), "retention.bytes",
                 (json_int_t)settings_int(settings, TOPIC_RETENTION_BYTES)));
+
     json_t *partitions = view_set(view, entry, "partitions", json_array());
     for (int32_t i = 0; i < topic->partition_count && !view->is_full; i++) {
         const struct partition_info *p = &topic->partitions[i];
@@ -58,12 +60,15 @@ describe_offsets(struct view *view, const struct topic_image *topic, int32_t par
     struct log_cache *cache = view->request.api->deps.cache;
     struct partition_stats stats;
     int rc = log_cache_stats(cache, topic, partition, &stats);
-    /* The offset could be below the one that the previous leader reported (KIP-207). */
+
+    /* The high watermark of a new leader can be below the one that the previous leader reported
+     * (KIP-207). Report no offsets until it is current. */
     const struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
     if (rc == 0 && log && !replica_is_hw_current(log))
         rc = err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the followers have not caught up yet");
     if (rc < 0)
         return json_pack("{si so}", "partition", partition, "error", view_text(err_text()));
+
     json_t *offsets = json_pack("{si sI sI sI}", "partition", partition, "start_offset",
         (json_int_t)stats.start_offset, "end_offset", (json_int_t)stats.high_watermark, "bytes",
         (json_int_t)stats.bytes);
@@ -78,11 +83,13 @@ view_offsets(struct view *view)
     struct api_request *r = &view->request;
     const struct metadata_image *image = request_cluster(r);
     view_set(view, view->page, "clock_ms", json_integer(request_now_ms(r) - r->api->started_ms));
+
     json_t *topics = view_set(view, view->page, "topics", json_array());
     for (size_t i = 0; i < image->topic_count && !view->is_full; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
         if (!request_may_see_offsets(r, topic) || !view_next_entry(view))
             continue;
+
         json_t *entry = view_append(view, topics, json_pack("{ss}", "name", topic->name));
         json_t *partitions = view_set(view, entry, "partitions", json_array());
         for (int32_t j = 0; j < topic->partition_count && !view->is_full; j++)

@@ -13,13 +13,14 @@ static void
 describe_transaction(struct view *view, json_t *transactions, const struct txn_entry *e)
 {
     const struct api_request *r = &view->request;
-    /* JavaScript would round a producer id that is a number. */
+    /* The producer id is a string, because JavaScript would round so large a number. */
     json_t *entry = view_append(view, transactions,
         json_pack("{so ss so si}", "id", view_text(e->id), "state",
             txn_state_name(txn_visible_state(&e->txn)), "producer_id",
             json_sprintf("%" PRId64, e->txn.producer.id), "timeout_ms", e->timeout_ms));
     if (txn_is_unfinished(&e->txn))
         view_set(view, entry, "age_ms", json_integer(request_now_ms(r) - e->opened_ms));
+
     json_t *partitions = view_set(view, entry, "partitions", json_array());
     for (const struct txn_registration *p = e->txn.partitions; p && !view->is_full;
          p = p->hh.next) {

@@ -31,6 +31,8 @@ view_run(struct view_run *run, struct api *api, struct session *session,
     const struct peer_console_request *query, struct worker *worker, struct task *task,
     struct buf *out)
 {
+    /* A finished job has either built the page, or done one step of the lookup of a timestamp. In
+     * the second case, the builder runs again and takes the lookup over. */
     if (run->job && !async_job_is_done(run->job))
         return VIEW_PENDING;
     int rc = run->job ? view_records_end(run->job, out) : VIEW_PENDING;
@@ -38,9 +40,11 @@ view_run(struct view_run *run, struct api *api, struct session *session,
         view_cancel(run);
         return rc;
     }
+
     view_builder *build = view_find(query->view);
     if (!build)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "this busd has no view %.40s", query->view);
+
     struct view view = {.request = {.api = api, .session = session},
         .query = query,
         .page = json_object(),
@@ -51,9 +55,11 @@ view_run(struct view_run *run, struct api *api, struct session *session,
     view_cancel(run);
     if (rc == 0 && view.has_failed)
         rc = err_no_memory();
+
     run->job = view.job;
     if (rc == 0)
         rc = run->job ? async_job_start(run->job, task, worker) : view_dump(view.page, out);
+
     json_decref(view.page);
     arena_fini(&view.request.arena);
     if (rc < 0)
@@ -79,6 +85,7 @@ has_room(struct view *view)
 {
     if (view->is_full)
         return false;
+
     int64_t now_ns = clock_mono_ns();
     if (view->items == 0)
         view->end_ns = now_ns + VIEW_TIME_NS;
@@ -86,6 +93,7 @@ has_room(struct view *view)
     if (view->is_full)
         view_set(view, view->page, "next",
             json_pack("{si si}", "entry", view->entry, "item", view->item));
+
     view->items++;
     return !view->is_full;
 }
@@ -94,7 +102,8 @@ bool
 view_next_entry(struct view *view)
 {
     view->item = 0;
-    /* The first entry of a page is not counted, so that the page also gets to its next item. */
+    /* The first entry of a page is not counted. A page that resumes within an entry thus always
+     * includes at least one more item. */
     return ++view->entry == view->query->entry ||
            (view->entry > view->query->entry && has_room(view));
 }
@@ -145,6 +154,7 @@ view_text(const char *text)
     json_t *value = text ? json_string(text) : json_null();
     if (value)
         return value;
+
     struct buf escaped;
     buf_init(&escaped);
     for (const unsigned char *at = (const unsigned char *)text; *at; at++)
