@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * An HTTP connection: receives a request, logs the client in, runs the handler and sends the
  * response, one request at a time.
+ *
+ *     RECEIVING  -> LOGGING_IN  the head of a request is complete
+ *     LOGGING_IN -> HANDLING    the client is admitted, or the route is public
+ *     HANDLING   -> SENDING     the handler has returned a status
+ *     SENDING    -> RECEIVING   the response is sent, and the connection is kept alive
+ *     SENDING    -> DRAINING    otherwise; the connection closes when the client closes its end
+ *
+ * An invalid request or a rejected login goes straight to SENDING, with an error response. There is
+ * always a deadline; see time_out(). See docs/design/http.md.
  */
 #include "http/internal.h"
 
@@ -115,11 +124,13 @@ respond(struct http_connection *c, int status)
         "X-Content-Type-Options: nosniff\r\n";
     struct http_request *r = &c->request;
     struct buf *head = &c->response_head;
+
     end_handler(c);
     if (buf_failed(&r->body))
         status = http_fail(r, HTTP_INTERNAL_ERROR,
             "the response is larger than %d MiB, or busd is out of memory",
             HTTP_BODY_BYTES_MAX >> 20);
+
     buf_printf(head, "HTTP/1.1 %d %s\r\nContent-Type: %s\r\nContent-Length: %zu\r\n%s", status,
         reason_phrase((enum http_status)status), r->content_type, r->body.length, fixed_headers);
     if (status == HTTP_UNAUTHORIZED)
@@ -127,6 +138,7 @@ respond(struct http_connection *c, int status)
     if (status == HTTP_METHOD_NOT_ALLOWED)
         buf_printf(head, "Allow: GET, HEAD\r\n");
     buf_printf(head, "%s\r\n", c->head.keeps_alive ? "" : "Connection: close\r\n");
+
     if (c->head.omits_body)
         buf_fini(&r->body);
     enter_phase(c, HTTP_SENDING, TIMEOUT_MS);
@@ -153,6 +165,7 @@ begin_request(struct http_connection *c)
         .content_type = HTTP_TEXT,
         .body = {.limit = HTTP_BODY_BYTES_MAX}};
     memcpy(r->parameters, c->head.parameters, sizeof r->parameters);
+
     c->login_after_ms = 0;
     c->sent = 0;
     enter_phase(c, HTTP_LOGGING_IN, TIMEOUT_MS);
@@ -167,6 +180,7 @@ end_request(struct http_connection *c)
     task_fini(&c->request.task);
     buf_fini(&c->request.body);
     buf_fini(&c->response_head);
+
     c->received -= c->head.bytes;
     memmove(c->input, c->input + c->head.bytes, c->received);
     crypto_wipe(c->input + c->received, c->head.bytes); /* it may hold a password */
@@ -176,6 +190,7 @@ end_request(struct http_connection *c)
 static const struct http_route *
 find_route(const struct http_route *route, const char *path)
 {
+    /* An exact match also compares the NUL. */
     for (; route->path; route++)
         if (strncmp(path, route->path, strlen(route->path) + !route->is_prefix) == 0)
             return route;
@@ -192,9 +207,11 @@ log_in(struct http_connection *c)
                        "there is no page %.100s: try /, /metrics, /healthz or /readyz", r->path));
         return;
     }
+
     int status = http_login(c);
     if (status == HTTP_PENDING)
         return;
+
     r->is_admitted = status == HTTP_OK;
     c->was_admitted |= r->is_admitted;
     if (r->is_admitted || c->route->is_public)
@@ -228,6 +245,7 @@ wait_for(struct http_connection *c, unsigned events)
 static bool
 receive_request(struct http_connection *c)
 {
+    /* The input may already hold a request that the client sent right after the previous one. */
     int status = http_head_parse(c->input, c->received, &c->head);
     if (status == HTTP_PENDING) {
         ssize_t n = c->stream.ops->receive(
@@ -237,10 +255,14 @@ receive_request(struct http_connection *c)
         c->received += (size_t)n;
         status = http_head_parse(c->input, c->received, &c->head);
     }
+
     if (status == HTTP_PENDING) {
         http_schedule(c);
         return true;
     }
+
+    /* After an invalid request, the start of the next one is unknown, so the connection ends with
+     * the response. */
     if (begin_request(c) < 0)
         return false;
     if (status != HTTP_OK) {
@@ -258,6 +280,7 @@ send_response(struct http_connection *c)
     size_t body_sent = c->sent - head_sent, body_left = body->length - body_sent;
     if (buf_failed(head))
         return false;
+
     struct iovec parts[] = {{head->data + head_sent, head->length - head_sent},
         {body_left ? body->data + body_sent : NULL,
             body_left < SEND_BYTES_MAX ? body_left : SEND_BYTES_MAX}};
@@ -265,8 +288,10 @@ send_response(struct http_connection *c)
     ssize_t n = c->stream.ops->send(&c->stream, &message, false);
     if (n <= 0)
         return n < 0 && wait_for(c, LOOP_WRITABLE);
+
     c->sent += (size_t)n;
     if (c->sent < head->length + body->length) {
+        /* Any progress extends the deadline. */
         enter_phase(c, HTTP_SENDING, TIMEOUT_MS);
     } else if (c->head.keeps_alive) {
         end_request(c);
@@ -277,6 +302,7 @@ send_response(struct http_connection *c)
         shutdown(c->stream.fd, SHUT_WR);
         enter_phase(c, HTTP_DRAINING, DRAIN_TIMEOUT_MS);
     }
+
     http_schedule(c);
     return true;
 }
@@ -291,6 +317,10 @@ drain(struct http_connection *c)
     return true;
 }
 
+/**
+ * Handles the deadline of a phase. A request in progress gets an error response. An idle
+ * connection, or one that is sending or draining, is closed.
+ */
 static bool
 time_out(struct http_connection *c)
 {
@@ -309,9 +339,12 @@ time_out(struct http_connection *c)
 bool
 http_connection_step(struct http_connection *c)
 {
-    task_set_deadline(&c->timer, c->deadline_ms); /* a wake-up by TLS has cleared it */
+    /* TLS also wakes the timer's task, and running a task clears its deadline. */
+    task_set_deadline(&c->timer, c->deadline_ms);
     if (clock_mono_ms() >= c->deadline_ms && !time_out(c))
         return false;
+
+    /* One step passes through as many phases as it can. */
     if (c->phase == HTTP_RECEIVING && !receive_request(c))
         return false;
     if (c->phase == HTTP_LOGGING_IN)
@@ -351,12 +384,15 @@ http_connection_open(struct http_server *server, int fd)
         close(fd);
         return err_no_memory();
     }
+
     c->server = server;
     c->stream = (struct socket_stream){.ops = &stream_plain, .fd = fd};
     c->tls_events = (struct tls_events){on_tls_established, on_tls_failed, c, &c->timer};
     DL_APPEND(server->connections, c);
+
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &send_bytes, sizeof send_bytes);
+
     int rc = http_identify(c);
     if (rc == 0)
         rc = task_init(&c->timer, server->options.api->deps.tasks, TASK_SYSTEM, on_task, c);
@@ -368,6 +404,7 @@ http_connection_open(struct http_server *server, int fd)
         http_connection_free(c);
         return rc;
     }
+
     enter_phase(c, HTTP_RECEIVING, IDLE_TIMEOUT_MS);
     http_schedule(c);
     return 0;
@@ -380,6 +417,7 @@ http_connection_free(struct http_connection *c)
     if (c->is_queued)
         DL_DELETE2(c->server->run_queue, c, run_prev, run_next);
     DL_DELETE(c->server->connections, c);
+
     loop_fd_free(&c->watch);
     tls_finish(&c->stream);
     task_fini(&c->timer);

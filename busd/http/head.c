@@ -38,6 +38,7 @@ decode(char *text, bool is_query)
             *to++ = is_query && *at == '+' ? ' ' : *at;
             continue;
         }
+
         if (!isxdigit((unsigned char)at[1]) || !isxdigit((unsigned char)at[2]))
             return false;
         char digits[] = {at[1], at[2], '\0'};
@@ -59,11 +60,13 @@ parse_target(char *target, struct http_head *head)
     if (!decode(path, false))
         return reject(HTTP_BAD_REQUEST, bad_escape);
     head->path = path;
+
     for (char *value; (value = strsep(&target, "&"));) {
         if (value[0] == '\0')
             continue;
         if (head->parameter_count == HTTP_PARAMETERS_MAX)
             return reject(HTTP_URI_TOO_LONG, "the URL has too many query parameters");
+
         char *name = strsep(&value, "=");
         if (!decode(name, true) || (value && !decode(value, true)))
             return reject(HTTP_BAD_REQUEST, bad_escape);
@@ -79,12 +82,14 @@ parse_request_line(char *line, struct http_head *head)
     char *method = strsep(&line, " "), *target = strsep(&line, " "), *version = line;
     if (!version || !is_token(method) || strncmp(version, "HTTP/", 5) != 0)
         return reject(HTTP_BAD_REQUEST, "malformed request line: expected \"GET /PATH HTTP/1.1\"");
+
     head->omits_body = strcmp(method, "HEAD") == 0;
     head->keeps_alive = strcmp(version, "HTTP/1.1") == 0;
     if (!head->keeps_alive && strcmp(version, "HTTP/1.0") != 0)
         return reject(HTTP_VERSION_NOT_SUPPORTED, "unsupported version: use HTTP/1.1");
     if (!head->omits_body && strcmp(method, "GET") != 0)
         return reject(HTTP_METHOD_NOT_ALLOWED, "this server is read-only: use GET or HEAD");
+
     return parse_target(target, head);
 }
 
@@ -103,12 +108,14 @@ parse_field(char *line, struct http_head *head)
     char *name = strsep(&line, ":");
     if (!line || !is_token(name))
         return reject(HTTP_BAD_REQUEST, "malformed header: expected \"Name: value\"");
+
     const char *value = trim(line);
     if (strcasecmp(name, "Transfer-Encoding") == 0 ||
         (strcasecmp(name, "Content-Length") == 0 && strcmp(value, "0") != 0))
         return reject(HTTP_CONTENT_TOO_LARGE, "this server is read-only: send no request body");
     if (strcasecmp(name, "Connection") == 0 && strcasestr(value, "close"))
         head->keeps_alive = false;
+
     const char **kept = strcasecmp(name, "Host") == 0            ? &head->host
                         : strcasecmp(name, "Authorization") == 0 ? &head->authorization
                                                                  : NULL;
@@ -133,12 +140,15 @@ find_end(const char *bytes, size_t n, size_t *end)
             *end = i + 1;
             return HTTP_OK;
         }
+
+        /* A CR must be followed by an LF, which may not have arrived yet. */
         if (c == '\n')
             line = i + 1;
         else if (c == '\r' ? i + 1 < n && bytes[i + 1] != '\n' : iscntrl(c) && c != '\t')
             return reject(
                 HTTP_BAD_REQUEST, "the request is not HTTP: it contains a control character");
     }
+
     if (n < HTTP_HEAD_BYTES_MAX)
         return HTTP_PENDING;
     return line == 0 ? reject(HTTP_URI_TOO_LONG, "the URL is longer than 16 KiB")
@@ -163,8 +173,11 @@ http_head_parse(char *bytes, size_t n, struct http_head *head)
     int status = find_end(bytes, n, &head->bytes);
     if (status != HTTP_OK)
         return status;
+
     bytes[head->bytes - 1] = '\0';
     status = parse_request_line(take_line(&bytes), head);
+
+    /* Until the fields are parsed, keeps_alive means that the version is HTTP/1.1. */
     bool needs_host = head->keeps_alive;
     for (char *line; status == HTTP_OK && (line = take_line(&bytes))[0];)
         status = parse_field(line, head);

@@ -11,15 +11,18 @@ enum { ARENA_BYTES = 1 << 20 };
 int
 http_healthz(struct http_request *r)
 {
-    /* The result must not depend on the user, or a probe without rights would always succeed. */
+    /* The status comes from all problems, or a probe without rights would always succeed. A second
+     * run finds those whose details this client may see. */
     struct health_report all, visible = {0};
     struct arena arena;
     arena_init(&arena, ARENA_BYTES);
     int rc = health_check(r->api, NULL, &arena, &all);
     if (rc == 0 && all.count > 0 && r->is_admitted)
         rc = health_check(r->api, r->session, &arena, &visible);
+
     if (rc == 0)
         buf_printf(&r->body, "%s\n", health_severity_name(all.severity));
+
     for (size_t i = 0; rc == 0 && i < all.count; i++) {
         const struct health_problem *problem = &all.problems[i];
         const struct health_problem *details = health_find_problem(&visible, problem->check);
@@ -28,6 +31,7 @@ http_healthz(struct http_request *r)
             buf_printf(&r->body, ": %s\n  hint: %s", details->message, details->hint);
         buf_printf(&r->body, "\n");
     }
+
     arena_fini(&arena);
     if (rc < 0)
         return http_fail(r, HTTP_INTERNAL_ERROR, "cannot run the health checks: out of memory");

@@ -73,6 +73,7 @@ read_data_space(struct log_manager *manager, double *values)
     values[METRIC_DATA_DELETED_EARLY] = (double)report.deleted_early_bytes;
 }
 
+/** Returns the largest difference between the wall clock of this broker and that of another. */
 static int64_t
 clock_skew_ms(const struct quorum_status *quorum, int32_t local_node)
 {
@@ -95,9 +96,11 @@ read_cluster(const struct controller *controller, double *values)
     values[METRIC_IS_CONTROLLER] = quorum.controller == image->local_node;
     values[METRIC_CONTROLLER_ELECTIONS] = (double)quorum.term;
     values[METRIC_CLOCK_SKEW] = (double)clock_skew_ms(&quorum, image->local_node) / 1e3;
+
     values[METRIC_BROKERS] = (double)image->node_count;
     for (size_t i = 0; i < image->node_count; i++)
         values[METRIC_FENCED_BROKERS] += image->nodes[i].is_fenced;
+
     values[METRIC_PARTITIONS] = (double)image->partition_total;
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
@@ -169,12 +172,14 @@ metrics_put_broker(struct http_request *r)
         arena_fini(&arena);
         return rc;
     }
+
     double values[METRIC_COUNT];
     for (int i = 0; i < METRIC_COUNT; i++)
         values[i] = (double)metrics_get((enum metric)i);
     values[METRIC_HEALTH_STATUS] = health.severity;
     values[METRIC_CONNECTIONS] = deps->ops->connections(deps->context);
     values[METRIC_OPEN_PARTITIONS] = deps->cache->count;
+
     read_process(r->api, values);
     read_space(deps->data_dir, &values[METRIC_DISK_SIZE], &values[METRIC_DISK_AVAILABLE]);
     read_data_space(deps->manager, values);
@@ -182,6 +187,7 @@ metrics_put_broker(struct http_request *r)
     read_cluster(deps->controller, values);
     read_transactions(deps->txns, values);
 
+    /* metrics.def lists the metrics of the whole broker first. */
     bool sees_broker = http_may_describe(r, ACL_CLUSTER, ACL_CLUSTER_NAME);
     enum metric metric = 0;
     for (; metric_defs[metric].scope <= METRIC_OF_BROKER; metric++) {
@@ -189,6 +195,7 @@ metrics_put_broker(struct http_request *r)
         if (sees_broker || metric_defs[metric].scope == METRIC_OF_ANY)
             put_samples(r, metric, values[metric], &health);
     }
+
     arena_fini(&arena);
     return (int)metric;
 }

@@ -14,12 +14,14 @@ metrics_put_link(struct http_request *r, enum metric metric, const char *group, 
     if (!links_find(&viewer, group, &link) ||
         (metric == METRIC_LINK_SILENCE && link.silence_ms < 0))
         return;
+
     const struct link_status *s = &link.status;
     buf_printf(&r->body, "%s{group=\"%s\"", metric_defs[metric].name, label);
     if (metric == METRIC_LINK_INFO) {
         buf_printf(&r->body, ",state=\"%s\"} 1\n", link.state);
         return;
     }
+
     buf_printf(&r->body, "} %" PRId64 "\n",
         metric == METRIC_LINK_SILENCE        ? link.silence_ms / 1000
         : metric == METRIC_LINK_LAG          ? s->lag

@@ -63,6 +63,7 @@ put_partition(struct http_request *r, const struct topic_image *topic, int32_t i
     const struct metadata_image *image = http_cluster(r);
     const struct partition_info *partition = &topic->partitions[index];
     struct partition_stats stats = {0};
+
     if (!image_has_local_replica(image, partition) || !has_space(r))
         return;
     if (s->metric != METRIC_IS_LEADER &&
@@ -70,6 +71,7 @@ put_partition(struct http_request *r, const struct topic_image *topic, int32_t i
         return; /* the health checks report it */
     if (s->metric == METRIC_STABLE_OFFSET && stats.stable_offset < 0)
         return;
+
     int64_t value = s->metric == METRIC_START_OFFSET     ? stats.start_offset
                     : s->metric == METRIC_STABLE_OFFSET  ? stats.stable_offset
                     : s->metric == METRIC_HIGH_WATERMARK ? stats.high_watermark
@@ -80,7 +82,10 @@ put_partition(struct http_request *r, const struct topic_image *topic, int32_t i
         metric_defs[s->metric].name, topic->name, index, value);
 }
 
-/** The passes over the partitions have brought the totals up to date. */
+/**
+ * Appends a topic's count of appended records or bytes. The earlier passes over the partitions have
+ * brought those totals up to date.
+ */
 static void
 put_topic(struct http_request *r, const struct topic_image *topic)
 {
@@ -104,6 +109,7 @@ put_topics(struct http_request *r)
     struct scrape *s = r->state;
     const struct metadata_image *image = http_cluster(r);
     bool by_partition = metric_defs[s->metric].scope == METRIC_OF_PARTITION;
+
     size_t at = array_lower_bound(
         s->topic, image->by_name, image->topic_count, sizeof *image->by_name, compare_topic);
     for (const struct topic_image *topic; (topic = image_topic_at(image, at)); at++) {
@@ -111,6 +117,9 @@ put_topics(struct http_request *r)
             memcpy(s->topic, topic->name, sizeof s->topic);
             s->partition = 0;
         }
+
+        /* A hidden topic still takes one turn of the loop, so that the pass can yield between any
+         * two topics. */
         bool is_visible = http_may_describe(r, ACL_TOPIC, topic->name);
         int32_t count = by_partition && is_visible ? topic->partition_count : 1;
         while (s->partition < count) {
@@ -138,6 +147,7 @@ escape_label(struct buf *out, const char *name)
     const uint8_t *at = (const uint8_t *)name, *end = at + strlen(name);
     const uint8_t *copied = at;
     buf_clear(out);
+
     while (at < end) {
         size_t length = utf8_length(at, (size_t)(end - at));
         bool needs_hex = length == 0 || *at < ' ' || *at == '%';
@@ -148,6 +158,7 @@ escape_label(struct buf *out, const char *name)
         }
         at += length ? length : 1;
     }
+
     buf_put(out, copied, (size_t)(end - copied));
     buf_put(out, "", 1);
 }
@@ -165,24 +176,31 @@ put_offset(void *context, const char *name, int32_t index, const struct offsets_
     struct http_request *r = pass->r;
     const struct scrape *s = r->state;
     const struct metadata_image *image = http_cluster(r);
+
+    /* Authorize once for consecutive offsets of the same topic. */
     if (!pass->topic || strcmp(pass->topic->name, name) != 0) {
         pass->topic = image_find_topic(image, name);
         pass->is_visible = http_may_describe(r, ACL_TOPIC, name) && http_may_see_commits(r, name);
     }
+
     const struct partition_info *partition =
         pass->topic ? image_find_partition(pass->topic, index) : NULL;
     struct offsets_position resolved = *position;
     if (!partition || !pass->is_visible || position->offset < 0 || !has_space(r) ||
         committed_offset_resolve(&r->api->deps, name, index, &resolved) != 0)
         return 0;
+
     int64_t value = resolved.offset;
     if (s->metric == METRIC_GROUP_LAG) {
+        /* A scrape queries no other broker, so the lag is known only with an in-sync replica
+         * here. */
         struct partition_stats stats;
         if (!nodes_contain(partition->isr, partition->isr_count, image->local_node) ||
             log_cache_stats(r->api->deps.cache, pass->topic, index, &stats) < 0)
             return 0;
         value = lag_in_log(value, stats.start_offset, stats.high_watermark);
     }
+
     buf_printf(&r->body, "%s{group=\"%s\",topic=\"%s\",partition=\"%" PRId32 "\"} %" PRId64 "\n",
         metric_defs[s->metric].name, (const char *)s->label.data, name, index, value);
     return 0;
@@ -231,23 +249,32 @@ put_share_group(struct http_request *r, const struct share_group *group)
             (const char *)s->label.data, topic->name);
 }
 
+/** Appends the samples of the current metric for one group. Returns 0 or NO_MEMORY. */
 static int
 put_group(struct http_request *r, const char *name)
 {
     struct scrape *s = r->state;
     const struct api_deps *deps = &r->api->deps;
+
+    /* metrics.def keeps the metrics of links together, and has those of share groups after all
+     * other group metrics. */
     bool is_of_link = s->metric >= METRIC_LINK_INFO && s->metric <= METRIC_LINK_LOOPED;
     if (is_of_link && !link_is_name(name))
         return 0;
+
+    /* The names were copied when the scrape began, so the group may have been deleted or have moved
+     * to another coordinator since. */
     const struct share_group *share = share_groups_find(&deps->shares->groups, name);
     bool is_of_share = s->metric >= METRIC_SHARE_RECORDS;
     share = share && !share->is_deleted ? share : NULL;
     if ((is_of_share && !share) || !has_space(r) || state_log_ready(deps->state_log, name) < 0 ||
         !http_may_describe(r, ACL_GROUP, name))
         return 0;
+
     escape_label(&s->label, name);
     if (buf_failed(&s->label))
         return err_no_memory();
+
     if (s->metric == METRIC_GROUP_OFFSET || s->metric == METRIC_GROUP_LAG)
         return offsets_each(deps->offsets, name, put_offset, &(struct group_pass){.r = r});
     if (is_of_link) {
@@ -258,6 +285,7 @@ put_group(struct http_request *r, const char *name)
         put_share_group(r, share);
         return 0;
     }
+
     struct group_summary group =
         share ? share_group_summarize(share)
               : group_summarize(groups_find(coordinator_groups(deps->coordinator), name));
@@ -328,11 +356,13 @@ begin_scrape(struct http_request *r)
         return err_no_memory();
     r->end = end_scrape;
     r->content_type = "text/plain; version=0.0.4; charset=utf-8";
+
     int rc = coordinator_each_group(r->api->deps.coordinator, add_group_name, s);
     for (const struct share_group *g = r->api->deps.shares->groups.by_id; g && rc == 0;
          g = g->hh.next)
         rc = g->is_deleted ? 0 : add_group_name(s, g->id, NULL);
     r->state_bytes = s->groups.capacity;
+
     if (rc == 0)
         rc = metrics_put_broker(r);
     if (rc >= 0)
@@ -345,12 +375,15 @@ handle_metrics(struct http_request *r)
 {
     int rc = r->state ? 0 : begin_scrape(r);
     struct scrape *s = r->state;
+
+    /* METRIC_TRUNCATED comes last, because it reports whether any sample was left out. */
     while (rc >= 0 && s->metric != METRIC_TRUNCATED) {
         rc = metric_defs[s->metric].scope == METRIC_OF_GROUP ? put_groups(r) : put_topics(r);
         if (rc == 0)
             return HTTP_PENDING;
         begin_pass(r, s->metric + 1);
     }
+
     if (rc < 0)
         return http_fail(r, HTTP_INTERNAL_ERROR, "%s", err_text());
     buf_printf(

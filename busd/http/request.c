@@ -35,6 +35,7 @@ http_parameter_int(
     const char *text = http_parameter(r, name);
     if (!text)
         return 0;
+
     char *end;
     errno = 0;
     int64_t number = strtoll(text, &end, 10);
@@ -53,10 +54,12 @@ http_fail(struct http_request *r, enum http_status status, const char *format, .
     va_start(arguments, format);
     vsnprintf(line, sizeof line, format, arguments);
     va_end(arguments);
+
     /* The line may quote the request, and may be shown on a terminal. */
     for (char *at = line; *at; at++)
         if (iscntrl((unsigned char)*at))
             *at = '?';
+
     r->content_type = HTTP_TEXT;
     buf_clear(&r->body);
     buf_printf(&r->body, "%s\n", line);
@@ -86,6 +89,7 @@ http_may_describe(const struct http_request *r, enum acl_resource resource, cons
         return false;
     if (resource == ACL_GROUP)
         return coordinator_allows(&checked, name, ACL_DESCRIBE);
+
     const struct topic_image *topic =
         resource == ACL_TOPIC ? request_find_topic(&checked, name) : NULL;
     return topic ? request_may_describe(&checked, topic)

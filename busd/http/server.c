@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The HTTP listener, the run queue, and the limits that all HTTP clients share.
+ * See docs/design/http.md.
  */
 #include "http/internal.h"
 
@@ -59,7 +60,10 @@ count_bytes(const struct http_connection *c)
     return c->request.body.capacity + c->request.state_bytes;
 }
 
-/** A local user can connect from any loopback address, so its uid takes precedence. */
+/**
+ * Returns true if two connections count as one client. A local user can connect from any loopback
+ * address, so its uid takes precedence.
+ */
 static bool
 is_same_client(const struct http_client *a, const struct http_client *b)
 {
@@ -82,6 +86,9 @@ enforce_limit(struct http_server *server, size_t (*usage)(const struct http_conn
             total += usage(c);
         if (total <= max)
             return;
+
+        /* The list is ordered by last activity. The sum from a connection onwards is therefore the
+         * client's total at its least recently active one, and smaller at the others. */
         for (struct http_connection *c = server->connections; c; c = c->next) {
             size_t used = 0;
             for (const struct http_connection *other = c; other; other = other->next)
@@ -91,6 +98,7 @@ enforce_limit(struct http_server *server, size_t (*usage)(const struct http_conn
                 victim = c;
             }
         }
+
         MUST(victim);
         http_log(victim, why);
         http_connection_free(victim);
@@ -126,10 +134,12 @@ accept_client(struct http_server *server)
         trace_line("not accepted", strerror(errno));
         server->paused_until_ms = clock_mono_ms() + ACCEPT_RETRY_MS;
     }
+
     server->may_accept = false;
     loop_fd_set_events(server->watch, LOOP_READABLE);
     if (fd >= 0 && http_connection_open(server, fd) < 0)
         trace_line("not accepted", err_text());
+
     enforce_limit(server, count_others, CONNECTIONS_MAX,
         "closed, because it has too many connections without a login");
     if (server->tls && tls_is_overloaded(server->tls))
@@ -144,8 +154,10 @@ run_step(struct http_server *server)
     c->is_queued = false;
     DL_DELETE(server->connections, c);
     DL_APPEND(server->connections, c);
+
     if (!http_connection_step(c))
         http_connection_free(c);
+
     enforce_limit(
         server, count_admitted, CONNECTIONS_MAX, "closed, because it has too many connections");
     enforce_limit(server, count_bytes, RESPONSE_BYTES_MAX,
@@ -162,17 +174,22 @@ run_server(void *context)
         task_set_deadline(&server->task, server->paused_until_ms);
         return;
     }
+
     if (server->may_accept && start_ns / NS_PER_MS >= server->accept_after_ms)
         accept_client(server);
     if (server->may_accept)
         task_set_deadline(&server->task, server->accept_after_ms);
+
     if (server->run_queue)
         run_step(server);
+
+    /* Charge the time to the server's budget, and pause while that is overdrawn. */
     int64_t end_ns = clock_mono_ns(), now_ms = end_ns / NS_PER_MS;
     int64_t wait_ms =
         token_bucket_take(&server->time_used, &time_rate, (end_ns - start_ns) / 1000, now_ms);
     if (server->paused_until_ms < now_ms + wait_ms)
         server->paused_until_ms = now_ms + wait_ms;
+
     if (server->run_queue)
         task_wake(&server->task);
 }
@@ -188,6 +205,7 @@ configure(struct http_server *server, const char *text, struct address *address)
         rc = address_resolve(&server->endpoint, address);
     if (rc < 0)
         return rc;
+
     server->is_loopback = address_is_loopback(address);
     if (server->endpoint.tls)
         return err_prefix(tls_open(server->settings, &server->tls), "http.listener=%s", text);
@@ -232,6 +250,7 @@ start_accepting(struct http_server *server, struct address *address)
         rc = loop_fd_new(server->options.loop, server->fd, on_acceptable, server, &server->watch);
     if (rc < 0)
         return rc;
+
     loop_fd_set_events(server->watch, LOOP_READABLE);
     address_text(address, text);
     trace(TRACE_INFO, "listening for HTTP on %s://%s", server->tls ? "https" : "http", text);
@@ -247,11 +266,13 @@ http_server_open(const struct http_server_options *options, struct http_server *
     *server = NULL;
     if (text[0] == '\0')
         return 0;
+
     struct http_server *s = malloc(sizeof *s);
     if (!s)
         return err_no_memory();
     *s = (struct http_server){.options = *options, .settings = settings, .fd = -1};
     int rc = configure(s, text, &address);
+
     /* As for Kafka listeners, a user that takes the port must not keep busd from starting. */
     if (rc == 0 && (s->fd = address_listen(&address, address_is_all(&s->endpoint))) < 0) {
         s->listen_errno = errno;
@@ -259,12 +280,14 @@ http_server_open(const struct http_server_options *options, struct http_server *
             "cannot listen for HTTP on %s: %s; set http.listener to a free port of this machine",
             text, strerror(errno));
     }
+
     if (s->fd >= 0)
         rc = start_accepting(s, &address);
     if (rc < 0)
         http_server_close(&s);
     else if (s->fd >= 0 && http_server_check(s) < 0)
         trace(TRACE_WARNING, "%s", err_text());
+
     *server = s;
     return rc;
 }
@@ -284,6 +307,7 @@ http_server_close(struct http_server **server)
     struct http_server *s = *server;
     if (!s)
         return;
+
     while (s->connections)
         http_connection_free(s->connections);
     loop_fd_free(&s->watch);
