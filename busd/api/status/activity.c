@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Notes the client id, the group and the partitions of each session, and handles ReportPositions
+ * Records the client id, the group and the partitions of each session, and handles ReportPositions
  * and FindReaders.
  */
 #include "api/status/activity.h"
@@ -16,7 +16,8 @@
 
 enum {
     NAME_BYTES_MAX = 255, /* of a client id or a group id, as far as it is kept */
-    /* Usages are not charged to the client, whose requests would otherwise fail for their sake. */
+    /* Usages have limits of their own. If they were charged to the client's memory, its requests
+     * could fail because of mere statistics. */
     SESSION_USAGES_MAX = 1 << 15,
     USAGES_MAX = 1 << 18, /* of all sessions; 25 MiB */
     FETCH_TOPIC_IDS_FROM_VERSION = 13,
@@ -41,7 +42,10 @@ activity_find(const struct activity *activity, const struct usage_key *key)
     return usage;
 }
 
-/** Returns the usage of a partition, or NULL if the client cannot use it. `topic` may be NULL. */
+/**
+ * Finds or creates the session's usage of a partition. Returns NULL if the client cannot use the
+ * partition, or no more usages fit. `topic` may be NULL.
+ */
 static struct partition_usage *
 get_usage(const struct api_request *r, const struct topic_image *topic, int32_t partition,
     enum usage_kind kind)
@@ -49,15 +53,20 @@ get_usage(const struct api_request *r, const struct topic_image *topic, int32_t 
     struct activity *activity = r->session->activity;
     if (!topic || !image_find_partition(topic, partition))
         return NULL;
+
     const struct usage_key key = {topic->id, partition, (int32_t)kind};
     struct partition_usage *usage = activity_find(activity, &key);
     if (usage || r->api->usage_count >= USAGES_MAX ||
         HASH_COUNT(activity->usages) >= SESSION_USAGES_MAX)
         return usage;
+
+    /* The handler has yet to authorize the request, so check the right before recording
+     * anything. */
     struct topic_access access = request_access(r, topic);
     if (!(kind == USAGE_PRODUCE ? access.via_broker : access.read) ||
         !(usage = calloc(1, sizeof *usage)))
         return NULL;
+
     usage->key = key;
     usage->position = -1;
     HASH_ADD(hh, activity->usages, key, sizeof key, usage);
@@ -65,6 +74,7 @@ get_usage(const struct api_request *r, const struct topic_image *topic, int32_t 
         free(usage);
         return NULL;
     }
+
     r->api->usage_count++;
     return usage;
 }
@@ -116,7 +126,10 @@ note_fetch(const struct api_request *r)
     }
 }
 
-/** A share session lists each partition once, so its usages do not age. */
+/**
+ * Records the partitions of a ShareFetch. A share session lists each partition only once, so no
+ * time is recorded by which its usages would expire.
+ */
 static void
 note_share_fetch(const struct api_request *r)
 {
@@ -143,13 +156,16 @@ activity_note_request(const struct api_request *r)
         session->activity->since_ms = request_now_ms(r);
         DL_APPEND(r->api->activities, session->activity);
     }
+
     struct activity *activity = session->activity;
     set_name(&activity->client_id, r->header.client_id);
+
     switch (r->header.api_key) {
     case API_PRODUCE:
         note_produce(r);
         return;
     case API_FETCH:
+        /* libbus, on the Unix socket, sends its positions in ReportPositions. */
         if (session->listener_kind == API_LISTENER_TCP)
             note_fetch(r);
         return;
@@ -177,8 +193,10 @@ activity_end(struct api *api, struct session *session)
     struct activity *activity = session->activity;
     if (!activity)
         return;
+
     while (activity->usages)
         remove_usage(api, activity, activity->usages);
+
     DL_DELETE(api->activities, activity);
     activity->session = NULL;
     activity_unref(activity);
@@ -221,6 +239,8 @@ handle_report_positions(struct api_request *r)
     struct activity *activity = r->session->activity;
     if (!activity)
         return HANDLED_DONE;
+
+    /* Each report replaces the previous one. */
     for (struct partition_usage *usage = activity->usages, *next; usage; usage = next) {
         next = usage->hh.next;
         if (usage->key.kind == USAGE_REPORTED)
@@ -228,12 +248,14 @@ handle_report_positions(struct api_request *r)
     }
     renewal_set_names(r);
     activity->held = (struct held_memory){0};
+
     for (int32_t i = 0; i < request->readers_count && i < SESSION_USAGES_MAX; i++) {
         const struct report_positions_request_reader *reader = &request->readers[i];
         struct partition_usage *usage = get_usage(r,
             image_find_topic(request_cluster(r), reader->topic), reader->partition, USAGE_REPORTED);
         if (usage)
             record_held(activity, usage, reader);
+
         /* Of several consumers of one partition, the slowest matters. */
         if (usage && (usage->position < 0 || reader->position < usage->position)) {
             usage->position = reader->position;
@@ -263,6 +285,9 @@ handle_find_readers(struct api_request *r)
     out->error_code = request_error_code(r, rc);
     if (rc < 0)
         return HANDLED_DONE;
+
+    /* The answer is no only if that is certain. A reader may be unknown because the table is full,
+     * or because busd has only just started. */
     out->may_have_readers = r->api->usage_count >= USAGES_MAX ||
                             request_now_ms(r) - r->api->started_ms < READERS_KNOWN_AFTER_MS;
     for (const struct activity *a = r->api->activities; a && !out->may_have_readers; a = a->next)

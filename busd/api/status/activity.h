@@ -53,7 +53,7 @@ struct activity {
     struct activity *prev, *next;   /* in api.activities, oldest first */
 };
 
-/** Takes note of a decoded request, before its handler runs. */
+/** Records a decoded request, before its handler runs. */
 void activity_note_request(const struct api_request *r);
 
 /** Returns the session's usage with this key (borrowed), or NULL. */

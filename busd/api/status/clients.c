@@ -27,7 +27,9 @@
  * partition out of its requests for this long, or if the leader has changed. */
 enum { USAGE_EXPIRY_MS = 10000 };
 
-/* Of one client, over all its connections. They are sorted in one step; further ones are omitted.
+/*
+ * The uses of one client, over all its connections, are sorted in one step. Any beyond this limit
+ * are omitted.
  */
 enum { USES_MAX = 1 << 16 };
 
@@ -79,6 +81,7 @@ add_use(struct client_list *l, struct use use)
     return 0;
 }
 
+/** Adds a recorded usage to the selected client's uses, unless it is out of date. */
 static int
 collect_usage(
     struct client_list *l, const struct activity *activity, const struct partition_usage *usage)
@@ -89,15 +92,20 @@ collect_usage(
         .is_direct = usage->is_direct,
         .at = {key->partition, usage->position < 0 ? -1 : usage->position},
         .held_bytes = usage->held_bytes};
+
     if (!use.topic)
         return 0;
     if (key->kind == USAGE_REPORTED)
         return add_use(l, use);
+
+    /* Usages from Produce and Fetch requests expire; see USAGE_EXPIRY_MS. */
     bool is_leader = use.topic->partitions[key->partition].leader == l->image->local_node;
     if (!is_leader && l->now_ms - usage->used_ms > USAGE_EXPIRY_MS)
         return 0;
     if (key->kind == USAGE_FETCH && activity->fetched_ms - usage->used_ms > USAGE_EXPIRY_MS)
         return 0;
+
+    /* A writer that is also attached is listed once, as a direct one, by collect_uses(). */
     const struct api_attachment *attachment =
         attach_find(activity->session, key->topic_id.b, key->partition);
     return use.is_writer && attachment && attachment->writable ? 0 : add_use(l, use);
@@ -110,6 +118,7 @@ collect_uses(struct client_list *l, const struct activity *activity)
     for (const struct partition_usage *u = activity->usages;
          u && rc == 0 && l->examined++ < USES_MAX; u = u->hh.next)
         rc = collect_usage(l, activity, u);
+
     for (struct api_attachment *a = activity->session->attachments;
          a && rc == 0 && l->examined++ < USES_MAX; a = a->hh.next) {
         struct usage_key key = {.partition = a->log->partition, .kind = USAGE_REPORTED};
@@ -118,7 +127,9 @@ collect_uses(struct client_list *l, const struct activity *activity)
             .is_writer = a->writable,
             .is_direct = true,
             .at = {key.partition, -1}};
-        /* A reader is listed before its first report too. */
+
+        /* An attached reader that has reported its position was added above. One that has not is
+         * listed without a position. */
         if (use.topic && !a->revoked && log_cache_is_live(a->log) &&
             (a->writable || !activity_find(activity, &key)))
             rc = add_use(l, use);
@@ -126,6 +137,7 @@ collect_uses(struct client_list *l, const struct activity *activity)
     return rc;
 }
 
+/** Orders uses by topic, and then by their kind: reading or writing, via the broker or direct. */
 static int
 compare_kinds(const struct use *a, const struct use *b)
 {
@@ -176,14 +188,18 @@ clients_describe_topic(struct client_list *l, struct client_topic *out)
         .positions = arena_array(l->arena, count, sizeof *out->positions)};
     if (!out->name || !out->positions)
         return -BUS_ERR_NO_MEMORY;
+
     bool has_positions = !out->is_writer && viewer_sees_offsets(&l->viewer, topic);
     for (size_t i = 0; i < count; i++) {
+        /* Several connections may use one partition. The lowest position sorts first, and
+         * counts. */
         if (i == 0 || uses[i].at.partition != uses[i - 1].at.partition) {
             out->positions[out->partitions++] = uses[i].at;
             out->held_bytes += uses[i].held_bytes;
         }
         has_positions &= uses[i].at.position >= 0;
     }
+
     if (has_positions)
         out->lag = sum_lag(l, topic, out);
     else
@@ -205,7 +221,9 @@ clients_next_topic(struct client_list *l)
     return false;
 }
 
-/** Returns the number of kinds. */
+/**
+ * Sorts the uses, and marks the first of each topic and kind. Returns the number of those marks.
+ */
 static int
 sort_uses(struct client_list *l)
 {
@@ -236,6 +254,7 @@ clients_command(struct arena *arena, const struct session *session)
     int fd = session->pid > 0 && !session->remote ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0)
         return "";
+
     ssize_t length = read(fd, name, sizeof name);
     close(fd);
     return length > 0 ? arena_string(arena, name, (size_t)length - 1) : "";
@@ -251,6 +270,10 @@ address_of(const struct client_list *l, const struct session *session)
     return arena_string(l->arena, session->name, strcspn(session->name, ","));
 }
 
+/**
+ * Returns true if the session has the viewer's principal. Anonymous clients do not count as one
+ * user.
+ */
 static bool
 is_own(const struct client_list *l, struct session *session)
 {
@@ -277,6 +300,7 @@ describe_client(struct client_list *l, struct activity *const *activities, size_
         .group = "",
         .connections = (int32_t)count,
         .connected_ms = l->now_ms - activities[0]->since_ms};
+
     int rc = 0;
     for (size_t i = 0; i < count && rc == 0; i++) {
         const char *group = activities[i]->group;
@@ -284,6 +308,7 @@ describe_client(struct client_list *l, struct activity *const *activities, size_
             client->group = copy_text(l, group);
         rc = collect_uses(l, activities[i]);
     }
+
     if (!client->user || !client->client_id || !client->command || !client->address ||
         !client->group)
         return -BUS_ERR_NO_MEMORY;
@@ -297,10 +322,12 @@ clients_select(struct client_list *l, int index, struct client_info *client)
     struct activity **open = arena_array(l->arena, selected->count, sizeof *open);
     if (!open)
         return -BUS_ERR_NO_MEMORY;
+
     size_t count = 0;
     for (size_t i = 0; i < selected->count; i++)
         if (selected->activities[i]->session)
             open[count++] = selected->activities[i];
+
     l->now_ms = clock_source_mono_ms(l->api->deps.clock);
     l->use_count = l->examined = l->end = 0;
     client->connections = 0;
@@ -313,6 +340,8 @@ compare_clients(const struct activity *a, const struct activity *b)
 {
     const struct session *x = a->session, *y = b->session;
     int order = COMPARE(x->pid, y->pid);
+
+    /* Without a pid, as over TCP, each connection is a client of its own. */
     if (order == 0 && x->pid <= 0)
         return COMPARE((uintptr_t)a, (uintptr_t)b);
     if (order == 0)
@@ -347,6 +376,7 @@ clients_begin(
     size_t count = 0;
     for (const struct activity *a = api->activities; a; a = a->next)
         count++;
+
     struct client_list *l = arena_alloc(arena, sizeof *l);
     if (!l)
         return -BUS_ERR_NO_MEMORY;
@@ -359,12 +389,15 @@ clients_begin(
     if (!l->activities || !l->clients)
         return -BUS_ERR_NO_MEMORY;
 
+    /* is_own() is called even if the viewer sees all clients: it looks up the principal, which
+     * compare_clients() needs. */
     bool sees_all = viewer_may_describe(&l->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false);
     for (struct activity *a = api->activities; a; a = a->next)
         if (is_own(l, a->session) || sees_all)
             l->activities[l->activity_count++] = a;
     qsort(l->activities, l->activity_count, sizeof *l->activities, compare_activities);
 
+    /* The connections of each client are now adjacent. */
     count = 0;
     for (size_t i = 0; i < l->activity_count; i++) {
         l->activities[i]->references++;
@@ -396,6 +429,8 @@ static int
 put_topic(struct arena *arena, const struct client_topic *topic,
     struct list_clients_response_client_topic *out)
 {
+    /* If this broker does not know the lag, it sends the positions. The requesting client then gets
+     * the ends of the logs from their leaders. */
     int32_t count = topic->positions && topic->lag < 0 ? topic->partitions : 0;
     *out = (struct list_clients_response_client_topic){.name = topic->name,
         .is_writer = topic->is_writer,
@@ -420,6 +455,7 @@ add_next_client(struct api_request *r)
     int topics = clients_select(listing->list, listing->selected++, &client);
     if (topics < 0 || client.connections == 0)
         return topics;
+
     struct list_clients_response_client *entry = &out->clients[out->clients_count++];
     *entry = (struct list_clients_response_client){.user = client.user,
         .client_id = client.client_id,
@@ -464,6 +500,7 @@ continue_listing(struct api_request *r)
             end_listing(r);
             return request_job_respond(r);
         }
+
         int rc = has_topic ? add_current_topic(r) : add_next_client(r);
         if (rc < 0)
             return rc;
@@ -478,9 +515,11 @@ handle_list_clients(struct api_request *r)
     struct listing *listing = r->state = arena_alloc(&r->arena, sizeof *listing);
     if (!listing)
         return -BUS_ERR_NO_MEMORY;
+
     listing->count = clients_begin(r->api, r->session, &r->arena, &listing->list);
     if (listing->count < 0)
         return listing->count;
+
     r->end = end_listing;
     r->wake = continue_listing;
     out->clients = arena_array(&r->arena, (size_t)listing->count, sizeof *out->clients);

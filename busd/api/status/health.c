@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The health checks, and DescribeHealth. They only collect what the components already know, so a
  * problem disappears as soon as its cause does. Only past losses are remembered.
+ * health.def lists the checks; see also docs/design/administration.md.
  */
 #include "api/status/health.h"
 
@@ -28,11 +29,15 @@ health_check(
         .is_partial = !viewer_may_describe(&s.viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, true)};
     if (!report->problems)
         return -BUS_ERR_NO_MEMORY;
+
     if (!report->is_partial && controller_is_member(api->deps.controller)) {
         controller_status(api->deps.controller, &quorum);
         s.quorum = &quorum;
         health_check_cluster(&s);
     }
+
+    /* The order matters: the check of progress uses the finding about the quorum, and that of the
+     * resources uses s.blocked from the partitions. */
     health_check_addresses(&s);
     health_check_settings(&s);
     health_check_partitions(&s);
@@ -98,6 +103,7 @@ handle_describe_health(struct api_request *r)
     rc = health_check(r->api, r->session, &r->arena, &report);
     if (rc < 0)
         return rc;
+
     out->is_partial = report.is_partial;
     out->problems = wire_array(&describe_health_response_problem_schema, &r->arena, report.count);
     if (!out->problems)

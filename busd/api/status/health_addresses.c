@@ -27,8 +27,9 @@ check_identity(struct survey *s)
         survey_add_problem(
             s, health_warning(CHECK_CERTIFICATE), "the TLS certificate %s", err_text());
 
-    /* The first broker of a cluster has no token, so with an empty disk it starts a new bus. A
-     * broker that has peers is dialed by mistake whenever they search for a missing one. */
+    /* The first broker of a cluster has no token, so with an empty disk it starts a new bus while
+     * the others keep dialing it. Only a broker that is alone reports this: one that has peers is
+     * dialed by mistake whenever they search for a missing broker. */
     bool is_alone = s->image->node_count <= 1;
     if (is_alone && deps->ops->is_dialed_as_other && deps->ops->is_dialed_as_other(deps->context))
         survey_add_problem(s, health_warning(CHECK_BROKER_REINSTALLED),
@@ -42,12 +43,15 @@ health_check_addresses(struct survey *s)
     const struct api_deps *deps = &s->api->deps;
     if (s->report->is_partial || !deps->ops->check_listeners)
         return;
-    /* What such a fault breaks is a critical problem of its own. */
+
+    /* A failed listener is only a warning. If it breaks the quorum or a partition, other checks
+     * report that as critical. */
     if (deps->ops->check_listeners(deps->context) < 0)
         survey_add_problem(
             s, health_warning(CHECK_LISTENER), "broker %d %s", s->image->local_node, err_text());
     check_missing_listener(s);
     check_identity(s);
+
     struct subjects brokers = {0};
     for (size_t i = 0; i < s->image->node_count; i++)
         if (deps->ops->check_address(deps->context, s->image->nodes[i].id) < 0)

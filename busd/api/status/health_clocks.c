@@ -8,7 +8,10 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-/** Returns true if more of the other clocks disagree with that of a member than agree. */
+/**
+ * Returns true if more of the other clocks disagree with that of a member than agree. Sets
+ * `*ahead_ms` to its distance from the nearest one that disagrees.
+ */
 static bool
 is_outvoted(
     const struct quorum_status *quorum, const struct quorum_member *member, int64_t *ahead_ms)
@@ -37,12 +40,14 @@ health_check_clocks(struct survey *s)
         int64_t ahead_ms = 0;
         if (!node || !is_outvoted(s->quorum, member, &ahead_ms))
             continue;
+
         int64_t minutes = (llabs(ahead_ms) + 30000) / 60000;
         bool in_days = minutes >= 2 * 24 * 60;
         subjects_add(&wrong, "%d (%s) is %" PRId64 " %s %s", node->id, node->addresses.host,
             in_days ? (minutes + 12 * 60) / (24 * 60) : minutes, in_days ? "days" : "min",
             ahead_ms > 0 ? "ahead" : "behind");
     }
+
     survey_add_subjects(
         s, &wrong, "brokers whose clock differs from the others", health_warning(CHECK_CLOCK_SKEW));
 }

@@ -24,7 +24,10 @@ count_voters(const struct metadata_image *image, const struct quorum_status *quo
     }
 }
 
-/** The effect outlasts the gap, because the coordinators must load their groups again. */
+/**
+ * Returns true if this broker's lease has ended, or was regained only recently. The effect outlasts
+ * the gap, because the coordinators must load their groups again.
+ */
 static bool
 has_lost_lease(const struct survey *s)
 {
@@ -64,7 +67,9 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
         const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
         if (!node)
             continue;
-        /* The fault explains why the broker is silent or fenced. */
+
+        /* Another broker with a fault is left to check_fault(), whose finding explains why it is
+         * silent or fenced. */
         struct subjects *subjects =
             node->is_lost                                                                ? &lost
             : quorum->members[i].fault != FAULT_NONE && node->id != s->image->local_node ? NULL
@@ -75,13 +80,19 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
             subjects_add(subjects, "%d (%s)", node->id, node->addresses.host);
         is_self_fenced |= node->is_fenced && node->id == s->image->local_node;
     }
-    /* What the absence of another broker breaks is a critical problem of its own. */
+
+    /* The absence of another broker is only a warning. If it breaks the quorum or a partition,
+     * other checks report that as critical. */
     survey_add_subjects(s, &down, "brokers that do not respond", health_warning(CHECK_BROKER_DOWN));
     survey_add_subjects(s, &fenced, "brokers that are running, but fenced",
         (is_self_fenced ? health_critical : health_warning)(CHECK_BROKER_DOWN));
     survey_add_subjects(s, &lost, "brokers that were given up", health_warning(CHECK_BROKER_LOST));
 }
 
+/**
+ * Reports the brokers that have `fault`. That is critical only if this broker is one of them, and
+ * the fault takes it out of all ISRs.
+ */
 static void
 check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fault fault)
 {
@@ -93,6 +104,7 @@ check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fa
     const struct fault_info *info = fault_info(fault);
     struct subjects faulty = {0};
     bool is_critical = false;
+
     for (size_t i = 0; i < quorum->member_count; i++) {
         const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
         if (!node || node->is_lost || quorum->members[i].fault != fault)
@@ -137,12 +149,14 @@ health_why_not_ready(struct api *api)
     const struct controller *controller = api->deps.controller;
     if (!controller_is_member(controller))
         return NULL;
+
     const struct node_info *self =
         image_find_node(&controller->image, controller->image.local_node);
     struct quorum_status quorum;
     int voters, reachable;
     controller_status(controller, &quorum);
     count_voters(&controller->image, &quorum, &voters, &reachable);
+
     if (controller->is_leaving)
         return "this broker is stopping";
     if (voters > 0 && reachable <= voters / 2)
@@ -151,7 +165,9 @@ health_why_not_ready(struct api *api)
         return "this broker has not registered with the controller yet";
     if (self->is_fenced)
         return "this broker is fenced";
-    /* The lease outlasts a quick election, in which the broker goes on serving. */
+
+    /* Test the lease, and not whether a controller is known. The lease outlasts a quick election,
+     * during which the broker goes on serving. */
     if (controller_lease_ms(controller) <= clock_source_mono_ms(api->deps.clock))
         return "this broker has no contact with a controller";
     return NULL;

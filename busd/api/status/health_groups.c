@@ -19,7 +19,8 @@
 
 #include <string.h>
 
-/* Longer than Kafka's default session, for which a rebalance may wait for a member that has died.
+/*
+ * Longer than Kafka's default session, for which a rebalance may wait for a member that has died.
  */
 enum { REBALANCE_STALL_MS = 60000 };
 
@@ -61,7 +62,11 @@ skip_marker(void *context, const struct batch_header *batch)
     return true;
 }
 
-/** A group that commits the offset after its last record stays before that record's marker. */
+/**
+ * Returns true if records from `offset` on are about to expire. A group that has read the last
+ * record of a transaction commits the offset of its marker, which is no unread record. So the
+ * markers at `offset` are skipped first.
+ */
 static bool
 has_expiring_records(struct log *log, int64_t offset)
 {
@@ -70,6 +75,7 @@ has_expiring_records(struct log *log, int64_t offset)
     const struct log_read_options options = {
         .offset = offset, .max_bytes = MARKERS_BYTES, .on_batch = skip_marker, .context = &offset};
     struct log_slice slice;
+
     if (offset < expiring_offset && expiring_offset - offset <= MARKERS_MAX &&
         log_read(log, &options, &slice) == LOG_READ_OK)
         log_slice_release(&slice);
@@ -83,16 +89,23 @@ check_offset(
     struct expiry_check *check = context;
     const struct survey *s = check->survey;
     const struct topic_image *topic = image_find_topic(s->image, name);
-    /* A memory topic may turn over between two commits of a group that keeps up. */
+
+    /* Each topic is reported once for a group. A memory topic may turn over between two commits of
+     * a group that keeps up, so it is checked only for a link that is stalled. */
     if (!topic || topic == check->topic || position->offset < 0 ||
         (settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY &&
             !check->is_stalled_link))
         return 0;
+
+    /* Records that the operator has removed with DeleteRecords do not count. */
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, partition);
     int64_t deleted =
         loss_marks_deleted_offset(s->api->deps.cache, &topic->id, partition, INT64_MAX);
     if (!log || !has_expiring_records(log->log, max_i64(position->offset, deleted)))
         return 0;
+
+    /* A group keeps the offsets of topics that it no longer reads. Those are not reported: the
+     * search through its subscriptions then visits all of them without a match. */
     check->topic = topic;
     if (viewer_sees_topic(&s->viewer, topic) &&
         (!check->group ||
@@ -102,18 +115,24 @@ check_offset(
     return 0;
 }
 
-/* Most groups without members are abandoned. A forwarder does not subscribe to what it reads. */
+/**
+ * Checks the offsets of a group for expiring records. Groups without members are skipped, since
+ * most are abandoned. A link is always checked, and without its subscriptions, because a forwarder
+ * does not subscribe to what it reads.
+ */
 static int
 check_group(void *context, const char *id)
 {
     struct expiry_check *check = context;
     const struct group *group = groups_find(check->groups, id);
     check->id = id;
+
     struct link_view link;
     bool is_link = links_find(&check->survey->viewer, id, &link);
     check->is_stalled_link = is_link && (!link.status.is_connected || link.status.waiting > 0);
     check->group = group && group_member_count(group) > 0 && !link_is_name(id) ? group : NULL;
     check->topic = NULL;
+
     if (!check->group && !link_is_name(id))
         return 0;
     return offsets_each(check->survey->api->deps.offsets, id, check_offset, check);
@@ -204,9 +223,11 @@ health_check_groups(struct survey *s)
     for (const struct group *g = groups_next(groups, NULL); g; g = groups_next(groups, g))
         if (group_rebalance_age_ms(groups, g, now_ms) >= REBALANCE_STALL_MS)
             add_group(s, &stalled, g);
+
     /* Never critical: any user could otherwise make /healthz fail with a group of its own. */
     survey_add_subjects(s, &stalled, "groups that have been rebalancing for a minute or more",
         health_warning(CHECK_STALLED_GROUPS));
+
     check_expiry(s, groups);
     check_losses(s);
 }

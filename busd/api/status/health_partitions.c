@@ -34,6 +34,7 @@ survey_corruption(struct survey *s, struct findings *found, const struct topic_i
     char source[48] = "no replica has them";
     if (corruption.end_offset == 0 && !replica_get_corruption(log, &corruption))
         return;
+
     found->awaits_repair |= corruption.source_node >= 0;
     if (corruption.source_node >= 0)
         snprintf(source, sizeof source, "waiting for broker %d", corruption.source_node);
@@ -66,6 +67,7 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     struct log_faults faults;
     log_faults(log->log, &faults);
     survey_losses(s, found, topic, log, &faults);
+
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &found->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
@@ -75,6 +77,7 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     if (subjects)
         subjects_add(subjects, "%s-%d", topic->name, log->partition);
     survey_corruption(s, found, topic, log, &faults);
+
     struct unresolved_txn txn;
     if (!log_find_unresolved_txn(log->log, &txn))
         return;
@@ -97,6 +100,7 @@ add_undecided(
     for (int32_t i = 0; i < p->replica_count; i++)
         if (comparison_is_incomplete(p, p->replicas[i]))
             snprintf(cause, sizeof cause, " because broker %d has lost records", p->replicas[i]);
+
     subjects_add(&found->undecided, "%.100s-%d waits for broker %d (%.100s)%s", topic->name, index,
         awaited->id, awaited->addresses.host, cause);
 }
@@ -113,8 +117,10 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
                                                                       : NULL;
         if (subjects)
             subjects_add(subjects, "%s-%d", topic->name, i);
+
         if (s->quorum && partition->leader < 0 && partition->comparison.reported)
             add_undecided(s, found, topic, i);
+
         const struct cached_log *log = log_cache_find_for_health(s->api->deps.cache, topic, i);
         if (log)
             survey_log(s, found, topic, log);
@@ -153,6 +159,7 @@ health_check_partitions(struct survey *s)
     for (size_t i = 0; i < s->image->topic_count; i++)
         if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
             survey_topic(s, &found, image_topic_at(s->image, i));
+
     survey_add_subjects(s, &found.offline, "offline partitions, which have no leader",
         health_critical(CHECK_OFFLINE_PARTITIONS));
     survey_add_subjects(s, &found.undecided, "elections that need the log of another replica",

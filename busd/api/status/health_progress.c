@@ -21,7 +21,10 @@ struct findings {
     struct subjects stalled, unreachable, unreadable, unwritable;
 };
 
-/** Adds "TOPIC-PARTITION RELATION broker ID (HOST)". The host is part of the cluster's status. */
+/**
+ * Adds "TOPIC-PARTITION RELATION broker ID (HOST)". The host is omitted for a viewer that may not
+ * describe the cluster.
+ */
 static void
 add_with_broker(const struct survey *s, struct subjects *subjects, const struct topic_image *topic,
     int32_t index, const char *relation, int32_t id)
@@ -34,7 +37,10 @@ add_with_broker(const struct survey *s, struct subjects *subjects, const struct 
         subjects_add(subjects, "%s-%d %s broker %d", topic->name, index, relation, id);
 }
 
-/** Producers need a tunnel to another broker, and consumers a mirror or a replica. */
+/**
+ * Returns true if the programs on this host can use a leader on `node`. Producers need a tunnel to
+ * it, and consumers the replication connection that feeds a mirror or a replica.
+ */
 static bool
 is_reachable(const struct survey *s, int32_t node)
 {
@@ -55,6 +61,7 @@ waits_for_disk(const struct survey *s, const struct findings *found,
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, index);
     if (!log || topic->partitions[index].replica_count > 1 || !log_cache_flushes_on_ack(log))
         return false;
+
     int64_t started_ms = found->flush_started_ms;
     if (log->flush.running && (started_ms == 0 || log->flush.started_ms < started_ms))
         started_ms = log->flush.started_ms;
@@ -74,9 +81,12 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
             subjects_add(&found->unreadable, "%s-%d", topic->name, i);
         if (has_offsets && state_log_is_unwritable(s->api->deps.state_log, i))
             subjects_add(&found->unwritable, "%s-%d", topic->name, i);
+
         if (waits_for_disk(s, found, topic, i))
             add_with_broker(
                 s, &found->stalled, topic, i, "waits for the disk of", s->image->local_node);
+
+        /* A missing leader or quorum has been reported already, and explains the symptoms below. */
         if (leader < 0 || found->lacks_quorum)
             continue;
         int32_t blocker = stall_find_blocker(s->api->deps.replication, &topic->id, i);
@@ -96,6 +106,7 @@ health_check_progress(struct survey *s)
     for (size_t i = 0; i < s->image->topic_count; i++)
         if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
             survey_topic(s, &found, image_topic_at(s->image, i));
+
     survey_add_subjects(s, &found.stalled, "partitions that could not commit for 10 s or more",
         health_critical(CHECK_STALLED_PARTITIONS));
     survey_add_subjects(s, &found.unreachable,

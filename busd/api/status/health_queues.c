@@ -21,13 +21,18 @@ add_problem(void *context, const struct share_key *key, enum share_problem probl
     const struct topic_image *topic = image_find_topic_by_id(s->image, &key->topic_id);
     if (!topic || !viewer_sees_topic(&s->viewer, topic))
         return;
+
     bool is_named = viewer_sees_group(&s->viewer, key->group, false);
     subjects_add(&found->subjects[problem], "%.50s in %.80s-%d%s%.160s",
         is_named ? key->group : "a hidden group", topic->name, key->partition,
         is_named && why ? ": " : "", is_named && why ? why : "");
 }
 
-/** The mark stays the same while retention continues, so an abandoned queue is reported once. */
+/**
+ * Returns true if records of a queue were deleted unfinished, and that loss is still to be
+ * reported. The loss is identified by the offset at which it began. That stays the same while
+ * retention continues, so an abandoned queue is reported once.
+ */
 static bool
 has_recent_expiry(const struct survey *s, const struct share_monitor *m)
 {
@@ -52,7 +57,9 @@ health_record_queue_starts(struct api *api)
             const struct cached_log *log = log_cache_find(cache, topic->id.b, p);
             struct partition_stats stats;
             bool is_local = log || topic->partitions[p].leader == cache->image->local_node;
-            /* The offsets of a memory topic can be used again after a power loss. */
+
+            /* The offsets of a memory topic can be used again after a power loss, so a recorded
+             * start could hide a later loss. */
             bool in_memory =
                 settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
             if (is_local && !in_memory && log_cache_stats(cache, topic, p, &stats) == 0)
@@ -61,7 +68,7 @@ health_record_queue_starts(struct api *api)
     }
 }
 
-/** Adds what the coordinator knows, which needs no worker. */
+/** Adds the problems of a share-partition that its coordinator knows of, even if no worker runs. */
 static void
 check_monitor(
     struct findings *found, const struct share_group *group, const struct share_monitor *m)
@@ -73,11 +80,17 @@ check_monitor(
         add_problem(found, &m->key, SHARE_PROBLEM_EXPIRED, "no worker reads it");
     if (m->unloaded_count > 1) /* the first call only starts the load */
         add_problem(found, &m->key, SHARE_PROBLEM_DEAD_LETTERS, "its leader does not load it");
+
+    /* Delayed and dead records count as unfinished. Once they fill the limit, no waiting job is
+     * delivered. */
     const struct metadata_image *image = found->survey->image;
     const struct settings settings = image_group_layer(image, group->id);
     if (m->stats.waiting > 0 &&
         blocked >= settings_int(&settings, GROUP_SHARE_PARTITION_MAX_UNFINISHED))
         add_problem(found, &m->key, SHARE_PROBLEM_FULL, NULL);
+
+    /* A queue that keeps its unfinished jobs suspends retention, so without workers its topic only
+     * grows. */
     const struct topic_image *topic = image_find_topic_by_id(image, &m->key.topic_id);
     bool retains = topic &&
                    settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, group->id) &&
@@ -93,11 +106,13 @@ check_dead_letters(struct survey *s)
     struct subjects subjects = {0};
     for (size_t i = 0; i < s->image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(s->image, i);
-        /* A default for all topics says nothing about their records. */
+        /* Only a topic's own setting marks it as a dead-letter topic. A default for all topics says
+         * nothing about their records. */
         if (!settings_is_set(&topic->settings, TOPIC_DEAD_LETTER_ENABLE) ||
             !settings_bool(&topic->settings, TOPIC_DEAD_LETTER_ENABLE) ||
             !viewer_sees_topic(&s->viewer, topic))
             continue;
+
         long long count = 0;
         struct partition_stats log;
         for (int32_t p = 0; p < topic->partition_count; p++)
@@ -107,6 +122,7 @@ check_dead_letters(struct survey *s)
         if (count > 0)
             subjects_add(&subjects, "%lld in %s", count, topic->name);
     }
+
     survey_add_subjects(s, &subjects,
         "jobs that have failed for good, and are kept as dead letters",
         health_warning(CHECK_DEAD_LETTERS));
@@ -136,6 +152,7 @@ health_check_queues(struct survey *s)
         for (const struct share_topic *t = g->topics; t; t = t->hh.next)
             for (const struct share_entry *e = t->entries; e; e = e->hh.next)
                 check_monitor(&found, g, &e->monitor);
+
     /* Never critical, since a single user's group can cause each. */
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_UNSTORED],
         "queues whose state cannot be loaded or stored, so that workers wait",
@@ -161,6 +178,7 @@ health_check_queues(struct survey *s)
         health_warning(CHECK_QUEUE_WORKERS));
     survey_add_subjects(s, &found.subjects[SHARE_PROBLEM_STALLED],
         "queues whose workers take no waiting jobs", health_warning(CHECK_QUEUE_WORKERS));
+
     check_dead_letters(s);
     check_compaction(s);
 }

@@ -34,16 +34,19 @@ check_stored_values(struct survey *s)
         const struct named_settings *node = image->node_settings.items[i];
         check_layer(&found, &node->settings, " --broker ", node->name);
     }
+
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
         if (viewer_sees_topic(&s->viewer, topic))
             check_layer(&found, &topic->settings, " --topic ", topic->name);
     }
+
     for (size_t i = 0; i < image->group_settings.count; i++) {
         const struct named_settings *group = image->group_settings.items[i];
         if (viewer_sees_group(&s->viewer, group->name, false))
             check_layer(&found, &group->settings, " --group ", group->name);
     }
+
     survey_add_subjects(
         s, &found, "stored settings that cannot be used", health_warning(CHECK_CONFIG_UNUSABLE));
 }
@@ -60,6 +63,7 @@ check_acls(struct survey *s)
         acl_format(binding, text, sizeof text);
         subjects_add(&found, "%s (%s)", text, err_text());
     }
+
     survey_add_subjects(
         s, &found, "ACLs that match no request", health_warning(CHECK_CONFIG_UNUSABLE));
 }
@@ -69,13 +73,18 @@ static bool
 differs(const struct settings *file, const struct settings *layer, unsigned id)
 {
     char buffers[2][SETTING_FORMAT_BYTES];
-    /* Its default depends on the partition. */
+    /* The default of min.insync.replicas depends on the partition, so setting it to the table's
+     * default differs from not setting it. */
     if (id == BROKER_TOPIC_MIN_INSYNC_REPLICAS)
         return !layers_agree(file, layer, id);
     return strcmp(settings_format(file, id, buffers[0]), settings_format(layer, id, buffers[1])) !=
            0;
 }
 
+/**
+ * Reports the shared settings whose value in a broker's file is not the cluster's static one. Those
+ * that a dynamic value overrides are skipped.
+ */
 static void
 check_files(struct survey *s, const struct settings *own)
 {
@@ -83,9 +92,10 @@ check_files(struct survey *s, const struct settings *own)
     struct subjects found = {0};
     for (size_t i = 0; i < image->node_count; i++) {
         int32_t node = image->nodes[i].id;
-        /* A broker that is joining has yet to report its file. */
+        /* Skip the other fenced brokers, since one that is joining has yet to report its file. */
         if (node != image->local_node && image->nodes[i].is_fenced)
             continue;
+
         struct settings file = node == image->local_node ? *own : image_node_static(image, node);
         for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
             if (!setting_is_shared(id) || settings_is_set(&image->cluster_settings, id) ||
@@ -97,6 +107,7 @@ check_files(struct survey *s, const struct settings *own)
                 node);
         }
     }
+
     survey_add_subjects(
         s, &found, "settings that all brokers share", health_warning(CHECK_CONFIG_DIFFERS));
 }
@@ -149,6 +160,7 @@ health_check_settings(struct survey *s)
     check_stored_values(s);
     if (viewer_may_describe(&s->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         check_acls(s);
+
     const struct settings *file = s->image->shared_static.parent;
     if (s->report->is_partial || !file)
         return;

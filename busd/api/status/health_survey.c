@@ -33,6 +33,7 @@ subjects_add(struct subjects *subjects, const char *format, ...)
 {
     if (subjects->count++ >= SUBJECTS_NAMED_MAX)
         return;
+
     char *end = subjects->names + strlen(subjects->names);
     if (subjects->count > 1)
         end += snprintf(end, sizeof ", ", ", ");
@@ -79,6 +80,7 @@ merge_problems(struct survey *s, struct health_problem first, struct health_prob
     return first;
 }
 
+/** Adds a problem, or merges it with that of the same check. Keeps the most severe ones first. */
 static void
 insert_problem(struct survey *s, struct health_problem problem)
 {
@@ -106,10 +108,12 @@ survey_add_problem(struct survey *s, struct health_problem kind, const char *for
     va_start(args, format);
     vsnprintf(message, sizeof message, format, args);
     va_end(args);
+
     /* Clients choose the names of groups and members, which must not start a line of their own. */
     for (char *c = message; *c; c++)
         if (iscntrl((unsigned char)*c))
             *c = '?';
+
     kind.message = arena_string(s->arena, message, strlen(message));
     if (kind.message)
         insert_problem(s, kind);

@@ -37,6 +37,7 @@ add_old(const struct survey *s, struct subjects *old, const struct scanned_txn_k
     const char *topic = visible_topic(s, &txn->partition);
     if (!topic)
         return;
+
     const char *id = old->count < SUBJECTS_NAMED_MAX ? visible_id(s, txn->producer_id) : NULL;
     subjects_add(old, "%.100s%sproducer %" PRId64 "%s in %.160s-%" PRId32, id ? id : "",
         id ? " (" : "", txn->producer_id, id ? ")" : "", topic, txn->partition.index);
@@ -63,12 +64,15 @@ health_check_transactions(struct survey *s)
     const struct txns *txns = s->api->deps.txns;
     int64_t now_ms = request_now_ms(&s->viewer.request);
     struct subjects old = {0}, stalled = {0};
+
     for (const struct txn_entry *e = txns->coordinator.active; e; e = e->next)
         if (e->txn.marker_count > 0 && now_ms - e->decided_ms >= MARKER_STALL_MS)
             add_stalled(s, &stalled, e);
+
     for (const struct scanned_txn *txn = txns->orphans.open; txn; txn = txn->hh.next)
         if (txn->last_seen_ms - txn->first_seen_ms >= OLD_TRANSACTION_MS)
             add_old(s, &old, &txn->key);
+
     /* Never critical, since a single user's producer or topic can cause each. */
     survey_add_subjects(s, &stalled,
         "decided transactions whose marker could not be written for 10 s or more, so that their "

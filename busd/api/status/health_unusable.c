@@ -35,6 +35,7 @@ health_check_unusable(struct survey *s)
     struct findings found = {.viewer = &s->viewer};
     state_log_each_unusable(log, STATE_LOG_GROUP_ID, add_group, &found);
     state_log_each_unusable(log, STATE_LOG_TRANSACTIONAL_ID, add_transactional_id, &found);
+
     survey_add_subjects(s, &found.groups,
         "groups whose stored state cannot be loaded, so that their clients are rejected",
         health_warning(CHECK_UNUSABLE_STATE));

@@ -44,10 +44,13 @@ links_find(const struct viewer *viewer, const char *group, struct link_view *lin
     if (!links_observe_loss(api, group, status))
         *status->problems[LINK_SKIPPED] = '\0';
 
-    /* A problem names topics and hosts. */
+    /* The text of a problem names topics and hosts, so it needs the right to describe the group. */
     for (int i = 0; i < LINK_PROBLEMS; i++)
         if (*status->problems[i] && !viewer_sees_group(viewer, group, false))
             snprintf(status->problems[i], LINK_PROBLEM_BYTES, "see the log of its program");
+
+    /* The status is the link's last report, which still says "connected" if its program was
+     * killed. */
     link->is_running = has_members(api, group);
     status->is_connected &= link->is_running;
     link->state = status->is_connected ? "connected"
@@ -73,16 +76,20 @@ check_link(void *context, const char *id, const struct group *group)
     struct link_view link;
     if (!link_is_name(id))
         return 0;
+
     bool is_named = viewer_sees_group(&s->viewer, id, false);
     const char *name = is_named ? id : "a hidden link";
     if (!is_named && s->report->is_partial)
         return 0;
+
+    /* A link has no status while its topic is missing. If its program runs, it is stuck. */
     if (!links_find(&s->viewer, id, &link)) {
         if (has_members(s->api, id) && !image_find_topic(s->image, id))
             subjects_add(&found->problems[LINK_STUCK],
                 "%.100s: it has no topic for its positions and status: see its log", name);
         return 0;
     }
+
     if (!link.is_running)
         subjects_add(&found->stopped, "%s", name);
     for (int i = 0; i < LINK_PROBLEMS; i++)
@@ -97,6 +104,7 @@ health_check_links(struct survey *s)
     struct findings found = {.survey = s};
     if (coordinator_each_group(s->api->deps.coordinator, check_link, &found) < 0)
         s->is_out_of_memory = true;
+
     /* Never critical, since a client causes each. */
     survey_add_subjects(s, &found.stopped, "links whose program is not running",
         health_warning(CHECK_LINK_STOPPED));

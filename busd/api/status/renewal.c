@@ -30,6 +30,10 @@ setting(const struct api *api, enum broker_setting id)
     return settings_int(&api->deps.controller->image.settings, id);
 }
 
+/**
+ * Schedules the next renewal within `delay_ms`, and early enough for several to fall within the
+ * shortest lifetime. It never postpones one.
+ */
 static void
 schedule_within(struct api *api, int64_t delay_ms)
 {
@@ -60,12 +64,16 @@ renewal_set_names(const struct api_request *r)
             !authorize(r, is_group ? ACL_READ : ACL_WRITE,
                 is_group ? ACL_GROUP : ACL_TRANSACTIONAL_ID, name, true))
             continue;
+
         buf_put(&names, is_group ? "g" : "t", 1);
         buf_put(&names, name, bytes);
     }
+
+    /* A new name may be about to expire, so it does not wait for the periodic renewal. */
     if (names.length > 0 &&
         (names.length != old->length || memcmp(names.data, old->data, names.length) != 0))
         schedule_within(r->api, FIRST_DELAY_MS);
+
     buf_fini(old);
     *old = names;
 }
@@ -75,6 +83,7 @@ renewal_serve(struct api *api, struct bytes names)
 {
     if (names.len <= 0 || names.len > NAMES_BYTES_MAX || names.data[names.len - 1] != '\0')
         return;
+
     const char *at = (const char *)names.data, *end = at + names.len;
     for (; at < end; at += strlen(at) + 1) {
         const struct state_log_key key = {.type = STATE_LOG_TRANSACTION, .name = at + 1};
@@ -86,13 +95,17 @@ renewal_serve(struct api *api, struct bytes names)
     }
 }
 
-/** A broker that misses this renewal gets the next one. */
+/**
+ * Sends the names to all brokers, without waiting for responses. A broker that misses this renewal
+ * gets the next one.
+ */
 static void
 send_names(struct api *api, const struct buf *names)
 {
     const struct metadata_image *image = &api->deps.controller->image;
     const struct call_request request = {.type = STATE_CALL_RENEW,
         .as.state_renew = {.names = {names->data, (int32_t)names->length}}};
+
     for (size_t i = 0; i < image->node_count; i++) {
         struct peer_call call = {0};
         int32_t node = image->nodes[i].id;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the user who asks for a status may see. The questions do not come only from requests, but
- * the rules must be theirs, so a viewer wraps the session in a request that has no message.
+ * What the user that requests a status may see. A status is also served over HTTP, but the rules
+ * must be those of requests, so a viewer wraps the session in a request that has no message.
  *
  * Thread: event loop.
  */
