@@ -35,6 +35,7 @@ bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count)
         if (rc < 0)
             return rc;
     }
+
     struct create_acls_request_creation *items = calloc(count + 1, sizeof *items);
     if (!items)
         return err_no_memory();
@@ -46,6 +47,7 @@ bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count)
             .host = acls[i].host ? acls[i].host : "*",
             .operation = (int8_t)acls[i].operation,
             .permission_type = (int8_t)acls[i].permission};
+
     struct create_acls_request request = {items, (int32_t)count};
     struct conn_response *response;
     /* Creating an existing ACL is not an error, so the request can be retried. */
@@ -54,6 +56,7 @@ bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count)
     free(items);
     if (rc < 0)
         return rc;
+
     const struct create_acls_response *body = response->message;
     for (int32_t i = 0; rc == 0 && i < body->results_count; i++)
         rc = conn_server_error(body->results[i].error_code, body->results[i].error_message);
@@ -84,6 +87,7 @@ request_acls(
     *acls = calloc(1, sizeof **acls);
     if (!*acls)
         return err_no_memory();
+
     (*acls)->removed = api_key == API_DELETE_ACLS;
     int rc = conn_call(
         bus->conn, api_key, request, flags, bus_request_deadline_ns(bus), &(*acls)->response);
@@ -93,6 +97,7 @@ request_acls(
         const struct describe_acls_response *response = (*acls)->response->message;
         rc = conn_server_error(response->error_code, response->error_message);
     }
+
     if (rc != 0)
         bus_acls_free(acls);
     return rc;
@@ -112,10 +117,14 @@ bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **
     int rc = CHECK_RESERVED(filter);
     if (rc < 0)
         return rc;
+
+    /* A field that is zero matches everything. A filter that the caller has only zeroed would
+     * therefore remove all ACLs, so that must be requested explicitly. */
     if (!filter->resource && !filter->pattern && !filter->name && !filter->principal &&
         !filter->host && !filter->operation && !filter->permission)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "the filter is empty: to remove every ACL, set its resource to BUS_ACL_ANY_RESOURCE");
+
     struct delete_acls_request_filter info = {.resource_type_filter = or_any((int)filter->resource),
         .resource_name_filter = filter->name,
         .pattern_type_filter = or_any((int)filter->pattern),
@@ -135,6 +144,7 @@ bus_acls_fetch(struct bus *bus, const struct bus_acl *filter, struct bus_acls **
     int rc = CHECK_RESERVED(filter);
     if (rc < 0)
         return rc;
+
     struct describe_acls_request request = {.resource_type_filter = or_any((int)filter->resource),
         .resource_name_filter = filter->name,
         .pattern_type_filter = or_any((int)filter->pattern),
@@ -164,6 +174,7 @@ get_removed(const struct delete_acls_response *response, size_t index, struct bu
             index -= (size_t)item->matching_acls_count;
             continue;
         }
+
         const struct delete_acls_response_result_acl *found = &item->matching_acls[index];
         *acl = (struct bus_acl){.resource = (enum bus_acl_resource)found->resource_type,
             .pattern = (enum bus_acl_pattern)found->pattern_type,
@@ -186,6 +197,7 @@ get_described(const struct describe_acls_response *response, size_t index, struc
             index -= (size_t)item->acls_count;
             continue;
         }
+
         const struct describe_acls_response_resource_acl *found = &item->acls[index];
         *acl = (struct bus_acl){.resource = (enum bus_acl_resource)item->resource_type,
             .pattern = (enum bus_acl_pattern)item->pattern_type,

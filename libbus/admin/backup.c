@@ -8,6 +8,17 @@
  *
  * Whatever cannot be read is omitted and reported. Only a failure to write the backup, or to get
  * the metadata, ends it.
+ *
+ * The copy of a partition first queries the bounds of the log, and then fetches until it reaches
+ * the end. What follows an error depends on its kind:
+ *
+ *   may pass, as in an election   the step is retried for a while (continue_patiently)
+ *   OFFSET_OUT_OF_RANGE           the partition is copied again from its start (copy_partition)
+ *   the topic was deleted         its files are discarded (copy_topic)
+ *   the records are unreadable    they are omitted, and the copy continues (omit_records)
+ *
+ * The manifest is built in memory and written last, so only a complete backup has one.
+ * See docs/design/administration.md.
  */
 #include "admin/backup_file.h"
 #include "admin/backup_filter.h"
@@ -99,6 +110,8 @@ discard_files(struct backup *backup, size_t from)
             break;
         *end = '\0';
         at += (size_t)(end - line) + 1;
+
+        /* A line is either an omission, which has no file, or "CRC SIZE NAME". */
         if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
             continue;
         if (backup_path(path, backup->dir, strrchr(line, ' ') + 1) == 0)
@@ -148,6 +161,9 @@ finish_log(struct copy *copy)
     int rc = end > 0 ? roll_segment(copy, end) : 0;
     if (rc < 0 || !copy->has_gaps)
         return rc;
+
+    /* Offsets are missing from the copy. Declare the log as rewritten by the cleaner up to its end,
+     * so that the restored busd accepts the gaps. */
     struct backup_file file;
     char text[64];
     int n = snprintf(text, sizeof text, "0\nclean 0\nrewritten %" PRId64 "\n", end);
@@ -160,8 +176,9 @@ finish_log(struct copy *copy)
 /* ---- partitions ------------------------------------------------------------------------------ */
 
 /**
- * Returns the size of the batches at the start of `data` that fit into one segment. Adds the check
- * bits to those that follow a gap.
+ * Advances the copy past the batches at the start of `data` that fit into the current segment, and
+ * returns their size. A batch fits if its offsets, relative to the segment's base, have 31 bits.
+ * Adds the check bits to each batch that follows a gap, since the CRC does not cover its offset.
  */
 static size_t
 take_batches(struct copy *copy, uint8_t *data, size_t size)
@@ -171,10 +188,12 @@ take_batches(struct copy *copy, uint8_t *data, size_t size)
     while (at < size && batch_header_read(data + at, size - at, &batch) == BATCH_OK &&
            batch_next_offset(&batch) > copy->offset &&
            batch_next_offset(&batch) - 1 - copy->base_offset <= INT32_MAX) {
+        /* Offsets can be missing before the batch, or inside it. */
         copy->has_gaps |=
             batch.base_offset > copy->offset || batch.count <= batch.last_offset_delta;
         if (batch.base_offset > max_i64(copy->stored_end, copy->base_offset))
             batch_add_offset_check(data + at, batch_bytes(&batch));
+
         copy->stored_end = copy->offset = batch_next_offset(&batch);
         if (batch.leader_epoch > copy->leader_epoch)
             copy->leader_epoch = batch.leader_epoch;
@@ -183,7 +202,10 @@ take_batches(struct copy *copy, uint8_t *data, size_t size)
     return at;
 }
 
-/** Appends batches to the log. The next request fetches again what this leaves. */
+/**
+ * Appends batches to the copy. If not all fit into the segment, the next request fetches the
+ * remaining ones again. Returns INVALID_RECORD if there is no usable batch.
+ */
 static int
 store_batches(struct copy *copy, uint8_t *data, size_t size)
 {
@@ -198,9 +220,14 @@ store_batches(struct copy *copy, uint8_t *data, size_t size)
         if (rc < 0 || size > 0)
             return rc;
     }
+
     return err_set(BUS_ERR_INVALID_RECORD, "the leader has sent a corrupt batch");
 }
 
+/*
+ * Filters and stores the batches of a response. After a failure, sets `resume_offset` past the
+ * first batch if its header is readable, so that only this batch is omitted.
+ */
 static int
 store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
 {
@@ -209,12 +236,19 @@ store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
     struct batch_header first;
     bool has_batch =
         batch_header_read(fetched->records.data, (size_t)fetched->records.len, &first) == BATCH_OK;
+
+    /* A loss batch stands for records that the log no longer has. Fail, so that the manifest lists
+     * its offsets as omitted. */
     int rc = has_batch && batch_is_loss(&first)
                  ? err_set(BUS_ERR_INVALID_RECORD,
                        "their segment file was corrupt, deleted or truncated")
                  : backup_filter(fetched, copy->offset, is_state_log, &kept);
+
+    /* If a later batch cannot be decoded, store those before it. The next fetch then begins with
+     * the bad batch, and fails for that one alone. */
     if (rc == 0 || (rc != -BUS_ERR_NO_MEMORY && kept.length > 0))
         rc = store_batches(copy, kept.data, kept.length);
+
     if (rc < 0 && has_batch)
         copy->resume_offset = batch_next_offset(&first);
     buf_fini(&kept);
@@ -239,6 +273,8 @@ fetch_error(const void *response)
 static int
 fetch_batches(struct copy *copy, int64_t *stable_offset)
 {
+    /* With the epoch of the last copied batch, the leader can detect that its log has diverged from
+     * the copy. After an omission, the epoch before the fetch offset is not known. */
     struct fetch_request_topic_partition partition = {.partition = copy->partition,
         .current_leader_epoch = -1,
         .fetch_offset = copy->offset,
@@ -256,6 +292,7 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
     request.isolation_level = ISOLATION_LEVEL_COMMITTED;
     request.topics = &topic;
     request.topics_count = 1;
+
     const struct routed_call call = {
         API_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, fetch_error};
     struct conn_response *response;
@@ -264,10 +301,12 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
         bus, topic.topic, copy->partition, &call, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return rc;
+
     const struct fetch_response *body = response->message;
     rc = conn_server_error(fetch_error(body), NULL);
     if (body->responses_count == 1 && body->responses[0].partitions_count == 1)
         copy->resume_offset = body->responses[0].partitions[0].resume_offset;
+
     if (rc == 0) {
         struct fetch_response_topic_partition *entry = body->responses[0].partitions;
         *stable_offset = entry->last_stable_offset;
@@ -276,6 +315,7 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
         else
             rc = entry->records.len > 0 ? store_fetched(copy, entry) : 1;
     }
+
     conn_response_free(&response);
     return rc;
 }
@@ -302,6 +342,7 @@ check_stall(struct copy *copy)
     if (clock_mono_ms() - copy->progress_ms > STALL_MINUTES_MAX * 60000)
         return err_set(BUS_ERR_INVALID_TXN_STATE, "a transaction has not ended in %d minutes",
             STALL_MINUTES_MAX);
+
     int64_t new_end = copy->end;
     int rc = find_offset(copy, BUS_OFFSET_END, &new_end);
     copy->end = min_i64(copy->end, new_end);
@@ -318,17 +359,22 @@ continue_copy(struct copy *copy)
         int rc = find_offset(copy, BUS_OFFSET_BEGINNING, &copy->offset);
         return rc < 0 ? rc : find_offset(copy, BUS_OFFSET_END, &copy->end);
     }
+
     int rc = fetch_batches(copy, &stable_offset);
     if (rc == 1 && stable_offset >= copy->end) { /* only batches without records remain */
         copy->offset = copy->end;
         copy->has_gaps = true;
         return 0;
     }
+
     if (rc == 1)
         rc = check_stall(copy);
     else if (rc == 0)
         copy->progress_ms = clock_mono_ms();
-    /* Compaction may have replaced a record below the end by one above it. */
+
+    /* While the copy runs, compaction may remove a record below `end` because its key has a newer
+     * record above `end`. The backup would then have neither, so the end follows the log until the
+     * copy has caught up. */
     if (copy->topic->is_compacted && copy->offset < copy->end && stable_offset > copy->end)
         copy->end = stable_offset;
     return rc;
@@ -342,12 +388,17 @@ continue_patiently(struct copy *copy)
     int64_t start_ns = clock_mono_ns();
     for (;;) {
         int rc = continue_copy(copy);
-        /* A leader with replicas soon verifies that batch again, and then repairs it. */
+
+        /* The leader has sent a corrupt batch. If the partition has other replicas, the leader soon
+         * verifies the batch again and repairs it, so retry for a short time. */
         if (rc == -BUS_ERR_INVALID_RECORD && router_pause(start_ns + SHORT_PATIENCE_MS * NS_PER_MS))
             continue;
+
         if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
             err_is_in(rc, ERRS_UNKNOWN_TOPIC) || copy->has_write_error)
             return rc;
+
+        /* Once one error has outlasted the full wait, all later waits are short. */
         if (!router_pause(start_ns + backup->patience_ms * NS_PER_MS)) {
             backup->patience_ms = SHORT_PATIENCE_MS; /* many partitions may have the same fault */
             return rc;
@@ -361,6 +412,7 @@ omit_records(struct copy *copy)
 {
     int64_t end =
         copy->resume_offset > copy->offset ? min_i64(copy->resume_offset, copy->end) : copy->end;
+    /* Without an end, not even the bounds of the log could be queried. */
     if (end == INT64_MAX) {
         err_prefix(-BUS_ERR_CORRUPT_MESSAGE, "all records");
         end = copy->end = copy->offset;
@@ -368,8 +420,11 @@ omit_records(struct copy *copy)
         err_prefix(
             -BUS_ERR_CORRUPT_MESSAGE, "offsets %" PRId64 " to %" PRId64, copy->offset, end - 1);
     }
+
+    /* A caller without a callback would not learn of the omission, so its backup fails. */
     if (!copy->backup->callback)
         return -BUS_ERR_CORRUPT_MESSAGE;
+
     buf_printf(&copy->backup->manifest, BACKUP_OMITTED "%s-%d: %.*s\n", copy->topic->name,
         copy->partition, (int)strcspn(err_text(), "\n"), err_text());
     copy->has_gaps |= end > copy->offset;
@@ -381,6 +436,7 @@ omit_records(struct copy *copy)
 static bool
 is_unreadable(const struct copy *copy, int rc)
 {
+    /* The partition is copied again after this error, except in the last attempt. */
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return !copy->may_restart;
     return rc < 0 && rc != -BUS_ERR_NO_MEMORY && !err_is_in(rc, ERRS_UNKNOWN_TOPIC) &&
@@ -408,6 +464,8 @@ copy_partition(
 {
     size_t listed = backup->manifest.length;
     int rc = -BUS_ERR_OFFSET_OUT_OF_RANGE;
+    /* Retention may delete the next records to copy, or a new leader may lack the last copied ones.
+     * The log then no longer continues the copy, so discard the files and start again. */
     for (int attempt = 1; rc == -BUS_ERR_OFFSET_OUT_OF_RANGE; attempt++) {
         struct copy copy = {backup, topic, partition, .segment.fd = -1, .leader_epoch = -1,
             .end = INT64_MAX, .progress_ms = clock_mono_ms(),
@@ -417,6 +475,7 @@ copy_partition(
         if (copy.leader_epoch > backup->leader_epoch)
             backup->leader_epoch = copy.leader_epoch;
     }
+
     return err_prefix(rc, "%s-%d", topic->name, partition);
 }
 
@@ -443,28 +502,35 @@ ignore_if_deleted(struct bus *bus, const struct uuid *id, int rc)
     char text[ERR_TEXT_BYTES_MAX];
     struct conn_response *response;
     err_save(text, sizeof text);
+
+    /* If the query fails, assume that the topic exists: it must not be left out silently. */
     bool exists =
         export_metadata(bus, &(struct export_metadata_request){.copied_count = -1}, &response) < 0;
     const struct export_metadata_response *body = exists ? NULL : response->message;
     for (int32_t i = 0; !exists && i < body->topics_count; i++)
         exists = memcmp(&body->topics[i].topic_id, id, sizeof *id) == 0;
     conn_response_free(&response);
+
     return exists ? err_set((enum bus_err) - rc, "%s", text) : 0;
 }
 
 static int
 copy_topic(struct backup *backup, const struct export_metadata_response_topic *topic)
 {
+    /* The name becomes part of a path, and of a line in the manifest. */
     if (strpbrk(topic->name, "/ \n"))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION, "busd has sent an invalid topic name");
+
     size_t listed = backup->manifest.length;
     int rc = 0;
     for (int32_t i = 0; rc == 0 && !topic->is_in_memory && i < topic->partitions; i++)
         rc = copy_partition(backup, topic, i);
+
     if (err_is_in(rc, ERRS_UNKNOWN_TOPIC)) {
         discard_files(backup, listed);
         return ignore_if_deleted(backup->bus, &topic->topic_id, rc);
     }
+
     const struct export_metadata_request_copied copied = {
         .topic_id = topic->topic_id, .partitions = topic->partitions};
     buf_put(&backup->copied, &copied, sizeof copied);
@@ -494,6 +560,8 @@ copy_metadata(struct backup *backup)
         .leader_epoch = backup->leader_epoch};
     struct conn_response *response;
     int rc = export_metadata(backup->bus, &request, &response);
+
+    /* No topic can be restored without the metadata, so it is written twice. */
     for (int i = 0; rc == 0 && i < 2; i++) {
         const struct export_metadata_response *body = response->message;
         struct backup_file file;
@@ -503,6 +571,7 @@ copy_metadata(struct backup *backup)
             rc = backup_file_write(&file, body->entries.data, (size_t)body->entries.len);
         rc = finish_file(backup, &file, rc);
     }
+
     conn_response_free(&response);
     return rc;
 }
@@ -522,7 +591,10 @@ write_manifest(struct backup *backup)
     return rc;
 }
 
-/** Reports what the written manifest omits. Until then, a partition may be copied again. */
+/**
+ * Passes each omission in the written manifest to the callback. An earlier report could be wrong,
+ * because a partition may be copied again. Destroys the manifest's text.
+ */
 static void
 report_omissions(struct backup *backup)
 {
@@ -540,23 +612,30 @@ bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void
         bus, dir, callback, context, .patience_ms = bus->settings.request_timeout_ms};
     struct conn_response *response;
     buf_printf(&backup.manifest, BACKUP_MAGIC);
-    /* A client that is not authorized leaves no directory behind. */
+
+    /* Query the metadata before anything is created, so that a client that is not authorized leaves
+     * no directory. */
     int rc = export_metadata(bus, &(struct export_metadata_request){.copied_count = -1}, &response);
     conn_response_free(&response);
+
     if (rc == 0)
         rc = backup_make_empty_dir(dir);
     if (rc == 0)
         rc = backup_make_dir(dir, "topics");
+
+    /* The offsets, the other topics, then the metadata: the head of the file explains the order. */
     if (rc == 0)
         rc = copy_topics(&backup, true);
     if (rc == 0)
         rc = copy_topics(&backup, false);
     if (rc == 0)
         rc = copy_metadata(&backup);
+
     if (rc == 0)
         rc = write_manifest(&backup);
     if (rc == 0 && callback)
         report_omissions(&backup);
+
     buf_fini(&backup.manifest);
     buf_fini(&backup.copied);
     return rc < 0 ? err_prefix(rc, "cannot make a backup") : backup.bytes;

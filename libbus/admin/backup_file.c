@@ -57,6 +57,7 @@ backup_make_empty_dir(const char *dir)
         rc = trusted_path_check(dir, TRUSTED_PRIVATE);
     if (rc < 0)
         return rc;
+
     DIR *stream = opendir(dir);
     if (!stream)
         return err_sys(errno, "cannot open directory %s", dir);
@@ -75,6 +76,7 @@ backup_file_create(struct backup_file *file, const char *dir, const char *name)
     int rc = backup_path(file->path, dir, name);
     if (rc < 0)
         return rc;
+
     fd_begin();
     file->fd = fd_adopt(open(file->path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
     fd_end();
@@ -90,6 +92,7 @@ backup_file_write(struct backup_file *file, const void *data, size_t bytes)
             return err_sys(errno, "cannot write %s", file->path);
         done += n > 0 ? (size_t)n : 0;
     }
+
     file->bytes += (int64_t)bytes;
     file->crc = crc32c_extend(file->crc, data, bytes);
     return 0;

@@ -42,22 +42,28 @@ put_kept_records(struct filter *f, const uint8_t *batch, struct batch_header *he
         batch_iter_init(&it, batch, batch_bytes(header), header, &f->unpacked, UNPACKED_BYTES_MAX);
     if (rc < 0)
         return rc;
+
     for (const uint8_t *from = it.at; (rc = batch_iter_next(&it, &record)) == 1; from = it.at) {
         if (keeps_record(f, &record))
             buf_put(f->out, from, (size_t)(it.at - from));
         else
             header->count--;
     }
+
     header->attributes &= ~BATCH_ATTR_CODEC;
     return rc;
 }
 
+/* Appends a batch of data as a plain batch, without the records that a backup omits. */
 static int
 put_data(struct filter *f, const uint8_t *batch, struct batch_header header)
 {
     bool is_transactional = header.attributes & BATCH_ATTR_TRANSACTIONAL;
     size_t at = f->out->length;
     int rc = 0;
+
+    /* Leave space for the header. An aborted batch keeps no record. Other batches are decoded only
+     * if some of their records may have to be dropped. */
     buf_extend(f->out, BATCH_HEADER_BYTES);
     if (is_transactional && open_txns_find(&f->aborted, header.producer_id)) {
         header.count = 0;
@@ -69,6 +75,7 @@ put_data(struct filter *f, const uint8_t *batch, struct batch_header header)
     }
     if (rc < 0 || buf_failed(f->out))
         return rc;
+
     header.attributes &= ~BATCH_ATTR_TRANSACTIONAL;
     header.length = (int32_t)(f->out->length - at - BATCH_OVERHEAD_BYTES);
     batch_header_write(f->out->data + at, &header);
@@ -104,11 +111,14 @@ backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offs
     int32_t remaining = fetched->aborted_transactions_count;
     if (remaining > 0)
         qsort(next, (size_t)remaining, sizeof *next, by_first_offset);
+
     const uint8_t *at = fetched->records.data, *end = at + fetched->records.len;
     struct batch_header header;
     int rc = 0;
     while (rc == 0 && batch_header_read(at, (size_t)(end - at), &header) == BATCH_OK &&
            batch_crc_ok(at, batch_bytes(&header))) {
+        /* Add the aborted transactions that have begun by the end of this batch. Each stays in the
+         * set until put_control() sees its marker. */
         while (rc == 0 && remaining > 0 && next->first_offset < batch_next_offset(&header)) {
             const struct open_txn txn = {
                 .producer_id = next->producer_id, .first_offset = next->first_offset};
@@ -116,6 +126,7 @@ backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offs
             next++;
             remaining--;
         }
+
         size_t length = out->length;
         if (rc == 0)
             rc = header.attributes & BATCH_ATTR_CONTROL ? put_control(&f, at, &header)
@@ -124,6 +135,7 @@ backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offs
             out->length = length;
         at += batch_bytes(&header);
     }
+
     open_txns_clear(&f.aborted);
     buf_fini(&f.unpacked);
     return rc == 0 && buf_failed(out) ? err_no_memory() : rc;

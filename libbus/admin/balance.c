@@ -76,7 +76,9 @@ add_sizes(
     }
 }
 
-/* Asks a broker about the replicas that it sends or receives. The arrays have room for all moves.
+/*
+ * Queries a broker for the sizes of the replicas that it sends or receives, and ignores a failure.
+ * `topics` and `partitions` are scratch arrays with an entry for each move.
  */
 static void
 ask_broker(struct bus *bus, struct bus_moves *moves, int32_t node,
@@ -88,6 +90,8 @@ ask_broker(struct bus *bus, struct bus_moves *moves, int32_t node,
         const struct rebalance_response_move *move = &body->moves[i];
         if (!is_added(move, node) && (move->leader != node || count_added(move) == 0))
             continue;
+
+        /* The moves are sorted by topic, so the partitions of a topic are adjacent. */
         if (request.topics_count == 0 ||
             strcmp(topics[request.topics_count - 1].topic, move->topic) != 0)
             topics[request.topics_count++] = (struct describe_log_dirs_request_topic){
@@ -95,6 +99,7 @@ ask_broker(struct bus *bus, struct bus_moves *moves, int32_t node,
         topics[request.topics_count - 1].partitions_count++;
         *partitions++ = move->partition;
     }
+
     struct response_list responses = {0};
     void *message;
     if (request.topics_count > 0 &&
@@ -116,9 +121,11 @@ fetch_sizes(struct bus *bus, struct bus_moves *moves)
     int32_t *partitions = calloc(count, sizeof *partitions);
     moves->sizes = calloc(count, sizeof *moves->sizes);
     int rc = topics && partitions && moves->sizes ? 0 : err_no_memory();
+
     for (int32_t i = 0; rc == 0 && i < body->brokers_count; i++)
         if (!body->brokers[i].is_fenced)
             ask_broker(bus, moves, body->brokers[i].node_id, topics, partitions);
+
     free(topics);
     free(partitions);
     return rc;
@@ -133,9 +140,11 @@ bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const c
     *moves = NULL;
     if ((unsigned)action > BUS_REBALANCE_START_ALL)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid action %d", (int)action);
+
     struct bus_moves *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
+
     /* Repeating any action does no harm. */
     int rc = conn_call(bus->conn, API_REBALANCE, &request, CONN_WAIT_RESTART | CONN_RETRY,
         bus_request_deadline_ns(bus), &snapshot->response);
@@ -143,8 +152,10 @@ bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const c
         const struct rebalance_response *body = snapshot->response->message;
         rc = conn_server_error(body->error_code, body->error_message);
     }
+
     if (rc == 0)
         rc = fetch_sizes(bus, snapshot);
+
     if (rc == 0)
         *moves = snapshot;
     else
@@ -171,6 +182,7 @@ bus_moves_get(const struct bus_moves *moves, size_t index, struct bus_move *move
     if (index >= (size_t)body->moves_count)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d moves", body->moves_count);
+
     const struct rebalance_response_move *from = &body->moves[index];
     const struct move_sizes *sizes = &moves->sizes[index];
     int64_t bytes = sizes->leader_bytes * count_added(from);

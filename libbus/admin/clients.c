@@ -40,6 +40,7 @@ add_broker(struct bus *bus, int32_t node, int64_t deadline_ns, struct bus_client
         &clients->responses, bus, node, API_LIST_CLIENTS, &request, deadline_ns, &message);
     if (rc < 0)
         return rc;
+
     const struct list_clients_response *response = message;
     rc = conn_server_error(response->error_code, response->error_message);
     for (int32_t i = 0; i < response->clients_count && rc == 0; i++) {
@@ -123,7 +124,10 @@ compare_topics(const void *left, const void *right)
                       : COMPARE(a->is_writer * 2 + a->is_direct, b->is_writer * 2 + b->is_direct);
 }
 
-/** Adds the client of `count` sightings. Its own broker comes first, and knows it best. */
+/**
+ * Adds one client, merged from its `count` sightings. The sighting by the client's own broker is
+ * sorted first, and provides the details of the process.
+ */
 static void
 add_client(struct bus_clients *clients, const struct sighting *sightings, size_t count)
 {
@@ -140,6 +144,7 @@ add_client(struct bus_clients *clients, const struct sighting *sightings, size_t
         .pid = first->pid,
         .node_id = first->node_id,
         .connections = first->connections};
+
     size_t found = 0;
     for (size_t i = 0; i < count; i++) {
         const struct list_clients_response_client *seen = sightings[i].client;
@@ -155,7 +160,9 @@ add_client(struct bus_clients *clients, const struct sighting *sightings, size_t
                 .held_bytes = t->held_bytes};
         }
     }
-    /* Only writers can repeat, since a process reports its readers to its own broker. */
+
+    /* Merge the entries of each topic. Only writers can repeat, since a process reports its readers
+     * to its own broker alone. So no lags need to be added up. */
     qsort(topics, found, sizeof *topics, compare_topics);
     for (size_t i = 0; i < found; i++) {
         if (i > 0 && compare_topics(&topics[client->topic_count - 1], &topics[i]) == 0)
@@ -173,16 +180,20 @@ merge(struct bus *bus, struct bus_clients *clients)
     size_t count = clients->sighting_count, topics = 0;
     if (count == 0)
         return 0;
+
+    /* A broker without a replica cannot compute a reader's lag, and has sent its positions. */
     for (size_t i = 0; i < count; i++) {
         struct list_clients_response_client *client = sightings[i].client;
         for (int32_t j = 0; j < client->topics_count; j++, topics++)
             if (client->topics[j].positions_count > 0 && resolve_lag(bus, &client->topics[j]) < 0)
                 return -BUS_ERR_NO_MEMORY;
     }
+
     clients->clients = calloc(count, sizeof *clients->clients);
     clients->topics = calloc(topics + 1, sizeof *clients->topics);
     if (!clients->clients || !clients->topics)
         return err_no_memory();
+
     qsort(sightings, count, sizeof *sightings, compare_sightings);
     for (size_t first = 0, end = 0; first < count; first = end) {
         while (end < count && compare_clients(sightings[first].client, sightings[end].client) == 0)
@@ -202,13 +213,16 @@ bus_clients_fetch(struct bus *bus, struct bus_clients **clients)
     struct bus_clients *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
+
     int32_t nodes[ROUTER_NODES_MAX];
     int count = router_list_nodes(bus, deadline_ns, nodes);
     int rc = count < 0 ? count : add_broker(bus, nodes[0], deadline_ns, snapshot);
-    /* Another broker that fails only leaves its clients out. */
+
+    /* If a broker other than the local one fails, the list only lacks its clients. */
     for (int i = 1; i < count && rc == 0; i++)
         if (add_broker(bus, nodes[i], deadline_ns, snapshot) == -BUS_ERR_NO_MEMORY)
             rc = -BUS_ERR_NO_MEMORY;
+
     if (rc == 0)
         rc = merge(bus, snapshot);
     if (rc == 0)

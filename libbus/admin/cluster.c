@@ -21,12 +21,14 @@ bus_cluster_fetch(struct bus *bus, struct bus_cluster **cluster)
     struct bus_cluster *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
+
     int rc = conn_call(bus->conn, API_CLUSTER_STATUS, &request, CONN_WAIT_RESTART | CONN_RETRY,
         bus_request_deadline_ns(bus), &snapshot->response);
     if (rc == 0) {
         const struct cluster_status_response *body = snapshot->response->message;
         rc = conn_server_error(body->error_code, body->error_message);
     }
+
     if (rc == 0)
         *cluster = snapshot;
     else
@@ -66,6 +68,7 @@ bus_cluster_get(const struct bus_cluster *cluster, size_t index, struct bus_brok
     if (index >= (size_t)body->brokers_count)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d brokers",
             body->brokers_count);
+
     const struct cluster_status_response_broker *broker = &body->brokers[index];
     *state = (struct bus_broker_state){.id = broker->node_id,
         .host = broker->host,

@@ -70,14 +70,17 @@ send_chunk(void *context, int32_t node, const size_t *items, size_t count, int *
     struct compact_topic_request request = elsewhere->request;
     request.partitions = partitions;
     request.partitions_count = (int32_t)count;
+
     void *message;
     int rc = response_list_call(&elsewhere->compactions->responses, elsewhere->bus, node,
         API_COMPACT_TOPIC, &request, elsewhere->deadline_ns, &message);
     if (rc < 0)
         return rc;
+
     const struct compact_topic_response *response = message;
     if (response->error_code != 0)
         return check_response(request.topic, response, request.start);
+
     for (size_t i = 0; i < count; i++) {
         if (i >= (size_t)response->partitions_count ||
             response->partitions[i].partition != partitions[i])
@@ -89,6 +92,10 @@ send_chunk(void *context, int32_t node, const size_t *items, size_t count, int *
     return 0;
 }
 
+/*
+ * Sends the request to the leaders of the partitions that the local broker has rejected with a
+ * routing error, and replaces their entries in the merged response.
+ */
 static int
 ask_other_leaders(struct elsewhere *elsewhere)
 {
@@ -102,13 +109,16 @@ ask_other_leaders(struct elsewhere *elsewhere)
     elsewhere->entries = calloc((size_t)merged->partitions_count + 1, sizeof *elsewhere->entries);
     int *errors = calloc((size_t)merged->partitions_count + 1, sizeof *errors);
     int rc = elsewhere->entries && errors ? 0 : err_no_memory();
+
     for (int32_t i = 0; rc == 0 && i < merged->partitions_count; i++)
         if (err_is_in(err_from_wire(merged->partitions[i].error_code), ERRS_ROUTE))
             elsewhere->entries[fan_out.count++] = &merged->partitions[i];
+
     if (rc == 0)
         rc = fan_out_run(&fan_out, errors);
     for (size_t i = 0; rc == 0 && i < fan_out.count; i++)
         elsewhere->entries[i]->error_code = err_to_wire(errors[i]);
+
     free(elsewhere->entries);
     free(errors);
     return rc;
@@ -141,6 +151,7 @@ send_requests(struct bus *bus, const char *topic, int32_t partition, bool start,
         .partitions_count = partition == BUS_PARTITION_ANY ? 0 : 1};
     int64_t deadline_ns = bus_request_deadline_ns(bus);
     struct conn_response *response;
+
     /* The request is idempotent: data that is already compacted is skipped. */
     int rc = conn_call(bus->conn, API_COMPACT_TOPIC, &request, CONN_WAIT_RESTART | CONN_RETRY,
         deadline_ns, &response);
@@ -148,10 +159,12 @@ send_requests(struct bus *bus, const char *topic, int32_t partition, bool start,
         compactions->merged = response->message;
         rc = response_list_add(&compactions->responses, response);
     }
+
     if (rc == 0 && router_is_cluster(bus))
         rc = ask_other_leaders(&(struct elsewhere){bus, compactions, request, NULL, deadline_ns});
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
+
     rc = check_response(topic, compactions->merged, start);
     if (rc == 0 && start && router_is_cluster(bus))
         start_on_other_brokers(bus, &request, deadline_ns, &compactions->responses);
@@ -198,6 +211,7 @@ bus_compactions_get(
     if (index >= (size_t)response->partitions_count)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d partitions",
             response->partitions_count);
+
     const struct compact_topic_response_partition *info = &response->partitions[index];
     if (info->error_code != 0) {
         *compaction = (struct bus_compaction){.partition = info->partition,
@@ -206,6 +220,7 @@ bus_compactions_get(
             .failure = bus_err_text(err_from_wire(info->error_code))};
         return 0;
     }
+
     *compaction = (struct bus_compaction){.partition = info->partition,
         .phase = (enum bus_compaction_phase)info->state,
         .clean_offset = info->clean_offset,

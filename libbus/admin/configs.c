@@ -41,6 +41,7 @@ alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *
             (struct incremental_alter_configs_request_resource_config){.name = settings[i].name,
                 .config_operation = settings[i].value ? OPERATION_SET : OPERATION_DELETE,
                 .value = settings[i].value};
+
     struct incremental_alter_configs_request_resource resource = {.resource_type = type,
         .resource_name = name,
         .configs = configs,
@@ -53,6 +54,7 @@ alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *
     free(configs);
     if (rc < 0)
         return rc;
+
     const struct incremental_alter_configs_response *body = response->message;
     if (body->responses_count != 1)
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result");
@@ -191,6 +193,7 @@ settings_from_response(struct conn_response *response, struct bus_settings **set
         free(snapshot);
         return rc;
     }
+
     *snapshot = (struct bus_settings){.response = response, .result = &body->results[0]};
     *settings = snapshot;
     return 0;
@@ -207,6 +210,7 @@ fetch(struct bus *bus, int32_t node, int8_t type, const char *name, struct bus_s
     const struct routed_call call = {.api_key = API_DESCRIBE_CONFIGS,
         .request = &request,
         .flags = CONN_WAIT_RESTART | CONN_RETRY};
+
     int64_t deadline_ns = bus_request_deadline_ns(bus);
     struct conn_response *response;
     *settings = NULL;
@@ -274,7 +278,10 @@ bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_s
     if (index >= (size_t)settings->result->configs_count)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d settings",
             settings->result->configs_count);
+
     const struct describe_configs_response_result_config *from = &settings->result->configs[index];
+    /* A topic or group counts as having the default whenever it inherits the value, even from a
+     * broker setting that was changed. */
     *state = (struct bus_setting_state){.name = from->name,
         .value = from->value ? from->value : "",
         .description = from->documentation ? from->documentation : "",
@@ -303,6 +310,7 @@ bus_status_fetch(struct bus *bus, struct bus_status *status)
         bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return rc;
+
     const struct daemon_status_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
     *status = (struct bus_status){.node_id = body->node_id,

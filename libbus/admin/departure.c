@@ -19,7 +19,10 @@ struct disk_use {
     int64_t usable_bytes;
 };
 
-/** Asks a broker about its data directory. Returns false if the answer is not known. */
+/**
+ * Adds the used and free space of a broker's data directory to `*use`. Returns false if they are
+ * not known.
+ */
 static bool
 measure_disk(struct bus *bus, const struct bus_broker_state *broker, struct disk_use *use)
 {
@@ -28,7 +31,9 @@ measure_disk(struct bus *bus, const struct bus_broker_state *broker, struct disk
     void *message = NULL;
     if (!broker->is_reachable || broker->is_fenced)
         return false;
-    /* The tunnel to a broker that has just started may open later than its heartbeats arrive. */
+
+    /* A broker that has just started counts as reachable once its heartbeats arrive, but the tunnel
+     * to it may open later. So retry after a routing error. */
     int64_t deadline_ns = bus_request_deadline_ns(bus);
     int64_t retry_until_ns = router_retry_deadline_ns(bus, CONN_WAIT_RESTART, deadline_ns);
     int rc;
@@ -36,6 +41,7 @@ measure_disk(struct bus *bus, const struct bus_broker_state *broker, struct disk
         rc = response_list_call(
             &responses, bus, broker->id, API_DESCRIBE_LOG_DIRS, &request, deadline_ns, &message);
     while (err_is_in(rc, ERRS_ROUTE) && router_pause(retry_until_ns));
+
     const struct describe_log_dirs_response *response = message;
     bool is_known = rc == 0 && response->results_count == 1 && response->results->usable_bytes >= 0;
     if (is_known) {
@@ -45,6 +51,7 @@ measure_disk(struct bus *bus, const struct bus_broker_state *broker, struct disk
             for (int32_t j = 0; j < dir->topics[i].partitions_count; j++)
                 use->used_bytes += dir->topics[i].partitions[j].partition_size;
     }
+
     response_list_fini(&responses);
     return is_known;
 }
@@ -67,6 +74,8 @@ check_space(struct bus *bus, int32_t node)
         }
     }
     bus_cluster_free(&cluster);
+
+    /* Without all sizes, or without another broker to compare with, busd alone decides. */
     if (rc < 0 || !is_known || other_count == 0 || leaving.used_bytes <= others.usable_bytes)
         return rc;
     return err_set(BUS_ERR_DISK_FULL,
@@ -94,9 +103,11 @@ bus_cluster_drain(struct bus *bus, int32_t node, uint32_t flags)
 {
     if (flags & ~(unsigned)(BUS_DEPARTURE_FORCE | BUS_DEPARTURE_REDUCE_REPLICAS))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid flags %#x for draining a broker", flags);
+
     const struct drain_broker_request request = {.node_id = node,
         .reduces_replicas = flags & BUS_DEPARTURE_REDUCE_REPLICAS,
         .is_forced = flags & BUS_DEPARTURE_FORCE};
+
     /* Replicas that are dropped need no space. */
     int rc = request.reduces_replicas ? 0 : check_space(bus, node);
     if (rc == 0)
@@ -134,7 +145,7 @@ struct bus_recovery {
     struct conn_response *response; /* owned */
 };
 
-/** Sets `*response` also if that has an error. */
+/** Sends RecoverCluster. The caller frees `*response`, also after a failure. */
 static int
 call_recover(
     struct bus *bus, const struct recover_cluster_request *request, struct conn_response **response)

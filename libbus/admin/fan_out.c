@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Splitting a request by leader or coordinator, in passes over the items that have no outcome yet.
+ * Splits a request by leader or coordinator, in passes over the items that have no result yet.
+ *
+ * Each item starts as NODE_UNKNOWN. In a pass, locate() gives it the id of its broker, and
+ * send_chunk() sends it there. It then becomes NODE_DONE, or NODE_UNKNOWN again if a later pass may
+ * succeed. `errors` always has the item's latest result, which stands if the time runs out.
  */
 #include "admin/fan_out.h"
 
@@ -13,7 +17,7 @@
 
 enum {
     FAIL_OVER_MS = 2000,
-    NODE_DONE = -1,    /* the item has its outcome */
+    NODE_DONE = -1,    /* the item has its final result */
     NODE_UNKNOWN = -2, /* the item waits for the next pass */
 };
 
@@ -40,6 +44,8 @@ locate(struct progress *progress, bool refresh)
     for (size_t i = 0; i < f->count; i++) {
         if (progress->nodes[i] != NODE_UNKNOWN)
             continue;
+
+        /* A retry refreshes the metadata, but only once for consecutive items of one topic. */
         int32_t partition = 0;
         const char *key = f->key_of(f->context, i, &partition);
         struct partition_route route = {.leader = -1};
@@ -48,9 +54,14 @@ locate(struct progress *progress, bool refresh)
                                    refresh && !(refreshed && strcmp(key, refreshed) == 0),
                                    f->deadline_ns, &route);
         refreshed = key;
+
+        /* These errors concern the connection or the whole call, not this item. */
         if (is_unreachable(rc) || rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_NO_MEMORY ||
             rc == -BUS_ERR_WRONG_STATE)
             return rc;
+
+        /* A look-up that fails with a routing error is repeated in the next pass. Any other failure
+         * is final, and so is a successful look-up that finds no leader. */
         progress->errors[i] = rc == 0 && route.leader < 0 ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
         if (progress->errors[i] == 0)
             progress->nodes[i] = route.leader;
@@ -70,10 +81,14 @@ send_chunk(struct progress *progress, size_t first)
     for (size_t i = first; i < f->count && count < f->chunk_max; i++)
         if (progress->nodes[i] == node)
             progress->chunk[count++] = i;
+
+    /* In a cluster, an unreachable broker fails only its own items, and another broker may take
+     * them over. With a single broker, the whole call fails. */
     int rc = f->send(f->context, node, progress->chunk, count, progress->errors);
     bool is_cluster = router_is_cluster(f->bus);
     if (rc < 0 && !(is_cluster && is_unreachable(rc)))
         return rc;
+
     for (size_t i = 0; i < count; i++) {
         int *error = &progress->errors[progress->chunk[i]];
         if (rc < 0)
@@ -90,9 +105,12 @@ static int
 run_passes(struct progress *progress)
 {
     const struct fan_out *f = progress->fan_out;
-    /* Loading can take long. Use only half the time, since the caller may have more requests. */
+    /* A coordinator can take long to load its groups. Wait only for half of the remaining time,
+     * since the caller may have more requests to send before the same deadline. */
     int64_t loading_until_ns = (clock_mono_ns() + f->deadline_ns) / 2, retry_until_ns = 0;
+
     for (bool refresh = false;; refresh = true) {
+        /* If the look-up cannot reach the local busd, that may be restarting. Wait for it. */
         int rc = locate(progress, refresh);
         if (is_unreachable(rc)) {
             rc = conn_await(
@@ -100,14 +118,19 @@ run_passes(struct progress *progress)
             if (rc < 0)
                 return rc;
         }
+
         for (size_t i = 0; rc == 0 && i < f->count; i++)
             if (progress->nodes[i] >= 0)
                 rc = send_chunk(progress, i);
         if (rc < 0)
             return rc;
+
         /* The first pass may have lasted until a broker was fenced, so count from its end. */
         if (!refresh)
             retry_until_ns = clock_mono_ns() + FAIL_OVER_MS * NS_PER_MS;
+
+        /* Continue while any unfinished item has time left. If all items are done, `until_ns` stays
+         * 0, which ends the loop too. */
         int64_t until_ns = 0;
         for (size_t i = 0; i < f->count; i++) {
             bool is_loading = progress->errors[i] == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
@@ -132,6 +155,7 @@ fan_out_run(const struct fan_out *fan_out, int *errors)
         progress.nodes[i] = NODE_UNKNOWN;
         errors[i] = -BUS_ERR_DAEMON_UNAVAILABLE;
     }
+
     if (rc == 0)
         rc = run_passes(&progress);
     free(progress.nodes);
@@ -151,9 +175,11 @@ fan_out_brokers(struct bus *bus, fan_out_query *query, void *context, int64_t de
         int count = router_list_nodes(bus, deadline_ns, nodes);
         if (count < 0)
             return count;
+
         rc = 0;
         for (int i = 0; rc == 0 && i < count; i++)
             rc = query(context, bus, nodes[i], i == 0, deadline_ns);
+
         if (rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
             retry = router_pause(loading_until_ns);
         else

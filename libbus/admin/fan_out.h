@@ -7,15 +7,14 @@
 
 #include "client/bus.h"
 
-/** A set of items, numbered from 0, and how to ask about them. */
+/** A set of items, numbered from 0, and the callbacks that send requests about them. */
 struct fan_out {
     struct bus *bus;
     int64_t deadline_ns;
     size_t count;
     size_t chunk_max; /* items per request */
     void *context;
-    /** Returns an item's topic and sets `*partition`, or returns its group and leaves that as is.
-     */
+    /** Returns an item's topic and sets `*partition`, or with `by_group` returns its group. */
     const char *(*key_of)(void *context, size_t item, int32_t *partition);
     /**
      * Sends one request about `count` items, which are in ascending order, to broker `node`. Stores

@@ -63,6 +63,7 @@ add_group_error(struct bus_commits *commits, const char *group, int error)
     group = arena_string(&commits->arena, group, strlen(group));
     if (!group)
         return -BUS_ERR_NO_MEMORY;
+
     const struct bus_commit_state item = {.group = group,
         .topic = "",
         .metadata = "",
@@ -106,6 +107,7 @@ add_group(struct bus_commits *commits, const struct offset_fetch_response_group 
     int rc = 0;
     if (group->error_code)
         return add_group_error(commits, group->group_id, err_from_wire(group->error_code));
+
     for (int32_t i = 0; rc == 0 && i < group->topics_count; i++) {
         const struct offset_fetch_response_group_topic *topic = &group->topics[i];
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
@@ -166,7 +168,10 @@ name_of(void *context, size_t item, int32_t *partition)
     return fetching->names[item];
 }
 
-/* OffsetFetch fails with GROUP_ID_NOT_FOUND only for a share group. */
+/*
+ * Queries the start offsets of the share groups among the items. OffsetFetch has identified them,
+ * since it fails with GROUP_ID_NOT_FOUND only for a share group.
+ */
 static int
 fetch_shared(
     const struct fetching *fetching, int32_t node, const size_t *items, size_t count, int *errors)
@@ -182,11 +187,13 @@ fetch_shared(
         }
     if (request.groups_count == 0)
         return 0;
+
     void *message;
     int rc = response_list_call(&fetching->commits->responses, fetching->bus, node,
         API_DESCRIBE_SHARE_GROUP_OFFSETS, &request, fetching->deadline_ns, &message);
     if (rc < 0)
         return rc == -BUS_ERR_UNSUPPORTED_VERSION ? 0 : rc;
+
     const struct describe_share_group_offsets_response *body = message;
     for (int32_t i = 0; i < request.groups_count; i++) {
         if (i >= body->groups_count || strcmp(body->groups[i].group_id, groups[i].group_id) != 0)
@@ -207,11 +214,13 @@ fetch_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
             .group_id = fetching->names[items[i]], .member_epoch = -1, .topics_count = -1};
     struct offset_fetch_request request = {
         .group_id = "", .topics_count = -1, .groups = groups, .groups_count = (int32_t)count};
+
     void *message;
     int rc = response_list_call(&fetching->commits->responses, fetching->bus, node,
         API_OFFSET_FETCH, &request, fetching->deadline_ns, &message);
     if (rc < 0)
         return rc;
+
     const struct offset_fetch_response *body = message;
     for (size_t i = 0; i < count; i++) {
         if (i >= (size_t)body->groups_count ||
@@ -220,6 +229,7 @@ fetch_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
         fetching->results[items[i]] = (struct result){&body->groups[i], NULL};
         errors[items[i]] = err_from_wire(body->groups[i].error_code);
     }
+
     return fetch_shared(fetching, node, items, count, errors);
 }
 
@@ -239,9 +249,12 @@ fetch_all(struct bus *bus, const char *const *names, size_t count, int64_t deadl
         .by_group = true};
     int *errors = calloc(count + 1, sizeof *errors);
     int rc = errors && fetching.results ? fan_out_run(&fan_out, errors) : err_no_memory();
+
     for (size_t i = 0; rc == 0 && i < count; i++) {
         const struct result *result = &fetching.results[i];
         size_t first = commits->count;
+        /* A stored response may be from an earlier pass than the group's final error, so use it
+         * only if the two agree. */
         if (result->share && errors[i] == 0)
             rc = add_share_group(commits, result->share);
         else if (result->committed && err_from_wire(result->committed->error_code) == errors[i])
@@ -252,6 +265,7 @@ fetch_all(struct bus *bus, const char *const *names, size_t count, int64_t deadl
             qsort(commits->items + first, commits->count - first, sizeof *commits->items,
                 by_partition);
     }
+
     free(errors);
     free(fetching.results);
     return rc;
@@ -275,6 +289,7 @@ list_partitions(const struct bus_commits *commits, struct bus_offset_query *quer
         if (!is_group_error(&commits->items[i]))
             queries[all++] = (struct bus_offset_query){
                 .topic = commits->items[i].topic, .partition = commits->items[i].partition};
+
     qsort(queries, all, sizeof *queries, by_query);
     for (size_t i = 0; i < all; i++)
         if (count == 0 || by_query(&queries[count - 1], &queries[i]) != 0)
@@ -296,6 +311,7 @@ set_ends(struct bus_commit_state *item, const struct bus_offset_query *start,
         item->lag = -1;
 }
 
+/* Sets the log start offset, the end offset and the lag of each item. */
 static int
 find_ends(struct bus *bus, struct bus_commits *commits, int64_t deadline_ns)
 {
@@ -304,6 +320,8 @@ find_ends(struct bus *bus, struct bus_commits *commits, int64_t deadline_ns)
     struct bus_offset_query *starts = calloc(commits->count, 2 * sizeof *starts);
     if (!starts)
         return err_no_memory();
+
+    /* Several groups may read one partition. Query its start and its end only once. */
     size_t count = list_partitions(commits, starts);
     struct bus_offset_query *ends = starts + count;
     for (size_t i = 0; i < count; i++) {
@@ -312,6 +330,7 @@ find_ends(struct bus *bus, struct bus_commits *commits, int64_t deadline_ns)
         ends[i].timestamp_ms = BUS_OFFSET_END;
     }
     int rc = count > 0 ? list_offsets_many(bus, starts, 2 * count, deadline_ns) : 0;
+
     for (size_t i = 0; rc == 0 && i < commits->count; i++) {
         const struct bus_offset_query key = {
             .topic = commits->items[i].topic, .partition = commits->items[i].partition};
@@ -321,6 +340,7 @@ find_ends(struct bus *bus, struct bus_commits *commits, int64_t deadline_ns)
             bsearch(&key, starts, count, sizeof *starts, by_query);
         set_ends(&commits->items[i], start, start + count);
     }
+
     free(starts);
     return rc;
 }
@@ -337,9 +357,12 @@ bus_commits_fetch(
     if (!snapshot)
         return err_no_memory();
     arena_init(&snapshot->arena, NAMES_MEMORY_MAX);
+
     int rc = fetch_all(bus, groups, count, deadline_ns, snapshot);
     if (rc == 0)
         rc = find_ends(bus, snapshot, deadline_ns);
+
+    /* If only some groups have failed, the caller gets both the snapshot and an error. */
     if (rc < 0)
         bus_commits_free(&snapshot);
     *commits = snapshot;

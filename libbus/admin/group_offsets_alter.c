@@ -86,11 +86,13 @@ commit_chunk(const struct chunk *chunk)
         .retention_time_ms = -1,
         .topics = topics,
         .topics_count = (int32_t)chunk->count};
+
     struct conn_response *response;
     int rc = groups_call(chunk->bus, chunk->group, API_OFFSET_COMMIT, &request,
         CONN_WAIT_RESTART | CONN_RETRY, commit_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     rc = parse_commit_response(chunk, response->message);
     conn_response_free(&response);
     return rc;
@@ -132,11 +134,13 @@ delete_chunk(const struct chunk *chunk)
     }
     struct offset_delete_request request = {
         .group_id = chunk->group, .topics = topics, .topics_count = (int32_t)chunk->count};
+
     struct conn_response *response;
     int rc = groups_call(chunk->bus, chunk->group, API_OFFSET_DELETE, &request,
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, delete_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     rc = parse_delete_response(chunk, response->message);
     conn_response_free(&response);
     return rc;
@@ -180,11 +184,13 @@ reset_shared_chunk(const struct chunk *chunk)
     }
     struct alter_share_group_offsets_request request = {
         .group_id = chunk->group, .topics = topics, .topics_count = (int32_t)chunk->count};
+
     struct conn_response *response;
     int rc = groups_call(chunk->bus, chunk->group, API_ALTER_SHARE_GROUP_OFFSETS, &request,
         CONN_WAIT_RESTART | CONN_RETRY, reset_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;
+
     rc = parse_reset_response(chunk, response->message);
     conn_response_free(&response);
     return rc;
@@ -205,10 +211,12 @@ delete_shared_chunk(const struct chunk *chunk)
 {
     for (size_t i = 0; i < chunk->count; i++) {
         struct bus_commit_change *change = &chunk->changes[i];
+        /* The previous change may belong to the previous chunk, which is in the same array. */
         if (chunk->first + i > 0 && strcmp(change[-1].topic, change->topic) == 0) {
             change->error = change[-1].error;
             continue;
         }
+
         struct delete_share_group_offsets_request_topic topic = {change->topic};
         struct delete_share_group_offsets_request request = {
             .group_id = chunk->group, .topics = &topic, .topics_count = 1};
@@ -218,6 +226,7 @@ delete_shared_chunk(const struct chunk *chunk)
             &response);
         if (rc < 0)
             return rc;
+
         change->error = err_from_wire(delete_shared_error(response->message));
         conn_response_free(&response);
     }
@@ -247,13 +256,18 @@ first_error(const char *group, struct bus_commit_change *changes, size_t count)
     }
     if (!first)
         return 0;
+
     int16_t error = err_to_wire(first->error);
     return is_about_group(error)
                ? group_error(group, error)
                : group_partition_error(group, first->topic, first->partition, error);
 }
 
-/* `send_shared`, which may be NULL, repeats what `send` rejects as it does for a share group. */
+/*
+ * Sends the changes in chunks with `send`. The requests for consumer groups fail with
+ * GROUP_ID_NOT_FOUND for a share group, so such a chunk is sent again with `send_shared`, unless
+ * that is NULL.
+ */
 static int
 apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count,
     chunk_sender *send, chunk_sender *send_shared)
@@ -261,6 +275,7 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
     struct chunk chunk = {.bus = bus, .group = group, .deadline_ns = bus_request_deadline_ns(bus)};
     for (size_t i = 0; i < count; i++)
         changes[i].error = -BUS_ERR_OPERATION_NOT_ATTEMPTED;
+
     for (size_t i = 0; i < count; i++) {
         int rc = CHECK_RESERVED(&changes[i]);
         if (rc < 0)
@@ -268,6 +283,7 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
         if (!changes[i].topic)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "change %zu has no topic", i);
     }
+
     for (; chunk.first < count; chunk.first += chunk.count) {
         chunk.changes = changes + chunk.first;
         chunk.count = min_size(count - chunk.first, PARTITIONS_PER_REQUEST);
@@ -277,6 +293,7 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
         if (rc < 0)
             return err_prefix(rc, "group %.200s", group);
     }
+
     return first_error(group, changes, count);
 }
 

@@ -50,7 +50,9 @@ groups_call(struct bus *bus, const char *group, int16_t api_key, const void *req
     struct conn_response **response)
 {
     const struct routed_call call = {api_key, request, flags, error_of};
-    /* Loading can take long. Use only half the time, since the caller may have more requests. */
+
+    /* A coordinator can take long to load its groups. Wait only for half of the remaining time,
+     * since the caller may have more requests to send before the same deadline. */
     int64_t retry_until_ns = (clock_mono_ns() + deadline_ns) / 2;
     for (;;) {
         int rc = router_call_coordinator(bus, group, &call, deadline_ns, response);

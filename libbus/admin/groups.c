@@ -69,6 +69,7 @@ set_assignment(
     member->partitions = arena_array(arena, total, sizeof *member->partitions);
     if (!member->partitions)
         return -BUS_ERR_NO_MEMORY;
+
     for (int32_t i = 0; i < from->assigned_partitions_count; i++) {
         const struct consumer_protocol_assignment_assigned_partition *topic =
             &from->assigned_partitions[i];
@@ -82,7 +83,10 @@ set_assignment(
 
 /* ---- classic groups ------------------------------------------------------------------------- */
 
-/* The group's leader wrote the assignment, so it may be malformed. */
+/*
+ * Decodes the assignment of a classic member. A client, the group's leader, wrote it, so it may be
+ * malformed or of another protocol. The member's number of partitions is then -1.
+ */
 static int
 read_classic_assignment(
     struct arena *arena, struct member *member, const char *protocol_type, struct bytes from)
@@ -90,6 +94,7 @@ read_classic_assignment(
     struct consumer_protocol_assignment decoded;
     if (from.len <= 0)
         return 0;
+
     int rc = -BUS_ERR_INVALID_REQUEST;
     if (strcmp(protocol_type, "consumer") == 0)
         rc = assignment_decode(from, &decoded, arena);
@@ -107,11 +112,13 @@ read_classic_group(struct arena *arena, const void *message, int32_t index, stru
         index < response->groups_count ? &response->groups[index] : NULL;
     if (!from || strcmp(from->group_id, group->state.group) != 0)
         return group_missing_result(group->state.group);
-    /* Before version 6, the state is all that shows a missing group. */
+
+    /* Before version 6, a missing group is reported without an error, in the state "Dead". */
     bool is_dead = from->error_code == 0 && strcmp(from->group_state, "Dead") == 0;
     group->state.error = is_dead ? -BUS_ERR_GROUP_ID_NOT_FOUND : err_from_wire(from->error_code);
     if (group->state.error)
         return 0;
+
     group->state = (struct bus_group_state){.group = from->group_id,
         .type = "classic",
         .state = from->group_state,
@@ -119,6 +126,7 @@ read_classic_group(struct arena *arena, const void *message, int32_t index, stru
         .protocol = from->protocol_data,
         .members = from->members_count,
         .epoch = -1};
+
     group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);
     int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; rc == 0 && i < from->members_count; i++) {
@@ -198,7 +206,8 @@ DEFINE_GROUP_READER(share, .type = "share")
 
 /*
  * Each type of group has its own request, which fails with GROUP_ID_NOT_FOUND for the other types.
- * A classic group with members may become a consumer group at any time, so it comes first.
+ * A classic group with members may become a consumer group at any time. In the opposite order, both
+ * requests would miss a group that is converted between them.
  */
 static const struct group_type {
     int16_t api_key;
@@ -242,6 +251,7 @@ describe_type(const struct describing *describing, const struct group_type *type
     }
     if (n == 0)
         return 0;
+
     const struct describe_groups_request classic = {.groups = names, .groups_count = n};
     const struct consumer_group_describe_request consumer = {
         .group_ids = names, .group_ids_count = n};
@@ -249,6 +259,7 @@ describe_type(const struct describing *describing, const struct group_type *type
     const void *request = type->api_key == API_DESCRIBE_GROUPS        ? (const void *)&classic
                           : type->api_key == API_SHARE_GROUP_DESCRIBE ? (const void *)&share
                                                                       : &consumer;
+
     void *response = NULL;
     int rc = response_list_call(&groups->responses, describing->bus, node, type->api_key, request,
         describing->deadline_ns, &response);
@@ -262,11 +273,14 @@ describe_chunk(void *context, int32_t node, const size_t *items, size_t count, i
 {
     const struct describing *describing = context;
     struct group *groups = describing->groups->items;
+    /* Each group counts as missing until the request for one of the types finds it. */
     for (size_t i = 0; i < count; i++)
         groups[items[i]].state.error = -BUS_ERR_GROUP_ID_NOT_FOUND;
+
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < sizeof group_types / sizeof *group_types; i++)
         rc = describe_type(describing, &group_types[i], node, items, count);
+
     for (size_t i = 0; rc == 0 && i < count; i++)
         errors[items[i]] = groups[items[i]].state.error;
     return rc;
@@ -286,6 +300,7 @@ describe_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
         .by_group = true};
     int *errors = calloc(groups->count + 1, sizeof *errors);
     int rc = errors ? fan_out_run(&fan_out, errors) : err_no_memory();
+
     for (size_t i = 0; rc == 0 && i < groups->count; i++) {
         if (errors[i] == 0)
             continue;
@@ -314,12 +329,14 @@ list_broker(void *context, struct bus *bus, int32_t node, bool is_first, int64_t
         response_list_fini(&groups->responses);
         groups->count = 0;
     }
+
     struct list_groups_request request = {0};
     void *message;
     int rc = response_list_call(
         &groups->responses, bus, node, API_LIST_GROUPS, &request, deadline_ns, &message);
     if (rc < 0)
         return rc;
+
     const struct list_groups_response *response = message;
     rc = conn_server_error(response->error_code, NULL);
     for (int32_t i = 0; rc == 0 && i < response->groups_count; i++) {
@@ -336,6 +353,7 @@ list_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
     int rc = fan_out_brokers(bus, list_broker, groups, deadline_ns);
     if (rc < 0 || groups->count == 0)
         return rc;
+
     /* A group whose coordinator has just changed may be listed twice. */
     qsort(groups->items, groups->count, sizeof *groups->items, by_name);
     size_t distinct = 1;
@@ -370,6 +388,7 @@ bus_groups_fetch(struct bus *bus, const char *group, struct bus_groups **groups)
     if (!snapshot)
         return err_no_memory();
     arena_init(&snapshot->arena, ASSIGNMENTS_MEMORY_MAX);
+
     int rc;
     if (group) {
         rc = describe_one(bus, group, snapshot, deadline_ns);
@@ -378,6 +397,7 @@ bus_groups_fetch(struct bus *bus, const char *group, struct bus_groups **groups)
         if (rc == 0)
             rc = describe_all(bus, snapshot, deadline_ns);
     }
+
     if (rc < 0)
         bus_groups_free(&snapshot);
     *groups = snapshot;
@@ -453,8 +473,10 @@ bus_groups_owner(
 {
     const struct bus_topic_partition key = {.topic = topic, .partition = partition};
     int32_t members = members_of(groups, group);
+    /* The members of a share group read partitions together, so none is the owner. */
     if (members > 0 && strcmp(groups->items[group].state.type, "share") == 0)
         return -1;
+
     for (int32_t i = 0; i < members; i++) {
         const struct member *member = &groups->items[group].members[i];
         if (member->state.partitions > 0 &&
@@ -484,6 +506,7 @@ bus_group_delete(struct bus *bus, const char *group)
         &response);
     if (rc < 0)
         return err_prefix(rc, "cannot delete group %.200s", group);
+
     const struct delete_groups_response *body = response->message;
     rc = body->results_count == 1 ? group_error(group, body->results[0].error_code)
                                   : group_missing_result(group);
@@ -519,13 +542,16 @@ bus_group_remove_member(struct bus *bus, const char *group, const char *member)
             removal_error, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return err_prefix(rc, "cannot remove a member of group %.200s", group);
+
     int16_t error = removal_error(response->message);
     conn_response_free(&response);
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
             "group %.200s has no member %.300s: see " BUSCTL " group describe --members", group,
             member);
-    if (error == BUS_ERR_GROUP_ID_NOT_FOUND) /* a missing group has no such member */
+
+    /* A missing group yields UNKNOWN_MEMBER_ID, so this error means a group of the wrong type. */
+    if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
         return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
             "group %.200s is a share group, whose members cannot be removed: stop the worker",
             group);

@@ -25,15 +25,18 @@ fetch_health(struct bus *bus, int32_t node, bool acknowledge, struct bus_health 
         .request = &(struct describe_health_request){.acknowledge = acknowledge},
         .flags = CONN_WAIT_RESTART | CONN_RETRY};
     int64_t deadline_ns = bus_request_deadline_ns(bus);
+
     *health = NULL;
     struct bus_health *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
+
     int rc = node < 0 ? conn_call(bus->conn, call.api_key, call.request, call.flags, deadline_ns,
                             &snapshot->response)
                       : router_call_node(bus, node, &call, deadline_ns, &snapshot->response);
     if (rc == 0)
         rc = conn_server_error(body_of(snapshot)->error_code, body_of(snapshot)->error_message);
+
     if (rc == 0)
         *health = snapshot;
     else
@@ -104,6 +107,7 @@ bus_health_get(const struct bus_health *health, size_t index, struct bus_problem
     if (index >= bus_health_count(health))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %zu problems",
             bus_health_count(health));
+
     const struct describe_health_response_problem *found = &body_of(health)->problems[index];
     *problem = (struct bus_problem){.check = found->check,
         .message = found->message,

@@ -32,6 +32,7 @@ bus_cluster_replace(
 {
     if (flags & ~(unsigned)BUS_DEPARTURE_FORCE)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid flags %#x for replacing a broker", flags);
+
     struct replace_broker_request request = {.node_id = node, .is_forced = flags != 0};
     struct conn_response *response = NULL;
     int rc = conn_call(bus->conn, API_REPLACE_BROKER, &request, CONN_WAIT_RESTART | CONN_RETRY,
@@ -57,6 +58,7 @@ bus_cluster_list_tokens(struct bus *bus, struct bus_token *tokens, size_t capaci
     const struct list_tokens_response *body = rc == 0 ? response->message : NULL;
     if (body)
         rc = conn_server_error(body->error_code, body->error_message);
+
     for (; body && count < body->tokens_count && (size_t)count < capacity; count++) {
         const struct list_tokens_response_token *from = &body->tokens[count];
         tokens[count] = (struct bus_token){.id = from->id,
@@ -66,6 +68,7 @@ bus_cluster_list_tokens(struct bus *bus, struct bus_token *tokens, size_t capaci
             .replaced_node = from->replaced_node_id};
         snprintf(tokens[count].issuer, sizeof tokens[count].issuer, "%s", from->issuer);
     }
+
     conn_response_free(&response);
     return rc < 0 ? err_prefix(rc, "cannot list the tokens") : count;
 }

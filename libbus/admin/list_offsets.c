@@ -71,6 +71,7 @@ partition_of(void *context, size_t item, int32_t *partition)
     return round->lookups[item].query->topic;
 }
 
+/* Stores a result in its query. Returns false if the result is for another partition. */
 static bool
 record_result(struct bus_offset_query *query, const char *topic,
     const struct list_offsets_response_topic_partition *result, int *error)
@@ -93,6 +94,7 @@ parse_response(const struct round *round, const size_t *items, size_t count,
             ok = at < count && record_result(round->lookups[items[at]].query, topic->name,
                                    &topic->partitions[j], &errors[items[at]]);
     }
+
     if (ok && at == count)
         return 0;
     return err_set(BUS_ERR_UNKNOWN_SERVER_ERROR,
@@ -117,6 +119,7 @@ query_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
                 .name = query->topic, .partitions = &partitions[i]};
         topics[topic_count - 1].partitions_count++;
     }
+
     struct list_offsets_request request = {.replica_id = -1,
         .topics = topics,
         .topics_count = topic_count,
@@ -127,6 +130,7 @@ query_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
     int rc = router_call_node(round->bus, node, &call, round->deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "cannot list the offsets of %zu partitions", count);
+
     rc = parse_response(round, items, count, response->message, errors);
     conn_response_free(&response);
     return rc;
@@ -143,9 +147,11 @@ list_offsets_many(
         free(errors);
         return err_no_memory();
     }
+
     for (size_t i = 0; i < count; i++)
         lookups[i].query = &queries[i];
     assign_rounds(lookups, count);
+
     int rc = 0;
     for (size_t at = 0, n; rc == 0 && at < count; at += n) {
         for (n = 1; at + n < count && lookups[at + n].round == lookups[at].round;)
@@ -160,12 +166,14 @@ list_offsets_many(
             .send = query_chunk};
         rc = fan_out_run(&fan_out, errors + at);
     }
+
     for (size_t i = 0; rc == 0 && i < count; i++) {
         struct bus_offset_query *query = lookups[i].query;
         query->error = errors[i];
         if (query->error)
             query->offset = query->found_ms = -1;
     }
+
     free(lookups);
     free(errors);
     return rc;

@@ -30,7 +30,10 @@ add_topic(struct bus_sizes *sizes, const struct describe_log_dirs_response_resul
     return 0;
 }
 
-/* Adds the replicas of one broker. It has a single data directory, so an error for that fails. */
+/*
+ * Adds the replicas of one broker, and records the disk space if it is the local one. A broker has
+ * a single data directory, so an error for a directory fails the call.
+ */
 static int
 add_broker(struct bus *bus, int32_t node, int64_t deadline_ns, struct bus_sizes *sizes)
 {
@@ -41,6 +44,7 @@ add_broker(struct bus *bus, int32_t node, int64_t deadline_ns, struct bus_sizes 
         &sizes->responses, bus, node, API_DESCRIBE_LOG_DIRS, &request, deadline_ns, &message);
     if (rc < 0)
         return rc;
+
     const struct describe_log_dirs_response *response = message;
     rc = conn_server_error(response->error_code, NULL);
     for (int32_t i = 0; i < response->results_count && rc == 0; i++) {
@@ -89,15 +93,19 @@ bus_sizes_fetch(struct bus *bus, struct bus_sizes **sizes)
     if (!snapshot)
         return err_no_memory();
     snapshot->total_bytes = snapshot->usable_bytes = -1;
+
     int32_t nodes[ROUTER_NODES_MAX];
     int count = router_list_nodes(bus, deadline_ns, nodes);
     int rc = count < 0 ? count : add_broker(bus, nodes[0], deadline_ns, snapshot);
-    /* Another broker that fails only leaves its replicas out. */
+
+    /* If a broker other than the local one fails, the list only lacks its replicas. */
     for (int i = 1; i < count && rc == 0; i++)
         if (add_broker(bus, nodes[i], deadline_ns, snapshot) == -BUS_ERR_NO_MEMORY)
             rc = -BUS_ERR_NO_MEMORY;
+
     if (rc == 0 && count > 1 && snapshot->count > 0)
         merge_replicas(snapshot);
+
     if (rc == 0)
         *sizes = snapshot;
     else

@@ -4,6 +4,8 @@
  *
  * Programs declare their queues at each start, often with no more than the right to send jobs or to
  * take them. So a step must not fail for a missing right if it has nothing to create.
+ *
+ * See docs/design/queues.md.
  */
 #include "admin/queues.h"
 
@@ -50,7 +52,10 @@ copy_setting(const struct bus_settings *of_topic, const char *name, struct bus_s
     return to->value != NULL;
 }
 
-/* A letter is a copy of a job and can become one again, so it needs the same rights and size. */
+/*
+ * A dead letter is a copy of a job, and can become a job again. Its topic therefore needs the same
+ * rights and the same maximum record size as the topic of the jobs.
+ */
 int
 queue_ensure_dead_letter_topic(
     struct bus *bus, const char *queue, const char *topic, int32_t replication_factor)
@@ -63,6 +68,7 @@ queue_ensure_dead_letter_topic(
         {"retention.ms", "-1"},
     };
     size_t count = OWN;
+
     char name[DEAD_LETTER_TOPIC_BYTES];
     struct bus_settings *of_jobs;
     int rc = bus_settings_fetch(bus, topic, &of_jobs);
@@ -79,7 +85,8 @@ queue_ensure_dead_letter_topic(
     struct differences ignored;
     rc = topic_declare(bus, name, &options, &ignored);
 
-    /* The cluster has not been upgraded to a version with parents, or this busd is older. */
+    /* busd rejects access.parent if it is older than that setting, or if the cluster has not been
+     * upgraded yet. Copy the rights of the jobs instead of inheriting them. */
     bool lacks_parents =
         of_jobs && (rc == -BUS_ERR_INVALID_REQUEST || rc == -BUS_ERR_INVALID_CONFIG);
     if (lacks_parents) {
@@ -87,7 +94,8 @@ queue_ensure_dead_letter_topic(
         count += copy_setting(of_jobs, "access.write", &settings[count]);
     }
 
-    /* An existing topic gets no parent, or `queue retry` would trust the records that it has. */
+    /* Try again without access.parent, which is the first setting. An existing topic must not get a
+     * parent either, or `queue retry` would trust the records that it already has. */
     if (lacks_parents || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS) {
         options.settings = settings + 1;
         options.setting_count = count - 1;
@@ -141,7 +149,8 @@ ensure_own_dead_letter_topic(const struct queue *q, const struct bus_settings *o
     if (target && strcmp(target, own) != 0)
         return 0;
 
-    /* The queue works without the topic, and loses nothing. */
+    /* If the user may not create the topic, only warn. The queue works without it, and jobs that
+     * fail for good wait until it exists. */
     int rc =
         queue_ensure_dead_letter_topic(q->bus, q->name, q->topic, q->options.replication_factor);
     if (!is_denied(rc))
@@ -188,12 +197,14 @@ reset_to_beginning(const struct queue *q)
         return rc;
     size_t count = (size_t)bus_topics_partitions(topics, 0);
     bus_topics_free(&topics);
+
     struct bus_offset_query *starts = calloc(count, sizeof *starts);
     struct bus_commit_change *changes = calloc(count, sizeof *changes);
     for (size_t i = 0; starts && i < count; i++)
         starts[i] = (struct bus_offset_query){
             .topic = q->topic, .partition = (int32_t)i, .timestamp_ms = BUS_OFFSET_BEGINNING};
     rc = starts && changes ? bus_offsets_find(q->bus, starts, count) : err_no_memory();
+
     for (size_t i = 0; rc == 0 && i < count; i++) {
         changes[i] = (struct bus_commit_change){
             .topic = q->topic, .partition = (int32_t)i, .offset = starts[i].offset};
@@ -203,9 +214,12 @@ reset_to_beginning(const struct queue *q)
     }
     if (rc == 0)
         rc = bus_commits_set_shared(q->bus, q->name, changes, count);
+
     free(starts);
     free(changes);
-    return rc == -BUS_ERR_NON_EMPTY_GROUP ? 0 : rc; /* its workers start by the setting */
+
+    /* A group that has workers cannot be reset. They start by share.auto.offset.reset instead. */
+    return rc == -BUS_ERR_NON_EMPTY_GROUP ? 0 : rc;
 }
 
 /** Creates the group at the start of its topic, so that jobs are counted before a worker runs. */
@@ -243,6 +257,7 @@ send_heartbeat(const struct queue *q, const char *member_id, int32_t epoch)
         heartbeat_error, bus_request_deadline_ns(q->bus), &response);
     if (rc < 0)
         return rc;
+
     const struct share_group_heartbeat_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
     conn_response_free(&response);
@@ -321,6 +336,7 @@ ensure_job_topic(const struct queue *q, struct bus_setting *selected)
     if (rc < 0)
         return rc;
 
+    /* The topic may have existed already, or have inherited compaction from the broker. */
     struct bus_settings *current;
     rc = bus_settings_fetch(q->bus, q->topic, &current);
     if (rc == 0 || is_denied(rc))
@@ -361,7 +377,8 @@ ensure_group(const struct queue *q, struct bus_setting *selected, bool is_new)
     if (rc >= 0)
         rc = apply_defaults(q);
 
-    /* Those two steps need the right to take jobs. The group's workers do the same as they join. */
+    /* Starting the group and applying the defaults need the right to take jobs. An existing group
+     * can do without them here, because its workers do the same as they join. */
     return is_denied(rc) && !is_new ? 0 : rc;
 }
 

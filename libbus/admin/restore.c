@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: verifying a backup, and making a data directory of it. The metadata becomes the file
  * meta/backup, with a new identity, from which busd creates its databases when it first starts.
+ *
+ * Until all files are copied, meta/backup has a text with which busd does not start, so an
+ * interrupted restore is never taken for a complete one. See docs/design/administration.md.
  */
 #include "admin/backup_file.h"
 #include "base/buf.h"
@@ -43,8 +46,10 @@ corrupt(const struct restore *restore, const char *name, const char *problem)
         name, problem);
 }
 
-/** Passes a CORRUPT_MESSAGE to the callback, if there is one, and returns 0. Otherwise returns
- * `rc`. */
+/**
+ * If `rc` is CORRUPT_MESSAGE and there is a callback, passes the error text to the callback and
+ * returns 0, so that the restore continues. Otherwise returns `rc`.
+ */
 static int
 report(const struct restore *restore, enum bus_backup_problem problem, int rc)
 {
@@ -64,8 +69,9 @@ struct source {
 };
 
 /**
- * Opens a file of the backup. It defines the users and ACLs of the new bus, so no other user may be
- * able to change it. Even then it may come from an archive, so it must not lead out of the backup.
+ * Opens a file of the backup. A backup defines the users and ACLs of the new bus, so no other user
+ * may be able to change the file. Even a private backup may have been unpacked from an untrusted
+ * archive, so no symbolic link may lead out of it. Returns a descriptor or an error.
  */
 static int
 open_file(const struct restore *restore, const char *name, char path[PATH_MAX])
@@ -74,6 +80,7 @@ open_file(const struct restore *restore, const char *name, char path[PATH_MAX])
     int rc = backup_path(path, restore->dir, name);
     if (rc < 0 || (rc = trusted_path_check(path, TRUSTED_PRIVATE)) < 0)
         return rc;
+
     if (!realpath(restore->dir, real_dir) || !realpath(path, real))
         return errno == ENOENT ? corrupt(restore, name, "is missing")
                                : err_sys(errno, "cannot open %s", path);
@@ -82,6 +89,7 @@ open_file(const struct restore *restore, const char *name, char path[PATH_MAX])
     if (strcmp(real, expected) != 0)
         return err_set(BUS_ERR_PERMISSION,
             "%.400s is reached through a symbolic link: use another backup", path);
+
     return trusted_path_open(path, TRUSTED_REGULAR);
 }
 
@@ -92,6 +100,7 @@ read_file(const struct restore *restore, struct source *source)
     int fd = open_file(restore, source->name, path);
     if (fd < 0)
         return fd;
+
     uint8_t *chunk = malloc(CHUNK_BYTES);
     int rc = chunk ? 0 : err_no_memory();
     for (ssize_t n; rc == 0 && (n = read(fd, chunk, CHUNK_BYTES)) != 0;) {
@@ -99,6 +108,7 @@ read_file(const struct restore *restore, struct source *source)
             rc = errno == EINTR ? 0 : corrupt(restore, source->name, "cannot be read to its end");
             continue;
         }
+
         source->bytes += n;
         source->crc = crc32c_extend(source->crc, chunk, (size_t)n);
         if (source->file)
@@ -108,6 +118,7 @@ read_file(const struct restore *restore, struct source *source)
         if (source->text && buf_failed(source->text))
             rc = err_no_memory();
     }
+
     free(chunk);
     close(fd);
     return rc;
@@ -122,12 +133,14 @@ read_manifest(const struct restore *restore, const char *name, struct buf *text)
     int rc = read_file(restore, &(struct source){.name = name, .text = text});
     if (rc < 0)
         return rc;
+
     if (text->length < strlen(BACKUP_MAGIC) + END_LINE_BYTES)
         return corrupt(restore, name, "is truncated");
     text->length -= END_LINE_BYTES;
     snprintf(end, sizeof end, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
     if (memcmp(end, text->data + text->length, END_LINE_BYTES) != 0)
         return corrupt(restore, name, "has a wrong checksum");
+
     text->data[text->length] = '\0';
     if (memcmp(text->data, BACKUP_MAGIC, strlen(BACKUP_MAGIC)) != 0)
         return err_set(BUS_ERR_DATA_VERSION,
@@ -153,6 +166,7 @@ load_manifest(struct restore *restore)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s has no manifest, so it is not a backup, or an incomplete one: use another",
             restore->dir);
+
     int rc = read_manifest(restore, BACKUP_MANIFEST, &restore->manifest);
     if (is_missing(restore, copy))
         return rc;
@@ -160,6 +174,8 @@ load_manifest(struct restore *restore)
         return report(restore, BUS_BACKUP_CORRUPT, rc) < 0
                    ? rc
                    : read_manifest(restore, copy, &restore->manifest);
+
+    /* The manifest is intact. Read its copy only to report any corruption there. */
     struct buf text = {.limit = TEXT_BYTES_MAX};
     rc = report(restore, BUS_BACKUP_CORRUPT, read_manifest(restore, copy, &text));
     buf_fini(&text);
@@ -198,6 +214,9 @@ restore_file(struct restore *restore, char *line)
     if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
         return report(restore, BUS_BACKUP_OMITTED,
             err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", line + strlen(BACKUP_OMITTED)));
+
+    /* The line is "CRC SIZE NAME". The name is used as a path in both directories, so accept only
+     * the names that a backup can have. */
     char *at;
     unsigned long crc = strtoul(line, &at, 16);
     long long bytes = strtoll(at, &at, 10);
@@ -205,6 +224,8 @@ restore_file(struct restore *restore, char *line)
         strcmp(at, " " BACKUP_METADATA) == 0 || strcmp(at, " " BACKUP_METADATA BACKUP_COPY) == 0;
     if (*at++ != ' ' || (!is_metadata && !is_log_file(at)))
         return corrupt(restore, BACKUP_MANIFEST, "has an invalid line");
+
+    /* The first intact copy of the metadata is kept in memory; a further one is only verified. */
     struct backup_file file = {.fd = -1};
     struct source source = {.name = at,
         .text = is_metadata && restore->metadata.length == 0 ? &restore->metadata : NULL,
@@ -216,12 +237,17 @@ restore_file(struct restore *restore, char *line)
         rc = corrupt(
             restore, at, source.bytes != bytes ? "has a wrong size" : "has a wrong checksum");
     restore->bytes += source.bytes;
+
+    /* Drop corrupt metadata, so that the other copy takes its place. */
     if (rc < 0 && source.text)
         buf_clear(source.text);
-    /* A checkpoint has no checksum of its own. With an empty one, busd allows gaps everywhere. */
+
+    /* A cleaner checkpoint has no checksum of its own, so busd could trust a corrupt one. Leave it
+     * empty instead, which makes busd allow gaps everywhere in the log. */
     if (rc < 0 && file.fd >= 0 && strcmp(strrchr(at, '/'), "/cleaner-checkpoint") == 0 &&
         ftruncate(file.fd, 0) < 0)
         rc = err_sys(errno, "cannot truncate %s", file.path);
+
     return backup_file_close(&file, report(restore, BUS_BACKUP_CORRUPT, rc));
 }
 
@@ -253,6 +279,10 @@ put_identity(struct buf *text)
     return 0;
 }
 
+/*
+ * Appends a line "row KEY VALUE" in hexadecimal for each entry of the metadata. An entry has the
+ * sizes of its key and its value, 32 bits each, and then both.
+ */
 static int
 put_entries(const struct restore *restore, struct buf *text)
 {
@@ -263,6 +293,7 @@ put_entries(const struct restore *restore, struct buf *text)
         uint64_t value_bytes = left >= 8 ? bytes_get_u32(entry + 4) : 0;
         if (8 + key_bytes + value_bytes > left)
             return corrupt(restore, BACKUP_METADATA, "is truncated");
+
         put_hex(text, "row ", entry + 8, key_bytes);
         put_hex(text, " ", entry + 8 + key_bytes, value_bytes);
         buf_printf(text, "\n");
@@ -289,6 +320,7 @@ begin_data_dir(const struct restore *restore)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s belongs to uid %u: restore as that user, so that its busd can read the files", dir,
             (unsigned)status.st_uid);
+
     int rc = backup_make_empty_dir(dir);
     if (rc == 0)
         rc = backup_make_dir(dir, "meta");
@@ -319,13 +351,16 @@ bus_restore(const char *dir, const char *data_dir, bus_backup_callback *callback
     int rc = load_manifest(&restore);
     if (rc == 0 && data_dir)
         rc = begin_data_dir(&restore);
+
     char *lines = rc == 0 ? (char *)restore.manifest.data + strlen(BACKUP_MAGIC) : NULL;
     for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
         rc = restore_file(&restore, line);
+
     if (rc == 0 && restore.metadata.length == 0)
         rc = corrupt(&restore, BACKUP_METADATA, "has no intact copy; use another backup");
     if (rc == 0 && data_dir)
         rc = finish_data_dir(&restore);
+
     buf_fini(&restore.manifest);
     buf_fini(&restore.metadata);
     return rc < 0 ? rc : restore.bytes;

@@ -55,6 +55,8 @@ convert_settings(const struct bus_setting *settings, size_t count, struct memory
                 .name = settings[i].name, .value = settings[i].value};
     if (!size)
         return used;
+
+    /* Add the settings of the preset, except for those that the caller has given explicitly. */
     int rc = memory_topic_init(memory, size);
     if (rc < 0)
         return rc;
@@ -93,6 +95,7 @@ topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options
     int rc = check_options(topic, options);
     if (rc < 0)
         return rc;
+
     struct create_topics_request_topic_config *configs =
         calloc(options->setting_count + MEMORY_TOPIC_SETTINGS, sizeof *configs);
     if (!configs)
@@ -104,6 +107,7 @@ topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options
         free(configs);
         return err_prefix(config_count, "topic %.100s", topic);
     }
+
     struct create_topics_request_topic requested = {.name = topic,
         .num_partitions = count_to_wire(options->partitions),
         .replication_factor = (int16_t)count_to_wire(options->replication_factor),
@@ -127,6 +131,8 @@ topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options
     rc = body->topics_count == 1
              ? topic_error(topic, body->topics[0].error_code, body->topics[0].error_message)
              : missing_result(topic);
+    /* busd returns a list of differences, which may be empty, if an existing topic is acceptable
+     * for the declaration. */
     bool is_usable = rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && body->topics[0].differences;
     if (is_usable)
         snprintf(differences->text, sizeof differences->text, "%s", body->topics[0].differences);
@@ -183,6 +189,7 @@ bus_topic_delete(struct bus *bus, const char *topic)
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return err_prefix(rc, "cannot delete topic %s", topic);
+
     const struct delete_topics_response *body = response->message;
     rc = body->responses_count == 1
              ? topic_error(topic, body->responses[0].error_code, body->responses[0].error_message)
@@ -203,6 +210,7 @@ bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions)
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
+
     const struct create_partitions_response *body = response->message;
     rc = body->results_count == 1
              ? topic_error(topic, body->results[0].error_code, body->results[0].error_message)
@@ -234,11 +242,13 @@ topics_from_response(struct conn_response *response, const char *topic, struct b
     int rc = snapshot ? 0 : err_no_memory();
     for (int32_t i = 0; rc == 0 && i < body->topics_count; i++) {
         const struct metadata_response_topic *item = &body->topics[i];
+        /* An error fails a query for one topic. A list of all topics only omits the entry. */
         if (topic)
             rc = topic_error(topic, item->error_code, NULL);
         if (item->error_code == 0 && item->name)
             snapshot->items[snapshot->count++] = item;
     }
+
     if (rc == 0 && topic && snapshot->count != 1)
         rc = metadata_unknown_topic_error(topic);
     if (rc < 0) {
@@ -246,6 +256,7 @@ topics_from_response(struct conn_response *response, const char *topic, struct b
         free(snapshot);
         return rc;
     }
+
     qsort(snapshot->items, snapshot->count, sizeof snapshot->items[0], by_name);
     snapshot->response = response;
     *topics = snapshot;

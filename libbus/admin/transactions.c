@@ -57,11 +57,13 @@ list_broker(void *context, struct bus *bus, int32_t node, bool is_first, int64_t
         response_list_fini(&all->responses);
         all->count = 0;
     }
+
     void *message;
     int rc = response_list_call(&all->responses, bus, node, API_LIST_TRANSACTIONS,
         &(struct list_transactions_request){.duration_filter = -1}, deadline_ns, &message);
     if (rc < 0)
         return rc;
+
     const struct list_transactions_response *listed = message;
     rc = conn_server_error(listed->error_code, NULL);
     for (int32_t at = 0; rc == 0 && at < listed->transaction_states_count;) {
@@ -89,6 +91,7 @@ describe_all(struct bus *bus, struct bus_transactions *all)
     int rc = fan_out_brokers(bus, list_broker, all, bus_request_deadline_ns(bus));
     if (rc < 0 || all->count == 0)
         return err_prefix(rc, "cannot list the transactions");
+
     /* An id whose coordinator has just changed may be listed twice. */
     qsort(all->items, all->count, sizeof *all->items, by_id);
     size_t distinct = 1;
@@ -119,6 +122,7 @@ call_coordinator(struct bus *bus, const char *id, const struct routed_call *call
         if (!is_busy || !router_pause(retry_until_ns))
             break;
     }
+
     if (rc == -BUS_ERR_TRANSACTIONAL_ID_NOT_FOUND)
         return err_set(BUS_ERR_TRANSACTIONAL_ID_NOT_FOUND,
             "transactional id %.200s does not exist: see " BUSCTL " transaction list", id);
@@ -164,12 +168,15 @@ bus_transactional_id_fence(struct bus *bus, const char *transactional_id)
     if (!transactional_id)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the transactional id is NULL");
     int64_t deadline_ns = bus_request_deadline_ns(bus);
-    /* InitProducerId would create an id that is misspelled. */
+
+    /* InitProducerId creates an id that does not exist, so check first that the id is not
+     * misspelled. An id whose state is unusable does exist, and the request removes that state. */
     struct bus_transactions *found;
     int rc = bus_transactions_fetch(bus, transactional_id, &found);
     bus_transactions_free(&found);
     if (rc < 0 && rc != -BUS_ERR_UNUSABLE_STATE)
         return rc;
+
     /* No transaction follows, and every transaction.max.timeout.ms allows this time-out. */
     const struct init_producer_id_request request = {.transactional_id = transactional_id,
         .transaction_timeout_ms = 1,
@@ -302,11 +309,14 @@ bus_open_transactions_find(struct bus *bus, const char *topic, int32_t partition
     int rc = call_leader(bus, topic, partition, &call, &response);
     if (rc < 0)
         return rc;
+
     const struct describe_producers_response_topic_partition *result =
         producers_result(response->message);
     struct describe_producers_response_topic_partition_producer *p = result->active_producers;
     if (result->active_producers_count > 0)
         qsort(p, (size_t)result->active_producers_count, sizeof *p, by_first_offset);
+
+    /* Count all open transactions, also those for which the caller's array has no space. */
     size_t count = 0;
     for (int32_t i = 0; i < result->active_producers_count; i++, p++) {
         if (p->current_txn_start_offset < 0)
@@ -318,6 +328,7 @@ bus_open_transactions_find(struct bus *bus, const char *topic, int32_t partition
                 .coordinator_epoch = p->coordinator_epoch};
         count++;
     }
+
     rc = conn_server_error(result->error_code, result->error_message);
     conn_response_free(&response);
     return rc < 0 ? err_prefix(rc, "%s-%d", topic, partition) : (int)count;
@@ -353,6 +364,7 @@ write_marker(struct bus *bus, const char *topic, int32_t partition,
     int rc = call_leader(bus, topic, partition, &call, &response);
     if (rc < 0)
         return rc;
+
     const struct write_txn_markers_response_marker_topic_partition *result =
         marker_result(response->message);
     rc = conn_server_error(result->error_code, result->error_message);

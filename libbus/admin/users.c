@@ -26,6 +26,7 @@ alter_credentials(struct bus *bus, const struct alter_user_scram_credentials_req
         bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return rc;
+
     const struct alter_user_scram_credentials_response *body = response->message;
     for (int32_t i = 0; rc == 0 && i < body->results_count; i++)
         rc = conn_server_error(body->results[i].error_code, body->results[i].error_message);
@@ -41,6 +42,7 @@ bus_user_set(struct bus *bus, const char *user, const struct bus_password *passw
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%zu passwords given for user %.100s: expected one or two, one per mechanism", count,
             user);
+
     for (size_t i = 0; i < count; i++) {
         const struct bus_password *p = &passwords[i];
         int rc = CHECK_RESERVED(p);
@@ -54,6 +56,7 @@ bus_user_set(struct bus *bus, const char *user, const struct bus_password *passw
             .salt = {p->salt, (int32_t)p->salt_size},
             .salted_password = {p->salted, (int32_t)p->salted_size}};
     }
+
     struct alter_user_scram_credentials_request request = {
         .upsertions = items, .upsertions_count = (int32_t)count};
     return err_prefix(alter_credentials(bus, &request), "user %.100s", user);
@@ -89,6 +92,7 @@ bus_users_fetch(struct bus *bus, const char *user, struct bus_users **users)
     struct bus_users *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
+
     int rc = conn_call(bus->conn, API_DESCRIBE_USER_SCRAM_CREDENTIALS, &request,
         CONN_WAIT_RESTART | CONN_RETRY, bus_request_deadline_ns(bus), &snapshot->response);
     if (rc == 0)
