@@ -16,9 +16,11 @@ array_reserve(void *items_address, size_t *capacity, size_t count, size_t item_b
 {
     if (count <= *capacity)
         return true;
+
     size_t new_capacity = *capacity ? 2 * *capacity : CAPACITY_MIN;
     if (new_capacity < count)
         new_capacity = count;
+
     /* The pointer has the caller's type, so accessing it as a void * would break aliasing rules. */
     void *items;
     memcpy(&items, items_address, sizeof items);
@@ -28,6 +30,7 @@ array_reserve(void *items_address, size_t *capacity, size_t count, size_t item_b
         err_no_memory();
         return false;
     }
+
     memcpy(items_address, &items, sizeof items);
     *capacity = new_capacity;
     return true;

@@ -41,6 +41,7 @@ buf_reserve(struct buf *buf, size_t extra)
     }
     if (buf->capacity - buf->length >= extra)
         return 0;
+
     if (extra > SIZE_MAX / 2 - buf->length) {
         buf->failed = true;
         return err_no_memory();
@@ -48,6 +49,7 @@ buf_reserve(struct buf *buf, size_t extra)
     size_t capacity = buf->capacity < CAPACITY_MIN ? CAPACITY_MIN : buf->capacity;
     while (capacity < buf->length + extra)
         capacity *= 2;
+
     uint8_t *data = realloc(buf->data, capacity);
     if (!data) {
         buf->failed = true;

@@ -11,7 +11,10 @@
 #include <stdio.h>
 #include <string.h>
 
-/* A message is composed in a buffer of this size first, because an argument may be the old one. */
+/*
+ * A message is first composed in a separate buffer, because an argument may be the previous
+ * message. The extra byte lets store() see whether the limit falls inside a character.
+ */
 enum { DRAFT_BYTES = ERR_TEXT_BYTES_MAX + 1 };
 
 static _Thread_local char thread_message[ERR_TEXT_BYTES_MAX];
@@ -189,11 +192,13 @@ err_prefix(int rc, const char *format, ...)
 {
     if (rc >= 0)
         return rc;
+
     char prefix[DRAFT_BYTES];
     va_list args;
     va_start(args, format);
     vsnprintf(prefix, sizeof prefix, format, args);
     va_end(args);
+
     /* "topic a is full" does not need the prefix "topic a". */
     size_t length = strlen(prefix);
     if (strncmp(thread_message, prefix, length) != 0 || thread_message[length] != ' ')
@@ -206,11 +211,13 @@ err_hint(int rc, const char *format, ...)
 {
     if (rc >= 0)
         return rc;
+
     char hint[DRAFT_BYTES];
     va_list args;
     va_start(args, format);
     vsnprintf(hint, sizeof hint, format, args);
     va_end(args);
+
     store_joined(thread_message, hint);
     return rc;
 }

@@ -39,6 +39,7 @@ write_file(const char *path, const char *content, size_t bytes, enum file_sync s
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "cannot create %s", path);
+
     int rc = 0;
     for (size_t done = 0; rc == 0 && done < bytes;) {
         ssize_t n = write(fd, content + done, bytes - done);
@@ -47,6 +48,7 @@ write_file(const char *path, const char *content, size_t bytes, enum file_sync s
         else if (errno != EINTR)
             rc = err_sys(errno, "cannot write %s", path);
     }
+
     if (rc == 0 && sync != FILE_SYNC_NONE && fsync(fd) < 0)
         rc = err_sys(errno, "cannot flush %s", path);
     close(fd);
@@ -59,11 +61,13 @@ file_replace(const char *path, const void *content, size_t bytes, enum file_sync
     char *temporary;
     if (asprintf(&temporary, "%s.new", path) < 0)
         return err_no_memory();
+
     int rc = write_file(temporary, content, bytes, sync);
     if (rc == 0 && rename(temporary, path) < 0)
         rc = err_sys(errno, "cannot rename %s to %s", temporary, path);
     if (rc < 0)
         unlink(temporary);
     free(temporary);
+
     return rc == 0 && sync == FILE_SYNC_ALL ? file_sync_parent(path) : rc;
 }

@@ -60,11 +60,13 @@ siphash128(const uint64_t secret[2], const void *data, size_t bytes, uint64_t ou
         .v2 = UINT64_C(0x6c7967656e657261) ^ secret[0],
         .v3 = UINT64_C(0x7465646279746573) ^ secret[1],
     };
+
     const uint8_t *p = data;
     size_t left = bytes;
     for (; left >= 8; left -= 8, p += 8)
         absorb(&s, load_word(p, 8));
     absorb(&s, load_word(p, left) | (uint64_t)bytes << 56);
+
     s.v2 ^= 0xee;
     sip_rounds(&s, 4);
     out[0] = s.v0 ^ s.v1 ^ s.v2 ^ s.v3;

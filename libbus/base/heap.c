@@ -42,6 +42,7 @@ sift(struct heap *heap, size_t index, struct heap_node *node)
         put(heap, index, heap->nodes[(index - 1) / 2]);
         index = (index - 1) / 2;
     }
+
     for (size_t child; (child = 2 * index + 1) < heap->count; index = child) {
         if (child + 1 < heap->count && precedes(heap->nodes[child + 1], heap->nodes[child]))
             child++;
@@ -49,6 +50,7 @@ sift(struct heap *heap, size_t index, struct heap_node *node)
             break;
         put(heap, index, heap->nodes[child]);
     }
+
     put(heap, index, node);
 }
 

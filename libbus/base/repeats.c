@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The backoff of repeated log lines.
+ * The backoff of repeated log lines; repeats.h has the rules.
+ *
+ * One hash table of fixed size has slots for four sorts of keys. The slots of an exact text and of
+ * a kind apply a backoff. Those of a user at a call site, and of a whole call site, limit the rate
+ * of new kinds. Each slot omits lines until its `due_ms`, and keeps the last of them with a count.
  */
 #include "base/repeats.h"
 
@@ -18,7 +22,10 @@ enum {
     PROBES = 16,
 };
 
-/** Omits numbers, unless they continue a name or an address, as in "orders-3" and "10.0.0.7". */
+/**
+ * Hashes a line without its numbers. Numbers that continue a name or an address, as in "orders-3"
+ * and "10.0.0.7", are kept.
+ */
 static uint64_t
 hash_kind(const char *text)
 {
@@ -55,25 +62,30 @@ find_slot(struct repeats *repeats, int64_t now_ms, uint64_t key)
     return NULL;
 }
 
-/** A new key replaces the least recently used one near its position. */
+/** Finds or creates the slot of a key. A new key replaces the least recently used one nearby. */
 static struct repeats_slot *
 get_slot(struct repeats *repeats, int64_t now_ms, uint64_t key)
 {
     struct repeats_slot *slot = find_slot(repeats, now_ms, key);
     if (slot)
         return slot;
+
     for (unsigned i = 0; i < PROBES; i++) {
         struct repeats_slot *other = &repeats->slots[(key + i) % REPEATS_SLOTS];
         if (!slot || other->expires_ms < slot->expires_ms)
             slot = other;
     }
+
     drop_last(repeats, slot);
     *slot =
         (struct repeats_slot){.key = key, .expires_ms = now_ms + FORGET_MS, .due_ms = INT64_MIN};
     return slot;
 }
 
-/** Returns true, and moves the slot's count to the line, if the slot is due. Otherwise counts. */
+/**
+ * Returns true if the slot is due, and then moves its count of omitted lines to `line`. Otherwise
+ * stores `line` as the slot's last omitted one.
+ */
 static bool
 pass_slot(
     struct repeats *repeats, struct repeats_slot *slot, int64_t now_ms, struct repeats_line *line)
@@ -83,6 +95,7 @@ pass_slot(
         drop_last(repeats, slot);
         return true;
     }
+
     if (!slot->last && (slot->last = malloc(sizeof *line)))
         repeats->waiting++;
     if (slot->last)
@@ -90,19 +103,21 @@ pass_slot(
     return false;
 }
 
+/* Like pass_slot(). The first `burst` lines pass at once, and later ones at doubling intervals. */
 static bool
 pass_backoff(struct repeats *repeats, struct repeats_slot *slot, int64_t now_ms, int burst,
     struct repeats_line *line)
 {
     if (!pass_slot(repeats, slot, now_ms, line))
         return false;
+
     slot->lines = min_i32(slot->lines + 1, burst + DOUBLINGS_MAX);
     if (slot->lines >= burst)
         slot->due_ms = now_ms + min_i32(MINUTE_MS << (slot->lines - burst), INTERVAL_MS_MAX);
     return true;
 }
 
-/** Applies the limit of that many users on new kinds. */
+/** Like pass_slot(), with the limit on new kinds that `users` users have together. */
 static bool
 pass_rate(
     struct repeats *repeats, uint64_t key, int64_t now_ms, int users, struct repeats_line *line)
@@ -111,6 +126,9 @@ pass_rate(
     int64_t interval_ms = MINUTE_MS / users;
     if (!pass_slot(repeats, slot, now_ms, line))
         return false;
+
+    /* This is a token bucket. Each line moves `due_ms` forward by one interval, and `due_ms` may
+     * lag the present by only as many intervals as a burst has lines. */
     int64_t unused_since_ms = now_ms - (users * REPEATS_USER_KINDS - 1) * interval_ms;
     slot->due_ms = max_i64(slot->due_ms, unused_since_ms) + interval_ms;
     return true;
@@ -122,11 +140,14 @@ repeats_admit(struct repeats *repeats, int64_t now_ms, const void *site, const c
 {
     line->omitted = 0;
     line->time_ms = now_ms;
+
+    /* A text that was logged before has its own backoff. */
     uint64_t text_key = hash_bytes(line->text, strlen(line->text));
     struct repeats_slot *slot = find_slot(repeats, now_ms, text_key);
     if (slot)
         return pass_backoff(repeats, slot, now_ms, 1, line);
 
+    /* A line of a new kind must be within the limits of both its user and its call site. */
     uint64_t site_key = hash_bytes(&site, sizeof site);
     uint64_t user_key = site_key + hash_bytes(user, strlen(user));
     uint64_t kind_key = user_key + hash_kind(line->text);
@@ -134,9 +155,13 @@ repeats_admit(struct repeats *repeats, int64_t now_ms, const void *site, const c
         !(pass_rate(repeats, user_key, now_ms, 1, line) &&
             pass_rate(repeats, site_key, now_ms, REPEATS_USERS, line)))
         return false;
+
     slot = get_slot(repeats, now_ms, kind_key);
     if (!pass_backoff(repeats, slot, now_ms, REPEATS_VARIANTS, line))
         return false;
+
+    /* Only the first variants of a kind get a slot for their exact text. All later ones share the
+     * backoff of the kind. */
     return slot->lines > REPEATS_VARIANTS ||
            pass_backoff(repeats, get_slot(repeats, now_ms, text_key), now_ms, 1, line);
 }

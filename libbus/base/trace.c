@@ -28,8 +28,10 @@ static _Atomic bool to_journal;
 static struct repeats *repeats; /* NULL until trace_limit_repeats() */
 static pthread_mutex_t repeats_lock = PTHREAD_MUTEX_INITIALIZER; /* never held during a write */
 
-/** A child of a service inherits JOURNAL_STREAM even if its stderr is redirected; see
- * systemd.exec(5). */
+/**
+ * Returns true if stderr is the stream that JOURNAL_STREAM names. A child of a service inherits
+ * that variable even if its stderr is redirected; see systemd.exec(5).
+ */
 static bool
 stderr_is_journal(void)
 {
@@ -59,6 +61,7 @@ put_prefix(char *line, enum trace_level level)
         [TRACE_DEBUG] = "DEBUG"};
     if (atomic_load_explicit(&to_journal, memory_order_relaxed))
         return snprintf(line, LINE_BYTES_MAX, "<%d>", (int)level);
+
     struct timespec now;
     struct tm local;
     clock_gettime(CLOCK_REALTIME, &now);
@@ -93,15 +96,18 @@ write_line(const struct repeats_line *from, bool is_late)
     if (is_late)
         used += snprintf(line + used, sizeof line - (size_t)used, "(last seen %" PRId64 " s ago) ",
             (clock_mono_ms() - from->time_ms) / 1000);
-    /* The count comes first, because a line may end with a command. */
+
+    /* The count precedes the text, because the text may end with a command for the operator. */
     if (from->omitted > 0)
         used += snprintf(line + used, sizeof line - (size_t)used, "(%" PRId64 " similar omitted) ",
             from->omitted);
+
     size_t length = strnlen(from->text, sizeof line - (size_t)used - 2);
     memcpy(line + used, from->text, length);
     replace_control_chars(line + used, (int)length);
     used += (int)length;
     line[used++] = '\n';
+
     ssize_t ignored = write(STDERR_FILENO, line, (size_t)used);
     (void)ignored;
 }
@@ -113,14 +119,17 @@ log_line(enum trace_level level, const char *user, const char *format, va_list a
     int max = atomic_load_explicit(&level_max, memory_order_relaxed);
     if ((int)level > max)
         return;
+
     struct repeats_line line = {.level = (int)level};
     vsnprintf(line.text, sizeof line.text, format, args);
+
     bool is_admitted = !user || !repeats || max == TRACE_DEBUG;
     if (!is_admitted) {
         pthread_mutex_lock(&repeats_lock);
         is_admitted = repeats_admit(repeats, clock_mono_ms(), format, user, &line);
         pthread_mutex_unlock(&repeats_lock);
     }
+
     if (is_admitted)
         write_line(&line, false);
 }

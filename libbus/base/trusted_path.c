@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Resolves paths one component at a time, and checks the owner and the mode of each.
+ *
+ * trusted_path_check() walks by name. That has no race, because it enters only components that no
+ * other user can replace. trusted_path_open() accepts the directories of other users, so it walks
+ * by descriptors instead.
  */
 #include "base/trusted_path.h"
 
@@ -28,19 +32,26 @@ struct walk {
     int links;
 };
 
-/* Many systems give each user a group of the same name, and a umask that lets that group write. */
+/*
+ * Returns true if a group's write permission is harmless, because the group is root's or this
+ * user's own. Many systems give each user a group of the same name, and a umask that lets that
+ * group write.
+ */
 static bool
 is_private_group(gid_t gid)
 {
     struct group group, *found_group = NULL;
     struct passwd user, *found_user = NULL;
     char group_text[1024], user_text[1024];
+
     if (gid != getegid())
         return gid == 0;
+
     if (getgrgid_r(gid, &group, group_text, sizeof group_text, &found_group) == ERANGE)
         return false;
     if (!found_group)
         return true;
+
     getpwuid_r(geteuid(), &user, user_text, sizeof user_text, &found_user);
     return !group.gr_mem[0] && (gid == 0 || (found_user && !strcmp(user.pw_name, group.gr_name)));
 }
@@ -72,6 +83,8 @@ check_component(const struct walk *walk, bool allow_sticky)
             "root; run it as the owner, change the owner, or choose another path",
             path, (unsigned)owner, (unsigned)geteuid());
 
+    /* Other users can create entries in a sticky directory such as /tmp, but cannot replace those
+     * of this user. */
     bool sticky = S_ISDIR(status->st_mode) && status->st_mode & S_ISVTX;
     if (!(sticky && allow_sticky) && others_can_write(status))
         return err_set(BUS_ERR_PERMISSION,
@@ -97,11 +110,13 @@ follow_link(struct walk *walk)
     ssize_t n = readlink(walk->resolved, target, sizeof target);
     if (n < 0)
         return errno;
+
     size_t rest = strlen(walk->pending) + 1;
     if ((size_t)n + rest > sizeof walk->pending)
         return ENAMETOOLONG;
     memmove(walk->pending + n, walk->pending, rest);
     memcpy(walk->pending, target, (size_t)n);
+
     drop_last_component(walk->resolved);
     if (target[0] == '/')
         walk->resolved[0] = '\0';
@@ -118,11 +133,13 @@ advance(struct walk *walk)
     size_t n = strcspn(name, "/"), at = strlen(walk->resolved);
     if (at + 1 + n >= sizeof walk->resolved)
         return ENAMETOOLONG;
+
     if (n == 2 && name[0] == '.' && name[1] == '.')
         drop_last_component(walk->resolved);
     else if (n > 1 || (n == 1 && name[0] != '.'))
         snprintf(walk->resolved + at, sizeof walk->resolved - at, "/%.*s", (int)n, name);
     memmove(walk->pending, name + n, strlen(name + n) + 1);
+
     struct stat status;
     if (lstat(walk->resolved[0] ? walk->resolved : "/", &status) < 0)
         return errno;
@@ -157,8 +174,13 @@ trusted_path_check(const char *path, enum trusted_use use)
         if (error == 0 && S_ISLNK(walk.status.st_mode))
             error = follow_link(&walk);
     }
+
     if (error == 0)
         return check_component(&walk, use != TRUSTED_PRIVATE);
+
+    /* A path that cannot be resolved is harmless, because opening it will fail too. The exception
+     * is a missing component that another user could still create; `walk.status` then describes the
+     * directory that would contain it. */
     if (error == EACCES || error == ENOTDIR ||
         (error == ENOENT && (use == TRUSTED_PARENT || !others_can_write(&walk.status))))
         return 0;
@@ -182,6 +204,8 @@ struct descent {
 static int
 expand_link(struct descent *d, int link)
 {
+    /* Record the owner of an untrusted link, since check_target() requires the file to have the
+     * same owner. No file can satisfy that for the links of two different users. */
     uid_t owner = d->status.st_uid;
     struct stat root;
     if (owner != 0 && owner != geteuid() && (stat("/", &root) < 0 || owner != root.st_uid)) {
@@ -189,6 +213,7 @@ expand_link(struct descent *d, int link)
             return EPERM;
         d->link_owner = owner;
     }
+
     char target[PATH_MAX];
     ssize_t n = readlinkat(link, "", target, sizeof target);
     size_t remaining = strlen(d->pending) + 1;
@@ -198,6 +223,7 @@ expand_link(struct descent *d, int link)
         return ENAMETOOLONG;
     memmove(d->pending + n, d->pending, remaining);
     memcpy(d->pending, target, (size_t)n);
+
     if (target[0] == '/') {
         close(d->dir);
         if ((d->dir = open("/", O_PATH | O_CLOEXEC)) < 0)
@@ -214,12 +240,14 @@ descend(struct descent *d)
     size_t n = strcspn(name, "/");
     snprintf(d->name, sizeof d->name, "%.*s", n ? (int)n : 1, n ? name : ".");
     memmove(d->pending, name + n, strlen(name + n) + 1);
+
     /* Only the kernel can follow the links in /proc, such as the one behind /dev/stdin. */
     struct statfs fs;
     d->follow = fstatfs(d->dir, &fs) == 0 && fs.f_type == PROC_SUPER_MAGIC ? 0 : O_NOFOLLOW;
     int fd = openat(d->dir, d->name, O_PATH | O_CLOEXEC | d->follow);
     if (fd < 0)
         return errno;
+
     int error = fstat(fd, &d->status) < 0 ? errno : 0;
     if (error == 0 && S_ISLNK(d->status.st_mode)) {
         error = expand_link(d, fd);
@@ -232,6 +260,10 @@ descend(struct descent *d)
     return error;
 }
 
+/*
+ * Returns 0, EPERM if another user's link has led to a file which that user does not own, or EINVAL
+ * if the file is of the wrong kind.
+ */
 static int
 check_target(const struct descent *d, enum trusted_kind kind)
 {
@@ -247,20 +279,25 @@ trusted_path_open(const char *path, enum trusted_kind kind)
     int error = d.dir < 0 ? errno : path[0] ? 0 : ENOENT, fd = -1;
     if (snprintf(d.pending, sizeof d.pending, "%s", path) >= PATH_MAX)
         error = ENAMETOOLONG;
+
     while (error == 0 && d.pending[0])
         error = descend(&d);
-    /* Before, because opening a device can have effects; and after, because of a race. */
+
+    /* Check the file before opening it, because merely opening a device can have effects. Check it
+     * again afterwards, because it may have been replaced in between. */
     if (error == 0 && (error = check_target(&d, kind)) == 0) {
         int flags = O_RDONLY | O_CLOEXEC | O_NOCTTY | (kind == TRUSTED_REGULAR ? O_NONBLOCK : 0);
         fd = openat(d.dir, d.name, flags | d.follow);
         error = fd < 0 || fstat(fd, &d.status) < 0 ? errno : check_target(&d, kind);
     }
+
     if (d.dir >= 0)
         close(d.dir);
     if (error == 0)
         return fd;
     if (fd >= 0)
         close(fd);
+
     int rc = error == EINVAL ? err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path)
              : error == EPERM && d.link_owner != 0
                  ? err_set(BUS_ERR_PERMISSION,
