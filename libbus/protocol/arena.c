@@ -52,6 +52,7 @@ arena_fini(struct arena *arena)
 void
 arena_reset(struct arena *arena)
 {
+    /* Keep one chunk of the minimum size, so that the next small message needs no malloc(). */
     struct arena_chunk *kept = NULL;
     while (arena->chunks) {
         struct arena_chunk *chunk = arena->chunks;
@@ -61,6 +62,7 @@ arena_reset(struct arena *arena)
         else
             free(chunk);
     }
+
     arena->used = 0;
     arena->out_of_memory = false;
     if (!kept)
@@ -81,12 +83,14 @@ add_chunk(struct arena *arena, size_t n)
         capacity = CHUNK_BYTES_MAX;
     if (capacity < n)
         capacity = n;
+
     struct arena_chunk *chunk = malloc(sizeof *chunk + capacity);
     if (!chunk) {
         arena->out_of_memory = true;
         err_no_memory();
         return NULL;
     }
+
     chunk->next = arena->chunks;
     chunk->used = 0;
     chunk->capacity = capacity;
@@ -97,17 +101,20 @@ add_chunk(struct arena *arena, size_t n)
 void *
 arena_alloc(struct arena *arena, size_t n)
 {
+    /* Rounding up a huge size could overflow, so compare it with the limit first. */
     size_t padded = n <= arena->limit ? (n + ALIGNMENT - 1) / ALIGNMENT * ALIGNMENT : SIZE_MAX;
     if (padded > arena->limit - arena->used) {
         err_set(
             BUS_ERR_NO_MEMORY, "the message exceeds its memory limit of %zu bytes", arena->limit);
         return NULL;
     }
+
     struct arena_chunk *chunk = arena->chunks;
     if (!chunk || chunk->capacity - chunk->used < padded)
         chunk = add_chunk(arena, padded);
     if (!chunk)
         return NULL;
+
     uint8_t *p = chunk->data + chunk->used;
     chunk->used += padded;
     arena->used += padded;
@@ -140,6 +147,7 @@ arena_format(struct arena *arena, const char *format, ...)
     int n = vsnprintf(NULL, 0, format, args);
     va_end(args);
     MUST(n >= 0);
+
     char *text = arena_alloc(arena, (size_t)n + 1);
     if (!text)
         return NULL;

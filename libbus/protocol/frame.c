@@ -38,6 +38,7 @@ frame_end(struct buf *out, size_t start, size_t gap_bytes)
         else
             bytes_put_u32(out->data + start, (uint32_t)(n + gap_bytes));
     }
+
     if (rc < 0)
         out->length = start;
     return rc;
@@ -53,6 +54,7 @@ skip_tags(const uint8_t *p, size_t n)
     size_t at = uvarint_get(p, n, &count);
     if (at > 0 && count > HEADER_TAGS_MAX)
         return 0;
+
     for (uint32_t i = 0; at > 0 && i < count; i++) {
         size_t tag_bytes = uvarint_get(p + at, n - at, &tag);
         at += tag_bytes;
@@ -81,6 +83,7 @@ decode_client_id(const uint8_t *p, size_t n, const char **out, struct arena *are
     *out = NULL;
     if (length < 0)
         return CLIENT_ID_LENGTH_BYTES;
+
     p += CLIENT_ID_LENGTH_BYTES;
     if ((size_t)length > n - CLIENT_ID_LENGTH_BYTES)
         return malformed("request header: the client id is longer than the frame");
@@ -97,6 +100,7 @@ request_header_decode(
     if (n < REQUEST_FIXED_BYTES)
         return malformed("request header: the frame is shorter than 8 bytes");
     MUST(n <= INT32_MAX);
+
     header->api_key = bytes_get_i16(frame);
     header->api_version = bytes_get_i16(frame + 2);
     header->correlation_id = bytes_get_i32(frame + 4);
@@ -104,10 +108,13 @@ request_header_decode(
         frame + REQUEST_FIXED_BYTES, n - REQUEST_FIXED_BYTES, &header->client_id, arena);
     if (used < 0)
         return used;
+
+    /* Only flexible versions have tagged fields. An unknown API is left to the caller. */
     size_t at = REQUEST_FIXED_BYTES + (size_t)used;
     const struct api_info *api = api_find(header->api_key);
     if (!api || header->api_version < api->flexible_from)
         return (int)at;
+
     size_t tags = skip_tags(frame + at, n - at);
     if (tags == 0)
         return malformed("request header: the tagged fields are malformed");
@@ -120,6 +127,7 @@ request_header_encode(
 {
     size_t length = header->client_id ? strlen(header->client_id) : 0;
     MUST(length <= INT16_MAX && header->api_key == api->key);
+
     uint8_t fixed[REQUEST_FIXED_BYTES + CLIENT_ID_LENGTH_BYTES];
     bytes_put_i16(fixed, header->api_key);
     bytes_put_i16(fixed + 2, header->api_version);
@@ -127,6 +135,8 @@ request_header_encode(
     bytes_put_i16(fixed + 8, header->client_id ? (int16_t)length : -1);
     buf_put(out, fixed, sizeof fixed);
     buf_put(out, header->client_id, length);
+
+    /* A flexible header ends with its number of tagged fields, which is 0. */
     if (header->api_version >= api->flexible_from)
         buf_put(out, "", 1);
 }
@@ -134,6 +144,8 @@ request_header_encode(
 bool
 response_header_flexible(const struct api_info *api, int16_t version)
 {
+    /* A client reads the response to ApiVersions before it knows the broker's versions, so that
+     * response always has the old header. */
     return api->key != API_API_VERSIONS && version >= api->flexible_from;
 }
 
@@ -157,6 +169,7 @@ response_header_decode(const struct api_info *api, int16_t version, const uint8_
     *correlation_id = bytes_get_i32(frame);
     if (!response_header_flexible(api, version))
         return CORRELATION_BYTES;
+
     size_t tags = skip_tags(frame + CORRELATION_BYTES, n - CORRELATION_BYTES);
     if (tags == 0)
         return malformed("response header: the tagged fields are malformed");

@@ -71,6 +71,7 @@ frame_reader_space(struct frame_reader *reader, size_t *n)
         reader->data = data;
         reader->capacity = capacity;
     }
+
     *n = reader->capacity - reader->end;
     return reader->data + reader->end;
 }
@@ -88,6 +89,9 @@ frame_reader_ready(const struct frame_reader *reader)
     size_t buffered = frame_reader_buffered(reader);
     if (buffered < FRAME_PREFIX_BYTES)
         return false;
+
+    /* An oversized frame counts as ready at once, so that frame_reader_next() rejects it before its
+     * body is buffered. */
     uint32_t size = bytes_get_u32(reader->data + reader->start);
     return size > reader->frame_bytes_max || buffered - FRAME_PREFIX_BYTES >= size;
 }
@@ -105,11 +109,13 @@ frame_reader_next(struct frame_reader *reader, const uint8_t **frame, size_t *n)
 {
     if (!frame_reader_ready(reader))
         return FRAME_INCOMPLETE;
+
     const uint8_t *p = reader->data + reader->start;
     uint32_t size = bytes_get_u32(p);
     if (size > reader->frame_bytes_max)
         return err_set(BUS_ERR_INVALID_REQUEST, "frame of %u bytes exceeds the limit of %zu", size,
             reader->frame_bytes_max);
+
     *frame = p + FRAME_PREFIX_BYTES;
     *n = size;
     reader->start += FRAME_PREFIX_BYTES + size;

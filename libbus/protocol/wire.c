@@ -106,6 +106,8 @@ values_equal(const struct field *field, const void *a, const void *b)
     }
     if (field->type != FIELD_STRUCT)
         return memcmp(a, b, field_size(field)) == 0;
+
+    /* An array contains its structs, whereas a single struct is a pointer that may be NULL. */
     const void *x = field->array ? a : member_pointer(a), *y = field->array ? b : member_pointer(b);
     return x && y ? wire_equal(field->schema, x, y) : x == y;
 }
@@ -115,6 +117,7 @@ fields_equal(const struct field *field, const char *a, const char *b)
 {
     if (!field->array)
         return values_equal(field, a + field->offset, b + field->offset);
+
     int32_t count = field_array_count(field, a);
     const char *x = member_pointer(a + field->offset), *y = member_pointer(b + field->offset);
     size_t size = field_size(field);

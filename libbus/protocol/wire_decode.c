@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The table-driven message decoder. Its input is untrusted.
+ *
+ * Each length is checked against the remaining bytes before it is used. Memory is bounded by the
+ * arena, and the depth of the recursion by the schema.
  */
 #include "protocol/wire.h"
 
@@ -78,6 +81,7 @@ read_length(
             return malformed(d, field->name, "is truncated");
         n = bytes == sizeof(int16_t) ? bytes_get_i16(p) : bytes_get_i32(p);
     }
+
     if (n < -1 || (n >= 0 && (uint64_t)n > remaining(d)) || n > INT32_MAX)
         return malformed(d, field->name, "is longer than the message");
     if (n == -1 && !nullable)
@@ -96,6 +100,7 @@ count_items(struct decoder *d, size_t count)
         BUS_ERR_LIMIT_REACHED, "the message has more than %zu array elements", d->items_max);
 }
 
+/* Copies `n` bytes into a C string, with WIRE_NUL in place of each NUL byte. */
 static const char *
 copy_with_nul(struct arena *arena, const uint8_t *p, size_t n)
 {
@@ -117,11 +122,15 @@ decode_string(struct decoder *d, const struct field *field, const char **out)
         read_length(d, field, sizeof(int16_t), field_value_nullable(field, d->version), &length);
     if (rc < 0)
         return rc;
+
     *out = NULL;
     if (length < 0)
         return 0;
     if (length > WIRE_STRING_BYTES_MAX)
         return malformed(d, field->name, "is longer than 32767 bytes");
+
+    /* A NUL byte would silently shorten the C string. Escape it in the fields that allow it, and
+     * reject it elsewhere. read_length() has checked that the bytes exist. */
     const uint8_t *p = consume(d, (size_t)length);
     if (!memchr(p, 0, (size_t)length))
         *out = arena_string(d->arena, p, (size_t)length);
@@ -159,10 +168,12 @@ decode_fixed(struct decoder *d, const struct field *field, void *out)
         [FIELD_F64] = 8,
         [FIELD_UUID] = 16,
     };
+
     size_t n = sizes[field->type];
     const uint8_t *p = consume(d, n);
     if (!p)
         return malformed(d, field->name, "is truncated");
+
     if (field->type == FIELD_BOOL) {
         *(bool *)out = *p != 0;
     } else if (n == sizeof(uint16_t)) {
@@ -180,7 +191,10 @@ decode_fixed(struct decoder *d, const struct field *field, void *out)
     return 0;
 }
 
-/* Decodes a struct that is not an array element. Unless it is tagged, a byte marks it null. */
+/*
+ * Decodes a struct that is not an array element. If the field is nullable, a byte precedes the
+ * struct, and is negative for null.
+ */
 static int
 decode_pointer(struct decoder *d, const struct field *field, void *member)
 {
@@ -191,6 +205,7 @@ decode_pointer(struct decoder *d, const struct field *field, void *member)
         if ((int8_t)*p < 0)
             return 0;
     }
+
     void *inner = arena_alloc(d->arena, field->schema->size);
     member_set_pointer(member, inner);
     return inner ? decode_struct(d, field->schema, inner) : -BUS_ERR_NO_MEMORY;
@@ -232,11 +247,13 @@ decode_array(struct decoder *d, const struct field *field, void *member, int32_t
         return 0;
     if ((rc = count_items(d, (size_t)count)) < 0)
         return rc;
+
     size_t size = field_size(field);
     char *items = arena_array(d->arena, (size_t)count, size);
     if (!items)
         return -BUS_ERR_NO_MEMORY;
     member_set_pointer(member, items);
+
     for (size_t i = 0; i < (size_t)count && rc == 0; i++)
         rc = decode_value(d, field, items + i * size);
     return rc;
@@ -273,16 +290,20 @@ decode_tag(struct decoder *d, const struct schema *schema, int64_t *previous, vo
         rc = read_varint(d, "size of a tagged field", &size);
     if (rc < 0)
         return rc;
+
     if ((int64_t)tag <= *previous)
         return malformed(d, "tag", "is not in ascending order");
     if (size > remaining(d))
         return malformed(d, "tagged field", "is longer than the message");
     *previous = tag;
+
     const struct field *field = find_tag(d, schema, tag);
     if (!field) {
         d->p += size;
         return 0;
     }
+
+    /* Limit the decoder to the declared size, which the value must fill exactly. */
     const uint8_t *end = d->end;
     d->end = d->p + size;
     rc = decode_field(d, field, out);
@@ -325,6 +346,7 @@ decode(const struct schema *schema, struct decoder *d, bool whole, void *out)
     if (d->version < schema->min || d->version > schema->max)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION, "%s v%d: only versions %d to %d are supported",
             schema->name, d->version, schema->min, schema->max);
+
     d->flexible = schema_flexible(schema, d->version);
     int rc = decode_struct(d, schema, out);
     if (rc == 0 && whole && d->p != d->end)

@@ -58,6 +58,7 @@ wire_text_bytes(const char *text)
     return n;
 }
 
+/* Appends a string, with a NUL byte in place of each WIRE_NUL. */
 static void
 put_with_nul(struct buf *out, const char *text)
 {
@@ -78,6 +79,7 @@ encode_string(struct encoder *e, const struct field *field, const char *text)
                 field->name, n, WIRE_STRING_BYTES_MAX);
         return;
     }
+
     put_length(e, sizeof(int16_t), field_value_nullable(field, e->version), text ? (int32_t)n : -1);
     if (text && field->holds_nul)
         put_with_nul(e->out, text);
@@ -136,6 +138,7 @@ encode_fixed(struct encoder *e, const struct field *field, const void *in)
     } else {
         memcpy(wire, in, n);
     }
+
     buf_put(e->out, wire, n);
 }
 
@@ -146,12 +149,16 @@ encode_pointer(struct encoder *e, const struct field *field, const void *in)
         max_align_t alignment;
         uint8_t bytes[64];
     } zeros;
+
+    /* A nullable struct is preceded by a byte that says whether it is present. Where null is not
+     * allowed, a missing struct is encoded as one whose members are all zero. */
     if (field_nullable(field, e->version)) {
         buf_put(e->out, in ? "\x01" : "\xff", 1);
     } else if (!in) {
         MUST(field->schema->size <= sizeof zeros);
         in = &zeros;
     }
+
     if (in)
         encode_struct(e, field->schema, in);
 }
@@ -194,6 +201,7 @@ encode_field(struct encoder *e, const struct field *field, const void *in)
         encode_value(e, field, member);
         return;
     }
+
     int32_t count = field_array_count(field, in);
     const char *items = member_pointer(member);
     size_t size = field_size(field);
@@ -230,6 +238,7 @@ is_default(const struct field *field, const void *in)
     const char *member = (const char *)in + field->offset;
     if (field->array)
         return field_array_count(field, in) <= 0;
+
     switch (field->type) {
     case FIELD_STR: {
         const char *text = member_pointer(member);
@@ -258,6 +267,8 @@ encode_tag(struct encoder *e, const struct field *field, const void *in)
     size_t start = e->out->length;
     encode_field(e, field, in);
     size_t n = e->out->length - start;
+
+    /* Inserting the size moves the payload, which would invalidate the position of a gap in it. */
     uint8_t size[UVARINT_BYTES_MAX];
     size_t size_bytes = uvarint_put(size, (uint32_t)n);
     MUST(n <= UINT32_MAX && (!e->gaps || e->gaps->count == gaps));
@@ -280,6 +291,7 @@ encode_tags(struct encoder *e, const struct schema *schema, const void *in)
     for (uint32_t i = 0; i < schema->field_count; i++)
         count += should_encode_tag(e, &schema->fields[i], in);
     put_varint(e, count);
+
     for (uint32_t i = 0; i < schema->field_count && e->rc == 0; i++)
         if (should_encode_tag(e, &schema->fields[i], in))
             encode_tag(e, &schema->fields[i], in);
@@ -310,6 +322,7 @@ wire_encode_gaps(const struct schema *schema, int16_t version, const void *in, s
     if (version < schema->min || version > schema->max)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION, "%s v%d: only versions %d to %d are supported",
             schema->name, version, schema->min, schema->max);
+
     struct encoder e = {
         .out = out,
         .gaps = gaps,
@@ -318,11 +331,14 @@ wire_encode_gaps(const struct schema *schema, int16_t version, const void *in, s
     };
     size_t length = out->length;
     struct wire_gaps before = gaps ? *gaps : (struct wire_gaps){0};
+
     encode_struct(&e, schema, in);
     if (e.rc == 0 && buf_failed(out))
         e.rc = -BUS_ERR_NO_MEMORY; /* the buffer has set the error message */
     if (e.rc == 0)
         return 0;
+
+    /* Remove the partial message and its gaps. */
     out->length = length;
     if (gaps) {
         gaps->count = before.count;
