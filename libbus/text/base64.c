@@ -20,6 +20,7 @@ base64_format(char *text, const void *bytes, size_t n)
             group |= (unsigned)from[i + 1] << 8;
         if (i + 2 < n)
             group |= from[i + 2];
+
         char chars[4] = {alphabet[group >> 18], alphabet[group >> 12 & 63],
             i + 1 < n ? alphabet[group >> 6 & 63] : '=', i + 2 < n ? alphabet[group & 63] : '='};
         memcpy(text + i / 3 * 4, chars, sizeof chars);
@@ -54,10 +55,12 @@ decode_group(struct buf *out, const char *chars, unsigned padding)
             return false;
         group = group << 6 | value;
     }
+
     uint8_t bytes[3] = {(uint8_t)(group >> 16), (uint8_t)(group >> 8), (uint8_t)group};
     /* Unused bits must be zero, or the encoding would not be unique. */
     if ((padding == 1 && bytes[2] != 0) || (padding == 2 && (bytes[1] | bytes[2]) != 0))
         return false;
+
     buf_put(out, bytes, 3 - padding);
     return true;
 }
@@ -72,6 +75,7 @@ base64_decode(struct buf *out, const char *text, size_t n)
             padding = text[n - 1] != '=' ? 0 : text[n - 2] != '=' ? 1 : 2;
         valid = decode_group(out, text + i, padding);
     }
+
     if (!valid)
         return err_set(BUS_ERR_INVALID_REQUEST, "malformed Base64");
     return buf_failed(out) ? err_no_memory() : 0;

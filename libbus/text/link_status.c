@@ -30,6 +30,7 @@ link_status_format(const struct link_status *s, char *text)
         " dead=%" PRId64 " looped=%" PRId64 " loss=%" PRId64,
         s->is_connected, s->contact_ms, s->lag, s->waiting, s->skipped, s->dead_letters, s->looped,
         s->loss_ms);
+
     for (int i = 0; i < LINK_PROBLEMS; i++) {
         size_t length = strlen(s->problems[i]);
         *text++ = '\n';
@@ -50,6 +51,7 @@ link_status_parse(const char *text, struct link_status *s)
             &s->looped, &s->loss_ms) < 7)
         return false;
     s->is_connected = connected == 1;
+
     for (int i = 0; i < LINK_PROBLEMS; i++) {
         if (!(text = strchr(text, '\n')))
             return false;

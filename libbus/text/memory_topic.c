@@ -29,11 +29,13 @@ memory_topic_init(struct memory_topic *memory, const char *size)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "invalid %s '%.40s': expected a size of at least %dm", BUS_SETTING_MEMORY, size,
             MEMORY_TOPIC_BYTES_MIN >> 20);
+
     int64_t segment = memory_topic_segment_bytes(bytes);
     /* retention.bytes counts neither the active segment nor the spare. */
     long long retention = (bytes / segment - 2) * segment;
     snprintf(memory->segment_bytes, sizeof memory->segment_bytes, "%lld", (long long)segment);
     snprintf(memory->retention_bytes, sizeof memory->retention_bytes, "%lld", retention);
+
     const struct bus_setting settings[MEMORY_TOPIC_SETTINGS] = {
         {.name = "storage.type", .value = "memory"},
         {.name = "cleanup.policy", .value = "delete"},

@@ -14,6 +14,7 @@ topic_check_name(const char *name)
     static const char allowed[] =
         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
     size_t n = name ? strlen(name) : 0;
+
     if (n == 0)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "the topic name is empty: use 1 to %d letters, digits, '.', '_' or '-'",
@@ -22,6 +23,7 @@ topic_check_name(const char *name)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic name \"%.40s…\" is %zu bytes long; at most %d are allowed", name, n,
             TOPIC_NAME_BYTES_MAX);
+
     if (strcmp(name, ".") == 0 || strcmp(name, "..") == 0)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "a topic cannot be named \"%s\": choose another name", name);

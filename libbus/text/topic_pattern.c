@@ -15,7 +15,7 @@ struct translation {
     const char *in;
     char *out;
     int depth;       /* of open groups */
-    bool may_repeat; /* the last element */
+    bool may_repeat; /* the last element may be followed by a repetition */
 };
 
 /* Replaces `count` characters of the input with `text`. */
@@ -39,7 +39,10 @@ is_one_of(char c, const char *characters)
     return c != '\0' && strchr(characters, c);
 }
 
-/* Like the following functions, returns NULL or the reason for a rejection. */
+/*
+ * Translates the escape sequence at the input. Each translate_*() function returns NULL, or the
+ * reason for rejecting the pattern.
+ */
 static const char *
 translate_escape(struct translation *t)
 {
@@ -63,6 +66,10 @@ translate_set(struct translation *t)
     const char *first = t->in + 1;
     if (*first == ':')
         return "a class must be inside a set, as in [[:digit:]]";
+
+    /* The first member is copied before the loop checks for the end, because a ] in that position
+     * is an ordinary character. A backslash in a set is an escape in RE2 but not in POSIX, so it is
+     * either translated or rejected. */
     copy(t, *first == '^' ? 2 : 1);
     do {
         if (*t->in == '\0')
@@ -77,6 +84,8 @@ translate_set(struct translation *t)
         else
             copy(t, 1);
     } while (*t->in != ']');
+
+    /* [.x.] and [=x=] are how POSIX writes a collating element and an equivalence class. */
     if (is_one_of(*first, ".=") && t->in - first > 1 && t->in[-1] == *first)
         return "a set must not start and end with the same . or =";
     copy(t, 1);
@@ -91,6 +100,8 @@ translate_repetition(struct translation *t)
         return "expected {n}, {n,} or {n,m}";
     if (!t->may_repeat)
         return "*, +, ? and { must follow a character, a set or a group";
+
+    /* No second repetition may follow: RE2 reads *? as one operator, and POSIX as two. */
     t->may_repeat = false;
     copy(t, last + 1);
     return NULL;
@@ -102,11 +113,14 @@ translate_element(struct translation *t)
     char c = *t->in;
     if (is_one_of(c, "*+?{"))
         return translate_repetition(t);
+
     t->may_repeat = !is_one_of(c, "^$(|");
     if (c == '\\')
         return translate_escape(t);
     if (c == '[')
         return translate_set(t);
+
+    /* POSIX has no group without capture, but here nothing is captured anyway. */
     if (strncmp(t->in, "(?:", 3) == 0)
         replace(t, 3, "(");
     else
@@ -122,16 +136,19 @@ topic_pattern_compile(regex_t *pattern, const char *text)
     char *posix = calloc(strlen(text) + 1, GROWTH_MAX), reason[100];
     if (!posix)
         return err_no_memory();
+
     struct translation t = {.in = text, .out = posix};
     const char *why = NULL;
     replace(&t, 0, "^("); /* anchors every alternative */
     while (*t.in && !why)
         why = translate_element(&t);
     replace(&t, 0, ")");
+
     int code = why ? REG_BADPAT : regcomp(pattern, posix, REG_EXTENDED | REG_NOSUB);
     free(posix);
     if (code == 0)
         return 0;
+
     if (code == REG_ESPACE)
         return err_no_memory();
     if (!why)

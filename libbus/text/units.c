@@ -70,6 +70,7 @@ parse_integer(const char **at, int64_t *number)
     char *end;
     if (strspn(*at + (**at == '-' || **at == '+'), DIGITS) == 0)
         return false;
+
     errno = 0;
     *number = strtoll(*at, &end, 10);
     *at = end;
@@ -87,6 +88,9 @@ parse_duration(const char *at, int64_t unit_us, int64_t *sum)
         size_t length = strcspn(at, DIGITS);
         int64_t each_us = find_factor(duration_suffixes, at, length);
         at += length;
+
+        /* A suffix that is smaller than the unit must yield a whole number of units: in seconds,
+         * 2000ms is valid and 1500ms is not. */
         if (each_us == 0 || (each_us < unit_us && count % (unit_us / each_us) != 0))
             return false;
         if (each_us < unit_us)
@@ -111,6 +115,7 @@ units_parse(const char *text, const char *unit, int64_t *value)
     } else if (is_valid && *suffix) {
         is_valid = unit_us != 0 && parse_duration(text, unit_us, &number);
     }
+
     if (is_valid)
         *value = number;
     return is_valid;
