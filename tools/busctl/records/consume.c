@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `consume`: option parsing, and the loop that prints records without a consumer group.
+ *
+ * consume_topics.c expands the patterns, and consume_range.c finds the offsets to read in each
+ * partition. With -G, consume_group.c takes over once the options are parsed.
  */
 #include "busctl/records/consume.h"
 
@@ -140,6 +143,8 @@ check_group(const struct opts *opts, const struct consume *consume)
         return ctl_usage(opts->ctl,
             "with -G, -o must be beginning or end, and applies only to partitions without a "
             "committed offset; use 'group reset' to move a group");
+
+    /* A policy that was given with -X takes precedence over the default of -o. */
     if (!consume->has_start && consume->has_reset_policy)
         return CTL_OK;
     return opts_config(
@@ -153,12 +158,15 @@ parse_topics(struct opts *opts, struct consume *consume)
     bool waits = strcmp(bus_config_get(consume->config, missing_name), "true") == 0;
     if (code == CTL_OK && waits && (consume->group || consume->partitions))
         return ctl_usage(opts->ctl, "-w cannot be used with -G or -p");
+
     for (char **name = opts_arguments(opts); code == CTL_OK && *name; name++)
         if (topic_check_name_or_pattern(*name) < 0)
             code = ctl_fail(opts->ctl, "%s", bus_error());
     if (code != CTL_OK || consume->group)
         return code;
-    /* The command follows the topics itself, because it finds the offsets of each. */
+
+    /* The command resolves the offsets of each topic itself, so it also waits for missing topics
+     * itself, instead of leaving that to libbus. */
     if (bus_config_set(consume->config, missing_name, "false") < 0 ||
         consume_topics_init(&consume->topics, opts_arguments(opts), waits) < 0)
         return ctl_usage(opts->ctl, "%s", bus_error());
@@ -179,9 +187,11 @@ parse(struct opts *opts, struct consume *consume)
         code = parse_topics(opts, consume);
     if (code != CTL_OK)
         return code;
+
     if (format_init(&consume->format, consume->format_text) < 0)
         return ctl_usage(opts->ctl, "-f: %s", bus_error());
     consume->format.for_terminal = isatty(STDOUT_FILENO);
+
     consume->is_latest = strcmp(bus_config_get(consume->config, "consume.mode"), "latest") == 0;
     if (consume->is_latest && !consume->has_start && !consume->group)
         consume->start_text = "last";
@@ -190,10 +200,14 @@ parse(struct opts *opts, struct consume *consume)
     if (consume->is_latest && (consume->spec.has_end || (consume->group && consume->exit_at_end)))
         return ctl_usage(opts->ctl, "-l cannot be used with a range, or with both -G and -e");
     consume->spec.isolation_level = bus_config_get(consume->config, "isolation.level");
+
     /* A range covers only the records that exist now. */
     consume->exit_at_end |= consume->spec.has_end;
+
     if (consume->group)
         return check_group(opts, consume);
+
+    /* An explicit offset that the log does not have is an error, and is not replaced. */
     return opts_config(opts, consume->config, "auto.offset.reset",
         consume->spec.from.kind == START_OFFSET ? "none" : "earliest");
 }
@@ -205,12 +219,14 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
     struct consume_ranges *topic =
         consume->exit_at_end ? consume_topics_find(&consume->topics, records[0].topic) : NULL;
     struct consume_range *range = topic ? consume_ranges_find(topic, records[0].partition) : NULL;
+
     for (int i = 0; i < count && consume->count != 0; i++) {
         /* Ignore records that were appended after the command started. */
         if (range && records[i].offset >= range->end && !consume->is_latest)
             break;
         if (consume->spec.has_end && !range_has_time(&consume->spec, records[i].timestamp_ms))
             continue;
+
         if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK ||
             !stdout_wait(STDOUT_HAS_ROOM, -1))
             return CTL_FAILED;
@@ -230,11 +246,15 @@ is_finished(struct consume *consume, const struct bus_record *record)
         return true;
     if (!consume->exit_at_end)
         return false;
+
+    /* After a record, query only the position in its own partition. For the other topics, the
+     * counts of finished partitions are enough. */
     struct consume_ranges *topic =
         record ? consume_topics_find(&consume->topics, record->topic) : NULL;
     if (topic && !consume_ranges_done(
                      topic, consume_ranges_find(topic, record->partition), consume->consumer))
         return false;
+
     bool is_done = true;
     for (size_t i = 0; i < consume->topics.count; i++) {
         topic = &consume->topics.items[i];
@@ -258,9 +278,13 @@ poll_topics(struct consume *consume, struct bus_record *records, int timeout_ms)
             return rc;
         consume->update_ms = clock_mono_ms() + WAIT_MS;
     }
+
     int got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, timeout_ms);
     if (got != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || !follows)
         return got;
+
+    /* A topic was deleted. If it only matched a pattern, the update drops it, and reading
+     * continues. If the update finds no change, report the original error. */
     char message[ERR_TEXT_BYTES_MAX];
     err_save(message, sizeof message);
     int rc = consume_topics_update(consume->bus, consume->consumer, &consume->topics);
@@ -274,21 +298,27 @@ consume_loop(struct ctl *ctl, struct consume *consume)
 {
     static struct bus_record records[POLL_RECORDS_MAX];
     const struct consume_topics *topics = &consume->topics;
-    /* Only a poll reports that the latest value was deleted. */
+
+    /* A partition whose latest value was deleted would count as finished at once. Only a poll
+     * reports that deletion, so poll at least once when reading the last records. */
     bool must_poll =
         consume->is_latest || (consume->spec.from.kind == START_TAIL && !consume->spec.has_end);
     bool finished = !must_poll && is_finished(consume, NULL);
+
     while (!finished) {
+        /* Poll without waiting first, so that the output is flushed only before a wait. */
         int got = poll_topics(consume, records, 0);
         if (got == 0) {
             if (!stdout_flush())
                 return CTL_FAILED;
-            /* A partition may end with markers, or batches that compaction has emptied. */
+            /* A poll can reach the end without returning a record: a partition may end with
+             * markers, or with batches that compaction has emptied. */
             if (is_finished(consume, NULL))
                 return CTL_OK;
             got =
                 poll_topics(consume, records, consume->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS);
         }
+
         if (got < 0)
             return ctl_fail_bus(ctl, got, topics->count == 1 ? topics->items[0].topic : NULL);
         if (got > 0 && print_records(ctl, consume, records, got) != CTL_OK)
@@ -306,19 +336,23 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
     int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
     if (code != CTL_OK)
         return code;
+
     int rc = bus_consumer_open(bus, consume->config, &consume->consumer);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     bus_consumer_on_reset(consume->consumer, consume_report_reset, ctl);
+
     code = consume_topics_assign(
         ctl, bus, consume->consumer, &consume->topics, consume->partitions, &consume->spec);
     if (code == CTL_OK)
         consume_topics_note_unmatched(ctl, &consume->topics, !consume->exit_at_end);
+
     if (code == CTL_OK) {
         interrupt_catch(consume->consumer);
         code = consume_loop(ctl, consume);
         interrupt_release();
     }
+
     bus_consumer_close(&consume->consumer, -1);
     /* A reader that closes the pipe early is not an error. */
     return code == CTL_FAILED && stdout_error() ? ctl_flush(ctl) : code;
@@ -351,6 +385,7 @@ run(struct ctl *ctl, struct opts *opts)
     consume.config = ctl_consumer_config_new();
     if (!consume.config)
         return ctl_no_memory(ctl);
+
     int code = parse(opts, &consume);
     if (code == CTL_OK)
         code = ctl_connect_with(ctl, consume.config, &bus);
@@ -360,6 +395,7 @@ run(struct ctl *ctl, struct opts *opts)
                              : run_standalone(ctl, opts, &consume, bus);
         bus_close(&bus);
     }
+
     consume_topics_fini(&consume.topics);
     format_fini(&consume.format);
     bus_config_free(&consume.config);

@@ -9,7 +9,10 @@
 #include "busctl/records/format.h"
 #include "text/topic_pattern.h"
 
-/** The poll timeout before an end. A poll that only passes markers or aborted records runs out. */
+/**
+ * The poll timeout while reading up to an end offset. It is short, because a poll that passes only
+ * markers or aborted records returns nothing, and so waits for the whole timeout.
+ */
 enum { CONSUME_END_WAIT_MS = 20 };
 
 /** The range of offsets to read from one partition. */
@@ -31,8 +34,7 @@ struct consume_ranges {
     int32_t partitions; /* of the topic, as of consume_ranges_init() */
 };
 
-/** Opens a consumer for consume_scan(), with `reset` as auto.offset.reset. Returns 0 or an error.
- */
+/** Opens a consumer for consume_scan(); `reset` is its auto.offset.reset. Returns 0 or an error. */
 int consume_open(struct bus *bus, const char *isolation_level, const char *reset,
     struct bus_consumer **consumer);
 

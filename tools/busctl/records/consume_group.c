@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `consume -G`: prints records as a member of a consumer group. A record is committed only after
  * the reader of stdout has taken it, so that the end of either process skips no records.
+ *
+ * A record passes through these states:
+ *
+ *   polled     it is in `pending`, without a position in the output
+ *   printed    its end in the output is known, but it may still be in a buffer or in the pipe
+ *   delivered  the reader has taken the output up to that end; it is dropped from `pending`
+ *   committed  by the next commit: periodic, before a revocation, or at the end
+ *
+ * No commit passes a pending record, and each pending record belongs to an assigned partition.
  */
 #include "busctl/records/consume.h"
 
@@ -75,6 +84,7 @@ report_rebalance(const struct group_consumer *g, enum bus_rebalance event,
     for (size_t i = 0; i < count && used < sizeof line; i++)
         used += (size_t)snprintf(line + used, sizeof line - used, " %s-%d@%lld", list[i].topic,
             (int)list[i].partition, (long long)list[i].offset);
+
     ctl_note(g->ctl, "group %s, epoch %d: %s%s%s", g->request->group,
         (int)bus_consumer_member(g->consumer, NULL, 0), words[event], line,
         used < sizeof line ? "" : "...");
@@ -106,11 +116,14 @@ remove_partitions(struct group_consumer *g, const struct bus_assignment *list, s
         if (found)
             found->is_removed = true;
     }
+
+    /* Drop the pending records first, because they borrow their topic names from the partitions. */
     size_t kept = 0;
     for (size_t i = 0; i < g->pending_count; i++)
         if (!find_partition(g, g->pending[i].topic, g->pending[i].partition)->is_removed)
             g->pending[kept++] = g->pending[i];
     g->pending_count = kept;
+
     kept = 0;
     for (size_t i = 0; i < g->assigned_count; i++) {
         if (g->assigned[i].is_removed)
@@ -133,6 +146,8 @@ add_partition(struct group_consumer *g, const struct bus_assignment *one)
     }
     struct assigned_partition *assigned = &g->assigned[g->assigned_count++];
     *assigned = (struct assigned_partition){.topic = topic, .partition = one->partition};
+
+    /* -e stops at the present end. A topic that was deleted has nothing more to read. */
     int rc = g->request->exit_at_end
                  ? bus_end_offset(g->consumer, topic, one->partition, &assigned->end)
                  : 0;
@@ -162,6 +177,7 @@ commit_before_pending(struct group_consumer *g)
     struct bus_assignment *offsets = calloc(g->assigned_count, sizeof *offsets);
     if (!offsets)
         return err_no_memory();
+
     for (size_t i = 0; i < g->assigned_count; i++) {
         struct bus_assignment *one = &offsets[i];
         one->topic = g->assigned[i].topic;
@@ -169,12 +185,14 @@ commit_before_pending(struct group_consumer *g)
         if (bus_position(g->consumer, one->topic, one->partition, &one->offset) < 0)
             one->offset = -1;
     }
+
     for (size_t i = 0; i < g->pending_count; i++) {
         const struct pending_record *record = &g->pending[i];
         struct bus_assignment *one =
             &offsets[find_partition(g, record->topic, record->partition) - g->assigned];
         one->offset = min_i64(one->offset, record->offset);
     }
+
     size_t count = 0;
     for (size_t i = 0; i < g->assigned_count; i++)
         if (offsets[i].offset >= 0)
@@ -191,16 +209,20 @@ commit(struct group_consumer *g, bool last)
     enum { NEW_EPOCH_MS = 5000, RETRY_MS = 20 };
     g->delivered = stdout_delivered();
     drop_delivered(g, g->delivered);
+
     int rc = 0;
-    /* The member's thread learns a new epoch without a poll. */
+    /* The last commit has no successor that could make up for it, so retry it during a rebalance.
+     * That needs no poll, because the heartbeat thread learns the new epoch. */
     for (int64_t until_ms = clock_mono_ms() + NEW_EPOCH_MS; g->request->commits;
          poll(NULL, 0, RETRY_MS)) {
         rc = g->pending_count > 0 ? commit_before_pending(g) : bus_commit_sync(g->consumer, -1);
         if (!last || rc != -BUS_ERR_REBALANCE_IN_PROGRESS || clock_mono_ms() >= until_ms)
             break;
     }
+
     g->commit_ms = clock_mono_ms() + COMMIT_MS;
     g->needs_commit = rc < 0 && g->needs_commit;
+
     /* During a rebalance or while busd is unavailable, the next commit retries. A member that has
      * lost its partitions has nothing to commit. */
     bool may_continue = bus_err_retriable(rc) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
@@ -223,10 +245,14 @@ await_reader(struct group_consumer *g, enum stdout_goal goal)
 {
     if (goal == STDOUT_DELIVERED && !g->request->commits)
         goal = STDOUT_WRITTEN;
+
     int64_t stall_ms = 0;
     for (int timeout_ms = 0; !stdout_wait(goal, timeout_ms); timeout_ms = WAIT_MS) {
         if (stdout_error())
             return CTL_FAILED;
+
+        /* Warn once if the reader takes nothing for a long time. Any progress restarts the
+         * timer. */
         if (stall_ms == 0 || has_delivered(g)) {
             stall_ms = clock_mono_ms() + STALL_MINUTES * 60000;
         } else if (clock_mono_ms() >= stall_ms) {
@@ -236,6 +262,8 @@ await_reader(struct group_consumer *g, enum stdout_goal goal)
                 "member wait until its reader continues or ends",
                 g->request->group, STALL_MINUTES);
         }
+
+        /* A slow reader can keep this loop busy for long, so commit what it has taken so far. */
         if (clock_mono_ms() < g->commit_ms || !has_delivered(g) || !bus_connected(g->bus))
             continue;
         g->needs_commit = true;
@@ -245,7 +273,10 @@ await_reader(struct group_consumer *g, enum stdout_goal goal)
     return CTL_OK;
 }
 
-/** Lets the reader finish, so that no other member repeats its records, and commits. */
+/**
+ * Waits until the reader has taken all output, and commits it, so that the next owner of the
+ * partitions does not print those records again.
+ */
 static int
 drain_and_commit(struct group_consumer *g, bool last)
 {
@@ -260,14 +291,17 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
 {
     struct group_consumer *g = context;
     (void)consumer;
+
     if (event == BUS_REVOKED && g->code == CTL_OK)
         g->code = drain_and_commit(g, false);
+
     report_rebalance(g, event, list, count);
     remove_partitions(g, list, count);
     for (size_t i = 0; event == BUS_ASSIGNED && i < count; i++)
         add_partition(g, &list[i]);
     if (g->assigned_count > 0)
         qsort(g->assigned, g->assigned_count, sizeof *g->assigned, compare_partitions);
+
     /* Commit the initial position, so that a member that started at the end resumes there. */
     g->needs_commit |= event == BUS_ASSIGNED;
 }
@@ -328,19 +362,24 @@ print_records(struct group_consumer *g, const struct bus_record *records, size_t
 {
     const struct assigned_partition *from = find_partition(g, records->topic, records->partition);
     MUST(from);
+
     if (g->pending_count + count > g->pending_capacity) {
         drop_delivered(g, stdout_delivered());
         if (!ARRAY_RESERVE(g->pending, g->pending_capacity, 2 * (g->pending_count + count)))
             return g->code = ctl_no_memory(g->ctl);
     }
+
+    /* The consumer's position is already past all these records, and await_reader() may commit
+     * between two of them. So make them all pending before the first is printed. */
     for (size_t i = 0; i < count; i++)
         g->pending[g->pending_count++] =
             (struct pending_record){from->topic, from->partition, records[i].offset, UINT64_MAX};
     g->remaining -= g->remaining > 0 ? (int64_t)count : 0;
     g->needs_commit = true;
+
     int code = CTL_OK;
     for (size_t i = 0; code == CTL_OK && i < count; i++) {
-        /* A commit removes records from the start of the array. */
+        /* Index from the end, because a commit removes records from the start of the array. */
         struct pending_record *pending = &g->pending[g->pending_count - (count - i)];
         code = consume_print(g->ctl, g->request->format, &records[i], &pending->end);
         if (code == CTL_OK)
@@ -394,6 +433,7 @@ consume_loop(struct group_consumer *g)
                 return CTL_FAILED;
             code = poll_and_print(g, g->request->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS, &got);
         }
+
         /* Each commit waits for stable storage, so skip it when nothing has changed. */
         if (code == CTL_OK && clock_mono_ms() >= g->commit_ms && bus_connected(g->bus)) {
             g->needs_commit |= has_moved(g) || has_delivered(g);
@@ -432,10 +472,12 @@ run(struct group_consumer *g)
         g->consumer, (const char *const *)g->request->topics, g->request->topic_count);
     if (rc < 0)
         return ctl_fail_bus(g->ctl, rc, NULL);
+
     interrupt_catch(g->consumer);
     int code = consume_loop(g);
     if (code == CTL_FAILED && g->code == CTL_OK && stdout_error())
         code = CTL_OK; /* ctl_flush() decides whether that is a failure */
+
     /* Commit even after a failed poll, so that earlier records are not printed again. */
     if (g->code == CTL_OK) {
         int last = drain_and_commit(g, true);
@@ -458,13 +500,16 @@ consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
     int code = check_topics(ctl, bus, request);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_consumer_open(bus, config, &g.consumer);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     code = run(&g);
+
     /* After a failure, keep the final rebalance callback from committing again. */
     g.code = code;
     bus_consumer_close(&g.consumer, -1);
+
     while (g.assigned_count > 0)
         free((char *)g.assigned[--g.assigned_count].topic);
     free(g.assigned);

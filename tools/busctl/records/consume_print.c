@@ -17,6 +17,7 @@ print_json(struct out *out, const struct bus_record *record)
     struct bus_record_header header;
     if (!pairs)
         return CTL_FAILED;
+
     for (size_t i = 0; i < count; i++) {
         if (bus_record_next_header(&copy, &header) <= 0)
             count = i;
@@ -24,6 +25,7 @@ print_json(struct out *out, const struct bus_record *record)
             pairs[i] =
                 (struct out_pair){header.key, header.key_size, header.value, header.value_size};
     }
+
     out_object(out, NULL);
     out_text(out, "topic", record->topic);
     out_integer(out, "partition", record->partition);
@@ -33,6 +35,7 @@ print_json(struct out *out, const struct bus_record *record)
     out_bytes(out, "value", record->value, record->value_size);
     out_pairs(out, "headers", pairs, count);
     out_end(out);
+
     if (pairs != few)
         free(pairs);
     return CTL_OK;
@@ -49,6 +52,7 @@ consume_print(
     else
         format_write(format, record, stdout);
     uint64_t position = stdout_end_record();
+
     if (code != CTL_OK)
         return ctl_no_memory(ctl);
     if (end)

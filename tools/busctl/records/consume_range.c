@@ -35,6 +35,7 @@ consume_scan(struct bus_consumer *consumer, struct bus_assignment *at, int64_t e
     struct bus_record records[POLL_RECORDS_MAX];
     int64_t moved_ms = clock_mono_ms();
     int rc = bus_seek(consumer, at->topic, at->partition, at->offset);
+
     for (int wait_ms = 0; rc == 0 && at->offset < end;) {
         int count = bus_poll(consumer, records, POLL_RECORDS_MAX, wait_ms);
         for (int i = 0; i < count && records[i].offset < end; i++) {
@@ -44,6 +45,9 @@ consume_scan(struct bus_consumer *consumer, struct bus_assignment *at, int64_t e
                 return rc < 0 ? rc : 0;
             }
         }
+
+        /* Follow the consumer's position and not the records, because markers and aborted records
+         * advance it without being returned. */
         int64_t position = at->offset;
         rc = count < 0 ? count : bus_position(consumer, at->topic, at->partition, &position);
         if (position > at->offset)
@@ -101,9 +105,13 @@ move_back(struct bus_consumer *consumer, struct bus_assignment *at, int64_t star
         int64_t to = at->offset, from = to - min_i64(max_i64(count, end - to), to - start);
         at->offset = from;
         int64_t found = count_records(consumer, at, to, INT64_MAX);
+
+        /* If this range has more records than are needed, read past the surplus at its start. */
         at->offset = from;
         int64_t rc = found > count ? count_records(consumer, at, to, found - count) : found;
-        /* The command prints the records before the corruption, and then reports it. */
+
+        /* After corruption, start at this range. The command then prints the records before the
+         * corrupt batch, and reports the error itself. */
         if (rc < 0)
             return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : (int)rc;
         count -= found;
@@ -191,9 +199,9 @@ extend_stop(void *context, const struct bus_record *record)
 }
 
 /**
- * Returns the offset after the last record in a range of time. The index finds only the first
- * record beyond the range, `at`, whose timestamp may be wrong, so the remainder of the log must be
- * read.
+ * Returns the offset after the last record in a range of time. The time index has found `at`, the
+ * first record that is later than the range. That record's timestamp may be wrong, and records of
+ * the range may follow it, so the remainder of the log must be read.
  */
 static int64_t
 find_time_stop(struct bus *bus, const struct range_spec *spec, struct bus_assignment at)
@@ -204,6 +212,7 @@ find_time_stop(struct bus *bus, const struct range_spec *spec, struct bus_assign
     return rc < 0 ? INT64_MAX : search.stop;
 }
 
+/* Sets the start and the requested end of one partition's range. Returns 0 or an error. */
 static int
 find_range(
     struct bus *bus, const char *topic, const struct range_spec *spec, struct consume_range *range)
@@ -211,27 +220,37 @@ find_range(
     struct bus_partition_state before = {0};
     struct bus_assignment at = {.topic = topic, .partition = range->partition};
     range->stop = INT64_MAX;
+
+    /* libbus can find the last record itself. */
     if (spec->from.kind == START_TAIL && spec->from.value == 1 && !spec->has_end) {
         range->offset = BUS_OFFSET_LAST;
         return 0;
     }
+
     int rc = bus_partition_state_fetch(bus, topic, range->partition, &before);
     if (rc == 0)
         rc = find_offset(bus, at, spec->isolation_level, &spec->from, &before, &range->offset);
-    /* No record is that recent. Start at the earlier log end, to include any appended since. */
+
+    /* No record is as recent as the start time. BUS_OFFSET_END would skip the records that arrive
+     * between the search and the assignment, so start at the end from before the search. */
     if (rc == 0 && spec->from.kind == START_TIME && range->offset == BUS_OFFSET_END &&
         !spec->has_end)
         range->offset = before.end_offset;
+
     if (rc == 0 && spec->has_end)
         rc = find_offset(bus, at, spec->isolation_level, &spec->to, &before, &range->stop);
     if (rc == 0 && range_last_ms(spec) < INT64_MAX && range->stop >= 0) {
         at.offset = range->stop;
         range->stop = find_time_stop(bus, spec, at);
     }
+
+    /* A range that stops at the end of the log is limited later, by consume_ranges_find_ends(). A
+     * bounded range that starts at the end is empty. */
     if (range->stop == BUS_OFFSET_END)
         range->stop = INT64_MAX;
     if (spec->has_end && range->offset == BUS_OFFSET_END)
         range->stop = 0;
+
     if (rc == 0 && spec->has_end && spec->from.kind == START_OFFSET)
         rc = fit_range(bus, topic, range);
     return rc;
@@ -264,6 +283,7 @@ fill_ranges(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges, con
     ranges->items = calloc((size_t)partitions, sizeof *ranges->items);
     if (!ranges->items)
         return ctl_no_memory(ctl);
+
     for (int32_t i = 0; i < partitions; i++) {
         if (!selected[i])
             continue;
@@ -302,6 +322,7 @@ consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ran
     int32_t partitions = ranges->partitions = bus_topics_partitions(topics, 0);
     memcpy(ranges->id, bus_topics_id(topics, 0), sizeof ranges->id);
     bus_topics_free(&topics);
+
     bool *selected = calloc((size_t)partitions, sizeof *selected);
     if (!selected)
         return ctl_no_memory(ctl);
@@ -333,11 +354,13 @@ consume_ranges_assign(
                           *next = assignments;
     if (!assignments)
         return err_no_memory();
+
     for (size_t i = 0; i < count; i++)
         for (size_t j = 0; j < ranges[i].count; j++)
             *next++ = (struct bus_assignment){.topic = ranges[i].topic,
                 .partition = ranges[i].items[j].partition,
                 .offset = ranges[i].items[j].offset};
+
     int rc = bus_assign(consumer, assignments, total);
     free(assignments);
     return rc;

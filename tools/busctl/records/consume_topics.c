@@ -34,6 +34,7 @@ compile(regex_t *pattern, const char *argument)
 {
     if (topic_is_pattern(argument))
         return topic_pattern_compile(pattern, argument);
+
     char *text = malloc(2 * strlen(argument) + sizeof "^$"), *at = text;
     if (!text)
         return err_no_memory();
@@ -41,6 +42,7 @@ compile(regex_t *pattern, const char *argument)
         if (strchr(".[\\()*+?{|^$", *argument))
             *at++ = '\\';
     memcpy(at, "$", sizeof "$");
+
     int rc = topic_pattern_compile(pattern, text);
     free(text);
     return rc;
@@ -57,6 +59,7 @@ consume_topics_init(struct consume_topics *topics, char **arguments, bool has_on
         .patterns = calloc(count + 1, sizeof(regex_t))};
     if (!topics->patterns)
         return err_no_memory();
+
     for (; *arguments; arguments++) {
         if (!is_pattern(topics, *arguments))
             continue;
@@ -159,18 +162,21 @@ expand(struct bus *bus, const struct consume_topics *topics, struct expansion *t
     int rc = topics->pattern_count > 0 ? bus_topics_fetch(bus, NULL, &to->all) : 0;
     if (rc < 0)
         return rc;
+
     size_t existing = to->all ? bus_topics_count(to->all) : 0, arguments = 0, total = 0;
     while (topics->arguments[arguments])
         arguments++;
     struct choice *choices = to->choices = calloc(arguments + existing + 1, sizeof *choices);
     if (!choices)
         return err_no_memory();
+
     for (size_t i = 0; i < arguments; i++)
         if (!is_pattern(topics, topics->arguments[i]))
             choices[total++] = (struct choice){.name = topics->arguments[i], .is_named = true};
     for (size_t i = 0; i < existing; i++)
         if (matches(topics, bus_topics_name(to->all, i)))
             choices[total++] = (struct choice){.name = bus_topics_name(to->all, i), .index = i};
+
     qsort(choices, total, sizeof *choices, compare_choices);
     for (size_t i = 0; i < total; i++)
         if (to->count == 0 || strcmp(choices[to->count - 1].name, choices[i].name) != 0)
@@ -195,6 +201,7 @@ consume_topics_resolve(struct ctl *ctl, struct bus *bus, struct consume_topics *
     topics->items = calloc(found.count + 1, sizeof *topics->items);
     if (code == CTL_OK && !topics->items)
         code = ctl_no_memory(ctl);
+
     while (code == CTL_OK && topics->count < found.count) {
         struct consume_ranges *ranges = &topics->items[topics->count];
         ranges->topic = strdup(found.choices[topics->count++].name);
@@ -269,6 +276,7 @@ fill_items(struct bus_consumer *consumer, const struct consume_topics *topics,
         ranges->topic = strdup(choice->name);
         if (!ranges->items || !ranges->topic)
             return err_no_memory();
+
         for (int32_t p = 0; (size_t)p < ranges->count && rc == 0; p++) {
             ranges->items[p] =
                 (struct consume_range){.partition = p, .offset = BUS_OFFSET_BEGINNING};
@@ -309,14 +317,18 @@ reassign(
     struct consume_ranges *items = calloc(found->count + 1, sizeof *items);
     if (!items)
         return err_no_memory();
+
     int rc = fill_items(consumer, topics, found, items);
     if (rc == 0)
         rc = consume_ranges_assign(consumer, items, found->count);
     if (rc < 0) {
         free_items(items, found->count);
-        /* An error that lasts would keep all later topics from being read, without notice. */
+        /* A temporary error is ignored, and the next update tries again. A lasting error, which
+         * includes a reached limit, must be reported: otherwise no new topic would ever be read,
+         * and the user would not know. */
         return bus_err_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED ? 0 : rc;
     }
+
     free_items(topics->items, topics->count);
     topics->items = items;
     topics->count = found->count;
@@ -327,9 +339,11 @@ int
 consume_topics_update(struct bus *bus, struct bus_consumer *consumer, struct consume_topics *topics)
 {
     struct expansion found;
+    /* If the topics cannot be listed, `found` is empty and nothing changes. */
     bool has_changed = expand(bus, topics, &found) == 0 && found.count != topics->count;
     for (size_t i = 0; i < found.count && !has_changed; i++)
         has_changed = !find_unchanged(topics, found.all, &found.choices[i]);
+
     int rc = has_changed ? check_named(bus, topics) : 0;
     if (has_changed && rc == 0)
         rc = reassign(consumer, topics, &found);

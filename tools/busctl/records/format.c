@@ -30,6 +30,7 @@ add_plain(struct format *format, size_t *used, const char *from, size_t size)
     int rc = text_unescape(to, &resolved);
     if (rc < 0)
         return rc;
+
     format->parts[format->count++] = (struct format_part){.from = *used, .size = resolved};
     *used += resolved;
     return 0;
@@ -55,6 +56,7 @@ add_styled_token(struct format *format, size_t *used, const char *at, size_t *le
     char *style = format->text + *used;
     memcpy(style, at + 2, size);
     style[size] = '\0';
+
     struct format_part part = {.token = at[2 + size] ? at[3 + size] : '\0', .from = *used};
     bool is_bytes = part.token == 'k' || part.token == 's' || part.token == 'h';
     *length = size + 4;
@@ -71,6 +73,7 @@ add_styled_token(struct format *format, size_t *used, const char *at, size_t *le
             "invalid token '%.*s': expected %%{hex} or %%{base64} before k, s or h, or %%{date} or "
             "a format such as %%{%%H:%%M} before T",
             (int)*length, at);
+
     format->parts[format->count++] = part;
     *used += size + 1;
     return 0;
@@ -84,6 +87,7 @@ compile(struct format *format, const char *text)
         if (format->count == FORMAT_PARTS_MAX)
             return err_set(BUS_ERR_INVALID_FORMAT,
                 "the format is too long: it has more than %d parts", FORMAT_PARTS_MAX);
+
         size_t plain = strcspn(at, "%"), length = plain ? plain : 2;
         int rc = plain          ? add_plain(format, &used, at, plain)
                  : at[1] == '{' ? add_styled_token(format, &used, at, &length)
@@ -141,6 +145,7 @@ put_bytes(const struct format *format, FILE *to, const void *bytes, size_t size)
 {
     if (size == 0)
         return; /* `bytes` may be NULL */
+
     const uint8_t *at = bytes, *end = at + size, *plain = at;
     while (format->for_terminal && at < end) {
         size_t n = control_at(at, (size_t)(end - at));

@@ -30,7 +30,11 @@ fill_input(int fd, const struct bus_record *record)
     return 0;
 }
 
-/** Passes the remaining time of the lock to the supervisor, until that has a result. */
+/**
+ * Waits for the supervisor's result, and meanwhile keeps sending it the remaining time of the
+ * record's lock. If this process is stopped, that time runs out, and the supervisor kills the
+ * command.
+ */
 static struct supervisor_result
 await_result(int control, struct bus_consumer *worker, const struct bus_record *record)
 {
@@ -40,7 +44,9 @@ await_result(int control, struct bus_consumer *worker, const struct bus_record *
         lock_ms = bus_record_lock_ms(worker, record); /* an error is a time in the past */
         (void)send(control, &lock_ms, sizeof lock_ms, MSG_NOSIGNAL | MSG_DONTWAIT);
     }
-    /* A supervisor that exits with unread messages causes one ECONNRESET before its result. */
+
+    /* If the supervisor exits with unread messages, recv() fails once with ECONNRESET before it
+     * returns the result. If there is no result at all, the command counts as killed. */
     struct supervisor_result result = {COMMAND_ENDED, SIGKILL};
     while (recv(control, &result, sizeof result, 0) < 0 && (errno == ECONNRESET || errno == EINTR))
         continue;
@@ -54,13 +60,16 @@ run_command(char **command, struct bus_consumer *worker, const struct bus_record
     int control[2], lock_ms = bus_record_lock_ms(worker, record);
     if (lock_ms < 0)
         return (struct supervisor_result){COMMAND_CANCELLED, 0};
+
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, control) < 0)
         return (struct supervisor_result){COMMAND_NOT_STARTED, errno};
+
     pid_t pid = fork();
     struct supervisor_result result = {COMMAND_NOT_STARTED, errno};
     close(control[pid == 0 ? 0 : 1]);
     if (pid == 0)
         supervisor_run(command, input, output, control[1], lock_ms);
+
     if (pid > 0)
         result = await_result(control[0], worker, record);
     close(control[0]);

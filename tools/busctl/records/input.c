@@ -41,6 +41,10 @@ find_separator(const struct input *input)
     return memmem(from, left, input->separator, input->separator_size);
 }
 
+/*
+ * Continues input_next() when the buffer has no further separator. At the end of the file, the
+ * remaining bytes are the last record.
+ */
 static int
 last_record(struct input *input, char **record, size_t *size)
 {
@@ -48,6 +52,7 @@ last_record(struct input *input, char **record, size_t *size)
         return INPUT_MORE;
     if (input->is_exhausted || (input->at == input->used && input->separator_size > 0))
         return INPUT_END;
+
     input->is_exhausted = true;
     *record = input->buffer + input->at;
     *size = input->used - input->at;
@@ -61,6 +66,7 @@ input_next(struct input *input, char **record, size_t *size)
 {
     if (input->separator_size == 0)
         return last_record(input, record, size);
+
     char *found = find_separator(input);
     if (!found) {
         /* The last bytes may be the start of a separator. */
@@ -68,6 +74,7 @@ input_next(struct input *input, char **record, size_t *size)
             input->searched = input->used - (input->separator_size - 1);
         return last_record(input, record, size);
     }
+
     *record = input->buffer + input->at;
     *size = (size_t)(found - *record);
     input->consumed += (int64_t)(*size + input->separator_size);
@@ -88,6 +95,7 @@ ensure_capacity(struct input *input)
     input->used -= input->at;
     input->searched -= input->at;
     input->at = 0;
+
     if (input->used < input->capacity / 2)
         return 0;
     if (input->used > INPUT_RECORD_BYTES_MAX)
@@ -108,6 +116,7 @@ input_fill(struct input *input)
     int rc = ensure_capacity(input);
     if (rc < 0)
         return rc;
+
     ssize_t got = read(input->fd, input->buffer + input->used, input->capacity - input->used);
     if (got < 0 && errno == EAGAIN) { /* another process has made the input non-blocking */
         poll(&(struct pollfd){.fd = input->fd, .events = POLLIN}, 1, -1);
@@ -115,6 +124,7 @@ input_fill(struct input *input)
     }
     if (got < 0)
         return errno == EINTR ? 0 : err_sys(errno, "read");
+
     input->used += (size_t)got;
     input->end = got == 0;
     return 0;

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `produce`: option parsing, and the loop over the input files.
+ *
+ * A record that was sent cannot be taken back, so all files are checked before the first is sent.
+ * See docs/design/tools-and-tests.md.
  */
 #include "busctl/records/produce.h"
 #include "base/array.h"
@@ -142,6 +145,7 @@ parse(struct opts *opts, struct produce *produce)
         code = parse_option(opts, produce, key);
     if (code != CTL_OK)
         return code;
+
     bool splits = produce->key_delimiter || produce->has_separator;
     if (produce->is_json && (splits || produce->key || produce->is_whole || produce->empty_is_null))
         return ctl_usage(opts->ctl, "-J cannot be used with -k, --key, -w, -D or -Z");
@@ -149,6 +153,7 @@ parse(struct opts *opts, struct produce *produce)
         return ctl_usage(opts->ctl, "-w cannot be used with -k or -D; for a key, use --key");
     if (produce->key && produce->key_delimiter)
         return ctl_usage(opts->ctl, "--key cannot be used with -k");
+
     if (produce->is_whole)
         produce->separator_size = 0;
     return opts_expect(opts, 1, -1, "topic name");
@@ -165,6 +170,7 @@ check_path(struct ctl *ctl, struct produce *produce, const char *path)
     struct stat status;
     produce->path = is_stdin ? "standard input" : path;
 
+    /* A missing file without a directory may be a text that the user has meant to send. */
     if (!is_stdin && !strchr(path, '/') && access(path, F_OK) < 0 && errno == ENOENT)
         return ctl_fail(ctl,
             "cannot open %s: %s; nothing was sent. To send a text instead of a file, run: "
@@ -177,8 +183,11 @@ check_path(struct ctl *ctl, struct produce *produce, const char *path)
             ctl, "cannot open %s: %s; nothing was sent", produce->path, strerror(errno));
     if (S_ISDIR(status.st_mode))
         return ctl_fail(ctl, "%s is a directory; nothing was sent", produce->path);
+
+    /* Only a regular file can be read twice, and only -J and --strict can reject a record. */
     if (!S_ISREG(status.st_mode) || !(produce->is_json || produce->strict))
         return CTL_OK;
+
     int fd = is_stdin ? STDIN_FILENO : trusted_path_open(path, TRUSTED_ANY_KIND);
     if (fd < 0)
         return ctl_fail(ctl, "cannot open %s; nothing was sent", err_text());
@@ -201,11 +210,13 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
     int fd = is_stdin ? STDIN_FILENO : trusted_path_open(path, TRUSTED_ANY_KIND);
     if (fd < 0)
         return ctl_fail(ctl, "cannot open %s", err_text());
+
     int code;
     if (fstat(fd, &status) < 0) {
         code = ctl_fail(ctl, "cannot stat %s: %s", path, strerror(errno));
     } else {
-        /* Any input but a file may be what the user is typing, also through a pipe. */
+        /* Show progress only for a regular file. Any other input, even a pipe, may be what the user
+         * is typing on the same terminal. */
         produce->progress = (struct progress){0};
         if (S_ISREG(status.st_mode))
             progress_init(&produce->progress, "sent", status.st_size);
@@ -218,6 +229,7 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
             code = ctl_fail(ctl, "interrupted: %s was sent only up to byte %lld", path,
                 (long long)produce->bytes);
     }
+
     if (!is_stdin)
         close(fd);
     return code;
@@ -229,8 +241,10 @@ send_all(struct ctl *ctl, struct produce *produce, char **paths)
     static char *const standard_input[] = {"-", NULL};
     int code = CTL_OK;
     char *const *path = *paths ? paths : standard_input;
+
     for (size_t i = 0; path[i] && code == CTL_OK; i++)
         code = check_path(ctl, produce, path[i]);
+
     interrupt_catch(NULL);
     for (;
          *path && code == CTL_OK && !interrupted() && !delivery_count_failed(&produce->deliveries);
@@ -238,6 +252,7 @@ send_all(struct ctl *ctl, struct produce *produce, char **paths)
         code = send_path(ctl, produce, *path);
     if (*path && code == CTL_OK && interrupted())
         code = ctl_fail(ctl, "interrupted: %s was not sent", *path);
+
     code = produce_finish(ctl, produce, code);
     interrupt_release();
     return code;
@@ -251,17 +266,20 @@ run_producer(struct ctl *ctl, struct produce *produce, char **arguments)
     int code = ctl_connect_with(ctl, produce->config, &bus);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_producer_open(bus, produce->config, &producer);
     if (rc == 0) {
         bus_producer_on_delivery(producer, delivery_count_update, &produce->deliveries);
         rc = bus_producer_topic(producer, arguments[0], &produce->topic);
     }
+
     if (rc < 0) {
         code = ctl_fail_bus(ctl, rc, arguments[0]);
     } else {
         produce->producer = producer;
         code = send_all(ctl, produce, arguments + 1);
     }
+
     bus_producer_close(&producer, 0);
     bus_close(&bus);
     return code;

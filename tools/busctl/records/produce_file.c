@@ -59,6 +59,7 @@ send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
         sent += rc;
         produce->records += rc;
     }
+
     clear_collected(produce, run);
     if (!run->only_checks) {
         produce->bytes = run->input.consumed;
@@ -78,6 +79,7 @@ parse_plain(struct produce *produce, const struct run *run, const char *record, 
         .value_size = size,
         .headers = produce->headers,
         .header_count = produce->header_count};
+
     const char *delimiter = produce->key_delimiter;
     const char *found =
         delimiter ? memmem(record, size, delimiter, produce->key_delimiter_size) : NULL;
@@ -93,6 +95,7 @@ parse_plain(struct produce *produce, const struct run *run, const char *record, 
         produce->without_key_first = run->number;
         produce->without_key_path = produce->path;
     }
+
     if (produce->empty_is_null && message->value_size == 0)
         message->value = NULL;
     return 0;
@@ -114,6 +117,7 @@ collect(struct produce *produce, struct run *run, const char *record, size_t siz
     run->numbers[run->count] = ++run->number;
     if (produce->is_json && is_blank(record, size))
         return 0;
+
     int rc = produce->is_json ? produce_parse_json(
                                     record, size, produce->headers, produce->header_count, message)
                               : parse_plain(produce, run, record, size, message);
@@ -122,6 +126,9 @@ collect(struct produce *produce, struct run *run, const char *record, size_t siz
     if (rc < 0)
         return rc;
     run->count++;
+
+    /* -p overrides a partition in the input. Without -p, the checking pass rejects a partition that
+     * the topic lacks. */
     if (produce->has_partition) {
         message->partition = (int32_t)produce->partition;
         message->has_partition = produce->partition != BUS_PARTITION_ANY;
@@ -162,6 +169,9 @@ read_file(struct ctl *ctl, struct produce *produce, int fd, bool only_checks)
     int code = CTL_OK, status = INPUT_MORE;
     if (input_init(&run.input, fd, produce->separator, produce->separator_size) < 0)
         return ctl_no_memory(ctl);
+
+    /* A failed delivery ends the loop, and produce_finish() reports it. A signal ends it only when
+     * more input is needed, so the complete records in the buffer are still sent. */
     while (code == CTL_OK && !delivery_count_failed(&produce->deliveries)) {
         char *record;
         size_t size;
@@ -175,10 +185,14 @@ read_file(struct ctl *ctl, struct produce *produce, int fd, bool only_checks)
         else if (run.count == MESSAGES_MAX)
             code = send_collected(ctl, produce, &run);
     }
+
     if (code == CTL_OK && !delivery_count_failed(&produce->deliveries))
         code = send_collected(ctl, produce, &run);
+
+    /* With -w, the file is one record, so nothing is sent unless it was read to its end. */
     if (code == CTL_OK && produce->is_whole && status == INPUT_MORE && interrupted())
         code = ctl_fail(ctl, "interrupted: %s was not sent", produce->path);
+
     clear_collected(produce, &run);
     input_fini(&run.input);
     return code;
@@ -221,6 +235,7 @@ produce_finish(struct ctl *ctl, struct produce *produce, int code)
     }
     if (code == CTL_OK)
         report_without_key(ctl, produce);
+
     if (!ctl->json)
         return code;
     out_object(ctl->out, NULL);

@@ -17,7 +17,10 @@ struct space {
     char *at, *end;
 };
 
-/** Copies bytes and a NUL. They fit, because a string is longer in JSON, with its quotes. */
+/**
+ * Copies bytes and a NUL into `space`. They always fit: `space` is as large as the line, in which
+ * each string also had two quotes.
+ */
 static const void *
 copy(struct space *space, const void *bytes, size_t size)
 {
@@ -53,11 +56,13 @@ parse_bytes(
     *size = 0;
     if (!field || json_is_null(field))
         return 0;
+
     if (json_is_string(field)) {
         *size = json_string_length(field);
         *bytes = copy(space, json_string_value(field), *size);
         return 0;
     }
+
     if (!json_is_string(encoded))
         return err_set(
             BUS_ERR_INVALID_FORMAT, "%s must be a string, null or {\"base64\":\"...\"}", what);
@@ -82,6 +87,7 @@ parse_header(const json_t *object, struct space *space, struct bus_header *heade
     size_t name_size;
     if (!key || json_is_null(key) || !value || json_object_size(object) != 2)
         return err_set(BUS_ERR_INVALID_FORMAT, "a header must be {\"key\":NAME,\"value\":VALUE}");
+
     int rc = parse_bytes(key, "the key of a header", space, &name, &name_size);
     if (rc < 0)
         return rc;
@@ -100,11 +106,14 @@ parse_data(const json_t *record, size_t line_size, const struct bus_header *extr
     if (list && !json_is_null(list) && !json_is_array(list))
         return err_set(BUS_ERR_INVALID_FORMAT,
             "\"headers\" must be an array, as in [{\"key\":\"a\",\"value\":\"b\"}]");
+
+    /* One allocation has the array of headers, followed by the space for all strings. */
     size_t own = json_array_size(list), count = own + extra_count;
     struct bus_header *headers = calloc(count + line_size / sizeof *headers + 1, sizeof *headers);
     if (!headers)
         return err_no_memory();
     struct space space = {(char *)(headers + count), (char *)(headers + count) + line_size};
+
     int rc = parse_bytes(
         json_object_get(record, "key"), "\"key\"", &space, &message->key, &message->key_size);
     if (rc == 0)
@@ -116,6 +125,7 @@ parse_data(const json_t *record, size_t line_size, const struct bus_header *extr
         free(headers);
         return rc;
     }
+
     for (size_t i = 0; i < extra_count; i++)
         headers[own + i] = extra[i];
     message->headers = headers;
@@ -142,12 +152,14 @@ check_fields(json_t *record)
         "headers", "transaction", NULL};
     if (!json_is_object(record))
         return err_set(BUS_ERR_INVALID_FORMAT, "expected an object, as in {\"value\":\"text\"}");
+
     for (void *at = json_object_iter(record); at; at = json_object_iter_next(record, at)) {
         const char *name = json_object_iter_key(at), *const *word = known;
         while (*word && strcmp(*word, name) != 0)
             word++;
         if (*word)
             continue;
+
         char shown[64];
         snprintf(shown, sizeof shown, "%s", name);
         return err_set(BUS_ERR_INVALID_FORMAT,
@@ -155,6 +167,7 @@ check_fields(json_t *record)
             "the line itself, omit -J",
             make_printable(shown));
     }
+
     if (!json_object_get(record, "value"))
         return err_set(BUS_ERR_INVALID_FORMAT, "\"value\" is missing; for a tombstone, use null");
     return 0;
@@ -168,7 +181,8 @@ check_transaction(const json_t *record)
     if (!field || json_is_null(field))
         return 0;
 
-    /* A backup has committed records as ordinary ones, but keeps the markers for their offsets. */
+    /* The dump of a backup has committed records as ordinary ones, but still has the markers, which
+     * must not be sent as records. */
     const char *part = json_is_string(field) ? json_string_value(field) : "";
     if (strcmp(part, "commit") == 0 || strcmp(part, "abort") == 0 || strcmp(part, "control") == 0)
         return PRODUCE_SKIP;
@@ -188,6 +202,7 @@ produce_parse_json(const char *line, size_t size, const struct bus_header *extra
     if (!record)
         return err_set(BUS_ERR_INVALID_FORMAT, "malformed JSON at column %d: %s", error.column,
             make_printable(error.text));
+
     int64_t partition = -1, timestamp_ms = -1;
     int rc = check_fields(record);
     if (rc == 0)
@@ -196,6 +211,7 @@ produce_parse_json(const char *line, size_t size, const struct bus_header *extra
         rc = parse_integer(record, "partition", INT32_MAX, &partition);
     if (rc == 0)
         rc = parse_integer(record, "timestamp", INT64_MAX, &timestamp_ms);
+
     *message =
         (struct bus_message){.partition = partition < 0 ? BUS_PARTITION_ANY : (int32_t)partition,
             .has_partition = partition >= 0,

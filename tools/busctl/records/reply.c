@@ -52,6 +52,7 @@ parse(struct opts *opts, struct server *server)
         code = opts_expect(opts, 1, -1, "service name");
     if (code != CTL_OK)
         return code;
+
     server->service = opts_arguments(opts)[0];
     server->command = opts_arguments(opts) + 1;
     if (*bus_config_get(server->config, "group.id"))
@@ -69,6 +70,7 @@ reply_with_file(const struct server *server, const struct bus_record *request, i
     void *bytes = size > 0 ? mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0) : NULL;
     if (end < 0 || bytes == MAP_FAILED)
         return err_sys(errno, "cannot read the output of %s", server->command[0]);
+
     int rc = bus_reply(server->responder, request,
         &(struct bus_message){.value = bytes ? bytes : "", .value_size = size});
     if (bytes)
@@ -76,7 +78,10 @@ reply_with_file(const struct server *server, const struct bus_record *request, i
     return rc;
 }
 
-/* With files instead of pipes, neither process can wait for the other. */
+/*
+ * Replies with the output of the command. Its input and output are files in memory, because with
+ * pipes each process could block while it waits for the other.
+ */
 static int
 reply_by_command(const struct server *server, const struct bus_record *request)
 {
@@ -100,6 +105,7 @@ serve_one(const struct ctl *ctl, const struct server *server, const struct bus_r
                               : bus_reply(server->responder, request, &echo);
     if (rc == 0)
         return;
+
     char text[ERR_TEXT_BYTES_MAX];
     err_save(text, sizeof text);
     ctl_note(ctl, "%s-%d at offset %lld: %s", request->topic, (int)request->partition,
@@ -113,11 +119,13 @@ serve(struct ctl *ctl, struct server *server)
     int rc = 0;
     interrupt_catch(server->consumer);
     ctl_note(ctl, "serving %s", server->service);
+
     while (rc >= 0 && server->count != 0 && !interrupted()) {
         struct bus_record request;
         rc = bus_poll(server->consumer, &request, 1, -1);
         if (rc <= 0)
             continue;
+
         serve_one(ctl, server, &request);
         server->count -= server->count > 0;
         (void)bus_ack(server->consumer, &request, BUS_ACCEPT); /* or else it is repeated */
@@ -134,6 +142,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
     if (code != CTL_OK)
         return code;
     bus_on_log(bus, ctl_print_warning, ctl);
+
     int rc = bus_responder_open(bus, server->service, server->config, &server->responder);
     if (rc == 0)
         rc = bus_consumer_open(bus, server->config, &server->consumer);
@@ -143,6 +152,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
         rc = serve(ctl, server);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, server->service);
+
     rc = bus_responder_close(&server->responder, CLOSE_MS);
     if (rc < 0 && code == CTL_OK)
         code = ctl_fail_bus(ctl, rc, server->service);

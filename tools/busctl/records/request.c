@@ -52,6 +52,7 @@ parse(struct opts *opts, struct request *request)
         else
             code = opts_config_pair(opts, request->config);
     }
+
     if (code == CTL_OK)
         code = opts_expect(opts, 1, request->is_whole ? 1 : -1, "service name");
     if (code == CTL_OK && format_init(&request->format, request->format_text) < 0)
@@ -73,6 +74,7 @@ send_one(struct ctl *ctl, const struct request *request, const char *value, size
         return ctl_fail(ctl, "the server has replied with an error: %s", bus_error());
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     int code = consume_print(ctl, &request->format, &reply, NULL);
     return code == CTL_OK ? ctl_flush(ctl) : code;
 }
@@ -83,6 +85,7 @@ send_input(struct ctl *ctl, const struct request *request)
     struct input input;
     if (input_init(&input, STDIN_FILENO, "\n", !request->is_whole) < 0)
         return ctl_no_memory(ctl);
+
     int code = CTL_OK, status;
     char *value;
     size_t size;
@@ -104,6 +107,7 @@ send_all(struct ctl *ctl, struct request *request, char **arguments)
     int code = ctl_connect_with(ctl, request->config, &bus);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_requester_open(bus, arguments[0], request->config, &request->requester);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, arguments[0]);
@@ -111,6 +115,7 @@ send_all(struct ctl *ctl, struct request *request, char **arguments)
         code = send_input(ctl, request);
     for (char **value = arguments + 1; *value && code == CTL_OK; value++)
         code = send_one(ctl, request, *value, strlen(*value));
+
     bus_requester_close(&request->requester);
     bus_close(&bus);
     return code;

@@ -47,6 +47,7 @@ parse(struct opts *opts, struct work *work)
         code = opts_expect(opts, 1, -1, "queue name");
     if (code != CTL_OK)
         return code;
+
     work->queue = opts_arguments(opts)[0];
     work->command = opts_arguments(opts) + 1;
     if (!work->topic)
@@ -66,7 +67,11 @@ print_job(const struct bus_record *job)
     return stdout_wait(STDOUT_DELIVERED, -1) ? 0 : err_sys(stdout_error(), "cannot print the job");
 }
 
-/** Returns an error only if every job would fail, and so use up its deliveries. */
+/**
+ * Runs or prints a job, and acknowledges it. A job whose command fails is released. Returns an
+ * error only if the command cannot run or the output has failed: every job would then fail and use
+ * up its deliveries, so the worker must stop.
+ */
 static int
 run_job(const struct ctl *ctl, const struct work *work, const struct bus_record *job)
 {
@@ -74,6 +79,7 @@ run_job(const struct ctl *ctl, const struct work *work, const struct bus_record 
                             : print_job(job);
     if (rc < 0 && rc != -BUS_ERR_REMOTE_ERROR)
         return rc;
+
     if (rc < 0)
         ctl_note(ctl, "%s-%d at offset %lld, delivery %d: %s", job->topic, (int)job->partition,
             (long long)job->offset, (int)bus_record_deliveries(job), bus_error());
@@ -89,10 +95,12 @@ run_jobs(const struct ctl *ctl, struct work *work)
     int rc = 0;
     bool prints = !*work->command;
     interrupt_catch(work->consumer);
+
     while (rc >= 0 && work->count != 0 && !interrupted()) {
         /* Without a reader, the next job would only use up a delivery. */
         if (prints && stdout_is_closed())
             break;
+
         struct bus_record job;
         if ((rc = bus_poll(work->consumer, &job, 1, prints ? OUTPUT_CHECK_MS : -1)) <= 0)
             continue;
@@ -111,6 +119,7 @@ open_and_work(struct ctl *ctl, struct work *work)
     if (code != CTL_OK)
         return code;
     bus_on_log(bus, ctl_print_warning, ctl);
+
     int rc = bus_consumer_open(bus, work->config, &work->consumer);
     if (rc == 0)
         rc = bus_subscribe_shared(work->consumer, &work->topic, 1);
@@ -118,7 +127,8 @@ open_and_work(struct ctl *ctl, struct work *work)
         rc = run_jobs(ctl, work);
     if (rc < 0 && stdout_error() != ECANCELED)
         code = ctl_fail_bus(ctl, rc, work->queue);
-    bus_on_log(bus, NULL, NULL); /* it would repeat the error */
+
+    bus_on_log(bus, NULL, NULL); /* a failure to close is reported below, and only there */
     rc = bus_consumer_close(&work->consumer, -1);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, work->queue);
