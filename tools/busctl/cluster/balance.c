@@ -39,10 +39,12 @@ rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bo
         [BUS_REBALANCE_PLAN_ALL] = "the cluster is balanced",
         [BUS_REBALANCE_START_ALL] = "the cluster is balanced",
     };
+
     struct bus_moves *moves;
     int rc = bus_cluster_rebalance(bus, action, NULL, 0, &moves);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     int code = moves_print(ctl, moves);
     if (code == CTL_OK && moves_count(moves) == 0 && !ctl->json)
         ctl_note(ctl, "%s", if_none[action]);
@@ -70,15 +72,19 @@ run(struct ctl *ctl, struct opts *opts)
                  : key == OPT_CANCEL ? BUS_REBALANCE_CANCEL
                                      : BUS_REBALANCE_START;
     }
+
     if (all && action == BUS_REBALANCE_PLAN)
         action = BUS_REBALANCE_PLAN_ALL;
     else if (all && action == BUS_REBALANCE_START)
         action = BUS_REBALANCE_START_ALL;
+
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK && given > 1)
         code = ctl_usage(ctl, "specify only one of --dry-run, --no-wait, --status and --cancel");
     if (code == CTL_OK)
         code = ctl_connect(ctl);
+
+    /* Each option other than --all means that the command does not wait for the moves. */
     return code == CTL_OK ? rebalance(ctl, ctl->bus, action, given == 0) : code;
 }
 

@@ -78,9 +78,11 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_clients_fetch(ctl->bus, &clients);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     out_list(ctl->out, NULL);
     for (size_t i = 0; bus_clients_get(clients, i, &client) == 0; i++)
         (ctl->json ? put_object : put_rows)(ctl->out, &client);

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `cluster status`: shows the brokers, the controller and the health of the partitions, and
  * explains what is wrong, including all that the health checks of any broker report.
+ *
+ * Scripts run this command before they stop the next broker. So a problem is an error, and fails
+ * the command, only if stopping a broker is not known to be safe; see
+ * docs/design/administration.md.
  */
 #include "busctl/cli/command.h"
 #include "busctl/cluster/health.h"
@@ -55,6 +59,7 @@ put_brokers(struct out *out, const struct bus_cluster *cluster)
         char address[TEXT_BYTES];
         snprintf(address, sizeof address, strchr(broker.host, ':') ? "[%s]:%d" : "%s:%d",
             broker.host, broker.port);
+
         out_object(out, NULL);
         out_integer(out, "id", broker.id);
         out_text(out, "address", broker.port > 0 ? address : NULL);
@@ -99,6 +104,7 @@ put_problem(struct report *report, bool is_error, const char *text, const struct
         free(visible);
         return;
     }
+
     out_object(report->ctl->out, NULL);
     out_text(report->ctl->out, "severity", severity);
     out_text(report->ctl->out, "text", text);
@@ -166,6 +172,7 @@ check_version(
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
         if (broker.max_metadata_version <= state->metadata_version)
             return;
+
     add_problem(report, false,
         "all brokers support a newer metadata.version than %d. Run '%s cluster upgrade' to enable "
         "its features; the brokers then cannot go back to an older busd.",
@@ -173,8 +180,9 @@ check_version(
 }
 
 /**
- * The health checks omit the topics that are hidden from the user, and run a moment after the
- * snapshot of the cluster was taken. If they have found no error, the snapshot must agree.
+ * Reports the errors that the snapshot of the cluster shows, if the health checks have found none.
+ * The checks can miss one, because they omit the topics that are hidden from the user, and run a
+ * moment after the snapshot was taken.
  */
 static void
 check_snapshot(
@@ -207,7 +215,10 @@ find_problem(const struct health_query *query, const char *message, struct bus_p
     return false;
 }
 
-/** Adds a problem of one query with all brokers that have it, unless an earlier query has it. */
+/**
+ * Reports a problem once, with all brokers that have it. Does nothing if an earlier query has the
+ * same problem, which was reported then.
+ */
 static void
 add_health_problem(struct report *report, const struct health_queries *queries,
     const struct health_query *query, const struct bus_problem *problem)
@@ -221,11 +232,13 @@ add_health_problem(struct report *report, const struct health_queries *queries,
             continue;
         if (other < query)
             return;
+
         snprintf(ids + strlen(ids), sizeof ids - strlen(ids), "%s%d", ids[0] ? ", " : "",
             other->broker.id);
         source.nodes[source.count++] = other->broker.id;
         source.is_unsafe_to_stop |= same.is_unsafe_to_stop;
     }
+
     if (source.count > 1)
         snprintf(text, sizeof text, "brokers %s report: %s. Hint: %s.", ids, problem->message,
             problem->hint);
@@ -263,6 +276,7 @@ print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_qu
     struct report report = {.ctl = ctl};
     struct bus_cluster_state state;
     bus_cluster_summary(cluster, &state);
+
     out_object(out, NULL);
     out_text(out, "cluster_id", state.cluster_id);
     out_integer(out, "node", state.node_id);
@@ -273,6 +287,7 @@ print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_qu
     out_integer(out, "under_min_isr_partitions", state.under_min_isr_partitions);
     out_integer(out, "offline_partitions", state.offline_partitions);
     put_brokers(out, cluster);
+
     if (ctl->json)
         out_list(out, "problems");
     check_voters(&report, cluster, &state);
@@ -281,6 +296,7 @@ print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_qu
     check_health(&report, queries);
     if (!report.has_error)
         check_snapshot(&report, cluster, &state);
+
     if (ctl->json)
         out_end(out);
     out_end(out);
@@ -296,6 +312,7 @@ show_status(struct ctl *ctl, int64_t timeout_s, bool is_local)
     int code, rc = health_connect(ctl, timeout_s, &bus);
     if (rc == 0)
         rc = bus_cluster_fetch(bus, &cluster);
+
     if (rc < 0 && health_hint(rc)[0])
         code = ctl_fail(ctl, "%s%s; run the command on another host to see the other brokers",
             bus_error(), health_hint(rc));
@@ -305,6 +322,7 @@ show_status(struct ctl *ctl, int64_t timeout_s, bool is_local)
         code = ctl_no_memory(ctl);
     else
         code = print(ctl, cluster, &queries);
+
     health_queries_fini(&queries);
     bus_cluster_free(&cluster);
     bus_close(&bus);
@@ -323,6 +341,7 @@ run(struct ctl *ctl, struct opts *opts)
         else
             code = opts_quantity(opts, "timeout", "s", 1, HEALTH_TIMEOUT_S_MAX, &timeout_s);
     }
+
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
     return code == CTL_OK ? show_status(ctl, timeout_s, is_local) : code;

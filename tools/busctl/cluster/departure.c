@@ -19,6 +19,7 @@ connect_for_broker(struct ctl *ctl, struct opts *opts, int32_t *node)
     int code = opts_expect(opts, 1, 1, "ID");
     if (code != CTL_OK)
         return code;
+
     if (number_parse(opts_arguments(opts)[0], 0, INT32_MAX, &number) < 0)
         return ctl_usage(ctl, "\"%s\" is not the id of a broker; '%s cluster status' lists them",
             opts_arguments(opts)[0], ctl->program);
@@ -99,6 +100,7 @@ await_drain(struct ctl *ctl, struct bus *bus, int32_t node)
         if (drain.down_node >= 0 && drain.down_node != noted_node)
             ctl_note(ctl, "broker %d is down, and the drain may have to wait for it",
                 noted_node = drain.down_node);
+
         if (progress_may_draw())
             fprintf(stderr, "%d replica%s left; the drain continues if you press Ctrl-C",
                 drain.replicas, drain.replicas == 1 ? "" : "s");
@@ -106,6 +108,7 @@ await_drain(struct ctl *ctl, struct bus *bus, int32_t node)
         if (progress_may_draw())
             fputs("\r\033[K", stderr);
     }
+
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     if (drain.is_cancelled)
@@ -126,10 +129,12 @@ run_drain(struct ctl *ctl, struct opts *opts)
     }
     if (cancels && flags != 0)
         return ctl_usage(ctl, "--cancel cannot be combined with --reduce-replicas or --force");
+
     int32_t node = -1;
     int code = connect_for_broker(ctl, opts, &node);
     if (code != CTL_OK)
         return code;
+
     int rc = cancels ? bus_cluster_cancel_drain(ctl->bus, node)
                      : bus_cluster_drain(ctl->bus, node, flags);
     if (rc < 0)

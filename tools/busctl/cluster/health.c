@@ -192,6 +192,7 @@ health_connect(const struct ctl *ctl, int64_t timeout_s, struct bus **bus)
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
+
     char timeout_ms[24];
     snprintf(timeout_ms, sizeof timeout_ms, "%lld", (long long)timeout_s * 1000);
     int rc = bus_config_set(config, "request.timeout.ms", timeout_ms);
@@ -203,7 +204,10 @@ health_connect(const struct ctl *ctl, int64_t timeout_s, struct bus **bus)
     return rc;
 }
 
-/** Each broker keeps its own reports. One that is down still has them when it returns. */
+/**
+ * Acknowledges the past losses on every broker that is up, since each keeps its own reports. A
+ * broker that is down still has its reports when it returns.
+ */
 static int
 acknowledge_losses(struct bus *bus)
 {
@@ -233,6 +237,7 @@ check(struct ctl *ctl, const struct arguments *arguments)
         rc = acknowledge_losses(bus);
     if (rc == 0)
         rc = bus_health_fetch(bus, &health);
+
     int code = rc < 0 ? conclude_from_error(ctl, rc)
                       : conclude_from_health(ctl, health, arguments->selected_class);
     bus_health_free(&health);
@@ -240,7 +245,7 @@ check(struct ctl *ctl, const struct arguments *arguments)
     return code;
 }
 
-/* A monitor would take CTL_USAGE for a critical problem. */
+/* Reports a usage error as UNKNOWN, because the exit code CTL_USAGE means CRITICAL to a monitor. */
 static int
 conclude_invalid(struct ctl *ctl)
 {

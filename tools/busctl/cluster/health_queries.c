@@ -29,15 +29,18 @@ health_queries_run(struct health_queries *queries, struct bus *bus,
         (struct health_queries){calloc((size_t)state.brokers + 1, sizeof *queries->items), 0};
     if (!queries->items)
         return false;
+
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
         if (broker.id != state.node_id && (is_local || !broker.is_reachable || broker.is_fenced))
             continue;
+
         struct health_query *query = &queries->items[queries->count++];
         *query = (struct health_query){.broker = broker, .bus = bus};
         query->has_thread = pthread_create(&query->thread, NULL, run_query, query) == 0;
         if (!query->has_thread)
             run_query(query);
     }
+
     for (size_t i = 0; i < queries->count; i++)
         if (queries->items[i].has_thread)
             pthread_join(queries->items[i].thread, NULL);

@@ -40,6 +40,7 @@ print_text(const struct bus_record *record)
     time_t seconds = (time_t)(record->timestamp_ms / 1000);
     if (localtime_r(&seconds, &local))
         strftime(when, sizeof when, "%Y-%m-%d %H:%M:%S", &local);
+
     const char *text = record->value;
     for (size_t at = 0; at < record->value_size;) {
         const char *end = memchr(text + at, '\n', record->value_size - at);
@@ -58,6 +59,7 @@ print_all(struct ctl *ctl, struct bus_consumer *consumer, bool follows)
     int rc = bus_assign(consumer, &all, 1), code = CTL_OK;
     if (rc == 0 && !follows)
         rc = bus_end_offset(consumer, TOPIC, 0, &end);
+
     while (rc >= 0 && code == CTL_OK && next < end && !interrupted() && !stdout_error()) {
         struct bus_record records[RECORDS_MAX];
         rc = bus_poll(consumer, records, RECORDS_MAX, POLL_MS);
@@ -70,6 +72,7 @@ print_all(struct ctl *ctl, struct bus_consumer *consumer, bool follows)
         }
         code = ctl_flush(ctl);
     }
+
     return rc < 0 && !interrupted() ? ctl_fail_bus(ctl, rc, NULL) : code;
 }
 
@@ -85,6 +88,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_consumer_open(ctl->bus, NULL, &consumer);
     if (rc < 0) {
         code = ctl_fail_bus(ctl, rc, NULL);

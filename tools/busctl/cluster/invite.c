@@ -32,7 +32,9 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** The shell has usually created the file for the token with a mode that lets every user read it.
+/**
+ * Makes the output private if it is a file. The token is a secret, and the shell has usually
+ * created that file with a mode that lets every user read it.
  */
 static int
 protect_output(struct ctl *ctl)
@@ -75,6 +77,7 @@ print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
             ctl_note(ctl, TWO_BROKERS_ADVICE);
         return ctl_flush(ctl);
     }
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, "token", invitation->token);
     out_integer(ctl->out, "uses", uses);
@@ -98,18 +101,21 @@ run(struct ctl *ctl, struct opts *opts)
         else
             flags = BUS_DEPARTURE_FORCE;
     }
+
     if (code == CTL_OK && replaced >= 0 && uses > 1)
         code = ctl_usage(ctl, "only one broker can replace another: omit --uses");
     if (code == CTL_OK && replaced < 0 && flags != 0)
         code = ctl_usage(ctl, "--force needs --replace");
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
+
     if (code == CTL_OK)
         code = protect_output(ctl);
     if (code == CTL_OK)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = replaced < 0 ? bus_cluster_invite(ctl->bus, (int32_t)uses, &invitation)
                           : bus_cluster_replace(ctl->bus, (int32_t)replaced, flags, &invitation);
     return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &invitation, uses);
@@ -192,12 +198,15 @@ run_revoke(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, 1, "token id");
     if (code != CTL_OK)
         return code;
+
     const char *text = opts_arguments(opts)[0];
     bool is_all = strcmp(text, "all") == 0;
-    /* The message does not repeat the argument, which may be the token itself. */
+    /* An id is a non-negative 32-bit number in hexadecimal. The message does not repeat the
+     * argument, because the user may have passed the secret token instead. */
     if (!is_all && (strlen(text) != ID_DIGITS || strspn(text, "0123456789abcdef") != ID_DIGITS ||
                        text[0] > '7'))
         return ctl_usage(ctl, "invalid token id: expected an id from 'cluster tokens', or all");
+
     if ((code = ctl_connect(ctl)) != CTL_OK)
         return code;
     int rc = bus_cluster_revoke_token(

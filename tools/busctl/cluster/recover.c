@@ -26,9 +26,11 @@ print_json(struct out *out, const struct bus_recovery *recovery)
     const char *topic;
     int32_t partition;
     size_t count = bus_recovery_lost_brokers(recovery, &nodes);
+
     out_object(out, NULL);
     out_integers(out, "lost_brokers", nodes, count);
     out_boolean(out, "may_lose_metadata", bus_recovery_may_lose_metadata(recovery));
+
     out_list(out, "partitions");
     int has_replica;
     for (size_t i = 0; (has_replica = bus_recovery_get(recovery, i, &topic, &partition)) >= 0;
@@ -50,24 +52,28 @@ print_text(const struct bus_recovery *recovery)
     const char *topic;
     int32_t partition;
     size_t count = bus_recovery_lost_brokers(recovery, &nodes), index = 0;
+
     printf("The recovery gives up broker%s", count == 1 ? "" : "s");
     for (size_t i = 0; i < count; i++)
         printf("%s %d", i == 0 ? "" : ",", nodes[i]);
     printf(" for good. Make sure that %s not running\n"
            "behind a broken network, or there will be two clusters.\n\n",
         count == 1 ? "it is" : "they are");
+
     if (bus_recovery_may_lose_metadata(recovery))
         puts("They were a majority of the voters, and may have gone on after this broker last\n"
              "heard from them. Changes to topics, settings and ACLs from that time are lost,\n"
              "and so are the records that they acknowledged then.\n");
     else
         puts("As far as this broker knows, no change to topics, settings or ACLs is lost.\n");
+
     for (int rc; (rc = bus_recovery_get(recovery, index, &topic, &partition)) >= 0; index++)
         printf("%s-%d %s\n", topic, partition,
             rc ? "may lose its latest records: the surviving replicas were not in sync"
                : "loses all its records: no replica survives");
     if (index == 0)
         puts("Every partition has a surviving replica that was in sync.");
+
     puts("\nOpen transactions are aborted, and every transactional producer must be restarted.");
 }
 
@@ -81,6 +87,7 @@ recover(struct ctl *ctl, struct bus *bus, const struct bus_recovery *recovery, b
     int code = ctl_flush(ctl);
     if (code != CTL_OK)
         return code;
+
     if (!is_forced)
         return ctl_fail(ctl, "nothing was changed: if those brokers cannot return, add --force");
     if (ctl_is_interactive()) {
@@ -88,6 +95,7 @@ recover(struct ctl *ctl, struct bus *bus, const struct bus_recovery *recovery, b
         if (!ctl_confirm())
             return ctl_fail(ctl, "nothing was changed");
     }
+
     int rc = bus_cluster_recover(bus, recovery);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
@@ -110,6 +118,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_recovery_fetch(ctl->bus, &recovery);
     code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : recover(ctl, ctl->bus, recovery, is_forced);
     bus_recovery_free(&recovery);

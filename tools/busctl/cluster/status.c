@@ -25,6 +25,7 @@ print(const struct ctl *ctl, const struct bus_status *status, const struct bus_h
     out_integer(out, "connections", status->connections);
     out_text(out, "listeners", status->listeners);
     out_offset(out, "memory_bytes", status->memory_bytes);
+
     if (ctl->json)
         health_put_problems(out, health);
     out_end(out);
@@ -42,6 +43,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_status_fetch(ctl->bus, &status);
     if (rc == 0)
         rc = bus_health_fetch(ctl->bus, &health);

@@ -23,9 +23,11 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int version = bus_cluster_upgrade(ctl->bus, force);
     if (version < 0)
         return ctl_fail_bus(ctl, version, NULL);
+
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "metadata_version", version);
     out_end(ctl->out);
