@@ -21,6 +21,7 @@ delete_all(struct ctl *ctl, char **groups)
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     for (; *groups; groups++) {
         int rc = bus_group_delete(ctl->bus, *groups);
         int one = rc < 0 ? group_fail(ctl, ctl->bus, rc, *groups, "delete the group")
@@ -39,6 +40,7 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "group name");
     if (code != CTL_OK)
         return code;
+
     if (!yes && ctl_is_interactive() &&
         !ctl_confirm_names(
             "Delete these groups and all their committed offsets:", opts_arguments(opts)))

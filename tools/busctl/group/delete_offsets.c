@@ -51,6 +51,7 @@ delete_selected(struct ctl *ctl, struct bus *bus, const char *group,
     struct bus_commit_change *changes = calloc(bus_commits_count(commits) + 1, sizeof *changes);
     if (!changes)
         return ctl_no_memory(ctl);
+
     size_t count = select_commits(commits, partitions, changes);
     int code = CTL_OK;
     if (count == 0)
@@ -58,6 +59,7 @@ delete_selected(struct ctl *ctl, struct bus *bus, const char *group,
             "group %s has no committed offsets for these partitions: see 'group describe'", group);
     else if (confirm && !confirmed(group, changes, count))
         code = ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
+
     if (code == CTL_OK) {
         int rc = bus_commits_delete(bus, group, changes, count);
         code = rc < 0 ? group_fail(ctl, bus, rc, group, "delete its offsets")
@@ -75,16 +77,20 @@ delete_offsets(struct ctl *ctl, struct bus *bus, char **arguments, bool confirm)
     struct partition_list partitions = {0};
     struct bus_groups *groups = NULL;
     struct bus_commits *commits = NULL;
+
     int rc = bus_groups_fetch(bus, group, &groups);
     if (rc == 0)
         rc = bus_commits_fetch(bus, &group, 1, &commits);
     int code = rc < 0 ? ctl_fail_bus(ctl, rc, group) : CTL_OK;
+
+    /* The request for a share group always deletes the offsets of a whole topic. */
     for (char **topic = arguments + 1; code == CTL_OK && *topic; topic++)
         code = strchr(*topic, ':') && group_is_shared(groups, 0)
                    ? ctl_fail(ctl, "%s is a share group: name whole topics, not partitions", group)
                    : partition_list_add(ctl, bus, &partitions, *topic);
     if (code == CTL_OK)
         code = delete_selected(ctl, bus, group, commits, &partitions, confirm);
+
     bus_groups_free(&groups);
     bus_commits_free(&commits);
     partition_list_fini(&partitions);

@@ -29,6 +29,7 @@ put_partitions(struct ctl *ctl, const struct group_view *view)
         struct bus_member_state member = {0};
         if (row->member >= 0)
             bus_groups_member(view->groups, 0, (size_t)row->member, &member);
+
         out_object(ctl->out, NULL);
         out_text(ctl->out, "topic", row->topic);
         out_integer(ctl->out, "partition", row->partition);
@@ -62,6 +63,7 @@ put_assignment(struct ctl *ctl, const struct group_view *view, size_t index, str
     struct bus_topic_partition assigned;
     const char *topic = NULL;
     char number[16];
+
     buf_clear(line);
     for (size_t i = 0; bus_groups_assigned(view->groups, 0, index, i, &assigned) == 0; i++) {
         bool is_next = !topic || strcmp(topic, assigned.topic) != 0;
@@ -73,6 +75,7 @@ put_assignment(struct ctl *ctl, const struct group_view *view, size_t index, str
         int n = snprintf(number, sizeof number, "%c%d", is_next ? ':' : ',', assigned.partition);
         buf_put(line, number, (size_t)n);
     }
+
     out_bytes(ctl->out, "assignment", topic ? line->data : NULL, line->length);
 }
 
@@ -82,6 +85,7 @@ put_members(struct ctl *ctl, const struct group_view *view)
     struct bus_member_state member;
     struct buf line;
     buf_init(&line);
+
     out_list(ctl->out, "members");
     for (size_t i = 0; bus_groups_member(view->groups, 0, i, &member) == 0; i++) {
         out_object(ctl->out, NULL);
@@ -100,6 +104,7 @@ put_members(struct ctl *ctl, const struct group_view *view)
         out_end(ctl->out);
     }
     out_end(ctl->out);
+
     bool failed = buf_failed(&line);
     buf_fini(&line);
     return failed ? ctl_no_memory(ctl) : CTL_OK;
@@ -119,6 +124,7 @@ put_view(struct ctl *ctl, const struct group_view *view, bool members)
     out_text(ctl->out, "assignor", *state.protocol ? state.protocol : NULL);
     out_integer(ctl->out, "member_count", state.members);
     out_offset(ctl->out, "lag", view->lag);
+
     put_partitions(ctl, view);
     int code = members ? put_members(ctl, view) : CTL_OK;
     out_end(ctl->out);

@@ -78,6 +78,7 @@ fetch_log_offsets(struct bus *bus, struct group_view *view, size_t first)
     size_t count = view->count - first;
     if (count == 0)
         return 0;
+
     struct bus_offset_query *queries = calloc(count, 2 * sizeof *queries);
     if (!queries)
         return -BUS_ERR_NO_MEMORY;
@@ -87,6 +88,7 @@ fetch_log_offsets(struct bus *bus, struct group_view *view, size_t first)
             .partition = row->partition,
             .timestamp_ms = i < count ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END};
     }
+
     int rc = bus_offsets_find(bus, queries, 2 * count);
     for (size_t i = 0; rc == 0 && i < count; i++) {
         view->rows[first + i].log_start = queries[i].offset;
@@ -103,13 +105,17 @@ build_rows(struct ctl *ctl, struct bus *bus, struct group_view *view)
     view->rows = calloc(capacity + 1, sizeof *view->rows);
     if (!view->rows)
         return ctl_no_memory(ctl);
+
     add_commits(view);
     size_t committed = view->count;
-    if (!group_is_shared(view->groups, 0)) /* there, every member has every partition */
+
+    /* In a share group, every member is assigned every partition, which would repeat the rows. */
+    if (!group_is_shared(view->groups, 0))
         add_assigned(view);
     int rc = fetch_log_offsets(bus, view, committed);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     qsort(view->rows, view->count, sizeof *view->rows, by_partition);
     view->lag = -1;
     for (size_t i = 0; i < view->count; i++)
@@ -211,6 +217,7 @@ group_fail_has_members(struct ctl *ctl, const struct bus_groups *groups, const c
     buf_fini(&names);
     if (!visible)
         return ctl_no_memory(ctl);
+
     bool one = state.members == 1;
     int code = ctl_fail(ctl, "group %s has %d member%s: %s%s: stop %s%s, then %s", state.group,
         state.members, one ? "" : "s", visible, (size_t)state.members > named ? " and others" : "",
@@ -231,6 +238,7 @@ group_fail(struct ctl *ctl, struct bus *bus, int rc, const char *group, const ch
     int code;
     if (rc != -BUS_ERR_NON_EMPTY_GROUP)
         return ctl_fail_bus(ctl, rc, group);
+
     if (bus_groups_fetch(bus, group, &groups) == 0 && bus_groups_get(groups, 0, &state) == 0 &&
         state.members > 0)
         code = group_fail_has_members(ctl, groups, action);

@@ -68,6 +68,7 @@ add_committed(struct listing *listing, const char *group, int64_t *lag)
     for (; good && bus_commits_get(listing->commits, listing->at, &commit) == 0; listing->at++) {
         if (strcmp(commit.group, group) != 0)
             break;
+        /* An entry without a topic stands for a group whose offsets cannot be read. */
         if (!*commit.topic)
             continue;
         group_add_lag(lag, commit.lag);
@@ -90,6 +91,7 @@ join_topics(struct listing *listing)
         buf_put(&line, ",", line.length > 0);
         buf_put(&line, listing->topics[i], strlen(listing->topics[i]));
     }
+
     buf_put(&line, "", 1);
     char *text = buf_failed(&line) ? NULL : strdup((const char *)line.data);
     buf_fini(&line);
@@ -109,6 +111,7 @@ put_group(struct ctl *ctl, struct listing *listing, size_t index)
     char *topics = good ? join_topics(listing) : NULL;
     if (!topics)
         return ctl_no_memory(ctl);
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, "group", state.group);
     out_text(ctl->out, "type", state.error ? NULL : state.type);
@@ -128,12 +131,14 @@ fetch(struct bus *bus, struct listing *listing)
     int rc = bus_groups_fetch(bus, NULL, &listing->groups);
     if (rc < 0)
         return rc;
+
     size_t count = bus_groups_count(listing->groups);
     const char **names = calloc(count + 1, sizeof *names);
     if (!names)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; bus_groups_get(listing->groups, i, &state) == 0; i++)
         names[i] = state.group;
+
     rc = bus_commits_fetch(bus, names, count, &listing->commits);
     free(names);
     return listing->commits ? 0 : rc; /* an unreadable group is listed without a lag */
@@ -151,6 +156,7 @@ list(struct ctl *ctl, struct bus *bus)
             code = put_group(ctl, &listing, i);
         out_end(ctl->out);
     }
+
     bus_groups_free(&listing.groups);
     bus_commits_free(&listing.commits);
     free(listing.topics);

@@ -66,6 +66,7 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && reset->spec.kind == OFFSET_SPEC_SHIFT)
         return ctl_fail(
             ctl, "group %s does not exist, so it has no offsets to shift", reset->group);
+
     /* Old clients do use the empty group name, but here it is likely an unset shell variable. */
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && !*reset->group)
         return ctl_fail(ctl, "cannot create a group with an empty name");
@@ -75,6 +76,7 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     }
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, reset->group);
+
     bus_groups_get(groups, 0, &state);
     int code = state.members > 0 ? group_fail_has_members(ctl, groups, "reset the group") : CTL_OK;
     bus_groups_free(&groups);
@@ -91,12 +93,14 @@ select_partitions(struct ctl *ctl, struct reset *reset, char **topics)
         code = partition_list_add(ctl, ctl->bus, &reset->partitions, *topics);
     if (reset->partitions.count > 0 || code != CTL_OK)
         return code;
+
     const char *last = NULL;
     for (size_t i = 0; code == CTL_OK && bus_commits_get(reset->commits, i, &committed) == 0; i++) {
         if (!last || strcmp(last, committed.topic) != 0)
             code = partition_list_add(ctl, ctl->bus, &reset->partitions, committed.topic);
         last = committed.topic;
     }
+
     if (code == CTL_OK && reset->partitions.count == 0)
         return ctl_fail(
             ctl, "group %s has no committed offsets: specify the topics to reset", reset->group);
@@ -126,6 +130,7 @@ print_warnings(struct ctl *ctl, const struct reset *reset)
     size_t counts[OFFSET_SPEC_NO_COMMIT + 1] = {0};
     for (size_t i = 0; i < reset->partitions.count; i++)
         counts[reset->moves[i].status]++;
+
     if (reset->spec.kind == OFFSET_SPEC_TIME && reset->spec.value > reset->now_ms) {
         char time[TEXT_TIME_BYTES];
         text_time(reset->spec.value, time);
@@ -133,6 +138,7 @@ print_warnings(struct ctl *ctl, const struct reset *reset)
             "%s is in the future: partitions without a record that recent are reset to the end",
             time);
     }
+
     if (counts[OFFSET_SPEC_BEFORE_START] > 0)
         ctl_note(ctl,
             "%zu of %zu partitions: the offset is before the log start; using the log start",
@@ -157,8 +163,11 @@ commit(struct ctl *ctl, struct reset *reset)
             changes[count++] = (struct bus_commit_change){.topic = reset->partitions.items[i].topic,
                 .partition = reset->partitions.items[i].partition,
                 .offset = reset->moves[i].offset};
+
     int rc = count > 0 ? bus_commits_set(ctl->bus, reset->group, changes, count) : 0;
     int code = rc < 0 ? group_fail(ctl, ctl->bus, rc, reset->group, "reset the group") : CTL_OK;
+
+    /* Copy each result back to its partition. `changes` omits the unchanged partitions. */
     for (size_t i = reset->partitions.count; i-- > 0;)
         if (reset->moves[i].offset >= 0)
             reset->moves[i].error = changes[--count].error;
@@ -202,6 +211,7 @@ put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
 static int
 reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
 {
+    /* `queue reset` accepts only an existing share group. */
     struct bus_groups *queue = NULL;
     int code = strcmp(ctl->command->group, "queue") == 0
                    ? group_fetch_queue(ctl, ctl->bus, reset->group, &queue)
@@ -211,6 +221,7 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
         code = check_group(ctl, reset, *topics != NULL);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_commits_fetch(ctl->bus, &reset->group, 1, &reset->commits);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, reset->group);
@@ -220,6 +231,7 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
             ctl, ctl->bus, &reset->partitions, &reset->spec, &reset->offsets);
     if (code != CTL_OK)
         return code;
+
     reset->moves = calloc(reset->partitions.count, sizeof *reset->moves);
     if (!reset->moves)
         return ctl_no_memory(ctl);
@@ -229,6 +241,7 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
         move->status = offset_spec_resolve(&reset->spec, &reset->offsets[i], &move->offset);
     }
     print_warnings(ctl, reset);
+
     if (reset->execute)
         code = commit(ctl, reset);
     put_moves(ctl, reset, reset->execute);
@@ -264,10 +277,12 @@ parse(struct opts *opts, struct reset *reset)
         else
             reset->dry_run = true;
     }
+
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "group name");
     if (code != CTL_OK)
         return code;
+
     if (!reset->has_spec)
         return ctl_usage(opts->ctl, "missing --to: specify the new position");
     if (reset->dry_run && reset->execute)
