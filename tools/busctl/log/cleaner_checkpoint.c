@@ -29,6 +29,7 @@ parse_field(const char **at, const char *word, int64_t *number)
     if (strncmp(*at, word, strlen(word)) != 0)
         return false;
     *at += strlen(word);
+
     skip_blanks(at);
     if (**at < '0' || **at > '9')
         return false;
@@ -51,17 +52,21 @@ cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
     int64_t version, clean, left, purged;
     const char *at = text;
     *file = (struct cleaner_checkpoint){.swap_base = -1};
+
     bool good = parse_field(&at, "", &version) && version == 0 &&
                 parse_field(&at, "clean", &clean) &&
                 parse_field(&at, "rewritten", &file->rewritten);
+
+    /* "left", "swap" and "purged" are optional, and come in this order. */
     if (good)
-        (void)parse_field(&at, "left", &left); /* optional */
+        (void)parse_field(&at, "left", &left);
     skip_blanks(&at);
     if (good && *at == 's')
         good = parse_swap(&at, file);
     skip_blanks(&at);
     if (good && *at)
         good = parse_field(&at, "purged", &purged);
+
     skip_blanks(&at);
     if (good && !*at)
         return 0;
@@ -85,15 +90,18 @@ cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file)
     *file = (struct cleaner_checkpoint){.swap_base = -1};
     if (!cleaner_checkpoint_path(segment, path))
         return 0;
+
     int fd = trusted_path_open(path, TRUSTED_REGULAR);
     if (fd < 0 && (errno == ENOENT || errno == ENOTDIR))
         return 0;
+
     ssize_t n = fd < 0 ? -1 : read(fd, text, sizeof text - 1);
     int rc = fd < 0  ? fd
              : n < 0 ? err_sys(errno, "cannot read the file")
                      : cleaner_checkpoint_parse(text, file);
     if (rc < 0)
         *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
+
     if (fd >= 0)
         close(fd);
     return rc;

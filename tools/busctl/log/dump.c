@@ -58,6 +58,7 @@ print_batch(struct ctl *ctl, struct dump *dump, const struct segment_file *file,
     bool crc_ok = batch_crc_ok(bytes, batch_bytes(header));
     dump->count -= dump->count > 0;
     dump->corrupt |= !crc_ok;
+
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "position", position);
     out_integer(ctl->out, "bytes", (int64_t)batch_bytes(header));
@@ -85,12 +86,14 @@ print_record(struct ctl *ctl, const struct record *record, const char *transacti
     struct out_pair *pairs = calloc(count + 1, sizeof *pairs);
     if (!pairs)
         return ctl_no_memory(ctl);
+
     struct record_header_cursor cursor = {0};
     struct record_header header;
     size_t filled = 0;
     for (; filled < count && record_header_next(record, &cursor, &header) == 1; filled++)
         pairs[filled] = (struct out_pair){header.key, (size_t)header.key_bytes, header.value,
             header.value ? (size_t)header.value_bytes : 0};
+
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "offset", record->offset);
     out_time(ctl->out, "timestamp", record->timestamp);
@@ -121,6 +124,8 @@ print_records(struct ctl *ctl, struct dump *dump, struct segment_file *file, con
     }
     if (rc >= 0)
         return CTL_OK;
+
+    /* Report the batch and continue. The command fails at its end. */
     dump->corrupt = true;
     ctl_fail(ctl, "%s: batch at offset %lld: %s", file->path, (long long)header->base_offset,
         bus_error());
@@ -133,6 +138,7 @@ skip_corruption(
     struct ctl *ctl, struct dump *dump, struct segment_file *file, int64_t position, int64_t offset)
 {
     int64_t next = segment_file_resync(file, position + 1, offset);
+
     /* Past the tail of the last segment, this may be the remains of an unfinished append. */
     out_flush(ctl->out);
     ctl_fail(ctl, "%s: position %lld, offset %lld: %s: %s", file->path, (long long)position,
@@ -149,9 +155,11 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
     struct segment_file file;
     if (segment_file_open(&file, entry->path) < 0)
         return ctl_fail(ctl, "%s", bus_error());
+
     int64_t position = 0, offset = entry->base < 0 ? 0 : entry->base;
     int code = CTL_OK;
-    /* A closed segment may have unpublished data past its end. */
+    /* Stop at the base offset of the next segment, because a closed segment may have unpublished
+     * data past its end. In a recycled file, stop at the old contents. */
     while (code == CTL_OK && position >= 0 && !reached_limit(dump) &&
            (entry->next < 0 || offset < entry->next) &&
            !segment_file_is_leftover(&file, position, offset)) {
@@ -164,6 +172,7 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
             position = skip_corruption(ctl, dump, &file, position, offset);
             continue;
         }
+
         offset = batch_next_offset(&header);
         if (offset > dump->from && dump->records)
             code = print_records(ctl, dump, &file, bytes, &header);
@@ -171,6 +180,7 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
             print_batch(ctl, dump, &file, position, bytes, &header);
         position += (int64_t)batch_bytes(&header);
     }
+
     segment_file_close(&file);
     return stdout_error() ? CTL_FAILED : code;
 }
@@ -196,6 +206,7 @@ print_aborted(struct ctl *ctl, struct dump *dump, const struct index_file *index
             ctl, "%s: position %zu: the entry is invalid" TXN_INDEX_HINT, index->path, at);
     if (txn.last_offset < dump->from)
         return CTL_OK;
+
     dump->count -= dump->count > 0;
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "producer_id", txn.producer_id);
@@ -219,23 +230,27 @@ dump_index(struct ctl *ctl, struct dump *dump, const char *path)
         code = ctl_fail(ctl, "%s", bus_error());
     else if (rc == INDEX_FILE_MISSING)
         code = ctl_fail(ctl, "%s: no such file", path);
+
     for (size_t at = 0; code == CTL_OK && at < index.used && !reached_limit(dump);
          at += index.entry_bytes) {
         if (index.kind == INDEX_FILE_TXN) {
             code = print_aborted(ctl, dump, &index, at);
             continue;
         }
+
         if (!index_file_entry(&index, at, &entry)) {
             code = ctl_fail(
                 ctl, "%s: position %zu: the last entry is truncated" INDEX_FILE_HINT, path, at);
             break;
         }
+
         entry.offset += base < 0 ? 0 : base;
         if (entry.offset < dump->from)
             continue;
         dump->count -= dump->count > 0;
         print_entry(ctl->out, index.kind, &entry);
     }
+
     index_file_close(&index);
     return code;
 }
@@ -261,6 +276,7 @@ dump_path(struct ctl *ctl, struct dump *dump, const char *path)
     if (is_index && dump->records)
         return ctl_fail(
             ctl, "%s: an index contains no records: omit -r, or specify the segment file", path);
+
     out_list(ctl->out, NULL);
     int code = is_index ? dump_index(ctl, dump, path) : dump_segments(ctl, dump, path);
     out_end(ctl->out);
@@ -280,10 +296,12 @@ run(struct ctl *ctl, struct opts *opts)
         else
             code = opts_number(opts, "-c", 0, INT64_MAX, &dump.count);
     }
+
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "segment file or directory");
     if (code != CTL_OK)
         return code;
+
     for (char **path = opts_arguments(opts); *path && code == CTL_OK; path++)
         code = dump_path(ctl, &dump, *path);
     if (stdout_error())

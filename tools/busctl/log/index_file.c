@@ -65,6 +65,8 @@ trim_zero_entries(struct index_file *index)
     size_t size = index->used;
     while (index->used > 0 && index->bytes[index->used - 1] == 0)
         index->used--;
+
+    /* The last entry may itself end with zero bytes, so round up to a whole one. */
     index->used += index->entry_bytes - 1;
     index->used -= index->used % index->entry_bytes;
     if (index->used > size)
@@ -81,11 +83,13 @@ index_file_open(struct index_file *index, const char *path)
         index->entry_bytes = ABORTED_TXN_BYTES;
     if (snprintf(index->path, sizeof index->path, "%s", path) >= (int)sizeof index->path)
         return err_sys(ENAMETOOLONG, "%.100s…", path);
+
     int fd = trusted_path_open(index->path, TRUSTED_REGULAR);
     if (fd < 0 && errno == ENOENT)
         return INDEX_FILE_MISSING;
     if (fd < 0)
         return fd;
+
     int rc = fstat(fd, &status) < 0 ? err_sys(errno, "%s", index->path) : 0;
     if (rc == 0)
         rc = read_all(index, fd, (size_t)status.st_size);
@@ -109,6 +113,7 @@ index_file_entry(const struct index_file *index, size_t at, struct index_file_en
     const uint8_t *bytes = index->bytes + at;
     if (index->used - at < index->entry_bytes)
         return false;
+
     *entry = (struct index_file_entry){0};
     if (index->kind == INDEX_FILE_TIME) {
         entry->time_ms = bytes_get_i64(bytes);

@@ -28,6 +28,7 @@ segment_file_base_of_name(const char *path)
     const char *name = strrchr(path, '/') ? strrchr(path, '/') + 1 : path;
     if (strspn(name, "0123456789") != NAME_DIGITS)
         return -1;
+
     int64_t base = 0;
     for (int i = 0; i < NAME_DIGITS; i++)
         if (__builtin_mul_overflow(base, 10, &base) ||
@@ -65,16 +66,19 @@ segment_file_open(struct segment_file *file, const char *path)
     file->fd = trusted_path_open(path, TRUSTED_REGULAR);
     if (file->fd < 0)
         return errno == EACCES ? segment_file_open_error(path, errno) : file->fd;
+
     int rc = 0;
     if (fstat(file->fd, &status) < 0)
         rc = err_sys(errno, "%s", path);
-    /* A pin protects the file only if it still has its name afterwards, which is never reused. */
+    /* Pin the file, so that busd does not recycle it. busd may have done so just before the pin, so
+     * check that the file still has its name, which is never reused. */
     else if (shm_pin(file->fd) && access(path, F_OK) < 0)
         rc = segment_file_open_error(path, errno);
     if (rc < 0) {
         close(file->fd);
         return rc;
     }
+
     file->size = status.st_size;
     file->is_recycled = is_recycled(path);
     return 0;
@@ -86,6 +90,8 @@ segment_file_is_leftover(const struct segment_file *file, int64_t position, int6
     uint8_t head[BATCH_OVERHEAD_BYTES];
     if (!file->is_recycled || pread(file->fd, head, sizeof head, position) != (ssize_t)sizeof head)
         return false;
+
+    /* The segment ends at a length of zero, or at a batch that does not continue its offsets. */
     return bytes_get_i32(head + BATCH_AT_LENGTH) == 0 ||
            (position > 0 && offset >= 0 && bytes_get_i64(head + BATCH_AT_BASE_OFFSET) != offset);
 }
@@ -106,6 +112,7 @@ read_window(struct segment_file *file, int64_t position, size_t want)
     int rc = buf_reserve(&file->window, want);
     if (rc < 0)
         return rc;
+
     size_t got = 0;
     while (got < want) {
         ssize_t n =
@@ -119,6 +126,7 @@ read_window(struct segment_file *file, int64_t position, size_t want)
             break;
         got += (size_t)n;
     }
+
     file->window.length = got;
     file->window_at = position;
     return 0;
@@ -133,6 +141,7 @@ get_bytes(
     int64_t left = file->size - position;
     if (left < (int64_t)want)
         want = left > 0 ? (size_t)left : 0;
+
     if (position < file->window_at || position + (int64_t)want > end || file->window.length == 0) {
         size_t size = want > WINDOW_BYTES ? want : WINDOW_BYTES;
         if ((int64_t)size > left)
@@ -141,6 +150,7 @@ get_bytes(
         if (rc < 0)
             return rc;
     }
+
     size_t skip = (size_t)(position - file->window_at);
     *bytes = file->window.data + skip;
     *avail = file->window.length > skip ? file->window.length - skip : 0;
@@ -154,10 +164,13 @@ segment_file_read_batch(
     size_t avail;
     if (position >= file->size)
         return SEGMENT_FILE_END;
+
     int rc = get_bytes(file, position, BATCH_HEADER_BYTES, bytes, &avail);
     if (rc < 0)
         return rc;
     rc = batch_header_read(*bytes, avail, header);
+
+    /* The batch extends past the window. Read all of it, if the file is long enough. */
     if (rc == BATCH_SHORT && avail >= BATCH_HEADER_BYTES &&
         (int64_t)batch_bytes(header) <= file->size - position) {
         rc = get_bytes(file, position, batch_bytes(header), bytes, &avail);
@@ -165,6 +178,7 @@ segment_file_read_batch(
             return rc;
         rc = batch_header_read(*bytes, avail, header);
     }
+
     if (rc == BATCH_SHORT)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file ends in the middle of a batch");
     return rc == BATCH_END ? SEGMENT_FILE_END : rc;
@@ -199,12 +213,15 @@ segment_file_resync(struct segment_file *file, int64_t position, int64_t offset)
             return rc;
         if (avail < BATCH_HEADER_BYTES)
             break;
+
+        /* Only a position with the magic byte in the right place can be the start of a batch. */
         const uint8_t *magic =
             memchr(bytes + BATCH_AT_MAGIC, BATCH_MAGIC, avail - BATCH_HEADER_BYTES + 1);
         if (!magic) {
             position += (int64_t)(avail - BATCH_HEADER_BYTES + 1);
             continue;
         }
+
         position += magic - BATCH_AT_MAGIC - bytes;
         if (is_batch(file, position, offset))
             return position;
@@ -219,18 +236,20 @@ segment_file_find_nonzero(struct segment_file *file, int64_t position)
     while (position < file->size) {
         const uint8_t *bytes;
         size_t avail;
-        /* Skip unwritten preallocated space. Without SEEK_DATA support, everything counts as data.
-         */
+
+        /* Skip unwritten preallocated space. Without SEEK_DATA, everything counts as data. */
         off_t data = lseek(file->fd, (off_t)position, SEEK_DATA);
         if (data < 0 && errno == ENXIO)
             break;
         if (data > position)
             position = data;
+
         int rc = get_bytes(file, position, 1, &bytes, &avail);
         if (rc < 0)
             return rc;
         if (avail == 0)
             break;
+
         /* A buffer is all zeros if it starts with zero and equals itself shifted by one byte. */
         bool zero = bytes[0] == 0 && memcmp(bytes, bytes + 1, avail - 1) == 0;
         for (size_t i = 0; i < avail && !zero; i++)

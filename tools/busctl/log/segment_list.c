@@ -45,6 +45,7 @@ base_of(const char *path, int64_t *base)
     *base = segment_file_base_of_name(path);
     if (*base >= 0)
         return 0;
+
     int rc = segment_file_open(&file, path);
     if (rc < 0)
         return rc;
@@ -71,6 +72,7 @@ add_file(struct segment_list *list, const char *path, const struct stat *status,
     if (!file->path)
         return err_no_memory();
     list->count++;
+
     int rc = base_of(path, &file->base);
     if (rc < 0 && from_scan && access(path, F_OK) < 0) {
         free(list->files[--list->count].path);
@@ -109,6 +111,7 @@ drop_replaced(struct segment_entry *files, size_t count)
     if (cleaner_checkpoint_read(files[0].path, &checkpoint) < 0 ||
         !is_swapped(files, count, &checkpoint))
         return count;
+
     size_t kept = 0;
     for (size_t i = 0; i < count; i++) {
         if (files[i].base > checkpoint.swap_base && files[i].base < checkpoint.swap_end)
@@ -130,6 +133,10 @@ link_files(struct segment_entry *files, size_t count)
     return count;
 }
 
+/*
+ * Adds the segment files at or under `path`. At depth 0, the path is the user's own argument, which
+ * must exist and may have any name.
+ */
 static int
 scan_path(struct segment_list *list, const char *path, int depth)
 {
@@ -140,8 +147,10 @@ scan_path(struct segment_list *list, const char *path, int depth)
     if (!exists)
         return err_set(BUS_ERR_SYSTEM, "cannot access %s: %s: specify a readable file or directory",
             path, strerror(errno));
+
     if (!S_ISDIR(status.st_mode))
         return depth == 0 || is_segment_name(path) ? add_file(list, path, &status, depth > 0) : 0;
+
     list->from_scan = true;
     if (depth > DEPTH_MAX)
         return 0;
@@ -149,6 +158,7 @@ scan_path(struct segment_list *list, const char *path, int depth)
     int count = scandir(path, &entries, NULL, alphasort);
     if (count < 0)
         return segment_file_open_error(path, errno);
+
     int rc = 0;
     for (int i = 0; i < count; i++) {
         char inner[4096];
@@ -192,6 +202,8 @@ segment_list_init(struct segment_list *list, const char *path)
             "%s: no segment files (*.log) found: specify a segment file, a partition directory or "
             "busd's data directory",
             path);
+
+    /* Sort and link each directory by itself, and close the gaps that dropped files leave. */
     size_t kept = 0;
     for (size_t first = 0, end; first < list->count; first = end) {
         for (end = first + 1; end < list->count && segment_list_is_same_dir(list, first, end);)
@@ -235,12 +247,14 @@ list_again(const struct segment_entry *old, struct segment_list *new_list, size_
     *from = 0;
     snprintf(dir, sizeof dir, "%.*s", (int)dir_length(old->path), old->path);
     int rc = segment_list_init(new_list, dir);
+
     /* If the topic was deleted, there is nothing left to check. */
     bool deleted = access(dir, F_OK) < 0 || (new_list->from_scan && new_list->count == 0);
     if (rc < 0)
         segment_list_fini(new_list);
     if (rc < 0 && !deleted)
         return rc;
+
     while (*from + 1 < new_list->count &&
            (uint64_t)new_list->files[*from + 1].base <= (uint64_t)old->base)
         ++*from;
@@ -256,16 +270,20 @@ segment_list_refresh(struct segment_list *list, size_t i)
     int rc = list_again(&list->files[i], &new_list, &from);
     if (rc < 0)
         return rc;
+
     size_t added = new_list.count - from;
     struct segment_entry *files = calloc(i + added + trailing + 1, sizeof *files);
     if (!files) {
         segment_list_fini(&new_list);
         return err_no_memory();
     }
+
+    /* Keep the entries before `i` and those of later directories, with the new ones in between. */
     memcpy(files, list->files, i * sizeof *files);
     if (added > 0)
         memcpy(files + i, new_list.files + from, added * sizeof *files);
     memcpy(files + i + added, list->files + end, trailing * sizeof *files);
+
     for (size_t k = i; k < end; k++)
         free(list->files[k].path);
     free(list->files);

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Verifies the batches and offsets of a segment file.
+ *
+ * The check walks the batches, and knows the offset that it expects next. After corrupt bytes, it
+ * continues at the next valid batch. These irregularities are not corruption:
+ *
+ *   - a gap in the offsets where the cleaner checkpoint shows that the log was compacted;
+ *   - the remains of an unpublished append at the end of the last segment;
+ *   - any bytes after a closed segment has reached the base offset of the next one;
+ *   - the old contents of a recycled file.
+ *
+ * See shmbus-format(7) and docs/design/storage.md.
  */
 #include "busctl/log/verify.h"
 
@@ -30,11 +40,13 @@ verify_report(struct verify *verify, const struct verify_corruption *corruption)
     verify->corruptions++;
     if (verify->quiet)
         return;
+
     progress_clear(&verify->progress);
     ctl_fail(verify->ctl, "%s: position %lld, offset %lld: %s", corruption->file,
         (long long)corruption->position, (long long)corruption->offset, corruption->problem);
     if (!verify->ctl->json)
         return;
+
     out_object(verify->ctl->out, NULL);
     out_text(verify->ctl->out, "file", corruption->file);
     out_integer(verify->ctl->out, "position", corruption->position);
@@ -61,10 +73,12 @@ read_checkpoint(struct segment_check *check)
     struct cleaner_checkpoint file;
     int rc = cleaner_checkpoint_read(check->file->path, &file);
     check->rewritten = file.rewritten;
+
     char path[PATH_MAX], problem[ERR_TEXT_BYTES_MAX + 80];
     if (rc == 0 || !cleaner_checkpoint_path(check->file->path, path) ||
         strcmp(path, check->verify->checkpoint) == 0)
         return;
+
     snprintf(check->verify->checkpoint, PATH_MAX, "%s", path);
     snprintf(problem, sizeof problem,
         "%s: cannot determine which offset gaps are due to compaction", bus_error());
@@ -104,6 +118,7 @@ check_offset(struct segment_check *check, const struct batch_header *header)
     int64_t base = header->base_offset, expected = check->offset;
     if (expected < 0 || base == expected)
         return base;
+
     if (!is_possible(check, base)) {
         snprintf(problem, sizeof problem,
             "the batch has base offset %lld, which is impossible at this position",
@@ -111,6 +126,9 @@ check_offset(struct segment_check *check, const struct batch_header *header)
         report_problem(check, expected, problem);
         return expected;
     }
+
+    /* The batch starts after a gap. Compaction gives such a batch a checksum of its offset. Without
+     * that, the gap could be a flipped bit, even in a compacted range. */
     bool may_follow_gap =
         check->verify->compacted || batch_may_follow_gap(header->attributes, header->count);
     if (!may_follow_gap || !allows_gap(check, base)) {
@@ -138,6 +156,7 @@ check_batch(struct segment_check *check, const uint8_t *bytes, const struct batc
         verify->records += header->count;
         verify->bytes += (int64_t)batch_bytes(header);
     }
+
     check->offset = base + header->last_offset_delta + 1;
     check->position += (int64_t)batch_bytes(header);
 }
@@ -158,6 +177,7 @@ skip_corruption(struct segment_check *check, const char *problem)
         if (got == (ssize_t)sizeof first && bytes_get_i64(first) != check->offset)
             return false;
     }
+
     char with_range[ERR_TEXT_BYTES_MAX + 80];
     if (next < 0 && check->offset >= 0 && check->offset < check->entry->next) {
         snprintf(with_range, sizeof with_range, "%s; offsets %lld to %lld cannot be read", problem,
@@ -165,6 +185,7 @@ skip_corruption(struct segment_check *check, const char *problem)
         problem = with_range;
     }
     report_problem(check, check->offset, problem);
+
     /* Do not report the resulting offset gap as a second problem. */
     check->offset = -1;
     if (next < 0)
@@ -173,6 +194,10 @@ skip_corruption(struct segment_check *check, const char *problem)
     return true;
 }
 
+/*
+ * Handles a header of zeros, which normally ends the segment. Any data after it is corruption, but
+ * in the last segment only if it contains a valid batch. Returns false if nothing more can be read.
+ */
 static bool
 check_remainder(struct segment_check *check)
 {
@@ -182,13 +207,17 @@ check_remainder(struct segment_check *check)
     return skip_corruption(check, "a batch header is zero, but more data follows");
 }
 
-/** Compaction leaves no gap here, because it keeps the last batch of a segment. */
+/**
+ * Checks that the segment ends where the next one begins. Compaction leaves no gap there, because
+ * it keeps the last batch of each segment.
+ */
 static void
 check_end(struct segment_check *check)
 {
     int64_t next = check->entry->next;
     if (next < 0 || check->offset < 0 || check->offset == next || check->verify->compacted)
         return;
+
     char problem[160];
     if (check->offset < next)
         snprintf(
@@ -216,6 +245,7 @@ check_batches(struct segment_check *check)
         struct batch_header header;
         if (segment_file_is_leftover(check->file, check->position, check->offset))
             break;
+
         int rc = segment_file_read_batch(check->file, check->position, &bytes, &header);
         if (rc == SEGMENT_FILE_BATCH)
             check_batch(check, bytes, &header);
@@ -227,9 +257,11 @@ check_batches(struct segment_check *check)
             more = skip_corruption(check, problem);
         } else
             return rc;
+
         verify->bytes_scanned = bytes_scanned + check->position;
         progress_show(&verify->progress, verify->bytes_scanned, verify->records);
     }
+
     verify->bytes_scanned = bytes_scanned + check->file->size;
     return 0;
 }
@@ -241,6 +273,7 @@ verify_segment(struct verify *verify, const struct segment_entry *entry)
     int rc = segment_file_open(&file, entry->path);
     if (rc < 0)
         return rc;
+
     struct segment_check check = {.verify = verify,
         .file = &file,
         .entry = entry,
@@ -252,6 +285,8 @@ verify_segment(struct verify *verify, const struct segment_entry *entry)
         check_end(&check);
         verify->files++;
     }
+
+    /* The indexes can be compared only with an intact segment, and a spare has none. */
     if (rc == 0 && check.intact && file.base_offset >= 0)
         rc = verify_indexes(verify, &file, check.position);
     segment_file_close(&file);

@@ -38,6 +38,8 @@ verify_file(struct verify *verify, const struct segment_list *list, size_t i)
     verify->quiet = false;
     if (rc == 0 && verify->corruptions == before.corruptions)
         return 0;
+
+    /* Undo the counts of the quiet check. */
     before.progress = verify->progress;
     *verify = before;
     return segment_list_is_stale(list, i) ? FILE_MOVED : verify_segment(verify, &list->files[i]);
@@ -50,18 +52,22 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
     struct segment_list list;
     char segment[PATH_MAX];
     int code = CTL_OK;
+
     if (index_file_kind(path) == INDEX_FILE_TXN &&
         snprintf(segment, PATH_MAX, "%s", path) < PATH_MAX)
         path = dirname(segment);
     else if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", segment))
         path = segment;
+
     if (segment_list_init(&list, path) < 0)
         code = ctl_fail(ctl, "%s", bus_error());
     for (size_t i = 0; i < list.count; i++)
         verify->progress.total += list.files[i].size;
+
     bool listed = true;
     int64_t corruptions = verify->corruptions; /* before file `first` */
     for (size_t i = 0, first = 0; i < list.count && listed;) {
+        /* If busd has replaced the file, list its directory again, and retry at the same index. */
         int rc = verify_file(verify, &list, i);
         if (rc == FILE_MOVED) {
             rc = segment_list_refresh(&list, i);
@@ -70,6 +76,9 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
             verify->corruptions += rc < 0; /* a read error does not stop the other files */
             i++;
         }
+
+        /* A directory is complete. Its index of aborted transactions covers all its segments, so it
+         * can be checked only if they were all listed and are all intact. */
         if (listed && i > first &&
             (i == list.count || !segment_list_is_same_dir(&list, first, i))) {
             if (list.from_scan && verify->corruptions == corruptions)
@@ -77,11 +86,13 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
             first = i;
             corruptions = verify->corruptions;
         }
+
         if (rc < 0) {
             progress_clear(&verify->progress);
             code = ctl_fail(ctl, "%s", bus_error());
         }
     }
+
     segment_list_fini(&list);
     return code;
 }
@@ -108,11 +119,13 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "segment file or directory");
     if (code != CTL_OK)
         return code;
+
     progress_init(&verify.progress, "verified", 0);
     for (char **path = opts_arguments(opts); *path; path++)
         if (verify_path(ctl, &verify, *path) != CTL_OK)
             code = CTL_FAILED;
     progress_clear(&verify.progress);
+
     if (code == CTL_OK || verify.files > 0)
         print_summary(ctl->out, &verify);
     return verify.corruptions > 0 ? CTL_FAILED : code;

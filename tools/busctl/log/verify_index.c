@@ -37,6 +37,7 @@ check_entry(struct segment_file *file, const struct index_file *index, int64_t e
                          : entry->offset > last->offset && entry->position > last->position;
     if (!ascending)
         return "the entries are not in ascending order" INDEX_FILE_HINT;
+
     if (index->kind == INDEX_FILE_TIME)
         return NULL;
     if (entry->position >= end ||
@@ -69,6 +70,7 @@ verify_one(struct verify *verify, struct segment_file *file, const char *suffix,
     struct index_file index;
     if (!index_file_sibling(file->path, suffix, path))
         return err_sys(ENAMETOOLONG, "%.100s…", file->path);
+
     int rc = index_file_open(&index, path);
     if (rc == INDEX_FILE_READ) {
         check_entries(verify, file, &index, end);

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Compares a partition's index of aborted transactions with the transactions in its segments.
+ *
+ * The entries are in the order of their abort markers, so one pass over the batches advances
+ * through both. Each abort must have its entry, and each entry its abort. The comparison is lenient
+ * near the start of the log: the first segment may still have batches below the log start offset,
+ * which busd disregards, and the index may refer to batches that were deleted or compacted.
  */
 #include "busctl/log/verify.h"
 
@@ -50,10 +55,17 @@ static bool
 matches(const struct txn_check *check, const struct aborted_txn *txn)
 {
     const struct aborted_txn *entry = &check->entry;
+
+    /* The entry must not claim a higher stable offset than the segments show, unless the
+     * transaction that holds it back may be below the log start. */
     if (entry->stable_offset > txn->stable_offset && txn->stable_offset >= check->max_start_offset)
         return false;
+
+    /* The entry may begin earlier only if the first batches of its transaction may be deleted. */
     if (entry->first_offset < txn->first_offset)
         return entry->first_offset < check->complete_offset;
+
+    /* It may begin later only if those batches may be below the log start. */
     return entry->first_offset == txn->first_offset || txn->first_offset < check->max_start_offset;
 }
 
@@ -66,12 +78,16 @@ check_batch(struct txn_check *check, const uint8_t *bytes, const struct batch_he
     int event = open_txns_apply(&check->open, bytes, header, &txn);
     if (event < 0)
         return event;
+
+    /* The next entry belongs to a later batch, so this batch must not abort a transaction. */
     if (check->entry.last_offset >= batch_next_offset(header)) {
         if (event == TXN_EVENT_ABORTED && txn.first_offset >= check->max_start_offset)
             set_problem(
                 check, offset, "the transaction that is aborted here has no entry" TXN_INDEX_HINT);
         return 0;
     }
+
+    /* The scan has reached the entry, so this batch must be its abort marker. */
     if (check->entry.last_offset != offset || batch_read_marker(bytes, header, &marker) <= 0 ||
         marker.commits || marker.producer_id != check->entry.producer_id)
         set_problem(
@@ -93,6 +109,7 @@ check_segment(struct txn_check *check, const struct segment_entry *segment)
     int rc = segment_file_open(&file, segment->path);
     if (rc < 0)
         return rc;
+
     for (int64_t position = 0, offset = segment->base;
          rc == 0 && offset < end && !segment_file_is_leftover(&file, position, offset) &&
          (rc = segment_file_read_batch(&file, position, &bytes, &header)) == SEGMENT_FILE_BATCH;
@@ -100,6 +117,7 @@ check_segment(struct txn_check *check, const struct segment_entry *segment)
         offset = batch_next_offset(&header);
         rc = offset <= end ? check_batch(check, bytes, &header) : 0;
     }
+
     segment_file_close(&file);
     return rc < 0 ? err_prefix(rc, "%s", segment->path) : 0;
 }
@@ -133,14 +151,17 @@ open_index(struct txn_check *check, const struct segment_entry *first)
         size_t count = (size_t)bytes_get_i64(checkpoint.bytes + CHECKPOINT_AT_COUNT);
         check->index.used = min_size(check->index.used, count * ABORTED_TXN_BYTES);
         check->end_offset = bytes_get_i64(checkpoint.bytes + CHECKPOINT_AT_OFFSET);
+
         (void)cleaner_checkpoint_read(first->path, &cleaner); /* verify_segment() reports it */
         check->complete_offset = max_i64(first->base, cleaner.rewritten);
+
         read_entry(check, 0);
         while (check->entry.last_offset < first->base)
             read_entry(check, check->at + ABORTED_TXN_BYTES);
         check->max_start_offset =
             min_i64(check->entry.last_offset, first->next < 0 ? INT64_MAX : first->next);
     }
+
     index_file_close(&checkpoint);
     return rc;
 }
@@ -152,9 +173,12 @@ verify_transactions(
     struct txn_check check = {0};
     while (first + 1 < end && list->files[first].base < 0)
         first++;
+
     int rc = open_index(&check, &list->files[first]);
     for (size_t i = first; rc == 0 && i < end && !check.found.problem; i++)
         rc = list->files[i].base < 0 ? 0 : check_segment(&check, &list->files[i]);
+
+    /* A problem proves nothing if a running busd has replaced or deleted one of the files. */
     bool is_stale = false;
     for (size_t i = first; i < end && (rc < 0 || check.found.problem); i++)
         is_stale |= segment_list_is_stale(list, i);
@@ -164,6 +188,7 @@ verify_transactions(
     else if (check.found.problem)
         verify_report(verify, &check.found);
     verify->indexes += rc == 0 && !is_stale;
+
     open_txns_clear(&check.open);
     index_file_close(&check.index);
     return rc < 0 && !is_stale ? rc : 0;
