@@ -31,6 +31,7 @@ mcap_crc(uint32_t crc, struct slice bytes)
 #ifdef HAVE_ISAL
     return crc32_gzip_refl(crc, bytes.data, bytes.size);
 #else
+    /* The first call fills the table. Its last entry is not zero after that. */
     static uint32_t table[256];
     for (uint32_t byte = 0; table[255] == 0; byte++) {
         uint32_t sum = byte;
@@ -38,6 +39,7 @@ mcap_crc(uint32_t crc, struct slice bytes)
             sum = (sum >> 1) ^ (sum & 1 ? 0xedb88320 : 0);
         table[byte] = sum;
     }
+
     crc = ~crc;
     for (size_t i = 0; i < bytes.size; i++)
         crc = (crc >> 8) ^ table[(crc ^ bytes.data[i]) & 0xff];
@@ -69,6 +71,7 @@ mcap_channel_decode(struct slice definition, struct mcap_channel *channel)
     channel->metadata = mcap_get_string(&from);
     channel->profile = mcap_get_string(&from);
 
+    /* The metadata must consist of whole pairs of strings. */
     struct mcap_cursor pairs = {.unread = channel->metadata};
     while (pairs.unread.size > 0) {
         mcap_get_string(&pairs);

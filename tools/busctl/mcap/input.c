@@ -45,6 +45,7 @@ read_at(struct mcap_input *input, uint64_t offset, uint64_t size, struct mcap_cu
         rc = buf_reserve(&input->body, (size_t)size);
     if (rc < 0 || size == 0)
         return rc;
+
     if (ftello(input->file) != (off_t)offset && fseeko(input->file, (off_t)offset, SEEK_SET) != 0)
         return err_sys(errno, "cannot seek to byte %" PRIu64, offset);
     input->body.length = fread(input->body.data, 1, (size_t)size, input->file);
@@ -63,11 +64,13 @@ mcap_input_open(struct mcap_input *input, FILE *file)
         return err_sys(errno, "expected a regular file");
     input->file = file;
     input->size = (uint64_t)ftello(file);
+
     int rc = input->size < MCAP_MAGIC_BYTES ? 0 : read_at(input, 0, MCAP_MAGIC_BYTES, &magic);
     if (rc < 0)
         return rc;
     if (!slice_equals(magic.unread, slice_of_text(MCAP_MAGIC)))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "not an MCAP file");
+
     rc = mcap_input_seek(input, MCAP_MAGIC_BYTES);
     if (rc == 0 && input->opcode != MCAP_HEADER)
         return mcap_input_corrupt(input, "expected a header");
@@ -84,6 +87,7 @@ mcap_input_seek(struct mcap_input *input, uint64_t offset)
     int rc = read_at(input, offset, MCAP_PREFIX_BYTES, &prefix);
     if (rc < 0)
         return rc;
+
     input->opcode = (int)mcap_get(&prefix, 1);
     uint64_t length = mcap_get(&prefix, 8);
     if (input->opcode == 0)
@@ -149,6 +153,7 @@ mcap_input_read_chunk(
         return mcap_input_corrupt(input, "malformed chunk");
     if (codec < 0)
         return mcap_input_corrupt(input, "unknown compression: expected zstd, lz4 or none");
+
     rc = decompress(input, codec, compressed, (size_t)header->size, records);
     if (rc < 0)
         return rc;
@@ -168,6 +173,7 @@ mcap_input_read_extras(struct mcap_input *input, struct mcap_link *link, struct 
     mcap_get_bytes(&body, 16); /* log_time and create_time */
     if (rc < 0 || !slice_equals(mcap_get_string(&body), slice_of_text(MCAP_EXTRAS_NAME)))
         return rc;
+
     mcap_get_string(&body); /* media_type */
     uint64_t size = mcap_get(&body, 8);
     link->crc = (uint32_t)mcap_get(&body, 4);
@@ -175,6 +181,8 @@ mcap_input_read_extras(struct mcap_input *input, struct mcap_link *link, struct 
     if (!extras)
         return 1;
 
+    /* The data consists of the link, which has 8 bytes, and the compressed extras. The CRC covers
+     * all fields before it. */
     if (size < 8)
         return mcap_input_corrupt(input, "malformed attachment");
     struct slice compressed = mcap_get_bytes(&body, size - 8);
@@ -182,12 +190,16 @@ mcap_input_read_extras(struct mcap_input *input, struct mcap_link *link, struct 
     uint64_t crc = mcap_get(&body, 4);
     if (body.failed)
         return mcap_input_corrupt(input, "malformed attachment");
+
     if (crc != 0 && crc != mcap_crc(0, covered))
         return mcap_input_corrupt(input, "CRC mismatch in an attachment");
     rc = decompress(input, CODEC_ZSTD, compressed, MCAP_RECORD_BYTES_MAX, extras);
     return rc < 0 ? rc : 1;
 }
 
+/*
+ * Verifies the CRC of the bytes from `from` to `to`. In MCAP, a CRC of 0 means that there is none.
+ */
 static int
 check_section(
     struct mcap_input *input, const char *name, uint64_t from, uint64_t to, uint64_t expected)
@@ -200,6 +212,7 @@ check_section(
             return rc;
         crc = mcap_crc(crc, block.unread);
     }
+
     if (crc != expected)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s section is corrupt: CRC mismatch", name);
     return 0;
@@ -221,6 +234,7 @@ mcap_input_check_footer(struct mcap_input *input)
         input, input->start + MCAP_PREFIX_BYTES, MCAP_FOOTER_BYTES + MCAP_MAGIC_BYTES, &tail);
     if (rc < 0)
         return rc;
+
     uint64_t summary_start = mcap_get(&tail, 8);
     mcap_get(&tail, 8); /* summary_offset_start */
     uint64_t crc = mcap_get(&tail, 4);

@@ -50,9 +50,12 @@ skip_escape(const uint8_t *at, const uint8_t *end)
 {
     if (end - at >= 2 && at[1] != 0 && strchr("\"\\/bfnrt", at[1]))
         return at + 2;
+
     long unit = get_code_unit(at, end);
     if (unit < 0xd800 || unit > 0xdfff)
         return unit < 0 ? NULL : at + 6;
+
+    /* A surrogate is valid only as a high one that is directly followed by a low one. */
     long low = get_code_unit(at + 6, end);
     return unit < 0xdc00 && low >= 0xdc00 && low <= 0xdfff ? at + 12 : NULL;
 }
@@ -62,6 +65,7 @@ skip_string(const uint8_t *at, const uint8_t *end)
 {
     if (!is_at(at, end, '"'))
         return NULL;
+
     for (at++; at && at < end;) {
         if (*at == '"')
             return at + 1;
@@ -100,6 +104,7 @@ skip_number(const uint8_t *start, const uint8_t *end)
     start += is_at(start, end, '-');
     const uint8_t *at = is_at(start, end, '0') ? start + 1 : skip_digits(start, end);
     const uint8_t *exponent = NULL;
+
     if (at && is_at(at, end, '.'))
         at = skip_digits(at + 1, end);
     if (at && (is_at(at, end, 'e') || is_at(at, end, 'E'))) {
@@ -109,6 +114,9 @@ skip_number(const uint8_t *start, const uint8_t *end)
     }
     if (!at || at - start > NUMBER_BYTES_MAX)
         return NULL;
+
+    /* With at most 200 digits and an exponent below 100, a number is within the range of a double.
+     * Only a longer exponent needs the conversion. */
     bool may_overflow = exponent && at - exponent > 2;
     return may_overflow && !fits_double(start, (size_t)(at - start)) ? NULL : at;
 }
@@ -155,6 +163,7 @@ skip_container(const uint8_t *at, const uint8_t *end, int depth)
     at = skip_space(at + 1, end);
     if (is_at(at, end, closing))
         return at + 1;
+
     for (;; at = skip_space(at + 1, end)) {
         at = skip_value(closing == '}' ? skip_name(at, end) : at, end, depth);
         if (!at)
@@ -173,8 +182,7 @@ json_schema_applies(struct slice value)
     return at && skip_space(at, end) == end;
 }
 
-/* Returns the start of the element after a valid value, or the bracket that closes its container.
- */
+/* Skips a valid value. Returns the start of the next element, or the closing bracket. */
 static const uint8_t *
 next_element(const uint8_t *at, const uint8_t *end)
 {
@@ -204,11 +212,16 @@ type_name(uint8_t first_byte)
     }
 }
 
+/*
+ * Returns false for the values whose schemas viewers reject: null, and arrays that are empty,
+ * nested, of nulls or of several types.
+ */
 static bool
 can_describe(const uint8_t *at, const uint8_t *end)
 {
     if (*at != '[')
         return *at != 'n';
+
     const uint8_t *first = skip_space(at + 1, end);
     for (at = first; *at != ']'; at = next_element(at, end))
         if (strcmp(type_name(*at), type_name(*first)) != 0)

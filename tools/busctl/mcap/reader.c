@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The MCAP reader. It first scans the headers of the records, because an index shows neither the
  * messages outside chunks nor whether each chunk still follows its extras.
+ *
+ * That scan decides between two ways of reading:
+ *
+ *   merging     Chunks are opened when they become due, and a heap merges their messages.
+ *               This needs another program's file with an intact end, an index, all its messages in
+ *               chunks, and its definitions in the summary.
+ *   file order  All other files, including our own, whose extras depend on the order. At most one
+ *               chunk is open, and a truncated file is read up to its last whole record.
+ *
+ * A "link" is the CRC and message count with which our extras announce the next chunk.
+ * See docs/design/recordings.md.
  */
 #include "busctl/mcap/reader.h"
 
@@ -91,7 +102,10 @@ sort_locations(struct locations *list)
         qsort(list->items, list->count, sizeof *list->items, compare_locations);
 }
 
-/* Returns the time of the next location as a heap key, which is signed. */
+/*
+ * Returns the time of the next location as a heap key. Keys are signed, and flipping the top bit
+ * keeps the order of the unsigned times.
+ */
 static int64_t
 next_key(const struct locations *list)
 {
@@ -113,17 +127,21 @@ add_definition(struct mcap_reader *reader, int opcode, struct mcap_cursor body)
     int id = (int)mcap_get(&body, 2);
     struct definition **slot = &table[id];
     struct slice fields = body.unread;
+
+    /* Validate the fields: both kinds have three with a length, after a channel's schema id. */
     if (opcode == MCAP_CHANNEL)
         mcap_get(&body, 2);
     for (int i = 0; i < 3; i++)
         mcap_get_string(&body);
     if (body.failed || !fields.data)
         return mcap_input_corrupt(&reader->input, "malformed schema or channel");
+
     if (*slot)
         return 0; /* definitions are repeated in chunks and in the summary */
     reader->definition_bytes += fields.size;
     if (reader->definition_bytes > MCAP_DEFINITION_BYTES_MAX)
         return mcap_input_corrupt(&reader->input, "the schemas and channels are too large");
+
     *slot = malloc(sizeof **slot + fields.size);
     if (!*slot)
         return err_no_memory();
@@ -148,6 +166,7 @@ mcap_reader_channel(const struct mcap_reader *reader, uint16_t id, struct mcap_c
     const struct definition *found = reader->channels[id];
     if (!found)
         return false;
+
     struct mcap_cursor fields = {.unread = {found->data, found->size}};
     uint64_t schema_id = mcap_get(&fields, 2);
     *channel = (struct mcap_channel){.profile = slice_of_buf(&reader->profile)};
@@ -156,6 +175,7 @@ mcap_reader_channel(const struct mcap_reader *reader, uint16_t id, struct mcap_c
     channel->metadata = mcap_get_string(&fields);
     if (schema_id == 0)
         return true;
+
     found = reader->schemas[schema_id];
     if (!found)
         return false;
@@ -191,8 +211,10 @@ scan_chunk(struct mcap_reader *reader, struct scan *scan)
     int rc = mcap_input_read_chunk(&reader->input, &header, NULL);
     if (rc < 0)
         return rc;
+
     scan->has_broken_link |= !take_link(&scan->link, header.crc);
     raise_max_message(reader, header.size);
+
     bool is_in_range = (int64_t)(header.end_ns / NS_PER_MS) >= scan->from_ms &&
                        (int64_t)(header.start_ns / NS_PER_MS) <= scan->to_ms;
     if (!is_in_range || reader->chunks.count == MERGE_CHUNKS_MAX)
@@ -206,7 +228,10 @@ scan_record(struct mcap_reader *reader, struct scan *scan)
     struct mcap_input *input = &reader->input;
     if (input->opcode == MCAP_CHUNK)
         return scan_chunk(reader, scan);
+
+    /* If extras have announced a chunk, any other record in its place breaks the link. */
     scan->has_broken_link |= scan->link.messages > 0;
+
     int rc = 0;
     switch (input->opcode) {
     case MCAP_ATTACHMENT:
@@ -230,7 +255,10 @@ scan_record(struct mcap_reader *reader, struct scan *scan)
     return rc;
 }
 
-/* Returns true if the file has an intact end. Other errors recur when the reader gets there. */
+/*
+ * Scans all records. Returns true if the file has an intact end. An error is not reported here, so
+ * that the records before it can be read; the reader meets it again.
+ */
 static bool
 scan_file(struct mcap_reader *reader, struct scan *scan)
 {
@@ -278,14 +306,19 @@ choose_order(struct mcap_reader *reader, const struct scan *scan)
     int rc = mcap_input_seek(&reader->input, scan->data_end);
     if (rc < 0)
         return rc;
+
     if (reader->status.origin == MCAP_ORIGIN_OWN) {
-        /* Corruption breaks links too, but must not cause a replay without keys. */
+        /* A broken link means either that another program has rewritten the file, or corruption,
+         * which must not lead to a replay without keys. If the data section's CRC is wrong, the
+         * file remains ours, and reading fails at the corrupt record. */
         if (!scan->has_broken_link || mcap_input_check_data(&reader->input) < 0)
             return 0;
         reader->status.origin = MCAP_ORIGIN_REWRITTEN;
     } else if (scan->has_unchunked_message) {
-        rc = mcap_input_check_data(&reader->input); /* no other CRC covers them */
+        /* Messages outside chunks are covered only by the CRC of the whole data section. */
+        rc = mcap_input_check_data(&reader->input);
     }
+
     if (rc == 0)
         rc = read_summary(reader);
     reader->is_merging = scan->has_chunk_index && !scan->has_unchunked_message &&
@@ -301,16 +334,19 @@ mcap_reader_open(FILE *file, int64_t from_ms, int64_t to_ms, struct mcap_reader 
     struct mcap_cursor header = {0};
     if (!reader)
         return err_no_memory();
+
     int rc = mcap_input_open(&reader->input, file);
     if (rc == 0)
         rc = mcap_input_read(&reader->input, &header);
     if (rc < 0)
         return rc;
+
     struct slice profile = mcap_get_string(&header);
     if (slice_equals(mcap_get_string(&header), slice_of_text(MCAP_LIBRARY)))
         reader->status.origin = MCAP_ORIGIN_OWN;
     if (header.failed)
         return mcap_input_corrupt(&reader->input, "malformed header");
+
     buf_put(&reader->profile, profile.data, profile.size);
     if (buf_failed(&reader->profile))
         return err_no_memory();
@@ -353,6 +389,7 @@ index_chunk(struct mcap_reader *reader, struct chunk *chunk)
         int opcode = get_record(&records, &body);
         if (records.failed || opcode == 0)
             return mcap_input_corrupt(&reader->input, "malformed record in a chunk");
+
         if (is_definition(opcode)) {
             rc = add_definition(reader, opcode, body);
         } else if (opcode == MCAP_MESSAGE) {
@@ -362,6 +399,7 @@ index_chunk(struct mcap_reader *reader, struct chunk *chunk)
                 rc = add_location(&chunk->messages, message.time_ns, offset);
         }
     }
+
     if (reader->is_merging)
         sort_locations(&chunk->messages);
     return rc;
@@ -392,6 +430,7 @@ open_chunk(struct mcap_reader *reader)
     struct chunk *chunk = calloc(1, sizeof *chunk);
     if (!chunk)
         return err_no_memory();
+
     int rc = mcap_input_read_chunk(&reader->input, &header, &chunk->records);
     if (rc == 0 && reader->status.origin == MCAP_ORIGIN_OWN &&
         !take_link(&reader->link, header.crc))
@@ -402,6 +441,7 @@ open_chunk(struct mcap_reader *reader)
         free_chunk(chunk);
         return rc;
     }
+
     chunk->node.order = reader->input.start;
     heap_set(&reader->open_chunks, &chunk->node, next_key(&chunk->messages));
     reader->open_bytes += chunk_bytes(chunk);
@@ -438,10 +478,13 @@ open_due_chunks(struct mcap_reader *reader)
             if (compare_locations(&message, next) < 0)
                 break;
         }
+
+        /* Too many chunks overlap in time. Bound the memory, and open this one late. */
         if (reader->open_bytes >= MCAP_MERGE_BYTES_MAX) {
             reader->status.exceeded_merge_limit = true;
             break;
         }
+
         reader->status.percent = (int)(100 * chunks->next++ / chunks->count);
         rc = mcap_input_seek(&reader->input, next->offset);
         if (rc == 0)
@@ -450,7 +493,10 @@ open_due_chunks(struct mcap_reader *reader)
     return rc;
 }
 
-/* Reads records until there is an open chunk or the file ends (0), or one is an item (its kind). */
+/*
+ * Reads records in the order of the file. Returns 0 once a chunk is open or the file has ended, the
+ * kind of `item` for extras or for a message outside a chunk, or an error.
+ */
 static int
 read_in_file_order(struct mcap_reader *reader, struct mcap_item *item)
 {
@@ -464,6 +510,7 @@ read_in_file_order(struct mcap_reader *reader, struct mcap_item *item)
             return mcap_input_corrupt(input, "expected a chunk");
         if (input->opcode == MCAP_FOOTER)
             return mcap_input_check_footer(input);
+
         reader->next_offset = input->end;
         reader->status.percent = (int)(100 * input->start / input->size);
 
@@ -487,7 +534,7 @@ read_in_file_order(struct mcap_reader *reader, struct mcap_item *item)
 int
 mcap_reader_next(struct mcap_reader *reader, struct mcap_item *item)
 {
-    /* The chunk of the previous message is still first, which has kept that message valid. */
+    /* The previous message pointed into the first chunk, so move past it only now. */
     struct chunk *chunk = first_chunk(reader);
     if (chunk && ++chunk->messages.next == chunk->messages.count)
         close_chunk(reader, chunk);
@@ -498,6 +545,7 @@ mcap_reader_next(struct mcap_reader *reader, struct mcap_item *item)
     chunk = first_chunk(reader);
     if (rc != 0 || !chunk)
         return rc;
+
     struct mcap_cursor records = {.unread = slice_of_buf(&chunk->records)}, body;
     mcap_get_bytes(&records, chunk->messages.items[chunk->messages.next].offset);
     get_record(&records, &body);
@@ -521,6 +569,7 @@ mcap_reader_free(struct mcap_reader *reader)
         free(reader->schemas[id]);
         free(reader->channels[id]);
     }
+
     heap_fini(&reader->open_chunks);
     free(reader->chunks.items);
     buf_fini(&reader->extras);

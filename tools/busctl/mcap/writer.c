@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The MCAP writer. The records of the summary wait in unlinked files until the end.
+ * The MCAP writer. A file consists of:
+ *
+ *   data section  the header; schemas and channels as they are added; for each chunk its extras,
+ *                 the chunk itself and its message indexes
+ *   summary       a group of records for each `enum group`, then the offsets of those groups
+ *   footer
+ *
+ * The records of the summary wait in unlinked files until the end, so that a long recording does
+ * not grow in memory. After the first failure, writes do nothing, and get_status() returns that
+ * failure.
  */
 #include "busctl/mcap/writer.h"
 
@@ -157,11 +166,13 @@ mcap_writer_open(const char *path, struct slice profile, struct mcap_writer **re
     if (!writer)
         return err_no_memory();
     writer->path = path;
+
     int rc = 0;
     for (int i = 0; i < GROUP_COUNT && rc == 0; i++)
         rc = mcap_open_unlinked(path, &writer->groups[i]);
     if (rc < 0)
         return rc;
+
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0 && errno == EEXIST)
         return err_set(
@@ -228,6 +239,7 @@ mcap_writer_add_message(struct mcap_writer *writer, int id, uint64_t time_ns, st
         set_failed(writer, ENOMEM);
         return get_status(writer);
     }
+
     uint8_t *at = mcap_store(index->data + index->length, time_ns, 8);
     mcap_store(at, chunk->length, 8);
     index->length += INDEX_ENTRY_BYTES;
@@ -305,12 +317,14 @@ write_message_indexes(struct mcap_writer *writer, struct buf *offsets)
             continue;
         mcap_put(offsets, id, 2);
         mcap_put(offsets, writer->offset, 8);
+
         struct buf *body = begin_record(writer);
         mcap_put(body, id, 2);
         mcap_put_string(body, slice_of_buf(index));
         write_record(writer, MCAP_MESSAGE_INDEX);
         buf_fini(index); /* or each channel would keep the memory of its busiest chunk */
     }
+
     if (buf_failed(offsets))
         set_failed(writer, ENOMEM);
 }
@@ -371,6 +385,7 @@ add_statistics(struct mcap_writer *writer)
     mcap_put(body, writer->chunks, 4);
     mcap_put(body, writer->in_file.start_ns, 8);
     mcap_put(body, writer->in_file.end_ns, 8);
+
     mcap_put(body, writer->channel_count * COUNT_ENTRY_BYTES, 4);
     for (size_t id = 1; id <= writer->channel_count; id++) {
         mcap_put(body, id, 2);
@@ -405,6 +420,7 @@ mcap_writer_finish(struct mcap_writer *writer)
         copy_group(writer, writer->groups[i]);
         starts[i + 1] = writer->offset;
     }
+
     for (int i = 0; i < GROUP_COUNT; i++) {
         if (starts[i + 1] == starts[i])
             continue;
@@ -414,6 +430,7 @@ mcap_writer_finish(struct mcap_writer *writer)
         mcap_put(body, starts[i + 1] - starts[i], 8);
         write_record(writer, MCAP_SUMMARY_OFFSET);
     }
+
     /* The summary's CRC includes the part of the footer before it. */
     write_integer(writer, writer->file, MCAP_FOOTER, 1);
     write_integer(writer, writer->file, MCAP_FOOTER_BYTES, 8);
@@ -442,6 +459,7 @@ mcap_writer_free(struct mcap_writer *writer)
         fclose(writer->file);
     for (int i = 0; i < GROUP_COUNT && writer->groups[i]; i++)
         fclose(writer->groups[i]);
+
     for (size_t i = 0; i < writer->channel_count; i++)
         buf_fini(&writer->channels[i].index);
     free(writer->channels);

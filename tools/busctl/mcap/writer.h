@@ -13,7 +13,9 @@
 
 struct mcap_writer;
 
-/** Creates a file with mode 0600, unless it exists. `path` is borrowed. Free `*writer` in any case.
+/**
+ * Creates a file with mode 0600, and fails if it exists. `path` is borrowed. Free `*writer` in any
+ * case.
  */
 int mcap_writer_open(const char *path, struct slice profile, struct mcap_writer **writer);
 
