@@ -52,6 +52,7 @@ parse(struct opts *opts, struct create_args *args)
         else
             code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
+
     if (code != CTL_OK || (code = opts_expect(opts, 1, 1, "queue name")) != CTL_OK)
         return code;
     args->name = opts_arguments(opts)[0];
@@ -70,8 +71,9 @@ find_setting(const struct create_args *args, const char *name)
 }
 
 /**
- * A declaration keeps the settings that the group has, but an operator repeats the command in order
- * to change them. If the user may not do that, the declaration warns of the differences.
+ * Changes those of the given settings that the group already has with another value.
+ * bus_queue_ensure() would keep them, but an operator repeats the command in order to change them.
+ * If the user may not do that, bus_queue_ensure() later warns of the differences.
  */
 static int
 replace_group_settings(struct bus *bus, const char *group, const struct bus_topic_options *given)
@@ -104,6 +106,7 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
     struct bus_setting *settings = calloc(args->settings.count + DEFAULTS, sizeof *settings);
     if (!settings)
         return ctl_no_memory(ctl);
+
     dead_letter_topic_name(args->name, dead);
     const struct bus_setting defaults[DEFAULTS] = {
         {QUEUE_DEAD_SETTING, dead}, {"errors.deadletterqueue.copy.record.enable", "true"}};
@@ -112,6 +115,7 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
             settings[count++] = defaults[i];
     for (size_t i = 0; i < args->settings.count; i++)
         settings[count++] = args->settings.items[i];
+
     const struct bus_topic_options requested = {.partitions = (int32_t)args->partitions,
         .replication_factor = (int32_t)args->replication_factor,
         .settings = settings,
@@ -122,10 +126,13 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
     if (rc == 0)
         rc = bus_queue_ensure(bus, args->name, args->topic, &requested);
     free(settings);
+
+    /* This error means that a consumer group has the name. Complete its hint with the option. */
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND)
         return ctl_fail(ctl, "%s with --topic", bus_error());
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     const char *letters = find_setting(args, QUEUE_DEAD_SETTING);
     return ctl_done(ctl, "queue", args->name, "%s with topics %s and %s",
         rc == 0 ? "updated" : "created", args->topic,

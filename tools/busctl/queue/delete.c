@@ -68,6 +68,7 @@ may_delete_topic(
 static int
 delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm)
 {
+    /* Delete only the topics that are named after the queue, and that no other queue reads. */
     const char *topics[2];
     size_t count = 0;
     if (queue_reads_topic(queue->commits, queue->name) &&
@@ -75,6 +76,7 @@ delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool c
         topics[count++] = queue->name;
     if (owns_dead_letters(queue) && may_delete_topic(ctl, bus, queue, queue->dead_letter_topic))
         topics[count++] = queue->dead_letter_topic;
+
     if (confirm) {
         fprintf(stderr, "Delete queue %s", queue->name);
         for (size_t i = 0; i < count; i++)
@@ -83,11 +85,13 @@ delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool c
             return ctl_fail(
                 ctl, "cancelled; %s was kept (confirm with y, or use --yes)", queue->name);
     }
-    /* The group comes first, because that fails if it has workers. */
+
+    /* Delete the group first. That fails if it has workers, and nothing is lost then. */
     int rc = bus_group_delete(bus, queue->name);
     if (rc < 0 || (rc = unset_settings(bus, queue)) < 0)
         return group_fail(ctl, bus, rc, queue->name, "delete the queue");
     int code = ctl_done(ctl, "queue", queue->name, "deleted");
+
     for (size_t i = 0; code == CTL_OK && i < count; i++)
         if ((rc = bus_topic_delete(bus, topics[i])) != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             code = rc < 0 ? ctl_fail_bus(ctl, rc, topics[i])
@@ -104,6 +108,7 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "queue name");
     if (code != CTL_OK || (code = ctl_connect(ctl)) != CTL_OK)
         return code;
+
     for (char **name = opts_arguments(opts); *name; name++) {
         struct queue queue;
         if (queue_init(ctl, ctl->bus, *name, &queue) != CTL_OK ||

@@ -70,7 +70,10 @@ has_unwritten_letters(const struct queue *queue)
     return false;
 }
 
-/** A job whose letter is being written may be in both topics, and would count twice. */
+/**
+ * Waits until the queue's dead letters are written, or until the deadline. While a letter is being
+ * written, its job may count both as unwritten and in the dead-letter topic.
+ */
 static void
 await_letters(struct bus *bus, struct queue *queue, int64_t deadline_ms)
 {
@@ -84,7 +87,7 @@ await_letters(struct bus *bus, struct queue *queue, int64_t deadline_ms)
     }
 }
 
-/** The dead jobs include those whose letters are written. */
+/** Sums up the jobs of all partitions. The dead ones include those in the dead-letter topic. */
 static struct jobs
 count_queue(struct bus *bus, const struct queue *queue)
 {
@@ -97,6 +100,7 @@ count_queue(struct bus *bus, const struct queue *queue)
         sum = (struct jobs){sum.waiting + one.waiting, sum.running + one.running,
             sum.delayed + one.delayed, sum.dead + one.dead, max_i64(sum.oldest_ms, one.oldest_ms)};
     }
+
     int64_t letters = queue->dead_letter_topic ? count_letters(bus, queue->dead_letter_topic) : 0;
     sum.dead = letters < 0 ? -1 : sum.dead + letters;
     return sum;
@@ -151,6 +155,7 @@ list(struct ctl *ctl, struct bus *bus)
     int code = CTL_OK, rc = bus_groups_fetch(bus, NULL, &groups);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     int64_t deadline_ms = clock_mono_ms() + LETTER_WAIT_MS;
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < bus_groups_count(groups); i++) {
@@ -168,6 +173,7 @@ list(struct ctl *ctl, struct bus *bus)
         queue_fini(&queue);
     }
     out_end(ctl->out);
+
     bus_groups_free(&groups);
     return code;
 }

@@ -73,6 +73,7 @@ queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *to
     for (size_t i = 0; !may_share && bus_groups_get(groups, i, &state) == 0; i++) {
         if (strcmp(state.type, "share") != 0 || strcmp(state.group, queue->name) == 0)
             continue;
+
         struct bus_commits *commits;
         may_share = bus_commits_fetch(bus, &state.group, 1, &commits) < 0 ||
                     queue_reads_topic(commits, topic);
@@ -93,12 +94,14 @@ queue_find_offsets(
         return rc;
     int32_t count = bus_topics_partitions(topics, 0);
     bus_topics_free(&topics);
+
     struct bus_offset_query *queries = *offsets = calloc((size_t)count, sizeof *queries);
     if (!queries)
         return err_no_memory();
     for (int32_t i = 0; i < count; i++)
         queries[i] =
             (struct bus_offset_query){.topic = topic, .partition = i, .timestamp_ms = which};
+
     rc = bus_offsets_find(bus, queries, (size_t)count);
     for (int32_t i = 0; rc == 0 && i < count; i++)
         if (queries[i].error)

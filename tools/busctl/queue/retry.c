@@ -4,6 +4,9 @@
  * The start of the dead-letter topic is the only record of progress; a committed offset could
  * expire. The command reads as a member of a consumer group, so that two runs never have the same
  * partition. Each job is confirmed before the next is sent, so that a failure repeats none.
+ *
+ * Any writer of the dead-letter topic can forge a letter, so its copy of the job is trusted only if
+ * that writer could have sent the job anyway; see retry_letter() and docs/design/queues.md.
  */
 #include "base/err.h"
 #include "base/hash.h"
@@ -22,7 +25,10 @@
 
 enum { RECORDS_MAX = 100, POLL_MS = 100, READ_TIMEOUT_MS = 30000, TEXT_BYTES = 1040 };
 
-/* A header of two bytes takes about 56 while it is sent. No more than these fit into 1 MiB. */
+/*
+ * This bounds the memory for one job: a header can have as little as two bytes in the log, but
+ * takes about 56 while it is sent. No record of up to 1 MiB exceeds the limit.
+ */
 enum { HEADERS_MAX = 1 << 19 };
 
 /** The headers with which busd begins a dead letter (KIP-1191). Those of the job follow. */
@@ -78,16 +84,21 @@ read_header(const struct bus_record *record, int32_t index, const char *name, ch
     return true;
 }
 
-/** A writer of the dead-letter topic must not make this user write to just any topic. */
+/**
+ * Parses the headers of a letter. Accepts only this queue and the topics that it reads, because a
+ * forged letter could otherwise make this user write to any topic.
+ */
 static int
 parse_letter(const struct queue *queue, const struct bus_record *record, struct letter *letter)
 {
     for (int32_t i = 0; i < LETTER_HEADERS; i++)
         if (!read_header(record, i, header_names[i], letter->headers[i]))
             return err_set(BUS_ERR_INVALID_RECORD, "it is not a dead letter");
+
     bool has_id = read_header(record, LETTER_HEADERS, "__dlq.errors.topic.id", letter->topic_id);
     letter->has_copy =
         record->key || record->value || record->header_count > LETTER_HEADERS + has_id;
+
     if (strcmp(letter->headers[GROUP], queue->name) != 0 ||
         !queue_reads_topic(queue->commits, letter->headers[TOPIC]))
         return err_set(BUS_ERR_INVALID_RECORD, "it is the dead letter of another group or topic");
@@ -103,6 +114,7 @@ is_same_topic(const struct retry *r, const struct letter *letter)
     char id[TOPIC_ID_BYTES];
     if (!letter->topic_id[0])
         return err_set(BUS_ERR_INVALID_RECORD, "it has neither a copy of its job nor a topic id");
+
     int rc = bus_topics_fetch(r->ctl->bus, letter->headers[TOPIC], &topics);
     if (rc < 0)
         return rc;
@@ -118,15 +130,23 @@ read_original(struct retry *r, const struct letter *letter, struct bus_record *j
     const struct bus_assignment at = {.topic = letter->headers[TOPIC],
         .partition = (int32_t)letter->partition,
         .offset = letter->offset};
+
+    /* A recreated topic has other records at the same offsets. The caller detects that by comparing
+     * the job with the letter's copy; without a copy, compare the topic's id. */
     int rc = letter->has_copy ? 1 : is_same_topic(r, letter);
     if (rc <= 0)
         return rc;
+
     rc = bus_assign(r->originals, &at, 1);
     if (rc == 0 && (rc = bus_poll(r->originals, job, 1, READ_TIMEOUT_MS)) == 0)
         return err_set(BUS_ERR_TIMED_OUT, "timed out reading its job from %s", at.topic);
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc < 0 ? rc : job->offset == letter->offset;
 }
 
+/*
+ * Sets the retry header for jobs of `topic`. If other queues read that topic too, they would all
+ * run the job again. The header names this queue, and libbus skips the job in the others.
+ */
 static void
 update_retry_header(struct retry *r, const char *topic)
 {
@@ -144,6 +164,7 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
 {
     if (job->header_count - first > HEADERS_MAX)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "its job has more than %d headers", HEADERS_MAX);
+
     struct bus_topic *topic;
     struct bus_record unread = *job;
     struct bus_record_header h;
@@ -157,10 +178,13 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
         .headers = headers};
     if (!headers)
         return err_no_memory();
+
     update_retry_header(r, letter->headers[TOPIC]);
     if (r->retry_header[0])
         headers[message.header_count++] =
             (struct bus_header){RETRY_HEADER, r->retry_header, strlen(r->retry_header)};
+
+    /* Copy the job's own headers, except for the retry header of an earlier retry. */
     size_t first_copied = message.header_count;
     int rc = 0;
     for (int32_t i = 0; rc == 0 && bus_record_next_header(&unread, &h) == 1; i++) {
@@ -170,15 +194,20 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
         headers[message.header_count++] = (struct bus_header){key, h.value, h.value_size};
         rc = key ? 0 : err_no_memory();
     }
+
     if (rc == 0 && (rc = bus_producer_topic(r->producer, letter->headers[TOPIC], &topic)) == 0)
         rc = bus_send(topic, &message, NULL);
+
     for (size_t i = first_copied; i < message.header_count; i++)
         free((char *)headers[i].key);
     free(headers);
     return rc;
 }
 
-/** The id includes the value, because a topic that is created again reuses its offsets. */
+/**
+ * Sends a job, unless this run has sent it already. A job is identified by its position and a
+ * checksum of its value, because a recreated topic reuses its offsets.
+ */
 static int
 send_once(struct retry *r, const struct letter *letter, const struct bus_record *job, int32_t first)
 {
@@ -186,14 +215,17 @@ send_once(struct retry *r, const struct letter *letter, const struct bus_record 
     size_t bytes = (size_t)snprintf(id, sizeof id, "%s %" PRId64 " %" PRId64 " %" PRIx32,
         letter->headers[TOPIC], letter->partition, letter->offset,
         job->value ? crc32c(job->value, job->value_size) : 0);
+
     struct sent_job *sent;
     HASH_FIND(hh, r->sent, id, bytes, sent);
     if (sent)
         return 0;
+
     if (!(sent = malloc(sizeof *sent + bytes)))
         return err_no_memory();
     memcpy(sent->id, id, bytes);
     HASH_ADD_KEYPTR(hh, r->sent, sent->id, bytes, sent);
+
     int rc = hash_added(&sent->hh) ? send_job(r, letter, job, first) : err_no_memory();
     if (rc < 0 && hash_added(&sent->hh))
         HASH_DEL(r->sent, sent);
@@ -208,7 +240,10 @@ are_equal(const void *a, size_t a_size, const void *b, size_t b_size)
     return a_size == b_size && (a_size == 0 || memcmp(a, b, a_size) == 0);
 }
 
-/** Sends the original of a copy that a user without rights on the job's topic may have written. */
+/**
+ * Handles a copy that may be forged. Sends the original job instead, provided that it still exists
+ * and has the same key and value.
+ */
 static int
 send_verified(struct retry *r, const struct letter *letter, const struct bus_record *copy)
 {
@@ -216,6 +251,7 @@ send_verified(struct retry *r, const struct letter *letter, const struct bus_rec
     int rc = read_original(r, letter, &job);
     if (rc < 0)
         return rc;
+
     if (rc > 0 && are_equal(job.key, job.key_size, copy->key, copy->key_size) &&
         are_equal(job.value, job.value_size, copy->value, copy->value_size))
         return send_once(r, letter, &job, 0);
@@ -233,10 +269,15 @@ retry_letter(struct retry *r, const struct bus_record *record)
     int rc = parse_letter(&r->queue, record, &letter);
     if (rc < 0)
         return rc;
+
+    /* The copy can be trusted if the job's topic is the parent of the dead-letter topic, because
+     * every writer of the letters may then write jobs too. */
     if (letter.has_copy && strcmp(letter.headers[TOPIC], r->parent) != 0)
         return send_verified(r, &letter, record);
     if (letter.has_copy)
         return send_once(r, &letter, record, LETTER_HEADERS);
+
+    /* Without a copy, the job must still be in its topic. */
     if ((rc = read_original(r, &letter, &original)) == 0)
         ctl_note(r->ctl,
             "the job at offset %" PRId64 " of %s-%" PRId64 " is lost: it was deleted, and its "
@@ -256,11 +297,14 @@ retry_letters(struct retry *r, const struct bus_record *records, int count)
     int64_t start, end = partition < r->end_count ? r->ends[partition].offset : 0;
     if (records[0].offset >= end)
         return CTL_OK;
-    /* Deletes no letter, but checks the right to, and finds those that another run has sent. */
+
+    /* Delete up to the first letter, which removes none. That checks the right to delete before any
+     * job is sent. It also returns the log start, below which another run has sent the letters. */
     int code = CTL_OK,
         rc = bus_records_delete(r->ctl->bus, topic, partition, records[0].offset, &start);
     if (rc < 0)
         return ctl_fail_bus(r->ctl, rc, topic);
+
     for (int i = 0; i < count && records[i].offset < end && code == CTL_OK && !interrupted(); i++) {
         if (records[i].offset < start)
             continue;
@@ -272,6 +316,7 @@ retry_letters(struct retry *r, const struct bus_record *records, int count)
                 "delete-records')",
                 records[i].offset, topic, partition, bus_error());
     }
+
     if (bus_records_delete(r->ctl->bus, topic, partition, start, NULL) < 0)
         return ctl_fail(r->ctl,
             "the letters before offset %" PRId64 " of %s-%d were sent, but not deleted: %s: use "
@@ -302,6 +347,7 @@ fetch_parent(struct retry *r)
     int rc = bus_settings_fetch(r->ctl->bus, r->queue.dead_letter_topic, &settings);
     if (rc < 0) /* without the right to see the parent, all letters are verified */
         return rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED ? 0 : rc;
+
     for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
         if (setting.source == BUS_SETTING_TOPIC && strcmp(setting.name, QUEUE_PARENT_SETTING) == 0)
             snprintf(r->parent, sizeof r->parent, "%s", setting.value);
@@ -332,21 +378,25 @@ static int
 retry_all(struct retry *r)
 {
     struct bus_record records[RECORDS_MAX];
+    /* Fix the ends first. A job that fails again gets a new letter, which this run must leave. */
     int code = CTL_OK, rc = r->end_count = queue_find_offsets(
                            r->ctl->bus, r->queue.dead_letter_topic, BUS_OFFSET_END, &r->ends);
     if (rc >= 0 && (rc = fetch_parent(r)) == 0)
         rc = open_clients(r);
     if (rc < 0)
         return ctl_fail_bus(r->ctl, rc, NULL);
+
     interrupt_catch(r->letters);
     while (code == CTL_OK && !interrupted() && (rc = has_letters(r)) > 0 &&
            (rc = bus_poll(r->letters, records, RECORDS_MAX, POLL_MS)) >= 0)
         code = rc > 0 ? retry_letters(r, records, rc) : CTL_OK;
     interrupt_release();
+
     if (rc < 0)
         code = ctl_fail_bus(r->ctl, rc, NULL);
     else if (interrupted())
         code = ctl_fail(r->ctl, "interrupted; run the command again for the remaining letters");
+
     unsigned sent = HASH_COUNT(r->sent);
     int done =
         ctl_done(r->ctl, "queue", r->queue.name, "%u job%s sent back", sent, sent == 1 ? "" : "s");
