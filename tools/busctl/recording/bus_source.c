@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Merges partitions with a heap. A round reads each of them up to a fixed end, so none is waited
- * for. Following repeats that for the partitions that have grown.
+ * Merges the partitions of the bus by time. Each has a read-ahead, and a heap orders them by when
+ * their next records are due. A partition that has no record yet sorts first, so it is filled
+ * before any record is returned.
+ *
+ * A round reads each partition up to a fixed end, so it never waits for a silent one:
+ *
+ *   FIRST_ROUND  reads the requested range, and is the only round without --follow
+ *   LATER_ROUND  begins whenever the heap is empty, with the partitions that have grown
+ *   LAST_ROUND   follows a signal, and reads what has arrived until then
+ *
+ * A temporary error makes a partition UNAVAILABLE until it can be read again. After a lasting error
+ * it is ABANDONED, unless its topic is recreated. Each gap that is found either fails the source or
+ * sets `is_incomplete`. See docs/design/recordings.md.
  */
 #include "busctl/recording/bus_source.h"
 
@@ -71,6 +82,7 @@ struct bus_source {
     bool is_disconnected; /* the last round could not begin */
 };
 
+/* Moves a partition to its place in the heap, or removes it if it has reached the round's end. */
 static void
 schedule(struct bus_source *source, struct partition *partition)
 {
@@ -101,6 +113,7 @@ add_partition(struct bus_source *source, struct topic *topic, const struct consu
         .stop = range->stop,
         .end = READAHEAD_END_UNKNOWN,
         .start = source->round == FIRST_ROUND ? -1 : 0};
+
     source->partitions[source->count++] = partition;
     topic->base->needed_partitions = range->partition + 1;
     schedule(source, partition);
@@ -114,6 +127,7 @@ add_topic(struct bus_source *source, const char *name, const uint8_t *id)
     struct topic *topic = base ? calloc(1, sizeof *topic) : NULL;
     if (!topic)
         return NULL;
+
     topic->base = base;
     memcpy(topic->id, id, sizeof topic->id);
     HASH_ADD_KEYPTR(hh, source->topics, base->name, strlen(base->name), topic);
@@ -123,7 +137,10 @@ add_topic(struct bus_source *source, const char *name, const uint8_t *id)
     return NULL;
 }
 
-/* The definitions would be a channel that ROS 2 cannot read, so no pattern matches them. */
+/*
+ * Returns true if a topic is to be read. With patterns, DEFINITIONS_TOPIC never is, because it
+ * would become a channel that ROS 2 cannot read.
+ */
 static bool
 is_selected(const struct bus_source *source, const char *name)
 {
@@ -162,6 +179,7 @@ skip_deleted(struct bus_source *source, struct readahead *ahead)
             source->bus, next->topic, next->partition, BUS_OFFSET_BEGINNING, &start, NULL) < 0 ||
         start <= next->offset)
         return false;
+
     progress_clear(&source->base.progress);
     consume_report_reset(
         (void *)source->base.ctl, next->topic, next->partition, next->offset, start);
@@ -170,13 +188,16 @@ skip_deleted(struct bus_source *source, struct readahead *ahead)
     return true;
 }
 
-/* Follows a log that has lost its end, as after an unclean election. Returns false if it has not.
+/*
+ * If the log has lost records that were already read, as after an unclean election, continues at
+ * the point of truncation and returns true. Does so only with --follow.
  */
 static bool
 follow_truncation(struct bus_source *source, struct readahead *ahead)
 {
     if (source->mode != READ_AND_FOLLOW || readahead_rewind(ahead, source->consumer) <= 0)
         return false;
+
     source_note(&source->base, "%s-%d was truncated to offset %lld: continuing there",
         ahead->next.topic, ahead->next.partition, (long long)ahead->next.offset);
     source->base.is_incomplete = true; /* it may have lost unread records too */
@@ -190,11 +211,13 @@ may_retry(struct bus_source *source, struct partition *partition, int rc)
     if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
         rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return false;
+
     if (partition->state != PARTITION_UNAVAILABLE) {
         source_note(&source->base, "%s: trying again", bus_error());
         partition->state = PARTITION_UNAVAILABLE;
         partition->unavailable_since_ms = clock_mono_ms();
     }
+
     return source->mode == READ_AND_FOLLOW ||
            clock_mono_ms() - partition->unavailable_since_ms < RETRY_TIMEOUT_MS;
 }
@@ -221,6 +244,8 @@ static int
 handle_error(struct bus_source *source, struct partition *partition, int rc)
 {
     struct readahead *ahead = &partition->ahead;
+    /* With --follow, the other partitions continue meanwhile. Otherwise there is no later round, so
+     * the partition stays first in the heap, and is tried again after a pause. */
     if (may_retry(source, partition, rc)) {
         if (source->mode == READ_AND_FOLLOW)
             heap_remove(&source->heap, &partition->node); /* until the next round */
@@ -228,19 +253,26 @@ handle_error(struct bus_source *source, struct partition *partition, int rc)
             poll(NULL, 0, ROUND_INTERVAL_MS);
         return 0;
     }
+
     if (source->mode == READ_ALL_OR_FAIL || is_at_users_offset(source, ahead))
         return rc;
+
+    /* The error may mean that the topic was recreated between two rounds, so that the position
+     * belongs to its old log. The list of topics is not refreshed in every round, so check now. */
     bool was_at_end = source->round == LATER_ROUND && ahead->end == READAHEAD_END_UNKNOWN;
     if (was_at_end && was_recreated(source->bus, partition->topic)) {
         heap_remove(&source->heap, &partition->node);
         source->next_topics_ms = 0; /* the next round restarts the topic */
         return 0;
     }
+
+    /* The position is either below the start of the log, or past a truncation. */
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE &&
         (skip_deleted(source, ahead) || follow_truncation(source, ahead))) {
         schedule(source, partition);
         return 0;
     }
+
     source_note(&source->base, "skipping the remainder of %s-%d: %s", ahead->next.topic,
         ahead->next.partition, bus_error());
     source->base.is_incomplete = true;
@@ -266,6 +298,7 @@ fill_partition(struct bus_source *source, struct partition *partition)
         &partition->ahead, source->consumer, &source->selection->range, readahead_bytes(source));
     if (rc < 0)
         return handle_error(source, partition, rc);
+
     partition->state = PARTITION_READABLE;
     schedule(source, partition);
     return 0;
@@ -277,13 +310,17 @@ peek_record(struct bus_source *source, struct source_record *record)
 {
     for (struct heap_node *node; (node = heap_first(&source->heap));) {
         struct partition *partition = HEAP_OWNER(node, struct partition, node);
+        /* A signal aborts only the first round. Later it is the normal way to end --follow, and
+         * leads to the last round. */
         if (source->round == FIRST_ROUND && interrupted())
             return SOURCE_INTERRUPTED;
+
         if (readahead_first(&partition->ahead, record)) {
             record->topic = partition->topic->base;
             record->due_ms = node->key;
             return SOURCE_RECORD;
         }
+
         int rc = fill_partition(source, partition);
         if (rc < 0)
             return rc;
@@ -311,8 +348,9 @@ is_memory_topic(struct bus *bus, const char *name)
 }
 
 /*
- * A camera's memory topic has only the last seconds, so the merge reaches it last, when its records
- * have been overwritten. This saves them first. The merge meets any error of reading again.
+ * Copies the records of a partition in memory to a temporary file. Such a topic, as of a camera,
+ * may hold only the last seconds. The merge would reach it last, when its records have been
+ * overwritten. An error of reading is ignored here, because the merge meets it again.
  */
 static int
 spool_partition(struct bus_source *source, struct partition *partition)
@@ -328,7 +366,8 @@ spool_partition(struct bus_source *source, struct partition *partition)
     while (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && !is_at_users_offset(source, ahead) &&
            skip_deleted(source, ahead));
 
-    /* The recording is compressed, so it may fit on a disk that has no space for this copy. */
+    /* The recording is compressed, so it may fit on a disk that has no space for this copy. If the
+     * copy has failed, read the partition in the ordinary way. */
     if (readahead_map_spool(ahead, spool) < 0) {
         source_note(&source->base, "%s-%d may be overwritten before it is read: %s",
             ahead->next.topic, ahead->next.partition, bus_error());
@@ -358,6 +397,7 @@ report_deleted_start(struct bus_source *source, const char *topic, int32_t parti
         bus_offset_find(source->bus, topic, partition, 0, &oldest, &oldest_ms) < 0)
         return false;
 
+    /* Some records were deleted, but the range may start after them. */
     if (from->kind == START_TIME && oldest >= 0 && oldest_ms <= from->value)
         return false;
     if (from->kind == START_OFFSET && state.log_start_offset <= from->value)
@@ -384,6 +424,7 @@ restart_topic(struct bus_source *source, struct topic *topic, const uint8_t *id)
     source_note(&source->base, "topic %s was deleted and created again", topic->base->name);
     memcpy(topic->id, id, sizeof topic->id);
     topic->has_records = false;
+
     for (size_t i = 0; i < source->count; i++) {
         struct partition *partition = source->partitions[i];
         if (partition->topic != topic)
@@ -405,8 +446,11 @@ update_topic(struct bus_source *source, const struct bus_topics *all, size_t ind
         topic = add_topic(source, name, id);
     if (!topic)
         return err_no_memory();
+
     if (memcmp(topic->id, id, sizeof topic->id) != 0)
         restart_topic(source, topic, id);
+
+    /* Read new partitions from offset 0, unless the user has selected partitions with -p. */
     int rc = 0;
     while (rc == 0 && topic->base->partitions < bus_topics_partitions(all, index)) {
         const struct consume_range whole = {
@@ -445,7 +489,10 @@ find_ends(struct bus_source *source, struct bus_offset_query **ends)
     return bus_offsets_find(source->bus, *ends, source->count);
 }
 
-/* Names the partitions that ended early. A failure here does not affect what was read. */
+/*
+ * Prints a notice for each partition in which an open transaction has ended the reading before the
+ * high watermark. Errors are ignored, since they do not affect what was read.
+ */
 static void
 report_open_transactions(struct bus_source *source)
 {
@@ -457,6 +504,9 @@ report_open_transactions(struct bus_source *source)
         int64_t stable, end = max_i64(ahead->first_end, at->offset);
         if (ends[i].error < 0 || ends[i].offset <= end || bus_assign(source->consumer, at, 1) < 0)
             continue;
+
+        /* The log has more records. They may just be new; a transaction hides them only if the last
+         * stable offset is still where the reading ended. */
         if (bus_end_offset(source->consumer, at->topic, at->partition, &stable) == 0 &&
             stable == end)
             source_note(&source->base,
@@ -464,6 +514,7 @@ report_open_transactions(struct bus_source *source)
                 "later, or use --uncommitted",
                 at->topic, at->partition, (long long)stable);
     }
+
     free(ends);
 }
 
@@ -478,17 +529,21 @@ schedule_grown_partitions(struct bus_source *source)
         if (partition->state == PARTITION_ABANDONED ||
             end->error == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             continue;
+
+        /* The high watermark only shows that the log has changed. How far it can be read depends on
+         * the isolation level, so the next fill finds the end. */
         if (end->error < 0) {
             err_set((enum bus_err)abs(end->error), "%s-%d: %s", end->topic, end->partition,
                 bus_err_text(end->error));
             rc = handle_error(source, partition, end->error);
         } else if (end->offset != partition->ahead.next.offset) {
-            partition->ahead.end = READAHEAD_END_UNKNOWN; /* it depends on the isolation level */
+            partition->ahead.end = READAHEAD_END_UNKNOWN;
             schedule(source, partition);
         } else {
             partition->state = PARTITION_READABLE;
         }
     }
+
     free(ends);
     return rc;
 }
@@ -500,7 +555,8 @@ begin_round(struct bus_source *source)
     source->next_round_ms = clock_mono_ms() + ROUND_INTERVAL_MS;
     source->round = interrupted() ? LAST_ROUND : LATER_ROUND;
 
-    /* A request would wait for busd, and delay the notice. */
+    /* While busd is unreachable, a request would block and delay the notice to the user, so check
+     * the connection first. The last round does wait for busd. */
     int rc = 0;
     if (source->round != LAST_ROUND && !bus_connected(source->bus))
         rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "busd cannot be reached");
@@ -508,6 +564,8 @@ begin_round(struct bus_source *source)
         rc = update_topics(source);
     if (rc == 0)
         rc = schedule_grown_partitions(source);
+
+    /* The next round retries after a temporary error, but the last round has no successor. */
     if (rc < 0 && (source->round == LAST_ROUND || !bus_err_retriable(rc)))
         return rc;
     if (rc < 0 && !source->is_disconnected)
@@ -522,14 +580,18 @@ static int
 read_record(struct source *base, struct source_record *record)
 {
     struct bus_source *source = (struct bus_source *)base;
+    /* The previous record pointed into its read-ahead, so it can be removed only now. */
     if (source->current) {
         readahead_advance(&source->current->ahead, source->current->node.key);
         schedule(source, source->current);
         source->current = NULL;
     }
+
     int rc = peek_record(source, record);
     if (rc == SOURCE_END && source->mode == READ_AND_FOLLOW && source->round != LAST_ROUND)
         return begin_round(source);
+
+    /* At the final end, account for what could not be read. */
     if (rc == SOURCE_END && !source->selection->is_uncommitted && bus_connected(source->bus))
         report_open_transactions(source);
     for (size_t i = 0; rc == SOURCE_END && i < source->count; i++)
@@ -540,11 +602,12 @@ read_record(struct source *base, struct source_record *record)
     source->current = HEAP_OWNER(heap_first(&source->heap), struct partition, node);
     struct topic *topic = source->current->topic;
     if (!topic->has_records && source->round != FIRST_ROUND) {
-        /* A replay stores the definition after it creates the topic, but before the first record.
-         */
+        /* A replay stores the definition after it creates the topic, but before it sends the first
+         * record. So a topic's first record is the time to read its definition. */
         update_definitions(source);
         define_topic(source, topic);
     }
+
     topic->has_records = true;
     return rc;
 }
@@ -592,6 +655,7 @@ fini(struct source *base)
 {
     struct bus_source *source = (struct bus_source *)base;
     bus_consumer_close(&source->consumer, -1);
+
     for (size_t i = 0; i < source->count; i++) {
         readahead_reset(&source->partitions[i]->ahead, 0);
         free(source->partitions[i]);
@@ -599,6 +663,7 @@ fini(struct source *base)
     free(source->partitions);
     heap_fini(&source->heap);
     definitions_fini(&source->definitions);
+
     struct topic *topic = source->topics, *next;
     HASH_CLEAR(hh, source->topics);
     for (; topic; topic = next) {
@@ -644,6 +709,7 @@ bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
         .selection = selection,
         .mode = mode,
         .spool_path = spool_path};
+
     struct consume_topics *topics = &selection->topics;
     int code = consume_topics_resolve(ctl, bus, topics, selection->partitions, &selection->range);
     if (code != CTL_OK)
@@ -654,11 +720,14 @@ bus_source_open(struct ctl *ctl, struct bus *bus, struct selection *selection,
     for (size_t i = 0; i < topics->count && rc == 0; i++)
         if (is_selected(source, topics->items[i].topic))
             rc = add_ranges(source, &topics->items[i]);
-    /* This fixes the ends, and finds an invalid range before the command creates anything. */
+
+    /* Fill the partitions once. That fixes their ends, and finds an invalid range before the
+     * command creates anything. */
     if (rc == 0)
         rc = peek_record(source, &(struct source_record){0});
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     if (source->count == 0 && mode != READ_AND_FOLLOW)
         return ctl_fail(ctl, "no topic matches: see 'topic list'");
     consume_topics_note_unmatched(ctl, topics, mode == READ_AND_FOLLOW);

@@ -29,6 +29,7 @@ channels_declare(
     struct mcap_channel channel;
     if (slice_equals(definition, slice_of_buf(&own->definition)))
         return 0;
+
     own->restored = 0;
     buf_clear(&own->definition);
     buf_put(&own->definition, definition.data, definition.size);
@@ -36,6 +37,8 @@ channels_declare(
         return err_no_memory();
     if (!mcap_channel_decode(definition, &channel))
         return 0;
+
+    /* The writer gives every channel a schema, so supply what the original channel lacked. */
     if (channel.schema_name.size == 0)
         channel.schema_name = channel.name;
     if (channel.schema_encoding.size == 0 &&
@@ -43,6 +46,7 @@ channels_declare(
         channel.schema_encoding = slice_of_text("jsonschema");
         channel.schema = slice_of_text("{\"type\":\"object\",\"properties\":{}}");
     }
+
     own->restored = mcap_writer_add_channel(channels->writer, &channel);
     return own->restored < 0 ? own->restored : 0;
 }
@@ -62,7 +66,10 @@ put_key(struct buf *name, struct slice key)
     }
 }
 
-/* Writes the missing channel of a pair. The second one has its encoding in its name. */
+/*
+ * Writes the missing channel of a pair, and returns its id or an error. The pair's second channel
+ * gets the suffix "#ENCODING", so that the two names differ.
+ */
 static int
 add_channel(struct channels *channels, const struct source_record *record, bool has_key,
     bool is_json, bool is_second)
@@ -75,23 +82,28 @@ add_channel(struct channels *channels, const struct source_record *record, bool 
         channel.schema_encoding = slice_of_text("jsonschema");
         json_schema_derive(record->value, &schema);
     }
+
     buf_printf(&name, "%s%s", record->topic->name, has_key ? "/" : "");
     if (has_key)
         put_key(&name, record->key);
     if (is_second)
         buf_printf(&name, "#%s", encoding);
+
     channel.name = channel.schema_name = slice_of_buf(&name);
     channel.encoding = slice_of_text(encoding);
     channel.schema = slice_of_buf(&schema);
     int rc = buf_failed(&name) || buf_failed(&schema)
                  ? err_no_memory()
                  : mcap_writer_add_channel(channels->writer, &channel);
+
     buf_fini(&name);
     buf_fini(&schema);
     return rc;
 }
 
-/* Returns the channels of a key, or those of its topic beyond the limits, or NULL without memory.
+/*
+ * Returns the channels of a key, or those of its topic if the key is too long or there are too many
+ * keys. Returns NULL if memory runs out.
  */
 static struct channel_pair *
 find_pair(struct channels *channels, struct topic_channels *own, struct slice key)
@@ -100,6 +112,7 @@ find_pair(struct channels *channels, struct topic_channels *own, struct slice ke
     HASH_FIND(hh, own->keys, key.data, key.size, entry);
     if (entry)
         return &entry->pair;
+
     if (channels->key_count == KEYS_MAX || key.size > KEY_BYTES_MAX) {
         if (!channels->logged_key_limit)
             source_note(channels->source,
@@ -109,6 +122,7 @@ find_pair(struct channels *channels, struct topic_channels *own, struct slice ke
         channels->logged_key_limit = true;
         return &own->pair;
     }
+
     entry = calloc(1, sizeof *entry + key.size);
     if (!entry)
         return NULL;
@@ -128,11 +142,13 @@ channels_choose(
 {
     if (own->restored)
         return own->restored;
+
     struct channel_pair *pair = &own->pair;
     if (channels->is_per_key && record->key.size > 0)
         pair = find_pair(channels, own, record->key);
     if (!pair)
         return err_no_memory();
+
     bool is_json = !channels->encoding && json_schema_applies(record->value);
     int *id = is_json ? &pair->json : &pair->other;
     if (*id == 0)

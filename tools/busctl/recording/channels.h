@@ -31,12 +31,13 @@ struct channels {
     bool logged_key_limit;
 };
 
-/** Restores the original channel of a new or changed topic, if it has one. Returns 0 or an error.
- */
+/** Restores the original channel, if any, of a new or changed topic. Returns 0 or an error. */
 int channels_declare(
     struct channels *channels, struct topic_channels *own, const struct source_topic *topic);
 
-/** Returns the id of the channel for a record with a value, which it may first write, or an error.
+/**
+ * Returns the id of the channel for a record that has a value, or an error. Writes the channel if
+ * it is new.
  */
 int channels_choose(
     struct channels *channels, struct topic_channels *own, const struct source_record *record);

@@ -23,6 +23,8 @@ apply_record(void *context, const struct bus_record *record)
     struct stored_definition *entry;
     if (!record->key)
         return 0;
+
+    /* A record replaces the earlier one of its key. A tombstone only removes it. */
     HASH_FIND(hh, definitions->table, record->key, record->key_size, entry);
     if (entry)
         HASH_DEL(definitions->table, entry);
@@ -36,6 +38,7 @@ apply_record(void *context, const struct bus_record *record)
     entry->value_size = record->value_size;
     uint8_t *key = mempcpy(entry->bytes, record->value, record->value_size);
     memcpy(key, record->key, record->key_size);
+
     HASH_ADD_KEYPTR(hh, definitions->table, key, record->key_size, entry);
     if (hash_added(&entry->hh))
         return 0;
@@ -66,15 +69,19 @@ definitions_find(const struct definitions *definitions, const char *topic, const
     return (struct slice){entry->bytes + TOPIC_UUID_BYTES, entry->value_size - TOPIC_UUID_BYTES};
 }
 
-/* Asks first, because a user who may write the topic need not be allowed to create it. */
+/*
+ * Creates DEFINITIONS_TOPIC if it is missing. Queries it first, because a user that may write the
+ * topic is not necessarily allowed to create it.
+ */
 static int
 ensure_topic(struct bus *bus)
 {
-    /* It describes topics that not all users may read. */
+    /* The schemas describe topics that not all users may read, so this topic is private. */
     static const struct bus_setting settings[] = {
         {"cleanup.policy", "compact"}, {"access.read", "self"}, {"access.write", "self"}};
     const struct bus_topic_options options = {
         .partitions = 1, .settings = settings, .setting_count = 3, .if_not_exists = true};
+
     struct bus_topics *found = NULL;
     int rc = bus_topics_fetch(bus, DEFINITIONS_TOPIC, &found);
     bus_topics_free(&found);
@@ -107,6 +114,7 @@ definitions_store(struct bus *bus, const char *topic, const uint8_t *id, struct 
         rc = bus_producer_topic(producer, DEFINITIONS_TOPIC, &handle);
     if (rc == 0)
         rc = bus_send(handle, &message, NULL);
+
     bus_producer_close(&producer, 0);
     bus_config_free(&config);
     buf_fini(&value);

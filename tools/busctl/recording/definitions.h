@@ -20,8 +20,7 @@ struct definitions {
     int64_t position;
 };
 
-/** Reads what has been stored since the last call. Returns 0, also without the topic, or an error.
- */
+/** Reads the new definitions. Returns 0, also if their topic does not exist, or an error. */
 int definitions_update(struct definitions *definitions, struct bus *bus);
 
 /** Returns the definition for a topic, which is valid until the next update, or an empty slice. */

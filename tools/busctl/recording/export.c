@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `export`: writes topics to an MCAP file.
+ *
+ * The values become the messages of a chunk, and everything else becomes its extras. A chunk is
+ * written when it is full and, with --follow, at least about once a second, so that a killed export
+ * loses little. See docs/design/recordings.md.
  */
 #include "base/array.h"
 #include "base/clock.h"
@@ -24,7 +28,8 @@ enum {
     RECORD_BYTES_MAX = MCAP_RECORD_BYTES_MAX - (6 << 20),
 };
 
-#define VIEWER_SPAN_MAX_MS (INT64_C(93) * 86400000) /* Lichtblick preloads no longer recording */
+/* The viewer Lichtblick does not preload a recording that spans more time than this. */
+#define VIEWER_SPAN_MAX_MS (INT64_C(93) * 86400000)
 
 enum { OPT_PER_KEY = OPT_AFTER_SELECTION, OPT_ENCODING };
 
@@ -87,11 +92,13 @@ parse(struct opts *opts, struct exporter *exporter)
         else
             selection_parse_option(&exporter->selection, opts, key);
     }
+
     int code = opts_expect(opts, 1, -1, "topic name");
     if (code != CTL_OK)
         return code;
     if (!exporter->path || strcmp(exporter->path, "-") == 0)
         return ctl_usage(opts->ctl, "missing -O FILE: specify the file to create");
+
     code = selection_finish(&exporter->selection, opts);
     if (code == CTL_OK && exporter->follows && exporter->selection.range.has_end)
         return ctl_usage(opts->ctl, "--follow cannot be used with the end of a range");
@@ -133,6 +140,7 @@ declare_topics(struct exporter *exporter)
         return err_no_memory();
     while (exporter->topic_count < source->topic_count)
         exporter->topics[exporter->topic_count++] = (struct exported_topic){0};
+
     int rc = 0;
     for (size_t i = 0; i < source->topic_count && rc == 0; i++) {
         struct exported_topic *topic = &exporter->topics[i];
@@ -151,6 +159,7 @@ write_chunk(struct exporter *exporter)
     struct buf *extras = &exporter->extras.bytes;
     if (buf_failed(extras))
         return err_no_memory();
+
     int rc = extras->length > 0 ? mcap_writer_end_chunk(exporter->writer, slice_of_buf(extras)) : 0;
     buf_clear(extras);
     exporter->extras.timestamp_ms = 0;
@@ -165,7 +174,11 @@ end_chunk(struct exporter *exporter)
     return write_chunk(exporter);
 }
 
-/* MCAP has no missing time, and some of its readers use signed nanoseconds. */
+/*
+ * Converts a timestamp to the time of a message. MCAP cannot express a missing time, so such a
+ * record gets the latest time so far. The result is capped, because some readers use signed
+ * nanoseconds. The extras keep the exact timestamp.
+ */
 static uint64_t
 message_time_ns(const struct exporter *exporter, int64_t timestamp_ms)
 {
@@ -186,12 +199,16 @@ write_record(struct exporter *exporter, const struct source_record *record)
         exporter->source->is_incomplete = true;
         return 0;
     }
+
     size_t used = mcap_writer_chunk_bytes(exporter->writer) + exporter->extras.bytes.length;
     int rc = used + size > CHUNK_BYTES ? end_chunk(exporter) : 0;
+
     bool is_declared =
         index < exporter->topic_count && exporter->topics[index].version == record->topic->version;
     if (rc == 0 && !is_declared)
         rc = declare_topics(exporter);
+
+    /* A tombstone has no message, and appears only in the extras. */
     if (rc == 0 && record->value.data) {
         rc = channels_choose(&exporter->channels, &exporter->topics[index].channels, record);
         if (rc > 0)
@@ -200,6 +217,7 @@ write_record(struct exporter *exporter, const struct source_record *record)
     }
     if (rc < 0)
         return rc;
+
     extras_put_record(&exporter->extras, record);
     exporter->topics[index].records++;
     totals_add(&exporter->totals, record);
@@ -223,6 +241,7 @@ write_file(struct exporter *exporter)
 {
     struct source *source = exporter->source;
     int rc = declare_topics(exporter), status = SOURCE_IDLE;
+    /* A failure of the source ends the loop but leaves `rc` at 0, so the file is still finished. */
     while (rc == 0 && (status == SOURCE_RECORD || status == SOURCE_IDLE)) {
         struct source_record record;
         status = read_record(exporter, &record);
@@ -233,9 +252,12 @@ write_file(struct exporter *exporter)
                 source, "%s", status < 0 ? bus_error() : "interrupted before the end of the range");
             source->is_incomplete = true;
         }
+
         if (rc == 0 && exporter->follows && clock_mono_ms() >= exporter->next_chunk_ms)
             rc = end_chunk(exporter);
     }
+
+    /* Also declare the topics that have appeared or changed without any further record. */
     if (rc == 0)
         rc = declare_topics(exporter);
     if (rc == 0)
@@ -244,7 +266,11 @@ write_file(struct exporter *exporter)
     return rc < 0 ? rc : mcap_writer_finish(exporter->writer);
 }
 
-/* A read waits long for a broker that hangs. Meanwhile, this thread saves the last records. */
+/*
+ * The second thread of --follow. If a broker hangs, the main thread blocks in a read until its
+ * request times out, and a kill would lose the records in the current chunk. This thread writes
+ * that chunk meanwhile.
+ */
 static void *
 write_overdue_chunks(void *context)
 {
@@ -276,11 +302,13 @@ write_file_live(struct exporter *exporter)
     pthread_mutex_lock(&exporter->lock);
     int error = thread_start(&thread, THREAD_STACK_DEFAULT, write_overdue_chunks, exporter);
     int rc = error ? err_sys(error, "cannot start a thread") : write_file(exporter);
+
     exporter->is_finished = true;
     pthread_cond_signal(&exporter->finished);
     pthread_mutex_unlock(&exporter->lock);
     if (!error)
         pthread_join(thread, NULL);
+
     pthread_mutex_destroy(&exporter->lock);
     pthread_cond_destroy(&exporter->finished);
     return rc;
@@ -293,6 +321,7 @@ print_warnings(struct ctl *ctl, const struct exporter *exporter)
     for (size_t i = 0; i < exporter->topic_count; i++)
         if (exporter->topics[i].records == 0)
             ctl_note(ctl, "%s has no records in this range", exporter->source->topics[i]->name);
+
     if (totals->last_ms - totals->first_ms > VIEWER_SPAN_MAX_MS) {
         char span[TEXT_SPAN_BYTES];
         text_span(totals->last_ms - totals->first_ms, span);
@@ -310,6 +339,7 @@ export_source(struct ctl *ctl, struct exporter *exporter)
     progress_init(&source->progress, "exported", 0);
     if (mcap_writer_open(exporter->path, choose_profile(source), &exporter->writer) < 0)
         return ctl_fail(ctl, "%s", bus_error());
+
     exporter->channels.writer = exporter->writer;
     exporter->channels.source = source;
     int rc = exporter->follows ? write_file_live(exporter) : write_file(exporter);
@@ -339,12 +369,14 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = bus_source_open(ctl, ctl->bus, &exporter.selection,
             exporter.follows ? READ_AND_FOLLOW : READ_AVAILABLE, exporter.path, &exporter.source);
+
     if (code == CTL_OK) {
         signal(SIGXFSZ, SIG_IGN); /* the write fails instead, which is reported */
         interrupt_catch(NULL);
         code = export_source(ctl, &exporter);
         interrupt_release();
     }
+
     for (size_t i = 0; i < exporter.topic_count; i++)
         topic_channels_fini(&exporter.topics[i].channels);
     free(exporter.topics);

@@ -85,12 +85,14 @@ extras_get(struct extras_reader *extras, struct extras_entry *entry)
     uint64_t tag = get_number(from, UINT64_MAX);
     *entry = (struct extras_entry){
         .kind = (enum extras_kind)(tag % (1 << KIND_BITS)), .topic_index = tag >> KIND_BITS};
+
     if (entry->kind == EXTRAS_TOPIC) {
         entry->partitions = (int32_t)get_number(from, INT32_MAX);
         entry->name = extras_get_bytes(from);
         entry->definition = extras_get_bytes(from);
         return !from->failed && entry->partitions > 0 && entry->name.size > 0;
     }
+
     struct source_record *record = &entry->record;
     record->offset = -1;
     record->partition = (int32_t)get_number(from, INT32_MAX);

@@ -48,6 +48,7 @@ set_topic(struct file_source *source, size_t index, struct slice name, struct sl
         return err_set(BUS_ERR_LIMIT_REACHED,
             "the file has more than %d topics, or more than %d MiB of schemas for them", MCAP_IDS,
             MCAP_DEFINITION_BYTES_MAX >> 20);
+
     if (index == source->base.topic_count && !source_add_topic(&source->base, name))
         return err_no_memory();
     struct source_topic *topic = source->base.topics[index];
@@ -66,10 +67,12 @@ add_channel(struct file_source *source, uint16_t id, struct slice name, struct s
         source->topics_by_channel[id] = entry->topic;
         return 0;
     }
+
     size_t index = source->base.topic_count;
     int rc = set_topic(source, index, name, definition);
     if (rc < 0)
         return rc;
+
     entry = malloc(sizeof *entry);
     if (!entry)
         return err_no_memory();
@@ -90,6 +93,7 @@ map_channel(struct file_source *source, uint16_t id)
     struct buf definition = {0};
     if (source->topics_by_channel[id] || !mcap_reader_channel(source->reader, id, &channel))
         return 0;
+
     mcap_channel_encode(&channel, &definition);
     int rc = buf_failed(&definition)
                  ? err_no_memory()
@@ -105,6 +109,7 @@ read_foreign(struct file_source *source, struct source_record *record)
     int rc = mcap_reader_next(source->reader, &message);
     if (rc != MCAP_GOT_MESSAGE)
         return rc < 0 ? rc : SOURCE_END;
+
     if (source->status->exceeded_merge_limit && !source->logged_merge_limit) {
         source->logged_merge_limit = true;
         source_note(&source->base,
@@ -112,6 +117,7 @@ read_foreign(struct file_source *source, struct source_record *record)
             "the file first",
             MCAP_MERGE_BYTES_MAX >> 20);
     }
+
     rc = map_channel(source, message.channel);
     int64_t time_ms = (int64_t)(message.time_ns / NS_PER_MS);
     *record = (struct source_record){.topic = source->topics_by_channel[message.channel],
@@ -130,6 +136,7 @@ read_foreign(struct file_source *source, struct source_record *record)
 static int
 declare_topic(struct file_source *source, const struct extras_entry *entry)
 {
+    /* A new topic must have the next index. */
     if (entry->topic_index > source->base.topic_count)
         return fail_extras();
     int rc = set_topic(source, (size_t)entry->topic_index, entry->name, entry->definition);
@@ -146,6 +153,8 @@ static int
 read_entry(struct file_source *source, struct extras_entry *entry)
 {
     for (;;) {
+        /* Each entry of a message has consumed that message. So when the extras are used up, a
+         * further message in their chunk means that the two do not match. */
         while (source->extras.cursor.unread.size == 0) {
             struct mcap_item item;
             int rc = mcap_reader_next(source->reader, &item);
@@ -155,6 +164,7 @@ read_entry(struct file_source *source, struct extras_entry *entry)
                 return rc < 0 ? rc : SOURCE_END;
             source->extras = (struct extras_reader){.cursor.unread = item.data};
         }
+
         if (!extras_get(&source->extras, entry))
             return fail_extras();
         if (entry->kind != EXTRAS_TOPIC)
@@ -172,12 +182,14 @@ read_own(struct file_source *source, struct source_record *record)
     int rc = read_entry(source, &entry);
     if (rc != SOURCE_RECORD)
         return rc;
+
     if (entry.topic_index >= source->base.topic_count)
         return fail_extras();
     *record = entry.record;
     record->topic = source->base.topics[entry.topic_index];
     if (record->partition >= record->topic->partitions)
         return fail_extras();
+
     if (entry.kind == EXTRAS_MESSAGE) {
         struct mcap_item message;
         rc = mcap_reader_next(source->reader, &message);
@@ -250,15 +262,20 @@ file_source_open(
     source->base =
         (struct source){.read = read_record, .percent = get_percent, .fini = fini, .ctl = ctl};
     source->selection = selection;
+
     int rc = mcap_reader_open(
         file, range_first_ms(&selection->range), range_last_ms(&selection->range), &source->reader);
     if (rc < 0)
         return rc;
+
     source->status = mcap_reader_status(source->reader);
     source->base.max_value_bytes = source->status->max_message_bytes;
     if (source->status->origin == MCAP_ORIGIN_REWRITTEN)
         source_note(&source->base, "another program has rewritten this file: replaying it without "
                                    "keys, headers, partitions and tombstones");
+
+    /* Create the topics for the channels of the summary now. Other channels get theirs with their
+     * first message. */
     for (int id = 0; id <= source->status->max_id && rc == 0; id++)
         rc = map_channel(source, (uint16_t)id);
     return rc;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Copies the records of a partition. After the last one that fits, stubs keep the timestamps of the
- * next few, which suffice to merge the partition.
+ * Copies the records of a partition into a buffer of entries.
+ *
+ * The last record that fits is followed by up to three stubs: entries with only an offset and a
+ * timestamp. They suffice to place the partition in the merge, so a large record takes no memory
+ * until it is due. The next fill reads their records again, and copies the first whatever its size.
+ * See docs/design/recordings.md.
  */
 #include "busctl/recording/readahead.h"
 
@@ -79,17 +83,21 @@ put_entry(struct buf *to, struct entry entry, const struct bus_record *record)
     int rc = buf_reserve(to, entry_bytes(&entry));
     if (rc < 0)
         return rc;
+
     uint8_t *key = to->data + start + sizeof entry;
     if (entry.has_key)
         memcpy(key, record->key, entry.key_size);
     if (entry.has_value)
         memcpy(key + entry.key_size, record->value, entry.value_size);
-    if (entry.headers_size > 0) { /* their encoding here is no longer than in the log */
+
+    /* Our encoding of the headers is never longer than that in the log, so the space suffices. */
+    if (entry.headers_size > 0) {
         size_t headers_start = start + sizeof entry + entry.key_size + entry.value_size;
         to->length = headers_start;
         rc = put_headers(to, *record);
         entry.headers_size = (uint32_t)(to->length - headers_start);
     }
+
     memcpy(to->data + start, &entry, sizeof entry);
     to->length = rc < 0 ? start : start + entry_bytes(&entry);
     return rc;
@@ -101,9 +109,12 @@ copy_record(void *context, const struct bus_record *record)
 {
     struct fill *fill = context;
     struct buf *entries = &fill->ahead->entries;
+    /* The range of time applies only to the records that existed at the first fill. Those that
+     * arrive during --follow are all taken. */
     if (record->offset < fill->ahead->first_end &&
         !range_has_time(fill->range, record->timestamp_ms))
         return 0;
+
     struct entry entry = {.offset = record->offset,
         .timestamp_ms = record->timestamp_ms,
         .key_size = record->key_size,
@@ -111,6 +122,8 @@ copy_record(void *context, const struct bus_record *record)
         .headers_size = record->headers_size,
         .has_key = record->key != NULL,
         .has_value = record->value != NULL};
+
+    /* Once one record does not fit, all later ones become stubs too, to keep the order. */
     bool fits =
         entries->length + entry_bytes(&entry) + STUB_COUNT * sizeof entry <= fill->max_bytes;
     if (fill->stubs > 0 || !(fits || fill->needs_first)) {
@@ -119,19 +132,21 @@ copy_record(void *context, const struct bus_record *record)
         fill->stubs++;
     }
     fill->needs_first = false;
+
     int rc = put_entry(entries, entry, record);
     if (rc == 0 && fill->spool) {
         if (fwrite(entries->data, entries->length, 1, fill->spool) != 1)
             rc = err_sys(errno, "cannot write a temporary file");
         buf_clear(entries);
     }
+
+    /* The scan continues past the stubs, but the next fill must start at the first of them. */
     if ((rc < 0 || entry.is_stub) && fill->resume_offset < 0)
         fill->resume_offset = record->offset;
     return rc < 0 ? rc : fill->stubs == STUB_COUNT;
 }
 
-/* Assigns the partition, and fails if its log has been replaced or truncated since the last fill.
- */
+/* Assigns the partition. Fails if its log was replaced or truncated since the last fill. */
 static int
 assign_partition(struct readahead *ahead, struct bus_consumer *consumer)
 {
@@ -146,11 +161,14 @@ assign_partition(struct readahead *ahead, struct bus_consumer *consumer)
         rc = bus_end_offset(consumer, next->topic, next->partition, &end);
     if (rc < 0)
         return rc;
+
     if (position < next->offset)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "%s-%d was truncated to offset %lld while it was being read", next->topic,
             next->partition, (long long)position);
+
     ahead->end = min_i64(end, ahead->stop);
+    /* The first fill resolves a symbolic start, such as BUS_OFFSET_BEGINNING. */
     if (ahead->start < 0) {
         ahead->start = next->offset = position;
         ahead->first_end = ahead->end;
@@ -191,7 +209,7 @@ readahead_fill(struct readahead *ahead, struct bus_consumer *consumer,
         .needs_first = entry_at(ahead, ahead->at) != NULL};
     int rc = copy_records(&fill, consumer);
 
-    /* The records before an error come first. The next fill meets the error again. */
+    /* Deliver the records that were read before an error. The next fill meets it again. */
     return ahead->entries.length > 0 ? 0 : rc;
 }
 
@@ -230,6 +248,7 @@ readahead_first(const struct readahead *ahead, struct source_record *record)
     const struct entry *entry = entry_at(ahead, ahead->at);
     if (!entry || entry->is_stub)
         return false;
+
     const uint8_t *key = (const uint8_t *)(entry + 1), *value = key + entry->key_size;
     record->partition = ahead->next.partition;
     record->offset = entry->offset;
@@ -247,8 +266,11 @@ readahead_due(const struct readahead *ahead, int64_t *due_ms)
     *due_ms = first ? first->timestamp_ms : INT64_MIN;
     if (!first)
         return ahead->end == READAHEAD_END_UNKNOWN || ahead->next.offset < ahead->end;
-    /* A timestamp from the future would delay the remainder of the partition. It takes two other
-     * records to overrule it, because one of them could be wrong instead. */
+
+    /* A wrong timestamp in the future would delay all later records of the partition. So a record
+     * that is later than both of its successors is due with them. One successor is not enough,
+     * because that one could be wrong instead. If only one follows, the previous record serves as
+     * the other. */
     size_t at = ahead->at + entry_bytes(first);
     const struct entry *second = entry_at(ahead, at);
     if (second && second->timestamp_ms < *due_ms) {
@@ -268,8 +290,9 @@ readahead_advance(struct readahead *ahead, int64_t due_ms)
     const struct entry *next = entry_at(ahead, ahead->at);
     if (next && !(next->is_stub && was_first))
         return;
-    /* A single record may have exceeded the limit, so keep only the stubs. If that fails, they are
-     * read again. */
+
+    /* The buffer is used up, or it held a single record, which may have exceeded the limit. Free
+     * it, and keep only the stubs. If copying them fails, they are read again. */
     struct buf stubs = {0};
     buf_put(&stubs, next, ahead->entries.length - ahead->at);
     free_entries(ahead);
@@ -281,6 +304,9 @@ readahead_rewind(struct readahead *ahead, struct bus_consumer *consumer)
 {
     if (!*ahead->position)
         return 0;
+
+    /* The old offset may be past the end of the log, so assign the beginning. Restoring the saved
+     * position then moves the consumer to where the logs diverge. */
     struct bus_assignment at = ahead->next;
     at.offset = BUS_OFFSET_BEGINNING;
     int rc = bus_assign(consumer, &at, 1);
@@ -290,6 +316,7 @@ readahead_rewind(struct readahead *ahead, struct bus_consumer *consumer)
         rc = bus_position(consumer, at.topic, at.partition, &at.offset);
     if (rc < 0 || at.offset >= ahead->next.offset)
         return rc;
+
     readahead_reset(ahead, at.offset);
     ahead->end = READAHEAD_END_UNKNOWN;
     ahead->first_end = min_i64(ahead->first_end, at.offset);

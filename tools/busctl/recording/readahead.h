@@ -53,7 +53,9 @@ int readahead_map_spool(struct readahead *ahead, FILE *spool);
 /** Gets the first record, without its topic and `due_ms`. Returns false if that needs a fill. */
 bool readahead_first(const struct readahead *ahead, struct source_record *record);
 
-/** Gets when the first record is due, or INT64_MIN if that needs a fill. Returns false at the end.
+/**
+ * Gets the time at which the first record is due, or INT64_MIN if a fill must find that out.
+ * Returns false at the end.
  */
 bool readahead_due(const struct readahead *ahead, int64_t *due_ms);
 

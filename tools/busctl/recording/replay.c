@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `replay`: sends the records of topics or of an MCAP file to other topics, at their original pace.
+ *
+ * A source (source.h) yields the records in order, replay_pace.h says when each is due, and
+ * targets.h names, creates and writes the topics. A dry run takes the same path without a producer.
+ * See docs/design/recordings.md.
  */
 #include "base/clock.h"
 #include "base/math.h"
@@ -156,12 +160,14 @@ check_options(struct ctl *ctl, const struct replay *replay)
         return ctl_usage(ctl, "missing --into or --prefix: specify the target topics");
     if (into && prefix)
         return ctl_usage(ctl, "--into cannot be combined with --prefix");
+
     if (!reads_files(replay)) {
         if (into ? consume_topics_selects(&selection->topics, into) : !*prefix)
             return ctl_usage(ctl, "cannot replay %s into itself: specify a different target",
                 into ? into : "a topic");
         return CTL_OK;
     }
+
     if (selection->range_text || selection->partitions || selection->is_uncommitted)
         return ctl_usage(ctl, "-o, -p and --uncommitted cannot be used with --file");
     if (range->from.kind == START_END || (range->has_end && range->to.kind == START_BEGINNING))
@@ -169,7 +175,9 @@ check_options(struct ctl *ctl, const struct replay *replay)
     return CTL_OK;
 }
 
-/* The shell expands "--file bag_*.mcap" to one option and further arguments, which are no topics.
+/*
+ * Moves the arguments that name existing MCAP files to the list of files. The shell expands "--file
+ * bag_*.mcap" to one option and further arguments, which would be taken for topics.
  */
 static int
 take_file_arguments(struct opts *opts, struct replay *replay)
@@ -193,12 +201,14 @@ parse(struct opts *opts, struct replay *replay)
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;)
         code = parse_option(opts, replay, key);
+
     if (code == CTL_OK && !reads_files(replay))
         code = opts_expect(opts, 1, -1, "topic name");
     else if (code == CTL_OK)
         code = take_file_arguments(opts, replay);
     if (code == CTL_OK)
         code = selection_finish(&replay->selection, opts);
+
     if (code == CTL_OK && replay->speed == 0 && !replay->has_linger)
         code = opts_config(opts, replay->config, "linger.ms", LINGER_AT_MAX_TEXT);
     return code == CTL_OK ? check_options(opts->ctl, replay) : code;
@@ -210,6 +220,7 @@ update_pace(struct replay *replay, const struct source_record *record)
     char time[TEXT_TIME_BYTES];
     if (!replay->pace.begun && record->due_ms >= 0)
         pace_begin(&replay->pace, record->due_ms, clock_mono_ns(), clock_wall_ms());
+
     if (pace_skip_gap(&replay->pace, record->due_ms) && !replay->logged_gap) {
         replay->logged_gap = true;
         text_time(record->due_ms, time);
@@ -217,6 +228,7 @@ update_pace(struct replay *replay, const struct source_record *record)
             "the time jumps by over a year, to %s in %s: skipping such gaps", time,
             record->topic->name);
     }
+
     replay->length_ms = max_i64(replay->length_ms, pace_length_ms(&replay->pace, record->due_ms));
 }
 
@@ -239,6 +251,7 @@ wait_until_due(struct replay *replay, const struct source_record *record)
             "--to, or --speed max",
             span, record->topic->name, time);
     }
+
     while (wait_ns > 0 && !must_stop(replay)) {
         totals_show(&replay->totals, replay->source, wait_ns / NS_PER_MS);
         struct timespec duration = {.tv_nsec = (long)min_i64(wait_ns, SLEEP_MAX_MS * NS_PER_MS)};
@@ -259,12 +272,16 @@ send_record(struct replay *replay, const struct source_record *record)
             (long long)(reads_files(replay) ? record->timestamp_ms : record->offset), bus_error());
         return rc;
     }
+
     totals_add(&replay->totals, record);
     totals_show(&replay->totals, replay->source, 0);
     return 0;
 }
 
-/* A producer keeps a batch for each partition, so the partitions determine the size of a batch. */
+/*
+ * Opens the producer. It keeps a batch for each partition, outside buffer.memory, so a fixed amount
+ * of memory is divided among the partitions unless the user has set batch.size.
+ */
 static int
 open_producer(struct replay *replay)
 {
@@ -299,13 +316,17 @@ read_record(struct replay *replay, struct source_record *record)
 {
     struct source *source = replay->source;
     int status = source->read(source, record), rc = status;
+    /* A file can declare a topic anywhere, so only its end shows that a named one is missing. */
     if (status == SOURCE_END && reads_files(replay))
         rc = file_source_check_names(source, &replay->selection);
+
+    /* Prepare at the end too, so that topics without any records get their targets. */
     if ((status == SOURCE_END && rc == 0) ||
         (status == SOURCE_RECORD && !targets_is_prepared(&replay->targets, record->topic)))
         rc = prepare_targets(replay);
     if (rc >= 0)
         return status;
+
     progress_clear(&source->progress);
     if (status < 0 && replay->files.count == 1)
         ctl_fail(source->ctl, "%s: %s", replay->files.paths[0], bus_error());
@@ -356,9 +377,12 @@ replay_source(struct ctl *ctl, struct replay *replay)
     const char *verb = replay->is_dry_run ? "counted" : "replayed";
     progress_init(&replay->source->progress, verb, 0);
     pace_init(&replay->pace, replay->speed);
+
     int status = send_records(replay);
     if (status < 0 && replay->totals.records == 0)
         return CTL_FAILED;
+
+    /* The summary counts the records that are known to be stored, not those that were sent. */
     int code = status < 0 ? CTL_FAILED : CTL_OK;
     if (replay->targets.producer) {
         int rc = bus_flush(replay->targets.producer, -1);
@@ -374,6 +398,7 @@ replay_source(struct ctl *ctl, struct replay *replay)
             records, records == 1 ? "" : "s", verb);
     else if (code == CTL_OK && records == 0)
         ctl_note(ctl, "there are no records in this range: nothing to replay");
+
     put_summary(ctl->out, replay, code == CTL_OK && !replay->is_dry_run,
         was_interrupted && !reads_files(replay));
     return code;
@@ -407,9 +432,11 @@ run_connected(struct ctl *ctl, struct replay *replay, struct bus *bus)
     int code = open_source(ctl, replay, bus);
     if (code != CTL_OK)
         return code;
+
     targets->bus = bus;
     targets->source = replay->source;
     targets->is_from_bus = !reads_files(replay);
+
     interrupt_catch(NULL);
     code = replay_source(ctl, replay);
     interrupt_release();
@@ -428,6 +455,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect_with(ctl, replay.config, &bus);
     if (code == CTL_OK)
         code = run_connected(ctl, &replay, bus);
+
     targets_fini(&replay.targets);
     source_free(replay.source);
     if (replay.file)

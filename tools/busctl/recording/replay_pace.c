@@ -24,6 +24,7 @@ pace_parse(const char *text, double *speed)
         *speed = 0;
         return 0;
     }
+
     length -= length > 0 && text[length - 1] == 'x';
     if (length <= SPEED_TEXT_MAX) {
         memcpy(number, text, length);
@@ -78,15 +79,19 @@ pace_skip_gap(struct pace *pace, int64_t timestamp_ms)
 {
     if (!is_paced(pace, timestamp_ms))
         return false;
+
     const struct pace_series old = pace->current;
     bool has_jumped = !continues(&old, timestamp_ms);
     if (has_jumped) {
+        /* Return to the previous series if the timestamp continues it. Otherwise begin a new one,
+         * shifted so that this record is due together with the latest of the old series. */
         int64_t elapsed_ms = old.latest_ms - old.first_ms;
         pace->current = pace->previous;
         pace->previous = old;
         if (!continues(&pace->current, timestamp_ms))
             pace->current = (struct pace_series){timestamp_ms - elapsed_ms, timestamp_ms};
     }
+
     if (timestamp_ms > pace->current.latest_ms)
         pace->current.latest_ms = timestamp_ms;
     return has_jumped;

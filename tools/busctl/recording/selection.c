@@ -33,6 +33,7 @@ parse_point(const struct opts *opts, const char *option, const char *text, struc
     if (start_parse(text, clock_wall_ms(), start) == 0 &&
         (start->kind == START_BEGINNING || start->kind == START_END))
         return CTL_OK;
+
     start->kind = START_TIME;
     if (time_parse(text + (text[0] == '@'), clock_wall_ms(), &start->value) < 0)
         return ctl_usage(opts->ctl, "%s: %s", option, bus_error());
@@ -55,6 +56,7 @@ parse_range(const struct opts *opts, struct selection *selection)
             return ctl_usage(ctl, "-o: %s", bus_error());
         return CTL_OK;
     }
+
     int code = CTL_OK;
     if (selection->from_text)
         code = parse_point(opts, "--from", selection->from_text, &spec->from);

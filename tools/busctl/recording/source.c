@@ -22,6 +22,7 @@ source_add_topic(struct source *source, struct slice name)
         free(text);
         return NULL;
     }
+
     *topic = (struct source_topic){
         .index = source->topic_count, .name = text, .is_selected = true, .version = 1};
     source->topics[source->topic_count++] = topic;
@@ -37,6 +38,7 @@ source_define_topic(struct source_topic *topic, struct slice definition)
     if (definition.size > 0 && !mcap_channel_decode(definition, &channel))
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "the channel definition of %s is corrupt", topic->name);
+
     buf_fini(&topic->definition);
     buf_put(&topic->definition, definition.data, definition.size);
     topic->version++;
@@ -51,6 +53,7 @@ source_note(struct source *source, const char *format, ...)
     va_start(arguments, format);
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
+
     progress_clear(&source->progress);
     if (source->ctl)
         ctl_note(source->ctl, "%s", text);
@@ -92,6 +95,7 @@ totals_show(const struct totals *totals, struct source *source, int64_t wait_ms)
     struct progress *progress = &source->progress;
     if (!progress_due(progress))
         return;
+
     text_time(totals->last_ms, time);
     if (wait_ms >= 1000)
         text_span(wait_ms, span);

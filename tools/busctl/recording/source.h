@@ -41,8 +41,7 @@ enum {
 
 /** The first member of each kind of source. */
 struct source {
-    /** Returns one of the results above, or an error, which is final. Blocks: on busd or the disk.
-     */
+    /** Returns one of the results above, or a final error. Blocks: on busd or the disk. */
     int (*read)(struct source *source, struct source_record *record);
     /** Returns how much has been read, from 0 to 100. */
     int (*percent)(const struct source *source);

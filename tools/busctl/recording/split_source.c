@@ -95,7 +95,10 @@ file_list_fini(struct file_list *list)
 
 /* ---- topics ---- */
 
-/* The metadata is not compared: ROS 2 lists a channel's publishers there, which come and go. */
+/*
+ * Returns true if the topics of two parts are merged into one. The metadata of their channels is
+ * not compared, because ROS 2 lists the publishers there, which change from part to part.
+ */
 static bool
 is_same_topic(const struct source_topic *a, const struct source_topic *b)
 {
@@ -241,6 +244,8 @@ read_record(struct source *base, struct source_record *record)
 
     for (struct heap_node *node; (node = heap_first(&source->heap));) {
         struct part *part = HEAP_OWNER(node, struct part, node);
+        /* The part keeps its place in the heap, so the next call reads its next record. Reading
+         * that now would invalidate the one that is returned. */
         if (part->has_record) {
             part->has_record = false;
             *record = part->record;
@@ -304,7 +309,8 @@ split_source_open(const struct ctl *ctl, const struct file_list *files,
         struct part *part = &source->parts[i];
         *part = (struct part){.node.order = i, .path = files->paths[i]};
 
-        /* The second pass prints the file's notices. */
+        /* Read the first record only for its time. Pass no `ctl`, because the second pass prints
+         * the file's notices. */
         schedule_part(source, part, read_part(source, part, NULL));
         close_part(part);
     }

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The target topics of a replay.
+ * The target topics of a replay. Each topic of the source has one target, with the same index.
+ *
+ * A target is named once. It is then checked and opened, and both steps are repeated whenever the
+ * version of its source topic changes. See docs/design/recordings.md.
  */
 #include "busctl/recording/targets.h"
 
@@ -46,6 +49,7 @@ translate_name(struct target *target, const char *prefix)
     const char *name = target->topic->name + strspn(target->topic->name, "/");
     if (!name[strspn(name, "./")])
         name = "unnamed";
+
     size_t length = strnlen(prefix, NAME_LENGTH_MAX);
     memcpy(target->name, prefix, length);
     for (; *name && length < NAME_LENGTH_MAX; name++) {
@@ -62,6 +66,8 @@ find_collision(struct targets *targets, struct target *target)
     memcpy(target->key, target->name, sizeof target->key);
     for (char *dot = target->key; (dot = strchr(dot, '.'));)
         *dot = '_';
+
+    /* This name is reserved. A collision with itself gives the target a suffix. */
     if (strcmp(target->key, DEFINITIONS_TOPIC) == 0)
         return target;
     HASH_FIND(hh, targets->by_name, target->key, strlen(target->key), other);
@@ -73,10 +79,13 @@ name_with_prefix(struct targets *targets, struct target *target)
 {
     const struct source_topic *topic = target->topic;
     translate_name(target, targets->prefix);
+
+    /* Append -2, -3 and so on until the name is unique. A long name loses its end for that. */
     char *suffix = target->name + strnlen(target->name, NAME_LENGTH_MAX - SUFFIX_LENGTH_MAX);
     struct target *first = find_collision(targets, target);
     for (struct target *other = first; other; other = find_collision(targets, target))
         snprintf(suffix, SUFFIX_LENGTH_MAX + 1, "-%u", ++first->collisions + 1);
+
     const char *unprefixed = target->name + strnlen(targets->prefix, NAME_LENGTH_MAX);
     if (topic->is_selected && strcmp(unprefixed, topic->name) != 0)
         source_note(targets->source, "%s becomes topic %s", topic->name, target->name);
@@ -98,9 +107,11 @@ name_target(struct targets *targets, struct target *target)
     else if (snprintf(target->name, sizeof target->name, "%s", targets->into) > NAME_LENGTH_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "--into: a topic name has at most %d characters",
             NAME_LENGTH_MAX);
+
     if (targets->is_from_bus && strcmp(target->name, topic->name) == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot replay %s into itself: specify a different target", topic->name);
+
     HASH_ADD_KEYPTR(hh, targets->by_name, target->key, strlen(target->key), target);
     return hash_added(&target->hh) ? 0 : err_no_memory();
 }
@@ -148,10 +159,12 @@ create_like_topic(struct bus *bus, const struct target *target)
         else if (!state.is_default)
             items[count++] = (struct bus_setting){.name = state.name, .value = state.value};
     }
+
     const struct bus_topic_options options = {
         .partitions = target->topic->partitions, .settings = items, .setting_count = count};
     if (rc == 0)
         rc = bus_topic_create(bus, target->name, &options);
+
     free(items);
     bus_settings_free(&settings);
     return rc;
@@ -214,12 +227,14 @@ check_definition(struct targets *targets, const struct target *target)
     struct mcap_channel old, new;
     if (!mcap_channel_decode(slice_of_buf(&target->topic->definition), &new))
         return 0;
+
     int rc = definitions_update(&targets->definitions, targets->bus);
     if (rc < 0)
         return err_prefix(rc, "cannot keep the schema of %s", target->topic->name);
     if (!mcap_channel_decode(
             definitions_find(&targets->definitions, target->name, target->id), &old))
         return 0;
+
     if (slice_equals(old.name, new.name) && slice_equals(old.encoding, new.encoding) &&
         slice_equals(old.schema_name, new.schema_name) && slice_equals(old.schema, new.schema))
         return 0;
@@ -239,6 +254,8 @@ check_target(struct targets *targets, struct target *target)
             "topic %s does not exist: create it, or use --create", target->name);
     if (rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return rc;
+
+    /* If this replay has created the topic, open_target() adds the missing partitions. */
     if (rc == 0 && target->partitions < needed && !target->was_created)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s has only %d partition%s and cannot receive partition %d of %s: add partitions with "
@@ -246,6 +263,7 @@ check_target(struct targets *targets, struct target *target)
             target->name, target->partitions, target->partitions == 1 ? "" : "s", needed - 1,
             target->topic->name, needed, target->name,
             targets->is_from_bus ? ", or select partitions with -p" : "");
+
     return check_definition(targets, target);
 }
 
@@ -263,7 +281,10 @@ has_records(struct bus *bus, const struct target *target)
     return rc;
 }
 
-/* A definition applies to all records of a topic, so one that is already in use gets none. */
+/*
+ * Stores the definition of the target's channel. An export applies a definition to all records of
+ * its topic, so a topic that already has records without one does not get one.
+ */
 static int
 keep_definition(struct targets *targets, const struct target *target)
 {
@@ -271,6 +292,7 @@ keep_definition(struct targets *targets, const struct target *target)
     struct slice stored = definitions_find(&targets->definitions, target->name, target->id);
     if (definition.size == 0 || slice_equals(definition, stored))
         return 0;
+
     int rc = target->was_created || stored.size > 0 ? 0 : has_records(targets->bus, target);
     if (rc == 0)
         rc = definitions_store(targets->bus, target->name, target->id, definition);
@@ -281,6 +303,7 @@ keep_definition(struct targets *targets, const struct target *target)
     return rc < 0 ? err_prefix(rc, "cannot keep the schema of %s", target->topic->name) : 0;
 }
 
+/* Creates or extends a target that check_target() has accepted, and opens it for sending. */
 static int
 open_target(struct targets *targets, struct target *target)
 {
@@ -296,6 +319,7 @@ open_target(struct targets *targets, struct target *target)
         /* The source gained partitions while it was being recorded. */
         rc = bus_topic_add_partitions(targets->bus, target->name, topic->needed_partitions);
     }
+
     if (rc == 0 && targets->creates && !target->was_created)
         raise_message_limit(targets, target);
     if (rc == 0)
@@ -318,10 +342,12 @@ targets_prepare(struct targets *targets)
     int rc = 0;
     while (rc == 0 && targets->count < targets->source->topic_count)
         rc = add_target(targets);
+
     /* Check all targets before creating any. */
     for (size_t i = 0; i < targets->count && rc == 0; i++)
         if (!targets_is_prepared(targets, targets->items[i]->topic))
             rc = check_target(targets, targets->items[i]);
+
     for (size_t i = 0; i < targets->count && rc == 0; i++) {
         struct target *target = targets->items[i];
         if (targets->producer && !targets_is_prepared(targets, target->topic))
@@ -338,7 +364,8 @@ static int
 convert_headers(struct targets *targets, struct slice headers, struct bus_message *message)
 {
     struct mcap_cursor from = {.unread = headers};
-    /* Each NUL takes the place of a length. */
+    /* The names need no more space than the encoded headers, because each NUL takes the place of a
+     * length. So the buffer does not move while the headers point into it. */
     if (buf_reserve(&targets->header_names, headers.size) < 0)
         return err_no_memory();
     for (char *names = (char *)targets->header_names.data; from.unread.size > 0;) {
@@ -349,6 +376,7 @@ convert_headers(struct targets *targets, struct slice headers, struct bus_messag
         if (message->header_count == HEADERS_MAX)
             return err_set(
                 BUS_ERR_INVALID_RECORD, "the record has more than %d headers", HEADERS_MAX);
+
         if (!ARRAY_RESERVE(targets->headers, targets->header_capacity, message->header_count + 1))
             return err_no_memory();
         targets->headers[message->header_count++] =
