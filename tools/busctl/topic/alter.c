@@ -62,10 +62,12 @@ change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct 
         bus_cluster_rebalance(bus, BUS_REBALANCE_START, topic, (int32_t)changes->factor, &moves);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
+
     long min_isr = get_min_isr(bus, topic);
     if (min_isr != old_min_isr && min_isr > 0 && old_min_isr > 0)
         ctl_note(ctl, "min.insync.replicas of %s is now %ld instead of %ld", topic, min_isr,
             old_min_isr);
+
     int code = changes->no_wait ? CTL_OK
                                 : moves_wait(ctl, bus, moves, BUS_REBALANCE_PLAN, topic,
                                       (int32_t)changes->factor);
@@ -82,18 +84,21 @@ alter(struct ctl *ctl, const char *topic, const struct changes *changes)
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     const struct opt_settings *settings = &changes->settings;
     if (settings->count > 0) {
         int rc = bus_topic_alter(ctl->bus, topic, settings->items, settings->count);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
                       : ctl_done_settings(ctl, "topic", topic, settings->items, settings->count);
     }
+
     if (code == CTL_OK && changes->partitions > 0) {
         int partitions = (int)changes->partitions;
         int rc = bus_topic_add_partitions(ctl->bus, topic, partitions);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
                       : ctl_done(ctl, "topic", topic, "partitions increased to %d", partitions);
     }
+
     if (code == CTL_OK && changes->factor > 0)
         code = change_factor(ctl, ctl->bus, topic, changes);
     return code;
@@ -115,6 +120,7 @@ parse(struct opts *opts, struct changes *changes)
         else
             code = opts_setting(opts, (char *)opts->value, true, &changes->settings);
     }
+
     if (code == CTL_OK)
         code = opts_expect(opts, 1, 1, "topic name");
     if (code == CTL_OK && changes->settings.count == 0 && !changes->partitions && !changes->factor)

@@ -53,6 +53,7 @@ is_finished(const struct compact_job *job)
         done += state.bytes_done;
         total += state.bytes_total;
     }
+
     if (finished && progress_may_draw())
         fputs("\r\033[K", stderr);
     else if (total > 0 && progress_may_draw())
@@ -81,6 +82,7 @@ resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
     int rc = bus_status_fetch(ctl->bus, &status);
     if (rc == 0 && now_ms - job->requested_ms <= status.uptime_ms)
         return false;
+
     job->requested_ms = now_ms;
     if (rc == 0) { /* the run counters have restarted too */
         bus_compactions_free(&job->before);
@@ -98,6 +100,7 @@ wait_for_end(struct ctl *ctl, struct compact_job *job)
 {
     const struct timespec pause = {.tv_nsec = POLL_INTERVAL_MS * NS_PER_MS};
     int code = fetch_state(ctl, job);
+    /* A restarted busd is idle too, so check for a restart before accepting the end. */
     while (code == CTL_OK && (!is_finished(job) || resubmit_after_restart(ctl, job, &code))) {
         nanosleep(&pause, NULL);
         if (interrupted())
@@ -132,6 +135,7 @@ put_row(struct ctl *ctl, const char *topic, const struct bus_compaction *before,
 {
     const char *result = result_text(before, now);
     bool ended = now->runs != before->runs && now->phase == BUS_COMPACTION_IDLE;
+
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "partition", now->partition);
     out_text(ctl->out, "result", result);
@@ -140,6 +144,7 @@ put_row(struct ctl *ctl, const char *topic, const struct bus_compaction *before,
     out_integer(ctl->out, "bytes_before", ended ? now->bytes_before : 0);
     out_integer(ctl->out, "bytes_after", ended ? now->bytes_after : 0);
     out_end(ctl->out);
+
     if (has_failed(before, now))
         return ctl_fail(ctl, "%s-%d: %s", topic, now->partition, now->failure);
     return CTL_OK;
@@ -174,6 +179,7 @@ compact(struct ctl *ctl, struct compact_job *job)
             bus_error(), job->topic);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, job->topic);
+
     job->requested_ms = clock_mono_ms();
     interrupt_catch(NULL);
     int code = job->no_wait ? fetch_state(ctl, job) : wait_for_end(ctl, job);
@@ -233,6 +239,7 @@ put_compacted(struct ctl *ctl, struct compact_job *job, const char *topic)
     int rc = bus_settings_fetch(ctl->bus, topic, &settings);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
+
     for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
         if (strcmp(setting.name, "cleanup.policy") == 0)
             compacted = strstr(setting.value, "compact") != NULL;
@@ -247,6 +254,7 @@ put_all(struct ctl *ctl, struct compact_job *job)
     int code = CTL_OK, rc = bus_topics_fetch(ctl->bus, NULL, &topics);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     for (size_t i = 0; i < bus_topics_count(topics); i++)
         if (job->partition < bus_topics_partitions(topics, i) &&
             put_compacted(ctl, job, bus_topics_name(topics, i)) != CTL_OK)

@@ -72,6 +72,7 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
         .settings = args->settings.items,
         .setting_count = args->settings.count,
         .if_not_exists = args->if_not_exists};
+
     for (char **topic = opts_arguments(opts); *topic; topic++) {
         int rc = bus_topic_create(ctl->bus, *topic, &requested);
         const char *result = rc == 0 ? "already exists" : "created";

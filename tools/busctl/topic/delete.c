@@ -35,6 +35,7 @@ delete_all(struct ctl *ctl, char **topics, bool if_exists)
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     for (; *topics; topics++) {
         int rc = bus_topic_delete(ctl->bus, *topics);
         int one;
@@ -59,6 +60,7 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "topic name");
     if (code != CTL_OK)
         return code;
+
     if (!yes && includes_offsets_topic(opts_arguments(opts)))
         return ctl_fail(ctl, "nothing was deleted: __consumer_offsets holds the committed offsets "
                              "of all groups; use --yes to delete it anyway");

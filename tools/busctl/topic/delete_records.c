@@ -90,6 +90,7 @@ confirmed(const struct deletion *deletion)
             to == deletion->offsets[i].log_end ? " (all records)" : "");
         any = true;
     }
+
     if (any)
         fputs("Delete these records", stderr);
     return !any || ctl_confirm();
@@ -103,6 +104,7 @@ delete_from_partition(struct ctl *ctl, const struct deletion *deletion, size_t i
     int rc = 0;
     if (!deletion->dry_run)
         rc = bus_records_delete(ctl->bus, item->topic, item->partition, start, &start);
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, "topic", item->topic);
     out_integer(ctl->out, "partition", item->partition);
@@ -123,14 +125,18 @@ delete_records(struct ctl *ctl, struct deletion *deletion, char **topics)
     if (code == CTL_OK)
         code = partition_list_fetch_offsets(
             ctl, ctl->bus, &deletion->partitions, &deletion->spec, &deletion->offsets);
+
+    /* Check all partitions before deleting from any. */
     if (code == CTL_OK)
         code = check_ends(ctl, deletion);
     if (code == CTL_OK)
         code = check_topics(ctl, deletion);
     if (code != CTL_OK)
         return code;
+
     if (!deletion->dry_run && !deletion->yes && ctl_is_interactive() && !confirmed(deletion))
         return ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
+
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < deletion->partitions.count; i++)
         if (delete_from_partition(ctl, deletion, i) != CTL_OK)
@@ -147,6 +153,7 @@ parse_spec(struct opts *opts, struct deletion *deletion)
     int64_t now_ms = clock_wall_ms();
     int rc = offset_spec_parse(word, next_word, now_ms, &deletion->spec);
     deletion->has_spec = true;
+
     if (rc < 0 && (next_word || *word == '@'))
         return ctl_usage(opts->ctl, "--before: %s", bus_error());
     if (rc < 0 || deletion->spec.kind == OFFSET_SPEC_SHIFT ||
@@ -169,6 +176,7 @@ parse(struct opts *opts, struct deletion *deletion)
         deletion->dry_run |= key == 'n';
         deletion->yes |= key == 'y';
     }
+
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "topic name");
     if (code == CTL_OK && !deletion->has_spec)

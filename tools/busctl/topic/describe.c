@@ -25,6 +25,7 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
     struct bus_partition_replicas partition;
     int code = CTL_OK;
     bus_cluster_fetch(bus, &cluster); /* optional: the ACLs may deny it */
+
     out_list(ctl->out, "partitions");
     for (int32_t i = 0; bus_topics_replicas(topics, 0, i, &partition) == 0; i++) {
         struct bus_partition_state state = {.log_start_offset = -1,
@@ -35,12 +36,14 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
         int rc = replicas_leader_is_up(cluster, &partition)
                      ? bus_partition_state_fetch(bus, topic, i, &state)
                      : 0;
+
         /* If the leader has just changed, the offsets are unknown, as they are without one. */
         if (rc < 0 && rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
             rc != -BUS_ERR_LEADER_NOT_AVAILABLE && rc != -BUS_ERR_OFFSET_NOT_AVAILABLE) {
             code = ctl_fail_bus(ctl, rc, topic);
             break;
         }
+
         out_object(ctl->out, NULL);
         out_integer(ctl->out, "partition", i);
         out_offset(ctl->out, "start_offset", state.log_start_offset);
@@ -53,6 +56,7 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
         out_end(ctl->out);
     }
     out_end(ctl->out);
+
     bus_cluster_free(&cluster);
     return code;
 }
@@ -65,6 +69,7 @@ put_settings(struct ctl *ctl, struct bus *bus, const char *topic, bool all)
     int rc = bus_settings_fetch(bus, topic, &settings);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
+
     out_list(ctl->out, "settings");
     for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
         if (state.is_default && !all)
@@ -88,10 +93,12 @@ describe(struct ctl *ctl, struct bus *bus, const char *name, bool all, bool *fir
     int rc = bus_topics_fetch(bus, name, &topics);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, name);
+
     int32_t partitions = bus_topics_partitions(topics, 0);
     if (!*first && !ctl->json)
         fputc('\n', stdout);
     *first = false;
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, "topic", name);
     out_text(ctl->out, "id", topic_id_text(bus_topics_id(topics, 0), id));
@@ -115,6 +122,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     bool first = true;
     for (char **topic = opts_arguments(opts); *topic; topic++) {
         int one = describe(ctl, ctl->bus, *topic, all, &first);

@@ -65,6 +65,7 @@ put_row(struct ctl *ctl, const struct offset_lookup *lookup, size_t index)
         of[i] = &lookup->queries[i * lookup->partitions.count + index];
         error = error ? error : of[i]->error;
     }
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, "topic", of[0]->topic);
     out_integer(ctl->out, "partition", of[0]->partition);
@@ -77,6 +78,7 @@ put_row(struct ctl *ctl, const struct offset_lookup *lookup, size_t index)
         put_time(ctl->out, "at_time", of[3]->found_ms);
     }
     out_end(ctl->out);
+
     if (!error)
         return CTL_OK;
     return ctl_fail(ctl, "%s-%d: %s", of[0]->topic, of[0]->partition, bus_err_text(error));
@@ -92,6 +94,7 @@ show(struct ctl *ctl, struct bus *bus, struct offset_lookup *lookup, char **topi
         code = query_offsets(ctl, bus, lookup);
     if (code != CTL_OK)
         return code;
+
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < lookup->partitions.count; i++) {
         int one = put_row(ctl, lookup, i);
