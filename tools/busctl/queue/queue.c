@@ -71,7 +71,9 @@ queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *to
     struct bus_group_state state;
     bool may_share = bus_groups_fetch(bus, NULL, &groups) < 0;
     for (size_t i = 0; !may_share && bus_groups_get(groups, i, &state) == 0; i++) {
-        if (strcmp(state.type, "share") != 0 || strcmp(state.group, queue->name) == 0)
+        /* A group whose coordinator is loading has no known type, and so may be a queue. */
+        bool may_be_queue = state.error != 0 || strcmp(state.type, "share") == 0;
+        if (!may_be_queue || strcmp(state.group, queue->name) == 0)
             continue;
 
         struct bus_commits *commits;
