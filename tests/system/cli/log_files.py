@@ -208,6 +208,9 @@ def log_verify_corrupt():
     done = bus.busctl("--json", "log", "dump", path, check=False)
     rows = [json.loads(line) for line in done.stdout.splitlines()]
     assert done.returncode == 1 and [row["crc_ok"] for row in rows].count(False) == 1, done
+    done = bus.busctl("--json", "log", "dump", "-r", path, check=False)
+    expect_failure(done, 1, "CRC is wrong")
+    assert len(done.stdout.splitlines()) == 500 - second["records"], done
     # With an invalid header, all later batches are still found.
     flip(path, second["position"] + 100)
     flip(path, second["position"] + 16)

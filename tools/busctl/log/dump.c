@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `log dump`: prints the batches, records or index entries of segment files.
  */
+#include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/log/index_file.h"
 #include "busctl/log/segment_file.h"
@@ -114,6 +115,11 @@ print_records(struct ctl *ctl, struct dump *dump, struct segment_file *file, con
     struct record record;
     int rc = batch_iter_init(
         &iter, bytes, batch_bytes(header), header, &file->scratch, SEGMENT_FILE_DECOMPRESSED_MAX);
+
+    /* The output can be piped into `produce`, which would give corrupt values a valid CRC. */
+    if (rc >= 0 && !batch_crc_ok(bytes, batch_bytes(header)))
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "its CRC is wrong; skipping its records");
+
     while (rc >= 0 && !reached_limit(dump) && (rc = batch_iter_next(&iter, &record)) == 1) {
         if (record.offset < dump->from)
             continue;
