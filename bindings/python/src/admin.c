@@ -33,6 +33,7 @@ settings_parse(PyObject *tuple, size_t *count)
     Py_ssize_t size = PyTuple_Size(tuple);
     if (size < 0)
         return NULL;
+
     struct bus_setting *settings = calloc((size_t)size + 1, sizeof *settings);
     if (!settings)
         PyErr_NoMemory();
@@ -43,6 +44,7 @@ settings_parse(PyObject *tuple, size_t *count)
             return NULL;
         }
     }
+
     *count = (size_t)size;
     return settings;
 }
@@ -60,6 +62,7 @@ create_topic(PyObject *Py_UNUSED(module), PyObject *args)
             args, "O&siiOp", to_bus, &bus, &topic, &partitions, &replicas, &tuple, &may_exist) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
+
     const struct bus_topic_options options = {.partitions = partitions,
         .replication_factor = replicas,
         .settings = settings,
@@ -83,6 +86,7 @@ ensure_queue(PyObject *Py_UNUSED(module), PyObject *args)
             args, "O&sziiO", to_bus, &bus, &queue, &topic, &partitions, &replicas, &tuple) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
+
     const struct bus_topic_options options = {.partitions = partitions,
         .replication_factor = replicas,
         .settings = settings,
@@ -170,9 +174,11 @@ fetch_topics(PyObject *Py_UNUSED(module), PyObject *args)
     int rc;
     if (!PyArg_ParseTuple(args, "O&z", to_bus, &bus, &topic))
         return NULL;
+
     WITHOUT_GIL(rc, bus_topics_fetch(bus, topic, &topics));
     if (rc < 0)
         return none_or_error(rc);
+
     PyObject *list = PyList_New(0);
     for (size_t i = 0; list && i < bus_topics_count(topics); i++)
         if (!list_append_new(
@@ -192,11 +198,13 @@ fetch_settings(PyObject *Py_UNUSED(module), PyObject *args)
     int node, rc;
     if (!PyArg_ParseTuple(args, "O&zzi", to_bus, &bus, &topic, &group, &node))
         return NULL;
+
     WITHOUT_GIL(rc, topic   ? bus_settings_fetch(bus, topic, &settings)
                     : group ? bus_group_settings_fetch(bus, group, &settings)
                             : bus_broker_settings_fetch(bus, node, &settings));
     if (rc < 0)
         return none_or_error(rc);
+
     PyObject *list = PyList_New(0);
     struct bus_setting_state state;
     for (size_t i = 0; list && bus_settings_get(settings, i, &state) == 0; i++)
@@ -218,6 +226,7 @@ alter_settings(PyObject *Py_UNUSED(module), PyObject *args)
     if (!PyArg_ParseTuple(args, "O&zziO", to_bus, &bus, &topic, &group, &node, &tuple) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
+
     WITHOUT_GIL(rc, topic   ? bus_topic_alter(bus, topic, settings, count)
                     : group ? bus_group_settings_alter(bus, group, settings, count)
                             : bus_broker_settings_alter(bus, node, settings, count));
@@ -294,9 +303,11 @@ fetch_groups(PyObject *Py_UNUSED(module), PyObject *args)
     int rc;
     if (!PyArg_ParseTuple(args, "O&z", to_bus, &bus, &group))
         return NULL;
+
     WITHOUT_GIL(rc, bus_groups_fetch(bus, group, &groups));
     if (rc < 0)
         return none_or_error(rc);
+
     PyObject *list = PyList_New(0);
     struct bus_group_state state;
     for (size_t i = 0; list && bus_groups_get(groups, i, &state) == 0; i++)
@@ -336,6 +347,7 @@ fetch_commits(PyObject *Py_UNUSED(module), PyObject *args)
     int rc;
     if (!PyArg_ParseTuple(args, "O&s", to_bus, &bus, &group))
         return NULL;
+
     WITHOUT_GIL(rc, bus_commits_fetch(bus, &group, 1, &commits));
     PyObject *list = rc < 0 ? none_or_error(rc) : PyList_New(0);
     struct bus_commit_state state;
@@ -359,6 +371,7 @@ change_commits(PyObject *Py_UNUSED(module), PyObject *args)
     int deletes, rc;
     if (!PyArg_ParseTuple(args, "O&sO!p", to_bus, &bus, &group, &PyTuple_Type, &tuple, &deletes))
         return NULL;
+
     size_t count = (size_t)PyTuple_Size(tuple);
     struct bus_commit_change *changes = calloc(count + 1, sizeof *changes);
     if (!changes)
@@ -372,6 +385,7 @@ change_commits(PyObject *Py_UNUSED(module), PyObject *args)
         }
         changes[i].offset = offset;
     }
+
     WITHOUT_GIL(rc, (deletes ? bus_commits_delete : bus_commits_set)(bus, group, changes, count));
     free(changes);
     return none_or_error(rc);

@@ -3,7 +3,9 @@
  */
 #include "native.h"
 
-/* Runs on any thread, without the GIL. Drops messages until the application has taken the others.
+/*
+ * Queues a message for the application's next call, or drops it if the queue is full. Runs on any
+ * thread, without the GIL.
  */
 static void
 on_log(void *context, enum bus_log_level level, const char *message)
@@ -26,12 +28,14 @@ connection_next_log(struct connection *self, PyObject *Py_UNUSED(args))
     if (self->forks != fork_count ||
         atomic_load_explicit(&self->log_count, memory_order_relaxed) == 0)
         return new_reference(Py_None);
+
     pthread_mutex_lock(&self->log_lock);
     int level = self->log[0].level;
     char *text = self->log[0].text;
     memmove(self->log, self->log + 1, sizeof self->log - sizeof *self->log);
     atomic_fetch_sub_explicit(&self->log_count, 1, memory_order_relaxed);
     pthread_mutex_unlock(&self->log_lock);
+
     PyObject *entry = Py_BuildValue("iN", level, text_new(text));
     free(text);
     return entry;
@@ -74,11 +78,13 @@ connection_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords)
     PyObject *settings;
     if (!PyArg_ParseTuple(args, "O!", &PyDict_Type, &settings))
         return NULL;
+
     struct connection *self = object_new((PyObject *)type);
     if (!self)
         return NULL;
     self->forks = fork_count;
     pthread_mutex_init(&self->log_lock, NULL);
+
     self->config = bus_config_new();
     if (!self->config) {
         PyErr_NoMemory();
@@ -92,6 +98,7 @@ connection_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords)
             return &self->ob_base;
         error_raise(rc, bus_error());
     }
+
     Py_DECREF(&self->ob_base);
     return NULL;
 }
@@ -99,13 +106,15 @@ connection_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords)
 static void
 connection_dealloc(struct connection *self)
 {
-    /* In a forked child, another thread may have been changing the log. */
+    /* A forked child leaks the messages, because a thread of the parent may have been changing
+     * their queue at the time of the fork. */
     if (self->forks == fork_count) {
         bus_close(&self->bus);
         for (int i = 0; i < atomic_load_explicit(&self->log_count, memory_order_relaxed); i++)
             free(self->log[i].text);
         pthread_mutex_destroy(&self->log_lock);
     }
+
     bus_config_free(&self->config);
     object_free(self);
 }

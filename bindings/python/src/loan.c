@@ -7,6 +7,8 @@
  * The memory must not be touched afterwards, but a memoryview or an array cannot be revoked. So
  * Python gets a second mapping of the loan's pages. When the loan ends, private pages of zeros
  * replace it at the same address.
+ *
+ * See docs/design/bindings.md.
  */
 #include "producer.h"
 
@@ -52,6 +54,7 @@ task_new(const struct bus_message *message)
     struct task *task = calloc(1, size);
     if (!task)
         return (struct task *)PyErr_NoMemory();
+
     char *at = (char *)&task->headers[message->header_count];
     task->message = *message;
     task->message.key = copy_to(&at, message->key, message->key_size);
@@ -62,6 +65,7 @@ task_new(const struct bus_message *message)
         task->headers[i].value = copy_to(&at, header->value, header->value_size);
         task->headers[i].value_size = header->value_size;
     }
+
     atomic_init(&task->references, 1);
     sem_init(&task->replied, 0, 0);
     sem_init(&task->decided, 0, 0);
@@ -87,6 +91,7 @@ task_reply(struct task *task, int rc)
     sem_post(&task->replied);
 }
 
+/* The loan's thread: begins the loan, waits for end_loan(), and then commits or aborts. */
 static void *
 task_main(void *argument)
 {
@@ -103,6 +108,7 @@ task_main(void *argument)
             bus_loan_abort(&task->loan);
         }
     }
+
     producer_leave(task->producer);
     task_reply(task, rc);
     task_release(task);
@@ -117,6 +123,7 @@ task_start(struct task *task)
     atomic_store_explicit(&task->references, 2, memory_order_relaxed);
     if (thread_start(task_main, task))
         return true;
+
     atomic_store_explicit(&task->references, 1, memory_order_relaxed);
     producer_leave(task->producer);
     return error_raise(
@@ -179,6 +186,8 @@ loan_value_new(const struct bus_loan *loan)
     self->start = (uintptr_t)loan->value % (size_t)sysconf(_SC_PAGESIZE);
     self->size = loan->value_size;
     self->mapped_size = self->start + (self->size > 0 ? self->size : 1);
+
+    /* Map private pages first. They become the value itself, or the spare for the loan's end. */
     void *pages =
         mmap(NULL, self->mapped_size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (pages == MAP_FAILED) {
@@ -186,16 +195,19 @@ loan_value_new(const struct bus_loan *loan)
         return (struct loan_value *)PyErr_NoMemory();
     }
     self->pages = pages;
+
     /* With an old size of 0, mremap() duplicates a shared mapping. It fails if libbus has lent
      * private memory, and the commit then copies the value there. */
     void *origin = (char *)loan->value - self->start;
     void *log = mremap(origin, 0, self->mapped_size, MREMAP_MAYMOVE);
     if (log == MAP_FAILED)
         return self;
+
     self->spare = pages;
     self->pages = log;
     self->next = shared_values;
     shared_values = self;
+
     if (self->size >= MOVED_BYTES_MIN)
         borrow_page_tables(self, origin);
 #ifdef MADV_POPULATE_WRITE
@@ -212,6 +224,7 @@ loan_value_detach(struct loan_value *self)
     while (*link != self)
         link = &(*link)->next;
     *link = self->next;
+
     if (mremap(self->spare, self->mapped_size, self->mapped_size, MREMAP_MAYMOVE | MREMAP_FIXED,
             self->pages) == MAP_FAILED)
         Py_FatalError("shmbus: cannot unmap a loan: raise vm.max_map_count");
@@ -233,7 +246,7 @@ loan_value_getbuffer(struct loan_value *self, struct py_buffer *view, int flags)
         view, &self->ob_base, self->pages + self->start, (Py_ssize_t)self->size, false, flags);
 }
 
-/* The loan has detached the value. */
+/* The pages are private by now: a loan detaches its value before it drops its reference. */
 static void
 loan_value_dealloc(struct loan_value *self)
 {
@@ -278,26 +291,33 @@ check_open(const struct loan *self)
         "the loan has ended: it was committed or aborted, or its producer was closed");
 }
 
-/* Takes the log away from Python, and lets the thread commit `size` bytes or abort. */
+/* Ends Python's access to the log, and lets the thread commit `size` bytes or abort. */
 static void
 end_loan(struct loan *self, bool commits, size_t size)
 {
     struct loan_value *value = self->value;
     self->producer->loan = NULL;
     self->value = NULL;
+
     if (value && value->spare) {
-        /* After a fault, the pages are no longer those of the log. */
+        /* Python has written into the log itself. If a fault has occurred, the SIGBUS guard has
+         * replaced those pages, and their page tables must not go back to libbus. */
         if (bus_loan_guard(&self->task->loan, NULL, 0) == 0)
             return_page_tables(value);
         loan_value_detach(value);
     } else if (value) {
+        /* Python has written into private pages; see loan_value_new(). */
         if (commits)
             memcpy(self->task->loan.value, value->pages + value->start, size);
-        /* A remaining view must not depend on how the partition is written. */
+
+        /* A view that outlives the loan shows zeros in the case above. Do the same here, so that a
+         * program behaves alike however the partition is written. */
         if (madvise(value->pages, value->mapped_size, MADV_DONTNEED) < 0) /* locked memory */
             memset(value->pages, 0, value->mapped_size);
     }
     Py_XDECREF((PyObject *)value);
+
+    /* The loan's thread does not exist in a forked child. */
     if (self->producer->forks != fork_count)
         return;
     self->task->commits = commits;
@@ -328,6 +348,7 @@ check_reply(const struct loan *self)
     return self->task->rc == 0 || error_raise(self->task->rc, self->task->error_text);
 }
 
+/* Makes a fault in the second mapping fail the commit, instead of killing the process. */
 static bool
 guard_value(struct loan *self)
 {
@@ -340,6 +361,7 @@ static bool
 begin_loan(struct loan *self, PyObject *name)
 {
     struct producer *producer = self->task->producer = self->producer;
+
     /* Opening the topic releases the GIL, so another thread may begin a loan meanwhile. */
     for (;;) {
         if (!(self->task->topic = producer_enter_topic(producer, name)))
@@ -348,10 +370,14 @@ begin_loan(struct loan *self, PyObject *name)
             break;
         producer_leave(producer);
     }
+
     if (!task_start(self->task))
         return false;
     producer->loan = self;
     producer->borrower = pthread_self();
+
+    /* During the wait, another thread may close the producer, which aborts this loan. After any
+     * other failure, the caller drops the object, and that aborts it. */
     return await_reply(self) && check_open(self) && check_reply(self) &&
            (self->value = loan_value_new(&self->task->loan)) && guard_value(self);
 }
@@ -366,16 +392,19 @@ producer_loan(struct producer *producer, PyObject *args)
         return NULL;
     if (size < 0)
         return PyErr_Format(PyExc_ValueError, "the size of a loan cannot be negative");
+
     struct loan *self = object_new(loan_type);
     if (!self)
         return NULL;
     self->producer = (struct producer *)new_reference(&producer->ob_base);
+
     struct outgoing outgoing = {0};
     if (outgoing_init(&outgoing, key, Py_None, partition, timestamp, headers)) {
         outgoing.message.value_size = (size_t)size;
         self->task = task_new(&outgoing.message);
     }
     outgoing_fini(&outgoing);
+
     if (self->task && begin_loan(self, name))
         return &self->ob_base;
     Py_DECREF(&self->ob_base);

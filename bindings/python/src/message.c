@@ -59,6 +59,9 @@ view_new(struct bus_consumer *consumer, const struct bus_record *record)
         return NULL;
     held->bytes = record->value;
     held->size = (Py_ssize_t)record->value_size;
+
+    /* If the program already holds as many segments as it may, it gets a copy instead of an
+     * error. */
     int rc = bus_record_hold(consumer, record, &held->hold);
     PyObject *view = rc == -BUS_ERR_LIMIT_REACHED ? copied_view_new(record)
                      : rc < 0                     ? none_or_error(rc)
@@ -114,11 +117,13 @@ message_from_record(
     self->partition = record->partition;
     self->offset = record->offset;
     self->timestamp_ms = record->timestamp_ms;
+
     self->value = zero_copy && record->value ? view_new(consumer, record)
                                              : bytes_new(record->value, record->value_size);
     if (self->value && (self->key = bytes_new(record->key, record->key_size)) &&
         (record->header_count == 0 || (self->headers = headers_new(record))))
         return &self->ob_base;
+
     Py_DECREF(&self->ob_base);
     return NULL;
 }
@@ -165,9 +170,11 @@ message_new(PyTypeObject *type, PyObject *args, PyObject *keywords)
     if (!PyArg_ParseTupleAndKeywords(args, keywords, "U|iLLOOO:Message", names, &topic, &partition,
             &offset, &timestamp_ms, &key, &value, &headers))
         return NULL;
+
     /* Freeing a long chain of messages would overflow the stack. */
     if (Py_TYPE(key) == type || Py_TYPE(value) == type)
         return PyErr_Format(PyExc_TypeError, "a key or value cannot be a Message");
+
     struct message *self = object_new((PyObject *)type);
     if (!self)
         return NULL;
@@ -179,6 +186,7 @@ message_new(PyTypeObject *type, PyObject *args, PyObject *keywords)
     self->timestamp_ms = timestamp_ms;
     if (headers == Py_None || (self->headers = PySequence_Tuple(headers)))
         return &self->ob_base;
+
     Py_DECREF(&self->ob_base);
     return NULL;
 }

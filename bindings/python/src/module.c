@@ -88,7 +88,8 @@ error_allocate(int code, const char *text)
 PyObject *
 error_new(int code, const char *text)
 {
-    /* An allocation may run a finalizer that calls libbus, and so replaces the text. */
+    /* `text` may be the buffer of bus_error(). An allocation may run a finalizer that calls libbus
+     * and overwrites that buffer, so evaluate the text first. */
     bool is_retriable = bus_error_retriable(code, text);
     PyObject *error = error_allocate(abs(code), text);
     if (error && set_new_attribute(error, "name", text_new(bus_err_name(code))) &&
@@ -172,6 +173,7 @@ thread_start(void *(*function)(void *), void *argument)
     sigfillset(&blocked);
     for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
         sigdelset(&blocked, faults[i]);
+
     pthread_sigmask(SIG_SETMASK, &blocked, &saved);
     pthread_t thread;
     int errnum = pthread_create(&thread, NULL, function, argument);
@@ -245,10 +247,12 @@ PyInit__native(void)
     };
     static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "shmbus._native",
         .m_doc = "The private part of shmbus.", .m_size = -1, .m_methods = functions};
+
     static bool has_fork_handler;
     if (!has_fork_handler && pthread_atfork(NULL, NULL, after_fork_in_child) != 0)
         return PyErr_NoMemory();
     has_fork_handler = true;
+
     PyObject *module = PyModule_Create(&definition);
     if (module &&
         (PyModule_AddFunctions(module, admin_functions) < 0 || !add_types(module) || !exit_init()))

@@ -11,6 +11,7 @@ buffer_borrow(PyObject *object, const char *what, struct py_buffer *view)
     *view = (struct py_buffer){0};
     if (object == Py_None)
         return true;
+
     PyObject *exporter =
         PyUnicode_Check(object) ? PyUnicode_AsUTF8String(object) : new_reference(object);
     if (!exporter)
@@ -20,6 +21,7 @@ buffer_borrow(PyObject *object, const char *what, struct py_buffer *view)
     if (rc < 0 && PyErr_ExceptionMatches(PyExc_TypeError))
         PyErr_Format(PyExc_TypeError, "%s must be bytes-like, str or None, not %R", what,
             (PyObject *)Py_TYPE(object));
+
     if (rc == 0 && !view->buf)
         view->buf = ""; /* to libbus, NULL is not an empty value but a null one */
     return rc == 0;
@@ -31,12 +33,15 @@ borrow_headers(struct outgoing *outgoing, PyObject *tuple)
     Py_ssize_t count = PyTuple_Size(tuple);
     if (count < 0)
         return false;
+
+    /* The names of the headers point into the tuple's strings, so the tuple must stay alive. */
     outgoing->header_tuple = new_reference(tuple);
     outgoing->headers = calloc((size_t)count + 1, sizeof *outgoing->headers);
     outgoing->header_values = calloc((size_t)count + 1, sizeof *outgoing->header_values);
     if (!outgoing->headers || !outgoing->header_values)
         return PyErr_NoMemory();
     outgoing->message.headers = outgoing->headers;
+
     for (Py_ssize_t i = 0; i < count; i++) {
         struct bus_header *header = &outgoing->headers[i];
         struct py_buffer *view = &outgoing->header_values[i];
@@ -63,6 +68,7 @@ outgoing_init(struct outgoing *outgoing, PyObject *key, PyObject *value, int par
     message->key_size = (size_t)outgoing->key.len;
     message->value = outgoing->value.buf;
     message->value_size = (size_t)outgoing->value.len;
+
     message->partition = partition;
     message->has_partition = partition != BUS_PARTITION_ANY;
     message->has_timestamp = timestamp != Py_None;
@@ -72,6 +78,7 @@ outgoing_init(struct outgoing *outgoing, PyObject *key, PyObject *value, int par
             return false;
         message->timestamp_ms = timestamp_ms;
     }
+
     return headers == Py_None || borrow_headers(outgoing, headers);
 }
 

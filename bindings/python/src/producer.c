@@ -3,6 +3,16 @@
  *
  * A signal cannot end a wait inside libbus. So this file does the long waits itself, in slices: for
  * buffer space, for an acknowledgment, and for a loan, which holds locks that other calls need.
+ *
+ * begin_close() moves a producer from OPEN to CLOSING, in which the package flushes it.
+ * finish_close() moves it to CLOSED, waits for the calls of other threads, and frees the handle.
+ * A thread that uses the handle therefore either keeps the GIL, or counts itself in `users`.
+ *
+ * A send is first tried with the GIL and without waiting (try_queue()). If that fails, it is
+ * repeated without the GIL (queue_messages()). libbus reports each accepted record to
+ * on_delivery(), possibly on another thread, and the package collects the reports later.
+ *
+ * See docs/design/bindings.md.
  */
 #include "producer.h"
 
@@ -16,7 +26,7 @@ enum {
     SEND_SLICE_MS = 10, /* a flush also waits for other records, which must not delay a send */
 };
 
-/* The outcome of a record that has a callback, or for which send() waits. */
+/* The status of a record that has a callback, or for which send() waits. */
 struct report {
     struct report *next;
     long long token;        /* identifies the callback; 0 for send() */
@@ -31,7 +41,11 @@ struct report {
  */
 static struct report no_report;
 
-/* The report that try_send() returns itself if libbus makes it within the send, or NULL. */
+/*
+ * While this thread is in try_send(): the report of its record. If libbus reports the record within
+ * the send, on_delivery() clears this pointer instead of queueing the report. try_send() then
+ * returns the report directly, which saves a turn of the event loop.
+ */
 static _Thread_local struct report *expected_report;
 
 /* ---- reports --------------------------------------------------------------------------------- */
@@ -67,10 +81,12 @@ static void
 queue_report(struct producer *self, struct report *report)
 {
     pthread_mutex_lock(&self->lock);
+    /* A reader takes all reports at once, so only the first one needs to wake it. */
     if (!self->reports)
         sem_post(&self->has_reports);
     if (!self->reports && self->reports_fd >= 0)
         eventfd_write(self->reports_fd, 1);
+
     report->next = self->reports;
     self->reports = report;
     pthread_mutex_unlock(&self->lock);
@@ -82,6 +98,9 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 {
     struct producer *self = context;
     struct report *report = opaque;
+
+    /* The flush of records that were reported earlier has failed; see `no_report`. They no longer
+     * count as pending. */
     if (!report) {
         keep_first_error(self, delivery->error);
         return;
@@ -99,6 +118,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     } else if (delivery->error < 0) {
         keep_first_error(self, delivery->error);
     }
+
     /* Release: pairs with producer_pending_count(), after which the report must be visible. */
     atomic_fetch_sub_explicit(&self->pending, 1, memory_order_release);
 }
@@ -125,13 +145,16 @@ producer_reports(struct producer *self, PyObject *args)
     int timeout_ms;
     if (!PyArg_ParseTuple(args, "i", &timeout_ms) || !check_not_inherited(self->forks))
         return NULL;
+
     if (timeout_ms > 0)
         semaphore_wait(&self->has_reports, timeout_ms);
+
     pthread_mutex_lock(&self->lock);
     struct report *report = self->reports;
     self->reports = NULL;
     sem_trywait(&self->has_reports);
     pthread_mutex_unlock(&self->lock);
+
     PyObject *list = PyList_New(0);
     for (struct report *next; report; report = next) {
         next = report->next;
@@ -148,6 +171,7 @@ producer_reports_fd(struct producer *self, PyObject *Py_UNUSED(args))
 {
     if (!check_not_inherited(self->forks))
         return NULL;
+
     pthread_mutex_lock(&self->lock);
     if (self->reports_fd < 0)
         self->reports_fd = eventfd(1, EFD_CLOEXEC | EFD_NONBLOCK); /* there may be some already */
@@ -162,12 +186,14 @@ producer_take_error(struct producer *self, PyObject *Py_UNUSED(args))
 {
     if (!check_not_inherited(self->forks))
         return NULL;
+
     pthread_mutex_lock(&self->lock);
     int error = self->first_error;
     char *text = self->first_error_text;
     self->first_error = 0;
     self->first_error_text = NULL;
     pthread_mutex_unlock(&self->lock);
+
     PyObject *failure = failure_new(error, text);
     free(text);
     return failure;
@@ -227,6 +253,9 @@ producer_report_losses(struct producer *producer)
             "shmbus: a producer that was not closed may have lost records: %d of send_async() were "
             "not queued yet; await close_async() before the process ends\n",
             deferred);
+
+    /* Report one failure that the program has not collected, from a record with or without a
+     * callback. */
     pthread_mutex_lock(&producer->lock);
     int error = producer->first_error;
     const char *text = producer->first_error_text;
@@ -234,6 +263,7 @@ producer_report_losses(struct producer *producer)
         error = report->delivery.error;
         text = report->error_text;
     }
+
     if (error < 0)
         fprintf(stderr, "shmbus: a producer has lost records, and was not flushed afterwards: %s\n",
             text ? text : bus_err_text(error));
@@ -242,20 +272,30 @@ producer_report_losses(struct producer *producer)
 
 /* ---- using the handle ------------------------------------------------------------------------ */
 
-/* Waits until there is no open loan, and makes the caller a user. */
+/*
+ * Waits until there is no open loan, and makes the caller a user. With `is_flush`, the call is also
+ * allowed while the producer is closing. Each wait releases the GIL, so all checks are repeated
+ * after it.
+ */
 static bool
 enter(struct producer *self, bool is_flush)
 {
     for (int64_t until_ms = 0;;) {
-        /* Relaxed: pairs with set_ending(). */
+        /* SIGTERM is waiting for the queued records, and will then kill the process. A further
+         * record might be lost, so this thread stays here. Relaxed: pairs with set_ending(). */
         while (atomic_load_explicit(&process_is_ending, memory_order_relaxed))
             yield_briefly();
+
         if (!check_not_inherited(self->forks))
             return false;
         if (self->state > (is_flush ? PRODUCER_CLOSING : PRODUCER_OPEN))
             return error_raise(BUS_ERR_WRONG_STATE, "the producer is closed");
+
         if (!self->loan)
             break;
+
+        /* Another thread's loan may end within max.block.ms. The thread that opened the loan would
+         * only wait for itself, so it fails at once. */
         if (until_ms == 0)
             until_ms = now_ms() + self->max_block_ms;
         if (pthread_equal(self->borrower, pthread_self()) || now_ms() >= until_ms)
@@ -265,6 +305,7 @@ enter(struct producer *self, bool is_flush)
         if (PyErr_CheckSignals() < 0)
             return false;
     }
+
     /* Relaxed: the GIL orders it before await_users(). */
     atomic_fetch_add_explicit(&self->users, 1, memory_order_relaxed);
     return true;
@@ -309,6 +350,7 @@ open_topic(struct producer *self, PyObject *name)
     struct bus_topic *topic;
     if (!PyArg_Parse(name, "s", &text))
         return NULL;
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_producer_topic(self->handle, text, &topic);
     PyEval_RestoreThread(thread);
@@ -316,12 +358,15 @@ open_topic(struct producer *self, PyObject *name)
         error_raise(rc, bus_error());
         return NULL;
     }
-    /* Another thread may have opened it too. Its reference is for the same handle. */
+
+    /* Another thread may have opened the same topic while the GIL was released. Both got the same
+     * handle, and the dict needs only one reference to it. */
     PyObject *address = PyDict_GetItem(self->topics, name);
     if (address) {
         bus_topic_close(&topic);
         return PyLong_AsVoidPtr(address);
     }
+
     address = PyLong_FromVoidPtr(topic);
     if (!address || PyDict_SetItem(self->topics, name, address) < 0)
         bus_topic_close(&topic);
@@ -351,6 +396,7 @@ flush_slice(struct producer *self, int timeout_ms, bool *is_done)
 {
     if (!enter(self, true))
         return false;
+
     PyThreadState *thread = PyEval_SaveThread();
     *is_done = bus_flush(self->handle, timeout_ms) != -BUS_ERR_TIMED_OUT;
     producer_leave(self);
@@ -358,7 +404,10 @@ flush_slice(struct producer *self, int timeout_ms, bool *is_done)
     return true;
 }
 
-/* Reading the counters visits every partition, so this reads them only when the credit is used up.
+/*
+ * Returns true if buffer.memory is not used up. Reading libbus's counters visits every partition,
+ * which is too slow for each send. So each send subtracts its worst-case cost from a credit, and
+ * the counters are read only when no credit remains.
  */
 static bool
 has_space(struct producer *self)
@@ -366,6 +415,7 @@ has_space(struct producer *self)
     struct bus_producer_counters counters;
     if (self->credit_bytes > 0)
         return true;
+
     bus_producer_get_counters(self->handle, &counters);
     self->credit_bytes = (int64_t)self->buffer_bytes - (int64_t)counters.buffered_bytes;
     return self->credit_bytes > 0;
@@ -386,6 +436,7 @@ enter_with_space(struct producer *self, PyObject *name)
         if (!topic || has_space(self))
             return topic;
         producer_leave(self);
+
         if (until_ms == 0)
             until_ms = now_ms() + self->max_block_ms;
         if (now_ms() >= until_ms) {
@@ -394,6 +445,7 @@ enter_with_space(struct producer *self, PyObject *name)
                 "up, its disk is slow or full, or other brokers are down");
             return NULL;
         }
+
         bool is_done;
         if (!flush_slice(self, SEND_SLICE_MS, &is_done) || PyErr_CheckSignals() < 0)
             return NULL;
@@ -464,16 +516,22 @@ queue_messages(struct producer *self, PyObject *name, const struct bus_message *
         struct bus_topic *topic = enter_with_space(self, name);
         if (!topic)
             break;
+
+        /* Take as many messages as the credit covers. The last one may overdraw it, so even a large
+         * message makes progress. */
         int left = 0;
         while (accepted + left < count && self->credit_bytes > 0)
             self->credit_bytes -= message_cost(&messages[accepted + left++]);
-        /* Relaxed, both: libbus orders the first before the delivery callbacks. */
+
+        /* Count the records before the send, which may already report them. Relaxed, both: libbus
+         * orders the first before the delivery callbacks. */
         atomic_fetch_add_explicit(&self->pending, left, memory_order_relaxed);
         PyThreadState *thread = PyEval_SaveThread();
         int rc = send_messages(topic, messages + accepted, left);
         atomic_fetch_sub_explicit(&self->pending, rc < 0 ? left : left - rc, memory_order_relaxed);
         producer_leave(self);
         PyEval_RestoreThread(thread);
+
         if (rc < 0) {
             error_raise(rc, bus_error());
             break;
@@ -483,6 +541,7 @@ queue_messages(struct producer *self, PyObject *name, const struct bus_message *
     return accepted;
 }
 
+/* Flushes until libbus has reported the record of a send(), and returns the report. */
 static PyObject *
 await_report(struct producer *self, struct report *report)
 {
@@ -571,6 +630,7 @@ producer_try_send(struct producer *self, PyObject *args)
     expected_report = NULL;
 
     outgoing_fini(&call.outgoing);
+    /* libbus owns the report only if the record was queued and has not been reported yet. */
     if (is_queued && !is_reported)
         return PyBool_FromLong(true);
 
@@ -613,7 +673,7 @@ chunk_fill(struct chunk *chunk, PyObject *values, PyObject *keys, Py_ssize_t sta
     return true;
 }
 
-/* Tells the handler of the current exception how many records were accepted. */
+/* Stores the number of accepted records in the attribute `accepted` of the current exception. */
 static void
 note_accepted(Py_ssize_t accepted)
 {
@@ -635,9 +695,11 @@ producer_produce_many(struct producer *self, PyObject *args)
     int partition;
     if (!PyArg_ParseTuple(args, "UO!Oi", &name, &PyTuple_Type, &values, &keys, &partition))
         return NULL;
+
     struct chunk *chunk = malloc(sizeof *chunk);
     if (!chunk)
         return PyErr_NoMemory();
+
     Py_ssize_t accepted = 0;
     bool ok = true;
     while (ok && accepted < PyTuple_Size(values)) {
@@ -646,12 +708,14 @@ producer_produce_many(struct producer *self, PyObject *args)
         int queued = ok ? queue_messages(self, name, chunk->messages, chunk->count) : 0;
         accepted += queued;
         ok = ok && queued == chunk->count;
+
         for (int i = 0; i < chunk->count; i++) {
             PyBuffer_Release(&chunk->keys[i]);
             PyBuffer_Release(&chunk->values[i]);
         }
     }
     free(chunk);
+
     if (!ok)
         note_accepted(accepted);
     return ok ? new_reference(Py_None) : NULL;
@@ -701,6 +765,7 @@ producer_path(struct producer *self, PyObject *args)
     if (!PyArg_ParseTuple(args, "Ui", &name, &partition) ||
         !(topic = producer_enter_topic(self, name)))
         return NULL;
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_topic_path(topic, partition, &reason);
     producer_leave(self);
@@ -728,12 +793,14 @@ producer_close_topic(struct producer *self, PyObject *name)
 {
     PyObject *exact = PyUnicode_FromObject(name);
     bool ok = exact && await_idle(self);
+
     PyObject *address = ok ? PyDict_GetItem(self->topics, exact) : NULL;
     if (address) {
         struct bus_topic *topic = PyLong_AsVoidPtr(address);
         PyDict_DelItem(self->topics, exact);
         bus_topic_close(&topic);
     }
+
     Py_XDECREF(exact);
     return ok ? new_reference(Py_None) : NULL;
 }
@@ -780,6 +847,7 @@ close_handle(struct producer *self)
     struct bus_producer *handle = exit_take_handle(self);
     if (!handle)
         return;
+
     PyThreadState *thread = PyEval_SaveThread();
     bus_producer_close(&handle, 0);
     PyEval_RestoreThread(thread);
@@ -805,9 +873,13 @@ open_handle(struct producer *self, const struct connection *connection)
     self->buffer_bytes = strtoull(bus_config_get(connection->config, "buffer.memory"), NULL, 10);
     snprintf(doubled, sizeof doubled, "%" PRIu64, self->buffer_bytes * 2);
     bus_config_set(connection->config, "buffer.memory", doubled); /* fails above the maximum */
-    /* The program has not asked for on_delivery(), so that must not hold its records back. */
+
+    /* With the default of -1, libbus delays batches while many delivery reports wait for a flush.
+     * The binding always installs on_delivery(), even for a program that requests no reports, and
+     * that must not delay the program's records. */
     if (strcmp(bus_config_get(connection->config, "linger.ms"), "-1") == 0)
         bus_config_set(connection->config, "linger.ms", "0");
+
     return bus_producer_open(connection->bus, connection->config, &self->handle);
 }
 
@@ -817,6 +889,7 @@ producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     struct connection *connection;
     if (!PyArg_ParseTuple(args, "O!", connection_type, &connection))
         return NULL;
+
     struct producer *self = object_new((PyObject *)type);
     if (!self)
         return NULL;
@@ -825,6 +898,7 @@ producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     pthread_mutex_init(&self->lock, NULL);
     sem_init(&self->has_reports, 0, 0);
     self->reports_fd = -1;
+
     self->topics = PyDict_New();
     int rc = self->topics ? open_handle(self, connection) : 0;
     if (rc < 0)
@@ -833,6 +907,7 @@ producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
         Py_DECREF(&self->ob_base);
         return NULL;
     }
+
     bus_producer_on_delivery(self->handle, on_delivery, self);
     return &self->ob_base;
 }
@@ -840,17 +915,22 @@ producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
 static void
 producer_dealloc(struct producer *self)
 {
+    /* In a forked child, the records belong to the parent, so they are neither flushed nor reported
+     * as lost. */
     if (self->forks == fork_count) {
         while (has_users(self)) /* the thread of a loan that has ended */
             yield_briefly();
+
         if (self->handle) {
             PyThreadState *thread = PyEval_SaveThread();
             bus_flush(self->handle, UNCLOSED_TIMEOUT_MS);
             PyEval_RestoreThread(thread);
         }
+
         close_handle(self);
         producer_report_losses(self);
         exit_remove_producer(self);
+
         for (struct report *report = self->reports, *next; report; report = next) {
             next = report->next;
             report_free(report);
@@ -859,6 +939,7 @@ producer_dealloc(struct producer *self)
         sem_destroy(&self->has_reports);
         pthread_mutex_destroy(&self->lock);
     }
+
     if (self->reports_fd >= 0)
         close(self->reports_fd);
     Py_XDECREF(self->topics);

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The native Requester and Responder types.
+ *
+ * Any number of threads may reply at once. A requester allows one call at a time, so its threads
+ * take turns, and a waiting thread wakes the poll of the current one. The one exception is a
+ * request with `no_wait`, which libbus allows during a poll. See docs/design/bindings.md.
  */
 #include "producer.h"
 
@@ -25,11 +29,13 @@ endpoint_new(PyTypeObject *type, PyObject *args, bool is_requester)
     const char *service;
     if (!PyArg_ParseTuple(args, "O!s", connection_type, &connection, &service))
         return NULL;
+
     struct endpoint *self = object_new((PyObject *)type);
     if (!self)
         return NULL;
     self->forks = fork_count;
     self->connection = new_reference(&connection->ob_base);
+
     struct bus *bus = connection->bus;
     PyThreadState *thread = PyEval_SaveThread();
     int rc = is_requester ? bus_requester_open(bus, service, connection->config, &self->requester)
@@ -37,6 +43,7 @@ endpoint_new(PyTypeObject *type, PyObject *args, bool is_requester)
     PyEval_RestoreThread(thread);
     if (rc == 0)
         return self;
+
     error_raise(rc, bus_error());
     Py_DECREF(&self->ob_base);
     return NULL;
@@ -66,6 +73,7 @@ await_turn(struct endpoint *self)
     while (check_not_inherited(self->forks)) {
         if (self->users == 0)
             return true;
+
         bus_requester_wakeup(self->requester);
         self->waiters++;
         yield_briefly();
@@ -91,12 +99,15 @@ try_start(struct endpoint *self, struct bus_message message, int timeout_ms)
     if (!self->requester || (self->users > 0 && !is_polling) || !outgoing_is_small(&message))
         return 0;
 
+    /* After any error, the request is repeated without `no_wait`, which then waits or reports the
+     * error. */
     message.no_wait = true;
     int64_t id = bus_request_start(self->requester, &message, timeout_ms);
     if (id < 0)
         return 0;
 
-    /* The poll would sleep past the timeout of this request. */
+    /* The other thread's poll does not know of this request. If it would sleep past the request's
+     * timeout, wake it, so that the next poll can report that timeout in time. */
     if (is_polling && timeout_ms >= 0 && now_ms() + timeout_ms < self->poll_end_ms)
         bus_requester_wakeup(self->requester);
     return id;
@@ -144,8 +155,9 @@ result_new(const struct bus_request_result *result)
 }
 
 /*
- * poll(results, timeout_ms): adds at most one result to a dict by id. If it returned the result,
- * the exception of a signal handler could lose that.
+ * poll(results, timeout_ms): adds at most one result to a dict, under the id of its request. A
+ * return value would be lost if a signal handler raised an exception before the caller had stored
+ * it.
  */
 static PyObject *
 requester_poll(struct endpoint *self, PyObject *args)
@@ -154,22 +166,28 @@ requester_poll(struct endpoint *self, PyObject *args)
     int timeout_ms;
     if (!PyArg_ParseTuple(args, "O!i", &PyDict_Type, &results, &timeout_ms))
         return NULL;
-    /* Without this, a thread that polls in a loop would never let the others in. */
+
+    /* Waiting threads check for their turn only at intervals. A thread that polls in a loop would
+     * take each turn before they noticed, so it gives them some time first. */
     for (int i = 0; i < 10 && self->waiters > 0; i++)
         yield_briefly();
     if (!await_open_requester(self))
         return NULL;
+
     struct bus_request_result result;
     self->poll_end_ms = now_ms() + timeout_ms;
     PyThreadState *thread = begin_use(self);
     int rc = bus_request_poll(self->requester, &result, timeout_ms);
     PyEval_RestoreThread(thread);
     self->poll_end_ms = 0;
-    /* The use lasts until the reply is copied, because a finalizer may release the GIL. */
+
+    /* The reply points into libbus's memory until it is copied. An allocation may run a finalizer
+     * that releases the GIL, so this thread keeps its turn until the copy is complete. */
     PyObject *object = rc > 0 ? result_new(&result) : NULL;
     self->users--;
     if (rc <= 0)
         return none_or_error(rc);
+
     PyObject *id = object ? PyLong_FromLongLong(result.id) : NULL;
     bool is_added = id && PyDict_SetItem(results, id, object) == 0;
     Py_XDECREF(id);
@@ -201,6 +219,7 @@ close_requester(struct endpoint *self)
 static PyObject *
 requester_close(struct endpoint *self, PyObject *Py_UNUSED(args))
 {
+    /* In a forked child, `users` may count a thread of the parent, which will never finish. */
     if (self->forks == fork_count && !await_turn(self))
         return NULL;
     close_requester(self);
@@ -246,7 +265,8 @@ static int
 send_reply(struct endpoint *self, const struct bus_request_copy *request, struct bus_message reply,
     const char *error, bool may_wait)
 {
-    /* With an error, libbus ignores the message and its flag. */
+    /* When it sends an error, libbus ignores the message, including `no_wait`. Such a reply might
+     * therefore wait, and is never tried with the GIL. */
     struct bus_responder *handle = self->responder;
     reply.no_wait = !error && outgoing_is_small(&reply);
     if (reply.no_wait && bus_reply_to(handle, request, &reply, NULL) == 0)
@@ -285,6 +305,7 @@ responder_reply(struct endpoint *self, PyObject *args)
             .header_count = request.message.header_count};
         result = none_or_error(send_reply(self, &copy, reply.message, error, may_wait));
     }
+
     outgoing_fini(&request);
     outgoing_fini(&reply);
     return result;
@@ -293,10 +314,12 @@ responder_reply(struct endpoint *self, PyObject *args)
 static int
 close_responder(struct endpoint *self, int timeout_ms)
 {
+    /* Reject new replies first, and then wait for those that other threads are sending. */
     struct bus_responder *handle = self->responder;
     self->responder = NULL;
     while (self->forks == fork_count && self->users > 0)
         yield_briefly();
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_responder_close(&handle, timeout_ms);
     PyEval_RestoreThread(thread);

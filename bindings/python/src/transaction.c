@@ -9,6 +9,7 @@ producer_init_transactions(struct producer *producer, PyObject *args)
     int timeout_ms;
     if (!PyArg_ParseTuple(args, "i", &timeout_ms) || !producer_enter(producer))
         return NULL;
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_transaction_init(producer->handle, timeout_ms);
     producer_leave(producer);
@@ -35,6 +36,7 @@ producer_end_transaction(struct producer *producer, PyObject *args)
         return NULL;
     if (consumer != Py_None && (PyObject *)Py_TYPE(consumer) != consumer_type)
         return PyErr_Format(PyExc_TypeError, "expected a Consumer");
+
     if (!producer_enter(producer))
         return NULL;
     if (consumer != Py_None) {
@@ -43,6 +45,7 @@ producer_end_transaction(struct producer *producer, PyObject *args)
         producer_leave(producer);
         return result;
     }
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = commits ? bus_transaction_commit(producer->handle, NULL, timeout_ms)
                      : bus_transaction_abort(producer->handle, NULL, timeout_ms);
