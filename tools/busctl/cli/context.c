@@ -66,6 +66,7 @@ ctl_usage(const struct ctl *ctl, const char *format, ...)
     va_start(args, format);
     print_message(ctl, format, args);
     va_end(args);
+
     fprintf(stderr, ": see '%s", ctl->program);
     if (ctl->command && ctl->command->group)
         fprintf(stderr, " %s", ctl->command->group);
@@ -105,9 +106,11 @@ strip_topic_prefix(const char *text, const char *subject)
     size_t length = sizeof topic - 1;
     if (strncmp(text, topic, length) != 0 || !*subject)
         return text;
+
     size_t name = strlen(subject);
     if (strncmp(text + length, subject, name) != 0 || text[length + name] != ':')
         return text;
+
     const char *remainder = text + length + name + 2;
     return strstr(remainder, subject) ? remainder : text;
 }
@@ -119,10 +122,13 @@ ctl_fail_bus(const struct ctl *ctl, int rc, const char *subject)
     const char *text = bus_error();
     if (text[0] == '\0')
         text = bus_err_text(code);
+
+    /* Name the subject only once, whether or not libbus's text has it already. */
     if (subject)
         text = strip_topic_prefix(text, subject);
     if (subject && strstr(text, subject))
         subject = NULL;
+
     const struct hint *hint = find_hint(code);
     return ctl_fail(
         ctl, "%s%s%s%s", subject ? subject : "", subject ? ": " : "", text, hint ? hint->text : "");
@@ -159,6 +165,7 @@ ctl_done(const struct ctl *ctl, const char *kind, const char *name, const char *
     va_end(args);
     if (length < 0)
         return ctl_no_memory(ctl);
+
     bool is_printed = !ctl->json;
     struct out *out = ctl->json ? out_json_open(stdout) : NULL;
     if (out) {
@@ -170,6 +177,7 @@ ctl_done(const struct ctl *ctl, const char *kind, const char *name, const char *
     } else if (!ctl->json) {
         printf("%s %s: %s\n", kind, name, result);
     }
+
     free(result);
     return is_printed ? CTL_OK : ctl_no_memory(ctl);
 }
@@ -201,13 +209,19 @@ ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
     int rc = has_id ? 0 : bus_config_set(config, "client.id", ctl->program);
     if (rc == 0 && ctl->socket)
         rc = bus_config_set(config, "socket.path", ctl->socket);
+
     /* Wait briefly, so that "busd & busctl …" works in a script. */
     if (rc == 0 && strcmp(bus_config_get(config, "daemon.wait.ms"), "0") == 0)
         rc = bus_config_set(config, "daemon.wait.ms", STARTUP_GRACE_MS);
+
     return rc < 0 ? rc : bus_open(config, bus);
 }
 
-/* Commands report the other events in their own words. Thread: any, so stdout is not flushed. */
+/*
+ * Prints the first warning that busd has another layout of the shared memory. Other log messages
+ * are ignored, because the commands report those events in their own words. Thread: any, so stdout
+ * is not flushed.
+ */
 static void
 warn_of_other_layout(void *context, enum bus_log_level level, const char *message)
 {
@@ -285,6 +299,7 @@ ctl_confirm_names(const char *prompt, char **names)
 int
 ctl_flush(const struct ctl *ctl)
 {
+    /* The reader has closed the pipe, as `head` does, or the user has stopped the command. */
     if (stdout_flush() || stdout_error() == EPIPE || stdout_error() == ECANCELED)
         return CTL_OK;
     return ctl_fail(ctl, "cannot write to standard output: %s", strerror(stdout_error()));

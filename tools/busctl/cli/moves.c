@@ -40,9 +40,11 @@ moves_print(struct ctl *ctl, const struct bus_moves *moves)
     struct totals totals = add_up(moves);
     struct bus_move move;
     struct bus_broker_load load;
+
     out_object(out, NULL);
     out_integer(out, "partitions", (int64_t)totals.count);
     out_integer(out, "bytes", totals.bytes);
+
     out_list(out, "moves");
     for (size_t i = 0; bus_moves_get(moves, i, &move) == 0; i++) {
         out_object(out, NULL);
@@ -55,6 +57,7 @@ moves_print(struct ctl *ctl, const struct bus_moves *moves)
         out_end(out);
     }
     out_end(out);
+
     out_list(out, "brokers");
     for (size_t i = 0; bus_moves_get_broker(moves, i, &load) == 0; i++) {
         out_object(out, NULL);
@@ -67,6 +70,7 @@ moves_print(struct ctl *ctl, const struct bus_moves *moves)
         out_end(out);
     }
     out_end(out);
+
     out_end(out);
     out_flush(out);
     return ctl_flush(ctl);
@@ -100,6 +104,7 @@ show(struct ctl *ctl, struct progress *progress, const struct bus_moves *moves, 
             broker, ctl->program);
     }
     *missing = broker;
+
     if (progress->total < left.bytes)
         progress->total = left.bytes;
     snprintf(progress->note, sizeof progress->note, ", %zu partition%s left", left.count,
@@ -132,18 +137,24 @@ moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started,
     struct progress progress;
     struct bus_moves *rest = NULL;
     progress_init(&progress, "copied", add_up(started).bytes);
+
     interrupt_catch(NULL);
     int rc = wait_for_end(ctl, bus, &progress, topic);
     interrupt_release();
     progress_clear(&progress);
+
     if (interrupted())
         return ctl_fail(ctl,
             "interrupted, but the moves continue: stop them with '%s cluster rebalance --cancel'",
             ctl->program);
+
+    /* The list of moves also becomes empty when they are cancelled. Plan again to find out whether
+     * the goal was reached. */
     if (rc == 0)
         rc = bus_cluster_rebalance(bus, plan, topic, factor, &rest);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
+
     size_t count = moves_count(rest);
     bus_moves_free(&rest);
     if (count == 0)

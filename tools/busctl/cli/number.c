@@ -29,6 +29,7 @@ shift_of(char suffix)
 int
 number_parse(const char *text, int64_t min, int64_t max, int64_t *number)
 {
+    /* strtoll() alone would also accept leading blanks, a plus sign and an empty text. */
     bool digit = isdigit((unsigned char)text[text[0] == '-']);
     errno = 0;
     char *end;
@@ -36,12 +37,14 @@ number_parse(const char *text, int64_t min, int64_t max, int64_t *number)
     int shift = shift_of(*end);
     if (shift)
         end++;
+
     long long scaled;
     if (!digit || *end != '\0' || errno || __builtin_mul_overflow(value, 1LL << shift, &scaled))
         return err_set(BUS_ERR_INVALID_FORMAT, "'%s' is not an integer", text);
     if (scaled < min || scaled > max)
         return err_set(BUS_ERR_INVALID_FORMAT, "%s is out of range (%lld to %lld)", text,
             (long long)min, (long long)max);
+
     *number = scaled;
     return 0;
 }

@@ -58,6 +58,8 @@ parse_value(const char *word, const char *text, int64_t now_ms, struct offset_sp
         spec->value = spec->value < 0 ? 0 : spec->value;
         return rc;
     }
+
+    /* A shift may be written as "+5", which number_parse() rejects. "+-5" stays invalid. */
     bool shift = spec->kind == OFFSET_SPEC_SHIFT;
     bool plus = shift && text[0] == '+' && text[1] != '-';
     if (number_parse(text + plus, shift ? -INT64_MAX : 0, INT64_MAX, &spec->value) == 0)
@@ -83,12 +85,16 @@ offset_spec_parse(const char *word, const char *next_word, int64_t now_ms, struc
     int i = find_keyword(word, n);
     if (i < 0)
         return parse_short(word, now_ms, spec);
+
+    /* The value may be in the same argument, as in --to "offset 100". */
     if (word[n])
         next_word = word + n + strspn(word + n, " ");
+
     *spec = (struct offset_spec){.kind = keywords[i].kind};
     bool needs_value = keywords[i].kind >= OFFSET_SPEC_OFFSET;
     if (!needs_value)
         return word[n] ? invalid_spec(word) : 0;
+
     if (!next_word || !*next_word)
         return err_set(BUS_ERR_INVALID_FORMAT, "'%s' requires a value, as in %s", keywords[i].word,
             keywords[i].kind == OFFSET_SPEC_OFFSET ? "offset 100"
@@ -132,6 +138,7 @@ offset_spec_resolve(
     case OFFSET_SPEC_SHIFT:
         break;
     }
+
     *offset = -1;
     if (offsets->committed < 0)
         return OFFSET_SPEC_NO_COMMIT;

@@ -35,6 +35,7 @@ add_options(struct opts *opts, const struct opt_def *defs, size_t *longs, size_t
         opts->longs[(*longs)++] = (struct option){.name = defs->name,
             .has_arg = defs->value ? required_argument : no_argument,
             .val = key};
+
         if (key >= OPT_LONG)
             continue;
         opts->shorts[(*shorts)++] = (char)key;
@@ -51,14 +52,18 @@ opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int ar
     opts->ctl = ctl;
     opts->argc = argc;
     opts->argv = argv;
+
     size_t longs = 0, shorts = 0;
     /* '+' stops at the first argument; ':' distinguishes a missing value from an unknown option. */
     if (stop_at_argument)
         opts->shorts[shorts++] = '+';
     opts->shorts[shorts++] = ':';
+
+    /* If the command defines -J itself, the global --json remains without a short form. */
     add_options(opts, defs, &longs, &shorts);
     opts->has_own_j = strchr(opts->shorts, OPT_JSON) != NULL;
     add_options(opts, opt_global, &longs, &shorts);
+
     opterr = 0;
     optind = 0; /* makes glibc reinitialize */
 }
@@ -82,11 +87,15 @@ report_long_option(struct opts *opts, const char *word)
         return ctl_usage(opts->ctl, "unknown option %s", word);
     memcpy(name, word + 2, length);
     name[length] = '\0';
+
     suggest_init(&suggest, name);
     for (const struct option *option = opts->longs; option->name; option++) {
         suggest_try(&suggest, option->name);
         found += strncmp(option->name, name, length) == 0;
     }
+
+    /* getopt_long() returns '?' for three mistakes: a value for a known flag, for which it sets
+     * optopt; a prefix of several options; and an unknown name. */
     if (optopt != 0)
         return ctl_usage(opts->ctl, "option --%s does not take a value", name);
     if (found > 1)
@@ -105,7 +114,9 @@ is_long_option_error(const struct opts *opts, const char *word)
         return false;
     if (optopt == 0 || optopt >= OPT_LONG)
         return true;
-    /* A long option that also has a short form. */
+
+    /* optopt is a letter, so either form may be at fault. Within a group such as -xy, optind has
+     * not advanced yet, and `word` is the previous argument. So check that it names this option. */
     for (const struct option *option = opts->longs; option->name; option++)
         if (option->val == optopt)
             return strncmp(option->name, word + 2, strcspn(word + 2, "=")) == 0;
@@ -140,6 +151,7 @@ opts_next(struct opts *opts)
         opts->value = optarg;
         if (key == OPT_JSON && opts->has_own_j)
             return key;
+
         switch (key) {
         case -1:
             return OPTS_END;
@@ -224,6 +236,7 @@ opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_set
         return ctl_usage(opts->ctl, "invalid setting '%s': expected name=value", argument);
     if (value)
         *value++ = '\0';
+
     if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
         return ctl_no_memory(opts->ctl);
     list->items[list->count++] = (struct bus_setting){.name = argument, .value = value};
@@ -252,6 +265,8 @@ opts_config(const struct opts *opts, struct bus_config *config, const char *name
     struct bus_config_info def;
     if (bus_config_set(config, name, value) == 0)
         return CTL_OK;
+
+    /* For a known setting, libbus's text explains what is wrong with the value. */
     for (size_t i = 0; bus_config_info_get(i, &def) == 0; i++)
         if (strcmp(def.name, name) == 0)
             return ctl_usage(opts->ctl, "%s", bus_error());
@@ -277,6 +292,7 @@ opts_memory(struct opts *opts, struct opt_settings *list)
     int code = opts_quantity(opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_MAX, &bytes);
     if (code != CTL_OK)
         return code;
+
     if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
         return ctl_no_memory(opts->ctl);
     list->items[list->count++] = (struct bus_setting){BUS_SETTING_MEMORY, opts->value};

@@ -21,6 +21,7 @@ parse_range(const char **at, int64_t *first, int64_t *last)
             return false;
         *last = strtoll(end + 1, &end, 10);
     }
+
     *at = end + (*end == ',');
     return (*end == ',' || *end == '\0') && *first <= *last;
 }
@@ -29,6 +30,7 @@ int
 partition_list_parse(
     struct ctl *ctl, const char *what, const char *list, bool *selected, int32_t partition_count)
 {
+    /* Without a list, the loop runs once, for the range of all partitions. */
     int64_t first = 0, last = partition_count - 1;
     const char *at = list;
     do {
@@ -42,6 +44,7 @@ partition_list_parse(
                     ? "partition %lld does not exist: the topic has only partition 0"
                     : "partition %lld does not exist: the topic has partitions 0 to %d",
                 (long long)last, partition_count - 1);
+
         for (int64_t i = first; i <= last; i++)
             selected[i] = true;
     } while (list && *at);
@@ -84,11 +87,15 @@ add_partitions(struct ctl *ctl, struct partition_list *partitions, char *name, c
         return ctl_no_memory(ctl);
     }
     partitions->names[partitions->name_count++] = name;
+
     size_t before = partitions->count;
     for (int32_t i = 0; i < partition_count; i++)
         if (selected[i])
             partitions->items[partitions->count++] =
                 (struct bus_topic_partition){.topic = name, .partition = i};
+
+    /* The first topic's partitions are in order already. A later argument may sort before them, or
+     * name some of them again. */
     if (before > 0) {
         qsort(partitions->items, partitions->count, sizeof *partitions->items,
             partition_list_compare);
@@ -115,11 +122,13 @@ add_topic(struct ctl *ctl, struct bus *bus, struct partition_list *partitions, c
     }
     int32_t partition_count = bus_topics_partitions(topics, 0);
     bus_topics_free(&topics);
+
     bool *selected = calloc((size_t)partition_count + 1, sizeof *selected);
     if (!selected) {
         free(name);
         return ctl_no_memory(ctl);
     }
+
     char what[300];
     snprintf(what, sizeof what, "%s:", name);
     int code = partition_list_parse(ctl, what, list, selected, partition_count);
@@ -156,6 +165,7 @@ partition_list_query(struct ctl *ctl, struct bus *bus, const struct partition_li
         (*queries)[i] = (struct bus_offset_query){.topic = partitions->items[i % count].topic,
             .partition = partitions->items[i % count].partition,
             .timestamp_ms = times[i / count]};
+
     int rc = bus_offsets_find(bus, *queries, time_count * count);
     return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
 }
@@ -174,11 +184,13 @@ partition_list_fetch_offsets(struct ctl *ctl, struct bus *bus,
     *found = calloc(count + 1, sizeof **found);
     if (!*found)
         return ctl_no_memory(ctl);
+
     int code = partition_list_query(ctl, bus, partitions, times, time_count, &queries);
     for (size_t i = 0; code == CTL_OK && i < time_count * count; i++)
         if (queries[i].error)
             code = ctl_fail(ctl, "%s-%d: %s", queries[i].topic, queries[i].partition,
                 bus_err_text(queries[i].error));
+
     for (size_t i = 0; code == CTL_OK && i < count; i++)
         (*found)[i] = (struct partition_offsets){.committed = -1,
             .log_start = queries[i].offset,

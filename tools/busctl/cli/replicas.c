@@ -5,6 +5,7 @@
 
 #include <string.h>
 
+/* Inserts a broker into the sorted set of leaders. */
 static void
 add_leader(struct replica_summary *summary, int32_t leader)
 {
@@ -14,6 +15,7 @@ add_leader(struct replica_summary *summary, int32_t leader)
     if (summary->leader_count == REPLICA_SUMMARY_LEADERS_MAX ||
         (at < summary->leader_count && summary->leaders[at] == leader))
         return;
+
     memmove(&summary->leaders[at + 1], &summary->leaders[at],
         (summary->leader_count++ - at) * sizeof leader);
     summary->leaders[at] = leader;
@@ -29,6 +31,7 @@ replicas_summarize(const struct bus_topics *topics, size_t index, struct replica
             summary->factor = partition.replica_count;
         if (i == 0 || partition.isr_count < summary->smallest_isr)
             summary->smallest_isr = partition.isr_count;
+
         summary->under_replicated += partition.isr_count < partition.replica_count;
         if (partition.leader < 0)
             summary->offline++;

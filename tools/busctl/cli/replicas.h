@@ -23,8 +23,8 @@ void replicas_summarize(
     const struct bus_topics *topics, size_t index, struct replica_summary *summary);
 
 /**
- * Returns true if a partition has a leader that is worth asking. A request to any other would only
- * wait for its timeout. `cluster` is NULL if it could not be fetched.
+ * Returns true if a partition has a leader that is not known to be unreachable. A request for any
+ * other partition would only wait for its timeout. `cluster` is NULL if it could not be fetched.
  */
 bool replicas_leader_is_up(
     const struct bus_cluster *cluster, const struct bus_partition_replicas *partition);

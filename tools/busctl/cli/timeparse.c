@@ -52,12 +52,14 @@ parse_clock_time(const char **at, struct tm *tm, int64_t *ms)
     int64_t hour, minute, second = 0;
     if (!parse_digits(at, 1, 2, &hour) || *(*at)++ != ':' || !parse_digits(at, 2, 2, &minute))
         return false;
+
     *ms = 0;
     if (**at == ':') {
         (*at)++;
         if (!parse_digits(at, 2, 2, &second) || !parse_fraction(at, ms))
             return false;
     }
+
     tm->tm_hour = (int)hour;
     tm->tm_min = (int)minute;
     tm->tm_sec = (int)second;
@@ -75,6 +77,7 @@ parse_date(const char **at, struct tm *tm)
         return false;
     if (year > YEAR_MAX || month < 1 || month > 12 || day < 1)
         return false;
+
     bool leap = month == 2 && year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     tm->tm_year = (int)year - 1900;
     tm->tm_mon = (int)month - 1;
@@ -91,6 +94,7 @@ parse_zone(const char **at, int64_t *east)
         (*at)++;
         return true;
     }
+
     bool west = **at == '-';
     int64_t hours, minutes;
     (*at)++;
@@ -99,6 +103,7 @@ parse_zone(const char **at, int64_t *east)
     *at += **at == ':';
     if (!parse_digits(at, 2, 2, &minutes))
         return false;
+
     *east = (hours * 3600 + minutes * 60) * (west ? -1 : 1);
     return hours < 24 && minutes < 60;
 }
@@ -115,10 +120,13 @@ parse_date_time(const char *at, int64_t *time_ms)
         if (!parse_clock_time(&at, &tm, &ms))
             return false;
     }
+
+    /* A time without a zone is local. */
     if (*at == '\0') {
         *time_ms = (int64_t)mktime(&tm) * 1000 + ms;
         return true;
     }
+
     if (!strchr("Zz+-", *at) || !parse_zone(&at, &east) || *at != '\0')
         return false;
     *time_ms = ((int64_t)timegm(&tm) - east) * 1000 + ms;
@@ -134,6 +142,7 @@ parse_latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
     int64_t ms;
     if (!localtime_r(&now, &tm) || !parse_clock_time(&at, &tm, &ms) || *at != '\0')
         return false;
+
     struct tm first = tm, day_before = tm;
     int hour = tm.tm_hour;
     tm.tm_isdst = day_before.tm_isdst = -1;
@@ -141,7 +150,10 @@ parse_latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
     *time_ms = (int64_t)mktime(&tm) * 1000 + ms;
     if (*time_ms <= now_ms)
         return true;
-    /* When daylight saving time ends an hour repeats, and its first occurrence may have passed. */
+
+    /* The time seems to be in the future. But when daylight saving time ends, an hour repeats, and
+     * mktime() may have chosen its second occurrence. Try the first. If the time does not exist as
+     * daylight saving time, mktime() changes the hour or the flag, and yesterday's is meant. */
     first.tm_isdst = 1;
     *time_ms = (int64_t)mktime(&first) * 1000 + ms;
     if (*time_ms > now_ms || first.tm_hour != hour || !first.tm_isdst)
@@ -172,6 +184,7 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
         *time_ms = now_ms;
         return true;
     }
+
     if (text[0] == '-') {
         /* A bare number could be meant in any unit, or as a number of records. Other programs take
          * M for months, and a deletion of records would then keep only minutes. */
@@ -180,6 +193,7 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
         *time_ms = now_ms - before;
         return good;
     }
+
     return parse_epoch(text, time_ms) || parse_latest_clock_time(text, now_ms, time_ms) ||
            parse_date_time(text, time_ms);
 }
@@ -205,6 +219,7 @@ start_parse(const char *text, int64_t now_ms, struct start_spec *start)
         start->kind = START_TIME;
         return time_parse(text + 1, now_ms, &start->value);
     }
+
     if (strcmp(text, "beginning") == 0 || strcmp(text, "earliest") == 0)
         *start = (struct start_spec){.kind = START_BEGINNING};
     else if (strcmp(text, "end") == 0 || strcmp(text, "latest") == 0)
@@ -243,6 +258,7 @@ is_reversed(const struct start_spec *from, const struct start_spec *to)
         return from->kind != to->kind;
     if (from->kind != to->kind)
         return false;
+    /* A tail counts back from the end, so the larger value is the earlier position. */
     return from->kind == START_TAIL ? from->value < to->value : from->value > to->value;
 }
 
@@ -277,12 +293,16 @@ range_check_order(struct range_spec *spec, const char *from, const char *to)
     int64_t from_ms, to_ms;
     if (!spec->has_end || !is_reversed(&spec->from, &spec->to))
         return 0;
-    /* 23:00 to 01:00 spans midnight, whereas 15:00 to 14:00 is probably a mistake. */
+
+    /* Each time of day was taken as its most recent occurrence, so an end that has not come yet was
+     * put a day too early. Correct that for 14:00 to 15:00, and for 23:00 to 01:00, which spans
+     * midnight. A range such as 15:00 to 14:00 is probably a mistake. */
     if (parse_time_of_day(from, &from_ms) && parse_time_of_day(to, &to_ms) &&
         (from_ms < to_ms || from_ms - to_ms > DAY_MS / 2)) {
         spec->to.value = next_day(spec->to.value);
         return 0;
     }
+
     return err_set(
         BUS_ERR_INVALID_FORMAT, "invalid range: the end %s is before the start %s", to, from);
 }
@@ -317,6 +337,7 @@ range_parse(const char *text, int64_t now_ms, struct range_spec *spec)
     *spec = (struct range_spec){0};
     if (!to)
         return parse_one(text, now_ms, &spec->from);
+
     char *copy = strdup(text);
     if (!copy)
         return err_no_memory();
