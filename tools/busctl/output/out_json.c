@@ -51,6 +51,9 @@ json_begin_object(struct out *out, const char *key)
     struct out_json *json = json_of(out);
     json_t *object = json_object();
     out->failed |= !object;
+
+    /* An outermost object, or an element of a top-level list, becomes a line of its own. Any other
+     * is referenced by both its container and the stack. */
     bool at_top = json->depth == 0 || !json->stack[json->depth - 1];
     if (!at_top)
         put(out, key, json_incref(object));
@@ -150,6 +153,7 @@ base64(const uint8_t *bytes, size_t size)
     if (!buf_failed(&text))
         string = json_stringn_nocheck((const char *)text.data, text.length);
     buf_fini(&text);
+
     json_t *object = json_object();
     json_object_set_new_nocheck(object, "base64", string);
     return object;
@@ -160,6 +164,7 @@ value_of(const void *bytes, size_t size)
 {
     if (!bytes)
         return json_null();
+    /* jansson rejects bytes that are not valid UTF-8. */
     json_t *string = json_stringn(bytes, size);
     return string ? string : base64(bytes, size);
 }

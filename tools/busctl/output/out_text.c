@@ -45,6 +45,7 @@ text_begin_list(struct out *out, const char *key)
 {
     struct out_text *text = text_of(out);
     MUST(text->where == AT_TOP || text->where == IN_OBJECT);
+
     text->has_object = text->where == IN_OBJECT;
     if (text->has_object) {
         table_write_fields(&text->fields, out->to);
@@ -52,6 +53,7 @@ text_begin_list(struct out *out, const char *key)
         table_write_title(out->to, key, false);
         fputc(':', out->to);
     }
+
     text->begun = false;
     memset(&text->table, 0, sizeof text->table);
     text->where = IN_LIST;
@@ -74,6 +76,7 @@ text_end(struct out *out)
 {
     struct out_text *text = text_of(out);
     MUST(text->where != AT_TOP);
+
     if (text->where == IN_ROW) {
         MUST(text->column == text->table.columns);
         if (text->table.count >= ROWS_BUFFERED * text->table.columns)
@@ -96,11 +99,14 @@ text_put(struct out *out, const char *key, char *value, bool right_aligned)
 {
     struct out_text *text = text_of(out);
     MUST(text->where == IN_OBJECT || text->where == IN_ROW);
+
+    /* Each field of an object, and each cell of a table's first row, adds a title. */
     struct table *table = text->where == IN_ROW ? &text->table : &text->fields;
     size_t column = text->where == IN_ROW ? text->column++ : table->columns;
     MUST(column < TABLE_COLUMNS_MAX && column <= table->columns);
     if (column == table->columns)
         table->titles[table->columns++] = key;
+
     if (!value || !table_add(table, value, right_aligned))
         out->failed = true;
 }
@@ -168,6 +174,7 @@ text_put_pairs(struct out *out, const char *key, const struct out_pair *pairs, s
         buf_put(&line, "=", 1);
         buf_put(&line, pairs[i].value, pairs[i].value_size);
     }
+
     char *value = count ? text_visible(line.data, line.length) : strdup("-");
     text_put(out, key, buf_failed(&line) ? (free(value), NULL) : value, false);
     buf_fini(&line);

@@ -63,6 +63,7 @@ progress_show(struct progress *progress, int64_t bytes, int64_t records)
 {
     if (!progress_due(progress))
         return;
+
     int64_t now_ms = clock_mono_ms();
     double seconds = (double)(now_ms - progress->started_ms) / 1000;
     double mib = (double)bytes / 1048576;
@@ -86,6 +87,7 @@ progress_show_step(struct progress *progress, int64_t done, int64_t steps)
 {
     if (!progress_due(progress))
         return;
+
     int64_t now_ms = clock_mono_ms();
     begin_bar((double)done / (double)steps);
     fprintf(stderr, "] %lld s, %s %lld of %lld", (long long)(now_ms - progress->started_ms) / 1000,
@@ -98,6 +100,7 @@ progress_show_bar(struct progress *progress, int64_t bytes)
 {
     if (!progress_due(progress))
         return;
+
     double share = progress->total > bytes ? (double)bytes / (double)progress->total : 1;
     begin_bar(share);
     fprintf(stderr, "] %3d %%, %s %.1f of %.1f MiB", (int)(100 * share), progress->what,

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Writes whole records to standard output. stdio alone cannot: it writes whenever its buffer is
  * full, and discards that buffer on EINTR or EAGAIN.
+ *
+ * `stdout` is replaced by a stream that appends to `output.buffer`, and `output.ends` lists where
+ * the records in that buffer end. A record is first buffered, then written (the kernel has it), and
+ * then delivered (it has left the pipe or socket). The first error ends all output.
  */
 #include "busctl/output/stdout.h"
 
@@ -78,10 +82,13 @@ static void
 truncate_partial_record(uint64_t bytes)
 {
     struct stat status;
+    /* Truncate only if the file ends where this process has written. Any further bytes belong to
+     * another writer, or to the file's earlier content. */
     if (bytes == 0 || fstat(STDOUT_FILENO, &status) < 0 || !S_ISREG(status.st_mode) ||
         lseek(STDOUT_FILENO, 0, SEEK_CUR) != status.st_size ||
         ftruncate(STDOUT_FILENO, status.st_size - (off_t)bytes) < 0)
         return;
+
     lseek(STDOUT_FILENO, 0, SEEK_END);
     output.written -= bytes;
 }
@@ -115,16 +122,23 @@ defer_signals(struct saved_signals *saved)
 {
     if (output.is_stopping())
         (void)record_stop_request();
+
+    /* Job control only pauses the process, and so cannot split a record. */
     sigset_t blocked;
     sigfillset(&blocked);
     sigdelset(&blocked, SIGTSTP);
     sigdelset(&blocked, SIGTTOU);
+
+    /* A write to a stalled reader may never finish, and the user must still be able to end the
+     * process. So the stop signals are not blocked but go to on_stop_signal(), unless they were
+     * ignored before. */
     const struct sigaction action = {.sa_handler = on_stop_signal};
     for (int i = 0; output.can_block && i < STOP_SIGNAL_COUNT; i++) {
         sigaction(stop_signals[i], &action, &saved->actions[i]);
         if (saved->actions[i].sa_handler != SIG_IGN)
             sigdelset(&blocked, stop_signals[i]);
     }
+
     pthread_sigmask(SIG_BLOCK, &blocked, &saved->mask);
 }
 
@@ -134,6 +148,7 @@ resume_signals(const struct saved_signals *saved)
     for (int i = 0; output.can_block && i < STOP_SIGNAL_COUNT; i++)
         sigaction(stop_signals[i], &saved->actions[i], NULL);
     pthread_sigmask(SIG_SETMASK, &saved->mask, NULL);
+
     int number = atomic_exchange_explicit(&deferred_signal, 0, memory_order_relaxed);
     if (number != 0)
         kill(getpid(), number);
@@ -143,15 +158,20 @@ resume_signals(const struct saved_signals *saved)
 static void
 write_records(void)
 {
+    /* A pipe that polls as writable takes PIPE_BUF bytes without blocking. Only a single larger
+     * record exceeds that limit. */
     uint64_t max = output.can_block ? PIPE_BUF : BUFFER_BYTES;
     uint64_t whole = output.written, end = output.ends[output.next];
     for (size_t i = output.next; i < output.end_count && output.ends[i] - whole <= max; i++)
         end = output.ends[i];
-    /* Not even SIGKILL splits an atomic write. During any other, signals must wait. */
+
+    /* A write of up to PIPE_BUF bytes to a pipe is atomic: not even SIGKILL splits it. A signal
+     * during any other write could leave half a record, so signals are deferred. */
     bool is_atomic = S_ISFIFO(output.mode) && end - whole <= PIPE_BUF;
     struct saved_signals saved;
     if (!is_atomic)
         defer_signals(&saved);
+
     while (output.written < end && output.error == 0) {
         const uint8_t *bytes = output.buffer.data + (output.written - output.buffer_start);
         ssize_t n = write(STDOUT_FILENO, bytes, (size_t)(end - output.written));
@@ -162,6 +182,8 @@ write_records(void)
         else
             fail(n < 0 ? errno : EIO);
     }
+
+    /* After an error, the output may end within a record. */
     while (output.next < output.end_count && output.ends[output.next] <= output.written)
         whole = output.ends[output.next++];
     truncate_partial_record(output.written - whole);
@@ -175,6 +197,7 @@ drop_written(void)
 {
     if (output.next < output.end_count)
         return;
+
     size_t bytes = (size_t)(output.written - output.buffer_start);
     output.buffer.length -= bytes;
     if (output.buffer.length > 0)
@@ -192,10 +215,12 @@ stdout_delivered(void)
         ioctl(STDOUT_FILENO, FIONREAD, &unread);
     if (S_ISSOCK(output.mode)) {
         ioctl(STDOUT_FILENO, TIOCOUTQ, &unread);
-        /* A reader that closes a socket discards its contents, which is reported as an error. */
+        /* A reader that closes a socket discards the unread bytes, which raises an error here. The
+         * queue is then empty, but its bytes must not count as delivered. */
         if (output.error == EPIPE || (poll_output(0, 0) & POLLERR))
             return output.delivered;
     }
+
     if (output.delivered + (uint64_t)unread < output.written)
         output.delivered = output.written - (uint64_t)unread;
     return output.delivered;
@@ -231,13 +256,20 @@ stdout_wait(enum stdout_goal goal, int timeout_ms)
             drop_written();
             continue;
         }
+
+        /* The reader must take some bytes first. */
         int64_t now_ms = clock_mono_ms();
         if (start_ms < 0)
             start_ms = now_ms;
         if (timeout_ms >= 0 && now_ms - start_ms >= timeout_ms)
             return false;
+
+        /* Once the command is stopping, a stalled reader may delay it only for STOP_WAIT_MS. */
         if (output.stop_ms == 0 && output.is_stopping())
             output.stop_ms = now_ms + STOP_WAIT_MS;
+
+        /* If all is written, the poll is only a pause, which ends early if the reader closes the
+         * output. That is no failure if the reader has taken everything first. */
         pause_ns = backoff_next(pause_ns, CHECK_NS_MIN, CHECK_NS_MAX);
         if (output.stop_ms != 0 && now_ms >= output.stop_ms)
             fail(ECANCELED);
@@ -270,6 +302,8 @@ on_print(void *cookie, const char *bytes, size_t size)
         buf_put(&output.buffer, bytes, size);
     if (buf_failed(&output.buffer))
         fail(ENOMEM);
+
+    /* Outside an explicit record, each complete line is a record, and is written at once. */
     if (!output.is_in_record) {
         for (size_t i = 0; i < size; i++)
             if (bytes[i] == '\n')
@@ -322,12 +356,14 @@ stdout_init(bool (*is_stopping)(void))
     FILE *stream = fopencookie(NULL, "w", (cookie_io_functions_t){.write = on_print});
     if (!stream)
         return false;
+
     struct stat status;
     /* A read-only descriptor never becomes writable; write() reports the error. */
     if (fstat(STDOUT_FILENO, &status) == 0 &&
         (fcntl(STDOUT_FILENO, F_GETFL) & O_ACCMODE) != O_RDONLY)
         output.mode = status.st_mode;
     output.can_block = S_ISFIFO(output.mode) || S_ISSOCK(output.mode) || isatty(STDOUT_FILENO);
+
     output.is_stopping = is_stopping;
     output.original = stdout;
     stdout = stream;

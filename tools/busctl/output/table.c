@@ -59,6 +59,7 @@ update_widths(struct table *table)
     for (size_t i = 0; i < table->columns; i++)
         if (table->widths[i] < strlen(table->titles[i]))
             table->widths[i] = strlen(table->titles[i]);
+
     for (size_t i = 0; i < table->count; i++) {
         size_t *width = &table->widths[i % table->columns];
         size_t own = text_columns(table->cells[i].text);
@@ -86,9 +87,11 @@ table_write_table(struct table *table, FILE *to)
 {
     if (table->count == 0)
         return;
+
     update_widths(table);
     if (!table->header_written)
         write_header(table, to);
+
     for (size_t i = 0; i < table->count; i++) {
         bool last = (i + 1) % table->columns == 0;
         put_cell(to, &table->cells[i], table->widths[i % table->columns], last);
@@ -105,10 +108,12 @@ table_write_fields(struct table *table, FILE *to)
     for (size_t i = 0; i < table->count; i++)
         if (strlen(table->titles[i]) > width)
             width = strlen(table->titles[i]);
+
     for (size_t i = 0; i < table->count; i++) {
         table_write_title(to, table->titles[i], false);
         fprintf(to, ":%*s %s\n", (int)(width - strlen(table->titles[i])), "", table->cells[i].text);
     }
+
     table_clear(table);
     table->columns = 0;
 }

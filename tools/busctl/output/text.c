@@ -12,6 +12,10 @@
 #include <string.h>
 #include <time.h>
 
+/*
+ * Appends one UTF-8 character of `length` bytes, or one invalid byte if `length` is 0. The control
+ * characters include U+0080 to U+009F, which have two bytes.
+ */
 static void
 put_visible(struct buf *to, const uint8_t *bytes, size_t length)
 {
@@ -21,6 +25,7 @@ put_visible(struct buf *to, const uint8_t *bytes, size_t length)
     const char *found = length == 1 && bytes[0] ? strchr(plain, bytes[0]) : NULL;
     bool control = length == 0 || (length == 1 && (bytes[0] < 0x20 || bytes[0] == 0x7f)) ||
                    (length == 2 && bytes[0] == 0xc2 && bytes[1] < 0xa0);
+
     if (found) {
         escape[1] = letters[found - plain];
         buf_put(to, escape, 2);
@@ -44,6 +49,7 @@ text_visible(const void *bytes, size_t size)
         put_visible(&text, at, length);
         at += length ? length : 1;
     }
+
     buf_put(&text, "", 1);
     if (!buf_failed(&text))
         return (char *)text.data;
@@ -63,6 +69,7 @@ text_columns(const char *text)
 void
 text_time(int64_t time_ms, char text[TEXT_TIME_BYTES])
 {
+    /* Round down, so that the milliseconds of a time before 1970 are not negative. */
     int64_t seconds = time_ms / 1000 - (time_ms % 1000 < 0);
     time_t when = (time_t)seconds;
     struct tm local;
@@ -71,6 +78,7 @@ text_time(int64_t time_ms, char text[TEXT_TIME_BYTES])
         snprintf(text, TEXT_TIME_BYTES, time_ms == -1 ? "-" : "%lld", (long long)time_ms);
         return;
     }
+
     if (strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", &local) == 0)
         snprintf(date, sizeof date, "%lld", (long long)seconds);
     strftime(zone, sizeof zone, "%z", &local);
@@ -126,6 +134,7 @@ unescape_one(const char *at, char *byte)
         *byte = bytes[found - letters];
         return 1;
     }
+
     if (*at != 'x' || hex_of(at[1]) < 0 || hex_of(at[2]) < 0)
         return 0;
     *byte = (char)(hex_of(at[1]) * 16 + hex_of(at[2]));
@@ -141,12 +150,14 @@ text_unescape(char *text, size_t *size)
             *to = *at++;
             continue;
         }
+
         size_t used = unescape_one(at + 1, to);
         if (used == 0)
             return err_set(BUS_ERR_INVALID_FORMAT,
                 "invalid escape '%.2s': expected \\n \\t \\r \\0 \\\\ or \\xNN", at);
         at += 1 + used;
     }
+
     *to = '\0';
     *size = (size_t)(to - text);
     return 0;
