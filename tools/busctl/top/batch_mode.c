@@ -95,6 +95,7 @@ put_frame(struct out *out, const struct top_sample *sample, const struct top_vie
     out_integer(out, "lag", view->lag);
     put_rate(out, "records_per_s", view->records_per_s);
     put_rate(out, "bytes_per_s", view->bytes_per_s);
+
     const struct bus_cluster_state *cluster = &sample->cluster_state;
     if (cluster->brokers > 1) {
         out_integer(out, "brokers", cluster->brokers);
@@ -102,6 +103,7 @@ put_frame(struct out *out, const struct top_sample *sample, const struct top_vie
         out_integer(out, "under_replicated_partitions", cluster->under_replicated_partitions);
         out_integer(out, "offline_partitions", cluster->offline_partitions);
     }
+
     put_topics(out, view, cluster->brokers > 1);
     put_groups(out, view);
     out_end(out);
@@ -123,6 +125,7 @@ print_frame(struct ctl *ctl, const struct top *top, bool first)
     struct top_view view;
     if (!first && !ctl->json)
         fputc('\n', stdout);
+
     if (top->error[0]) {
         put_unavailable(ctl->out, top);
     } else {
@@ -134,6 +137,7 @@ print_frame(struct ctl *ctl, const struct top *top, bool first)
         if (!made)
             return ctl_no_memory(ctl);
     }
+
     out_flush(ctl->out);
     /* ctl_flush() reports the stdout error later. */
     return stdout_error() ? CTL_FAILED : CTL_OK;
@@ -156,19 +160,24 @@ top_batch(struct ctl *ctl, struct top *top)
     int64_t delay_ns = (int64_t)(top->delay_s * 1e9);
     int code = CTL_OK;
     bool first = true;
+
     /* The first sample is only the basis for the first rates. */
     top_update(top);
     for (int64_t next_ns = clock_mono_ns() + delay_ns; code == CTL_OK && top->count != 0;
          next_ns = next_after(next_ns, delay_ns)) {
         if (!wait_until(next_ns))
             break;
+
         top_update(top);
+        /* If the earlier samples have failed, this is the first one, and there are no rates yet. */
         if (!top->before && !top->error[0])
             continue;
+
         code = print_frame(ctl, top, first);
         first = false;
         top->count -= top->count > 0;
     }
+
     /* A reader that closes the pipe early is not an error. */
     return code == CTL_FAILED && stdout_error() ? ctl_flush(ctl) : code;
 }

@@ -163,6 +163,7 @@ choose_columns(const struct top_table *table, int width, bool shown[CELLS_MAX])
         shown[i] = true;
         needed += 1 + table->columns[i].width;
     }
+
     for (int rank = (int)table->column_count; width - needed < NAME_COLUMNS_MIN && rank > 0; rank--)
         for (size_t i = 0; i < table->column_count; i++)
             if (table->columns[i].rank == rank) {
@@ -199,9 +200,11 @@ add_row(struct top_frame *frame, const struct top_frame_input *input, const stru
 {
     char text[LINE_BYTES];
     bool shown[CELLS_MAX];
+    /* A character may take four bytes, and the line must fit in `text`. */
     int width = input->width < LINE_BYTES / 4 ? input->width : LINE_BYTES / 4;
     int name_columns = choose_columns(table, width, shown);
     name_columns = name_columns > 0 ? name_columns : 0;
+
     int at = format_name(name, name_columns, text);
     for (size_t i = 0; i < table->column_count && at < LINE_BYTES; i++) {
         const struct column *column = &table->columns[i];
@@ -232,11 +235,15 @@ add_table(struct top_frame *frame, const struct top_frame_input *input,
 {
     if (lines == 0)
         return true;
+
     bool good = add_row(frame, input, table, table->title, NULL, true);
+    /* If the rows do not all fit, the last line says how many more there are. */
     size_t available = lines - 1, remaining = table->rows - first;
     size_t rows = remaining <= available ? remaining : available > 0 ? available - 1 : 0;
+
     if (table->rows == 0 && available > 0)
         return good && add_linef(frame, input, TOP_PLAIN, "%s", table->none);
+
     for (size_t i = 0; i < rows && good; i++)
         good = add_named_row(frame, input, table, first + i);
     if (good && remaining > rows && available > 0)
@@ -278,6 +285,7 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
     text_size((double)view->bytes, size);
     text_size(view->bytes_per_s, byte_rate);
     rate_text(view->records_per_s, rate);
+
     bool good =
         input->error
             ? add_linef(frame, input, TOP_ALERT, "no update since %.8s: %s", clock, input->error)
@@ -304,6 +312,7 @@ lines_of_groups(const struct top_view *view, size_t available)
     size_t topics = 1 + (view->topic_count ? view->topic_count : 1);
     size_t spare = topics < available ? available - topics : 0;
     size_t max = third > spare ? third : spare;
+    /* The groups need an empty line, their header and at least one row. */
     if (view->group_count == 0 || max < 3)
         return 0;
     return needed < max ? needed : max;
@@ -325,12 +334,14 @@ add_tables(struct top_frame *frame, const struct top_frame_input *input, size_t 
         input->view->topic_count, fill_topic};
     const struct top_table groups = {"GROUP", "no consumer groups", "groups", group_columns,
         sizeof group_columns / sizeof group_columns[0], input->view->group_count, fill_group};
+
     const struct top_table *first = input->show == TOP_SHOW_GROUPS ? &groups : &topics;
     size_t below = input->show == TOP_SHOW_BOTH ? lines_of_groups(input->view, available) : 0;
     size_t lines = available - below, max = scroll_max(first, lines);
     frame->scroll = input->scroll < max ? input->scroll : max;
     if (!add_table(frame, input, first, lines, frame->scroll))
         return false;
+
     if (below == 0)
         return true;
     return add_line(frame, input, TOP_PLAIN, "") && add_table(frame, input, &groups, below - 1, 0);
@@ -344,12 +355,15 @@ top_frame_init(struct top_frame *frame, const struct top_frame_input *input)
     frame->lines = calloc(height + 1, sizeof *frame->lines);
     if (!frame->lines || !add_header(frame, input))
         return false;
+
     /* An empty line and the tables go between the header and the help line. */
     size_t used = frame->count + 2;
     if (height > used && !add_line(frame, input, TOP_PLAIN, ""))
         return false;
     if (height > used && !add_tables(frame, input, height - used))
         return false;
+
+    /* Fill the window, so that the help is on its last line. */
     while (frame->count + 1 < height)
         if (!add_line(frame, input, TOP_PLAIN, ""))
             return false;

@@ -36,6 +36,7 @@ draw(struct top *top)
         .show = top->show,
         .scroll = top->scroll};
     top_screen_size(&input.width, &input.height);
+
     bool made = top_view_init(
         &view, &now->snapshot, has_rates ? &top->before->snapshot : NULL, top->sort, top->reversed);
     if (made) {
@@ -49,6 +50,7 @@ draw(struct top *top)
     return made;
 }
 
+/* Selects a sort order. Selecting the current one again reverses it. */
 static void
 sort_by(struct top *top, enum top_sort sort)
 {
@@ -128,6 +130,7 @@ top_interact(struct ctl *ctl, struct top *top)
     bool running = true, drawn = true;
     if (top_screen_open() < 0)
         return ctl_fail(ctl, "%s", bus_error());
+
     while (drawn && running && !interrupted()) {
         int64_t now_ns = clock_mono_ns();
         if (now_ns >= next_ns) {
@@ -138,6 +141,7 @@ top_interact(struct ctl *ctl, struct top *top)
         if (drawn)
             running = handle_key(top, top_screen_key(next_ns), &next_ns);
     }
+
     top_screen_close();
     return drawn ? CTL_OK : ctl_no_memory(ctl);
 }

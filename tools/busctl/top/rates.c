@@ -76,6 +76,7 @@ rate_topic(struct top_topic_row *row, const struct top_snapshot *now, const stru
     row->records_per_s = row->bytes_per_s = TOP_UNKNOWN;
     if (seconds <= 0)
         return;
+
     const struct top_topic *old = topic_before(before, topic);
     int64_t records = 0, bytes = 0;
     for (size_t i = 0; i < topic->partitions; i++) {
@@ -85,6 +86,7 @@ rate_topic(struct top_topic_row *row, const struct top_snapshot *now, const stru
         records += new_records(previous, &now->partitions[topic->first + i]);
         bytes += new_bytes(previous, &now->partitions[topic->first + i]);
     }
+
     row->records_per_s = (double)records / seconds;
     row->bytes_per_s = (double)bytes / seconds;
 }
@@ -115,6 +117,7 @@ fill_group(struct top_group_row *row, const struct top_snapshot *now, const stru
         .partitions = group->partitions,
         .lag = group->lag,
         .records_per_s = TOP_UNKNOWN};
+
     double seconds = elapsed_s(now, before);
     if (seconds <= 0 || before->group_count == 0)
         return;
@@ -123,6 +126,7 @@ fill_group(struct top_group_row *row, const struct top_snapshot *now, const stru
     /* The sums are not comparable if the set of partitions has changed. */
     if (!old || old->partitions != group->partitions)
         return;
+
     int64_t committed = group->committed - old->committed;
     row->records_per_s = committed > 0 ? (double)committed / seconds : 0;
 }
@@ -214,6 +218,7 @@ top_view_init(struct top_view *view, const struct top_snapshot *now,
     view->groups = calloc(now->group_count + 1, sizeof *view->groups);
     if (!view->topics || !view->groups)
         return false;
+
     view->topic_count = now->topic_count;
     view->group_count = now->group_count;
     for (size_t i = 0; i < now->topic_count; i++)
@@ -221,6 +226,7 @@ top_view_init(struct top_view *view, const struct top_snapshot *now,
     for (size_t i = 0; i < now->group_count; i++)
         fill_group(&view->groups[i], now, &now->groups[i], before);
     sum_up(view, elapsed_s(now, before) > 0);
+
     qsort_r(view->topics, view->topic_count, sizeof *view->topics, by_topic_key, &order);
     qsort_r(view->groups, view->group_count, sizeof *view->groups, by_group_key, &order);
     return true;

@@ -22,6 +22,7 @@ make_topics(struct top_snapshot *snapshot, const struct bus_topics *topics)
     snapshot->partitions = calloc(partition_count + 1, sizeof *snapshot->partitions);
     if (!snapshot->topics || !snapshot->partitions)
         return err_no_memory();
+
     for (size_t i = 0, at = 0; i < count; i++) {
         struct top_topic *topic = &snapshot->topics[snapshot->topic_count++];
         *topic = (struct top_topic){.name = bus_topics_name(topics, i),
@@ -31,6 +32,7 @@ make_topics(struct top_snapshot *snapshot, const struct bus_topics *topics)
         replicas_summarize(topics, i, &topic->replicas);
         at += topic->partitions;
     }
+
     for (size_t i = 0; i < partition_count; i++)
         snapshot->partitions[i] = (struct top_partition){-1, -1, -1};
     return 0;
@@ -55,6 +57,7 @@ find_offsets(struct bus *bus, struct top_sample *sample, bool ends)
     struct bus_offset_query *queries = calloc(total + 1, sizeof *queries);
     struct top_partition **targets = calloc(total + 1, sizeof *targets);
     int rc = queries && targets ? 0 : err_no_memory();
+
     for (size_t i = 0; i < snapshot->topic_count && rc == 0; i++) {
         const struct top_topic *topic = &snapshot->topics[i];
         for (size_t j = 0; j < topic->partitions; j++) {
@@ -67,11 +70,13 @@ find_offsets(struct bus *bus, struct top_sample *sample, bool ends)
                 .timestamp_ms = ends ? BUS_OFFSET_END : BUS_OFFSET_BEGINNING};
         }
     }
+
     if (rc == 0)
         rc = bus_offsets_find(bus, queries, count);
     for (size_t i = 0; i < count && rc == 0; i++)
         *(ends ? &targets[i]->end : &targets[i]->start) =
             queries[i].error == 0 ? queries[i].offset : -1;
+
     free(queries);
     free(targets);
     return rc;
@@ -93,6 +98,7 @@ find_sizes(struct bus *bus, struct top_sample *sample)
     int rc = bus_sizes_fetch(bus, &sizes);
     if (rc < 0)
         return rc;
+
     for (size_t i = 0; bus_sizes_get(sizes, i, &size) == 0; i++) {
         const struct top_topic *topic =
             snapshot->topic_count == 0
@@ -102,6 +108,7 @@ find_sizes(struct bus *bus, struct top_sample *sample)
         if (topic && size.partition >= 0 && (size_t)size.partition < topic->partitions)
             snapshot->partitions[topic->first + (size_t)size.partition].bytes = size.bytes;
     }
+
     bus_sizes_disk(sizes, &total, &sample->disk_bytes);
     bus_sizes_free(&sizes);
     return 0;
@@ -116,6 +123,7 @@ make_groups(struct top_snapshot *snapshot, const struct bus_groups *groups, cons
     snapshot->groups = calloc(count + 1, sizeof *snapshot->groups);
     if (!*names || !snapshot->groups)
         return err_no_memory();
+
     for (size_t i = 0; i < count && bus_groups_get(groups, i, &state) == 0; i++) {
         (*names)[i] = state.group;
         snapshot->groups[snapshot->group_count++] = (struct top_group){
@@ -134,6 +142,7 @@ sum_commits(struct top_snapshot *snapshot, const struct bus_commits *commits)
             at++;
         if (at == snapshot->group_count)
             return;
+
         struct top_group *group = &snapshot->groups[at];
         if (!*commit.topic)
             continue; /* the group cannot be read */
@@ -153,9 +162,12 @@ find_groups(struct bus *bus, struct top_sample *sample)
         rc = make_groups(&sample->snapshot, sample->groups, &names);
     if (rc == 0 && sample->snapshot.group_count > 0)
         rc = bus_commits_fetch(bus, names, sample->snapshot.group_count, &commits);
+
+    /* If only some groups cannot be read, the call fails but still returns the others. */
     if (commits)
         sum_commits(&sample->snapshot, commits);
     rc = commits ? 0 : rc;
+
     bus_commits_free(&commits);
     free(names);
     return rc;
@@ -179,12 +191,14 @@ fill_sample(struct bus *bus, struct top_sample *sample)
     /* Optional: the ACLs may deny it. */
     if (rc == 0 && bus_cluster_fetch(bus, &sample->cluster) == 0)
         bus_cluster_summary(sample->cluster, &sample->cluster_state);
+
     if (rc == 0)
         rc = bus_topics_fetch(bus, NULL, &sample->topics);
     if (rc == 0)
         rc = make_topics(&sample->snapshot, sample->topics);
     if (rc == 0)
         rc = find_offsets(bus, sample, false);
+
     /* Rates are based on the end offsets, so take the time just before fetching them. */
     sample->snapshot.at_ns = clock_mono_ns();
     sample->time_ms = clock_wall_ms();
@@ -192,7 +206,10 @@ fill_sample(struct bus *bus, struct top_sample *sample)
         rc = find_offsets(bus, sample, true);
     if (rc == 0)
         rc = find_sizes(bus, sample);
-    /* Without a quorum that lasts, and the topics are still worth showing. */
+
+    /* Listing the groups needs every broker that is not fenced. Without a quorum, a broker that is
+     * down is never fenced, so every sample would time out. Show the topics without the groups
+     * then. */
     return rc == 0 && !has_silent_broker(sample->cluster) ? find_groups(bus, sample) : rc;
 }
 

@@ -22,6 +22,7 @@ top_screen_open(void)
     if (!type || !*type)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "TERM is not set: set it to your terminal type, or use -b");
+
     /* Check first: on failure, initscr() would exit and newterm() would leak memory. */
     if (top_screen_is_supported())
         screen = newterm(NULL, stdout_original(), stdin);
@@ -30,6 +31,7 @@ top_screen_open(void)
             "terminal type '%s' (TERM) is unknown or lacks cursor addressing: try TERM=vt100, or "
             "use -b",
             type);
+
     set_term(screen);
     cbreak();
     noecho();
@@ -108,14 +110,17 @@ int
 top_screen_key(int64_t until_ns)
 {
     struct pollfd input = {.fd = STDIN_FILENO, .events = POLLIN};
+    /* curses may have buffered a key already, which poll() would not see. */
     int got = getch();
     if (got != ERR)
         return key_of(got);
+
     int64_t left_ns = until_ns - clock_mono_ns();
     int rc = poll(&input, 1, left_ns > 0 ? (int)(left_ns / NS_PER_MS) + 1 : 0);
     got = getch();
     if (got != ERR)
         return key_of(got);
+
     /* Readable but empty means that the other end was closed. */
     return rc > 0 ? TOP_KEY_HANGUP : TOP_KEY_NONE;
 }

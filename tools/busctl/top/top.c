@@ -103,6 +103,7 @@ parse(struct opts *opts, struct top *top)
         code = opts_expect(opts, 0, 0, "");
     if (code != CTL_OK || top->batch)
         return code;
+
     if (opts->ctl->json)
         return ctl_usage(opts->ctl, "--json requires batch mode (-b)");
     if (top->count > 0)
@@ -126,6 +127,7 @@ top_update(struct top *top)
     }
     if (!sample)
         return;
+
     top_sample_free(&top->before);
     top->before = top->now;
     top->now = sample;
