@@ -87,6 +87,7 @@ add_resource(struct opts *opts, struct acl_args *plan, enum bus_acl_resource typ
     if (plan->resource_count == ACL_RESOURCES_MAX)
         return ctl_usage(
             opts->ctl, "too many resources: the limit is %d per command", ACL_RESOURCES_MAX);
+
     struct acl_resource *resource = &plan->resources[plan->resource_count++];
     *resource = (struct acl_resource){type, BUS_ACL_LITERAL, name};
     if (n > 1 && name[n - 1] == '*') {
@@ -102,6 +103,7 @@ add_operation(struct opts *opts, struct acl_args *plan, const char *word, size_t
     for (int i = 0; i < OPERATIONS; i++) {
         if (strlen(operations[i].word) != n || strncasecmp(operations[i].word, word, n) != 0)
             continue;
+
         if (plan->operation_count == ACL_OPERATIONS_MAX)
             return ctl_usage(opts->ctl, "too many operations: the limit is %d", ACL_OPERATIONS_MAX);
         plan->operations[plan->operation_count++] = operations[i].operation;
@@ -188,6 +190,7 @@ acl_print(struct out *out, const struct bus_acls *acls)
     for (size_t i = 0; bus_acls_get(acls, i, &acl) == 0; i++) {
         char name[1100];
         snprintf(name, sizeof name, "%s%s", acl.name, acl.pattern == BUS_ACL_PREFIXED ? "*" : "");
+
         out_object(out, NULL);
         out_text(out, "principal", acl.principal);
         out_text(out, "permission", acl.permission == BUS_ACL_DENY ? "deny" : "allow");

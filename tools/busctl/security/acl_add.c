@@ -30,10 +30,12 @@ add_acls(struct ctl *ctl, struct bus *bus, const struct acl_args *plan, const ch
                 .host = plan->host ? plan->host : "*",
                 .operation = plan->operations[j],
                 .permission = plan->permission};
+
         int rc = bus_acl_add(bus, acls, (size_t)plan->operation_count);
         if (rc < 0)
             return ctl_fail_bus(ctl, rc, principal);
     }
+
     int count = plan->resource_count * plan->operation_count;
     return ctl_done(ctl, "principal", principal, "%d %s ACL%s added", count,
         plan->permission == BUS_ACL_DENY ? "deny" : "allow", count == 1 ? "" : "s");
@@ -72,6 +74,7 @@ add_keeping_defaults(struct ctl *ctl, const struct acl_args *plan, char **users)
     if (code == CTL_OK)
         code = add_all(ctl, plan, users);
 
+    /* After a failure, remove the new entries from the resources that have got no ACL. */
     for (int i = 0; code != CTL_OK && i < kept; i++)
         acl_defaults_prune(ctl, &plan->resources[i]);
     return code;
@@ -89,6 +92,7 @@ apply_plan(struct ctl *ctl, const struct acl_args *plan, char **users)
     if (code == CTL_OK)
         code = add_all(ctl, plan, users);
 
+    /* An earlier command may have kept the defaults, which --exclusive must end. */
     for (int i = 0; plan->exclusive && code == CTL_OK && i < plan->resource_count; i++)
         code = acl_defaults_end(ctl, &plan->resources[i]);
     return code;

@@ -43,6 +43,7 @@ filter_of(const struct acl_args *plan, const char *principal, bool removes)
         .host = plan->host,
         .operation = BUS_ACL_ANY_OPERATION,
         .permission = permission_of(plan, removes)};
+
     if (plan->resource_count > 0) {
         filter.resource = plan->resources[0].type;
         filter.pattern = plan->resources[0].pattern;
@@ -64,6 +65,7 @@ parse(struct opts *opts, bool removes, struct acl_args *plan, char buffer[PRINCI
         code = ctl_usage(opts->ctl, "specify at most one resource and one operation");
     if (code != CTL_OK)
         return code;
+
     const char *user = opts_arguments(opts)[0];
     if (user && !acl_principal(user, buffer, PRINCIPAL_BYTES))
         return ctl_usage(opts->ctl, "principal %.40s… is too long", user);
@@ -86,14 +88,17 @@ run_list(struct ctl *ctl, struct opts *opts)
     struct bus_acl filter;
     struct bus_acls *acls;
     char buffer[PRINCIPAL_BYTES];
+
     int code = parse(opts, false, &plan, buffer, &filter);
     if (code == CTL_OK)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     /* For a literal name, also list the prefix and wildcard ACLs that apply to it. */
     if (filter.name && filter.pattern == BUS_ACL_LITERAL)
         filter.pattern = BUS_ACL_MATCH;
+
     int rc = bus_acls_fetch(ctl->bus, &filter, &acls);
     return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &acls);
 }
@@ -146,11 +151,15 @@ run_remove(struct ctl *ctl, struct opts *opts)
     struct bus_acl filter;
     struct bus_acls *acls;
     char buffer[PRINCIPAL_BYTES];
+
     int code = parse(opts, true, &plan, buffer, &filter);
+    /* Without a principal and a resource, the filter may match every ACL. A script cannot be
+     * prompted, so it must confirm that with --yes. */
     if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_interactive())
         code = ctl_usage(ctl, "specify a principal or a resource, or use --yes to remove all ACLs");
     if (code == CTL_OK && !plan.yes && ctl_is_interactive() && !confirmed())
         return ctl_fail(ctl, "cancelled; nothing was removed (confirm with y, or use --yes)");
+
     if (code == CTL_OK)
         code = ctl_connect(ctl);
     if (code != CTL_OK)

@@ -27,6 +27,7 @@ check_password(const struct ctl *ctl, struct password *password)
 {
     password->bytes = strcspn(password->text, "\r\n");
     password->text[password->bytes] = '\0';
+
     if (password->bytes == 0)
         return ctl_fail(ctl, "the password is empty; nothing was changed");
     if (password->bytes > PASSWORD_BYTES_MAX)
@@ -47,6 +48,7 @@ read_file(const struct ctl *ctl, const char *file, struct password *password)
 {
     if (trusted_path_check(file, TRUSTED_FILE) < 0)
         return ctl_fail(ctl, "password file %s: %s", file, err_text());
+
     FILE *from = fopen(file, "re");
     if (!from)
         return ctl_fail(ctl, "%s: %s", file, strerror(errno));
@@ -63,20 +65,26 @@ prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct pa
     sigset_t all, before;
     sigemptyset(&all);
     sigaddset(&all, SIGTSTP);
+
     if (tcgetattr(fileno(terminal), &shown) < 0)
         return ctl_fail(ctl, "cannot read the terminal settings: %s", strerror(errno));
+
     hidden = shown;
     /* Without ISIG, Ctrl-C is an ordinary character; it is detected below. */
     hidden.c_lflag &= ~(tcflag_t)(ECHO | ISIG);
+
     fputs(prompt, terminal);
     fflush(terminal);
+
     sigprocmask(SIG_BLOCK, &all, &before);
     tcsetattr(fileno(terminal), TCSAFLUSH, &hidden);
     char *line = fgets(password->text, sizeof password->text, terminal);
     tcsetattr(fileno(terminal), TCSAFLUSH, &shown);
     sigprocmask(SIG_SETMASK, &before, NULL);
+
     fputc('\n', terminal);
     fflush(terminal);
+
     if (!line || strchr(password->text, '\003'))
         return ctl_fail(ctl, "interrupted; nothing was changed");
     return check_password(ctl, password);
@@ -89,6 +97,7 @@ prompt_twice(const struct ctl *ctl, FILE *terminal, struct password *password)
     int code = prompt_once(ctl, terminal, "New password: ", password);
     if (code != CTL_OK)
         return code;
+
     code = prompt_once(ctl, terminal, "Retype new password: ", &again);
     if (code == CTL_OK && strcmp(password->text, again.text) != 0)
         code = ctl_fail(ctl, "the passwords do not match; nothing was changed");
@@ -104,6 +113,7 @@ password_read(const struct ctl *ctl, const char *file, struct password *password
         return read_file(ctl, file, password);
     if (file || !isatty(STDIN_FILENO))
         return read_line(ctl, stdin, password);
+
     FILE *terminal = fopen("/dev/tty", "r+e");
     if (!terminal)
         return ctl_fail(
@@ -125,6 +135,7 @@ password_salt(const struct ctl *ctl, const struct password *password, enum bus_m
         .salt_size = sizeof salted->salt,
         .salted = salted->salted,
         .salted_size = (size_t)n};
+
     if (RAND_bytes(salted->salt, sizeof salted->salt) != 1 ||
         PKCS5_PBKDF2_HMAC(password->text, (int)password->bytes, salted->salt,
             (int)sizeof salted->salt, iterations, hash, n, salted->salted) != 1)

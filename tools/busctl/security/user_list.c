@@ -39,9 +39,11 @@ run_list(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_users_fetch(ctl->bus, NULL, &users);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     print(ctl->out, users);
     bus_users_free(&users);
     return CTL_OK;
@@ -65,6 +67,7 @@ delete_user(struct ctl *ctl, struct bus *bus, const char *name)
     int rc = bus_users_fetch(bus, name, &users);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, name);
+
     int code = CTL_OK;
     if (bus_users_get(users, 0, &user) < 0)
         code = ctl_fail(ctl, "user %s does not exist: see '%s user list'", name, ctl->program);
@@ -73,6 +76,7 @@ delete_user(struct ctl *ctl, struct bus *bus, const char *name)
         if (rc < 0)
             code = ctl_fail_bus(ctl, rc, name);
     }
+
     bus_users_free(&users);
     return code == CTL_OK ? ctl_done(ctl, "user", name, "deleted") : code;
 }
@@ -85,6 +89,7 @@ run_delete(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     for (char **name = opts_arguments(opts); *name; name++)
         if (delete_user(ctl, ctl->bus, *name) != CTL_OK)
             code = CTL_FAILED;

@@ -63,6 +63,7 @@ parse(struct opts *opts, struct user_args *args)
     *args = (struct user_args){.iterations = ITERATIONS,
         .mechanisms = {BUS_SCRAM_SHA_256, BUS_SCRAM_SHA_512},
         .count = MECHANISMS};
+
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == 'f')
             args->file = opts->value;
@@ -83,6 +84,7 @@ check_user_exists(struct ctl *ctl, struct bus *bus, const char *user, bool *exis
     int rc = bus_users_fetch(bus, user, &users);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, user);
+
     *exists = bus_users_get(users, 0, &entry) == 0;
     bus_users_free(&users);
     return CTL_OK;
@@ -94,6 +96,7 @@ set_password(struct ctl *ctl, struct bus *bus, const char *user, const struct us
     struct password password;
     struct password_salted salted[MECHANISMS];
     struct bus_password credentials[MECHANISMS];
+
     int code = password_read(ctl, args->file, &password);
     for (int i = 0; code == CTL_OK && i < args->count; i++) {
         code = password_salt(
@@ -103,6 +106,7 @@ set_password(struct ctl *ctl, struct bus *bus, const char *user, const struct us
     password_wipe(&password);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_user_set(bus, user, credentials, (size_t)args->count);
     return rc < 0 ? ctl_fail_bus(ctl, rc, user) : CTL_OK;
 }
@@ -117,6 +121,7 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     const char *user = opts_arguments(opts)[0];
     code = check_user_exists(ctl, ctl->bus, user, &exists);
     if (code == CTL_OK && exists && is_new)
@@ -125,10 +130,12 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
     if (code == CTL_OK && !exists && !is_new)
         code = ctl_fail(
             ctl, "user %s does not exist: use '%s user add' to create it", user, ctl->program);
+
     if (code == CTL_OK)
         code = set_password(ctl, ctl->bus, user, &args);
     if (code == CTL_OK)
         code = ctl_done(ctl, "user", user, is_new ? "added" : "password changed");
+
     if (code == CTL_OK && is_new && !ctl->json)
         ctl_note(ctl,
             "by default, a user has only the rights of its ACLs: grant them with "
