@@ -20,6 +20,7 @@ print_setting(struct ctl *ctl, const struct setting *setting, bool *first)
     if (!*first && !ctl->json)
         fputc('\n', stdout);
     *first = false;
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, "name", setting->name);
     out_text(ctl->out, "scope", setting->scope);
@@ -28,6 +29,7 @@ print_setting(struct ctl *ctl, const struct setting *setting, bool *first)
     out_text(ctl->out, "default", ctl_setting_value(ctl, setting->default_value));
     out_text(ctl->out, "range", setting->range);
     out_text(ctl->out, "unit", *setting->unit ? setting->unit : NULL);
+
     if (strcmp(setting->scope, "topic") == 0 || strcmp(setting->scope, "group") == 0)
         out_text(ctl->out, "busd_setting", setting->remark);
     else if (setting->remark)
@@ -53,6 +55,7 @@ explain(struct ctl *ctl, const char *name, bool *first)
         print_setting(ctl, &setting, first);
         found++;
     }
+
     if (found > 0)
         return CTL_OK;
     if (suggest.best)
@@ -68,6 +71,7 @@ run(struct ctl *ctl, struct opts *opts)
     char **names = opts_arguments(opts);
     if (!names[0])
         return explain(ctl, NULL, &first);
+
     for (; *names; names++)
         if (explain(ctl, *names, &first) != CTL_OK)
             code = CTL_FAILED;

@@ -42,6 +42,7 @@ print_table(const struct ctl *ctl, const char *scope)
     for (size_t i = 0; settings_at(i, &setting); i++) {
         if (scope && strcmp(scope, setting.scope) != 0)
             continue;
+
         out_object(out, NULL);
         out_text(out, "name", setting.name);
         out_text(out, "scope", setting.scope);
@@ -65,6 +66,7 @@ print_values(const struct ctl *ctl, const struct bus_settings *settings)
         [BUS_SETTING_GROUP] = "group"};
     struct out *out = ctl->out;
     struct bus_setting_state state;
+
     out_list(out, NULL);
     for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
         out_object(out, NULL);
@@ -85,6 +87,7 @@ list_values(struct ctl *ctl, const struct resource *resource)
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     code = resource_fetch(ctl, ctl->bus, resource, &settings);
     if (code == CTL_OK) {
         print_values(ctl, settings);
@@ -114,6 +117,7 @@ parse(struct opts *opts, struct list_args *args)
         else if (resource_parse(opts, key, &args->resource) != CTL_OK)
             return CTL_USAGE;
     }
+
     if (args->scope && !scope_exists(args->scope))
         return ctl_usage(
             opts->ctl, "invalid -s '%s': expected one of %s", args->scope, options[4].value);
@@ -130,6 +134,7 @@ run(struct ctl *ctl, struct opts *opts)
     int code = parse(opts, &args);
     if (code != CTL_OK)
         return code;
+
     if (args.resource.name || args.busd)
         return list_values(ctl, &args.resource);
     print_table(ctl, args.scope);

@@ -9,6 +9,7 @@ resource_parse(const struct opts *opts, int kind, struct resource *resource)
     int64_t node = -1;
     if (resource->kind != RESOURCE_BUSD)
         return ctl_usage(opts->ctl, "only one --topic, --group or --broker may be given");
+
     int code =
         kind == RESOURCE_BROKER ? opts_number(opts, "--broker", 0, INT32_MAX, &node) : CTL_OK;
     *resource = (struct resource){(enum resource_kind)kind, opts->value, (int32_t)node};
@@ -52,6 +53,7 @@ resource_alter(struct ctl *ctl, struct bus *bus, const struct resource *resource
     } else {
         rc = bus_settings_alter(bus, settings->items, settings->count);
     }
+
     return rc < 0 ? report(ctl, resource, rc)
                   : ctl_done_settings(ctl, kind, resource->name, settings->items, settings->count);
 }

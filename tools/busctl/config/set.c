@@ -43,6 +43,7 @@ run(struct ctl *ctl, struct opts *opts, bool is_unset)
         if (resource_parse(opts, key, &resource) != CTL_OK)
             return CTL_USAGE;
     }
+
     int code = opts_expect(opts, 1, -1, "setting");
     for (char **word = opts_arguments(opts); code == CTL_OK && *word; word++) {
         if (is_unset && strchr(*word, '='))
@@ -50,6 +51,7 @@ run(struct ctl *ctl, struct opts *opts, bool is_unset)
         else
             code = opts_setting(opts, *word, is_unset, &settings);
     }
+
     if (code == CTL_OK)
         code = alter(ctl, &resource, &settings);
     opts_settings_fini(&settings);

@@ -80,6 +80,7 @@ has_choices(const struct setting_def *def)
 static void
 put_limit(char *to, size_t capacity, double limit, bool octal)
 {
+    /* The tables store their limits as doubles, in which INT64_MAX is about 9.22e18. */
     if (limit >= 9.2e18)
         snprintf(to, capacity, UNITS_UNLIMITED);
     else if (limit <= -9.2e18) /* all negative values mean the same */
@@ -100,6 +101,7 @@ describe_setting(const struct setting_def *def, const char *scope, struct settin
         .unit = has_choices(def) ? "" : def->unit,
         .text = def->text,
         .remark = def->remark};
+
     if (has_choices(def)) {
         snprintf(setting->range, sizeof setting->range, "%s", def->unit);
     } else if (is_number(def)) {
@@ -121,23 +123,29 @@ settings_at(size_t index, struct setting *setting)
         describe_setting(&topic_defs[index], "topic", setting);
         return true;
     }
+
     index -= TOPIC_DEF_COUNT;
     if (index < GROUP_DEF_COUNT) {
         describe_setting(&group_defs[index], "group", setting);
         return true;
     }
+
     index -= GROUP_DEF_COUNT;
     if (index < BUSD_DEF_COUNT) {
         describe_setting(&busd_defs[index], "busd", setting);
         return true;
     }
+
     index -= BUSD_DEF_COUNT;
     if (index < DEFAULT_DEF_COUNT) {
         describe_setting(&default_defs[index], "busd", setting);
+        /* In this table, `remark` holds the name of the topic or group setting. */
         setting->default_of = setting->remark;
         setting->remark = DYNAMIC;
         return true;
     }
+
+    /* The client settings come last, from libbus. */
     if (bus_config_info_get(index - DEFAULT_DEF_COUNT, &def) < 0)
         return false;
     *setting = (struct setting){.name = def.name,
