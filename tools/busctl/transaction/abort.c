@@ -32,6 +32,9 @@ abort_by_id(struct ctl *ctl, struct bus *bus, const char *id)
         return ctl_done(ctl, "transaction", id, "removed, because its state was unusable");
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
+    /* Fencing aborts the open transaction, but also shuts out its producer. So fence only if there
+     * is a transaction that can still be aborted. */
     bus_transactions_get(found, 0, &state);
     if (strncmp(state.state, "Prepare", strlen("Prepare")) == 0)
         code = ctl_fail(ctl,
@@ -43,11 +46,15 @@ abort_by_id(struct ctl *ctl, struct bus *bus, const char *id)
         code = ctl_fail_bus(ctl, rc, NULL);
     else
         code = ctl_done(ctl, "transaction", id, "ended, and its producer fenced");
+
     bus_transactions_free(&found);
     return code;
 }
 
-/** Visits every partition: only a transaction that a coordinator knows ends in all at once. */
+/**
+ * Aborts a producer's transaction in each of the named partitions. If a coordinator knows the
+ * transaction, the first abort ends it everywhere. Otherwise each partition needs its own.
+ */
 static int
 abort_by_producer(
     struct ctl *ctl, struct bus *bus, const char *topic, int64_t producer_id, bool is_forced)
@@ -63,6 +70,7 @@ abort_by_producer(
             open = (struct bus_open_transaction){.producer_id = producer_id};
             rc = 1;
         }
+
         is_found |= rc > 0;
         if (rc > 0)
             rc = bus_open_transaction_abort(bus, at.topic, at.partition, &open);
@@ -70,6 +78,7 @@ abort_by_producer(
             code = ctl_fail_bus(ctl, rc, NULL);
     }
     partition_list_fini(&partitions);
+
     if (code != CTL_OK)
         return code;
     if (!is_found)
@@ -93,16 +102,19 @@ run(struct ctl *ctl, struct opts *opts)
         else if (opts_number(opts, "--producer-id", 0, INT64_MAX, &producer_id) != CTL_OK)
             return CTL_USAGE;
     }
+
     if ((topic != NULL) != (producer_id >= 0))
         return ctl_usage(ctl, "--topic and --producer-id must be used together");
     if (is_forced && !topic)
         return ctl_usage(ctl, "--force needs --topic and --producer-id");
+
     int id_count = topic ? 0 : 1;
     int code = opts_expect(opts, id_count, id_count, "transactional id");
     if (code == CTL_OK)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     return topic ? abort_by_producer(ctl, ctl->bus, topic, producer_id, is_forced)
                  : abort_by_id(ctl, ctl->bus, opts_arguments(opts)[0]);
 }

@@ -17,10 +17,12 @@ describe(struct ctl *ctl, struct bus *bus, const char *id)
     int rc = bus_transactions_fetch(bus, id, &found);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     bus_transactions_get(found, 0, &state);
     out_object(ctl->out, NULL);
     transaction_put_state(ctl->out, &state);
     out_integer(ctl->out, "timeout_ms", state.timeout_ms);
+
     out_list(ctl->out, "partitions");
     for (size_t i = 0; bus_transactions_partition(found, 0, i, &partition) == 0; i++) {
         struct bus_open_transaction open = {.first_offset = -1};
@@ -34,6 +36,7 @@ describe(struct ctl *ctl, struct bus *bus, const char *id)
     }
     out_end(ctl->out);
     out_end(ctl->out);
+
     bus_transactions_free(&found);
     return CTL_OK;
 }

@@ -20,6 +20,7 @@ list_ids(struct ctl *ctl, struct bus *bus)
     int rc = bus_transactions_fetch(bus, NULL, &all);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+
     out_list(ctl->out, NULL);
     for (size_t i = 0; bus_transactions_get(all, i, &state) == 0; i++) {
         out_object(ctl->out, NULL);
@@ -28,6 +29,7 @@ list_ids(struct ctl *ctl, struct bus *bus)
         out_end(ctl->out);
     }
     out_end(ctl->out);
+
     bus_transactions_free(&all);
     return CTL_OK;
 }
@@ -59,22 +61,28 @@ put_partition(struct ctl *ctl, struct bus *bus, const struct bus_transactions *a
         transaction_put_state(ctl->out, &state);
         out_end(ctl->out);
     }
+
     free(open);
     return count < 0 ? ctl_fail_bus(ctl, count, NULL) : CTL_OK;
 }
 
-/** Continues without a coordinator or a leader, whose absence may be what the user looks for. */
+/**
+ * Lists the open transactions of partitions. A coordinator or leader that is unavailable is
+ * reported, but does not end the list: it may be the very problem that the user is investigating.
+ */
 static int
 list_open(struct ctl *ctl, struct bus *bus, const struct partition_list *partitions)
 {
     struct bus_transactions *all;
     int rc = bus_transactions_fetch(bus, NULL, &all);
     int code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
+
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < partitions->count; i++)
         if (put_partition(ctl, bus, all, partitions->items[i]) != CTL_OK)
             code = CTL_FAILED;
     out_end(ctl->out);
+
     bus_transactions_free(&all);
     return code;
 }
@@ -86,11 +94,13 @@ run(struct ctl *ctl, struct opts *opts)
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     char **topics = opts_arguments(opts);
     for (size_t i = 0; code == CTL_OK && topics[i]; i++)
         code = partition_list_add(ctl, ctl->bus, &partitions, topics[i]);
     if (code == CTL_OK)
         code = *topics ? list_open(ctl, ctl->bus, &partitions) : list_ids(ctl, ctl->bus);
+
     partition_list_fini(&partitions);
     return code;
 }

@@ -27,6 +27,7 @@ resolve(struct ctl *ctl, struct bus *bus, const char *name, int64_t offset, bool
     int code = partition_list_add(ctl, bus, &partitions, name);
     if (code == CTL_OK && partitions.count != 1)
         code = ctl_usage(ctl, "name one partition, as TOPIC:PARTITION");
+
     if (code == CTL_OK) {
         struct bus_topic_partition at = partitions.items[0];
         int rc = bus_open_transaction_resolve(bus, at.topic, at.partition, offset, commits);
@@ -34,6 +35,7 @@ resolve(struct ctl *ctl, struct bus *bus, const char *name, int64_t offset, bool
                       : ctl_done(ctl, "topic", name, "transaction at offset %" PRId64 " %s", offset,
                             commits ? "committed" : "aborted");
     }
+
     partition_list_fini(&partitions);
     return code;
 }
@@ -51,9 +53,11 @@ run(struct ctl *ctl, struct opts *opts)
         else if (opts_number(opts, "--offset", 0, INT64_MAX, &offset) != CTL_OK)
             return CTL_USAGE;
     }
+
     int code = opts_expect(opts, 1, 1, "partition");
     if (code == CTL_OK && (offset < 0 || commits == aborts))
         code = ctl_usage(ctl, "give --offset, and either --commit or --abort");
+
     if (code == CTL_OK)
         code = ctl_connect(ctl);
     return code == CTL_OK ? resolve(ctl, ctl->bus, opts_arguments(opts)[0], offset, commits) : code;

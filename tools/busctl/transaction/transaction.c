@@ -28,6 +28,8 @@ transaction_list_open(
             bus_open_transactions_find(bus, partition.topic, partition.partition, *open, capacity);
         if (count < 0 || (size_t)count <= capacity)
             return count;
+
+        /* The array was too small. More transactions may begin before the next attempt. */
         free(*open);
         capacity = 2 * (size_t)count;
     }
