@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The hidden `__complete` command, which computes the candidates for shell completion.
+ *
+ * The words before the cursor are scanned to find the command, and whether the last word is an
+ * option, a value or an argument. bash passes NAME=VALUE as three words, but zsh and fish as one,
+ * so both forms are handled.
  */
 #include "busctl/cli/command.h"
 #include "busctl/config/settings.h"
@@ -42,10 +46,12 @@ connect_with_short_timeout(const struct completion *completion)
     struct bus_config *config = bus_config_new();
     if (!config)
         return NULL;
+
     if (completion->ctl->socket)
         bus_config_set(config, "socket.path", completion->ctl->socket);
     bus_config_set(config, "request.timeout.ms", TIMEOUT_MS_TEXT);
     bus_config_set(config, "socket.connection.setup.timeout.ms", TIMEOUT_MS_TEXT);
+
     bus_open(config, &bus);
     bus_config_free(&config);
     return bus;
@@ -111,6 +117,7 @@ is_of_kind(const struct setting *setting, enum opt_complete kind)
 {
     bool is_topic = strcmp(setting->scope, "topic") == 0;
     bool is_busd = strcmp(setting->scope, "busd") == 0 || strcmp(setting->scope, "group") == 0;
+
     if (kind == OPT_ANY_SETTING)
         return true;
     if (kind == OPT_BUSD_SETTING)
@@ -153,6 +160,7 @@ offer_setting_values(const struct completion *completion)
         if (strcmp(setting.name, completion->setting) != 0 ||
             !is_of_kind(&setting, completion->setting_kind))
             continue;
+
         if (strchr(setting.range, '|'))
             offer_choices(completion, setting.range, strcmp(setting.type, "list") == 0);
         else if (strcmp(setting.type, "bool") == 0)
@@ -170,6 +178,7 @@ offer_pairs(const struct completion *completion, enum opt_complete kind)
         return;
     memcpy(name, completion->word, length);
     name[length] = '\0';
+
     struct completion value = *completion;
     value.word = completion->word + length + 1;
     value.setting = name;
@@ -215,12 +224,14 @@ offer_words(const struct completion *completion, const char *words)
     while (strchr(words, '|') || *words) {
         size_t length = strcspn(words, "|");
         size_t first = strcspn(words, "| "); /* a value may have two words */
+        /* Placeholders such as N, -N and @TIME are not offered. */
         bool literal = first < sizeof word && strcspn(words, "NMT@-") >= first;
         if (literal) {
             memcpy(word, words, first);
             word[first] = '\0';
             offer(completion, word, "");
         }
+
         words += length;
         words += *words == '|';
     }
@@ -325,16 +336,20 @@ scan_word(struct completion *completion, const char *word)
             scan_value(completion, previous, word);
         return;
     }
-    /* It also splits -c NAME=VALUE, so NAME has already been consumed as the option's value. */
+
+    /* bash also splits -c NAME=VALUE into three words. NAME has been consumed as the option's
+     * value. Skip the '=' here and VALUE below, so that neither counts as an argument. */
     if (completion->setting && strcmp(word, "=") == 0 && !completion->seen_equals) {
         completion->seen_equals = true;
         return;
     }
+
     bool was_value = completion->seen_equals;
     completion->setting = NULL;
     completion->seen_equals = false;
     if (was_value)
         return;
+
     const struct opt_def *joined = find_joined_option(completion, word);
     if (joined) {
         scan_value(completion, joined, strchr(word, '=') + 1);
@@ -363,8 +378,12 @@ complete_words(struct ctl *ctl, int count, char **words)
     struct completion completion = {.ctl = ctl, .word = count > 0 ? words[count - 1] : ""};
     for (int i = 0; i + 1 < count; i++)
         scan_word(&completion, words[i]);
+
+    /* In bash, the last word of "--socket=" is the '=', and the value is still empty. */
     if (completion.pending_option && strcmp(completion.word, "=") == 0)
         completion.word = "";
+
+    /* In zsh and fish, a candidate replaces the whole of --NAME=VALUE, so it needs the prefix. */
     char prefix[72];
     const struct opt_def *joined = find_joined_option(&completion, completion.word);
     if (joined && !completion.pending_option) {
@@ -373,6 +392,7 @@ complete_words(struct ctl *ctl, int count, char **words)
         completion.prefix = prefix;
         completion.word = strchr(completion.word, '=') + 1;
     }
+
     /* After -c NAME, the word being completed is either the '=' or the value that follows it. */
     bool is_equals = strcmp(completion.word, "=") == 0;
     if (completion.setting && (completion.seen_equals || is_equals)) {
@@ -390,5 +410,6 @@ complete_words(struct ctl *ctl, int count, char **words)
         offer_kind(&completion,
             completion.arguments == 0 ? completion.command->first : completion.command->others);
     }
+
     return ctl_flush(ctl);
 }

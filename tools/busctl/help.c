@@ -25,6 +25,7 @@ print_wrapped(FILE *to, int left, const char *text)
             fputc(' ', to);
             at++;
         }
+
         fprintf(to, "%.*s", word, text);
         at += word;
         text += word;
@@ -87,15 +88,19 @@ help_command(const struct ctl *ctl, const struct command *command)
         fprintf(to, "%s ", command->group);
     fprintf(to, "%s [option]...%s%s\n\n", command->name, *command->arguments ? " " : "",
         command->arguments);
+
     print_wrapped(to, 0, command->text);
     if (command_alias(command))
         fprintf(to, "\nAlias: %s %s\n", command->group, command_alias(command));
+
     if (command->options && command->options->key) {
         fputs("\nOptions:\n", to);
         print_options(to, command->options, NULL);
     }
+
     fputs("\nGlobal options:\n", to);
     print_options(to, opt_global, command->options);
+
     fputs("\nExamples:\n", to);
     for (size_t i = 0; command->examples[i]; i++)
         print_example(to, ctl->program, command->examples[i]);
