@@ -31,11 +31,15 @@ ping_pong(struct bench_worker *worker)
     bool first = worker->index == 0;
     _Atomic int64_t *own = first ? &shared->ping : &shared->pong;
     _Atomic int64_t *other = first ? &shared->pong : &shared->ping;
+
     worker_pin(worker);
     if (!worker_wait_for_start(worker))
         return -1;
+
     int64_t before = clock_mono_ns(), end_ns = before + line_ns;
-    /* Release and acquire: pair with the same operations in the other process. */
+
+    /* The second process echoes each round's number, until it sees -1. Release and acquire: pair
+     * with the same operations in the other process. */
     for (int64_t i = 1; !first; i++) {
         int64_t seen;
         while ((seen = atomic_load_explicit(other, memory_order_acquire)) == i - 1) {
@@ -44,6 +48,8 @@ ping_pong(struct bench_worker *worker)
             return 0;
         atomic_store_explicit(own, i, memory_order_release);
     }
+
+    /* The first process starts the rounds, and times them. */
     for (int64_t i = 1; i <= LINE_ROUNDS && before < end_ns; i++) {
         atomic_store_explicit(own, i, memory_order_release);
         while (atomic_load_explicit(other, memory_order_acquire) != i) {
@@ -66,9 +72,11 @@ bench_baseline_cache_line(struct bench *bench, double *p50_ns)
         .samples_max = LINE_ROUNDS,
         .run_worker = ping_pong,
         .context = bench};
+
     if (!bench_may_spin(bench, 2))
         return ctl_fail(bench->ctl,
             "this benchmark needs two CPUs, but the process may use only one (see taskset(1))");
+
     int code = bench_run(bench, &workers, &options);
     if (code == CTL_OK) {
         size_t count = workers_sort_samples(&workers, 0, &sorted);
@@ -86,10 +94,12 @@ bench_prefault(int64_t bytes)
         bytes = free_pages / 2 * page;
     if (bytes <= 0)
         return;
+
     int flags = MAP_PRIVATE | MAP_ANONYMOUS;
     uint8_t *area = mmap(NULL, (size_t)bytes, PROT_READ | PROT_WRITE, flags, -1, 0);
     if (area == MAP_FAILED)
         return;
+
     for (int64_t at = 0; at < bytes; at += page)
         area[at] = 1;
     munmap(area, (size_t)bytes);
@@ -102,6 +112,7 @@ bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per
     int code = bench_check_interrupt(bench);
     if (code != CTL_OK)
         return code;
+
     uint8_t *from = malloc(block_bytes), *to = malloc(blocks * block_bytes);
     if (!from || !to) {
         code = ctl_no_memory(bench->ctl);
@@ -109,6 +120,7 @@ bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per
         /* Fault the pages in first, just as log pages are populated before they are written. */
         memset(from, 1, block_bytes);
         memset(to, 0, blocks * block_bytes);
+
         int64_t start = clock_mono_ns(), now;
         double bytes = 0;
         do {
@@ -120,6 +132,7 @@ bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per
         } while ((now = clock_mono_ns()) - start < copy_ns);
         *bytes_per_s = bytes * 1e9 / (double)(now - start);
     }
+
     free(from);
     free(to);
     return code;
@@ -135,6 +148,7 @@ open_disk_file(const char *directory, const uint8_t *bytes)
     int fd = open(directory, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "cannot create a file in %s", directory);
+
     int rc = 0;
     if (pwrite(fd, bytes, DISK_AREA_BYTES, 0) != DISK_AREA_BYTES || fsync(fd) < 0)
         rc = err_sys(errno, "cannot write to a file in %s", directory);
@@ -152,6 +166,7 @@ disk_loop(int fd, const uint8_t *bytes, size_t group_bytes, uint32_t *samples, s
         off_t at = (off_t)((int64_t)*count % groups * (int64_t)group_bytes);
         if (pwrite(fd, bytes, group_bytes, at) != (ssize_t)group_bytes)
             return err_sys(errno, "write");
+
         int64_t before = clock_mono_ns();
         if (fdatasync(fd) < 0)
             return err_sys(errno, "fdatasync");
@@ -177,12 +192,14 @@ disk_measure(const char *directory, size_t group_bytes, uint8_t *bytes, uint32_t
     int fd = open_disk_file(directory, bytes);
     if (fd < 0)
         return fd;
+
     int64_t start = clock_mono_ns();
     int rc = disk_loop(fd, bytes, group_bytes, samples, &count);
     double seconds = (double)(clock_mono_ns() - start) / 1e9;
     close(fd);
     if (rc < 0)
         return rc;
+
     qsort(samples, count, sizeof *samples, by_value);
     disk->bytes_per_s = (double)count * (double)group_bytes / seconds;
     disk->p50_us = bench_percentile(samples, count, 0.5) / 1e3;
@@ -197,6 +214,7 @@ bench_baseline_disk(
     int code = bench_check_interrupt(bench);
     if (code != CTL_OK)
         return code;
+
     uint8_t *bytes = malloc(DISK_AREA_BYTES);
     uint32_t *samples = calloc(DISK_SYNCS_MAX, sizeof *samples);
     if (!bytes || !samples)
@@ -209,6 +227,7 @@ bench_baseline_disk(
             "%s: to measure the disk baseline, pass --directory with a writable directory on the "
             "same file system",
             bus_error());
+
     free(bytes);
     free(samples);
     return code;

@@ -35,6 +35,7 @@ parse_pin(struct bench *bench, struct opts *opts)
     bench->pin = true;
     if (strcmp(at, "none") == 0)
         return CTL_OK;
+
     do {
         char *end;
         long cpu = strtol(at, &end, 10);
@@ -119,19 +120,24 @@ bench_parse(struct bench *bench, struct opts *opts)
 {
     int code = CTL_OK;
     bool has_seconds = false, has_length = false;
+
     find_cpus(bench);
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         has_seconds |= key == 't';
         has_length |= key == 't' || key == 'n' || key == BENCH_RUNS;
         code = parse_option(bench, opts, key);
     }
-    /* The default limits must not shorten what the user has asked for. */
+
+    /* The default limits must not shorten what the user has requested. --count alone lifts the
+     * default duration, --seconds alone lifts the default count, and any explicit length lifts the
+     * default time limit. */
     if (bench->count > 0 && !has_seconds)
         bench->seconds = 0;
     if (bench->count == 0 && has_seconds)
         bench->count = BENCH_ANY_COUNT;
     if (bench->time_limit_s == 0 && !has_length)
         bench->time_limit_s = TIME_LIMIT_S;
+
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK && bench->topic && bench->replication_factor > 0)
@@ -142,6 +148,7 @@ bench_parse(struct bench *bench, struct opts *opts)
         code = ctl_usage(bench->ctl, "--partitions and --topic are mutually exclusive");
     if (code == CTL_OK && bench->uses_loans && bench->batch > 1)
         code = ctl_usage(bench->ctl, "--loan and --batch are mutually exclusive");
+
     /* Catch signals so that temporary topics are deleted after the workers have been stopped. */
     if (code == CTL_OK)
         interrupt_catch(NULL);
@@ -163,10 +170,12 @@ bench_repeat(struct bench *bench, bench_run_fn *run_once, int64_t *runs)
     repetition.runs = *runs;
     repetition.deadline_ms =
         bench->time_limit_s > 0 ? clock_mono_ms() + bench->time_limit_s * 1000 : INT64_MAX;
+
     for (repetition.done = 0; repetition.done < *runs; repetition.done++)
         if ((code = run_once(bench, repetition.done)) != CTL_OK)
             break;
     *runs = repetition.done;
+
     if (code != BENCH_TIME_IS_UP)
         return code;
     if (*runs == 0)
@@ -205,18 +214,21 @@ create_topic(const struct bench *bench, const char *name, const struct opt_setti
     int code = ctl_connect_new(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
+
     const struct bus_topic_options options = {.partitions = (int32_t)bench->partitions,
         .replication_factor =
             bench->replication_factor > 0 ? (int32_t)bench->replication_factor : 1,
         .settings = settings->items,
         .setting_count = settings->count};
-    /* busd refuses the name while it deletes the files of the previous run. Waiting for that keeps
+
+    /* busd rejects the name while it deletes the files of the previous run. Waiting for that keeps
      * the deletion out of the measurement, and the space in use to that of one run. */
     int rc;
     while ((rc = bus_topic_create(bus, name, &options)) == -BUS_ERR_REQUEST_TIMED_OUT &&
            repetition.done > 0 && may_continue())
         nanosleep(&(struct timespec){.tv_nsec = RETRY_NS}, NULL);
     progress_clear(&repetition.progress);
+
     if (rc < 0 && (code = bench_check_interrupt(bench)) == CTL_OK)
         code = ctl_fail_bus(bench->ctl, rc, name);
     bus_close(&bus);
@@ -234,16 +246,20 @@ bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *t
         memcpy(topic->name, bench->topic, strlen(bench->topic) + 1);
         return CTL_OK;
     }
+
     snprintf(topic->name, sizeof topic->name, "busctl-bench-%s-%ld", purpose, (long)getpid());
+
     struct opt_settings settings = {0};
     if (!ARRAY_RESERVE(settings.items, settings.capacity, bench->settings.count + 1))
         return ctl_no_memory(bench->ctl);
     for (; settings.count < bench->settings.count; settings.count++)
         settings.items[settings.count] = bench->settings.items[settings.count];
+
     char memory[24];
     snprintf(memory, sizeof memory, "%lld", (long long)bench->memory_bytes);
     if (bench->memory_bytes > 0)
         settings.items[settings.count++] = (struct bus_setting){BUS_SETTING_MEMORY, memory};
+
     int code = create_topic(bench, topic->name, &settings);
     topic->is_temporary = code == CTL_OK;
     opts_settings_fini(&settings);
@@ -284,6 +300,7 @@ bench_locate(struct bench *bench, const struct bench_topic *topic)
     int code = ctl_connect_new(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
+
     int rc = fetch_placement(bus, topic->name, &bench->placement);
     /* The benchmark does not need the right to describe the cluster. */
     if (rc < 0 && rc != -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED)
@@ -306,6 +323,7 @@ bench_print_placement(const struct bench *bench)
     struct out *out = bench->ctl->out;
     if (placement->brokers <= 1)
         return;
+
     out_integer(out, "replicas", placement->replicas);
     out_integer(out, "local_broker", placement->local_broker);
     out_integers(out, "leaders", placement->leaders, placement->runs);
@@ -321,6 +339,7 @@ bench_topic_close(struct bench *bench, struct bench_topic *topic)
     struct bus *bus;
     if (!topic->is_temporary || ctl_connect_new(bench->ctl, &bus) != CTL_OK)
         return;
+
     int rc = bus_topic_delete(bus, topic->name);
     if (rc < 0)
         ctl_fail_bus(bench->ctl, rc, topic->name);
@@ -339,6 +358,7 @@ delete_queue_defaults(struct bus *bus, const char *group)
         if (setting.source == BUS_SETTING_GROUP)
             rc = bus_group_settings_alter(bus, group, &(struct bus_setting){setting.name, NULL}, 1);
     bus_settings_free(&settings);
+
     dead_letter_topic_name(group, dead);
     if (rc == 0)
         rc = bus_topic_delete(bus, dead);
@@ -351,6 +371,7 @@ bench_delete_group(const struct bench *bench, const struct bench_topic *topic)
     struct bus *bus;
     if (!topic->is_temporary || ctl_connect_new(bench->ctl, &bus) != CTL_OK)
         return;
+
     int rc = bus_group_delete(bus, topic->name);
     if (rc == 0)
         rc = delete_queue_defaults(bus, topic->name);
@@ -368,9 +389,11 @@ bench_find_directory(const struct bench *bench, char *directory, size_t size)
         snprintf(directory, size, "%s", bench->directory);
         return CTL_OK;
     }
+
     int code = ctl_connect_new(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_status_fetch(bus, &status);
     if (rc < 0)
         code = ctl_fail_bus(bench->ctl, rc, NULL);
@@ -384,9 +407,12 @@ const int *
 bench_cpus(const struct bench *bench, int count)
 {
     static int cpus[WORKERS_MAX];
+    /* Unless the user has chosen CPUs, pin only if each worker gets its own, and no broker needs
+     * CPU time to replicate the records. */
     if (bench->cpu_count == 0 ||
         ((count > bench->cpu_count || bench->placement.replicas > 1) && !bench->pin))
         return NULL;
+
     for (int i = 0; i < count; i++)
         cpus[i] = bench->cpus[i % bench->cpu_count];
     return cpus;
@@ -413,11 +439,13 @@ bench_run(struct bench *bench, struct workers *workers, const struct workers_opt
     int code = bench_check_interrupt(bench);
     if (code != CTL_OK)
         return code;
+
     fflush(stdout); /* or every child would inherit the buffered output */
     int rc = workers_run(workers, options, may_continue);
     progress_clear(&repetition.progress);
     if (rc == 0)
         return CTL_OK;
+
     /* A signal from the terminal also reaches the workers; their exit status is then irrelevant. */
     code = bench_check_interrupt(bench);
     return code == CTL_OK ? ctl_fail(bench->ctl, "%s", bus_error()) : code;

@@ -135,7 +135,7 @@ struct bench_topic {
  */
 int bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *topic);
 
-/** Notes the replicas and the leader of partition 0 before a run. Returns an exit code. */
+/** Records the replicas and the leader of partition 0 before a run. Returns an exit code. */
 int bench_locate(struct bench *bench, const struct bench_topic *topic);
 
 /** Counts a run that bench_locate() has begun and that has succeeded. */

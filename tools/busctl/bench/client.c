@@ -12,6 +12,7 @@ producer_open(struct bench_client *client, const struct bench_producer_options *
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = bus_config_set(config, "acks", producer_options->acks);
     if (rc == 0 && producer_options->is_exclusive)
         rc = bus_config_set(config, "exclusive", "true");
@@ -19,6 +20,7 @@ producer_open(struct bench_client *client, const struct bench_producer_options *
         snprintf(batch_bytes, sizeof batch_bytes, "%lld", (long long)producer_options->batch_bytes);
         rc = bus_config_set(config, "batch.size", batch_bytes);
     }
+
     if (rc == 0)
         rc = bus_producer_open(client->bus, config, &client->producer);
     if (rc == 0)
@@ -43,6 +45,7 @@ bench_client_connect(struct bench_client *client, const char *socket)
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = socket ? bus_config_set(config, "socket.path", socket) : 0;
     if (rc == 0)
         rc = bus_open(config, &client->bus);

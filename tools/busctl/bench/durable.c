@@ -57,6 +57,7 @@ send_group(struct bench_client *client, const struct bus_message *message, int64
 {
     if (batch == 1)
         return bus_send(client->topic, message, NULL);
+
     for (int64_t sent = 0; sent < batch;) {
         int rc = bus_send_many(client->topic, messages + sent, (int)(batch - sent));
         if (rc < 0)
@@ -74,9 +75,11 @@ send_all(
     struct worker_report *report = worker->report;
     int64_t before = report->start_ns = clock_mono_ns();
     int64_t stop_ns = before + bench->seconds * 1000000000;
+
     while (before < stop_ns && !worker_should_stop(worker)) {
         if (send_group(client, messages, bench->batch, messages) < 0)
             return worker_fail(worker, "send");
+
         int64_t now = clock_mono_ns();
         worker_add_sample(worker, now - before);
         report->records += bench->batch;
@@ -92,12 +95,14 @@ run_worker(struct bench_worker *worker)
     const struct bench *bench = &durable->bench;
     struct bench_producer_options producer_options = {.topic = durable->topic.name, .acks = "all"};
     struct bench_client client;
+
     char *value = calloc(1, (size_t)bench->size);
     struct bus_message *messages = calloc((size_t)bench->batch, sizeof *messages);
     int rc = value && messages ? 0 : -1;
     for (int64_t i = 0; rc == 0 && i < bench->batch; i++)
         messages[i] = (struct bus_message){
             .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = (size_t)bench->size};
+
     if (rc == 0) {
         rc = bench_client_open(&client, worker, &producer_options, NULL);
         if (rc == 0 && !worker_wait_for_start(worker))
@@ -107,6 +112,7 @@ run_worker(struct bench_worker *worker)
             rc = send_all(worker, &client, messages);
         bench_client_close(&client);
     }
+
     free(messages);
     free(value);
     return rc;
@@ -122,6 +128,7 @@ evaluate(struct workers *workers, struct results *results, int64_t run)
         start = report->start_ns < start ? report->start_ns : start;
         end = report->end_ns > end ? report->end_ns : end;
     }
+
     uint32_t *sorted;
     size_t count = workers_sort_samples(workers, 0, &sorted);
     results->rate[run] = end > start ? (double)records * 1e9 / (double)(end - start) : 0;
@@ -139,9 +146,11 @@ measure(struct durable *durable, struct results *results, int64_t run)
         .samples_max = SAMPLES_MAX,
         .run_worker = run_worker,
         .context = durable};
+
     int code = bench_topic_open(bench, "records", &durable->topic);
     if (code != CTL_OK)
         return code;
+
     code = bench_locate(bench, &durable->topic);
     if (code == CTL_OK)
         code = bench_run(bench, &workers, &workers_options);
@@ -149,6 +158,7 @@ measure(struct durable *durable, struct results *results, int64_t run)
         evaluate(&workers, results, run);
         bench_count_run(bench, &workers);
     }
+
     workers_fini(&workers);
     bench_topic_close(bench, &durable->topic);
     return code;
@@ -160,6 +170,7 @@ print_results(struct bench *bench, struct results *results)
     struct out *out = bench->ctl->out;
     size_t runs = (size_t)bench->runs;
     double rate = bench_median(results->rate, runs);
+
     out_object(out, NULL);
     out_text(out, "bench", "durable");
     out_integer(out, "size", bench->size);
@@ -185,11 +196,14 @@ run_once(struct bench *bench, int64_t run)
 {
     struct durable *durable = (struct durable *)bench;
     struct results *results = &durable->results;
+
+    /* At best, one flush covers a batch of every producer. The baseline writes that much. */
     size_t group = (size_t)(bench->producers * bench->batch * bench->size);
     struct bench_disk disk;
     int code = bench_baseline_disk(bench, durable->directory, group, &disk);
     if (code != CTL_OK)
         return code;
+
     results->baseline[run] = disk.bytes_per_s;
     results->baseline_p50[run] = disk.p50_us;
     results->baseline_p99[run] = disk.p99_us;
@@ -207,6 +221,7 @@ run(struct ctl *ctl, struct opts *opts)
         .seconds = 3,
         .partitions = 1,
         .runs = 5};
+
     int code = bench_parse(&durable.bench, opts);
     if (code == CTL_OK)
         code = bench_find_directory(&durable.bench, durable.directory, sizeof durable.directory);
@@ -214,6 +229,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = bench_repeat(&durable.bench, run_once, &durable.bench.runs);
     if (code == CTL_OK)
         print_results(&durable.bench, &durable.results);
+
     bench_fini(&durable.bench);
     return code;
 }

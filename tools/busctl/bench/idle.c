@@ -27,14 +27,17 @@ wait_for_records(struct bench_worker *worker, struct bus_consumer *consumer)
     struct worker_report *report = worker->report;
     struct bus_record record;
     struct rusage before, after;
+
     if (bus_poll(consumer, &record, 1, SETTLE_MS) < 0)
         return worker_fail(worker, "poll");
+
     getrusage(RUSAGE_SELF, &before);
     report->start_ns = clock_mono_ns();
     if (bus_poll(consumer, &record, 1, (int)bench->seconds * 1000) < 0)
         return worker_fail(worker, "poll");
     report->end_ns = clock_mono_ns();
     getrusage(RUSAGE_SELF, &after);
+
     report->cpu_ns = cpu_ns(&after) - cpu_ns(&before);
     report->wakeups = after.ru_nvcsw - before.ru_nvcsw; /* each sleep is a voluntary switch */
     return 0;
@@ -61,6 +64,7 @@ bench_measure_idle(const struct bench *bench, struct bench_idle *result)
     int code = bench_topic_open(&idle.bench, "records", &idle.topic);
     if (code != CTL_OK)
         return code;
+
     code = bench_run(&idle.bench, &workers, &options);
     if (code == CTL_OK) {
         const struct worker_report *report = &workers.shared->reports[0];
@@ -68,6 +72,7 @@ bench_measure_idle(const struct bench *bench, struct bench_idle *result)
         result->wakeups_per_s = (double)report->wakeups * 1e9 / ns;
         result->cpu_percent = (double)report->cpu_ns * 100 / ns;
     }
+
     workers_fini(&workers);
     bench_topic_close(&idle.bench, &idle.topic);
     return code;

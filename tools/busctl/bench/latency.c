@@ -13,7 +13,7 @@ enum {
     ROUNDS_MAX = 50000000, /* in a run that only time limits: each takes a sample */
     WARM_ROUNDS = 20000,
     PIN_ROUND = 100,           /* threads that have started by then do not inherit the CPU */
-    LAST_ROUND = -1,           /* tells the second process to exit */
+    LAST_ROUND = -1,           /* makes the second process exit */
     REMOTE_SLOWDOWN = 100,     /* divides the rounds if the records pass through brokers */
     BATCH_OVERHEAD_BYTES = 68, /* at least, for a batch of one record */
     WAIT_MS = 100,             /* poll timeout when spinning would starve the other side */
@@ -71,11 +71,13 @@ receive(struct bench_worker *worker, struct bench_client *client, int64_t round,
                 return -1;
             continue;
         }
+
         int64_t seen = INT64_MIN;
         if (record.value_size >= sizeof seen)
             memcpy(&seen, record.value, sizeof seen);
         if (seen == round || seen == LAST_ROUND)
             return seen == LAST_ROUND;
+
         err_set(BUS_ERR_CORRUPT_MESSAGE, "received round %lld, expected %lld", (long long)seen,
             (long long)round);
         return worker_fail(worker, "unexpected record (use a topic without other producers)");
@@ -115,6 +117,7 @@ run_round_trips(struct bench_worker *worker, struct bench_client *client, char *
 {
     const struct latency *latency = worker->context;
     int64_t round = 0, before = clock_mono_ns();
+
     for (int is_warm = 0; is_warm <= 1; is_warm++) {
         int64_t last = round + (is_warm ? latency->bench.count : latency->warm_rounds);
         int64_t end_ns = bench_end_ns(&latency->bench, before);
@@ -124,12 +127,14 @@ run_round_trips(struct bench_worker *worker, struct bench_client *client, char *
             if (send_round(worker, client, value, round) < 0 ||
                 receive(worker, client, round, wait_ms) < 0)
                 return -1;
+
             int64_t now = clock_mono_ns();
             if (is_warm)
                 worker_add_sample(worker, now - before);
             before = now;
         }
     }
+
     return send_round(worker, client, value, LAST_ROUND);
 }
 
@@ -142,14 +147,17 @@ run_worker(struct bench_worker *worker)
     struct bench_producer_options producer_options = {
         .topic = to->name, .acks = "1", .is_exclusive = latency->bench.is_exclusive};
     struct bench_client client;
+
     char *value = calloc(1, (size_t)latency->bench.size);
     int rc = value ? bench_client_open(&client, worker, &producer_options, from->name) : -1;
     if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
+
     int wait_ms = bench_may_spin(&latency->bench, 2) ? 0 : WAIT_MS;
     if (rc == 0)
         rc = worker->index == 0 ? run_round_trips(worker, &client, value, wait_ms)
                                 : echo(worker, &client, value, wait_ms);
+
     if (value)
         bench_client_close(&client);
     free(value);
@@ -165,6 +173,8 @@ measure(struct latency *latency, struct bench_latency *result)
     int code = bench_locate(bench, &latency->ping);
     if (code != CTL_OK)
         return code;
+
+    /* A round trip through brokers is far slower, so the default run has fewer of them. */
     const struct bench_placement *placement = &bench->placement;
     bool is_local =
         placement->replicas <= 1 && placement->leaders[placement->runs] == placement->local_broker;
@@ -173,11 +183,14 @@ measure(struct latency *latency, struct bench_latency *result)
         bench->count = ROUNDS / divisor;
     if (bench->count == BENCH_ANY_COUNT)
         bench->count = ROUNDS_MAX;
-    /* A memory topic has no page faults once it has wrapped. */
+
+    /* A memory topic has no page faults once it has wrapped, so the warm-up includes one pass
+     * through it. If no duration limits the warm-up, keep it in proportion to --count. */
     int64_t wrap = bench->memory_bytes / (bench->size + BATCH_OVERHEAD_BYTES);
     latency->warm_rounds = (WARM_ROUNDS + wrap) / divisor;
     if (bench->seconds == 0 && latency->warm_rounds > bench->count + PIN_ROUND)
         latency->warm_rounds = bench->count + PIN_ROUND;
+
     struct workers_options workers_options = {.count = 2,
         .cpus = bench_cpus(bench, 2),
         .samples_max = (size_t)bench->count,
@@ -191,6 +204,7 @@ measure(struct latency *latency, struct bench_latency *result)
         result->p999 = bench_percentile(sorted, count, 0.999);
         bench_count_run(bench, &workers);
     }
+
     workers_fini(&workers);
     return code;
 }
@@ -208,6 +222,7 @@ measure_on_topics(struct latency *latency, struct bench_latency *result)
             code = measure(latency, result);
         bench_topic_close(bench, &latency->pong);
     }
+
     bench->topic = user_topic;
     bench_topic_close(bench, &latency->ping);
     return code;
@@ -232,6 +247,7 @@ print_results(struct latency *latency)
         p99[i] = latency->results[i].p99;
         p999[i] = latency->results[i].p999;
     }
+
     out_object(out, NULL);
     out_text(out, "bench", "latency");
     out_integer(out, "size", bench->size);
@@ -262,6 +278,7 @@ run(struct ctl *ctl, struct opts *opts)
     struct latency latency = {
         .bench = {.ctl = ctl, .size = 32, .batch = 1, .seconds = 2, .partitions = 1, .runs = 5}};
     struct bench *bench = &latency.bench;
+
     int code = bench_parse(bench, opts);
     if (code == CTL_OK)
         code = bench_repeat(bench, run_once, &bench->runs);

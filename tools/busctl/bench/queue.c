@@ -82,6 +82,7 @@ send_jobs(struct queue_client *c, int64_t count, int batch)
     for (int i = 0; i < batch; i++)
         messages[i] =
             (struct bus_message){.value = c->value, .value_size = (size_t)c->self->bench.size};
+
     int rc = 0;
     for (; rc >= 0 && count > 0; count -= rc) {
         memcpy(c->value, &(int64_t){clock_mono_ns()}, sizeof(int64_t));
@@ -133,6 +134,7 @@ measure_latency(struct queue_client *c)
     struct bench_worker *worker = c->worker;
     _Atomic int64_t *received = &worker->shared->reports[1].read; /* relaxed: it is only a count */
     int rc = 0;
+
     for (int64_t i = 0; rc == 0 && i <= c->self->bench.count / LATENCY_DIVISOR; i++) {
         if (worker->index == 0) {
             do
@@ -154,9 +156,11 @@ static int
 measure_rate(struct queue_client *c, int64_t count, int batch)
 {
     struct worker_report *report = c->worker->report;
+    /* One extra job opens the session before the clock starts. */
     int rc = send_jobs(c, count + 1, batch);
     if (rc == 0)
         rc = take_jobs(c, 1, 1);
+
     report->records = count;
     report->start_ns = clock_mono_ns();
     if (rc == 0)
@@ -179,12 +183,14 @@ run_victim(struct queue_client *c)
     _exit(1);
 }
 
+/* Measures the time from killing a worker that holds a job until this process gets that job. */
 static int
 measure_kill(struct queue_client *c)
 {
     int status, rc = send_jobs(c, 1, 1);
     if (rc < 0)
         return rc;
+
     pid_t pid = fork();
     if (pid == 0)
         run_victim(c);
@@ -192,12 +198,14 @@ measure_kill(struct queue_client *c)
         return err_sys(errno, "cannot run a second worker");
     if (!WIFSTOPPED(status))
         return err_set(BUS_ERR_SYSTEM, "the second worker has ended early");
+
     rc = bus_poll(c->client.consumer, c->jobs, 1, 1); /* it now waits at the leader */
     int64_t start_ns = clock_mono_ns();
     kill(pid, SIGKILL);
     if (rc == 0)
         rc = take_jobs(c, 1, 1);
     worker_add_sample(c->worker, clock_mono_ns() - start_ns);
+
     waitpid(pid, NULL, 0);
     return rc < 0 ? rc : finish_jobs(c);
 }
@@ -212,10 +220,14 @@ run_phase(struct queue_client *c)
         return measure_rate(c, count, 1);
     if (c->self->phase == BATCHED)
         return measure_rate(c, count * BATCHED_FACTOR, BATCH_JOBS);
+
     int rc = measure_rate(c, 0, 1); /* opens the session */
+
+    /* With a retry backoff, the result would only show that setting. */
     const struct bus_setting no_backoff = {"share.retry.backoff.ms", "0"};
-    if (rc == 0) /* or the result would be just that setting */
+    if (rc == 0)
         rc = bus_group_settings_alter(c->client.bus, c->self->topic.name, &no_backoff, 1);
+
     for (int64_t i = 0; rc == 0 && i < min_i64(count, KILLS_MAX); i++)
         rc = measure_kill(c);
     return rc;
@@ -229,17 +241,20 @@ run_worker(struct bench_worker *worker)
     c.self = worker->context;
     const struct bench_producer_options producer = {.topic = c.self->topic.name, .acks = "1"};
     bool only_sends = c.self->phase == LATENCY && worker->index == 0;
+
     int rc = bench_client_open(&c.client, worker, &producer, NULL);
     if (rc == 0 && !(c.value = calloc(1, (size_t)c.self->bench.size)))
         rc = err_no_memory();
     if (rc == 0 && !only_sends)
         rc = subscribe(&c.client, c.self->topic.name);
+
     if (rc == 0 && worker_wait_for_start(worker))
         rc = run_phase(&c);
     if (rc == 0 && !only_sends)
         rc = bus_commit_sync(c.client.consumer, -1);
     if (rc < 0)
         worker_fail(worker, c.self->topic.name);
+
     bench_client_close(&c.client);
     free(c.value);
     return rc;
@@ -257,10 +272,12 @@ run_once(struct bench *bench, int64_t run)
             .context = self};
         struct workers workers;
         uint32_t *sorted;
+
         code = bench_run(bench, &workers, &workers_options);
         if (code == CTL_OK) {
             const struct worker_report *report = workers.shared->reports;
             size_t count = workers_sort_samples(&workers, 0, &sorted);
+            /* The phases that measure a time collect samples. The others measure a rate. */
             self->results[self->phase][run] =
                 count > 0
                     ? bench_percentile(sorted, count, 0.5)
@@ -278,6 +295,7 @@ print_results(struct queue_bench *self)
 {
     struct out *out = self->bench.ctl->out;
     size_t runs = (size_t)self->bench.runs;
+
     out_object(out, NULL);
     out_text(out, "bench", "queue");
     out_integer(out, "size", self->bench.size);
@@ -295,17 +313,20 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct queue_bench self = {.bench = {.ctl = ctl, .size = 32, .partitions = 1, .runs = 5}};
     struct bench *bench = &self.bench;
+
     int code = bench_parse(bench, opts);
     if (bench->count == 0)
         bench->count = JOBS;
     if (code == CTL_OK && bench->count > INT32_MAX)
         code = ctl_usage(ctl, "invalid --count: expected at most %d", INT32_MAX);
+
     if (code == CTL_OK)
         code = bench_topic_open(bench, "jobs", &self.topic);
     if (code == CTL_OK)
         code = bench_repeat(bench, run_once, &bench->runs);
     if (code == CTL_OK)
         print_results(&self);
+
     bench_delete_group(bench, &self.topic);
     bench_topic_close(bench, &self.topic);
     bench_fini(bench);

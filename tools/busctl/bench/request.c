@@ -51,6 +51,7 @@ serve(struct bench_worker *worker, struct bus_consumer *consumer, struct bus_res
         int rc = bus_poll(consumer, &request, 1, WAIT_MS);
         if (rc > 0 && ++round == PIN_ROUND)
             worker_pin(worker);
+
         if (rc > 0)
             rc = bus_reply(responder, &request,
                 &(struct bus_message){.value = request.value, .value_size = request.value_size});
@@ -69,11 +70,13 @@ run_server(
     const struct request_bench *self = worker->context;
     const struct bus_assignment first = {.topic = self->requests.name, .offset = BUS_OFFSET_END};
     struct bus_responder *responder;
+
     int rc = bus_responder_open(client->bus, self->requests.name, config, &responder);
     if (rc == 0)
         rc = bus_consumer_open(client->bus, config, &client->consumer);
     if (rc == 0)
         rc = bus_assign(client->consumer, &first, 1);
+
     if (rc == 0 && worker_wait_for_start(worker))
         rc = serve(worker, client->consumer, responder);
     if (rc < 0)
@@ -92,6 +95,7 @@ send_requests(struct bench_worker *worker, struct bus_requester *requester, cons
         .has_partition = true, .value = value, .value_size = (size_t)bench->size};
     struct bus_record reply;
     int64_t round = 0, before = clock_mono_ns();
+
     for (int is_warm = 0; is_warm <= 1; is_warm++) {
         int64_t end = round + (is_warm || bench->count < WARM_ROUNDS ? bench->count : WARM_ROUNDS);
         for (int64_t end_ns = bench_end_ns(bench, before); round < end && before < end_ns;) {
@@ -100,12 +104,15 @@ send_requests(struct bench_worker *worker, struct bus_requester *requester, cons
             int rc = bus_request(requester, &request, &reply, TIMEOUT_MS);
             if (rc < 0)
                 return rc;
+
             int64_t now = clock_mono_ns();
             if (is_warm)
                 worker_add_sample(worker, now - before);
             before = now;
         }
     }
+
+    /* A request without a value ends the server. */
     return bus_request(requester, &last, &reply, TIMEOUT_MS);
 }
 
@@ -121,6 +128,7 @@ run_client(
         rc = send_requests(worker, requester, value);
     if (rc < 0)
         worker_fail(worker, "request");
+
     bus_requester_close(&requester);
     free(value);
     return rc;
@@ -135,10 +143,12 @@ run_worker(struct bench_worker *worker)
     int rc = config ? bus_config_set(config, "spin.us", self->mode == SPINNING ? "1000" : "0") : -1;
     if (rc == 0)
         rc = bench_client_connect(&client, self->bench.ctl->socket);
+
     if (rc < 0)
         worker_fail(worker, "connect");
     else
         rc = (worker->index == 0 ? run_client : run_server)(worker, &client, config);
+
     bench_client_close(&client);
     bus_config_free(&config);
     return rc;
@@ -160,6 +170,7 @@ run_once(struct bench *bench, int64_t run)
         .samples_max = (size_t)bench->count,
         .run_worker = run_worker,
         .context = self};
+
     int code = CTL_OK;
     for (int mode = 0; mode < count_modes(bench) && code == CTL_OK; mode++) {
         struct workers workers;
@@ -186,9 +197,11 @@ create_service(struct request_bench *self)
     snprintf(self->requests.name, sizeof self->requests.name, "busctl-bench-service-%ld", pid);
     snprintf(
         self->replies.name, sizeof self->replies.name, "busctl-bench-service-%ld.replies", pid);
+
     int code = ctl_connect_new(self->bench.ctl, &bus);
     if (code != CTL_OK)
         return code;
+
     int rc = bus_responder_open(bus, self->requests.name, NULL, &responder);
     if (rc < 0)
         code = ctl_fail_bus(self->bench.ctl, rc, self->requests.name);
@@ -205,6 +218,7 @@ print_results(struct request_bench *self)
         {"sleeping_p50_ns", "sleeping_p99_ns"}, {"spinning_p50_ns", "spinning_p99_ns"}};
     struct out *out = self->bench.ctl->out;
     size_t runs = (size_t)self->bench.runs;
+
     out_object(out, NULL);
     out_text(out, "bench", "request");
     out_integer(out, "size", self->bench.size);
@@ -223,12 +237,14 @@ run(struct ctl *ctl, struct opts *opts)
     int code = bench_parse(bench, opts);
     if (bench->count == 0 || bench->count == BENCH_ANY_COUNT)
         bench->count = bench->count == 0 ? ROUNDS : ROUNDS_MAX;
+
     if (code == CTL_OK)
         code = create_service(&self);
     if (code == CTL_OK)
         code = bench_repeat(bench, run_once, &bench->runs);
     if (code == CTL_OK)
         print_results(&self);
+
     bench_topic_close(bench, &self.requests);
     bench_topic_close(bench, &self.replies);
     bench_fini(bench);

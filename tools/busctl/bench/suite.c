@@ -93,6 +93,7 @@ default_memory_bytes(void)
     struct statvfs shm;
     if (statvfs("/dev/shm", &shm) < 0 || shm.f_blocks == 0) /* 0: it has no limit */
         return MEMORY_BYTES;
+
     uint64_t third = (uint64_t)shm.f_bavail * shm.f_frsize / 3 / MIB * MIB;
     return third < MEMORY_BYTES ? (int64_t)third : MEMORY_BYTES;
 }
@@ -107,6 +108,7 @@ fetch_disk_bytes(const struct ctl *ctl, int64_t *usable_bytes)
     int code = ctl_connect_new(ctl, &bus);
     if (code != CTL_OK)
         return code;
+
     *usable_bytes = -1;
     if (bus_sizes_fetch(bus, &sizes) == 0) {
         bus_sizes_disk(sizes, &total_bytes, usable_bytes);
@@ -127,6 +129,8 @@ find_obstacle(const struct bench *bench, const struct suite_case *c, int64_t dis
             memory_topic_segment_bytes(bench->memory_bytes) >= c->size + BATCH_OVERHEAD_BYTES;
         return fits ? NULL : "it needs more memory: enlarge /dev/shm or --memory";
     }
+
+    /* Cases with a size of 0 write no records. */
     int64_t needed =
         DISK_BYTES + (c->kind == PARTITIONS ? bench->partitions * PARTITION_DISK_BYTES : 0);
     if (c->size > 0 && disk_bytes >= 0 && disk_bytes / 2 < needed)
@@ -143,6 +147,7 @@ plan(struct suite *suite)
     int code = fetch_disk_bytes(bench->ctl, &disk_bytes);
     if (bench->memory_bytes == 0)
         bench->memory_bytes = default_memory_bytes();
+
     for (size_t i = 0; i < CASES && code == CTL_OK; i++) {
         const struct suite_case *c = &cases[i];
         char *name = suite->results[i].name;
@@ -150,6 +155,7 @@ plan(struct suite *suite)
             snprintf(name, NAME_BYTES, "%s, %d partitions", c->name, (int)bench->partitions);
         else
             snprintf(name, NAME_BYTES, "%s", c->name);
+
         const char *obstacle = find_obstacle(bench, c, disk_bytes);
         if (obstacle)
             ctl_note(bench->ctl, "skipping '%s': %s", name, obstacle);
@@ -165,6 +171,7 @@ measure(struct bench bench, const struct suite_case *c, double values[METRICS])
     struct bench_latency latency = {0};
     struct bench_idle idle = {0};
     int code;
+
     bench.size = c->size;
     bench.is_exclusive = c->is_exclusive;
     bench.uses_loans = c->kind == FRAMES;
@@ -175,6 +182,7 @@ measure(struct bench bench, const struct suite_case *c, double values[METRICS])
     bench.partitions = c->kind == PARTITIONS || c->kind == IDLE ? bench.partitions : 1;
     if (!c->in_memory && bench.count == BENCH_ANY_COUNT)
         bench.count = 0; /* the default keeps a run within DISK_BYTES */
+
     switch (c->kind) {
     case CACHE_LINE:
         return bench_baseline_cache_line(&bench, &values[0]);
@@ -205,10 +213,12 @@ run_once(struct bench *bench, int64_t step)
     double values[METRICS] = {0};
     if (suite->results[index].is_skipped)
         return CTL_OK;
+
     bench_name_run(suite->results[index].name);
     int code = measure(*bench, &cases[index], values);
     if (code != CTL_OK)
         return code;
+
     if (cases[index].kind == PARTITIONS)
         values[1] = values[0] / suite->results[index - 1].values[0][run];
     for (size_t i = 0; i < METRICS; i++)
@@ -253,6 +263,7 @@ run(struct ctl *ctl, struct opts *opts)
         .readers = 1,
         .runs = 3,
         .acks = "1"};
+
     int code = bench_parse(bench, opts);
     int64_t steps = bench->runs * CASES;
     if (code == CTL_OK)
@@ -261,6 +272,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = bench_repeat(bench, run_once, &steps);
         print_results(&suite); /* also after an error or an interruption */
     }
+
     bench_fini(bench);
     return code;
 }

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `bench throughput`: the rate of records from producers to readers.
+ *
+ * Each producer and each reader is a process. After a warm-up, the time runs from the first
+ * producer's start until the last reader has seen every record. On a memory topic, the producers
+ * stay within a window of the readers, so that the rate counts no overwritten records.
+ * See docs/design/tools-and-tests.md.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -12,7 +17,7 @@
 enum {
     POLL_RECORDS_MAX = 1000,
     WAIT_MS = 20,              /* poll timeout for readers that share a CPU */
-    CHUNK_RECORDS = 256,       /* between a producer's looks at the clock and the readers */
+    CHUNK_RECORDS = 256,       /* between a producer's checks of the clock and the readers */
     HEADER_BYTES = 61,         /* of a batch */
     TRACE_ID_BYTES = 26,       /* the encoded header in make_messages() */
     RECORD_OVERHEAD_BYTES = 24 /* upper bound for a record's lengths and deltas */
@@ -104,6 +109,7 @@ send_loan(struct bus_topic *topic, const struct bus_message *message)
     struct bus_loan loan;
     int rc;
     request.value = NULL;
+
     do {
         if ((rc = bus_loan_begin(topic, &request, &loan)) < 0)
             return rc;
@@ -115,8 +121,10 @@ send_loan(struct bus_topic *topic, const struct bus_message *message)
 static int
 send_batch(struct bus_topic *topic, struct bus_message *messages, int64_t count)
 {
+    /* The caller advances only the partition of the first message. */
     for (int64_t i = 1; i < count && messages[i].partition != messages[0].partition; i++)
         messages[i].partition = messages[0].partition;
+
     for (int64_t sent = 0; sent < count;) {
         int rc = bus_send_many(topic, messages + sent, (int)(count - sent));
         if (rc < 0)
@@ -138,6 +146,7 @@ send_chunk(
                      : send_batch(topic, messages, count < bench->batch ? count : bench->batch);
         if (rc < 0)
             return rc;
+
         if (++messages->partition == bench->partitions)
             messages->partition = 0;
     }
@@ -176,20 +185,26 @@ send_records(struct bench_worker *worker, struct bench_client *client, struct bu
     int64_t sent = 0, read = 0;
     while (sent < count && clock_mono_ns() < end_ns) {
         int64_t chunk = count - sent < throughput->chunk ? count - sent : throughput->chunk;
-        /* Relaxed: the release of `finished` in produce() publishes the sum. */
+
+        /* Add this chunk to the total of all producers, and wait if that would exceed the window.
+         * `read` caches the readers' progress. Relaxed: the release of `finished` in produce()
+         * publishes the sum. */
         int64_t before =
             atomic_fetch_add_explicit(&worker->shared->sent, chunk, memory_order_relaxed);
         if (throughput->window > 0 && before + chunk - throughput->window > read)
             read = wait_for_readers(worker, before + chunk - throughput->window);
         if (worker_should_stop(worker))
             return -1;
+
         if (send_chunk(&throughput->bench, client->topic, messages, chunk) < 0)
             return worker_fail(worker, "send");
+
         /* Pin only now, so that threads started by the first batch do not inherit our CPU. */
         if (sent == 0)
             worker_pin(worker);
         sent += chunk;
     }
+
     return bus_flush(client->producer, -1) < 0 ? worker_fail(worker, "flush") : sent;
 }
 
@@ -199,15 +214,19 @@ send_all(struct bench_worker *worker, struct bench_client *client, struct bus_me
     const struct throughput *throughput = worker->context;
     const struct bench *bench = &throughput->bench;
     struct worker_report *report = worker->report;
+
     /* The warm-up attaches every partition, however long that takes. */
     int64_t first =
         send_records(worker, client, messages, bench->partitions * bench->batch, INT64_MAX);
     if (first < 0)
         return -1;
+
+    /* Let a memory topic wrap and the readers catch up, before the clock starts. */
     int64_t end_ns = bench_end_ns(bench, clock_mono_ns());
     int64_t warm = send_records(worker, client, messages, throughput->warm_records, end_ns);
     if (warm < 0 || wait_for_readers(worker, first + warm) < 0)
         return -1;
+
     report->start_ns = clock_mono_ns();
     end_ns = bench_end_ns(bench, report->start_ns);
     report->records =
@@ -234,18 +253,22 @@ produce(struct bench_worker *worker)
         .batch_bytes = bench->uses_loans ? 0 : batch_bytes(bench),
         .is_exclusive = bench->is_exclusive};
     struct bench_client client;
+
     char *block = NULL;
     struct bus_message *messages = make_messages(bench, &block);
     int rc = messages ? bench_client_open(&client, worker, &producer_options, NULL) : -1;
     int64_t delivered = 0;
     if (rc == 0 && bench->has_callback)
         bus_producer_on_delivery(client.producer, count_delivery, &delivered);
+
     if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
     if (rc == 0)
         rc = send_all(worker, &client, messages);
+
     /* Release: pairs with the acquire in has_read_all(), and publishes our part of `sent`. */
     atomic_fetch_add_explicit(&worker->shared->finished, 1, memory_order_release);
+
     if (messages)
         bench_client_close(&client);
     free(messages);
@@ -290,6 +313,7 @@ read_all(struct bench_worker *worker, struct bench_client *client)
     struct worker_report *report = worker->report;
     bool spin = bench_may_spin(bench, (int)(bench->producers + bench->readers));
     uint64_t sum = 0;
+
     while (!has_read_all(worker)) {
         int got = bus_poll(client->consumer, records, POLL_RECORDS_MAX, spin ? 0 : WAIT_MS);
         if (got < 0)
@@ -298,8 +322,10 @@ read_all(struct bench_worker *worker, struct bench_client *client)
             return -1;
         if (got == 0)
             continue;
+
         if (report->records == 0)
             worker_pin(worker);
+
         for (int i = 0; i < got; i++) {
             int64_t *next = &next_offsets[records[i].partition];
             if (*next > 0 && records[i].offset != *next) {
@@ -310,10 +336,12 @@ read_all(struct bench_worker *worker, struct bench_client *client)
             *next = records[i].offset + 1;
             sum += sum_words(records[i].value, records[i].value_size);
         }
+
         report->records += got;
         /* Relaxed: see wait_for_readers(). */
         atomic_store_explicit(&report->read, report->records, memory_order_relaxed);
     }
+
     report->end_ns = clock_mono_ns();
     __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
     return 0;
@@ -326,6 +354,7 @@ run_worker(struct bench_worker *worker)
     struct bench_client client;
     if (worker->index < throughput->bench.producers)
         return produce(worker);
+
     int rc = bench_client_open(&client, worker, NULL, throughput->topic.name);
     if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
@@ -335,6 +364,7 @@ run_worker(struct bench_worker *worker)
     return rc;
 }
 
+/* Computes the rate. The run ends with the last reader or, without readers, the last producer. */
 static void
 evaluate(const struct bench *bench, const struct workers *workers, double *rate)
 {
@@ -349,6 +379,7 @@ evaluate(const struct bench *bench, const struct workers *workers, double *rate)
         if (report->start_ns < start)
             start = report->start_ns;
     }
+
     *rate = end > start ? (double)records * 1e9 / (double)(end - start) : 0;
 }
 
@@ -359,25 +390,35 @@ prepare(struct throughput *throughput)
     struct bench *bench = &throughput->bench;
     bool in_memory = bench->memory_bytes > 0;
     int64_t segment = in_memory ? memory_topic_segment_bytes(bench->memory_bytes) : 0;
+
+    /* By default, a batch has 1000 records, or as many as fit in 1 MiB. A loan is one record. */
     if (bench->batch == 0) {
         int64_t fits = ((1 << 20) - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
         bench->batch = fits < 1 || bench->uses_loans ? 1 : fits < 1000 ? fits : 1000;
     }
+
+    /* On disk, the default count limits the space of a run. A memory topic limits that itself. */
     if (bench->count == 0) {
         int64_t fits = default_bytes / bench->size;
         bench->count = in_memory                  ? BENCH_ANY_COUNT
                        : fits < default_count_max ? fits
                                                   : default_count_max;
     }
+
+    /* The warm-up fills each partition of a memory topic about one and a half times. */
     int64_t batches = bench->memory_bytes * 3 / 2 / batch_bytes(bench) / bench->producers;
     throughput->warm_records = batches * bench->batch * bench->partitions;
     if (throughput->warm_records > bench->count)
         throughput->warm_records = bench->count;
+
     /* A memory topic does not wait for its readers, so the producers must. Within half a segment,
      * or two batches, a reader is not overtaken and does not pin the segment that is recycled. */
     int64_t window = segment / 2 / batch_bytes(bench) * bench->partitions;
     window = (window > 2 ? window : 2) * bench->batch;
     throughput->window = in_memory ? window : 0;
+
+    /* A chunk has at most CHUNK_RECORDS, 1 MiB and a quarter of the window, but always consists of
+     * whole batches. */
     int64_t chunk =
         (1 << 20) / bench->size < CHUNK_RECORDS ? (1 << 20) / bench->size : CHUNK_RECORDS;
     if (in_memory && chunk > window / 4)
@@ -393,13 +434,16 @@ measure(struct throughput *throughput, double *rate)
     int count = (int)(bench->producers + bench->readers);
     struct workers_options workers_options = {
         .count = count, .run_worker = run_worker, .context = throughput};
+
     if (bench->memory_bytes == 0)
         bench_prefault(bench->count < default_count_max * 10
                            ? (bench->count / bench->batch + 1) * batch_bytes(bench)
                            : default_bytes);
+
     int code = bench_topic_open(bench, "records", &throughput->topic);
     if (code != CTL_OK)
         return code;
+
     code = bench_locate(bench, &throughput->topic);
     workers_options.cpus = bench_cpus(bench, count);
     if (code == CTL_OK)
@@ -408,6 +452,7 @@ measure(struct throughput *throughput, double *rate)
         evaluate(bench, &workers, rate);
         bench_count_run(bench, &workers);
     }
+
     workers_fini(&workers);
     bench_topic_close(bench, &throughput->topic);
     return code;
@@ -428,6 +473,7 @@ print_results(struct throughput *throughput)
     struct out *out = bench->ctl->out;
     size_t runs = (size_t)bench->runs;
     double rate = bench_median(throughput->rates, runs);
+
     out_object(out, NULL);
     out_text(out, "bench", "throughput");
     out_integer(out, "size", bench->size);
@@ -464,6 +510,7 @@ run(struct ctl *ctl, struct opts *opts)
                                         .runs = 5,
                                         .acks = "1"}};
     struct bench *bench = &throughput.bench;
+
     int code = bench_parse(bench, opts);
     if (code == CTL_OK) {
         prepare(&throughput);

@@ -66,6 +66,7 @@ open_client(struct txn_client *c)
     const struct bus_setting settings[] = {{"direct", "never"}, {"linger.ms", "10"},
         {"transactional.id", c->self->phase == IDEMPOTENT ? "" : name}, {"group.id", name},
         {"isolation.level", "read_committed"}, {"enable.auto.commit", "false"}};
+
     struct bus_config *config = bus_config_new();
     int rc = config ? bench_client_connect(client, c->self->bench.ctl->socket) : err_no_memory();
     for (size_t i = 0; rc == 0 && i < sizeof settings / sizeof *settings; i++)
@@ -75,6 +76,7 @@ open_client(struct txn_client *c)
     if (rc == 0)
         rc = bus_consumer_open(client->bus, config, &client->consumer);
     bus_config_free(&config);
+
     if (rc == 0 && c->self->phase != IDEMPOTENT)
         rc = bus_transaction_init(client->producer, TIMEOUT_MS);
     return rc < 0 ? rc : bus_producer_topic(client->producer, c->self->output.name, &client->topic);
@@ -98,6 +100,7 @@ copy_record(struct txn_client *c)
     int rc = bus_poll(client->consumer, &record, 1, TIMEOUT_MS);
     if (rc <= 0)
         return rc < 0 ? rc : err_set(BUS_ERR_TIMED_OUT, "the input has not arrived");
+
     const struct bus_message copy = {.value = record.value, .value_size = record.value_size};
     int64_t start_ns = clock_mono_ns();
     rc = bus_transaction_begin(client->producer);
@@ -114,8 +117,10 @@ measure_commits(struct txn_client *c)
 {
     const struct bench *bench = &c->self->bench;
     int rc = bus_subscribe(c->client.consumer, (const char *[]){c->self->input.name}, 1);
+
     int64_t end_ns = bench_end_ns(bench, clock_mono_ns());
     for (int64_t i = 0; rc == 0 && i < bench->count && clock_mono_ns() < end_ns; i++) {
+        /* Refill the input between the samples. */
         if (i % CHUNK_RECORDS == 0 && (rc = send_chunk(c, c->source.topic)) == 0)
             rc = bus_flush(c->source.producer, TIMEOUT_MS);
         if (rc == 0)
@@ -133,6 +138,7 @@ measure_rate(struct txn_client *c)
     int64_t left = c->self->bench.count;
     int64_t end_ns = bench_end_ns(&c->self->bench, report->start_ns = clock_mono_ns());
     int rc = 0;
+
     while (rc == 0 && left > 0 && clock_mono_ns() < end_ns) {
         int64_t commit_ns = clock_mono_ns() + COMMIT_INTERVAL_MS * NS_PER_MS;
         rc = commits ? bus_transaction_begin(producer) : 0;
@@ -143,6 +149,7 @@ measure_rate(struct txn_client *c)
         if (rc == 0 && commits)
             rc = bus_transaction_commit(producer, NULL, TIMEOUT_MS);
     }
+
     if (rc == 0)
         rc = bus_flush(producer, TIMEOUT_MS);
     report->end_ns = clock_mono_ns();
@@ -156,11 +163,13 @@ run_worker(struct bench_worker *worker)
     c.worker = worker;
     c.self = worker->context;
     c.client.report = worker->report;
+
     const struct bench_producer_options source = {.topic = c.self->input.name, .acks = "all"};
     size_t size = (size_t)c.self->bench.size;
     char *value = calloc(1, size);
     for (int i = 0; i < CHUNK_RECORDS; i++)
         c.messages[i] = (struct bus_message){.value = value, .value_size = size};
+
     int rc = bench_client_open(&c.source, worker, &source, NULL);
     if (rc == 0)
         rc = value ? open_client(&c) : err_no_memory();
@@ -168,6 +177,7 @@ run_worker(struct bench_worker *worker)
         rc = c.self->phase == COMMITS ? measure_commits(&c) : measure_rate(&c);
     if (rc < 0)
         worker_fail(worker, c.self->output.name);
+
     bench_client_close(&c.source);
     bench_client_close(&c.client);
     free(value);
@@ -191,6 +201,7 @@ run_phase(struct txn_bench *self, int64_t run)
         self->results[self->phase][run] =
             (double)report->records * 1e9 / (double)(report->end_ns - report->start_ns);
     }
+
     workers_fini(&workers);
     return code;
 }
@@ -203,16 +214,20 @@ run_once(struct bench *bench, int64_t run)
     struct txn_bench *self = (struct txn_bench *)bench;
     struct bench_topic outputs[PHASES] = {0};
     struct bench_disk disk = {0};
+
     int code = CTL_OK;
     for (int i = 0; i < PHASES && code == CTL_OK; i++)
         code = bench_topic_open(bench, names[i], &outputs[i]);
+
     if (code == CTL_OK)
         code = bench_baseline_disk(bench, self->directory, (size_t)bench->size, &disk);
     self->flush_p50[run] = disk.p50_us;
+
     for (self->phase = COMMITS; self->phase < PHASES && code == CTL_OK; self->phase++) {
         self->output = outputs[self->phase];
         code = run_phase(self, run);
     }
+
     for (int i = 0; i < PHASES; i++)
         bench_topic_close(bench, &outputs[i]);
     return code;
@@ -226,6 +241,7 @@ print_results(struct txn_bench *self)
     double medians[PHASES], flush_us = bench_median(self->flush_p50, runs);
     for (int i = 0; i < PHASES; i++)
         medians[i] = bench_median(self->results[i], runs);
+
     out_object(out, NULL);
     out_text(out, "bench", "transaction");
     out_integer(out, "size", self->bench.size);
@@ -249,6 +265,7 @@ run(struct ctl *ctl, struct opts *opts)
     int code = bench_parse(bench, opts);
     if (bench->count == 0)
         bench->count = BENCH_ANY_COUNT;
+
     if (code == CTL_OK)
         code = bench_find_directory(bench, self.directory, sizeof self.directory);
     if (code == CTL_OK)
@@ -257,6 +274,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = bench_repeat(bench, run_once, &bench->runs);
     if (code == CTL_OK)
         print_results(&self);
+
     bench_delete_group(bench, &self.input);
     bench_topic_close(bench, &self.input);
     bench_fini(bench);

@@ -119,6 +119,7 @@ worker_main(struct workers *workers, const struct workers_options *options, int 
     signal(SIGINT, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
     prctl(PR_SET_PDEATHSIG, SIGKILL);
+
     struct bench_worker worker = {.shared = workers->shared,
         .context = options->context,
         .index = index,
@@ -138,11 +139,14 @@ reap(struct workers *workers, pid_t *pids, int *left, int flags)
     pid_t pid = waitpid(-1, &status, flags);
     if (pid <= 0)
         return false;
+
     for (int i = 0; i < workers->count; i++) {
         if (pids[i] != pid)
             continue;
         pids[i] = 0;
         --*left;
+
+        /* A worker that has crashed has not called worker_fail(), so record its failure here. */
         int expected = 0;
         if (status != 0 && atomic_compare_exchange_strong(&workers->shared->failed, &expected, 1))
             snprintf(workers->shared->error, sizeof workers->shared->error,
@@ -168,17 +172,20 @@ supervise(struct workers *workers, pid_t *pids, bool (*may_continue)(void))
     struct workers_shared *shared = workers->shared;
     int left = workers->count;
     bool is_cancelled = false;
+
     /* Relaxed: the text of a failure is read only after its worker has been reaped. */
     while (left > 0 && !atomic_load_explicit(&shared->failed, memory_order_relaxed)) {
         if (reap(workers, pids, &left, WNOHANG))
             continue;
         if ((is_cancelled = !may_continue()))
             break;
+
         /* Acquire and release: pair with those in worker_wait_for_start(). */
         if (atomic_load_explicit(&shared->ready, memory_order_acquire) == workers->count)
             atomic_store_explicit(&shared->go, 1, memory_order_release);
         nanosleep(&(struct timespec){.tv_nsec = SUPERVISE_EVERY_NS}, NULL);
     }
+
     kill_all(workers, pids, left);
     if (is_cancelled)
         return err_set(BUS_ERR_TIMED_OUT, "cancelled");
@@ -203,6 +210,7 @@ workers_run(
             kill_all(workers, pids, i);
         }
     }
+
     return rc < 0 ? rc : supervise(workers, pids, may_continue);
 }
 
@@ -225,6 +233,7 @@ workers_sort_samples(struct workers *workers, int first, uint32_t **sorted)
             to + count, workers->samples + (size_t)i * workers->samples_max, samples * sizeof *to);
         count += samples;
     }
+
     qsort(to, count, sizeof *to, by_value);
     *sorted = to;
     return count;
