@@ -22,6 +22,7 @@ demo_journal_new(int64_t total)
     void *start = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (start == MAP_FAILED)
         return NULL;
+
     struct demo_journal *journal = start;
     journal->total = total;
     journal->streamed = total > 2 * ONE_BY_ONE ? total - ONE_BY_ONE : total / 2;
@@ -42,6 +43,7 @@ demo_connect(const char *socket, struct bus **bus)
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = bus_config_set(config, "socket.path", socket);
     if (rc == 0)
         rc = bus_open(config, bus);
@@ -71,11 +73,13 @@ send_one(struct bus_topic *topic, const struct stanzas *stanzas, struct demo_jou
 {
     struct demo_message message;
     demo_message_init(&message, stanzas, number);
+
     struct bus_delivery delivery;
     *demo_sent_ns(journal, number) = clock_mono_ns();
     int rc = bus_send(topic, &message.message, &delivery);
     if (rc < 0)
         return rc;
+
     *demo_stanza_at(journal, delivery.partition, delivery.offset) =
         number % (int64_t)stanzas->count + 1;
     journal->count[delivery.partition]++;
@@ -100,16 +104,19 @@ demo_produce(const char *socket, const struct stanzas *stanzas, struct demo_jour
     struct bus *bus;
     struct bus_producer *producer;
     struct bus_topic *topic;
+
     if (!config || bus_config_set(config, "acks", "1") < 0 || demo_connect(socket, &bus) < 0 ||
         bus_producer_open(bus, config, &producer) < 0 ||
         bus_producer_topic(producer, DEMO_TOPIC, &topic) < 0)
         return demo_report_failure(&journal->failed, "producer");
+
     journal->started_ns = clock_mono_ns();
     for (int64_t number = 0; number < journal->total; number++) {
         wait_until_read(journal, number);
         if (send_one(topic, stanzas, journal, number) < 0)
             return demo_report_failure(&journal->failed, "producer");
     }
+
     bus_producer_close(&producer, 10000);
     bus_close(&bus);
     bus_config_free(&config);
@@ -154,11 +161,13 @@ compare_record(const struct bus_record *record, const struct stanzas *stanzas,
     int64_t number = demo_verify(record, stanzas);
     if (number < 0)
         return -1;
+
     if (number >= journal->total || record->offset != next[record->partition]++) {
         fprintf(stderr, "demo: partition %d continues at unexpected offset %" PRId64 "\n",
             (int)record->partition, record->offset);
         return -1;
     }
+
     *demo_took_ns(journal, number) = clock_mono_ns() - *demo_sent_ns(journal, number);
     return 0;
 }
@@ -180,21 +189,26 @@ demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_jour
     int64_t next[DEMO_PARTITIONS] = {0};
     struct bus *bus;
     struct bus_consumer *consumer;
+
     if (demo_connect(socket, &bus) < 0 || bus_consumer_open(bus, NULL, &consumer) < 0 ||
         demo_assign_all(consumer, 0) < 0)
         return demo_report_failure(&journal->failed, "consumer");
+
     for (int64_t seen = 0; seen < journal->total && !atomic_load(&journal->failed);) {
         int got = bus_poll(consumer, records, POLL_RECORDS, 200);
         if (got < 0)
             return demo_report_failure(&journal->failed, "consumer");
+
         for (int i = 0; i < got; i++)
             if (compare_record(&records[i], stanzas, journal, next) < 0)
                 return atomic_store(&journal->failed, 1), 1;
+
         seen += got;
         if (journal->ended_ns == 0 && seen >= journal->streamed)
             journal->ended_ns = clock_mono_ns();
         atomic_store(&journal->read, seen);
     }
+
     bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     return atomic_load(&journal->failed);
@@ -211,6 +225,10 @@ first_record(struct bus_consumer *consumer, struct bus_record *record)
     return got;
 }
 
+/*
+ * Finds a record by its offset, and then by its time. Returns 0, -1 after an error of libbus, or -2
+ * after reporting a wrong record.
+ */
 static int
 check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
     struct demo_journal *journal, int partition, int64_t offset)
@@ -220,6 +238,7 @@ check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
         .topic = DEMO_TOPIC, .partition = partition, .offset = offset};
     if (bus_assign(consumer, &assignment, 1) < 0 || first_record(consumer, &record) < 0)
         return -1;
+
     int64_t stanza = *demo_stanza_at(journal, partition, offset) - 1;
     int64_t time_ms = record.timestamp_ms;
     if (record.offset != offset || !is_stanza(&record, &stanzas->list[stanza]))
@@ -227,6 +246,7 @@ check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
                    "demo: lookup of offset %" PRId64 " in partition %d returned the wrong record\n",
                    offset, partition),
                -2;
+
     /* A lookup by time must return the first record with at least that timestamp. */
     if (bus_seek_time(consumer, DEMO_TOPIC, partition, time_ms) < 0 ||
         first_record(consumer, &record) < 0)
@@ -248,6 +268,7 @@ demo_check_lookups(const char *socket, const struct stanzas *stanzas, struct dem
     int done = 0, rc = 0;
     if (demo_connect(socket, &bus) < 0 || bus_consumer_open(bus, NULL, &consumer) < 0)
         return -demo_report_failure(&journal->failed, "lookup");
+
     for (int partition = 0; rc == 0 && partition < DEMO_PARTITIONS; partition++) {
         int64_t count = journal->count[partition];
         for (int i = 0; rc == 0 && i < LOOKUPS && i < count; i++, done++)
@@ -255,6 +276,7 @@ demo_check_lookups(const char *socket, const struct stanzas *stanzas, struct dem
     }
     if (rc == -1)
         demo_report_failure(&journal->failed, "lookup");
+
     bus_consumer_close(&consumer, -1);
     bus_close(&bus);
     return rc < 0 ? rc : done;

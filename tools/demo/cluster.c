@@ -67,14 +67,17 @@ fetch_view(struct bus *bus, struct view *view)
     int rc = bus_cluster_fetch(bus, &cluster);
     if (rc < 0)
         return rc;
+
     bus_cluster_summary(cluster, &state);
     int voters = 0;
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
         voters += broker.is_voter && broker.is_reachable && !broker.is_fenced;
     bus_cluster_free(&cluster);
+
     *view = (struct view){.controller = state.controller,
         .is_healthy = voters == DEMO_BROKERS && state.controller > 0 &&
                       state.under_replicated_partitions == 0 && state.offline_partitions == 0};
+    /* The topic has not been created yet. */
     if (state.partitions == 0)
         return 0;
 
@@ -108,6 +111,7 @@ wait_until_healthy(const struct run *run, bool has_topic, struct view *view)
     for (int32_t broker = 1; broker <= DEMO_BROKERS;) {
         if (demo_signal() || atomic_load(&run->stream->failed) || !view_from(run, broker, view))
             return false;
+
         if (view->is_healthy && (!has_topic || view->leaders[0] > 0)) {
             broker++;
         } else if (clock_mono_ms() > deadline_ms) {
@@ -159,7 +163,9 @@ form_cluster(struct run *run)
     struct view view;
     double ready_ms;
     int64_t start_ms = clock_mono_ms();
+
     demo_step("3 brokers joined with tokens");
+    /* Broker 1 founds the cluster, and invites each of the others. */
     bool good = true;
     for (int32_t broker = 1; good && broker <= DEMO_BROKERS; broker++) {
         struct demo_daemon *daemon = daemon_of(run, broker);
@@ -168,6 +174,8 @@ form_cluster(struct run *run)
         if (good && broker == 1)
             good = demo_connect(daemon->socket, &bus) == 0 || report_failure(1);
     }
+
+    /* The topic needs all three brokers for its replicas. */
     good = good && wait_until_healthy(run, false, &view);
     if (good) {
         printf("after %" PRId64 " ms; the controller is broker %d\n", clock_mono_ms() - start_ms,
@@ -179,8 +187,10 @@ form_cluster(struct run *run)
             good = report_failure(1);
     }
     bus_close(&bus);
+
     if (!good || !wait_until_healthy(run, true, &view))
         return false;
+
     printf("%d partitions with %d replicas, led by brokers", DEMO_PARTITIONS, DEMO_BROKERS);
     for (int i = 0; i < DEMO_PARTITIONS; i++)
         printf(" %d%s", view.leaders[i], i + 1 < DEMO_PARTITIONS ? "," : "\n");
@@ -241,6 +251,7 @@ kill_and_restart(struct run *run, enum role role, const struct view *before)
     double ready_ms;
     int32_t victim = broker_in_role(before, role);
     int partition = partition_led_by(before, victim);
+
     demo_step(role == LEADER ? "leader killed with SIGKILL" : "controller killed with SIGKILL");
     atomic_store(&stream->sent.pause_ns, 0);
     atomic_store(&stream->read.pause_ns, 0);
@@ -252,6 +263,7 @@ kill_and_restart(struct run *run, enum role role, const struct view *before)
         printf("broker %d, which leads no partition\n", victim);
 
     demo_step("  fail-over");
+    /* Keep streaming until a surviving broker reports a live controller. */
     do {
         if (!stream_more(run, run->phase) || !view_from(run, next_broker(victim), &after))
             return false;
@@ -260,6 +272,7 @@ kill_and_restart(struct run *run, enum role role, const struct view *before)
         printf("broker %d is the controller%s", after.controller, partition >= 0 ? "; " : "\n");
     if (partition >= 0)
         printf("broker %d leads partition %d\n", after.leaders[partition], partition);
+
     demo_step("  longest pause");
     printf("%" PRId64 " ms for the producer, %" PRId64 " ms for the consumer\n",
         atomic_load(&stream->sent.pause_ns) / 1000000,
@@ -281,13 +294,16 @@ fail_over(struct run *run, enum role role)
     for (struct view view; wait_until_healthy(run, true, &view);) {
         int32_t victim = broker_in_role(&view, role);
         int32_t producer = next_broker(victim), consumer = next_broker(producer);
+
         demo_step("streaming with acks=all");
         printf("producer on broker %d, consumer on broker %d\n", producer, consumer);
         start_clients(run, producer, consumer);
         bool good = stream_more(run, run->phase) && wait_until_healthy(run, true, &view);
         if (!good || broker_in_role(&view, role) == victim)
             return stop_clients(run, good && kill_and_restart(run, role, &view));
-        /* On a busy machine, the role may have moved meanwhile. */
+
+        /* On a busy machine, the role may have moved to a broker that a client uses. Start again
+         * with clients on the other two. */
         if (!stop_clients(run, true))
             break;
     }
@@ -301,6 +317,7 @@ verify_replicas(struct run *run)
     struct demo_stream *stream = run->stream;
     demo_step("all read and verified, in order");
     printf("%" PRId64 " records, each exactly once\n", atomic_load(&stream->read.records));
+
     demo_step("read again on each broker");
     for (int32_t broker = 1; broker <= DEMO_BROKERS; broker++) {
         atomic_store(&stream->read.records, 0);
@@ -334,9 +351,11 @@ demo_cluster(
         fprintf(stderr, "demo: out of memory\n");
         return false;
     }
+
     printf("shmbus: sending %s through a cluster while its brokers fail\n", path);
     demo_step("input");
     printf("%zu stanzas, %.1f MB, repeated\n", stanzas->count, (double)stanzas->bytes / 1e6);
+
     bool good = form_cluster(&run) && fail_over(&run, LEADER) && fail_over(&run, CONTROLLER) &&
                 verify_replicas(&run);
     munmap(run.stream, sizeof *run.stream);

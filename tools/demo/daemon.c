@@ -53,6 +53,7 @@ demo_reserve_port(int *port)
         setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) < 0 ||
         getsockname(fd, (struct sockaddr *)&address, &size) < 0)
         return report_errno("cannot find a free port on 127.0.0.1");
+
     *port = ntohs(address.sin_port);
     return 0;
 }
@@ -74,6 +75,7 @@ notify_socket(const struct demo_daemon *daemon, struct sockaddr_un *address)
     *address = (struct sockaddr_un){.sun_family = AF_UNIX};
     snprintf(address->sun_path, sizeof address->sun_path, "%s/notify", daemon->dir);
     unlink(address->sun_path);
+
     int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd >= 0 && bind(fd, (struct sockaddr *)address, sizeof *address) == 0)
         return fd;
@@ -89,10 +91,12 @@ exec_busd(const struct demo_daemon *daemon, const char *notify)
     char data[96], log_path[96], listener[48], http[48];
     snprintf(data, sizeof data, "%s/data", daemon->dir);
     snprintf(log_path, sizeof log_path, "%s/busd.log", daemon->dir);
+
     int fd = open(log_path, O_WRONLY | O_CREAT | O_APPEND, 0600);
     if (fd >= 0)
         dup2(fd, STDERR_FILENO);
     setenv("NOTIFY_SOCKET", notify, 1);
+
     const char *argv[20] = {daemon->program, "--data", data, "--socket", daemon->socket, "--config",
         "/dev/null", "--set", "listeners="};
     size_t count = 9;
@@ -116,6 +120,7 @@ exec_busd(const struct demo_daemon *daemon, const char *notify)
         argv[count++] = "--join";
         argv[count++] = daemon->token;
     }
+
     execv(daemon->program, (char *const *)argv);
     report_errno(daemon->program);
     _exit(127);
@@ -150,6 +155,7 @@ demo_daemon_start(struct demo_daemon *daemon, double *ready_ms)
     int fd = notify_socket(daemon, &address);
     if (fd < 0)
         return -1;
+
     clock_gettime(CLOCK_MONOTONIC, &start);
     daemon->pid = demo_fork();
     if (daemon->pid == 0)
@@ -161,6 +167,7 @@ demo_daemon_start(struct demo_daemon *daemon, double *ready_ms)
             stderr, "demo: %s failed to start; see %s/busd.log\n", daemon->program, daemon->dir);
         return -1;
     }
+
     clock_gettime(CLOCK_MONOTONIC, &end);
     *ready_ms =
         (double)(end.tv_sec - start.tv_sec) * 1e3 + (double)(end.tv_nsec - start.tv_nsec) / 1e6;
@@ -195,14 +202,18 @@ remove_shared_memory(const struct demo_daemon *daemon)
     FILE *file = fopen(path, "re");
     if (!file)
         return;
+
     while (fgets(line, sizeof line, file) && sscanf(line, "instance %32[0-9a-f]", instance) != 1)
         continue;
     fclose(file);
+
     glob_t found;
     snprintf(path, sizeof path, "/dev/shm/shmbus-%s-*", instance);
     if (instance[0] == '\0' || glob(path, 0, NULL, &found) != 0)
         return;
-    /* Any user can create a matching directory, and put a link into it while it is removed. */
+
+    /* Any user can create a matching directory, and put a link into it while it is removed. So
+     * remove only the directories of this user. */
     struct stat status;
     for (size_t i = 0; i < found.gl_pathc; i++)
         if (lstat(found.gl_pathv[i], &status) == 0 && status.st_uid == geteuid())

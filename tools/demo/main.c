@@ -71,12 +71,14 @@ static bool
 kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
 {
     double ready_ms = 0;
+
     demo_step("busd killed with SIGKILL");
     if (!demo_wait_for(&journal->read, journal->total / 3, &journal->failed))
         return false;
     demo_daemon_stop(daemon, SIGKILL);
     int64_t sent = atomic_load(&journal->sent), read = atomic_load(&journal->read);
     printf("after %" PRId64 " records\n", read);
+
     demo_step("clients continue without busd");
     int64_t goal = min_i64(sent + journal->total / 20, journal->total);
     if (!wait_for_producer(journal, goal))
@@ -85,6 +87,7 @@ kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
         return false;
     printf("%" PRId64 " sent, %" PRId64 " read meanwhile\n", atomic_load(&journal->sent) - sent,
         atomic_load(&journal->read) - read);
+
     demo_step("busd restarted");
     if (demo_daemon_start(daemon, &ready_ms) < 0)
         return false;
@@ -107,9 +110,11 @@ report(struct demo_journal *journal, const struct stanzas *stanzas)
     int64_t *took = demo_took_ns(journal, journal->streamed);
     size_t count = (size_t)(journal->total - journal->streamed);
     qsort(took, count, sizeof *took, compare);
+
     demo_step("throughput");
     printf("%.0f records/s, %.1f MB/s, one record per batch\n", (double)journal->streamed / seconds,
         bytes / seconds / 1e6);
+
     demo_step("latency, one record at a time");
     printf("p50 %.1f µs, p99 %.1f µs, p99.9 %.1f µs from send to verification\n",
         (double)took[count / 2] / 1e3, (double)took[count - 1 - count / 100] / 1e3,
@@ -121,9 +126,11 @@ stream(struct demo_daemon *daemon, const struct stanzas *stanzas, struct demo_jo
 {
     if (create_topic(daemon) < 0)
         return false;
+
     pid_t consumer = start_client(demo_consume, daemon, stanzas, journal);
     pid_t producer = start_client(demo_produce, daemon, stanzas, journal);
     bool good = kill_and_restart(daemon, journal);
+
     if (good)
         demo_step("all read and verified, in order");
     good = good && demo_wait_for(&journal->read, journal->total, &journal->failed);
@@ -131,11 +138,13 @@ stream(struct demo_daemon *daemon, const struct stanzas *stanzas, struct demo_jo
     if (!demo_reap(consumer, good))
         return false;
     printf("%" PRId64 " records\n", atomic_load(&journal->read));
+
     demo_step("lookups by offset and by time");
     int lookups = demo_check_lookups(daemon->socket, stanzas, journal);
     if (lookups < 0)
         return false;
     printf("%d records in %d partitions\n", lookups, DEMO_PARTITIONS);
+
     report(journal, stanzas);
     return true;
 }
@@ -158,11 +167,13 @@ run(struct demo_daemon *daemon, const struct stanzas *stanzas, const char *path)
         fprintf(stderr, "demo: out of memory\n");
         return false;
     }
+
     printf("shmbus: sending %s through a topic with %d partitions and reading it back\n", path,
         DEMO_PARTITIONS);
     demo_step("input");
     printf("%zu stanzas, %.1f MB, %" PRId64 " times\n", stanzas->count,
         (double)stanzas->bytes / 1e6, rounds);
+
     demo_step("busd ready");
     if (demo_daemon_start(daemon, &ready_ms) < 0)
         return false;
@@ -176,6 +187,7 @@ finish(struct demo_daemon *daemons, int count, bool good)
 {
     if (demo_signal() || !good)
         puts(demo_signal() ? "\nInterrupted." : "\nThe demo FAILED; see above.");
+
     for (int i = 0; i < count; i++) {
         bool keep = !good && !demo_signal();
         demo_daemon_stop(&daemons[i], keep ? SIGTERM : SIGKILL);
@@ -191,15 +203,18 @@ main(int argc, char **argv)
 {
     struct demo_daemon daemons[DEMO_BROKERS];
     struct stanzas stanzas;
+
     bool is_cluster = argc > 1 && strcmp(argv[1], "--cluster") == 0;
     bool keeps = is_cluster && argc > 2 && strcmp(argv[2], "--keep") == 0;
     if (argc != 3 + is_cluster + keeps) {
         fprintf(stderr, "usage: demo [--cluster [--keep]] BUSD FILE\n");
         return 2;
     }
+
     const char *busd = argv[argc - 2], *path = argv[argc - 1];
     if (stanzas_read(path, &stanzas) < 0)
         return 1;
+
     demo_catch_signals();
     int count = 0, needed = is_cluster ? DEMO_BROKERS : 1;
     while (count < needed && demo_daemon_prepare(&daemons[count], busd) == 0)
@@ -207,12 +222,14 @@ main(int argc, char **argv)
     bool good = count == needed;
     for (int i = 0; good && keeps && i < count; i++)
         good = demo_reserve_port(&daemons[i].http_port) == 0;
+
     if (good)
         good = is_cluster ? demo_cluster(daemons, &stanzas, path) : run(daemons, &stanzas, path);
     if (good && !demo_signal())
         puts("Success: the output matches the input.");
     if (good && keeps)
         good = demo_traffic(daemons, &stanzas);
+
     finish(daemons, count, good);
     stanzas_free(&stanzas);
     return demo_signal() ? 128 + demo_signal() : !good;

@@ -66,6 +66,8 @@ demo_wait_for(_Atomic int64_t *count, int64_t goal, _Atomic int *failed)
         int64_t value = atomic_load(count);
         if (value >= goal)
             return true;
+
+        /* Any progress renews the deadline. */
         if (value != seen) {
             seen = value;
             deadline_ms = clock_mono_ms() + DEMO_TIMEOUT_MS;

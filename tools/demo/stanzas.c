@@ -19,6 +19,7 @@ read_all(const char *path, size_t *size)
     FILE *file = fopen(path, "rb");
     char *text = NULL;
     size_t capacity = 0, used = 0;
+
     while (file && !ferror(file) && !feof(file)) {
         if (used + 1 >= capacity) {
             capacity = capacity ? 2 * capacity : 1 << 16;
@@ -29,6 +30,7 @@ read_all(const char *path, size_t *size)
         }
         used += fread(text + used, 1, capacity - used - 1, file);
     }
+
     bool good = file && !ferror(file) && feof(file) && text;
     if (!good)
         fprintf(stderr, "demo: cannot read %s: %s\n", path, strerror(errno));
@@ -38,6 +40,7 @@ read_all(const char *path, size_t *size)
         free(text);
         return NULL;
     }
+
     text[used] = '\0';
     *size = used;
     return text;
@@ -63,6 +66,7 @@ add(struct stanzas *stanzas, const char *text, size_t size)
         return 0;
     if (!ARRAY_RESERVE(stanzas->list, stanzas->capacity, stanzas->count + 1))
         return -1;
+
     struct stanza *stanza = &stanzas->list[stanzas->count++];
     *stanza = (struct stanza){.text = text, .text_size = size};
     find_key(stanza);
@@ -79,6 +83,8 @@ end_of(const char *at, const char *end, const char *separator)
     const char *found = memmem(at, near, separator, length);
     if (found || left <= STANZA_BYTES_MAX)
         return found ? found : end;
+
+    /* The stanza is too long for one record. Split it, at the end of a line if there is one. */
     const char *line = memrchr(at, '\n', STANZA_BYTES_MAX);
     return line && line > at ? line : at + STANZA_BYTES_MAX;
 }
@@ -91,6 +97,7 @@ stanzas_read(const char *path, struct stanzas *stanzas)
     stanzas->text = read_all(path, &size);
     if (!stanzas->text)
         return -1;
+
     const char *end = stanzas->text + size;
     const char *separator = memmem(stanzas->text, size, "\n\n", 2) ? "\n\n" : "\n";
     int rc = 0;
@@ -100,6 +107,7 @@ stanzas_read(const char *path, struct stanzas *stanzas)
         while (to < end && *to == '\n')
             to++;
     }
+
     if (rc == 0 && stanzas->count > 0)
         return 0;
     fprintf(stderr, "demo: %s: %s\n", path, rc < 0 ? "out of memory" : "the file is empty");

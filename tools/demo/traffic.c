@@ -58,6 +58,7 @@ send_record(struct bus_topic *topic, const char *name, const struct stanzas *sta
     demo_message_init(&stanza, stanzas, n);
     if (strcmp(name, DEMO_TOPIC) == 0)
         return bus_send_async(topic, &stanza.message);
+
     char key[32], text[128];
     int32_t readings[6] = {(int32_t)n, (int32_t)(lrand48() % 4096), (int32_t)(lrand48() % 4096)};
     struct bus_message message = {.key = key, .value = readings, .value_size = sizeof readings};
@@ -71,6 +72,7 @@ send_record(struct bus_topic *topic, const char *name, const struct stanzas *sta
     } else {
         snprintf(key, sizeof key, "sensor-%ld", lrand48() % 40);
     }
+
     message.key_size = strlen(key);
     return bus_send_async(topic, &message);
 }
@@ -84,6 +86,7 @@ produce(const struct client *client, struct bus *bus, const struct bus_config *c
     if (bus_producer_open(bus, config, &producer) < 0 ||
         bus_producer_topic(producer, client->topic, &topic) < 0)
         return;
+
     for (int64_t number = 0; !demo_signal(); poll(NULL, 0, STEP_MS))
         for (int64_t due = records_due(client); due > 0; due--)
             if (send_record(topic, client->topic, stanzas, number++) < 0)
@@ -97,11 +100,14 @@ consume(const struct client *client, struct bus *bus, const struct bus_config *c
     struct bus_assignment all = {
         .topic = client->topic, .partition = BUS_PARTITION_ALL, .offset = BUS_OFFSET_END};
     struct bus_consumer *consumer;
+
     int rc = bus_consumer_open(bus, config, &consumer);
     if (rc == 0)
         rc = client->group ? bus_subscribe(consumer, &client->topic, 1)
                            : bus_assign(consumer, &all, 1);
+
     while (rc >= 0 && !demo_signal()) {
+        /* A consumer with a period pauses for two thirds of it, so that the console shows lag. */
         if (client->period_ms > 0 && clock_mono_ms() % client->period_ms > client->period_ms / 3)
             poll(NULL, 0, STEP_MS);
         else
@@ -116,6 +122,7 @@ start_client(const struct client *client, const char *socket, const struct stanz
     pid_t pid = demo_fork();
     if (pid != 0)
         return pid;
+
     const char *settings[][2] = {{"socket.path", socket}, {"client.id", client->id},
         {"linger.ms", "50"}, {"auto.commit.interval.ms", "500"}, {"group.id", client->group}};
     struct bus_config *config = bus_config_new();
@@ -127,6 +134,7 @@ start_client(const struct client *client, const char *socket, const struct stanz
             _exit(1);
     if (bus_open(config, &bus) < 0)
         _exit(1);
+
     if (client->rate > 0)
         produce(client, bus, config, stanzas);
     else
@@ -149,6 +157,7 @@ create_topics(const struct demo_daemon *daemon)
         .setting_count = count};
     struct bus_topic_options sensors = orders;
     sensors.partitions = 3;
+
     struct bus *bus = NULL;
     bool good = demo_connect(daemon->socket, &bus) == 0 &&
                 bus_topic_alter(bus, DEMO_TOPIC, settings, count) == 0 &&
@@ -179,8 +188,10 @@ watch_broker(struct demo_daemon *daemons, int i, int64_t *restart_ms)
         printf("  broker %d   has exited, and restarts in %d s\n", i + 1, RESTART_MS / 1000);
         fflush(stdout);
     }
+
     if (daemons[i].pid > 0 || clock_mono_ms() < *restart_ms)
         return true;
+
     if (demo_daemon_start(&daemons[i], &ready_ms) < 0)
         return false;
     print_broker(daemons, i);
@@ -194,11 +205,13 @@ demo_traffic(struct demo_daemon daemons[DEMO_BROKERS], const struct stanzas *sta
     int64_t restart_ms[DEMO_BROKERS] = {0};
     if (!create_topics(&daemons[0]))
         return false;
+
     printf("\nThe cluster keeps running, with some traffic. All users of this machine can open "
            "its consoles:\n");
     for (int i = 0; i < DEMO_BROKERS; i++)
         print_broker(daemons, i);
     printf("Kill a broker to watch a fail-over. Ctrl-C stops the cluster and removes its files.\n");
+
     bool good = true;
     for (; good && !demo_signal(); poll(NULL, 0, 1000)) {
         for (int i = 0; good && i < DEMO_BROKERS; i++)
@@ -207,6 +220,7 @@ demo_traffic(struct demo_daemon daemons[DEMO_BROKERS], const struct stanzas *sta
             if (pids[i] <= 0 || waitpid(pids[i], NULL, WNOHANG) > 0)
                 pids[i] = start_client(&clients[i], daemons[clients[i].broker - 1].socket, stanzas);
     }
+
     for (int i = 0; i < CLIENTS; i++)
         if (pids[i] > 0)
             demo_reap(pids[i], false);
