@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The native Consumer type. libbus allows one call at a time, and few calls from a callback. So a
  * thread becomes the consumer's owner for each call, and other threads wait for their turn.
+ *
+ * enter() moves the consumer from IDLE to IN_CALL, and leave() moves it back. While libbus runs a
+ * callback, the state says which nested calls the owner may make; see enum state.
+ *
+ * A coroutine polls with NO_WAIT. If that poll would need busd, another thread calls poll_ahead(),
+ * which only keeps the records for the next poll, so that a cancellation loses none.
+ * See docs/design/bindings.md.
  */
 #include "native.h"
 #include "unhandled.h"
@@ -61,7 +68,10 @@ struct consumer {
 
 static struct consumer *consumers; /* all objects of the type; protected by the GIL */
 
-/* Leaves the kept records to be read again. */
+/*
+ * Forgets the kept records. They are marked as unhandled, so a later poll reads them again. A
+ * worker puts its jobs back, which does not count as a failed attempt.
+ */
 static void
 drop_kept(struct consumer *self)
 {
@@ -82,10 +92,13 @@ is_owner(const struct consumer *self)
 static bool
 await_turn(struct consumer *self)
 {
-    /* Without this, a thread that polls in a loop would never let the others in. */
+    /* Waiting threads check for their turn only at intervals. A thread that polls in a loop would
+     * take each turn before they noticed, so it gives them some time first. */
     for (int i = 0; i < 10 && self->state == IDLE && self->waiters > 0; i++)
         yield_briefly();
+
     while (self->state != IDLE && !is_owner(self)) {
+        /* Wake the owner's poll, unless the owner is freeing the handle. */
         if (!self->is_closing)
             bus_consumer_wakeup(self->handle);
         self->waiters++;
@@ -107,6 +120,7 @@ take_turn(struct consumer *self, enum state needed, enum state *outer)
         return error_raise(BUS_ERR_WRONG_STATE,
             "cannot call this method while the consumer runs a callback: rebalance and commit "
             "callbacks may only commit and ask for offsets, and on_assign may also seek");
+
     *outer = self->state;
     self->state = IN_CALL;
     self->owner = pthread_self();
@@ -160,12 +174,16 @@ finish_callback(struct consumer *self, enum state state, PyObject *args, PyGILSt
     self->state = state;
     PyObject *result = args ? PyObject_CallObject(dispatch->listener, args) : NULL;
     self->state = IN_CALL;
+
+    /* An exception cannot pass through libbus. Keep the first for dispatch_call() to raise, and
+     * print any further one. */
     if (!result && dispatch->type)
         PyErr_WriteUnraisable(dispatch->listener);
     else if (!result)
         PyErr_Fetch(&dispatch->type, &dispatch->value, &dispatch->traceback);
     Py_XDECREF(result);
     Py_XDECREF(args);
+
     bool has_forked = self->forks != fork_count;
     PyGILState_Release(gil);
     /* A child that the listener forked must not return to libbus, whose mappings it lacks. */
@@ -178,8 +196,10 @@ on_rebalance(void *context, struct bus_consumer *Py_UNUSED(handle), enum bus_reb
     const struct bus_assignment *assignments, size_t count)
 {
     struct consumer *self = context;
+    /* A finalizer closes the consumer without a listener. */
     if (!self->dispatch)
         return;
+
     const char *name = event == BUS_ASSIGNED ? "assign" : event == BUS_REVOKED ? "revoke" : "lost";
     PyGILState_STATE gil = PyGILState_Ensure();
 
@@ -199,6 +219,7 @@ on_commit(void *context, struct bus_consumer *Py_UNUSED(handle), int rc,
     struct consumer *self = context;
     if (!self->dispatch)
         return;
+
     PyGILState_STATE gil = PyGILState_Ensure();
     PyObject *error = rc < 0 ? error_new(rc, bus_error()) : new_reference(Py_None);
     PyObject *args =
@@ -212,6 +233,7 @@ on_reset(void *context, const char *topic, int32_t partition, int64_t from, int6
     struct consumer *self = context;
     if (!self->dispatch)
         return;
+
     PyGILState_STATE gil = PyGILState_Ensure();
     PyObject *args = Py_BuildValue("s[(siL)(siL)]", "reset", topic, partition, (long long)from,
         topic, partition, (long long)to);
@@ -253,6 +275,7 @@ run_call(struct consumer *self, const struct call *call)
         return bus_poll(self->handle, self->records, call->max_records, call->timeout_ms);
     if (call->function == UNSUBSCRIBE)
         return bus_unsubscribe(self->handle);
+
     /* Callbacks still use self->handle, and other threads read it under the GIL. */
     struct bus_consumer *handle = self->handle;
     return bus_consumer_close(&handle, call->timeout_ms);
@@ -302,6 +325,7 @@ reserve_records(struct consumer *self, int count)
 {
     if (count <= self->capacity)
         return true;
+
     struct bus_record *records = realloc(self->records, (size_t)count * sizeof *records);
     if (!records)
         return PyErr_NoMemory();
@@ -317,6 +341,9 @@ take_kept(struct consumer *self, int max_records)
     if (self->kept_count == 0 || max_records < 1)
         return 0;
 
+    /* The kept records are no longer the next ones if an abandoned loop has moved the consumer
+     * back. Nor are they returned after stop() or their expiry. The poll that follows drops
+     * them. */
     bool has_moved = unhandled_rewind(&self->unhandled, self->handle, REWIND_ABANDONED);
     if (has_moved || self->is_stopped || now_ms() >= self->kept_until_ms)
         return 0;
@@ -340,6 +367,9 @@ poll_records(struct consumer *self, PyObject *listener, int max_records, int tim
     if (*count > 0)
         return true;
 
+    /* Try first without waiting, which keeps the GIL. A worker releases the GIL in any case, so it
+     * tries only if it must not wait. After WOULD_BLOCK, even a timeout of 0 needs the full poll,
+     * which makes the request to busd. */
     if (timeout_ms == NO_WAIT || !self->is_worker) {
         if (!dispatch_call(self, listener, &(struct call){TRY_POLL, max_records, 0}, count))
             return false;
@@ -362,8 +392,11 @@ consumer_poll(struct consumer *self, PyObject *args)
     if (!PyArg_ParseTuple(args, "OiiL", &listener, &max_records, &timeout_ms, &loop))
         return NULL;
 
+    /* By requesting the next record, the loop has finished its current one. */
     enum state outer;
     unhandled_finish(&self->unhandled, loop);
+
+    /* An event loop must not wait for another thread's call. */
     if (timeout_ms == NO_WAIT && self->state != IDLE && !is_owner(self))
         return new_reference(Py_None);
     if (!enter(self, IDLE, &outer))
@@ -386,6 +419,8 @@ consumer_poll(struct consumer *self, PyObject *args)
         self->reader = pthread_self();
         if (!self->is_worker)
             unhandled_add(&self->unhandled, loop, self->records, count);
+
+        /* Move the records that are still kept to the start of the array. */
         memmove(
             self->records, self->records + count, (size_t)self->kept_count * sizeof *self->records);
     }
@@ -394,8 +429,9 @@ consumer_poll(struct consumer *self, PyObject *args)
 }
 
 /*
- * poll_ahead(listener, max_records): waits for busd in place of a coroutine. That may be cancelled
- * meanwhile, so the records are only kept for the next poll. Returns whether there are any.
+ * poll_ahead(listener, max_records): waits for busd in place of a coroutine. The coroutine may be
+ * cancelled meanwhile, so the records are only kept for the next poll. Returns whether there are
+ * any.
  */
 static PyObject *
 consumer_poll_ahead(struct consumer *self, PyObject *args)
@@ -525,6 +561,7 @@ offsets_parse(PyObject *tuple, size_t *count)
     Py_ssize_t size = PyTuple_Size(tuple);
     if (size < 0)
         return NULL;
+
     struct bus_assignment *offsets = calloc((size_t)size + 1, sizeof *offsets);
     if (!offsets)
         PyErr_NoMemory();
@@ -537,6 +574,7 @@ offsets_parse(PyObject *tuple, size_t *count)
         }
         offsets[i].offset = offset;
     }
+
     *count = (size_t)size;
     return offsets;
 }
@@ -549,7 +587,9 @@ consumer_assign(struct consumer *self, PyObject *tuple)
     PyObject *result = NULL;
     struct bus_assignment *assignments = offsets_parse(tuple, &count);
     if (assignments && enter_to_move(self, IDLE, &outer)) {
-        /* If the call fails, its exception may yet abandon the last poll outside a loop. */
+        /* The call may commit the positions, so return to the current records of all loops first.
+         * The records of a poll outside a loop count as handled only after a success, because the
+         * exception of a failure may still abandon them. */
         unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_assign(self->handle, assignments, count);
@@ -575,6 +615,7 @@ subscribe(struct consumer *self, PyObject *tuple,
         return PyErr_NoMemory();
     while (parsed < count && PyArg_Parse(PyTuple_GetItem(tuple, parsed), "s", &topics[parsed]))
         parsed++;
+
     enum state outer;
     PyObject *result = NULL;
     if (parsed == count && enter_to_move(self, IDLE, &outer)) {
@@ -669,6 +710,7 @@ consumer_commit(struct consumer *self, PyObject *args)
     if (!PyArg_ParseTuple(args, "Oppi", &tuple, &is_async, &has_callback, &timeout_ms) ||
         (tuple != Py_None && !(offsets = offsets_parse(tuple, &count))))
         return NULL;
+
     enum state outer;
     if (enter(self, IN_CALLBACK, &outer)) {
         /* libbus allows no asynchronous commit from a callback. */
@@ -696,6 +738,7 @@ consumer_end_transaction(PyObject *consumer, struct bus_producer *producer, bool
     enum state outer;
     if (offsets != Py_None && !(list = offsets_parse(offsets, &count)))
         return NULL;
+
     if (enter_to_move(self, IN_CALLBACK, &outer)) {
         /* If the commit fails, the abort returns to all uncommitted records. */
         unhandled_commit(&self->unhandled, list, count);
@@ -725,6 +768,7 @@ set_offset(struct consumer *self, PyObject *args,
     if (!PyArg_ParseTuple(args, "siL", &topic, &partition, &offset) ||
         !enter_to_move(self, IN_ASSIGN_CALLBACK, &outer))
         return NULL;
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = function(self->handle, topic, partition, offset);
     PyEval_RestoreThread(thread);
@@ -795,6 +839,7 @@ consumer_flush_position(struct consumer *self, PyObject *args)
     enum state outer;
     if (!PyArg_ParseTuple(args, "si", &topic, &partition) || !enter(self, IN_CALLBACK, &outer))
         return NULL;
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_position_flush(self->handle, topic, partition);
     PyEval_RestoreThread(thread);
@@ -811,6 +856,7 @@ consumer_restore_position(struct consumer *self, PyObject *args)
     if (!PyArg_ParseTuple(args, "sis", &topic, &partition, &text) ||
         !enter_to_move(self, IN_ASSIGN_CALLBACK, &outer))
         return NULL;
+
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_position_restore(self->handle, topic, partition, text);
     PyEval_RestoreThread(thread);
@@ -895,14 +941,18 @@ consumer_close(struct consumer *self, PyObject *args)
     int count;
     if (!PyArg_ParseTuple(args, "Oi", &listener, &call.timeout_ms))
         return NULL;
+
     if (self->forks != fork_count)
         return new_reference(Py_None);
+
+    /* Another thread may close the consumer while this one waits for its turn. */
     if (!await_turn(self))
         return NULL;
     if (!self->handle)
         return new_reference(Py_None);
     if (!take_turn(self, IDLE, &outer))
         return NULL;
+
     self->is_closing = true;
     bool done = dispatch_call(self, listener, &call, &count);
     self->handle = NULL;
@@ -918,6 +968,7 @@ consumer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     int zero_copy;
     if (!PyArg_ParseTuple(args, "O!p", connection_type, &connection, &zero_copy))
         return NULL;
+
     struct consumer *self = object_new((PyObject *)type);
     if (!self)
         return NULL;
@@ -1006,6 +1057,7 @@ consumer_dealloc(struct consumer *self)
         (void)bus_consumer_close(&self->handle, -1);
         PyEval_RestoreThread(thread);
     }
+
     Py_XDECREF(self->connection);
     free(self->unhandled.ranges);
     free(self->records);
