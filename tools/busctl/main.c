@@ -26,6 +26,7 @@ suggest_groups(const struct ctl *ctl, const char *name)
         if (command->group && command_has_name(command, name))
             at += (size_t)snprintf(words + at, sizeof words - at, "%s'%s %s'", at ? " or " : "",
                 command->group, command->name);
+
     if (at > 0)
         ctl_fail(ctl, "unknown command '%s': did you mean %s?", name, words);
     return at > 0;
@@ -81,6 +82,7 @@ unknown_command(const struct ctl *ctl, const char *group, const char *name)
     const char *nearest = command_suggest(group, name);
     if (!group && suggest_groups(ctl, name))
         return CTL_USAGE;
+
     const char *space = group ? " " : "";
     group = group ? group : "";
     if (equivalent)
@@ -121,6 +123,7 @@ run_group(struct ctl *ctl, int argc, char **argv)
         help_program(ctl, group, argc < 2);
         return argc < 2 ? CTL_USAGE : CTL_OK;
     }
+
     const struct command *command = command_find(group, argv[1]);
     if (!command)
         return unknown_command(ctl, group, argv[1]);
@@ -136,6 +139,7 @@ run_help(struct ctl *ctl, int argc, char **argv)
         command = command_find(NULL, argv[1]);
     if (argc > 2 && !command)
         command = command_find(argv[1], argv[2]);
+
     if (command)
         help_command(ctl, command);
     else if (argc < 2 || (argc == 2 && command_is_group(argv[1])))
@@ -152,6 +156,7 @@ dispatch(struct ctl *ctl, int argc, char **argv)
         return run_help(ctl, argc, argv);
     if (command_is_group(argv[0]))
         return run_group(ctl, argc, argv);
+
     const struct command *command = command_find(NULL, argv[0]);
     if (!command)
         return unknown_command(ctl, NULL, argv[0]);
@@ -173,9 +178,11 @@ run(struct ctl *ctl, int argc, char **argv)
     /* The words to complete must not go through option parsing. */
     if (argc > 1 && strcmp(argv[1], "__complete") == 0)
         return complete_words(ctl, argc - 2, argv + 2);
+
     struct opts opts;
     opts_init(&opts, ctl, NULL, argc, argv, true);
     (void)opts_next(&opts);
+
     char **words = opts_arguments(&opts);
     if (!words[0]) {
         help_program(ctl, NULL, true);
@@ -189,11 +196,14 @@ main(int argc, char **argv)
 {
     fd_reserve_standard();
     setlocale(LC_CTYPE, "");
+    /* A closed pipe or a limit on the file size must fail the write, not kill the process. */
     signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN);
+
     struct ctl ctl = {.program = "busctl", .help = print_help};
     if (argc > 0 && argv[0][0])
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];
+
     if (!stdout_init(interrupted))
         return ctl_no_memory(&ctl);
     int code = ctl_set_format(&ctl, false);
