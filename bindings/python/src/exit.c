@@ -21,6 +21,8 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 /* Relaxed throughout: only on_sigterm() reads it without the lock, and does not follow it. */
 static struct producer *_Atomic producers;
 
+static bool has_lost_records; /* in deliver_all(); protected by the lock */
+
 static sem_t terminated;          /* posted by on_sigterm() */
 static _Atomic pid_t watched_pid; /* the process in which a thread waits for `terminated` */
 
@@ -87,7 +89,7 @@ deliver_all(bool is_python_stopped)
     for (struct producer *each = first_producer(); each; each = each->next) {
         while (!is_delivered(each) && now_ms() < until_ms)
             nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
-        producer_report_losses(each);
+        has_lost_records |= producer_report_losses(each);
     }
 }
 
@@ -216,12 +218,17 @@ exit_remove_producer(struct producer *producer)
     pthread_mutex_unlock(&lock);
 }
 
-/* Producers come first, because a commit must not pass records whose results are still queued. */
+/* Producers come first, because a commit must not pass records whose results are queued or lost. */
 static void
 after_finalization(void)
 {
-    lock_and_deliver_all();
-    consumers_close_at_exit(UNCLOSED_TIMEOUT_MS);
+    pthread_mutex_lock(&lock);
+    deliver_all(true);
+    bool may_commit = !has_lost_records;
+    pthread_mutex_unlock(&lock);
+
+    if (may_commit)
+        consumers_close_at_exit(UNCLOSED_TIMEOUT_MS);
 }
 
 bool

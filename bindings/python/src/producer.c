@@ -231,7 +231,7 @@ producer_count_deferred(struct producer *self, PyObject *args)
     return new_reference(Py_None);
 }
 
-void
+bool
 producer_report_losses(struct producer *producer)
 {
     int64_t pending = producer_pending_count(producer);
@@ -268,6 +268,8 @@ producer_report_losses(struct producer *producer)
         fprintf(stderr, "shmbus: a producer has lost records, and was not flushed afterwards: %s\n",
             text ? text : bus_err_text(error));
     pthread_mutex_unlock(&producer->lock);
+
+    return pending > 0 || deferred > 0 || error != 0;
 }
 
 /* ---- using the handle ------------------------------------------------------------------------ */

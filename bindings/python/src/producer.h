@@ -91,9 +91,9 @@ int64_t producer_pending_count(struct producer *producer);
 
 /**
  * Reports the pending and the deferred records, and a failure that the application has not seen, on
- * standard error. Thread: any.
+ * standard error. Returns true if records may be missing from their log. Thread: any.
  */
-void producer_report_losses(struct producer *producer);
+bool producer_report_losses(struct producer *producer);
 
 /** Set while SIGTERM waits for the queued records. No further one may be accepted. */
 extern _Atomic bool process_is_ending;

@@ -117,6 +117,18 @@ class LoopTest(BusTest):
                 self.assertEqual(committed, expected)
                 self.assertNotIn("shmbus:", errors)
 
+    def test_a_lost_record_prevents_the_commit_at_exit(self):
+        output = self.create_topic()
+        code = f"""
+            read()
+            producer = shmbus.Producer({{"linger.ms": 20000}})
+            producer.produce("{output}", b"result")
+            shmbus.AdminClient().delete_topic("{output}")
+            """
+        committed, errors = self.exit_beside_a_daemon_thread(code)
+        self.assertEqual(committed, 0)
+        self.assertIn("shmbus: a producer", errors)
+
     def test_the_consumer_of_another_thread_warns_at_exit(self):
         for wait in "consumer.poll()", "threading.Event().wait()":
             code = f"""
