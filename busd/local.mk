@@ -801,6 +801,7 @@ libbusd_la_SOURCES += \
 	busd/console/endpoints.c \
 	busd/console/groups.c \
 	busd/console/internal.h \
+	busd/console/page.c \
 	busd/console/records.c \
 	busd/console/settings.c \
 	busd/console/topics.c \

@@ -102,7 +102,8 @@ flush_pool_run(struct partition_writer *writer)
         sender_wake(writer, next_ns);
 }
 
-int64_t
+/* Returns the offset up to which bus_flush() must flush the log, or 0. Writer lock held. */
+static int64_t
 flush_pool_end(const struct partition_writer *writer)
 {
     return max_i64(writer->flush_end, writer->deferred_end);

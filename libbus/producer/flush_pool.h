@@ -56,9 +56,6 @@ void flush_pool_run(struct partition_writer *writer);
  */
 void flush_pool_add_batch(struct partition_writer *writer);
 
-/** Returns the offset up to which bus_flush() must flush the log, or 0. Writer lock held. */
-int64_t flush_pool_end(const struct partition_writer *writer);
-
 /**
  * Returns true if records with `defers_flush` were reported and are not flushed yet, so that the
  * callback must learn of a failed flush. Writer lock held.

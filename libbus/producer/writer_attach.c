@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/local_broker.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
@@ -127,7 +128,8 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
     /* Forget a pending flush if the old page shows it as complete. If the partition has moved, only
      * the new leader could confirm that later, and it may be down. */
     if (!first && !writer->attachment.mapping.corrupt &&
-        shm_durable_offset(&writer->attachment.mapping) >= flush_pool_end(writer))
+        shm_durable_offset(&writer->attachment.mapping) >=
+            max_i64(writer->flush_end, writer->deferred_end))
         writer->flush_end = writer->deferred_end = 0;
 
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
