@@ -122,6 +122,9 @@ fetch_disk_bytes(const struct ctl *ctl, int64_t *usable_bytes)
 static const char *
 find_obstacle(const struct bench *bench, const struct suite_case *c, int64_t disk_bytes)
 {
+    if (c->kind == CACHE_LINE && !bench_may_spin(bench, 2))
+        return "it needs two CPUs";
+
     int64_t topics = c->kind == ROUND_TRIP ? 2 : 1;
     if (c->in_memory) {
         bool fits =
