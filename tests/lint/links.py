@@ -99,6 +99,8 @@ def main():
             line = path.read_text("utf-8").count("\n", 0, position) + 1
             print(f"{path.relative_to(TOP)}:{line}: {problem}")
             status = 1
+
+    print(f"{'not ok' if status else 'ok'} - all links lead to a file and a heading\n1..1")
     return status
 
 

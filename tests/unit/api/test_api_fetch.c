@@ -631,9 +631,9 @@ static int
 wait_for_second_flush_ms(int32_t min_bytes)
 {
     set_up();
-    f.clients[1].session.listener_kind = API_LISTENER_TCP;
+    f.clients[2].session.listener_kind = API_LISTENER_TCP;
     struct fetch_args a = from(0);
-    a.client = 1;
+    a.client = 2;
     a.isolation = 1;
     a.min_bytes = min_bytes;
     a.wait_ms = 5000;
@@ -642,9 +642,9 @@ wait_for_second_flush_ms(int32_t min_bytes)
     for (; a.offset < 2; a.offset++) {
         produce(1);
         CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
-        for (waited_ms = 0; f.clients[1].response_count == 0; waited_ms++)
+        for (waited_ms = 0; f.clients[2].response_count == 0; waited_ms++)
             api_fixture_advance(&f, 1);
-        CU_ASSERT(partition_result(1)->records.len > 0);
+        CU_ASSERT(partition_result(2)->records.len > 0);
     }
 
     tear_down();
