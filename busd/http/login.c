@@ -40,11 +40,13 @@ http_identify(struct http_connection *c)
     int rc = address_peer(c->stream.fd, &peer);
     if (rc < 0)
         return rc;
+
     address_text(&peer, client->name);
     client->address[0] = '/';
     address_host(&peer, client->address + 1);
     address_key(&peer, key);
     memcpy(&client->network, key, sizeof client->network);
+
     if (!c->server->is_loopback ||
         tcp_peer_uid_read(c->stream.fd, &client->uid) != TCP_PEER_UID_KNOWN)
         client->uid = (uid_t)-1;
@@ -79,26 +81,32 @@ reset_session(struct http_connection *c)
 
 /* ---- passwords ------------------------------------------------------------------------------- */
 
-/** Converts "Basic BASE64(USER:PASSWORD)" into a PLAIN message (RFC 4616), and looks the user up.
+/**
+ * Converts "Basic BASE64(USER:PASSWORD)" into a PLAIN message (RFC 4616), and looks the user up.
+ * Returns SASL_VERIFY on success.
  */
 static int
 read_password(const struct http_connection *c, struct sasl *sasl)
 {
-    /* It only selects the salts of unknown users, which a Basic login never reveals. */
+    /* A secret of zeros suffices. It only selects the salts of unknown users, which a Basic login
+     * never reveals. */
     static const uint8_t secret[CRYPTO_BYTES_MAX];
     struct sasl_context context = {&http_cluster(&c->request)->users, secret, ""};
     const char *text = c->head.authorization;
     struct buf token = {0}, reply = {0};
     uint8_t *colon = NULL;
+
     buf_put(&token, "", 1);
     if (strncasecmp(text, "Basic ", 6) == 0 &&
         base64_decode(&token, text + 6, strlen(text + 6)) == 0 && !buf_failed(&token))
         colon = memchr(token.data, ':', token.length);
+
     int rc = colon ? sasl_handshake(sasl, SASL_PLAIN, sasl_name(SASL_PLAIN), false) : -1;
     if (rc == 0) {
         *colon = '\0';
         rc = sasl_step(sasl, &context, token.data, token.length, &reply);
     }
+
     if (token.data)
         crypto_wipe(token.data, token.length);
     buf_fini(&token);
@@ -106,7 +114,10 @@ read_password(const struct http_connection *c, struct sasl *sasl)
     return rc;
 }
 
-/** The digest changes with the user's credential. It is not set if the user does not exist. */
+/**
+ * Returns a digest of the Authorization header. It is keyed with the user's credential, so it no
+ * longer matches after a change of the password. It is not set if the user does not exist.
+ */
 static struct verified_password
 digest_password(const struct http_connection *c, const struct sasl_password *password)
 {
@@ -162,6 +173,7 @@ start_password_check(struct http_connection *c, int64_t failures_per_minute)
     if (!c->server->tls && !c->server->is_loopback)
         return refuse(HTTP_FORBIDDEN,
             "busd accepts no password from the network without TLS: use an https:// listener");
+
     struct sasl sasl = {0};
     int status = HTTP_PENDING;
     if (read_password(c, &sasl) != SASL_VERIFY)
@@ -172,6 +184,7 @@ start_password_check(struct http_connection *c, int64_t failures_per_minute)
     else if (!must_delay_login(c, failures_per_minute) &&
              password_check_start(c->request.api, &c->request.task, &sasl.password, &c->check) < 0)
         status = refuse(HTTP_UNAVAILABLE, "too many logins are in progress: try again");
+
     sasl_fini(&sasl);
     return status;
 }
@@ -186,6 +199,7 @@ login_by_password(struct http_connection *c)
         return start_password_check(c, per_minute);
     if (!password_check_is_done(c->check, &rc))
         return HTTP_PENDING;
+
     /* The password may have changed while the check was queued. */
     const struct sasl_password *password = password_check_password(c->check);
     if (rc < 0 ||
@@ -196,6 +210,7 @@ login_by_password(struct http_connection *c)
         http_log(c, "invalid user name or password");
         return refuse(HTTP_UNAUTHORIZED, "invalid user name or password");
     }
+
     return accept_password(c, password);
 }
 
@@ -212,11 +227,13 @@ is_own_host(const struct http_server *server, const char *header)
     char host[ENDPOINT_HOST_BYTES_MAX + 1], own[sizeof host] = "";
     if (!header || header[0] == '[')
         return true;
+
     size_t n = strcspn(header, ":");
     if (n >= sizeof host)
         return false;
     memcpy(host, header, n);
     host[n] = '\0';
+
     gethostname(own, sizeof own - 1);
     return !strchr(host, '.') || strspn(host, "0123456789.") == n ||
            strcasecmp(host, server->endpoint.host) == 0 || strcasecmp(host, own) == 0;
@@ -232,13 +249,16 @@ login_as_local_user(struct http_connection *c)
     const struct http_server *server = c->server;
     struct session *session = &c->session;
     bool is_open = settings_int(server->settings, BROKER_SOCKET_MODE) & S_IWOTH;
+
     session->listener_kind = API_LISTENER_UNIX;
     session->listener = NULL;
     session->uid = c->client.uid;
+
     if (session->uid == c->request.api->deps.own_uid)
         return true;
     if (session->uid == 0 || !is_open)
         return false;
+
     authorize_load_groups(c->request.api, session);
     return !server->options.is_system || api_check_service_member(c->request.api, session) == 0;
 }
@@ -269,19 +289,27 @@ http_login(struct http_connection *c)
 {
     int64_t anonymous = settings_int(c->server->settings, BROKER_HTTP_ANONYMOUS_ACCESS);
     reset_session(c);
+
     if (c->head.authorization)
         return login_by_password(c);
+
     if (c->client.principal[0]) {
         memcpy(c->session.principal, c->client.principal, sizeof c->session.principal);
         return HTTP_OK;
     }
-    /* With TLS, the browser rejects a certificate that is not for the site's name. */
+
+    /* Without TLS, guard against DNS rebinding. With TLS, the browser does so: it rejects a
+     * certificate that is not for the site's name. */
     if (!c->server->tls && !is_own_host(c->server, c->head.host))
         return refuse(HTTP_MISDIRECTED,
             "busd does not know the host name in the URL: use its address, or put this name into "
             "http.listener");
+
     if (c->client.uid != (uid_t)-1 && login_as_local_user(c))
         return HTTP_OK;
+
+    /* The client is anonymous. Undo what a failed login as a local user has put into the
+     * session. */
     reset_session(c);
     c->request.only_describes = anonymous != HTTP_ANONYMOUS_READ;
     return anonymous == HTTP_ANONYMOUS_NONE ? ask_for_login(c) : HTTP_OK;

@@ -59,7 +59,7 @@ describe_use(const struct space_status *space, char *text, size_t size)
         space->is_limited ? " (data.max.bytes)" : "", (long long)(space->reserve / MIB), forecast);
 }
 
-/** Returns true if the space is low or used up. */
+/** Checks the space on the disk or in shared memory. Returns true if it is low or used up. */
 static bool
 check_space(struct survey *s, bool in_memory)
 {
@@ -83,6 +83,9 @@ check_space(struct survey *s, bool in_memory)
             (unsigned long long)free_mib, (unsigned long long)fs.f_blocks * fs.f_frsize / MIB,
             lacks_inodes ? ", but no inodes" : "");
     }
+
+    /* The data directory also has a limit and a reserve of its own. Little space is normal if
+     * data.full.policy deletes the oldest records. */
     if (!s->report->is_partial && !in_memory) {
         struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
 
@@ -94,6 +97,7 @@ check_space(struct survey *s, bool in_memory)
         is_full |= log_manager_is_full(s->api->deps.manager, false);
         describe_use(&disk.space, figures, sizeof figures);
     }
+
     struct health_problem kind = (is_full ? health_critical : health_warning)(check);
     if (is_full || is_low)
         survey_add_problem(s, kind, "%s %s is left%s%s%s", is_full ? "no" : "little", what, figures,
@@ -111,15 +115,20 @@ check_held_records(struct survey *s, bool lacks_memory)
             worst = a;
     if (!worst || worst->held.bytes == 0 || !(worst->held.is_limited || lacks_memory))
         return;
+
     const struct topic_image *topic = image_find_topic_by_id(s->image, &worst->held.topic_id);
     if (!topic || !viewer_sees_topic(&s->viewer, topic))
         return;
+
+    /* As in the list of clients, the default rights do not suffice to see another user's
+     * process. */
     char process[96] = "a client";
     if (viewer_may_describe(&s->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false)) {
         const char *command = clients_command(s->arena, worst->session);
         snprintf(process, sizeof process, "pid %d (%s)", (int)worst->session->pid,
             command && *command ? command : "unknown");
     }
+
     survey_add_problem(s, health_warning(CHECK_HELD_RECORDS),
         "the held records of %s keep %lld MiB of %s-%d in shared memory%s", process,
         (long long)((worst->held.bytes + MIB - 1) / MIB), topic->name, worst->held.partition,
@@ -158,6 +167,7 @@ visit_limit(void *context, const struct limit_usage *usage)
     int64_t high = usage->max - usage->max / LOW_LIMIT_DIVISOR;
     if (usage->used == 0 || usage->used < high || limits->is_named[usage->setting])
         return;
+
     limits->is_named[usage->setting] = true;
     const char *owner = usage->owner && !limits->names_owners ? "a client" : usage->owner;
     size_t n = strlen(limits->text);
@@ -167,7 +177,10 @@ visit_limit(void *context, const struct limit_usage *usage)
         usage->unit);
 }
 
-/* Never critical: any user could otherwise make /healthz fail by using up its own share. */
+/**
+ * Reports the limits that are nearly used up. This is never critical: any user could otherwise make
+ * /healthz fail by using up its own share.
+ */
 static void
 check_limits(struct survey *s)
 {
@@ -176,6 +189,7 @@ check_limits(struct survey *s)
     struct exhausted_limits limits = {
         .names_owners = session && authorize_is_super(s->api, session)};
     const struct limit_visitor visitor = {visit_limit, &limits};
+
     if (deps->ops->report_limits)
         deps->ops->report_limits(deps->context, &visitor);
     partition_limits_report(s->api, &visitor);
@@ -186,12 +200,14 @@ check_limits(struct survey *s)
         BROKER_GROUPS_MAX_BYTES, "bytes of record locks", &visitor);
     trackers_report_limits(deps->trackers, &visitor);
     mirrors_report_limits(deps->replication, &visitor);
+
     visit_limit(
         &limits, &(struct limit_usage){BROKER_ACLS_MAX, "ACLs", NULL, (int64_t)s->image->acls.count,
                      settings_int(&s->image->settings, BROKER_ACLS_MAX)});
     visit_limit(&limits,
         &(struct limit_usage){BROKER_USERS_MAX, "credentials", NULL, (int64_t)s->image->users.count,
             settings_int(&s->image->settings, BROKER_USERS_MAX)});
+
     if (limits.text[0])
         survey_add_problem(s, health_warning(CHECK_LIMITS),
             "limits that are exhausted, or nearly: %s", limits.text);
