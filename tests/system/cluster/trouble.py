@@ -73,7 +73,7 @@ def frame(kind, body):
 
 
 def hello(cluster_id, node, channel):
-    head = struct.pack(">hhB", 1, 1, 0) + compact(cluster_id.encode())
+    head = struct.pack(">hhB", 2, 2, 0) + compact(cluster_id.encode())
     middle = struct.pack(">i16sb", node, b"incarnation", channel) + compact(b"127.0.0.1")
     empty = compact(b"") * 3  # Members, ListenError and Announcements
     return frame(HELLO, head + middle + struct.pack(">iq", 1, 1 << 40) + empty + b"\0")
