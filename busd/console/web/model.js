@@ -9,6 +9,10 @@ export const HISTORY_MS = 5 * 60000;
 const TIMEOUT_MS = 15000;
 const FORBIDDEN = 403;
 
+// The cause of an error if the connection to the page's own broker has failed. That fails the whole
+// poll, because its partial results would replace the last complete state.
+const DISCONNECTED = "disconnected";
+
 export const model = {
   cluster: null, // until the first poll has succeeded
   brokers: [],
@@ -28,8 +32,10 @@ export async function get(view, parameters = {}) {
   try {
     response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
     text = await response.text();
-  } catch {
-    throw new Error("busd does not respond");
+  } catch (error) {
+    // fetch() reports a network failure as a TypeError. A timeout may be another broker's fault.
+    const cause = error instanceof TypeError ? DISCONNECTED : undefined;
+    throw new Error("busd does not respond", { cause });
   }
   if (!response.ok) throw new Error(text.trim() || response.statusText, { cause: response.status });
   return JSON.parse(text);
@@ -67,6 +73,7 @@ async function askBroker(broker, page) {
       broker.transactions = await getEntries(page, where, "producer_id", ["partitions"]);
     broker.groups = await getEntries("groups", where, "name", ["members", "offsets"]);
   } catch (error) {
+    if (error.cause === DISCONNECTED) throw error;
     broker.error = error.message;
   }
 }
@@ -207,6 +214,7 @@ async function updateSettings(page, name) {
   try {
     model.settings = { kind, name, rows: (await get(`${kind}-settings`, { name })).settings };
   } catch (error) {
+    if (error.cause === DISCONNECTED) throw error;
     model.settings = { kind, name, error };
   }
 }

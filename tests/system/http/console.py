@@ -317,6 +317,17 @@ def brokers_die(page, brokers):
     go(page, "topic", name="t")
     page.until(lambda: "1,200" in page.texts(".tile .value"), "the offsets from the new leader")
 
+    # The connection can also end in the middle of a poll.
+    page.evaluate(
+        """window.realFetch = fetch;
+        window.fetch = (url, options) =>
+          `${url}`.includes("offsets") ? Promise.reject(new TypeError()) : realFetch(url, options);
+        0"""
+    )
+    page.wait_for_text("No connection", "1,200")
+    page.evaluate("window.fetch = realFetch; 0")
+    page.until(lambda: "No connection" not in page.text(), "the next complete poll")
+
     first.settings["http.listener"] = "%s:%d" % web.address(first)
     first.kill()
     page.wait_for_text("No connection", "This page shows the state at", "1,200")
