@@ -2,8 +2,8 @@
  * The batch that a writer is filling: adding records, and sending it; see accumulator.h.
  *
  * The builder is empty, or has a batch that waits for the end of the call, for linger.ms, or for a
- * backlog to shrink (a "held" batch). Sending empties it in one of three ways: the calling thread
- * appends the batch to the mapped log, a copy is queued for the sender, or the batch fails.
+ * backlog to shrink (a "delayed" batch). Sending empties it in one of three ways: the calling
+ * thread appends the batch to the mapped log, a copy is queued for the sender, or the batch fails.
  *
  * The writer's sequence number advances only when a batch is appended or queued. A batch that
  * borrows the application's value must leave the builder before the application's call returns.
@@ -38,10 +38,10 @@
 enum {
     SPACE_WAIT_MS = 20,        /* for preallocation, which takes busd a few ms */
     SPACE_POLL_US = 100,       /* between checks for preallocated space */
-    HOLD_MS_MAX = 100,         /* a held batch has no delivery.timeout.ms yet */
+    DELAY_MS_MAX = 100,        /* a delayed batch has no delivery.timeout.ms yet */
     UNCOMMITTED_BACKLOG = 256, /* after a fail-over, each may need a request of its own */
     UNFLUSHED_BACKLOG = 64,    /* records in a topic; a shorter burst is not delayed */
-    UNFLUSHED_HOLD_MS = 1,
+    UNFLUSHED_DELAY_MS = 1,
     CONTEXTS_MIN = 64,
     BORROWED_BYTES_MIN = 64 * 1024, /* a smaller value stays in the cache for its second copy */
 };
@@ -614,23 +614,23 @@ writer_has_backlog(const struct partition_writer *writer)
 
 /* Leaves the batch open. The sender sends it when the backlog ends, or after a time limit. */
 static void
-hold_batch(struct partition_writer *writer)
+delay_batch(struct partition_writer *writer)
 {
     if (writer->linger_deadline_ns != 0)
         return;
 
-    int64_t hold_ms = writer_is_local_only(writer) ? UNFLUSHED_HOLD_MS : HOLD_MS_MAX;
-    writer->linger_deadline_ns = clock_mono_ns() + hold_ms * NS_PER_MS;
+    int64_t delay_ms = writer_is_local_only(writer) ? UNFLUSHED_DELAY_MS : DELAY_MS_MAX;
+    writer->linger_deadline_ns = clock_mono_ns() + delay_ms * NS_PER_MS;
     sender_wake(writer, writer->linger_deadline_ns);
 }
 
 void
-writer_send_or_hold(struct partition_writer *writer)
+writer_send_or_delay(struct partition_writer *writer)
 {
     if (!writer->has_builder || builder_count(&writer->builder) == 0)
         return;
     if (writer_has_backlog(writer))
-        hold_batch(writer);
+        delay_batch(writer);
     else
         (void)writer_send_with_waiter(writer, NULL, NULL);
 }
@@ -667,7 +667,7 @@ writer_send_without_wait(
     /* A borrowed value is valid only during this call, so its batch cannot stay open. */
     if (stays_open && !writer_borrows_value(writer)) {
         if (!lingers)
-            hold_batch(writer);
+            delay_batch(writer);
         return true;
     }
 

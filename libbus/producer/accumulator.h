@@ -66,9 +66,9 @@ void writer_send(struct partition_writer *writer);
  * partition, as in Kafka's producer, or if many delivery reports wait for a flush. The sender then
  * sends the batch. Writer lock held.
  */
-void writer_send_or_hold(struct partition_writer *writer);
+void writer_send_or_delay(struct partition_writer *writer);
 
-/** Returns true if writer_send_or_hold() would hold a batch back. Writer lock held. */
+/** Returns true if writer_send_or_delay() would delay a batch. Writer lock held. */
 bool writer_has_backlog(const struct partition_writer *writer);
 
 /**

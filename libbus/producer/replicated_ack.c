@@ -357,7 +357,8 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
     if (rc < 0)
         handle_error(writer, rc, now_ns);
 
-    /* Unsent batches, or a batch that is held in the builder, may have waited for this progress. */
+    /* Unsent batches, or a batch that is delayed in the builder, may have waited for this progress.
+     */
     if (ack->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
         return now_ns;
     if (ack->batches == 0)

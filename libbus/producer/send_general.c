@@ -223,14 +223,14 @@ send_at_end_of_call(struct partition_writer *writer)
     if (__builtin_expect(!writer->queue && !writer->topic->producer->batches_for_flush, 1))
         writer_send(writer);
     else
-        writer_send_or_hold(writer);
+        writer_send_or_delay(writer);
     if (__builtin_expect(writer->unsent > 0, 0))
         await_append(writer);
 }
 
 /* The writers that one bus_send_many() call has added records to. */
 struct used_writers {
-    struct partition_writer *held; /* locked, or NULL */
+    struct partition_writer *locked; /* or NULL */
     struct partition_writer *open[USED_WRITERS_MAX];
     int count;
 };
@@ -242,8 +242,8 @@ struct used_writers {
 static void
 unlock_writer(struct used_writers *used, bool linger)
 {
-    struct partition_writer *writer = used->held;
-    used->held = NULL;
+    struct partition_writer *writer = used->locked;
+    used->locked = NULL;
 
     if (!linger) {
         bool known = false;
@@ -261,9 +261,9 @@ unlock_writer(struct used_writers *used, bool linger)
 static void
 finish_call(struct used_writers *used, bool linger)
 {
-    if (used->held && !linger)
-        send_at_end_of_call(used->held);
-    struct partition_writer *last = used->held;
+    if (used->locked && !linger)
+        send_at_end_of_call(used->locked);
+    struct partition_writer *last = used->locked;
     if (last)
         writer_unlock(last);
 
@@ -308,27 +308,27 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
 
     /* The sender needs the writer lock to free memory, so release it before the wait. */
     if (__builtin_expect(memory_is_full(producer), 0)) {
-        if (used->held)
+        if (used->locked)
             unlock_writer(used, linger);
         rc = producer_await_buffer(producer);
         if (rc < 0)
             return rc;
     }
 
-    if (!used->held || used->held->partition != partition) {
-        if (used->held)
+    if (!used->locked || used->locked->partition != partition) {
+        if (used->locked)
             unlock_writer(used, linger);
-        rc = send_lock_writer(topic, partition, &used->held);
+        rc = send_lock_writer(topic, partition, &used->locked);
         if (rc < 0)
             return rc;
     }
 
-    rc = writer_add_record(used->held, message, timestamp_ms);
+    rc = writer_add_record(used->locked, message, timestamp_ms);
     if (rc < 0)
         return rc;
     /* A batch that borrows its value can take no other record, and must not outlast the call. */
-    if (writer_borrows_value(used->held)) {
-        writer_send(used->held);
+    if (writer_borrows_value(used->locked)) {
+        writer_send(used->locked);
         return 1;
     }
 
@@ -337,14 +337,14 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
         message[1].timestamp_ms != message->timestamp_ms ||
         message[1].partition != message->partition || !decides_partition(topic, message, partition))
         return 1;
-    return 1 + writer_add_similar(used->held, message, timestamp_ms, message + 1, count - 1);
+    return 1 + writer_add_similar(used->locked, message, timestamp_ms, message + 1, count - 1);
 }
 
 int
 bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int count)
 {
     struct used_writers used;
-    used.held = NULL;
+    used.locked = NULL;
     used.count = 0;
     int64_t now_ms = 0;
     int rc = 0, taken = 0;

@@ -360,14 +360,14 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
     }
 }
 
-/* Returns when the batch in the builder must be sent: after linger.ms, or when its hold ends. */
+/* Returns when the batch in the builder must be sent: after linger.ms, or when its delay ends. */
 static int64_t
 linger_due_ns(const struct partition_writer *writer, int64_t now_ns)
 {
     if (writer->linger_deadline_ns == 0 || builder_count(&writer->builder) == 0)
         return NEVER_NS;
-    bool is_held = writer->topic->producer->linger_ns == 0;
-    return is_held && !writer_has_backlog(writer) ? now_ns : writer->linger_deadline_ns;
+    bool is_delayed = writer->topic->producer->linger_ns == 0;
+    return is_delayed && !writer_has_backlog(writer) ? now_ns : writer->linger_deadline_ns;
 }
 
 /* Does all pending work for a writer. Returns when to process it again. */

@@ -284,9 +284,9 @@ send_response(struct api_request *r)
     session->ops->respond(session, &response);
 }
 
-/** Holds a completed response until the earlier ones have been sent. */
+/** Queues a completed response until the earlier ones have been sent. */
 static int
-hold_response(struct api_request *r)
+queue_response(struct api_request *r)
 {
     r->completed = true;
     /* Other requests will overwrite err_text() before this response is sent. */
@@ -312,7 +312,7 @@ complete_request(struct api_request *r)
 {
     struct session *session = r->session;
     if (session->requests && session->requests != r)
-        return hold_response(r);
+        return queue_response(r);
 
     send_response(r);
     while (session->requests && session->requests->completed)
