@@ -108,6 +108,29 @@ check_file_size(struct log *log, const struct segment *segment, int fd)
                : 0;
 }
 
+/* Sets out->fd, which may be open even after a failure. */
+static int
+open_segment_file(struct log *log, const struct segment *segment, struct log_segment *out)
+{
+    char *path = segment_path(log, segment);
+    if (!path)
+        return err_no_memory();
+
+    /* Writers append to the active segment and the spare, so the loss of either file ends the shm
+     * generation. open_segment_locked() handles the loss of a closed segment. */
+    int rc;
+    out->fd = open(path, (out->writable ? O_RDWR : O_RDONLY) | O_CLOEXEC);
+    if (out->fd >= 0)
+        rc = check_file_size(log, segment, out->fd);
+    else if (errno == ENOENT && segment->next_offset < 0)
+        rc = log_mark_corrupt(log, "a segment file was deleted");
+    else
+        rc = err_sys(errno, "cannot open %s", path);
+
+    free(path);
+    return rc;
+}
+
 /* Opens a segment for a client. Only segments of the current shm generation are writable. */
 static int
 open_segment(
@@ -127,20 +150,8 @@ open_segment(
     if (segment->next_offset >= 0)
         rc = segment_end(log, segment, &out->end);
 
-    /* Writers append to the active segment and the spare, so the loss of either file ends the shm
-     * generation. The caller handles the loss of a closed segment. */
-    char *path = segment_path(log, segment);
-    if (rc == 0 && !path)
-        rc = err_no_memory();
-    if (rc == 0) {
-        out->fd = open(path, (out->writable ? O_RDWR : O_RDONLY) | O_CLOEXEC);
-        if (out->fd >= 0)
-            rc = check_file_size(log, segment, out->fd);
-        else if (errno == ENOENT && segment->next_offset < 0)
-            rc = log_mark_corrupt(log, "a segment file was deleted");
-        else
-            rc = err_sys(errno, "cannot open %s", path);
-    }
+    if (rc == 0)
+        rc = open_segment_file(log, segment, out);
 
     /* Pin the file before the client gets it, or it could be recycled while being read. */
     if (rc == 0)
@@ -156,7 +167,6 @@ open_segment(
     }
 
     out->is_recyclable = segment->file_id > 0;
-    free(path);
     if (rc < 0)
         close_fd(&out->fd);
     return rc;
@@ -221,10 +231,6 @@ log_attach(struct log *log, enum log_access access, struct log_attachment *attac
 static int
 find_by_seq(struct log *log, const struct log_segment_query *query, struct segment **segment)
 {
-    if (query->generation != log->generation_number)
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "%s: shm generation %" PRIu32 " has ended; attach again", log->name, query->generation);
-
     *segment = NULL;
     if (log->spare && log->spare->seq == query->seq)
         *segment = log->spare;
@@ -235,6 +241,26 @@ find_by_seq(struct log *log, const struct log_segment_query *query, struct segme
     if (!*segment)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s: no segment with sequence number %" PRId64,
             log->name, query->seq);
+    return 0;
+}
+
+static int
+find_segment(struct log *log, const struct shm_tail *tail, const struct log_segment_query *query,
+    struct segment **segment)
+{
+    /* A sequence number is valid only in its shm generation. A query by offset may name one too. */
+    bool names_generation = query->seq >= 0 || query->generation != 0;
+    if (names_generation && query->generation != log->generation_number)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "%s: shm generation %" PRIu32 " has ended; attach again", log->name, query->generation);
+
+    if (query->seq >= 0)
+        return find_by_seq(log, query, segment);
+
+    int rc = log_check_range(log, tail, query->offset);
+    if (rc < 0)
+        return rc;
+    *segment = log->segments[segments_find(log, query->offset)];
     return 0;
 }
 
@@ -268,22 +294,11 @@ open_segment_locked(
     struct shm_tail tail;
     struct segment *found = NULL;
     int rc = log_tail(log, &tail);
-
-    /* A query by offset may name an shm generation too. If that generation has ended, find_by_seq()
-     * is called only for its error. */
-    if (rc == 0 && query->seq < 0 && query->generation != 0 &&
-        query->generation != log->generation_number)
-        rc = find_by_seq(log, query, &found);
-
-    if (rc == 0 && query->seq < 0)
-        rc = log_check_range(log, &tail, query->offset);
-    else if (rc == 0)
-        rc = find_by_seq(log, query, &found);
+    if (rc == 0)
+        rc = find_segment(log, &tail, query, &found);
     if (rc < 0)
         return rc;
 
-    if (query->seq < 0)
-        found = log->segments[segments_find(log, query->offset)];
     if (query->seq < 0)
         rc = find_position(log, found, query->offset, &segment->position);
     int64_t position = segment->position;

@@ -162,9 +162,9 @@ log_read_checkpoint(const struct log_manager *manager, const struct log_options 
 static enum log_loss
 loss_of(const struct log_checkpoint *checkpoint)
 {
-    return checkpoint->flags & CHECKPOINT_EVIDENT_LOSS ? LOG_LOSS_EVIDENT
-           : checkpoint->flags & CHECKPOINT_LOSS       ? LOG_LOSS_POSSIBLE
-                                                       : LOG_LOSS_NONE;
+    if (checkpoint->flags & CHECKPOINT_EVIDENT_LOSS)
+        return LOG_LOSS_EVIDENT;
+    return checkpoint->flags & CHECKPOINT_LOSS ? LOG_LOSS_POSSIBLE : LOG_LOSS_NONE;
 }
 
 int

@@ -247,10 +247,13 @@ compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
 static bool
 checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *b)
 {
-    return a->generation != b->generation || a->segment_base != b->segment_base ||
-           a->position != b->position || a->durable_offset != b->durable_offset ||
-           a->log_start_offset != b->log_start_offset || a->high_watermark != b->high_watermark ||
-           a->flags != b->flags || memcmp(&a->arrivals, &b->arrivals, sizeof a->arrivals) != 0;
+    bool has_moved = a->segment_base != b->segment_base || a->position != b->position ||
+                     a->durable_offset != b->durable_offset;
+    bool bounds_differ =
+        a->log_start_offset != b->log_start_offset || a->high_watermark != b->high_watermark;
+
+    return has_moved || bounds_differ || a->generation != b->generation || a->flags != b->flags ||
+           memcmp(&a->arrivals, &b->arrivals, sizeof a->arrivals) != 0;
 }
 
 /*

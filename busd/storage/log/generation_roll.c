@@ -158,6 +158,41 @@ create_next_segment(struct log *log)
 }
 
 static int
+replace_active_segment(struct log *log)
+{
+    int rc = close_active_segment(log);
+    if (rc == 0)
+        rc = log_delete_unused_spares(log);
+    if (rc == 0)
+        rc = create_next_segment(log);
+    return rc;
+}
+
+/*
+ * The active segment cannot stay if a client without a grant may have it open, since that client
+ * would see the new records. Nor can it stay if a direct writer has forged batches that span more
+ * offsets than a slot can count: the new page would be invalid at once.
+ */
+static bool
+may_reuse_active_segment(const struct log *log)
+{
+    return !log->access.active_exposed &&
+           log->end_offset - segments_active(log)->base_offset <= INT32_MAX;
+}
+
+static int
+reuse_active_segment(struct log *log)
+{
+    struct segment *active = segments_active(log);
+    int rc = log_delete_unused_spares(log);
+
+    /* All clients map the segment again, so it can now grow to the configured size. */
+    if (rc == 0 && active->capacity < log->options.segment_bytes)
+        active->capacity = log->options.segment_bytes;
+    return rc;
+}
+
+static int
 sync_segment(struct log *log, struct segment *segment)
 {
     char *path = segment_path(log, segment);
@@ -283,13 +318,7 @@ int
 generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 {
     MUST(!reuse || log->count > 0);
-    int rc = 0;
-
-    /* The active segment cannot stay if a client without a grant may have it open, since that
-     * client would see the new records. Nor can it stay if a direct writer has forged batches that
-     * span more offsets than a slot can count: the new page would be invalid at once. */
-    reuse = reuse && !log->access.active_exposed &&
-            log->end_offset - segments_active(log)->base_offset <= INT32_MAX;
+    reuse = reuse && may_reuse_active_segment(log);
 
     /* Clients of the old generation may have the spare and the recyclable files mapped, so none of
      * those files may get new records. */
@@ -297,16 +326,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
     segments_forget_file_ids(log);
     file_pool_clear(&log->retired, log->in_memory ? log->dir : NULL);
 
-    if (!reuse)
-        rc = close_active_segment(log);
-    if (rc == 0)
-        rc = log_delete_unused_spares(log);
-    if (rc == 0 && !reuse)
-        rc = create_next_segment(log);
-
-    /* All clients map the segment again, so it can now grow to the configured size. */
-    if (rc == 0 && reuse && segments_active(log)->capacity < log->options.segment_bytes)
-        segments_active(log)->capacity = log->options.segment_bytes;
+    int rc = reuse ? reuse_active_segment(log) : replace_active_segment(log);
 
     /* A truncation or a recovery may have lowered the end. Drop whatever refers to the offsets past
      * it, because new records will reuse them. */

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "record/murmur2.h"
 #include "shm/flush.h"
 #include "shm/lock.h"
@@ -135,7 +136,7 @@ flush_wanted(const struct log *log)
     /* Relaxed: reading the tail has acquired the store. */
     int64_t offset =
         atomic_load_explicit(&log->generation->mapping.control->flush_wanted, memory_order_relaxed);
-    return offset < 0 ? 0 : offset < log->end_offset ? offset : log->end_offset;
+    return offset < 0 ? 0 : min_i64(offset, log->end_offset);
 }
 
 static int64_t
@@ -224,9 +225,10 @@ log_usage(struct log *log, struct log_usage *usage)
     for (size_t i = 0; i < log->count; i++) {
         /* Use only sizes that are already known, so that the caller never waits for the disk. */
         const struct segment *segment = log->segments[i];
-        usage->bytes += segment == segments_active(log) ? log->end_position
-                        : segment->end >= 0             ? segment->end
-                                                        : segment->allocated;
+        if (segment == segments_active(log))
+            usage->bytes += log->end_position;
+        else
+            usage->bytes += segment->end >= 0 ? segment->end : segment->allocated;
     }
     pthread_mutex_unlock(&log->mutex);
 }

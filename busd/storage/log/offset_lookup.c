@@ -208,33 +208,14 @@ restore_marker(
     return true;
 }
 
-/*
- * Advances one batch toward `offset`, skipping corruption, and fails if `offset` lies in a corrupt
- * range; reader->batch.base_offset is then its end. A batch that appears to contain `offset` is
- * verified, since its header may be corrupt.
- */
+/* Handles the corruption that the reader has just met. Returns like advance_toward(). */
 static int
-advance_toward(
+pass_corrupt_range(
     struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
-    int64_t from;
-    int rc = batch_reader_next(reader);
-    bool valid = rc == READER_BATCH || (rc == READER_END && reader->position >= reader->end);
-    if (rc == READER_BATCH && batch_next_offset(&reader->batch) > offset) {
-        /* A header that was overwritten after its verification could claim all later offsets, and
-         * every lookup would end here. So verify a batch again if it starts before the requested
-         * offset and spans more offsets than it has records. */
-        if (reader->batch.base_offset < offset &&
-            reader->batch.count <= reader->batch.last_offset_delta)
-            segment->verified = (struct range_set){0};
-        rc = log_verify_batch(segment, reader);
-        valid = rc == 1;
-    }
-    if (valid || (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE))
-        return rc;
-
     /* Find the end of the corrupt range: the next valid batch, or the end of the segment. */
-    rc = log_skip_corrupt(log, segment, reader, &from);
+    int64_t from;
+    int rc = log_skip_corrupt(log, segment, reader, &from);
     if (rc < 0)
         return rc;
     if (rc == READER_END)
@@ -252,6 +233,33 @@ advance_toward(
     if (rc == READER_END || reader->batch.base_offset > offset)
         return corrupt_range_error(log, segment, from, reader->batch.base_offset);
     return READER_BATCH;
+}
+
+/*
+ * Advances one batch toward `offset`, skipping corruption, and fails if `offset` lies in a corrupt
+ * range; reader->batch.base_offset is then its end. A batch that appears to contain `offset` is
+ * verified, since its header may be corrupt.
+ */
+static int
+advance_toward(
+    struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
+{
+    int rc = batch_reader_next(reader);
+    bool valid = rc == READER_BATCH || (rc == READER_END && reader->position >= reader->end);
+    if (rc == READER_BATCH && batch_next_offset(&reader->batch) > offset) {
+        /* A header that was overwritten after its verification could claim all later offsets, and
+         * every lookup would end here. So verify a batch again if it starts before the requested
+         * offset and spans more offsets than it has records. */
+        if (reader->batch.base_offset < offset &&
+            reader->batch.count <= reader->batch.last_offset_delta)
+            segment->verified = (struct range_set){0};
+        rc = log_verify_batch(segment, reader);
+        valid = rc == 1;
+    }
+    if (valid || (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE))
+        return rc;
+
+    return pass_corrupt_range(log, segment, offset, reader);
 }
 
 /*

@@ -782,11 +782,32 @@ prealloc_awaits_retention(const struct log *log)
     return log->segments[0]->next_offset <= deletable_end;
 }
 
+/* Returns true, and sets *spec, if the log should get a spare now. */
+static bool
+plan_spare(const struct log *log, const struct shm_tail *tail, enum spare_urgency urgency,
+    struct segment_spec *spec)
+{
+    if (!is_open(tail) || log->spare)
+        return false;
+    if (urgency == SPARE_IF_NEEDED && !needs_spare(log, tail))
+        return false;
+    if (prealloc_awaits_retention(log))
+        return false;
+
+    *spec = (struct segment_spec){
+        .base_offset = -1, .spare_number = tail->seq + 1, .capacity = log->options.segment_bytes};
+
+    /* A log without writers that maintenance rolls, as for its age, gets an empty file. */
+    if (log->prealloc.has_writer || log->prealloc.writers_seen || urgency == SPARE_IF_NEEDED)
+        spec->bytes = min_i64(log->prealloc.step, prealloc_max_step(log));
+    return true;
+}
+
 int
 prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
 {
     struct shm_tail tail;
-    struct segment_spec spec = {.base_offset = -1};
+    struct segment_spec spec = {0};
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
 
@@ -795,24 +816,18 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     if (urgency != SPARE_IF_NEEDED && log->in_memory)
         log->prealloc.step = min_i64(log->prealloc.step, log->options.preallocate_bytes);
 
-    bool needed = rc == 0 && is_open(&tail) && !log->spare &&
-                  (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail)) &&
-                  !prealloc_awaits_retention(log);
-    if (needed) {
-        spec.spare_number = tail.seq + 1;
-        spec.capacity = log->options.segment_bytes;
-        /* A log without writers that maintenance rolls, as for its age, gets an empty file. */
-        if (log->prealloc.has_writer || log->prealloc.writers_seen || urgency == SPARE_IF_NEEDED)
-            spec.bytes = min_i64(log->prealloc.step, prealloc_max_step(log));
-    }
+    bool needed = rc == 0 && plan_spare(log, &tail, urgency, &spec);
     pthread_mutex_unlock(&log->mutex);
+    if (!needed)
+        return rc;
 
-    if (needed)
-        rc = ensure_first_checkpoint(log);
-    if (needed && rc == 0)
-        /* Only one file at a time may have a spare name, or recovery could not order them. */
+    rc = ensure_first_checkpoint(log);
+    /* Only one file at a time may have a spare name, or recovery could not order them. */
+    if (rc == 0)
         rc = prealloc_rename_spares(log);
-    return needed && rc == 0 ? create_spare(log, &spec) : rc;
+    if (rc == 0)
+        rc = create_spare(log, &spec);
+    return rc;
 }
 
 /*

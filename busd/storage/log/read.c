@@ -84,6 +84,27 @@ may_verify(const struct read_state *state, size_t bytes, bool first)
     return fits || needed;
 }
 
+/* Returns true if the current batch may join the slice, which would then have `total_bytes`. */
+static bool
+may_add_batch(const struct read_state *state, size_t total_bytes, bool first)
+{
+    const struct log_read_options *options = state->options;
+    const struct batch_header *batch = &state->reader.batch;
+
+    if (batch_next_offset(batch) > state->limit_offset)
+        return false;
+    if (total_bytes > options->max_bytes && !(first && options->at_least_one))
+        return false;
+
+    /* A loss batch is a slice of its own. It may stand for an ABORT marker, without which a client
+     * discards the producer's later records in the same response. */
+    if (state->slice->is_loss || (batch_is_loss(batch) && !first))
+        return false;
+
+    /* kafka-go panics on empty batches after records. The next read begins here, and skips them. */
+    return !(options->skip_empty && batch->count == 0 && !first);
+}
+
 /* Adds the current batch to the slice. Returns 1, 0 if the slice has ended, or an error. */
 static int
 add_batch(struct read_state *state)
@@ -95,21 +116,7 @@ add_batch(struct read_state *state)
     size_t before = first ? 0 : slice->bytes;
     size_t bytes = (size_t)(reader->position - reader->batch_position);
 
-    if (batch_next_offset(&reader->batch) > state->limit_offset)
-        return 0;
-    if (before + bytes > state->options->max_bytes && !(first && state->options->at_least_one))
-        return 0;
-
-    /* A loss batch is a slice of its own. It may stand for an ABORT marker, without which a client
-     * discards the producer's later records in the same response. */
-    if (slice->is_loss || (batch_is_loss(&reader->batch) && !first))
-        return 0;
-
-    /* kafka-go panics on empty batches after records. The next read begins here, and skips them. */
-    if (state->options->skip_empty && reader->batch.count == 0 && !first)
-        return 0;
-
-    if (!may_verify(state, bytes, first))
+    if (!may_add_batch(state, before + bytes, first) || !may_verify(state, bytes, first))
         return 0;
     int rc = log_verify_batch(state->segment, reader);
     if (rc != 1)
@@ -214,9 +221,12 @@ static bool
 may_skip(const struct read_state *state)
 {
     const struct batch_reader *reader = &state->reader;
-    return !state->skip_tried && !state->options->on_batch && state->slice->has_records &&
-           reader->position < reader->end && reader->batch.length < READER_LARGE_BATCH_BYTES &&
-           !(state->segment->codecs & state->options->unsupported_codecs);
+    if (state->skip_tried || !state->slice->has_records || reader->position >= reader->end)
+        return false;
+
+    bool needs_headers =
+        state->options->on_batch || (state->segment->codecs & state->options->unsupported_codecs);
+    return !needs_headers && reader->batch.length < READER_LARGE_BATCH_BYTES;
 }
 
 static int
@@ -234,10 +244,13 @@ fill_slice(struct read_state *state)
             break;
     }
 
+    if (slice->bytes == 0 && rc < 0)
+        return rc;
+
     /* Not even the first batch was taken. If it lies past the read limit, the caller must wait.
      * Otherwise it was too large. */
     if (slice->bytes == 0)
-        return rc < 0 ? rc : visible ? LOG_READ_TOO_SMALL : LOG_READ_OK;
+        return visible ? LOG_READ_TOO_SMALL : LOG_READ_OK;
 
     MUST(state->segment->file);
     slice->file = log_file_ref(state->segment->file);
@@ -281,6 +294,53 @@ report_aborted(struct log *log, const struct log_read_options *options, struct l
     return rc;
 }
 
+static int64_t
+find_limit_offset(
+    struct log *log, const struct shm_tail *tail, const struct log_read_options *options)
+{
+    int64_t limit = log_read_limit(log, tail, options->isolation);
+    if (options->end_offset)
+        limit = min_i64(limit, *options->end_offset);
+
+    /* A slice that overlaps records of unknown status would fail as a whole. End it before them, so
+     * that the earlier records remain readable. */
+    if (options->on_aborted && log->txns && options->offset < log->txns->unknown.first_offset)
+        limit = min_i64(limit, log->txns->unknown.first_offset);
+    return limit;
+}
+
+/* Finds the requested offset, and fills the slice from there. */
+static int
+read_slice(struct read_state *state)
+{
+    struct batch_reader *reader = &state->reader;
+    int64_t offset = state->options->offset;
+    int rc = log_locate_any(state->log, offset, &state->segment, reader);
+    charge_verify_budget(state->options, reader->checked_bytes);
+
+    if (rc == READER_BATCH)
+        rc = fill_slice(state);
+    else if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->batch.base_offset > offset)
+        state->slice->next_offset = reader->batch.base_offset; /* the end of the corrupt range */
+
+    batch_reader_fini(reader);
+    if (state->segment)
+        segment_close_surplus_file(state->log, state->segment);
+    return rc;
+}
+
+/*
+ * Returns where a caller that skips what it cannot read continues after the error `rc`: after the
+ * corrupt range, or after the segment if the extent is unknown.
+ */
+static int64_t
+find_resume_offset(const struct read_state *state, int rc)
+{
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && state->slice->next_offset > state->options->offset)
+        return state->slice->next_offset;
+    return segment_end_offset(state->log, state->segment);
+}
+
 static int
 read_locked(struct log *log, const struct log_read_options *options, struct log_slice *slice)
 {
@@ -292,36 +352,16 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     if (rc < 0)
         return rc;
 
-    state.limit_offset = log_read_limit(log, &tail, options->isolation);
-    if (options->end_offset)
-        state.limit_offset = min_i64(state.limit_offset, *options->end_offset);
-
-    /* A slice that overlaps records of unknown status would fail as a whole. End it before them, so
-     * that the earlier records remain readable. */
-    if (options->on_aborted && log->txns && options->offset < log->txns->unknown.first_offset)
-        state.limit_offset = min_i64(state.limit_offset, log->txns->unknown.first_offset);
+    state.limit_offset = find_limit_offset(log, &tail, options);
     if (options->offset >= state.limit_offset || budget_is_exhausted(options))
         return LOG_READ_OK;
 
-    rc = log_locate_any(log, options->offset, &state.segment, &state.reader);
-    charge_verify_budget(options, state.reader.checked_bytes);
-    if (rc == READER_BATCH)
-        rc = fill_slice(&state);
-    else if (rc == -BUS_ERR_CORRUPT_MESSAGE && state.reader.batch.base_offset > options->offset)
-        slice->next_offset = state.reader.batch.base_offset; /* the end of the corrupt range */
-    batch_reader_fini(&state.reader);
-    if (state.segment)
-        segment_close_surplus_file(log, state.segment);
-
+    rc = read_slice(&state);
     if (rc == LOG_READ_OK && options->on_aborted && slice->has_records)
         rc = report_aborted(log, options, slice);
 
-    /* After an error, a caller that skips what it cannot read continues after the corrupt range, or
-     * after the segment if the extent is unknown. */
-    bool has_range = rc == -BUS_ERR_CORRUPT_MESSAGE && slice->next_offset > options->offset;
     if (rc < 0 && state.segment && slice->resume_offset == 0)
-        slice->resume_offset =
-            has_range ? slice->next_offset : segment_end_offset(log, state.segment);
+        slice->resume_offset = find_resume_offset(&state, rc);
     slice->has_more = slice->next_offset < state.limit_offset;
 
     /* A client retries while busd repairs a missing file or records its loss. busd's own readers,

@@ -352,15 +352,10 @@ fits_segment(const struct log *log, const struct batch_header *header, int64_t p
            batch_next_offset(header) - segments_active(log)->base_offset <= INT32_MAX;
 }
 
-/* Returns an enum follower_step, LOG_REPLICA_BUSY or an error. Requires log->mutex. */
 static int
-choose_step(struct log *log, const struct follower_append *append)
+check_appendable(const struct log *log, const struct shm_tail *tail)
 {
-    struct shm_tail tail;
-    int rc = log_tail(log, &tail);
-    if (rc < 0)
-        return rc;
-    if (tail.state != SHM_STATE_OPEN)
+    if (tail->state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline after a failed flush; see the busd log", log->name);
 
@@ -369,6 +364,19 @@ choose_step(struct log *log, const struct follower_append *append)
      * the missing records. */
     if (log->loss != LOG_LOSS_NONE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "%s has lost records", log->name);
+    return 0;
+}
+
+/* Returns an enum follower_step, LOG_REPLICA_BUSY or an error. Requires log->mutex. */
+static int
+choose_step(struct log *log, const struct follower_append *append)
+{
+    struct shm_tail tail;
+    int rc = log_tail(log, &tail);
+    if (rc == 0)
+        rc = check_appendable(log, &tail);
+    if (rc < 0)
+        return rc;
 
     log->prealloc.writers_seen = true;
     prealloc_add_writer(log);

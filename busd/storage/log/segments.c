@@ -421,7 +421,9 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
 
     *end = reader.position;
     batch_reader_fini(&reader);
-    return rc < 0 ? rc : offset >= segment->next_offset ? READER_BATCH : READER_END;
+    if (rc < 0)
+        return rc;
+    return offset >= segment->next_offset ? READER_BATCH : READER_END;
 }
 
 /*

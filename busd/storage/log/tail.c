@@ -67,6 +67,23 @@ advance_end(struct log *log, const struct shm_tail *tail)
     log->end_position = tail->position;
 }
 
+/*
+ * Reads the slot of the active segment after a roll. Returns true if it is sealed, describes that
+ * segment, and ends between the last known tail and the end of the preallocated space.
+ */
+static bool
+read_sealed_slot(const struct log *log, struct shm_tail *slot)
+{
+    const struct segment *active = segments_active(log);
+    if (!shm_slot_read(log->generation->mapping.control, active->seq, slot))
+        return false;
+    if (!slot->sealed || slot->base_offset != active->base_offset)
+        return false;
+
+    return slot->position <= active->allocated && slot->position >= log->end_position &&
+           slot->end_offset >= log->end_offset;
+}
+
 int
 log_apply_roll(struct log *log, const struct shm_tail *tail)
 {
@@ -74,13 +91,8 @@ log_apply_roll(struct log *log, const struct shm_tail *tail)
     struct segment *spare = log->spare;
     struct shm_tail old;
 
-    /* The new tail must be in the spare. The previous slot must be sealed, describe the active
-     * segment, and end between the last known tail and the end of the preallocated space. The new
-     * segment must start where that one ends. */
-    if (!spare || spare->seq != tail->seq ||
-        !shm_slot_read(log->generation->mapping.control, active->seq, &old) || !old.sealed ||
-        old.base_offset != active->base_offset || old.position > active->allocated ||
-        old.position < log->end_position || old.end_offset < log->end_offset ||
+    /* The new tail must be in the spare, and start where the active segment ends. */
+    if (!spare || spare->seq != tail->seq || !read_sealed_slot(log, &old) ||
         tail->base_offset != old.end_offset)
         return log_mark_corrupt(log, "inconsistent segment roll");
 

@@ -10,6 +10,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "record/batch_iter.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
@@ -239,9 +240,7 @@ first_candidate(const struct time_lookup *lookup, struct log *log, struct segmen
     /* No indexed batch is late enough, so only the part that is not indexed yet can match. */
     if (index->max_timestamp < lookup->timestamp) {
         int64_t covered = covered_offset(index);
-        return index->complete                  ? -1
-               : covered > segment->base_offset ? covered
-                                                : segment->base_offset;
+        return index->complete ? -1 : max_i64(covered, segment->base_offset);
     }
 
     if (index_find_time(index, &files, lookup->timestamp, &entry) == 0 && entry.offset >= 0 &&
@@ -282,9 +281,10 @@ open_segment(struct time_lookup *lookup, struct log *log)
     }
 
     int rc = segment_load_index(log, segment);
-    int64_t offset = rc < 0                        ? -1
-                     : lookup->goal == FIND_RECORD ? first_candidate(lookup, log, segment)
-                                                   : use_indexed_max(lookup, segment);
+    int64_t offset = -1;
+    if (rc >= 0)
+        offset = lookup->goal == FIND_RECORD ? first_candidate(lookup, log, segment)
+                                             : use_indexed_max(lookup, segment);
 
     if (offset >= 0) {
         struct batch_reader *reader = &lookup->reader;

@@ -601,6 +601,19 @@ scan_run(struct log *log, int64_t *offset)
     return add_unknown_range(log, from, end_offset, is_data ? UNKNOWN_DATA : UNKNOWN_CORRUPT);
 }
 
+/*
+ * The checkpoint must lie within the log: if records after it have been deleted, those may include
+ * the markers of its open transactions. A checkpoint with an unknown range is not used either,
+ * since that range may have been repaired.
+ */
+static bool
+is_checkpoint_usable(
+    const struct log *log, const struct txn_checkpoint *checkpoint, int64_t start_offset)
+{
+    return checkpoint->offset > start_offset && checkpoint->offset <= log->end_offset &&
+           checkpoint->unknown.end_offset <= start_offset;
+}
+
 /* Fills the cleared state from the files, unless they are unusable. Requires file_lock. */
 static void
 load_files(struct log *log, int64_t start_offset)
@@ -610,12 +623,8 @@ load_files(struct log *log, int64_t start_offset)
     char *path = files_path(log->dir, TXN_INDEX_FILE);
     int rc = txn_checkpoint_read(log->dir, &checkpoint);
 
-    /* The checkpoint must lie within the log: if records after it have been deleted, those may
-     * include the markers of its open transactions. A checkpoint with an unknown range is not used
-     * either, since that range may have been repaired. */
-    bool applies = rc == 0 && path && !txns->needs_rebuild && checkpoint.offset > start_offset &&
-                   checkpoint.offset <= log->end_offset &&
-                   checkpoint.unknown.end_offset <= start_offset;
+    bool applies = rc == 0 && path && !txns->needs_rebuild &&
+                   is_checkpoint_usable(log, &checkpoint, start_offset);
     if (applies)
         rc = txn_index_load(&txns->index, path, checkpoint.index_count, checkpoint.index_crc);
     free(path);
