@@ -150,8 +150,8 @@ libbusd_la_SOURCES += \
 	busd/raft/wall_clocks.c
 
 libbusd_la_SOURCES += \
-	busd/quota/fair_share.c \
-	busd/quota/fair_share.h \
+	busd/quota/fair_quota.c \
+	busd/quota/fair_quota.h \
 	busd/quota/limit_usage.h \
 	busd/quota/resource_limit.c \
 	busd/quota/resource_limit.h \

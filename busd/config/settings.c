@@ -428,10 +428,10 @@ parse_integral_defaults(void)
 }
 
 /* The default of each of these limits is at most the memory divided by `divisor`. */
-static const struct memory_share {
+static const struct memory_fraction {
     enum broker_setting id;
     int64_t divisor;
-} memory_shares[] = {
+} memory_fractions[] = {
     {BROKER_CLIENTS_MAX_BYTES, 2},
     {BROKER_CLIENT_MAX_BYTES, 4},
     {BROKER_SOCKET_REQUEST_MAX_BYTES, 8},
@@ -444,15 +444,15 @@ static const struct memory_share {
 void
 settings_fit_defaults(int64_t memory_bytes)
 {
-    enum { SHARES = sizeof memory_shares / sizeof memory_shares[0] };
+    enum { FRACTIONS = sizeof memory_fractions / sizeof memory_fractions[0] };
     enum { STEP_BYTES = 16 << 20 }; /* gives whole MiB, and room for a request with a full batch */
-    static char texts[SHARES][SETTING_FORMAT_BYTES];
+    static char texts[FRACTIONS][SETTING_FORMAT_BYTES];
     memory_bytes = max_i64(memory_bytes / STEP_BYTES, 1) * STEP_BYTES;
-    for (size_t i = 0; i < SHARES; i++) {
-        struct setting_def *def = &broker_defs[memory_shares[i].id];
+    for (size_t i = 0; i < FRACTIONS; i++) {
+        struct setting_def *def = &broker_defs[memory_fractions[i].id];
         snprintf(texts[i], sizeof texts[i], "%" PRId64,
             min_i64(
-                strtoll(def->default_value, NULL, 10), memory_bytes / memory_shares[i].divisor));
+                strtoll(def->default_value, NULL, 10), memory_bytes / memory_fractions[i].divisor));
         def->default_value = texts[i];
     }
 }

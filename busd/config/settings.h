@@ -135,7 +135,7 @@ struct settings {
 bool setting_is_shared(unsigned broker_id);
 
 /**
- * Lowers the defaults of the limits on memory to shares of `memory_bytes`. Call it before any
+ * Lowers the defaults of the limits on memory to fractions of `memory_bytes`. Call it before any
  * setting is read.
  */
 void settings_fit_defaults(int64_t memory_bytes);

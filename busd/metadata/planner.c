@@ -265,7 +265,7 @@ allows(const struct planner *s, const struct slot *slot, enum step step, int fro
         return may_move(s, slot, from, to) && is_free(s, slot, from, to);
     case STEP_UNREPLICATED:
         /* The leadership of an unreplicated partition moves only with its data. Move one if the
-         * broker's other unreplicated partitions already make up its share of all leaderships. */
+         * broker's other unreplicated partitions already make up its part of all leaderships. */
         return slot->replicas.count == 1 && may_move(s, slot, from, to) &&
                (size_t)(s->unreplicated[from] - 1) * (size_t)__builtin_popcountll(s->available) >=
                    s->slot_count;
@@ -429,7 +429,7 @@ compare_by_name(const void *left, const void *right)
     return a->topic != b->topic ? strcmp(a->topic->name, b->topic->name) : a->index - b->index;
 }
 
-/** Interleaves the topics, so that each gives up a share of its partitions, not one of them all. */
+/** Interleaves the topics, so that each gives up a part of its partitions, not one of them all. */
 static int
 compare_interleaved(const void *left, const void *right)
 {

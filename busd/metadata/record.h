@@ -35,7 +35,7 @@ enum metadata_record_type {
     METADATA_NODE_LOST = 22,          /* the operator has given up a broker and its data */
     METADATA_PARTITION_REASSIGN = 23, /* starts, changes or cancels reassignments in one topic */
     METADATA_PARTITION_ELECT = 24,    /* an unclean election on request */
-    METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its share of the replicas */
+    METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its part of the replicas */
     METADATA_UPGRADE = 26,            /* raises metadata.version */
     METADATA_TOKEN_REVOKE = 27,
     METADATA_REPLICA_REPORT = 28, /* replicas describe their logs for a comparison */

@@ -804,12 +804,12 @@ connection_complete_login(struct connection *c)
     if (c->is_admin)
         return 0;
     int64_t limit = server->limits.limit[RESOURCE_CONNECTIONS];
-    if (!fair_share_allows(&server->connection_share, c->session.account, 1, limit))
+    if (!fair_quota_allows(&server->connection_quota, c->session.account, 1, limit))
         return err_set(BUS_ERR_LIMIT_REACHED,
             "%s has used up its share of the %" PRId64 " connections: the limit is set by "
             "max.connections and by the limit on open files",
             c->session.account, limit);
-    fair_share_charge(&server->connection_share, &c->share, c->session.account, 1);
+    fair_quota_charge(&server->connection_quota, &c->quota_charge, c->session.account, 1);
     return 0;
 }
 
@@ -825,7 +825,7 @@ admit_connection(struct connection *c)
     if (rc == 0)
         rc = reserve_connection(c, key, true);
     if (rc < 0)
-        fair_share_release(&c->server->connection_share, &c->share);
+        fair_quota_release(&c->server->connection_quota, &c->quota_charge);
     return err_prefix(rc, "%s", c->name);
 }
 
@@ -892,7 +892,7 @@ close_and_release(struct connection *c)
 {
     close(c->stream.fd);
     resource_limit_release_all(&c->limits);
-    fair_share_release(&c->server->connection_share, &c->share);
+    fair_quota_release(&c->server->connection_quota, &c->quota_charge);
     server_release_entity(c->server, c->entity);
     free(c->session.groups);
     free(c);

@@ -10,7 +10,7 @@
 #include "network/server.h"
 #include "network/socket/stream.h"
 #include "protocol/frame.h"
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 #include "quota/resource_limit.h"
 
 #include <pthread.h>
@@ -105,14 +105,14 @@ struct connection {
     struct send_entry *first; /* send queue, in request order */
     struct frame_reader reader;
     struct resource_limit limits;
-    struct share_charge share; /* in server.connection_share, after the login */
-    int64_t reader_charged;    /* bytes charged for the read buffer */
-    int64_t output_bytes;      /* bytes waiting to be sent */
-    int64_t stalled_since_ms;  /* last send progress, or first enqueue; -1: queue empty */
-    int64_t full_since_ms;     /* when this queue first filled the socket; -1: not yet */
-    int64_t full_sent;         /* bytes sent since then */
-    int64_t sent_fds;          /* fds still charged because they may be in the socket */
-    int64_t fd_wait_since_ms;  /* blocked on unreceived fds since then; -1: not blocked */
+    struct quota_charge quota_charge; /* in server.connection_quota, after the login */
+    int64_t reader_charged;           /* bytes charged for the read buffer */
+    int64_t output_bytes;             /* bytes waiting to be sent */
+    int64_t stalled_since_ms;         /* last send progress, or first enqueue; -1: queue empty */
+    int64_t full_since_ms;            /* when this queue first filled the socket; -1: not yet */
+    int64_t full_sent;                /* bytes sent since then */
+    int64_t sent_fds;                 /* fds still charged because they may be in the socket */
+    int64_t fd_wait_since_ms;         /* blocked on unreceived fds since then; -1: not blocked */
     int64_t opened_ms;
     int64_t active_ms;        /* time of the last bytes received or sent */
     int64_t frame_since_ms;   /* arrival of an incomplete frame; -1: none */
@@ -138,7 +138,7 @@ struct server {
     struct resource_limit limits;        /* limits of all clients but administrators */
     struct resource_limit remote_limits; /* limits of all remote connections; child of the above */
     struct resource_limit admin_limits;  /* separate, so that no other client can exhaust them */
-    struct fair_share connection_share;  /* authenticated connections, by session.account */
+    struct fair_quota connection_quota;  /* authenticated connections, by session.account */
     struct connection *connections;
     pthread_mutex_t connections_lock; /* held to change that list, which the watchdog reads */
     struct connection *resume;        /* FIFO of connections to resume */
@@ -202,7 +202,7 @@ int connection_open(struct connection *connection);
 /**
  * If the client has just completed its TLS handshake and authentication, lifts the limits for
  * unauthenticated connections and charges the connection to its user. Returns 0, or LIMIT_REACHED
- * if the user's share of the connections is used up; the caller then closes the connection.
+ * if the user's allowance of the connections is used up; the caller then closes the connection.
  */
 int connection_complete_login(struct connection *connection);
 

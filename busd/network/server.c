@@ -404,7 +404,7 @@ server_report_limits(struct server *server, const struct limit_visitor *visitor)
     resource_limit_report(&server->limits, NULL, visitor);
     resource_limit_report(&server->remote_limits, NULL, visitor);
     resource_limit_report(&server->admin_limits, NULL, visitor);
-    fair_share_report(&server->connection_share, server->limits.limit[RESOURCE_CONNECTIONS],
+    fair_quota_report(&server->connection_quota, server->limits.limit[RESOURCE_CONNECTIONS],
         BROKER_MAX_CONNECTIONS, "connections", visitor);
     visitor->visit(visitor->context,
         &(struct limit_usage){BROKER_CLIENT_MAX_FDS, "file descriptors in flight", NULL,

@@ -170,7 +170,7 @@ read_value(struct metadata_log *log, int64_t key)
  * with a snapshot, so it has one unless it is entirely empty.
  */
 static bool
-is_valid_state(const struct log_state *s)
+is_valid_state(const struct metadata_log_state *s)
 {
     return s->term > 0 && s->term < INT64_MAX / 2 && s->vote >= 0 && s->commit_index >= 0 &&
            s->commit_index <= s->last_index && s->last_index < INT64_MAX / 2 &&
@@ -204,7 +204,7 @@ metadata_log_load(struct metadata_log *log)
     buf_clear(&log->value);
     int rc = log->store.read(log->store.context, STATE_KEY, &log->value);
     if (rc == LOG_STORE_NONE)
-        log->state = (struct log_state){.first_index = 1};
+        log->state = (struct metadata_log_state){.first_index = 1};
     if (rc != 0)
         return rc < 0 ? rc : 0;
 
@@ -218,7 +218,7 @@ metadata_log_load(struct metadata_log *log)
     if (peers > QUORUM_NODES_MAX || log->value.length != STATE_BYTES + peers * PEER_BYTES)
         return corrupt(STATE_KEY);
 
-    struct log_state state = {
+    struct metadata_log_state state = {
         .term = bytes_get_i64(from + 1),
         .vote = bytes_get_i64(from + 9),
         .commit_index = bytes_get_i64(from + 17),
@@ -269,7 +269,7 @@ count_chunks(int64_t bytes)
 int
 metadata_log_read_snapshot(struct metadata_log *log, bool with_data, struct log_snapshot *snapshot)
 {
-    const struct log_state *state = &log->state;
+    const struct metadata_log_state *state = &log->state;
     MUST(state->snapshot_bytes > 0);
 
     int64_t chunks = with_data ? count_chunks(state->snapshot_bytes) : 1;
@@ -292,7 +292,7 @@ metadata_log_read_snapshot(struct metadata_log *log, bool with_data, struct log_
 
 /** Encodes the value of STATE_KEY, and returns its size. */
 static int32_t
-encode_state(const struct metadata_log *log, const struct log_state *state, uint8_t *to)
+encode_state(const struct metadata_log *log, const struct metadata_log_state *state, uint8_t *to)
 {
     to[0] = FORMAT_VERSION;
     bytes_put_i64(to + 1, state->term);
@@ -321,11 +321,11 @@ clamp(int64_t value, int64_t low, int64_t high)
 }
 
 int
-metadata_log_write(struct metadata_log *log, const struct log_state *next,
+metadata_log_write(struct metadata_log *log, const struct metadata_log_state *next,
     const struct bytes *entries, size_t count, const struct bytes *snapshot)
 {
-    const struct log_state *old = &log->state;
-    struct log_state state = *next;
+    const struct metadata_log_state *old = &log->state;
+    struct metadata_log_state state = *next;
     state.snapshot_bytes = snapshot ? snapshot->len : old->snapshot_bytes;
     state.revision = old->revision + (count > 0 || state.last_index != old->last_index ||
                                          state.term != old->term || state.vote != old->vote);
@@ -378,7 +378,7 @@ metadata_log_bootstrap(
 {
     MUST(member->is_voter);
     const struct log_snapshot snapshot = {index, 1, index, {1, {*member}}, data};
-    const struct log_state state = {
+    const struct metadata_log_state state = {
         .term = 1, .commit_index = index, .first_index = index + 1, .last_index = index};
 
     struct buf encoded = {.limit = INT32_MAX};

@@ -60,7 +60,7 @@ struct log_snapshot {
     struct bytes data; /* the state of the state machine */
 };
 
-struct log_state {
+struct metadata_log_state {
     int64_t term, vote;              /* 0 if none */
     int64_t commit_index;            /* may lag behind */
     int64_t first_index, last_index; /* of the stored entries; there are none if first > last */
@@ -85,7 +85,7 @@ struct peer_revision {
 
 struct metadata_log {
     struct log_store store;
-    struct log_state state;
+    struct metadata_log_state state;
     struct buf value; /* what was read last */
 
     /* Each write stores these too. While `has_unsaved` is set, a load keeps them. */
@@ -156,7 +156,7 @@ int metadata_log_read_snapshot(
  * deletes those outside the new range. An encoded `snapshot`, unless NULL, replaces the stored one.
  * Ignores next->revision. Returns 0, or a negative error after which the log must be loaded again.
  */
-int metadata_log_write(struct metadata_log *log, const struct log_state *next,
+int metadata_log_write(struct metadata_log *log, const struct metadata_log_state *next,
     const struct bytes *entries, size_t count, const struct bytes *snapshot);
 
 /**

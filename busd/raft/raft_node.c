@@ -225,8 +225,8 @@ send_message(struct raft_node *n, const struct raft_message *in, bool answers_ol
 
 /** Stores the entries of an update, which are ours or else the empty entry of a new leader. */
 static int
-store_entries(struct raft_node *n, struct log_state *next, const struct raft_update *update,
-    const struct payload *payload)
+store_entries(struct raft_node *n, struct metadata_log_state *next,
+    const struct raft_update *update, const struct payload *payload)
 {
     int64_t index = (int64_t)update->entries.index;
     size_t count = update->entries.n;
@@ -260,7 +260,7 @@ store_entries(struct raft_node *n, struct log_state *next, const struct raft_upd
 }
 
 static int
-store_snapshot(struct raft_node *n, struct log_state *next, const struct bytes *bytes)
+store_snapshot(struct raft_node *n, struct metadata_log_state *next, const struct bytes *bytes)
 {
     struct log_snapshot snapshot;
     MUST(bytes && log_snapshot_decode(*bytes, &snapshot));
@@ -285,7 +285,7 @@ store_snapshot(struct raft_node *n, struct log_state *next, const struct bytes *
 static int
 store_update(struct raft_node *n, const struct raft_update *update, const struct payload *payload)
 {
-    struct log_state next = n->log.state;
+    struct metadata_log_state next = n->log.state;
     next.term = (int64_t)raft_current_term(&n->raft);
     next.vote = (int64_t)raft_voted_for(&n->raft);
     next.commit_index = (int64_t)raft_commit_index(&n->raft);
@@ -420,7 +420,7 @@ renew_term(struct raft_node *n)
     if (!is_only_voter(n) || n->membership.count == 1)
         return 0;
 
-    struct log_state next = n->log.state;
+    struct metadata_log_state next = n->log.state;
     next.term++;
     next.vote = n->raft_id;
     return metadata_log_write(&n->log, &next, NULL, 0, NULL);
@@ -530,7 +530,7 @@ raft_node_force(struct raft_node *n, int64_t term, const struct log_entry *entri
         encoded[i].data = i == 0 ? data.data : encoded[i - 1].data + encoded[i - 1].len;
 
     /* One write stores and commits everything, so a crash cannot leave half a recovery. */
-    struct log_state next = n->log.state;
+    struct metadata_log_state next = n->log.state;
     next.term = term;
     next.vote = n->raft_id;
     next.commit_index = next.last_index += (int64_t)count + 1;
@@ -892,7 +892,7 @@ raft_node_publish_commit(struct raft_node *n)
     /* The only voter need not store the index, since it commits its whole log when it starts. */
     if (n->log.state.commit_index == n->commit_index || is_only_voter(n))
         return 0;
-    struct log_state next = n->log.state;
+    struct metadata_log_state next = n->log.state;
     next.commit_index = n->commit_index;
     return metadata_log_write(&n->log, &next, NULL, 0, NULL);
 }
@@ -908,7 +908,7 @@ raft_node_compact(struct raft_node *n, int64_t index, struct bytes data, unsigne
 
     const struct log_snapshot snapshot = {
         index, last.term, n->membership_index, n->membership, data};
-    struct log_state next = n->log.state;
+    struct metadata_log_state next = n->log.state;
     next.commit_index = n->commit_index;
     if (next.first_index <= index - trailing)
         next.first_index = index - trailing + 1;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Limits the copying to new replicas to cluster.rebalance.bytes.per.second. The brokers that have
  * something to copy share that rate equally, which each works out from the image. Kafka's
- * throttles replace that share for the copies that they cover.
+ * throttles replace that allowance for the copies that they cover.
  *
  * Under each limit, a broker copies one replica at a time, so that moves end, and free their space,
  * one by one. Copies that have no limit in common do not wait for each other.

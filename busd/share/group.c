@@ -98,7 +98,7 @@ add_member(struct share_group *group, const struct member_identity *identity,
         return NULL;
     }
 
-    fair_share_charge(&limits_of(group)->memory, &member->memory, user, (int64_t)bytes);
+    fair_quota_charge(&limits_of(group)->memory, &member->memory, user, (int64_t)bytes);
     group->member_bytes += (int64_t)bytes;
     return member;
 }
@@ -108,7 +108,7 @@ free_member(struct share_group *group, struct share_member *member)
 {
     HASH_DEL(group->members, member);
     group->member_bytes -= member->memory.amount;
-    fair_share_release(&limits_of(group)->memory, &member->memory);
+    fair_quota_release(&limits_of(group)->memory, &member->memory);
     free(member);
 }
 
@@ -168,7 +168,7 @@ static int
 fail_limit(const char *setting)
 {
     return err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
-        "the share group would exceed %s, or its user's share of it: remove members or groups, or "
+        "the share group would exceed %s, or its user's part of it: remove members or groups, or "
         "raise the setting",
         setting);
 }
@@ -194,7 +194,7 @@ replace_member(struct share_group *group, const struct member_identity *identity
 
     if (!old && HASH_COUNT(group->members) >= limits->config.size_max)
         return fail_limit("group.max.size");
-    if (growth > 0 && !fair_share_allows(&limits->memory, user, growth, limits->config.bytes_max))
+    if (growth > 0 && !fair_quota_allows(&limits->memory, user, growth, limits->config.bytes_max))
         return fail_limit("groups.max.bytes");
     int rc = growth > 0 ? reserve_entry(group, user, growth) : 0;
     if (rc < 0)
@@ -309,8 +309,8 @@ share_group_free(struct share_group *group)
         free_member(group, group->members);
     state_log_close(&group->object);
     task_fini(&group->task);
-    fair_share_release(&limits_of(group)->memory, &group->memory);
-    fair_share_release(&limits_of(group)->slots, &group->slot);
+    fair_quota_release(&limits_of(group)->memory, &group->memory);
+    fair_quota_release(&limits_of(group)->slots, &group->slot);
     HASH_DEL(group->table->by_id, group);
     free(group);
 }
@@ -329,9 +329,9 @@ add_group(struct share_groups *groups, const char *id, const char *user, struct 
 
     group->table = groups;
     group->check_ms = INT64_MAX;
-    fair_share_charge(
+    fair_quota_charge(
         &limits_of(group)->memory, &group->memory, user, (int64_t)(sizeof *group + id_bytes));
-    fair_share_charge(&limits_of(group)->slots, &group->slot, user, 1);
+    fair_quota_charge(&limits_of(group)->slots, &group->slot, user, 1);
 
     const struct state_log_key key = {.type = STATE_LOG_SHARE_GROUP, .name = id};
     int rc = task_init(&group->task, groups->deps->tasks, TASK_REQUEST, expire_members, group);
@@ -363,7 +363,7 @@ share_groups_create(
                                           "share group %.200s is being deleted", id)
                                     : 0;
 
-    if (!fair_share_allows(&limits->slots, user, 1, limits->config.groups_max))
+    if (!fair_quota_allows(&limits->slots, user, 1, limits->config.groups_max))
         return fail_limit("groups.max");
     int rc = add_group(groups, id, user, group);
     if (rc == 0)

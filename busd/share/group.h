@@ -15,7 +15,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/summary.h"
 #include "coordinator/state_log/object.h"
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 #include "runtime/task.h"
 
 struct share_deps;
@@ -31,7 +31,7 @@ struct share_member {
     int32_t previous_epoch; /* the one that it still has if it has missed the last response */
     uint64_t assignment_hash;
     struct session_timer session;
-    struct share_charge memory;
+    struct quota_charge memory;
 };
 
 struct share_group {
@@ -50,7 +50,7 @@ struct share_group {
     int32_t awaited_count;
     bool is_awaited;
     struct share_wait *waits;
-    struct share_charge memory, slot;
+    struct quota_charge memory, slot;
     char id[];
 };
 

@@ -121,7 +121,7 @@ unload(struct share_leader *l)
     l->records.offset = l->done_offset = 0;
     dead_letters_cancel(&l->dead_letters);
     share_partition_fini(&l->state);
-    fair_share_release(&l->table->memory, &l->memory);
+    fair_quota_release(&l->table->memory, &l->memory);
 
     l->phase = UNLOADED;
     l->is_leaving = l->is_for_letters = false;
@@ -187,7 +187,7 @@ start_load(struct share_leader *l, const struct share_origin *origin)
     free(l->user);
     if (!(l->user = strdup(origin->user)))
         return err_no_memory();
-    fair_share_charge(&l->table->memory, &l->memory, l->user, 0);
+    fair_quota_charge(&l->table->memory, &l->memory, l->user, 0);
 
     l->refusal = 0;
     l->start = origin->start;

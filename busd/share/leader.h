@@ -8,7 +8,7 @@
 #ifndef SHARE_LEADER_H
 #define SHARE_LEADER_H
 
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 #include "replication/call.h"
 #include "share/deps.h"
 #include "share/holder.h"
@@ -25,7 +25,7 @@ struct share_leaders {
     struct peer_calls *calls;
     struct share_leader *by_key; /* owned; hash table */
     uint64_t last_holder;
-    struct fair_share memory; /* bytes for unfinished records, by the user that loaded them */
+    struct fair_quota memory; /* bytes for unfinished records, by the user that loaded them */
     bool is_stopping;         /* every acknowledgement waits for its Store */
 };
 
@@ -102,7 +102,7 @@ bool share_handle_is_idle(const struct share_handle *handle);
 /** What a request says about a share-partition that may be new. */
 struct share_origin {
     enum share_start start; /* unless share.auto.offset.reset is set */
-    const char *user;       /* charged for the stored state; see quota/fair_share.h */
+    const char *user;       /* charged for the stored state; see quota/fair_quota.h */
     bool may_claim;         /* the next load is to wait for this worker's claims */
     const char *member_id;
 };

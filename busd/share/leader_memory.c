@@ -16,14 +16,14 @@ share_leader_charge_state(struct share_leader *l)
     int64_t ranges =
         max_i64(share_partition_unfinished(&l->state), (int64_t)l->state.range_capacity);
     int64_t bytes = ranges * (int64_t)sizeof(struct share_range) + l->dead_letters.reasons.bytes;
-    fair_share_adjust(&l->table->memory, &l->memory, bytes - l->memory.amount);
+    fair_quota_adjust(&l->table->memory, &l->memory, bytes - l->memory.amount);
 }
 
 int64_t
 share_leader_unfinished_quota(const struct share_leader *l)
 {
     int64_t limit = settings_int(&image_of(l)->settings, BROKER_GROUPS_MAX_BYTES);
-    int64_t bytes = l->memory.amount + fair_share_remaining(&l->table->memory, l->user, limit);
+    int64_t bytes = l->memory.amount + fair_quota_remaining(&l->table->memory, l->user, limit);
     return max_i64(bytes / (int64_t)sizeof(struct share_range), UNFINISHED_MIN);
 }
 
@@ -36,7 +36,7 @@ share_leader_keep_reason(struct share_leader *l, const struct share_ack *ack)
 
     /* Reasons accumulate while letters cannot be written. They must leave memory for jobs. */
     int64_t limit = settings_int(&image_of(l)->settings, BROKER_GROUPS_MAX_BYTES) / 2;
-    if (fair_share_allows(&l->table->memory, l->user, SHARE_REASON_BYTES_MAX, limit))
+    if (fair_quota_allows(&l->table->memory, l->user, SHARE_REASON_BYTES_MAX, limit))
         reject_reasons_add(&l->dead_letters.reasons, ack->first, ack->reason);
     share_leader_charge_state(l);
 }

@@ -33,7 +33,7 @@ struct share_leader {
     int64_t report_refusal_until_ms;
 
     struct share_partition state; /* empty unless it is LOADED */
-    struct share_charge memory;   /* of the state */
+    struct quota_charge memory;   /* of the state */
     int64_t log_start_offset;
     int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
     bool awaits_age_clock; /* it could still leap when last read */

@@ -117,7 +117,7 @@ int64_t producer_batch_timestamp(const struct producer_batch *batch, int64_t own
 /** Returns the error text of a failed batch, which is valid until the batch is freed. */
 const char *producer_batch_error_text(const struct producer_batch *batch);
 
-/** Frees a completed batch that is in no list, and returns its share of buffer.memory. */
+/** Frees a completed batch that is in no list, and returns its part of buffer.memory. */
 void producer_batch_free(struct producer_batch *batch);
 
 /** Moves completed batches from the head of the queue to delivery. Writer lock held. */

@@ -19,7 +19,7 @@ start_log() {
 }
 
 # show_progress TITLE: reads the output of a step. On a terminal, it keeps one line up to date with
-# the elapsed time, and with the latest output or the share of $file_count files that is compiled.
+# the elapsed time, and with the latest output or the part of $file_count files that is compiled.
 show_progress() {
     if [ ! -t 1 ] || [ "${TERM:-dumb}" = dumb ]; then
         say "$1"

@@ -175,7 +175,7 @@ class Group:
         harness.until(step, what, detail=detail)
 
     def wait_balanced(self):
-        """Waits until the members have equal shares, and each has read new records from its own."""
+        """Waits until the members have equal parts, and each has read new records from its own."""
         offset = self.rounds
 
         def is_balanced():

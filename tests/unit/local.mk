@@ -164,7 +164,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/protocol/test_wire.c
 
 tests_unit_unit_SOURCES += \
-	tests/unit/quota/test_fair_share.c \
+	tests/unit/quota/test_fair_quota.c \
 	tests/unit/quota/test_resource_limit.c \
 	tests/unit/quota/test_token_bucket.c
 

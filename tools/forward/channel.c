@@ -37,12 +37,12 @@ enum {
     WINDOW_BYTES_MIN = 16384,
     WINDOW_BYTES_MAX = 1000000, /* also fits Kafka's default max.message.bytes */
     WINDOW_GROWTH = 4,
-    WINDOW_SHARES_MAX = 4, /* an idempotent producer has only five requests in flight */
-    SMALL_BYTES = 32768,   /* no link or broker has trouble with a batch of this size */
-    REQUEST_BYTES = 512,   /* more than a request adds to a batch */
-    LIMIT_MS = 600000,     /* how long a partition remembers that a size has failed */
-    ROUND_MS = 500,        /* between transactions that do not fill the window */
-    DRAIN_MS = 2000,       /* for the other batches, before a channel is closed for one */
+    WINDOW_PARTS_MAX = 4, /* an idempotent producer has only five requests in flight */
+    SMALL_BYTES = 32768,  /* no link or broker has trouble with a batch of this size */
+    REQUEST_BYTES = 512,  /* more than a request adds to a batch */
+    LIMIT_MS = 600000,    /* how long a partition remembers that a size has failed */
+    ROUND_MS = 500,       /* between transactions that do not fill the window */
+    DRAIN_MS = 2000,      /* for the other batches, before a channel is closed for one */
     OPEN_TIMEOUT_MS = 60000,
     IDLE_MS = 90000, /* after which the isolated channel is closed */
 };
@@ -510,7 +510,7 @@ static void
 fill_window(struct link *link, struct channel *c, int waiting, int64_t now_ms)
 {
     int64_t window = window_bytes(link);
-    int64_t share = window / min_i64(waiting + c->batches, WINDOW_SHARES_MAX);
+    int64_t part = window / min_i64(waiting + c->batches, WINDOW_PARTS_MAX);
 
     bool has_backlog = false;
     struct partition *p = link->partitions;
@@ -518,8 +518,8 @@ fill_window(struct link *link, struct channel *c, int waiting, int64_t now_ms)
         next = p->next;
         if (!is_waiting_for(link, p, CHANNEL_MAIN, now_ms))
             continue;
-        send_batch(link, c, p, min_i64(share, max_i64(window - c->bytes, share / 2)), now_ms);
-        has_backlog |= p->batch.bytes >= min_i64(share / 2, WINDOW_BYTES_MIN);
+        send_batch(link, c, p, min_i64(part, max_i64(window - c->bytes, part / 2)), now_ms);
+        has_backlog |= p->batch.bytes >= min_i64(part / 2, WINDOW_BYTES_MIN);
     }
 
     /* Each transaction costs round trips and flushes. If every partition had its turn, and had

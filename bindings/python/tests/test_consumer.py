@@ -186,8 +186,8 @@ class ConsumerTest(BusTest):
         first = self.member(on_assign=note("assign"), on_revoke=note("revoke"))
         harness.until(lambda: first.poll(0.01) or len(first.assignment()) == 4, "the assignment")
         members = first, self.member()
-        shares = lambda: [m.poll(0.01) or len(m.assignment()) for m in members]
-        harness.until(lambda: shares() == [2, 2], "the rebalance")
+        sizes = lambda: [m.poll(0.01) or len(m.assignment()) for m in members]
+        harness.until(lambda: sizes() == [2, 2], "the rebalance")
         group = self.admin.describe_group(self.topic)
         self.assertEqual((group.type, group.assignor), ("consumer", "uniform"))
         self.assertEqual({(m.type, m.epoch) for m in group.members}, {(group.type, group.epoch)})

@@ -78,10 +78,11 @@ list_topics(const struct api_deps *deps, const char *id, struct buf *ids)
     if (state_log_check_usable(deps->state_log, STATE_LOG_GROUP_ID, id) < 0)
         return -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
 
-    const struct share_group *shared = share_groups_find(&deps->shares->groups, id);
-    for (const struct share_topic *t = shared ? shared->topics : NULL; t; t = t->hh.next)
+    const struct share_group *share_group = share_groups_find(&deps->shares->groups, id);
+    for (const struct share_topic *t = share_group ? share_group->topics : NULL; t; t = t->hh.next)
         buf_put(ids, &t->id, sizeof t->id);
-    for (const struct share_member *m = shared ? shared->members : NULL; m; m = m->hh.next)
+    for (const struct share_member *m = share_group ? share_group->members : NULL; m;
+         m = m->hh.next)
         for (int32_t i = 0; i < m->topics.count; i++)
             add_topic(&list, m->topics.items[i]);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The users' shares of the partitions that exist, and of those that are open.
+ * The users' allowances of the partitions that exist, and of those that are open.
  */
 #include "api/request/partition_limits.h"
 
@@ -19,15 +19,16 @@ enum { RESERVE_DIVISOR = 10 };
 
 struct topic_charge {
     struct uuid id;
-    struct share_charge partitions;
+    struct quota_charge partitions;
     UT_hash_handle hh;
 };
 
 /* ---- partitions.max -------------------------------------------------------------------------- */
 
 /**
- * Returns true if the request adds partitions, and may use only its user's share. A client that may
- * raise partitions.max is exempt, except when Metadata creates topics merely because it names them.
+ * Returns true if the request adds partitions, and may use only its user's allowance. A client that
+ * may raise partitions.max is exempt, except when Metadata creates topics merely because it names
+ * them.
  */
 static bool
 is_restricted(const struct api_request *r)
@@ -52,7 +53,7 @@ shared_partitions(const struct api *api)
 static int64_t
 remaining_partitions(const struct api_request *r)
 {
-    return fair_share_remaining(
+    return fair_quota_remaining(
         &r->api->partition_limits.created, r->session->account, shared_partitions(r->api));
 }
 
@@ -86,7 +87,7 @@ charge_topic(struct partition_limits *limits, const char *user, const struct met
     }
 
     int32_t added = delta->topic->partition_count - delta->first_partition;
-    fair_share_charge(
+    fair_quota_charge(
         &limits->created, &charge->partitions, user, charge->partitions.amount + added);
 }
 
@@ -106,7 +107,7 @@ partition_limits_on_result(const struct api_request *r, int rc, const struct met
 static void
 release_topic(struct partition_limits *limits, struct topic_charge *charge)
 {
-    fair_share_release(&limits->created, &charge->partitions);
+    fair_quota_release(&limits->created, &charge->partitions);
     HASH_DEL(limits->topics, charge);
     free(charge);
 }
@@ -139,35 +140,35 @@ partition_limits_fini(struct partition_limits *limits)
 /* ---- max.open.partitions --------------------------------------------------------------------- */
 
 /*
- * Many pins may be on one log, so their number overstates what a user keeps open. A user's share is
- * therefore enforced only within the last tenth of the limit, and only for a log that is not pinned
- * yet.
+ * Many pins may be on one log, so their number overstates what a user keeps open. A user's
+ * allowance is therefore enforced only within the last tenth of the limit, and only for a log that
+ * is not pinned yet.
  */
 int
 partition_limits_charge_pin(struct api *api, struct session *session, const struct cached_log *log)
 {
-    struct fair_share *pins = &api->partition_limits.pins;
+    struct fair_quota *pins = &api->partition_limits.pins;
     int64_t max = settings_int(&api->deps.controller->image.settings, BROKER_MAX_OPEN_PARTITIONS);
     int64_t unpinned = max - api->deps.cache->pinned_count;
     if (log->pins == 0 && unpinned <= max / RESERVE_DIVISOR && !authorize_is_super(api, session) &&
-        !fair_share_allows(pins, session->account, 1, pins->total + unpinned))
+        !fair_quota_allows(pins, session->account, 1, pins->total + unpinned))
         return err_set(BUS_ERR_LIMIT_REACHED,
             "%s keeps its share of max.open.partitions=%" PRId64
             " open: use fewer partitions, or raise the setting",
             session->account, max);
 
     if (session->pins.amount == 0)
-        fair_share_charge(pins, &session->pins, session->account, 0);
-    fair_share_adjust(pins, &session->pins, 1);
+        fair_quota_charge(pins, &session->pins, session->account, 0);
+    fair_quota_adjust(pins, &session->pins, 1);
     return 0;
 }
 
 void
 partition_limits_release_pin(struct api *api, struct session *session)
 {
-    fair_share_adjust(&api->partition_limits.pins, &session->pins, -1);
+    fair_quota_adjust(&api->partition_limits.pins, &session->pins, -1);
     if (session->pins.amount == 0)
-        fair_share_release(&api->partition_limits.pins, &session->pins);
+        fair_quota_release(&api->partition_limits.pins, &session->pins);
 }
 
 void
@@ -183,6 +184,6 @@ partition_limits_report(const struct api *api, const struct limit_visitor *visit
     for (size_t i = 0; i < sizeof totals / sizeof totals[0]; i++)
         visitor->visit(visitor->context, &totals[i]);
 
-    fair_share_report(&api->partition_limits.created, shared_partitions(api), BROKER_PARTITIONS_MAX,
+    fair_quota_report(&api->partition_limits.created, shared_partitions(api), BROKER_PARTITIONS_MAX,
         "partitions", visitor);
 }

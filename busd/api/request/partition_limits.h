@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Divides partitions.max and max.open.partitions among the users. Administrators are exempt.
  *
- * The metadata does not name the creator of a topic, so a user's share of partitions.max counts
+ * The metadata does not name the creator of a topic, so a user's allowance of partitions.max counts
  * only what it has created through this broker since the start. The last tenth is therefore
  * reserved by a rule that needs no state.
  *
@@ -10,7 +10,7 @@
 #ifndef API_REQUEST_PARTITION_LIMITS_H
 #define API_REQUEST_PARTITION_LIMITS_H
 
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 
 struct api;
 struct api_request;
@@ -22,20 +22,20 @@ struct topic_charge;
 
 /** The state in struct api. Starts zeroed. */
 struct partition_limits {
-    struct fair_share created;   /* partitions, by the user that added them */
+    struct fair_quota created;   /* partitions, by the user that added them */
     struct topic_charge *topics; /* owned; hash table by topic id of the charges to `created` */
-    struct fair_share pins;      /* on open logs, by user */
+    struct fair_quota pins;      /* on open logs, by user */
 };
 
 /** Frees the charges of the topics. All sessions must have ended. */
 void partition_limits_fini(struct partition_limits *limits);
 
-/** Lowers record->limit to the client's share, if the record adds partitions. */
+/** Lowers record->limit to the client's allowance, if the record adds partitions. */
 void partition_limits_restrict(const struct api_request *r, struct metadata_record *record);
 
 /**
  * Takes the result of any record that the request has proposed; `delta` may be NULL. Charges new
- * partitions to the client, or sets err_text() if they exceed its share.
+ * partitions to the client, or sets err_text() if they exceed its allowance.
  */
 void partition_limits_on_result(
     const struct api_request *r, int rc, const struct metadata_delta *delta);

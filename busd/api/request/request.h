@@ -49,7 +49,7 @@ struct api {
     struct setting_limits setting_limits;
     struct missing_listener missing_listener;
     struct share_session *share_sessions; /* hash table; see api/share/share_session.h */
-    struct fair_share share_session_slots;
+    struct fair_quota share_session_slots;
 };
 
 /** The result of a handler. */

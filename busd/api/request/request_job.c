@@ -22,7 +22,7 @@ release_slot(struct request_job *job)
     wait_list_wake(&r->api->validator_waiters);
 }
 
-/** Returns 0, QUEUE_FULL if the queue or the entity's share of it is full, or NO_MEMORY. */
+/** Returns 0, QUEUE_FULL if the queue or the entity's allowance of it is full, or NO_MEMORY. */
 static int
 start_job(struct api_request *r, struct request_job *job)
 {

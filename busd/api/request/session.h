@@ -10,7 +10,7 @@
 #include "base/trace.h"
 #include "config/endpoint.h"
 #include "protocol/wire.h"
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 #include "security/topic_access.h"
 #include "storage/log/log.h"
 
@@ -187,7 +187,7 @@ struct session {
 
     /* Initialized by the connection, then updated by the API. */
     char principal[API_PRINCIPAL_BYTES]; /* "User:anna", or "User:ANONYMOUS" */
-    /* The user that shared resources are charged to (quota/fair_share.h): the principal after a
+    /* The user that shared resources are charged to (quota/fair_quota.h): the principal after a
      * login, otherwise the local uid or the source network. It grants no rights. */
     char account[API_PRINCIPAL_BYTES];
     bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
@@ -198,7 +198,7 @@ struct session {
     struct api_request *requests;       /* FIFO of requests that have no response yet */
     int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */
-    struct share_charge pins;           /* see api/request/partition_limits.h */
+    struct quota_charge pins;           /* see api/request/partition_limits.h */
     struct api *attached_to;            /* set while in api.attached */
     struct session *attached_next, *attached_previous;
     struct activity *activity;                 /* owned; see api/status/activity.h; may be NULL */

@@ -23,7 +23,7 @@
 enum { RESERVE_DIVISOR = 10, SEGMENT_BYTES_MIN = 1 << 20 };
 
 struct setting_charge {
-    struct share_charge share;
+    struct quota_charge usage;
     int reservations;
     UT_hash_handle hh;
     char name[];
@@ -133,7 +133,7 @@ static void
 free_charge(
     struct setting_limits *limits, enum setting_resource resource, struct setting_charge *charge)
 {
-    fair_share_release(&limits->shares[resource], &charge->share);
+    fair_quota_release(&limits->quotas[resource], &charge->usage);
     HASH_DEL(limits->charges[resource], charge);
     free(charge);
 }
@@ -148,13 +148,13 @@ update_charge(
         return;
 
     int64_t cost = current_cost(request_cluster(r), resource, charge->name);
-    if (resource == SETTING_RESOURCE_MEMORY && cost < charge->share.amount)
+    if (resource == SETTING_RESOURCE_MEMORY && cost < charge->usage.amount)
         cost += excess_memory(r, image_find_topic(request_cluster(r), charge->name));
 
     if (cost == 0)
         free_charge(limits, resource, charge);
-    else if (cost < charge->share.amount)
-        fair_share_adjust(&limits->shares[resource], &charge->share, cost - charge->share.amount);
+    else if (cost < charge->usage.amount)
+        fair_quota_adjust(&limits->quotas[resource], &charge->usage, cost - charge->usage.amount);
 }
 
 /** Returns the part of a resource that is in use, but is charged to no user. */
@@ -164,7 +164,7 @@ uncharged_total(const struct api_request *r, enum setting_resource resource, int
     const struct setting_limits *limits = &r->api->setting_limits;
     const struct metadata_image *image = request_cluster(r);
     if (resource == SETTING_RESOURCE_GROUPS)
-        return max_i64((int64_t)image->group_settings.count - limits->shares[resource].total, 0);
+        return max_i64((int64_t)image->group_settings.count - limits->quotas[resource].total, 0);
 
     int64_t total = 0;
     for (size_t i = 0; i < image->topic_count; i++) {
@@ -174,23 +174,23 @@ uncharged_total(const struct api_request *r, enum setting_resource resource, int
             continue;
         const struct setting_charge *charge = find_charge(limits, resource, image->by_id[i]->name);
         cost += excess_memory(r, image->by_id[i]);
-        total += max_i64(cost - (charge ? charge->share.amount : 0), 0);
+        total += max_i64(cost - (charge ? charge->usage.amount : 0), 0);
     }
     return total;
 }
 
 static int64_t
-remaining_share(const struct api_request *r, enum setting_resource resource)
+remaining_allowance(const struct api_request *r, enum setting_resource resource)
 {
     int64_t capacity = capacity_of(request_cluster(r), resource);
-    return fair_share_remaining(&r->api->setting_limits.shares[resource], r->session->account,
+    return fair_quota_remaining(&r->api->setting_limits.quotas[resource], r->session->account,
         capacity - capacity / RESERVE_DIVISOR - uncharged_total(r, resource, capacity));
 }
 
 static int
 check_growth(const struct api_request *r, enum setting_resource resource, int64_t growth)
 {
-    if (growth <= remaining_share(r, resource))
+    if (growth <= remaining_allowance(r, resource))
         return 0;
 
     /* Charges are not lowered when a topic or a group is deleted or shrinks. Bring them up to date
@@ -200,7 +200,7 @@ check_growth(const struct api_request *r, enum setting_resource resource, int64_
         update_charge(r, resource, c);
     }
 
-    int64_t remaining = remaining_share(r, resource);
+    int64_t remaining = remaining_allowance(r, resource);
     if (growth <= remaining)
         return 0;
     return err_set(BUS_ERR_POLICY_VIOLATION,
@@ -219,7 +219,7 @@ reserve_cost(const struct api_request *r, enum setting_resource resource, const 
         return 0;
 
     /* One request may add partitions to an existing topic while another raises their size. Each
-     * could fit the share although their product does not, so only one may be pending. */
+     * could fit the allowance although their product does not, so only one may be pending. */
     const struct setting_charge *pending = find_charge(limits, resource, name);
     if (growth < cost && pending && pending->reservations > 0)
         return err_set(BUS_ERR_POLICY_VIOLATION,
@@ -232,8 +232,8 @@ reserve_cost(const struct api_request *r, enum setting_resource resource, const 
     struct setting_charge *charge = get_charge(limits, resource, name);
     if (!charge)
         return err_no_memory();
-    fair_share_charge(&limits->shares[resource], &charge->share, r->session->account,
-        charge->share.amount + growth);
+    fair_quota_charge(&limits->quotas[resource], &charge->usage, r->session->account,
+        charge->usage.amount + growth);
     charge->reservations++;
     *reservation = (struct setting_reservation){resource, charge};
     return 0;

@@ -3,15 +3,15 @@
  * topics, and the number of groups with settings. A client that
  * may alter the cluster's settings is exempt, since it could raise the limits.
  *
- * As in partition_limits.h, a restart forgets the shares but not the totals, and the last tenth is
- * reserved.
+ * As in partition_limits.h, a restart forgets the allowances but not the totals, and the last tenth
+ * is reserved.
  *
  * Thread: event loop. No function blocks.
  */
 #ifndef API_REQUEST_SETTING_LIMITS_H
 #define API_REQUEST_SETTING_LIMITS_H
 
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 
 struct api_request;
 struct metadata_delta;
@@ -21,7 +21,7 @@ enum setting_resource { SETTING_RESOURCE_MEMORY, SETTING_RESOURCE_GROUPS, SETTIN
 
 /** The state in struct api. Starts zeroed. */
 struct setting_limits {
-    struct fair_share shares[SETTING_RESOURCES];
+    struct fair_quota quotas[SETTING_RESOURCES];
     struct setting_charge *charges[SETTING_RESOURCES]; /* owned; hash tables by topic or group */
 };
 

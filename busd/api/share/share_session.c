@@ -132,7 +132,7 @@ share_session_close(struct api *api, struct share_session *s)
         share_release(&p->handle);
 
     charge(s, -s->charged_bytes);
-    fair_share_release(&api->share_session_slots, &s->slot);
+    fair_quota_release(&api->share_session_slots, &s->slot);
     HASH_DEL(api->share_sessions, s);
     DL_DELETE(s->owner->share_sessions, s);
     s->owner = NULL;
@@ -168,9 +168,9 @@ open_session(struct api_request *r, const char *key, size_t key_bytes, struct sh
 {
     struct api *api = r->api;
     int64_t max = settings_int(&request_cluster(r)->settings, BROKER_SHARE_SESSIONS_MAX);
-    if (!fair_share_allows(&api->share_session_slots, r->session->account, 1, max))
+    if (!fair_quota_allows(&api->share_session_slots, r->session->account, 1, max))
         return err_set(BUS_ERR_SHARE_SESSION_LIMIT_REACHED,
-            "the session would exceed group.share.max.share.sessions, or its user's share of it: "
+            "the session would exceed group.share.max.share.sessions, or its user's part of it: "
             "close workers, or raise the setting");
 
     struct share_session *s = calloc(1, sizeof *s + key_bytes);
@@ -186,7 +186,7 @@ open_session(struct api_request *r, const char *key, size_t key_bytes, struct sh
     s->owner = r->session;
     s->references = 1;
     DL_APPEND(r->session->share_sessions, s);
-    fair_share_charge(&api->share_session_slots, &s->slot, r->session->account, 1);
+    fair_quota_charge(&api->share_session_slots, &s->slot, r->session->account, 1);
     *out = s;
     return 0;
 }

@@ -8,7 +8,7 @@
 #ifndef API_SHARE_SHARE_SESSION_H
 #define API_SHARE_SHARE_SESSION_H
 
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 #include "runtime/task.h"
 #include "share/leader.h"
 
@@ -40,7 +40,7 @@ struct share_session {
     bool is_sorted;
     size_t first_position; /* at which the next fetch begins, so that all partitions get a turn */
     struct wait_list close_waiters;
-    struct share_charge slot;
+    struct quota_charge slot;
     int64_t charged_bytes;
     char group[]; /* the key: the group id, the member id and the principal, each with a NUL */
 };

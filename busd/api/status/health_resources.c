@@ -179,7 +179,7 @@ visit_limit(void *context, const struct limit_usage *usage)
 
 /**
  * Reports the limits that are nearly used up. This is never critical: any user could otherwise make
- * /healthz fail by using up its own share.
+ * /healthz fail by using up its own allowance.
  */
 static void
 check_limits(struct survey *s)
@@ -195,7 +195,7 @@ check_limits(struct survey *s)
     partition_limits_report(s->api, &visitor);
     groups_report_limits(coordinator_groups(deps->coordinator), &visitor);
     state_log_report_limits(deps->state_log, &visitor);
-    fair_share_report(&deps->shares->leaders.memory,
+    fair_quota_report(&deps->shares->leaders.memory,
         settings_int(&deps->controller->image.settings, BROKER_GROUPS_MAX_BYTES),
         BROKER_GROUPS_MAX_BYTES, "bytes of record locks", &visitor);
     trackers_report_limits(deps->trackers, &visitor);

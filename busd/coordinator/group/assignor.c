@@ -120,7 +120,7 @@ resolve_subscription(struct work *w, struct consumer_subscription *s)
 
         struct consumer_topic *topic = s->is_oversized ? consumer_find_topic(w->group, &found.id)
                                                        : consumer_add_topic(w->group, name, &found,
-                                                             fair_share_user(&s->memory));
+                                                             fair_quota_user(&s->memory));
         if (topic)
             join_pool(w, topic, &w->subscribers[s->index]);
         else if (!s->is_oversized)

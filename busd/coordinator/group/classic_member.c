@@ -101,7 +101,7 @@ claim(struct consumer_member *member, const char *name, int32_t index, bool is_r
         return check_deleted(ops, member->group->base);
 
     struct consumer_topic *topic =
-        consumer_add_topic(member->group, name, &found, fair_share_user(&member->memory));
+        consumer_add_topic(member->group, name, &found, fair_quota_user(&member->memory));
     if (!topic)
         return err_no_memory();
 
@@ -134,7 +134,7 @@ convert_member(struct consumer_group *group, const struct group_member *from, st
         return rc;
 
     struct consumer_member *member =
-        consumer_add(group, &identity, &interest, fair_share_user(&from->memory));
+        consumer_add(group, &identity, &interest, fair_quota_user(&from->memory));
     if (!member)
         return err_no_memory();
     member->epoch = group->epoch;

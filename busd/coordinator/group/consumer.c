@@ -180,7 +180,7 @@ join_first(
 
     /* Check the limits first, so that a join which must fail converts no group. A static member may
      * replace another one, so consumer_join() checks the size for it. */
-    if (!base && !fair_share_allows(&groups->slots, request->user, 1, groups->config.groups_max))
+    if (!base && !fair_quota_allows(&groups->slots, request->user, 1, groups->config.groups_max))
         return -(int)group_limit_error("groups.max");
     if (base && base->member_count >= groups->config.size_max && !request->identity.instance_id)
         return -(int)group_limit_error("group.max.size");

@@ -59,7 +59,7 @@ struct consumer_topic {
     struct consumer_partition *partitions; /* owned */
     int32_t partition_count;
     int32_t pool; /* see assignor.c; 0 if the topic has no subscriber */
-    struct share_charge memory;
+    struct quota_charge memory;
     char name[];
 };
 
@@ -88,7 +88,7 @@ struct consumer_subscription {
      * of its members fail, and their sessions expire. */
     bool is_oversized;
     int32_t index; /* its position in the list, while the group is assigned or encoded */
-    struct share_charge memory;
+    struct quota_charge memory;
 };
 
 /** A member and the strings of its identity, in a single allocation. */
@@ -113,7 +113,7 @@ struct consumer_member {
     struct consumer_waiter *waiter; /* its parked heartbeat, or NULL */
     struct group_credentials credentials;
     int32_t index; /* its position in the list, while the group is assigned or encoded */
-    struct share_charge memory;
+    struct quota_charge memory;
 };
 
 struct consumer_group {
@@ -174,7 +174,7 @@ struct consumer_heartbeat {
     enum consumer_assignor assignor;          /* CONSUMER_ASSIGNOR_ANY: unchanged */
     int32_t rebalance_timeout_ms;             /* negative: unchanged */
     int32_t session_timeout_ms;
-    const char *user; /* charged for the memory; see quota/fair_share.h */
+    const char *user; /* charged for the memory; see quota/fair_quota.h */
     struct group_credentials credentials;
     bool is_full;  /* the member may have missed a response, and needs its assignment */
     bool may_wait; /* for a new epoch or assignment, until consumer_end_wait() */

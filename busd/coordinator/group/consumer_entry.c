@@ -83,7 +83,7 @@ admit(const struct consumer_group *group, const char *user, const struct footpri
 {
     const struct groups *groups = group->groups;
     if (growth->memory > 0 &&
-        !fair_share_allows(&groups->memory, user, growth->memory, groups->config.bytes_max))
+        !fair_quota_allows(&groups->memory, user, growth->memory, groups->config.bytes_max))
         return -(int)group_limit_error("groups.max.bytes");
     return growth->entry > 0 ? consumer_reserve_entry(group, user, growth->entry) : 0;
 }
@@ -125,7 +125,7 @@ consumer_admits_topics(const struct consumer_group *group, const struct consumer
 {
     struct footprint growth = {0, 0};
     add_topics(group, &s->interest, &growth);
-    return admit(group, fair_share_user(&s->memory), &growth) == 0;
+    return admit(group, fair_quota_user(&s->memory), &growth) == 0;
 }
 
 /* ---- encoding -------------------------------------------------------------------------------- */

@@ -109,7 +109,7 @@ add_subscription(
     };
 
     DL_APPEND(group->subscriptions, s);
-    fair_share_charge(&group->groups->memory, &s->memory, user, (int64_t)bytes);
+    fair_quota_charge(&group->groups->memory, &s->memory, user, (int64_t)bytes);
     return s;
 }
 
@@ -120,7 +120,7 @@ unsubscribe(struct consumer_member *member)
     if (!s || --s->member_count > 0)
         return;
     DL_DELETE(member->group->subscriptions, s);
-    fair_share_release(&member->group->groups->memory, &s->memory);
+    fair_quota_release(&member->group->groups->memory, &s->memory);
     free(s);
 }
 
@@ -165,7 +165,7 @@ new_topic(struct consumer_group *group, const char *name, const struct uuid *id,
         return NULL;
     }
 
-    fair_share_charge(&group->groups->memory, &topic->memory, user, (int64_t)bytes);
+    fair_quota_charge(&group->groups->memory, &topic->memory, user, (int64_t)bytes);
     return topic;
 }
 
@@ -186,7 +186,7 @@ consumer_add_topic(struct consumer_group *group, const char *name, const struct 
     for (int32_t i = topic->partition_count; i < found->partition_count; i++)
         partitions[i] = (struct consumer_partition){.topic = topic, .index = i};
 
-    fair_share_adjust(&group->groups->memory, &topic->memory,
+    fair_quota_adjust(&group->groups->memory, &topic->memory,
         (found->partition_count - topic->partition_count) * (int64_t)sizeof *partitions);
     topic->partitions = partitions;
     topic->partition_count = found->partition_count;
@@ -197,7 +197,7 @@ void
 consumer_drop_topic(struct consumer_group *group, struct consumer_topic *topic)
 {
     HASH_DEL(group->topics, topic);
-    fair_share_release(&group->groups->memory, &topic->memory);
+    fair_quota_release(&group->groups->memory, &topic->memory);
     free(topic->partitions);
     free(topic);
 }
@@ -268,7 +268,7 @@ consumer_add(struct consumer_group *group, const struct member_identity *identit
 
     DL_APPEND(group->first, member);
     group->member_count++;
-    fair_share_charge(&group->groups->memory, &member->memory, user, (int64_t)bytes);
+    fair_quota_charge(&group->groups->memory, &member->memory, user, (int64_t)bytes);
 
     if (index_member(group, member) && consumer_subscribe(member, interest, user))
         return member;
@@ -298,7 +298,7 @@ consumer_drop(struct consumer_member *member, enum bus_err error)
     unsubscribe(member);
     DL_DELETE(group->first, member);
     group->member_count--;
-    fair_share_release(&group->groups->memory, &member->memory);
+    fair_quota_release(&group->groups->memory, &member->memory);
     free(member);
 }
 
@@ -349,7 +349,7 @@ consumer_attach(struct groups *groups, struct group *base)
         return rc;
     }
 
-    fair_share_adjust(&groups->memory, &base->memory, sizeof *group + TABLES_BYTES);
+    fair_quota_adjust(&groups->memory, &base->memory, sizeof *group + TABLES_BYTES);
     base->consumer = group;
     return 0;
 }
@@ -366,7 +366,7 @@ consumer_detach(struct consumer_group *group)
         consumer_drop_topic(group, group->topics);
 
     groups->ops.close_entry(group->entry);
-    fair_share_adjust(
+    fair_quota_adjust(
         &groups->memory, &group->base->memory, -(int64_t)(sizeof *group + TABLES_BYTES));
     group->base->generation = group->epoch;
     group->base->consumer = NULL;

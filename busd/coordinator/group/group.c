@@ -126,15 +126,15 @@ count_unsaved(struct groups *groups, struct group *group, int64_t delta)
 {
     group->unsaved_bytes += delta;
     int64_t released = group->unsaved_bytes < 0 ? -group->unsaved_bytes : 0;
-    fair_share_adjust(
+    fair_quota_adjust(
         &groups->memory, &group->released_memory, released - group->released_memory.amount);
 }
 
 void
 group_mark_saved(struct groups *groups, struct group *group)
 {
-    const char *user = group->leader ? fair_share_user(&group->leader->memory) : NULL;
-    fair_share_charge(&groups->memory, &group->released_memory, user, 0);
+    const char *user = group->leader ? fair_quota_user(&group->leader->memory) : NULL;
+    fair_quota_charge(&groups->memory, &group->released_memory, user, 0);
     group->unsaved_bytes = 0;
 }
 
@@ -149,7 +149,7 @@ member_update(struct groups *groups, struct group_member *member, const struct g
                     (int64_t)group_protocols_bytes(member->protocols, member->protocol_count) +
                     (int64_t)group_protocols_bytes(join->protocols, join->protocol_count);
     count_unsaved(groups, member->group, bytes - member->memory.amount);
-    fair_share_charge(&groups->memory, &member->memory, join->user, bytes);
+    fair_quota_charge(&groups->memory, &member->memory, join->user, bytes);
 
     free(member->protocols);
     member->protocols = protocols;
@@ -182,9 +182,9 @@ member_assign(struct groups *groups, struct group_member *member, struct bytes a
     if (copy)
         memcpy(copy, assignment.data, bytes);
 
-    const char *user = fair_share_user(&member->group->leader->memory);
+    const char *user = fair_quota_user(&member->group->leader->memory);
     count_unsaved(groups, member->group, (int64_t)bytes - member->assignment_memory.amount);
-    fair_share_charge(&groups->memory, &member->assignment_memory, user, (int64_t)bytes);
+    fair_quota_charge(&groups->memory, &member->assignment_memory, user, (int64_t)bytes);
 
     free((void *)member->assignment.data);
     member->assignment = (struct bytes){copy, (int32_t)bytes};
@@ -213,7 +213,7 @@ member_add(struct groups *groups, struct group *group, struct group_member *memb
         group->leader = member;
     group->member_count++;
     count_unsaved(groups, group, (int64_t)bytes);
-    fair_share_charge(&groups->memory, &member->memory, user, (int64_t)bytes);
+    fair_quota_charge(&groups->memory, &member->memory, user, (int64_t)bytes);
 }
 
 void
@@ -232,8 +232,8 @@ member_remove(struct groups *groups, struct group_member *member)
     group->member_count--;
 
     count_unsaved(groups, group, -member->memory.amount - member->assignment_memory.amount);
-    fair_share_release(&groups->memory, &member->memory);
-    fair_share_release(&groups->memory, &member->assignment_memory);
+    fair_quota_release(&groups->memory, &member->memory);
+    fair_quota_release(&groups->memory, &member->assignment_memory);
     member_free(member);
 }
 
@@ -251,7 +251,7 @@ group_pending_drop(struct groups *groups, struct group_pending_id *pending)
 {
     DL_DELETE(pending->group->pending, pending);
     LL_DELETE2(*pending->pending_ids, pending, older);
-    fair_share_release(&groups->memory, &pending->memory);
+    fair_quota_release(&groups->memory, &pending->memory);
     free(pending);
 }
 

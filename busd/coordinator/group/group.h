@@ -18,7 +18,7 @@
 #include "coordinator/group/session_timer.h"
 #include "coordinator/group/subscription.h"
 #include "protocol/schema.h"
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 
 #include <bus/errors.h>
 #include <stdbool.h>
@@ -87,8 +87,8 @@ struct group_member {
     struct session_timer session;
     struct group_waiter *join, *sync; /* parked requests; borrowed */
     uint64_t save;                    /* number of the save that its join waits for, or 0 */
-    struct share_charge memory;       /* without the assignment; charged to the user that joined */
-    struct share_charge assignment_memory; /* charged to the leader's user */
+    struct quota_charge memory;       /* without the assignment; charged to the user that joined */
+    struct quota_charge assignment_memory; /* charged to the leader's user */
     bool is_new;                           /* has not yet received a JoinGroup response */
     bool knows_id;                         /* the client could rejoin on another connection */
     bool skips_assignment;                 /* its JoinGroup version supports SkipAssignment */
@@ -106,7 +106,7 @@ struct group_pending_id {
     struct group *group;
     struct group_pending_id **pending_ids; /* head of the connection's list; borrowed */
     int64_t deadline_ms;
-    struct share_charge memory;
+    struct quota_charge memory;
     char id[];
 };
 
@@ -122,10 +122,10 @@ struct group {
     struct group_member *first, *leader;
     struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending_id *pending;
-    struct share_charge memory, slot; /* charged to the user that created the group */
+    struct quota_charge memory, slot; /* charged to the user that created the group */
     /* The saved state keeps the members as they were, so what they have released since then stays
      * charged, to the user that was the leader. */
-    struct share_charge released_memory;
+    struct quota_charge released_memory;
     int64_t unsaved_bytes; /* growth of the members since the last save; may be negative */
     int32_t member_count;
     int32_t joined_count;      /* members with a parked join */
@@ -227,8 +227,8 @@ struct groups {
     size_t count;
     struct heap timers; /* has capacity for all groups, so that setting a timer cannot fail */
     struct group_clock clock;
-    struct fair_share memory; /* bytes of groups and members, by user */
-    struct fair_share slots;  /* number of groups, by user */
+    struct fair_quota memory; /* bytes of groups and members, by user */
+    struct fair_quota slots;  /* number of groups, by user */
     uint64_t last_save;
 };
 
@@ -269,7 +269,7 @@ struct group_join {
     /* The connection's list of pending ids. It starts as NULL and is managed by this module until
      * group_drop_pending_ids(). */
     struct group_pending_id **pending_ids;
-    const char *user;        /* charged for the memory; see quota/fair_share.h */
+    const char *user;        /* charged for the memory; see quota/fair_quota.h */
     uint64_t principal_hash; /* identifies the client's principal; 0 if unknown */
     bool has_closed_topic;   /* see struct group_credentials */
     const char *client_id, *client_host;

@@ -47,7 +47,7 @@ own_bytes(const struct group *group)
 void
 groups_set_string(struct groups *groups, struct group *group, char **text, char *value)
 {
-    fair_share_adjust(&groups->memory, &group->memory,
+    fair_quota_adjust(&groups->memory, &group->memory,
         (int64_t)packed_text_bytes(value) - (int64_t)packed_text_bytes(*text));
     free(*text);
     *text = value;
@@ -72,8 +72,8 @@ groups_add(struct groups *groups, const char *id, const char *user)
     group->id = copy;
     group->sync_ms = group->save_retry_ms = group->unstable_since_ms = INT64_MAX;
     groups->count++;
-    fair_share_charge(&groups->memory, &group->memory, user, own_bytes(group));
-    fair_share_charge(&groups->slots, &group->slot, user, 1);
+    fair_quota_charge(&groups->memory, &group->memory, user, own_bytes(group));
+    fair_quota_charge(&groups->slots, &group->slot, user, 1);
     return group;
 }
 
@@ -97,9 +97,9 @@ groups_remove(struct groups *groups, struct group *group)
     groups_set_string(groups, group, &group->protocol_type, NULL);
     groups_set_string(groups, group, &group->protocol, NULL);
     MUST(group->memory.amount == own_bytes(group));
-    fair_share_release(&groups->memory, &group->memory);
-    fair_share_release(&groups->memory, &group->released_memory);
-    fair_share_release(&groups->slots, &group->slot);
+    fair_quota_release(&groups->memory, &group->memory);
+    fair_quota_release(&groups->memory, &group->released_memory);
+    fair_quota_release(&groups->slots, &group->slot);
 
     free(group->id);
     free(group);
@@ -207,8 +207,8 @@ void
 groups_report_limits(const struct groups *groups, const struct limit_visitor *visitor)
 {
     const struct group_config *config = &groups->config;
-    fair_share_report(&groups->slots, config->groups_max, BROKER_GROUPS_MAX, "groups", visitor);
-    fair_share_report(
+    fair_quota_report(&groups->slots, config->groups_max, BROKER_GROUPS_MAX, "groups", visitor);
+    fair_quota_report(
         &groups->memory, config->bytes_max, BROKER_GROUPS_MAX_BYTES, "bytes", visitor);
 
     if (config->size_max == INT32_MAX)
@@ -223,7 +223,7 @@ enum bus_err
 group_limit_error(const char *setting)
 {
     (void)err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
-        "the member would exceed %s, or its user's share of it: remove members or groups, or raise "
+        "the member would exceed %s, or its user's part of it: remove members or groups, or raise "
         "the setting",
         setting);
     return BUS_ERR_GROUP_MAX_SIZE_REACHED;

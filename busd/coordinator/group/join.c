@@ -63,8 +63,8 @@ fits_group_size(const struct join_context *j)
 }
 
 /**
- * Checks the user's share of groups.max.bytes. An existing member that needs no more memory always
- * passes.
+ * Checks the user's allowance of groups.max.bytes. An existing member that needs no more memory
+ * always passes.
  */
 static bool
 fits_memory(const struct join_context *j)
@@ -86,7 +86,7 @@ fits_memory(const struct join_context *j)
         growth += (int64_t)(sizeof *group + strlen(join->group_id) + strlen(join->protocol_type));
 
     return growth <= 0 ||
-           fair_share_allows(&j->groups->memory, join->user, growth, j->groups->config.bytes_max);
+           fair_quota_allows(&j->groups->memory, join->user, growth, j->groups->config.bytes_max);
 }
 
 /**
@@ -119,7 +119,7 @@ group_issue_id(
     pending->group = group;
     DL_PREPEND(group->pending, pending);
 
-    fair_share_charge(
+    fair_quota_charge(
         &groups->memory, &pending->memory, join->user, (int64_t)(sizeof *pending + bytes));
     return BUS_ERR_MEMBER_ID_REQUIRED;
 }
@@ -360,7 +360,7 @@ find_group(struct join_context *j)
     if (j->join->protocol_type[0] == '\0' || j->join->protocol_count == 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
 
-    if (!fair_share_allows(&j->groups->slots, j->join->user, 1, j->groups->config.groups_max))
+    if (!fair_quota_allows(&j->groups->slots, j->join->user, 1, j->groups->config.groups_max))
         return group_limit_error("groups.max");
     j->group = groups_add(j->groups, j->join->group_id, j->join->user);
     return j->group ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;

@@ -23,7 +23,7 @@ bool
 group_index_add(struct groups *groups, struct group *group, struct group_member *member)
 {
     const char *instance_id = member->instance_id;
-    fair_share_adjust(&groups->memory, &group->memory, -index_bytes(group));
+    fair_quota_adjust(&groups->memory, &group->memory, -index_bytes(group));
 
     HASH_ADD_KEYPTR(id_hh, group->by_id, member->id, strlen(member->id), member);
     bool added = hash_added(&member->id_hh);
@@ -32,7 +32,7 @@ group_index_add(struct groups *groups, struct group *group, struct group_member 
         added = hash_added(&member->instance_hh);
     }
 
-    fair_share_adjust(&groups->memory, &group->memory, index_bytes(group));
+    fair_quota_adjust(&groups->memory, &group->memory, index_bytes(group));
     if (!added)
         group_index_drop(groups, group, member);
     return added;
@@ -41,13 +41,13 @@ group_index_add(struct groups *groups, struct group *group, struct group_member 
 void
 group_index_drop(struct groups *groups, struct group *group, struct group_member *member)
 {
-    fair_share_adjust(&groups->memory, &group->memory, -index_bytes(group));
+    fair_quota_adjust(&groups->memory, &group->memory, -index_bytes(group));
     if (hash_added(&member->id_hh))
         HASH_DELETE(id_hh, group->by_id, member);
     if (hash_added(&member->instance_hh))
         HASH_DELETE(instance_hh, group->by_instance, member);
     member->id_hh = member->instance_hh = (UT_hash_handle){0};
-    fair_share_adjust(&groups->memory, &group->memory, index_bytes(group));
+    fair_quota_adjust(&groups->memory, &group->memory, index_bytes(group));
 }
 
 struct group_member *

@@ -71,8 +71,8 @@ apply_assignments(struct groups *groups, struct group *group, const struct group
     int64_t bytes = -group->released_memory.amount; /* which is charged already */
     for (int32_t i = 0; i < sync->assignment_count; i++)
         bytes += sync->assignments[i].assignment.len;
-    const char *user = fair_share_user(&group->leader->memory);
-    if (bytes > 0 && !fair_share_allows(&groups->memory, user, bytes, groups->config.bytes_max))
+    const char *user = fair_quota_user(&group->leader->memory);
+    if (bytes > 0 && !fair_quota_allows(&groups->memory, user, bytes, groups->config.bytes_max))
         return group_limit_error("groups.max.bytes");
 
     for (int32_t i = 0; i < sync->assignment_count; i++) {

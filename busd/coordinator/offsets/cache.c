@@ -285,9 +285,9 @@ void
 offsets_entry_charge(struct offsets *o, struct offsets_entry *entry, const char *user)
 {
     struct offsets_group *group = entry->group;
-    fair_share_charge(state_log_space(o->log), &entry->space, user, (int64_t)entry_bytes(entry));
-    if (!fair_share_user(&group->space))
-        fair_share_charge(state_log_space(o->log), &group->space, user,
+    fair_quota_charge(state_log_space(o->log), &entry->space, user, (int64_t)entry_bytes(entry));
+    if (!fair_quota_user(&group->space))
+        fair_quota_charge(state_log_space(o->log), &group->space, user,
             (int64_t)snapshot_stored_bytes(strlen(group->name)));
 }
 
@@ -300,7 +300,7 @@ offsets_entry_set_metadata(
         return err_no_memory();
     free(entry->metadata);
     entry->metadata = copy;
-    fair_share_adjust(
+    fair_quota_adjust(
         state_log_space(o->log), &entry->space, (int64_t)entry_bytes(entry) - entry->space.amount);
     return 0;
 }
@@ -312,8 +312,8 @@ offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
     if (--entry->group->entry_count == 0)
-        fair_share_release(state_log_space(o->log), &entry->group->space);
-    fair_share_release(state_log_space(o->log), &entry->space);
+        fair_quota_release(state_log_space(o->log), &entry->group->space);
+    fair_quota_release(state_log_space(o->log), &entry->space);
 
     snapshot_mark_deleted(o->log, &entry->node);
     if (--entry->topic->entry_count == 0)
@@ -369,11 +369,11 @@ free_group(struct offsets *o, struct offsets_group *group)
     while (group->entries) {
         struct offsets_entry *entry = group->entries;
         group->entries = entry->next;
-        fair_share_release(state_log_space(o->log), &entry->space);
+        fair_quota_release(state_log_space(o->log), &entry->space);
         free(entry->metadata);
         free(entry);
     }
-    fair_share_release(state_log_space(o->log), &group->space);
+    fair_quota_release(state_log_space(o->log), &group->space);
     free(group->metadata);
     free(group->name);
     free(group);

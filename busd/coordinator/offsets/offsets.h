@@ -136,7 +136,7 @@ struct offsets_commit {
     const struct offsets_item *items;
     size_t count;
     int64_t retention_ms; /* from OffsetCommit v2–4; -1 for offsets.retention.minutes */
-    const char *user;     /* charged for the space; see quota/fair_share.h */
+    const char *user;     /* charged for the space; see quota/fair_quota.h */
 };
 
 /**

@@ -11,7 +11,7 @@
 #include "coordinator/state_log/cache.h"
 #include "protocol/arena.h"
 #include "protocol/messages.h"
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 
 struct offsets_group {
     struct snapshot_node node;
@@ -26,7 +26,7 @@ struct offsets_group {
     uint64_t expiration_passes;    /* up to the last one that has checked it */
     struct offsets_entry *entries; /* linked list */
     size_t entry_count;
-    struct share_charge space; /* for the name, while the group has entries */
+    struct quota_charge space; /* for the name, while the group has entries */
 };
 
 enum { MS_PER_MINUTE = 60000 };
@@ -59,7 +59,7 @@ struct offsets_entry {
     int64_t repeated_ms;       /* how much later it was last repeated without a write */
     int64_t retention_ms;      /* requested by the client, or -1 */
     char *metadata;            /* owned; NULL means "" */
-    struct share_charge space; /* charged to the user of the last commit */
+    struct quota_charge space; /* charged to the user of the last commit */
 };
 
 /** The groups and topics that have been loaded from the snapshot, sorted by number. */

@@ -9,7 +9,7 @@
 #include "coordinator/state_log/job.h"
 #include "protocol/schema.h"
 
-struct fair_share;
+struct fair_quota;
 struct metadata_delta;
 struct metastore_entry;
 
@@ -129,7 +129,7 @@ bool state_log_is_single_broker(const struct state_log *log);
 bool state_log_partition_is_ready(const struct state_log *log, int32_t partition);
 
 /** Returns the account of the snapshot's estimated size in LMDB, by user (borrowed). */
-struct fair_share *state_log_space(struct state_log *log);
+struct fair_quota *state_log_space(struct state_log *log);
 
 /** Returns 0 if `user` may add `growth` bytes to the snapshot, or INVALID_COMMIT_OFFSET_SIZE. */
 int state_log_check_space(struct state_log *log, const char *user, size_t growth);

@@ -97,7 +97,7 @@ free_entry(struct state_log_partition *partition, struct state_log_entry *entry)
 {
     state_log_entry_mark(partition, entry, false);
     HASH_DEL(partition->entries, entry);
-    fair_share_release(&partition->state_log->space, &entry->space);
+    fair_quota_release(&partition->state_log->space, &entry->space);
     free((void *)entry->value.data);
     free(entry);
 }
@@ -116,8 +116,8 @@ charge_entry(struct state_log *log, struct state_log_entry *entry, const char *u
     arena_init(&arena, SUMMARY_ARENA_BYTES_MAX);
     struct value_summary value = state_log_summarize(entry->encoded_key, entry->value, &arena);
     if (!user)
-        user = value.user ? value.user : fair_share_user(&entry->space);
-    fair_share_charge(&log->space, &entry->space, user, state_log_cost(entry->encoded_key, &value));
+        user = value.user ? value.user : fair_quota_user(&entry->space);
+    fair_quota_charge(&log->space, &entry->space, user, state_log_cost(entry->encoded_key, &value));
     arena_fini(&arena);
 }
 

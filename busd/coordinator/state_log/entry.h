@@ -18,7 +18,7 @@ struct state_log_entry {
     struct bytes encoded_key; /* points into `bytes` */
     struct bytes value;       /* owned */
     int64_t uptime_ms;        /* of its last use; see state_log_uptime_ms() */
-    struct share_charge space;
+    struct quota_charge space;
     struct state_log_entry *prev, *next; /* in state_log_partition.unusable, or both NULL */
     uint8_t bytes[];                     /* the encoded key, then the name with a NUL */
 };

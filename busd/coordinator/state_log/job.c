@@ -36,7 +36,7 @@ state_log_job_new(struct state_log *log, int32_t partition)
 void
 state_log_job_free(struct state_log_job *job)
 {
-    fair_share_release(&job->partition->state_log->space, &job->space);
+    fair_quota_release(&job->partition->state_log->space, &job->space);
     buf_fini(&job->records);
     free(job);
 }
@@ -123,7 +123,7 @@ state_log_job_next_record(
 void
 state_log_job_charge(struct state_log_job *job, const char *user, size_t bytes)
 {
-    fair_share_charge(&job->partition->state_log->space, &job->space, user, (int64_t)bytes);
+    fair_quota_charge(&job->partition->state_log->space, &job->space, user, (int64_t)bytes);
 }
 
 /* Stop at half the limit, to leave space for the record that crosses it. */

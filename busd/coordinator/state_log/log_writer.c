@@ -463,7 +463,7 @@ complete_batch(struct state_log_partition *partition, struct pending_batch *pend
         struct state_log_record raw;
         int rc = 0;
         for (size_t at = 0; rc == 0 && state_log_job_next_record(job, &at, &raw);)
-            rc = state_log_apply(partition->state_log, &raw, fair_share_user(&job->space));
+            rc = state_log_apply(partition->state_log, &raw, fair_quota_user(&job->space));
         if (rc < 0)
             state_log_partition_unload(partition); /* the cache is now behind the log: replay it */
         run_callback(job, rc);

@@ -47,7 +47,7 @@ struct state_log_object {
     uint64_t encoded_version, stored_version; /* in the last write, and in the last committed one */
     int64_t backoff_ms;                       /* 0 unless the last write has failed */
     int64_t retry_ms;                         /* no write starts before this time */
-    struct share_charge space; /* the growth that is admitted but not stored, and its user */
+    struct quota_charge space; /* the growth that is admitted but not stored, and its user */
 };
 
 static struct bytes
@@ -71,7 +71,7 @@ free_object(struct state_log_object *object)
     else if (object->has_changed)
         DL_DELETE(partition->touched, object);
     HASH_DEL(partition->objects, object);
-    fair_share_release(&partition->state_log->space, &object->space);
+    fair_quota_release(&partition->state_log->space, &object->space);
     buf_fini(&object->key);
     free(object);
 }
@@ -275,17 +275,17 @@ state_log_reserve_partitions(
     int rc = check_size(object, value_bytes);
     if (rc < 0 || growth <= 0 || (rc = state_log_check_space(log, user, (size_t)growth)) < 0)
         return rc;
-    fair_share_charge(&log->space, &object->space, user, object->space.amount + growth);
+    fair_quota_charge(&log->space, &object->space, user, object->space.amount + growth);
     return 0;
 }
 
 const char *
 state_log_user(const struct state_log_object *object)
 {
-    const char *user = fair_share_user(&object->space);
+    const char *user = fair_quota_user(&object->space);
     const struct state_log_entry *entry =
         user ? NULL : state_log_entry_find(object->partition, key_of(object));
-    return entry ? fair_share_user(&entry->space) : user;
+    return entry ? fair_quota_user(&entry->space) : user;
 }
 
 int64_t
@@ -403,7 +403,7 @@ on_write_done(void *context, int rc)
     object->stored_version = object->encoded_version;
     /* The entry now carries the charge. A later change still needs its reservation. */
     if (!has_changed)
-        fair_share_release(&object->partition->state_log->space, &object->space);
+        fair_quota_release(&object->partition->state_log->space, &object->space);
 
     if (object->owner)
         object->owner->stored(object->owner->context, object->state);
@@ -438,7 +438,7 @@ start_write(struct state_log_object *object)
     if (!job)
         return -BUS_ERR_NO_MEMORY;
 
-    state_log_job_charge(job, fair_share_user(&object->space), 0);
+    state_log_job_charge(job, fair_quota_user(&object->space), 0);
     int rc = encode_object(object, job);
     if (rc < 0) {
         state_log_job_free(job);

@@ -111,10 +111,10 @@ void state_log_close(struct state_log_object **object);
 
 /**
  * Admits a change after which the value will have at most `value_bytes`. Charges the growth to
- * `user` (quota/fair_share.h), who also pays for the entry from then on. Call it before a change
+ * `user` (quota/fair_quota.h), who also pays for the entry from then on. Call it before a change
  * that a client requests; a value that does not grow is always admitted. Returns 0, or
  * INVALID_COMMIT_OFFSET_SIZE if the value would exceed state_log_value_bytes_max() or the user's
- * share of metadata.map.bytes.
+ * allowance of metadata.map.bytes.
  */
 int state_log_reserve(struct state_log_object *object, const char *user, size_t value_bytes);
 

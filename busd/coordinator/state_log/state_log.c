@@ -207,7 +207,7 @@ state_log_writable_partition(struct state_log *log, const char *name)
 
 /* ---- space ----------------------------------------------------------------------------------- */
 
-struct fair_share *
+struct fair_quota *
 state_log_space(struct state_log *log)
 {
     return &log->space;
@@ -222,23 +222,23 @@ space_limit(const struct state_log *log)
 void
 state_log_report_limits(const struct state_log *log, const struct limit_visitor *visitor)
 {
-    fair_share_report(&log->space, space_limit(log), BROKER_METADATA_MAP_BYTES,
+    fair_quota_report(&log->space, space_limit(log), BROKER_METADATA_MAP_BYTES,
         "bytes of offsets, groups and transactions", visitor);
 }
 
 /**
  * Limits the snapshot to half of the LMDB file, so that space remains for topics, users and ACLs.
  * Any client that may read a topic can commit for arbitrary group names, so each user gets only a
- * share. Replacing an existing offset is always allowed.
+ * allowance. Replacing an existing offset is always allowed.
  */
 int
 state_log_check_space(struct state_log *log, const char *user, size_t growth)
 {
-    if (growth == 0 || fair_share_allows(&log->space, user, (int64_t)growth, space_limit(log)))
+    if (growth == 0 || fair_quota_allows(&log->space, user, (int64_t)growth, space_limit(log)))
         return 0;
 
     /* Only administrators may learn the names of other users. */
-    const char *largest = fair_share_largest_user(&log->space);
+    const char *largest = fair_quota_largest_user(&log->space);
     bool is_largest = user && largest && strcmp(user, largest) == 0;
     err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
         "the offsets, groups and transactional ids of %s fill their share of metadata.map.bytes: "

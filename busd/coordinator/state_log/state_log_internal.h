@@ -8,7 +8,7 @@
 #include "base/buf.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/cache.h"
-#include "quota/fair_share.h"
+#include "quota/fair_quota.h"
 #include "replication/commit_wait.h"
 #include "runtime/save_schedule.h"
 #include "runtime/task.h"
@@ -22,7 +22,7 @@ struct state_log_job {
     struct state_log_partition *partition;
     struct state_log_callback callback; /* `done` is NULL if there is none or it was called */
     struct buf records;                 /* read with state_log_job_next_record() */
-    struct share_charge space;          /* the growth that it has reserved, and its user */
+    struct quota_charge space;          /* the growth that it has reserved, and its user */
     int32_t count;                      /* number of records */
     bool continues;                     /* continues the previous job, and fails with it */
     size_t bytes_max;                   /* upper bound of the size in a batch */
@@ -95,7 +95,7 @@ struct state_log {
 
     uint64_t next_entry_number;
     size_t unusable_count;   /* of the entries in all partitions */
-    struct fair_share space; /* the cost in bytes of what is stored or pending, by user */
+    struct fair_quota space; /* the cost in bytes of what is stored or pending, by user */
 
     struct proposal *proposal; /* creates __consumer_offsets; NULL if none */
     struct uuid topic_id;      /* of __consumer_offsets */

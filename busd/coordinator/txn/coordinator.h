@@ -67,7 +67,7 @@ struct txn_op {
     enum txn_op_type type;
     struct txn_producer producer; /* of the request, and then of the response */
     uint64_t connection;          /* from txn_coordinator_on_connect(); 0 for TXN_OP_ADMIT */
-    const char *account;          /* pays for the entry; see quota/fair_share.h */
+    const char *account;          /* pays for the entry; see quota/fair_quota.h */
     struct uuid boot; /* of the client (metadata/boot.h) with AbortOnDisconnect; otherwise zero */
     /* TXN_OP_INIT */
     const char *principal;

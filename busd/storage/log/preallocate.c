@@ -49,7 +49,7 @@ enum {
     SHORTAGE_MS = 3000,  /* a failed preallocation is remembered for a few maintenance passes */
     FREEING_MS = 2000,   /* how long writers wait for a compaction, or for deleted segments */
     WAIT_MS_MAX = 10000, /* and for all of them together */
-    SHARE_BYTES_MIN = 64 * 1024,
+    ALLOWANCE_BYTES_MIN = 64 * 1024,
     SMALL_LOG_STEPS = 8, /* all small logs together keep this many base steps */
     SMALL_LOG_STEP_BYTES_MIN = 32 * 1024,
 };
@@ -84,7 +84,7 @@ expected_batch_bytes(const struct log_options *options)
 }
 
 void
-prealloc_update_share(struct log *log)
+prealloc_update_allowance(struct log *log)
 {
     if (!log->space)
         return;
@@ -99,14 +99,14 @@ prealloc_update_share(struct log *log)
     if (capacity < log->capacity_bytes || capacity - log->capacity_bytes > capacity / 8)
         log->capacity_bytes = capacity - capacity / 64;
 
-    log->prealloc.share_bytes =
-        max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, SHARE_BYTES_MIN);
+    log->prealloc.allowance_bytes =
+        max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, ALLOWANCE_BYTES_MIN);
 }
 
 int64_t
 prealloc_max_step(const struct log *log)
 {
-    return min_i64(log_roll_bytes(log), log->prealloc.share_bytes / 2 & -FILES_BLOCK_BYTES);
+    return min_i64(log_roll_bytes(log), log->prealloc.allowance_bytes / 2 & -FILES_BLOCK_BYTES);
 }
 
 /* Returns the smallest extension that is worth a system call. */
@@ -920,7 +920,7 @@ log_preallocate(struct log *log)
      * space or count as a failure while space is short. */
     bool is_small = prealloc_min_step(log) < base_step(log);
     int64_t bytes =
-        is_small || (log_space_is_short(log) && log->space) ? 0 : log->prealloc.share_bytes / 4;
+        is_small || (log_space_is_short(log) && log->space) ? 0 : log->prealloc.allowance_bytes / 4;
     bytes = max_i64(min_i64(bytes, expected_batch_bytes(&log->options)), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
 

@@ -16,7 +16,7 @@ struct shm_tail;
 
 /** How much space a log gets, and whether it lacks some. Guarded by log->mutex. */
 struct prealloc_state {
-    int64_t share_bytes;            /* see prealloc_update_share() */
+    int64_t allowance_bytes;        /* see prealloc_update_allowance() */
     bool has_writer;                /* a client has attached for writing, or busd has appended */
     bool writers_seen;              /* written to since it was opened, so worth a spare */
     int64_t step;                   /* bytes to keep preallocated ahead of the tail */
@@ -48,12 +48,12 @@ bool prealloc_awaits_space(const struct log *log);
 int prealloc_full_error(const struct log *log);
 
 /**
- * Updates the capacity and the *share* of a log: a quarter of its equal part of the capacity, or of
- * its closed segments if that is more. Maintenance rolls an active segment that exceeds the share,
- * and a step is at most half of it. The space that retention and compaction cannot free is thus a
- * fraction of the disk, for any number of logs. Requires log->mutex.
+ * Updates the capacity and the *allowance* of a log: a quarter of its equal part of the capacity,
+ * or of its closed segments if that is more. Maintenance rolls an active segment that exceeds the
+ * allowance, and a step is at most half of it. The space that retention and compaction cannot free
+ * is thus a fraction of the disk, for any number of logs. Requires log->mutex.
  */
-void prealloc_update_share(struct log *log);
+void prealloc_update_allowance(struct log *log);
 
 /** Returns the maximum preallocation step. Requires log->mutex. */
 int64_t prealloc_max_step(const struct log *log);

@@ -92,9 +92,9 @@ should_roll(struct log *log, const struct shm_tail *tail)
         return true;
 
     /* Space is freed only in whole, closed segments. So a segment also ends early if its records
-     * are deleted, or if it exceeds the log's share of the disk. */
+     * are deleted, or if it exceeds the log's allowance of the disk. */
     return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
-           tail->position > log->prealloc.share_bytes ||
+           tail->position > log->prealloc.allowance_bytes ||
            (segment_ms > 0 && arrivals_time_ms(&log->arrivals, base_offset) <
                                   age_cutoff(&log->manager->options.clock, segment_ms));
 }
@@ -259,10 +259,10 @@ capacity_is_too_small(const struct log *log)
 
 /* Writers and busd must agree on the size at which a segment rolls. Requires log->mutex. */
 static void
-update_share(struct log *log)
+update_allowance(struct log *log)
 {
     int64_t roll_bytes = log_roll_bytes(log);
-    prealloc_update_share(log);
+    prealloc_update_allowance(log);
     if (log_roll_bytes(log) != roll_bytes)
         log_publish_settings(log);
 }
@@ -304,7 +304,7 @@ run_maintenance(struct log *log, bool *more)
 
     if (rc == 0) {
         log_record_arrivals(log);
-        update_share(log);
+        update_allowance(log);
         report_offline(log, &tail);
     }
 

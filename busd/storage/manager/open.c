@@ -73,7 +73,7 @@ log_new(struct log_manager *manager, const struct log_options *options)
     copy_settings(&log->options, options);
     log_assign_role(log, options->role, options->leader_epoch);
 
-    log->prealloc.share_bytes = INT64_MAX;
+    log->prealloc.allowance_bytes = INT64_MAX;
     log->prealloc.step = prealloc_min_step(log);
     log->prealloc.step_ns = clock_mono_ns();
     log->maintenance.retention_checked_ms = -1;
@@ -141,7 +141,7 @@ join_space(struct log *log)
     else if (statvfs(log->dir, &disk) == 0)
         log->capacity_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
 
-    prealloc_update_share(log);
+    prealloc_update_allowance(log);
     log->prealloc.step = prealloc_min_step(log);
 }
 

@@ -127,8 +127,9 @@ prealloc_trim_idle(struct log *log)
     if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc.step > min && log_space_is_short(log))
         log->prealloc.step = min;
 
-    /* The maximum falls with retention.bytes and with the log's share of the disk. The share varies
-     * a little all the time, so an excess of up to an eighth is not worth a hole. */
+    /* The maximum falls with retention.bytes and with the log's allowance of the disk. The
+     * allowance varies a little all the time, so an excess of up to an eighth is not worth a
+     * hole. */
     if (log->prealloc.step - (log->space ? log->prealloc.step / 8 : 0) > prealloc_max_step(log))
         log->prealloc.step = prealloc_max_step(log);
 

@@ -54,11 +54,11 @@ is_worth_compacting(const struct log *log)
         if (log->segments[i]->next_offset > offset)
             dirty += max_i64(log->segments[i]->end, 0);
 
-    /* The share is at least a quarter of the log, so this threshold grows with the log, which
+    /* The allowance is at least a quarter of the log, so this threshold grows with the log, which
      * limits how often a record is rewritten. A log that cannot be written to does not wait for
      * that. */
-    return dirty >=
-           max_i64(log->prealloc.disk_full ? 0 : log->prealloc.share_bytes / 4, DIRTY_BYTES_MIN);
+    return dirty >= max_i64(log->prealloc.disk_full ? 0 : log->prealloc.allowance_bytes / 4,
+                        DIRTY_BYTES_MIN);
 }
 
 /* Returns true if the next log_permit_expiry() may free a segment. Requires log->mutex. */

@@ -70,7 +70,7 @@ class LifeCycle:
         self.wait_even()
 
     def grow_to_five(self):
-        """The controller gives the fourth broker its share, and the operator the fifth."""
+        """The controller gives the fourth broker its part, and the operator the fifth."""
         self.join()
         self.wait_even()
         self.first.busctl("config", "set", "cluster.auto.rebalance=false")

@@ -141,7 +141,7 @@ def unit_and_completion():
         assert line in unit.splitlines(), line
     created = re.findall(r"^[ug] (\S+)", installed_file("shmbus.conf").read_text(), re.M)
     assert created == ["shmbus", "shmbus-direct", "shmbus-admin"], created
-    # Without netlink, all local Kafka clients would have one share of the connections.
+    # Without netlink, all local Kafka clients would have one allowance of the connections.
     families = re.search(r"^RestrictAddressFamilies=(.*)$", unit, re.M)[1].split()
     assert sorted(families) == ["AF_INET", "AF_INET6", "AF_NETLINK", "AF_UNIX"], families
     for name in "completions/busctl", "completions/shmbusctl":

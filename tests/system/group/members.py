@@ -500,7 +500,7 @@ def rejected_members():
 
 
 def with_foreign_member(subscription):
-    """A classic member with an unusual subscription gets its share."""
+    """A classic member with an unusual subscription gets its part."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, partitions=2)

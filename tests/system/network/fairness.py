@@ -104,7 +104,7 @@ def no_starvation():
             client = stack.enter_context(wire.Client(bus.kafka()[0]))
             clients[client.socket] = client
             client.send(wire.PRODUCE, 3, body)
-        # busd accepts them one after another, so the shares count only once all have been served.
+        # busd accepts them one after another, so the allowances count only once all are served.
         for least in 1, 5:
             done = dict.fromkeys(clients, 0)
             while sum(done.values()) < 10 * BACKLOG:

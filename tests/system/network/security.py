@@ -561,7 +561,7 @@ def unusable_subjects_are_rejected():
 
 
 def logins_share_connections():
-    """The share of the connections follows the principal, not the address or the uid."""
+    """The allowance of the connections follows the principal, not the address or the uid."""
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **{"max.connections": 8}) as bus:
         with contextlib.ExitStack() as clients:
 

@@ -272,7 +272,7 @@ test_space(void)
     set_up();
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "1048576"), 0);
-    struct fair_share *space = state_log_space(the_log());
+    struct fair_quota *space = state_log_space(the_log());
     struct state_log_object *object = things[0].object;
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", LIMIT), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(space->total, 0);
@@ -283,12 +283,12 @@ test_space(void)
     store(0, text_of(1000));
     store(0, text_of(1000));
     CU_ASSERT_EQUAL(space->total, reserved);
-    CU_ASSERT_STRING_EQUAL(fair_share_user(&the_partition()->entries->space), "ann");
-    struct share_charge others = {0};
-    fair_share_charge(space, &others, "ann", LIMIT);
+    CU_ASSERT_STRING_EQUAL(fair_quota_user(&the_partition()->entries->space), "ann");
+    struct quota_charge others = {0};
+    fair_quota_charge(space, &others, "ann", LIMIT);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1001), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1000), 0);
-    fair_share_release(space, &others);
+    fair_quota_release(space, &others);
     state_log_delete(&things[0].object);
     offsets_fx_advance(0);
     CU_ASSERT_EQUAL(space->total, 0);

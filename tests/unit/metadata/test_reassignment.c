@@ -430,7 +430,7 @@ static const struct unit_case cases[] = {
     {"a cancellation restores the replicas and min.insync.replicas", test_cancel},
     {"an unclean election can be requested", test_unclean_election},
     {"a plan evens out replicas and leaders with the fewest copies", test_balance},
-    {"each topic gives a share of its partitions to a new broker", test_topics_are_spread},
+    {"each topic gives a part of its partitions to a new broker", test_topics_are_spread},
     {"a partition with a single replica moves only on request", test_unreplicated_stay},
     {"placement and plans put replicas in different racks", test_racks},
     {"drains and internal topics do not depend on cluster.auto.rebalance", test_automatic},

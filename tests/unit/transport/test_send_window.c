@@ -119,7 +119,7 @@ test_little_traffic(void)
 static const struct unit_case cases[] = {
     {"a link is fully used, and its queue stays short", test_delay_and_rate},
     {"the window shrinks when the link becomes slower", test_slower_link},
-    {"a second sender gets its share of a link", test_shared_link},
+    {"a second sender gets its part of a link", test_shared_link},
     {"small messages need few probes, and do not widen the window", test_little_traffic},
     {NULL, NULL},
 };

@@ -75,11 +75,11 @@ progress_show(struct progress *progress, int64_t bytes, int64_t records)
 }
 
 static void
-begin_bar(double share)
+begin_bar(double fraction)
 {
     fputs("\r\033[K[", stderr);
     for (int i = 0; i < BAR_COLUMNS; i++)
-        fputc(i < (int)(share * (double)BAR_COLUMNS) ? '#' : '-', stderr);
+        fputc(i < (int)(fraction * (double)BAR_COLUMNS) ? '#' : '-', stderr);
 }
 
 void
@@ -101,9 +101,9 @@ progress_show_bar(struct progress *progress, int64_t bytes)
     if (!progress_due(progress))
         return;
 
-    double share = progress->total > bytes ? (double)bytes / (double)progress->total : 1;
-    begin_bar(share);
-    fprintf(stderr, "] %3d %%, %s %.1f of %.1f MiB", (int)(100 * share), progress->what,
+    double fraction = progress->total > bytes ? (double)bytes / (double)progress->total : 1;
+    begin_bar(fraction);
+    fprintf(stderr, "] %3d %%, %s %.1f of %.1f MiB", (int)(100 * fraction), progress->what,
         (double)bytes / 1048576, (double)progress->total / 1048576);
     end_line(progress, clock_mono_ms());
 }

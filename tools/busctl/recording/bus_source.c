@@ -281,7 +281,7 @@ handle_error(struct bus_source *source, struct partition *partition, int rc)
     return 0;
 }
 
-/* Returns a partition's share of the memory. It is a power of two, like the size of a buffer. */
+/* Returns a partition's allowance of memory. It is a power of two, like the size of a buffer. */
 static size_t
 readahead_bytes(const struct bus_source *source)
 {

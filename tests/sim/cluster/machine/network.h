@@ -56,7 +56,9 @@ void sim_network_stall(int32_t from, int32_t to, unsigned stalls);
  */
 bool sim_network_knows(int32_t node, int32_t other, const uint8_t *key);
 
-/** Loses that share of the packets in one direction, until the faults end. TCP sends them again. */
+/**
+ * Loses that fraction of the packets in one direction, until the faults end. TCP sends them again.
+ */
 void sim_network_lose(int32_t from, int32_t to, uint32_t percent);
 
 /** Adds that time to every message in one direction, until the faults end. */

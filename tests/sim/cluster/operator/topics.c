@@ -223,5 +223,5 @@ sim_topics_problem(void)
         if (!p || p->replica_count < possible_factor(plans[t].factor))
             return "a topic is missing or has too few replicas";
     }
-    return planner_find_new_node(sim_metadata()) ? "a new broker has not got its share" : NULL;
+    return planner_find_new_node(sim_metadata()) ? "a new broker has not got its part" : NULL;
 }
