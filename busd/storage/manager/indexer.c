@@ -380,6 +380,44 @@ defer_segment(struct indexer *indexer, int rc)
         indexer->log->maintenance.active_index_failed = true;
 }
 
+/*
+ * A closed segment that lacks its last offsets, or has an invalid range, may have been truncated by
+ * another program, so request a check of its file; see log/missing.h. Requires log->mutex.
+ */
+static void
+check_if_incomplete(const struct indexer *indexer)
+{
+    bool ends_early = indexer->index.complete && indexer->index.offset < indexer->end_offset;
+    if (ends_early || (indexer->has_skipped && !log_is_replicated(indexer->log)))
+        segment_request_check(indexer->log, indexer->segment);
+}
+
+/* Indexes one chunk with a prepared indexer, publishes the result and releases the file. */
+static int
+run_indexer(struct indexer *indexer, bool *more)
+{
+    struct log *log = indexer->log;
+    indexer->batch = calloc(1, sizeof *indexer->batch);
+    int rc = indexer->batch ? index_chunk(indexer) : err_no_memory();
+
+    pthread_mutex_lock(&log->mutex);
+    if (rc == 0)
+        publish_index(indexer);
+    else
+        defer_segment(indexer, rc);
+    check_if_incomplete(indexer);
+
+    /* After a closed segment, the producer scan may have work even if nothing is left to index. */
+    *more = indexer->closed || (rc == 0 && choose_segment(log) != NULL);
+    pthread_mutex_unlock(&log->mutex);
+
+    free(indexer->batch);
+    if (rc == 0 && indexer->index.complete && !indexer->segment->trimmed)
+        rc = trim_segment(log, indexer->segment, indexer->file->fd);
+    log_file_unref(&indexer->file);
+    return rc;
+}
+
 int
 log_index_tail(struct log *log, bool *more)
 {
@@ -389,37 +427,20 @@ log_index_tail(struct log *log, bool *more)
 
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    if (rc == 0 && (indexer.segment = choose_segment(log)) && (rc = prepare_indexer(&indexer)) < 0)
-        defer_segment(&indexer, rc);
+    if (rc == 0)
+        indexer.segment = choose_segment(log);
+    if (indexer.segment) {
+        rc = prepare_indexer(&indexer);
+        if (rc < 0)
+            defer_segment(&indexer, rc);
+    }
     pthread_mutex_unlock(&log->mutex);
-
-    if (rc == 0 && !indexer.segment)
-        *more = producer_scan_catch_up(log);
-    if (rc < 0 || !indexer.segment)
+    if (rc < 0)
         return rc;
 
-    indexer.batch = calloc(1, sizeof *indexer.batch);
-    rc = indexer.batch ? index_chunk(&indexer) : err_no_memory();
-
-    pthread_mutex_lock(&log->mutex);
-    if (rc == 0)
-        publish_index(&indexer);
-    else
-        defer_segment(&indexer, rc);
-
-    /* A closed segment that lacks its last offsets, or has an invalid range, may have been
-     * truncated by another program; see log/missing.h. */
-    bool ends_early = indexer.index.complete && indexer.index.offset < indexer.end_offset;
-    if (ends_early || (indexer.has_skipped && !log_is_replicated(log)))
-        segment_request_check(log, indexer.segment);
-
-    /* After a closed segment, the producer scan may have work even if nothing is left to index. */
-    *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
-    pthread_mutex_unlock(&log->mutex);
-
-    free(indexer.batch);
-    if (rc == 0 && indexer.index.complete && !indexer.segment->trimmed)
-        rc = trim_segment(log, indexer.segment, indexer.file->fd);
-    log_file_unref(&indexer.file);
-    return rc;
+    if (!indexer.segment) {
+        *more = producer_scan_catch_up(log);
+        return 0;
+    }
+    return run_indexer(&indexer, more);
 }

@@ -284,8 +284,9 @@ record_losses(struct log *log)
     return log_record_losses(log);
 }
 
+/* Reads the tail, replaces an unusable shm generation, and updates what depends on the tail. */
 static int
-run_maintenance(struct log *log, bool *more)
+refresh_log(struct log *log)
 {
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
@@ -313,7 +314,13 @@ run_maintenance(struct log *log, bool *more)
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && may_be_truncated)
         rc = producer_scan_truncate(log, tail.end_offset, NULL);
+    return rc;
+}
 
+static int
+run_maintenance(struct log *log, bool *more)
+{
+    int rc = refresh_log(log);
     if (rc < 0) {
         compaction_detach(log); /* do not hold up the compaction of other partitions */
         return rc;
@@ -376,6 +383,20 @@ log_maintain(struct log *log, bool *more)
     return rc;
 }
 
+/* Returns true if other code has left work for the next pass. Requires log->mutex. */
+static bool
+has_pending_request(struct log *log)
+{
+    if (log->cleaner.requested || log->maintenance.size_check_due || log_has_unrecorded_loss(log))
+        return true;
+
+    /* A follower deletes what its leader has deleted. */
+    if (log->leader_start_offset > log->start_offset)
+        return true;
+
+    return log->txns && log->txns->needs_rebuild;
+}
+
 bool
 log_needs_maintenance(struct log *log)
 {
@@ -388,10 +409,7 @@ log_needs_maintenance(struct log *log)
     }
 
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
-                  prealloc_is_needed(log, &tail);
-    needed = needed || log->cleaner.requested || log->maintenance.size_check_due ||
-             log_has_unrecorded_loss(log) || log->leader_start_offset > log->start_offset ||
-             (log->txns && log->txns->needs_rebuild);
+                  prealloc_is_needed(log, &tail) || has_pending_request(log);
     pthread_mutex_unlock(&log->mutex);
 
     return needed || compaction_needs_maintenance(log);

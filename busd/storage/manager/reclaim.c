@@ -125,8 +125,9 @@ find_candidate(struct log *log, struct candidate *found)
     struct shm_tail tail;
     /* The policy only deletes records earlier than retention would. It spares compacted topics, and
      * those that keep their records for ever. */
-    if (!log->space || !rules->delete_enabled || rules->compact || rules->retention_ms < 0 ||
-        log_tail(log, &tail) < 0 || log->start_offset >= log->end_offset)
+    if (!log->space || !rules->delete_enabled || rules->compact || rules->retention_ms < 0)
+        return false;
+    if (log_tail(log, &tail) < 0 || log->start_offset >= log->end_offset)
         return false;
 
     /* Skip the segments that are deleted already, but whose files have yet to be removed. */
@@ -136,10 +137,13 @@ find_candidate(struct log *log, struct candidate *found)
 
     const struct segment *segment = log->segments[at];
     *found = (struct candidate){.log = log, .is_active = segment == segments_active(log)};
-    found->end_offset = found->is_active ? log->end_offset : segment->next_offset;
-    found->bytes = found->is_active    ? log->end_position
-                   : segment->end >= 0 ? segment->end
-                                       : segment->allocated;
+    if (found->is_active) {
+        found->end_offset = log->end_offset;
+        found->bytes = log->end_position;
+    } else {
+        found->end_offset = segment->next_offset;
+        found->bytes = segment->end >= 0 ? segment->end : segment->allocated;
+    }
     found->arrival_ms = arrivals_time_ms(&log->arrivals, found->end_offset - 1);
 
     bool frees_space = !found->is_active || found->bytes >= ACTIVE_BYTES_MIN;
@@ -321,6 +325,20 @@ run_pass(struct log_manager *manager, bool has_grown)
     state->ended_ms = clock_mono_ms();
 }
 
+/*
+ * Returns the time between two passes. A scan visits every file. The pause grows with its duration,
+ * so that scans take only a bounded part of this thread's time.
+ */
+static int64_t
+scan_pause_ms(const struct reclaim_state *state, bool is_urgent, bool is_short)
+{
+    if (is_urgent)
+        return BUSY_PAUSE_FACTOR * state->scan_ms;
+
+    int64_t interval_ms = is_short ? SHORT_SCAN_INTERVAL_MS : SCAN_INTERVAL_MS;
+    return max_i64(interval_ms, IDLE_PAUSE_FACTOR * state->scan_ms);
+}
+
 bool
 log_manager_reclaim(struct log_manager *manager)
 {
@@ -343,16 +361,12 @@ log_manager_reclaim(struct log_manager *manager)
     /* A pass is urgent if a writer awaits it, or the last one has left work. It is also urgent if
      * so much was preallocated since the last scan that the figures are unreliable, or if a writer
      * needs space that is being freed, which only a scan can show. */
+    bool is_outdated = status.unscanned > status.reserve / (is_short ? 16 : 2);
     bool is_urgent =
-        is_awaited || state->has_work || status.unscanned > status.reserve / (is_short ? 16 : 2) ||
+        is_awaited || state->has_work || is_outdated ||
         (is_freeing && atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0);
 
-    /* A scan visits every file. The pause grows with its duration, so that scans take only a
-     * bounded part of this thread's time. */
-    int64_t pause_ms = is_urgent ? BUSY_PAUSE_FACTOR * state->scan_ms
-                                 : max_i64(is_short ? SHORT_SCAN_INTERVAL_MS : SCAN_INTERVAL_MS,
-                                       IDLE_PAUSE_FACTOR * state->scan_ms);
-    if (state->ended_ms == 0 || idle_ms >= pause_ms)
+    if (state->ended_ms == 0 || idle_ms >= scan_pause_ms(state, is_urgent, is_short))
         run_pass(manager, status.unscanned > 0);
 
     return is_urgent || is_freeing || state->has_work;

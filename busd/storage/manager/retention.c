@@ -395,7 +395,9 @@ save_producers_and_advance(struct log *log, int64_t offset, bool *more)
 {
     int rc = producer_scan_before_delete(log, offset);
     *more |= rc == PRODUCER_SCAN_MORE;
-    return rc == 0 ? log_advance_start(log, offset) : rc < 0 ? rc : 0;
+    if (rc != 0)
+        return rc < 0 ? rc : 0;
+    return log_advance_start(log, offset);
 }
 
 /*
@@ -468,14 +470,16 @@ apply_permitted_expiry(struct log *log)
     return rc;
 }
 
-int
-log_apply_retention(struct log *log, bool *more)
+/* Advances the start offset for the limits on age and size whose check is due. Sets *more. */
+static int
+enforce_due_limits(struct log *log, bool *more)
 {
     bool by_age = retention_check_is_due(log), unfinished = false;
+
     /* Take the request for a size check. A recycling log has its own rule for the size, below. */
     pthread_mutex_lock(&log->mutex);
-    bool is_recycling = log_is_recycling(log),
-         by_size = log->maintenance.size_check_due && !is_recycling;
+    bool is_recycling = log_is_recycling(log);
+    bool by_size = log->maintenance.size_check_due && !is_recycling;
     if (log->maintenance.size_check_due)
         log->maintenance.size_checked_offset = log->end_offset;
     log->maintenance.size_check_due = false;
@@ -489,7 +493,14 @@ log_apply_retention(struct log *log, bool *more)
     *more = unfinished && by_size;
 
     int next = is_recycling ? enforce_memory_bound(log, more) : 0;
-    rc = rc < 0 ? rc : next;
+    return rc < 0 ? rc : next;
+}
+
+int
+log_apply_retention(struct log *log, bool *more)
+{
+    /* Every step runs even if an earlier one has failed. The first error is returned. */
+    int rc = enforce_due_limits(log, more);
 
     pthread_mutex_lock(&log->mutex);
     log->maintenance.size_check_due |= *more;
@@ -498,7 +509,7 @@ log_apply_retention(struct log *log, bool *more)
     const struct segment *active = segments_active(log);
     bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
     pthread_mutex_unlock(&log->mutex);
-    next = awaits_rename ? prealloc_rename_spares(log) : 0;
+    int next = awaits_rename ? prealloc_rename_spares(log) : 0;
     rc = rc < 0 ? rc : next;
 
     next = apply_permitted_expiry(log);

@@ -153,7 +153,9 @@ find_status_in_copy(struct log *log, const struct open_txn *txn, int64_t offset)
         return status < 0 ? status : STATUS_UNKNOWN;
 
     int rc = is_covered_by_index(log, txn);
-    return rc < 0 ? rc : rc ? STATUS_COMMITTED : STATUS_UNKNOWN;
+    if (rc < 0)
+        return rc;
+    return rc ? STATUS_COMMITTED : STATUS_UNKNOWN;
 }
 
 enum txn_event

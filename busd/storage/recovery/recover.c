@@ -171,6 +171,14 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
     return 0;
 }
 
+/* Returns true if a slot is sealed, has the offsets of a closed segment and fits into its file. */
+static bool
+slot_matches_segment(const struct shm_tail *slot, const struct segment *segment)
+{
+    return slot->sealed && slot->base_offset == segment->base_offset &&
+           slot->end_offset == segment->next_offset && slot->position <= segment->allocated;
+}
+
 /* Restores the sequence numbers of closed segments, by which writers and flushes refer to them. */
 static void
 adopt_closed(struct log *log, const struct shm_control *control, const struct shm_tail *tail)
@@ -192,9 +200,7 @@ adopt_closed(struct log *log, const struct shm_control *control, const struct sh
     for (size_t i = log->count - 1; i > 0 && seq > 0; i--) {
         struct segment *segment = log->segments[i - 1];
         struct shm_tail closed;
-        if (!shm_slot_read(control, --seq, &closed) || !closed.sealed ||
-            closed.base_offset != segment->base_offset ||
-            closed.end_offset != segment->next_offset || closed.position > segment->allocated ||
+        if (!shm_slot_read(control, --seq, &closed) || !slot_matches_segment(&closed, segment) ||
             segment->next_offset <= rewritten)
             return;
         segment->seq = seq;
@@ -572,12 +578,9 @@ check_txn_version(const struct log *log)
     return rc == -BUS_ERR_DATA_VERSION ? rc : 0;
 }
 
-/*
- * Tries the shm generation in the checkpoint and then the previous one, because the checkpoint is
- * saved before the new pages are created.
- */
-int
-log_recover(struct log *log)
+/* Loads the checkpoints and the other state that is stored outside the segments. */
+static int
+load_saved_state(struct log *log)
 {
     producer_scan_recover(log);
     int rc = log_load_checkpoint(log);
@@ -587,6 +590,36 @@ log_recover(struct log *log)
         rc = txns_detect(log);
     if (rc == 0 && log->txns)
         rc = check_txn_version(log);
+    return rc;
+}
+
+/*
+ * Decides whether a log with neither a checkpoint nor a control page is new. A new partition starts
+ * with shm generation 1. If any file exists, that number has been used.
+ */
+static int
+detect_new_log(struct log *log)
+{
+    struct files_list list;
+    int rc = files_list_read(log->dir, &list);
+    if (rc < 0)
+        return rc;
+
+    log->recovery.is_new = list.count == 0;
+    if (log->recovery.is_new)
+        log->generation_number = 0;
+    files_list_fini(&list);
+    return 0;
+}
+
+/*
+ * Tries the shm generation in the checkpoint and then the previous one, because the checkpoint is
+ * saved before the new pages are created.
+ */
+int
+log_recover(struct log *log)
+{
+    int rc = load_saved_state(log);
     if (rc < 0)
         return rc;
 
@@ -621,18 +654,11 @@ log_recover(struct log *log)
         corrupt = true;
     }
 
-    /* A new partition starts with number 1. If any file or page exists, that number has been used.
-     */
     log->generation_number = newest;
     if (log->checkpoint.generation == 0 && !corrupt) {
-        struct files_list list;
-        rc = files_list_read(log->dir, &list);
+        rc = detect_new_log(log);
         if (rc < 0)
             return rc;
-        log->recovery.is_new = list.count == 0;
-        if (log->recovery.is_new)
-            log->generation_number = 0;
-        files_list_fini(&list);
     }
 
     return recover_without_control_page(log);

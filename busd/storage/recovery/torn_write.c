@@ -201,7 +201,23 @@ static int
 classify_last_batch(const struct invalid_batch *batch, int64_t end)
 {
     int rc = has_unwritten_sector(batch, end);
-    return rc < 0 ? rc : rc ? TORN_WRITE_POSSIBLE : TORN_WRITE_CORRUPT_END;
+    if (rc < 0)
+        return rc;
+    return rc ? TORN_WRITE_POSSIBLE : TORN_WRITE_CORRUPT_END;
+}
+
+/*
+ * Returns true if the valid batch at `match` continues the log after an invalid one. The value of a
+ * record may look like a batch. So the match must either lie after the `claimed` end, with no more
+ * offsets than bytes in between, or have exactly the claimed next offset.
+ */
+static bool
+is_successor(const struct invalid_batch *batch, const struct batch_boundary *claimed,
+    const struct batch_boundary *match)
+{
+    bool is_after = match->position >= claimed->position &&
+                    match->offset - batch->offset <= match->position - batch->position;
+    return is_after || match->offset == claimed->offset;
 }
 
 int
@@ -216,8 +232,10 @@ torn_write_classify(
 
     /* One wrong bit is no torn write, even in the last batch. */
     int rc = has_one_wrong_bit(batch, next);
-    if (rc < 0 || (rc == 1 && next->offset <= end_offset))
-        return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
+    if (rc < 0)
+        return rc;
+    if (rc == 1 && next->offset <= end_offset)
+        return TORN_WRITE_CORRUPT_RANGE;
 
     /* Find where the batch claims to end. With an invalid header, it has at least that header. */
     struct batch_boundary claimed = {batch->position + BATCH_HEADER_BYTES, -1};
@@ -233,15 +251,14 @@ torn_write_classify(
         return rc;
     *next = (struct batch_boundary){reader->batch_position, reader->batch.base_offset};
 
-    /* The value of a record may look like a batch. So the match must either lie after the claimed
-     * end, with no more offsets than bytes in between, or have exactly the claimed next offset. */
-    bool is_after = rc == READER_BATCH && next->position >= claimed.position &&
-                    next->offset - batch->offset <= next->position - batch->position;
-    bool continues = is_after || (rc == READER_BATCH && next->offset == claimed.offset);
-
     /* A disk may write later sectors first, so a valid batch can also follow a torn write. */
-    if (continues && (rc = has_unwritten_sector(batch, next->position)) <= 0)
-        return rc < 0 ? rc : TORN_WRITE_CORRUPT_RANGE;
+    if (rc == READER_BATCH && is_successor(batch, &claimed, next)) {
+        rc = has_unwritten_sector(batch, next->position);
+        if (rc < 0)
+            return rc;
+        if (rc == 0)
+            return TORN_WRITE_CORRUPT_RANGE;
+    }
 
     return classify_last_batch(batch, claimed.position);
 }

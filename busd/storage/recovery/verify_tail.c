@@ -324,6 +324,42 @@ handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_re
     return rc;
 }
 
+/* Returns 1 if the next batch is valid, 0 at an invalid one or the end of the data, or an error. */
+static int
+read_valid_batch(struct scan *scan, const struct segment *segment, struct batch_reader *reader)
+{
+    int rc = batch_reader_next(reader);
+    scan->is_truncated = rc != READER_END;
+
+    if (rc == READER_BATCH) {
+        if (!batch_continues_log(scan, segment, &reader->batch))
+            return 0;
+        rc = batch_reader_crc_ok(reader);
+    }
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+}
+
+/* Moves the scan past the next batch. Returns like skip_invalid_batch(). */
+static int
+verify_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
+{
+    int rc = read_valid_batch(scan, segment, reader);
+    if (rc < 0)
+        return rc;
+    if (rc == 0)
+        return handle_invalid_batch(scan, segment, reader);
+
+    /* A power loss may have taken the file that shows that the log has transactions. */
+    if (batch_has_txn_records(&reader->batch))
+        rc = txns_enable(scan->log, scan->checkpoint.durable_offset);
+
+    scan->is_truncated = false;
+    scan->verified += reader->position - scan->position;
+    scan->position = reader->position;
+    scan->offset = batch_next_offset(&reader->batch);
+    return rc < 0 ? rc : READER_BATCH;
+}
+
 /* Verifies a segment from scan->position up to its end or an invalid batch that ends the log. */
 static int
 verify_segment(struct scan *scan, struct segment *segment)
@@ -340,30 +376,10 @@ verify_segment(struct scan *scan, struct segment *segment)
         log_is_replicated(scan->log) || scan->offset < scan->log->cleaner.rewritten_offset;
 
     while (rc >= 0 && scan->offset != segment->next_offset) {
-        rc = batch_reader_next(&reader);
-        scan->is_truncated = rc != READER_END;
-        if (rc == READER_BATCH)
-            rc = batch_continues_log(scan, segment, &reader.batch) ? batch_reader_crc_ok(&reader)
-                                                                   : 0;
-
-        /* Here 1 is a valid batch, and 0 is either the end of the data or an invalid batch. */
-        if (rc != 1) {
-            if (rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE)
-                rc = handle_invalid_batch(scan, segment, &reader);
-            if (rc == READER_BATCH)
-                continue;
+        rc = verify_batch(scan, segment, &reader);
+        if (rc == READER_END)
             break;
-        }
-
-        /* A power loss may have taken the file that shows that the log has transactions. */
-        if (batch_has_txn_records(&reader.batch))
-            rc = txns_enable(scan->log, scan->checkpoint.durable_offset);
-        scan->is_truncated = false;
-        scan->verified += reader.position - scan->position;
-        scan->position = reader.position;
-        scan->offset = batch_next_offset(&reader.batch);
     }
-
     segment->recovered = scan->position;
 
     /* A replica with evidence of a loss ranks lower in an election, so find out whether the invalid
@@ -374,7 +390,9 @@ verify_segment(struct scan *scan, struct segment *segment)
         rc = check_invalid_batch(scan, &reader);
 
     batch_reader_fini(&reader);
-    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc < 0 ? rc : 0;
+    if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    return 0;
 }
 
 /*
@@ -652,45 +670,60 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
     return rc;
 }
 
+/*
+ * After a failed flush, the kernel may consider pages clean that never reached the disk, so they
+ * must be written again. Only a valid control page could show that no flush has failed, so this is
+ * also tried without a known failure. After a reboot, the pages came from the disk.
+ */
+static int
+rewrite_scanned_range(struct scan *scan, size_t at, int fd)
+{
+    struct log *log = scan->log;
+    struct segment *segment = log->segments[at];
+    bool has_checkpoint =
+        at == scan->first && scan->checkpoint.segment_base == segment->base_offset;
+    int64_t from = has_checkpoint ? scan->checkpoint.position : 0;
+    int64_t to = at + 1 == log->count ? scan->position : segment->end;
+
+    if (scan->options->rewrite)
+        return segment_rewrite_range(fd, from, to);
+    if (!scan->rebooted)
+        segment_rewrite_unflushed(log, segment, to);
+    return 0;
+}
+
 /* Truncates a scanned segment if it is the last one, and syncs it. */
 static int
 sync_segment(struct scan *scan, size_t at)
 {
     struct log *log = scan->log;
     struct segment *segment = log->segments[at];
-    bool last = at + 1 == log->count;
     char *path = segment_path(log, segment);
-    int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
-    int rc = fd < 0 ? path ? err_sys(errno, "cannot open %s", path) : err_no_memory() : 0;
+    if (!path)
+        return err_no_memory();
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     free(path);
+    if (fd < 0)
+        return rc;
 
-    int64_t from = at == scan->first && scan->checkpoint.segment_base == segment->base_offset
-                       ? scan->checkpoint.position
-                       : 0;
-    int64_t to = last ? scan->position : segment->end;
-
-    /* After a failed flush, the kernel may consider pages clean that never reached the disk, so
-     * they must be written again. Only a valid control page could show that no flush has failed, so
-     * this is also tried without a known failure. After a reboot, the pages came from the disk. */
-    if (rc == 0 && scan->options->rewrite)
-        rc = segment_rewrite_range(fd, from, to);
-    else if (rc == 0 && !scan->rebooted)
-        segment_rewrite_unflushed(log, segment, to);
+    rc = rewrite_scanned_range(scan, at, fd);
 
     /* A fenced writer that is alive may still store after the end. The file is then left as it is,
      * and the log continues in a new segment. */
-    if (rc == 0 && last && !scan->options->writers_alive)
+    bool is_last = at + 1 == log->count;
+    if (rc == 0 && is_last && !scan->options->writers_alive) {
         rc = quarantine_remainder(scan, segment, fd);
-    if (rc == 0 && last && !scan->options->writers_alive)
-        rc = zero_after_end(log, segment, fd, scan->position);
+        if (rc == 0)
+            rc = zero_after_end(log, segment, fd, scan->position);
+    }
 
     if (rc == 0 && !log->in_memory && fdatasync(fd) < 0) {
         rc = err_sys(errno, "cannot sync segment %020" PRId64 ".log", segment->base_offset);
         log->flush_failed = true;
     }
 
-    if (fd >= 0)
-        close(fd);
+    close(fd);
     return rc;
 }
 
@@ -718,28 +751,45 @@ sync_segments(struct scan *scan)
 }
 
 /*
- * An unreplicated log never reuses offsets, so it resumes after the highest offset known to have
- * existed. A replica fetches the missing records again.
+ * Returns the lowest offset at which the log may continue. An unreplicated log never reuses
+ * offsets, so it resumes after the highest offset known to have existed. A replica fetches the
+ * missing records again.
  */
+static int64_t
+lowest_end_offset(const struct scan *scan)
+{
+    const struct log *log = scan->log;
+    if (log_is_replicated(log))
+        return log->start_offset;
+
+    int64_t known_end = max_i64(scan->checkpoint.durable_offset, log->lost_end_offset);
+    return max_i64(known_end, log->start_offset);
+}
+
+/* Returns true if the last segment can stay active. */
+static bool
+can_reuse_last_segment(const struct scan *scan)
+{
+    const struct log *log = scan->log;
+
+    /* A fenced writer that is alive may still store into it. */
+    if (log->count == 0 || scan->options->writers_alive)
+        return false;
+
+    /* A replica's checkpoint may name a later, empty segment that is missing. That segment is
+     * created again. */
+    return !log_is_replicated(log) ||
+           segments_active(log)->base_offset >= scan->checkpoint.segment_base;
+}
+
+/* Sets the range of the log, and *end, from the result of the scan. */
 static void
 set_log_end(struct scan *scan, struct recovery_result *end)
 {
     struct log *log = scan->log;
-    int64_t min_end_offset = scan->checkpoint.durable_offset;
-    if (min_end_offset < log->start_offset)
-        min_end_offset = log->start_offset;
-    if (min_end_offset < log->lost_end_offset)
-        min_end_offset = log->lost_end_offset;
-    if (log_is_replicated(log))
-        min_end_offset = log->start_offset;
+    int64_t min_end_offset = lowest_end_offset(scan);
 
-    /* The last segment can stay active unless a fenced writer may still store into it. Nor can it
-     * if a replica's checkpoint names a later, empty segment that is missing: that segment is
-     * created again. */
-    end->reusable = log->count > 0 && !scan->options->writers_alive &&
-                    !(log_is_replicated(log) &&
-                        segments_active(log)->base_offset < scan->checkpoint.segment_base);
-
+    end->reusable = can_reuse_last_segment(scan);
     end->offset = scan->offset;
     if (min_end_offset > scan->offset) {
         end->offset = min_end_offset;
@@ -798,30 +848,42 @@ lower_checkpoint(struct scan *scan)
     return rc < 0 ? rc : log_save_checkpoint(log, &checkpoint);
 }
 
-/* Records a loss that the scan has found, before the files are changed. */
+/*
+ * Records that an unreplicated log, which now ends at `offset`, may reuse offsets. It then needs a
+ * new leader epoch.
+ */
+static void
+check_unreplicated_loss(struct scan *scan, int64_t offset)
+{
+    struct log *log = scan->log;
+    bool is_short = offset < scan->checkpoint.durable_offset;
+    bool may_have_lost;
+
+    if (scan->rebooted) {
+        /* A reboot starts a new epoch anyway, and explains a torn tail or an empty memory topic. So
+         * only missing flushed records count. */
+        may_have_lost = is_short && !log->in_memory;
+    } else {
+        /* Within one boot, any sign of a shorter log counts. So does a missing control page of a
+         * log that has had one, since nothing else shows where the log ended. */
+        bool has_lost_page = !log->generation && log->generation_number > 0;
+        may_have_lost = scan->is_truncated || is_short || offset < scan->known_end || has_lost_page;
+    }
+
+    if (may_have_lost)
+        (void)log_note_loss(log, LOG_LOSS_POSSIBLE); /* the next shm generation saves it */
+}
+
+/* Records that a replica, which now ends at `offset`, has or may have lost records. */
 static int
-check_for_loss(struct scan *scan)
+check_replica_loss(struct scan *scan, int64_t offset)
 {
     struct log *log = scan->log;
     const struct log_checkpoint *checkpoint = &scan->checkpoint;
-    int64_t offset = scan->offset > log->start_offset ? scan->offset : log->start_offset;
-    bool is_short = offset < checkpoint->durable_offset;
-
-    /* An unreplicated log that may reuse offsets needs a new leader epoch. A reboot starts one
-     * anyway, and explains a torn tail or an empty memory topic, so then only missing flushed
-     * records count. */
-    if (!log_is_replicated(log)) {
-        /* Within one boot, any sign of a shorter log counts. So does a missing control page of a
-         * log that has had one, since nothing else shows where the log ended. */
-        bool is_truncated = scan->is_truncated || is_short || offset < scan->known_end ||
-                            (!log->generation && log->generation_number > 0);
-        if (scan->rebooted ? is_short && !log->in_memory : is_truncated)
-            (void)log_note_loss(log, LOG_LOSS_POSSIBLE); /* the next shm generation saves it */
-        return 0;
-    }
 
     /* A replica has lost flushed records if it ends before its checkpoint, or lacks the
      * checkpoint's segment. That segment was empty if the log ends exactly at its base offset. */
+    bool is_short = offset < checkpoint->durable_offset;
     bool misses_segment =
         log->count == 0 || (segments_active(log)->base_offset < checkpoint->segment_base &&
                                offset != checkpoint->segment_base);
@@ -838,6 +900,18 @@ check_for_loss(struct scan *scan)
     if (scan->rebooted || is_new || (knows_end && offset >= scan->known_end))
         return 0;
     return log_note_loss(log, LOG_LOSS_POSSIBLE);
+}
+
+/* Records a loss that the scan has found, before the files are changed. */
+static int
+check_for_loss(struct scan *scan)
+{
+    int64_t offset = max_i64(scan->offset, scan->log->start_offset);
+    if (log_is_replicated(scan->log))
+        return check_replica_loss(scan, offset);
+
+    check_unreplicated_loss(scan, offset);
+    return 0;
 }
 
 static int

@@ -70,12 +70,16 @@ mark_directory(const char *dir)
 static bool
 prepare_for_reuse(int fd, const struct retired_file *file, const struct retired_file *wanted)
 {
-    static const uint8_t zeros[BATCH_HEADER_BYTES];
+    if (file->capacity != wanted->capacity || file->allocated <= 0 ||
+        file->allocated > wanted->allocated)
+        return false;
+
     struct stat status;
-    return file->capacity == wanted->capacity && file->allocated > 0 &&
-           file->allocated <= wanted->allocated && fstat(fd, &status) == 0 &&
-           status.st_size == file->allocated &&
-           pwrite(fd, zeros, sizeof zeros, 0) == (ssize_t)sizeof zeros;
+    if (fstat(fd, &status) < 0 || status.st_size != file->allocated)
+        return false;
+
+    static const uint8_t zeros[BATCH_HEADER_BYTES];
+    return pwrite(fd, zeros, sizeof zeros, 0) == (ssize_t)sizeof zeros;
 }
 
 /*

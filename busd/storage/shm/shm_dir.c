@@ -92,16 +92,18 @@ create_once(struct shm_dir *dir)
         return err_sys(errno, "cannot create a directory in " SHM_DIR_PARENT);
 
     int fd = shm_open_private_dir(AT_FDCWD, name);
-    int rc = fd >= 0           ? adopt(dir, fd, name)
-             : errno == ENOENT ? 0
-                               : err_sys(errno, "cannot open directory %s", name);
-
-    if (rc < 0 && fd >= 0)
-        shm_remove_dir(fd, name);
-    else if (rc < 0)
+    if (fd < 0 && errno == ENOENT)
+        return 0;
+    if (fd < 0) {
+        int rc = err_sys(errno, "cannot open directory %s", name);
         rmdir(name);
-    if (fd >= 0)
-        close(fd);
+        return rc;
+    }
+
+    int rc = adopt(dir, fd, name);
+    if (rc < 0)
+        shm_remove_dir(fd, name);
+    close(fd);
     return rc;
 }
 

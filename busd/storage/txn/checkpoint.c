@@ -104,12 +104,16 @@ txn_checkpoint_read(const char *dir, struct txn_checkpoint *checkpoint)
         return err_no_memory();
 
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    int rc = fd >= 0           ? read_file(fd, checkpoint)
-             : errno == ENOENT ? err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s does not exist", path)
-                               : err_sys(errno, "cannot open %s", path);
-
-    if (fd >= 0)
+    int rc;
+    if (fd >= 0) {
+        rc = read_file(fd, checkpoint);
         close(fd);
+    } else if (errno == ENOENT) {
+        rc = err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s does not exist", path);
+    } else {
+        rc = err_sys(errno, "cannot open %s", path);
+    }
+
     free(path);
     return rc;
 }
