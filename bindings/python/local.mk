@@ -68,6 +68,9 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/admin.c \
 	bindings/python/src/connection.c \
 	bindings/python/src/consumer.c \
+	bindings/python/src/consumer.h \
+	bindings/python/src/consumer_call.c \
+	bindings/python/src/consumer_poll.c \
 	bindings/python/src/exit.c \
 	bindings/python/src/loan.c \
 	bindings/python/src/message.c \

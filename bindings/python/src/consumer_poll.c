@@ -1,0 +1,158 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Polls of the native Consumer.
+ *
+ * A coroutine polls with NO_WAIT. If that poll would need busd, another thread calls poll_ahead(),
+ * which only keeps the records for the next poll, so that a cancellation loses none.
+ * See docs/design/bindings.md.
+ */
+#include "consumer.h"
+
+enum {
+    RECORDS_MAX = 100000, /* the limit of bus_poll() */
+    NO_WAIT = -1,         /* as the timeout of a poll: not even for busd or another thread */
+    KEEP_MS = 500,        /* see consumer_expire_kept() */
+    JOB_WAIT_MS = 20,     /* see consumer_poll_ahead() */
+};
+
+static bool
+reserve_records(struct consumer *self, int count)
+{
+    if (count <= self->capacity)
+        return true;
+
+    struct bus_record *records = realloc(self->records, (size_t)count * sizeof *records);
+    if (!records)
+        return PyErr_NoMemory();
+    self->records = records;
+    self->capacity = count;
+    return true;
+}
+
+/* Returns how many of the kept records a poll gets. They no longer count as kept or marked. */
+static int
+take_kept(struct consumer *self, int max_records)
+{
+    if (self->kept_count == 0 || max_records < 1)
+        return 0;
+
+    /* The kept records are no longer the next ones if an abandoned loop has moved the consumer
+     * back. Nor are they returned after stop() or their expiry. The poll that follows drops
+     * them. */
+    bool has_moved = unhandled_rewind(&self->unhandled, self->handle, REWIND_ABANDONED);
+    if (has_moved || self->is_stopped || now_ms() >= self->kept_until_ms)
+        return 0;
+
+    int count = self->kept_count < max_records ? self->kept_count : max_records;
+    self->kept_count -= count;
+    (void)bus_mark_unhandled(self->handle, self->kept_count > 0 ? &self->records[count] : NULL);
+    return count;
+}
+
+/* Fills `records` in the cheapest way that finds any. Returns like dispatch_call(). */
+static bool
+poll_records(struct consumer *self, PyObject *listener, int max_records, int timeout_ms, int *count)
+{
+    if (max_records > RECORDS_MAX)
+        max_records = RECORDS_MAX;
+    if (!reserve_records(self, max_records))
+        return false;
+
+    *count = take_kept(self, max_records);
+    if (*count > 0)
+        return true;
+
+    /* Try first without waiting, which keeps the GIL. A worker releases the GIL in any case, so it
+     * tries only if it must not wait. After WOULD_BLOCK, even a timeout of 0 needs the full poll,
+     * which makes the request to busd. */
+    if (timeout_ms == NO_WAIT || !self->is_worker) {
+        if (!dispatch_call(self, listener, &(struct call){TRY_POLL, max_records, 0}, count))
+            return false;
+        if (*count > 0 || timeout_ms == NO_WAIT || (*count == 0 && timeout_ms == 0))
+            return true;
+    }
+    return dispatch_call(self, listener, &(struct call){POLL, max_records, timeout_ms}, count);
+}
+
+PyObject *
+consumer_poll(struct consumer *self, PyObject *args)
+{
+    PyObject *listener, *messages = NULL;
+    int max_records, timeout_ms;
+    long long loop;
+    if (!PyArg_ParseTuple(args, "OiiL", &listener, &max_records, &timeout_ms, &loop))
+        return NULL;
+
+    /* By requesting the next record, the loop has finished its current one. */
+    enum state outer;
+    unhandled_finish(&self->unhandled, loop);
+
+    /* An event loop must not wait for another thread's call. */
+    if (timeout_ms == NO_WAIT && self->state != IDLE && !turn_is_owner(self))
+        return new_reference(Py_None);
+    if (!turn_enter(self, IDLE, &outer))
+        return NULL;
+
+    int count = 0;
+    if (unhandled_reserve(&self->unhandled) &&
+        poll_records(self, listener, max_records, timeout_ms, &count))
+        messages = count < 0 ? new_reference(Py_None)
+                             : messages_new(self->handle, self->records, count, self->zero_copy);
+    if (self->is_worker && count > 0 && messages && !messages_keep_jobs(messages, self->records))
+        Py_CLEAR(messages);
+
+    if (count > 0 && !messages) { /* the application gets an exception instead of the records */
+        (void)bus_mark_unhandled(self->handle, self->records);
+        self->kept_count += count;
+        consumer_drop_kept(self);
+    } else if (count > 0) {
+        self->has_read = true;
+        self->reader = pthread_self();
+        if (!self->is_worker)
+            unhandled_add(&self->unhandled, loop, self->records, count);
+
+        /* Move the records that are still kept to the start of the array. */
+        memmove(
+            self->records, self->records + count, (size_t)self->kept_count * sizeof *self->records);
+    }
+    turn_leave(self, outer);
+    return messages;
+}
+
+PyObject *
+consumer_poll_ahead(struct consumer *self, PyObject *args)
+{
+    PyObject *listener;
+    int max_records, count = 0;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "Oi", &listener, &max_records) || !turn_enter(self, IDLE, &outer))
+        return NULL;
+
+    /* If this thread has started late, libbus has released the jobs and must request them again. */
+    int timeout_ms = self->is_worker ? JOB_WAIT_MS : 0;
+    bool is_done = poll_records(self, listener, max_records, timeout_ms, &count);
+    if (count > 0) {
+        (void)bus_mark_unhandled(self->handle, self->records);
+        self->kept_count += count;
+        self->kept_until_ms = INT64_MAX;
+    }
+    if (!is_done)
+        consumer_drop_kept(self);
+
+    turn_leave(self, outer);
+    return is_done ? PyBool_FromLong(count > 0) : NULL;
+}
+
+PyObject *
+consumer_expire_kept(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    enum state outer;
+    if (!turn_enter(self, IDLE, &outer))
+        return NULL;
+
+    self->kept_until_ms = now_ms() + KEEP_MS;
+    if (self->is_worker)
+        consumer_drop_kept(self);
+
+    turn_leave(self, outer);
+    return new_reference(Py_None);
+}
