@@ -93,20 +93,20 @@ local_broker_metadata_index(const struct bus *bus)
     return page ? atomic_load_explicit(&page->metadata_index, memory_order_acquire) : -1;
 }
 
-struct metadata_revision
-local_broker_get_revision(struct bus *bus, int64_t deadline_ns)
+struct metadata_etag
+local_broker_get_etag(struct bus *bus, int64_t deadline_ns)
 {
     uint32_t epoch = conn_epoch(bus->conn);
     if (local_broker_attach(bus, deadline_ns) < 0)
-        return (struct metadata_revision){0};
-    return (struct metadata_revision){epoch, local_broker_metadata_index(bus)};
+        return (struct metadata_etag){0};
+    return (struct metadata_etag){epoch, local_broker_metadata_index(bus)};
 }
 
 bool
-local_broker_has_revision(const struct bus *bus, struct metadata_revision revision)
+local_broker_has_etag(const struct bus *bus, struct metadata_etag etag)
 {
-    return revision.conn_epoch == conn_epoch(bus->conn) &&
-           revision.index == local_broker_metadata_index(bus);
+    return etag.conn_epoch == conn_epoch(bus->conn) &&
+           etag.index == local_broker_metadata_index(bus);
 }
 
 int64_t

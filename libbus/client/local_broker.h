@@ -20,21 +20,24 @@ int local_broker_attach(struct bus *bus, int64_t deadline_ns);
  */
 int64_t local_broker_metadata_index(const struct bus *bus);
 
-/** A state of the local broker's metadata. A zeroed one is never current. */
-struct metadata_revision {
+/**
+ * Identifies a state of the local broker's metadata. Like an ETag in HTTP, it only shows whether a
+ * copy is still current. A zeroed one is never current.
+ */
+struct metadata_etag {
     uint32_t conn_epoch;
     int64_t index;
 };
 
 /**
- * Returns the current revision, after mapping the broker page if necessary, or a zeroed one if that
+ * Returns the current etag, after mapping the broker page if necessary, or a zeroed one if that
  * fails. Call it before requesting the metadata. Thread: any but the connection's. Blocks: until
  * `deadline_ns`.
  */
-struct metadata_revision local_broker_get_revision(struct bus *bus, int64_t deadline_ns);
+struct metadata_etag local_broker_get_etag(struct bus *bus, int64_t deadline_ns);
 
-/** Returns true if the metadata has not changed since `revision`. Thread: any. Blocks: no. */
-bool local_broker_has_revision(const struct bus *bus, struct metadata_revision revision);
+/** Returns true if the metadata has not changed since `etag`. Thread: any. Blocks: no. */
+bool local_broker_has_etag(const struct bus *bus, struct metadata_etag etag);
 
 /**
  * Returns the end of the lease (CLOCK_MONOTONIC, in ms), or 0 if no page is mapped. Thread: any.

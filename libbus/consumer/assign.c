@@ -391,13 +391,13 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     rewind_drop_readers(consumer, consumer->readers, consumer->count);
     autocommit_start(consumer);
 
-    /* A zeroed revision is never current, so the first check finds the partitions that were created
+    /* A zeroed etag is never current, so the first check finds the partitions that were created
      * while the readers were being opened. */
     fd_watcher_lock(&consumer->watcher);
     struct new_assignment old = {consumer->readers, consumer->count, consumer->whole_topics.first};
     consumer_set_readers(consumer, opened.readers, opened.count);
     consumer->whole_topics.first = opened.whole_topics;
-    consumer->whole_topics.revision = (struct metadata_revision){0};
+    consumer->whole_topics.etag = (struct metadata_etag){0};
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     consumer_unlock_changed(consumer);
     assignment_free(old.readers, old.count, old.whole_topics);
@@ -492,7 +492,7 @@ assignment_drop_match(struct bus_consumer *consumer, const struct partition_read
     consumer_set_readers(consumer, kept, kept_count);
     /* The topic may have been recreated already. The last check then skipped its partitions,
      * because the old readers had their names. Force another check. */
-    consumer->whole_topics.revision = (struct metadata_revision){0};
+    consumer->whole_topics.etag = (struct metadata_etag){0};
     consumer_unlock_changed(consumer);
 
     free(old);
@@ -505,16 +505,16 @@ assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns)
 {
     return consumer->whole_topics.first && now_ns >= consumer->whole_topics.next_check_ns &&
            conn_is_connected(consumer->bus->conn) &&
-           !local_broker_has_revision(consumer->bus, consumer->whole_topics.revision);
+           !local_broker_has_etag(consumer->bus, consumer->whole_topics.etag);
 }
 
 /* Assigns the new partitions of all whole topics and selectors. Returns 0 or a lasting error. */
 static int
 check_topics(struct bus_consumer *consumer)
 {
-    /* Read the revision first, so that a change during the lookups causes another check. */
-    struct metadata_revision revision =
-        local_broker_get_revision(consumer->bus, reader_deadline_ns(consumer->bus));
+    /* Read the etag first, so that a change during the lookups causes another check. */
+    struct metadata_etag etag =
+        local_broker_get_etag(consumer->bus, reader_deadline_ns(consumer->bus));
 
     struct conn_response *all = NULL;
     size_t count = consumer->count;
@@ -530,10 +530,10 @@ check_topics(struct bus_consumer *consumer)
     if (consumer->count > count)
         positions_report_now(&consumer->bus->positions);
 
-    /* After a failure the old revision stays, so the check is repeated. */
+    /* After a failure the old etag stays, so the check is repeated. */
     fd_watcher_lock(&consumer->watcher);
     if (rc == 0)
-        consumer->whole_topics.revision = revision;
+        consumer->whole_topics.etag = etag;
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     fd_watcher_unlock(&consumer->watcher);
 

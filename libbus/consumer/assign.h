@@ -12,9 +12,9 @@ struct whole_topic;
 
 /** The topics that were assigned with BUS_PARTITION_ALL, and the patterns. Empty when zeroed. */
 struct whole_topics {
-    struct whole_topic *first;         /* owned */
-    struct metadata_revision revision; /* all their partitions in it are assigned */
-    int64_t next_check_ns;             /* they are not looked up before this time */
+    struct whole_topic *first; /* owned */
+    struct metadata_etag etag; /* all their partitions in it are assigned */
+    int64_t next_check_ns;     /* they are not looked up before this time */
 };
 
 /** Frees the readers of an assignment, their array and its whole topics. */

@@ -56,8 +56,8 @@ struct share_member {
     bool has_joined; /* once, so the group exists */
     bool lacks_dead_letter_topic;
     bool logged_dead_letter_topic;
-    struct backoff heartbeat;          /* when the next one is due */
-    struct metadata_revision revision; /* that on_topic() has been given */
+    struct backoff heartbeat;  /* when the next one is due */
+    struct metadata_etag etag; /* that on_topic() has been given */
 };
 
 const char *
@@ -206,9 +206,8 @@ create_dead_letter_topic(struct share_member *member)
 static void
 update_metadata(struct share_member *member)
 {
-    /* Read the revision first, so that a change during the request causes another one. */
-    struct metadata_revision revision =
-        local_broker_get_revision(member->bus, call_deadline_ns(member));
+    /* Read the etag first, so that a change during the request causes another one. */
+    struct metadata_etag etag = local_broker_get_etag(member->bus, call_deadline_ns(member));
     struct metadata_request request = {.topics = member->queries,
         .topics_count = member->topic_count,
         .allow_auto_topic_creation = member->settings->allow_auto_create_topics};
@@ -224,11 +223,11 @@ update_metadata(struct share_member *member)
                (!found->name || strcmp(found->name, member->topics[i]) != 0))
             found++;
 
-        /* A zeroed revision is never current, so the thread will repeat the request. */
+        /* A zeroed etag is never current, so the thread will repeat the request. */
         if (found == body->topics + body->topics_count || pass_topic(member, i, found) < 0)
-            revision = (struct metadata_revision){0};
+            etag = (struct metadata_etag){0};
     }
-    member->revision = revision;
+    member->etag = etag;
     conn_response_free(&response);
 
     if (member->lacks_dead_letter_topic)
@@ -250,7 +249,7 @@ run_thread(void *arg)
     while (atomic_load_explicit(&member->stop_word, memory_order_relaxed) == 0) {
         if (clock_mono_ns() >= member->heartbeat.due_ns)
             send_heartbeat(member);
-        if (member->has_joined && !local_broker_has_revision(member->bus, member->revision))
+        if (member->has_joined && !local_broker_has_etag(member->bus, member->etag))
             update_metadata(member);
         wait_sleep(&set, member->heartbeat.due_ns);
     }
