@@ -7,6 +7,7 @@
 
 enum { EXIT_INCOMPLETE = 3 }; /* the result is usable, but lacks what stderr names */
 
+/* What libbus has reported to on_problem(). */
 struct problems {
     struct ctl *ctl;
     int64_t omitted_ranges, corrupt_files;
@@ -18,15 +19,18 @@ on_problem(void *context, enum bus_backup_problem problem, const char *text)
     struct problems *found = context;
     found->omitted_ranges += problem == BUS_BACKUP_OMITTED;
     found->corrupt_files += problem == BUS_BACKUP_CORRUPT;
+
     ctl_note(found->ctl, "%s%s", problem == BUS_BACKUP_OMITTED ? "not in the backup: " : "", text);
 }
 
+/* Prints the result. `bytes` is what bus_backup() or bus_restore() returned, perhaps an error. */
 static int
 print(const struct problems *found, const char *key, const char *dir, int64_t bytes)
 {
     struct ctl *ctl = found->ctl;
     if (bytes < 0)
         return ctl_fail_bus(ctl, (int)bytes, NULL);
+
     out_object(ctl->out, NULL);
     out_text(ctl->out, key, dir);
     out_integer(ctl->out, "bytes", bytes);
@@ -43,11 +47,15 @@ run_backup(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
+
     const char *dir = opts_arguments(opts)[0];
     struct problems found = {.ctl = ctl};
     code = print(&found, "backup", dir, bus_backup(ctl->bus, dir, on_problem, &found));
     if (code != CTL_OK || found.omitted_ranges == 0)
         return code;
+
+    /* Some records could not be read, so an earlier backup may have their only copy. The exit
+     * status lets a script notice that before it deletes the earlier one. */
     ctl_note(ctl, "all other records can be restored; keep an earlier backup, and see '%s health'",
         ctl->program);
     return EXIT_INCOMPLETE;
@@ -67,21 +75,28 @@ const struct command command_backup = {
 static int
 run_restore(struct ctl *ctl, struct opts *opts)
 {
+    /* --verify is the only option. */
     bool verifies = false;
     while (opts_next(opts) != OPTS_END)
         verifies = true;
+
     int count = verifies ? 1 : 2;
     char **words = opts_arguments(opts);
     int code = opts_expect(opts, count, count, words[0] ? "a new data directory" : "a backup");
     if (code != CTL_OK)
         return code;
 
+    /* With --verify, words[1] is NULL, so bus_restore() writes nothing. */
     struct problems found = {.ctl = ctl};
     int64_t bytes = bus_restore(words[0], words[1], on_problem, &found);
+
+    /* A corrupt file fails a verification, because the user can still make another backup. A
+     * restore keeps all intact records, and only reports that it is incomplete. */
     if (bytes >= 0 && found.corrupt_files > 0 && verifies)
         return ctl_fail(ctl, "a restore would have only the intact records: make another backup");
     if (bytes >= 0 && found.corrupt_files > 0)
         ctl_note(ctl, "all intact records are restored; consumers must seek past any others");
+
     if (bytes >= 0 && !verifies && !ctl->json)
         ctl_note(ctl, "start the new bus with: busd --data %s", words[1]);
     code = print(&found, verifies ? "verified" : "data_directory", words[count - 1], bytes);
