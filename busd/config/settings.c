@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The settings tables, and the lookup of values through their layers.
+ *
+ * The broker's table ends with a copy of the group table and a copy of the topic table, under the
+ * broker's names for those settings. They hold the values that groups and topics inherit. So a
+ * lookup that passes from a group or topic to a broker's layer adds `parent_first` to the id.
+ *
+ * In one layer, a setting is in one of three states:
+ * - unset: the lookup continues in the parent;
+ * - set: the value applies;
+ * - set aside: the stored text cannot be used, but is kept in `unusable`. A safe value applies
+ *   instead if the setting has one (config/protection.h), and otherwise the inherited value.
  */
 #include "config/settings.h"
 
@@ -103,6 +113,7 @@ settings_fini(struct settings *settings)
 {
     if (!settings->values)
         return;
+
     for (unsigned i = 0; i < settings->table->count; i++)
         setting_value_fini(&settings->table->defs[i], &settings->values[i]);
     free(settings->values);
@@ -124,11 +135,15 @@ copy_value(struct settings *to, const struct settings *from, unsigned id)
     struct setting_value *copy = &to->values[id];
     enum setting_type type = from->table->defs[id].type;
     bool has_string = value->set && (type == SETTING_STRING || type == SETTING_LIST);
+
+    /* The assignment copies pointers. Replace all of them before checking for a failure, or the
+     * caller would free strings that still belong to `from`. */
     *copy = *value;
     if (has_string)
         copy->string = strdup(value->string);
     copy->unusable = value->unusable ? strdup(value->unusable) : NULL;
     copy->spelling = value->spelling ? strdup(value->spelling) : NULL;
+
     bool has_failed = (has_string && !copy->string) || (value->unusable && !copy->unusable) ||
                       (value->spelling && !copy->spelling);
     return has_failed ? err_no_memory() : 0;
@@ -141,6 +156,7 @@ settings_copy(struct settings *to, const struct settings *from)
     settings_fini(to);
     if (!from->values)
         return 0;
+
     int rc = allocate_values(to);
     for (unsigned i = 0; rc == 0 && i < from->table->count; i++)
         if (settings_is_set(from, i))
@@ -193,12 +209,14 @@ settings_find(const struct setting_table *table, const char *name)
         name);
 }
 
+/** Makes `value` keep the unusable text `stored`, with the safe value if the setting has one. */
 static int
 set_aside(
     const struct setting_table *table, unsigned id, const char *stored, struct setting_value *value)
 {
     const char *safe = setting_safe_value(table, id);
     setting_value_fini(&table->defs[id], value);
+
     int rc = safe ? setting_value_parse(&table->defs[id], safe, value) : 0;
     if (rc == 0 && !(value->unusable = strdup(stored)))
         rc = err_no_memory();
@@ -215,6 +233,7 @@ keep_spelling(const struct setting_def *def, struct setting_value *value, const 
         return 0;
     if (!setting_spelling_is_portable(def, text, canonical))
         return -BUS_ERR_INVALID_CONFIG;
+
     free(value->spelling);
     value->spelling = strdup(text);
     return value->spelling ? 0 : err_no_memory();
@@ -226,6 +245,8 @@ settings_keep_spelling(struct settings *settings, unsigned id, const char *text)
     MUST(settings_is_set(settings, id));
     if (settings_is_set_aside(settings, id))
         return 0;
+
+    /* A spelling that is not portable is no error: the value reads back in canonical form. */
     int rc = keep_spelling(&settings->table->defs[id], &settings->values[id], text);
     return rc == -BUS_ERR_NO_MEMORY ? rc : 0;
 }
@@ -248,18 +269,25 @@ settings_load(struct settings *settings, unsigned id, const char *stored)
 {
     MUST(id < settings->table->count);
     const struct setting_def *def = &settings->table->defs[id];
+
     struct setting_value value;
     int rc = setting_value_parse(def, stored, &value);
     if (rc == 0)
         rc = keep_spelling(def, &value, stored);
+
+    /* The text is already stored, so it is too late to reject it. Ignoring it would apply the
+     * inherited value, which may grant rights or delete records. */
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY)
         rc = set_aside(settings->table, id, stored, &value);
+
     if (rc == 0)
         rc = allocate_values(settings);
     if (rc < 0) {
         setting_value_fini(def, &value);
         return rc;
     }
+
+    /* Replace the old value only now that nothing can fail. */
     settings_unset(settings, id);
     settings->values[id] = value;
     return 0;
@@ -270,6 +298,9 @@ settings_set(struct settings *settings, unsigned id, const char *text)
 {
     MUST(id < settings->table->count);
     const struct setting_def *def = &settings->table->defs[id];
+
+    /* Load the canonical text instead of keeping the parsed value. A restart loads that text too,
+     * so it cannot arrive at another value. */
     char buffer[SETTING_FORMAT_BYTES];
     struct setting_value value;
     int rc = setting_value_parse(def, text, &value);
@@ -304,6 +335,7 @@ set_joined(struct settings *settings, unsigned id, const char *head, const char 
     if (!joined)
         return err_no_memory();
     memcpy(joined, head, used);
+
     while (*items) {
         size_t n = strcspn(items, ",");
         if (!setting_list_has(excluded, items, n)) {
@@ -314,6 +346,7 @@ set_joined(struct settings *settings, unsigned id, const char *head, const char 
         }
         items += n + (items[n] == ',');
     }
+
     int rc = settings_set(settings, id, joined);
     free(joined);
     return rc;
@@ -324,24 +357,31 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
 {
     MUST(id < settings->table->count);
     const struct setting_def *def = &settings->table->defs[id];
+
     if (op == SETTING_OP_DELETE) {
         settings_unset(settings, id);
         return 0;
     }
+
     if (op == SETTING_OP_SET || op == SETTING_OP_SET_IMPLICIT) {
         int rc = settings_set(settings, id, text);
         if (rc == 0 && op == SETTING_OP_SET_IMPLICIT)
             settings_mark_implicit(settings, id);
         return rc;
     }
+
     if (op != SETTING_OP_APPEND && op != SETTING_OP_SUBTRACT)
         return err_set(BUS_ERR_INVALID_REQUEST, "%s: unknown operation %d", def->name, (int)op);
     if (def->type != SETTING_LIST)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "%s is not a list: cannot append or subtract items", def->name);
-    /* This also applies to a list of replicas, since the time is the product of both lengths. */
+
+    /* Each item of one list is searched in the other, so the time is the product of their lengths.
+     * The shorter limit therefore applies here even to a list of replicas. */
     if (!text || strlen(text) >= SETTING_TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is missing or too long", def->name);
+
+    /* Both operations start from the effective list, which may be inherited. */
     const char *old = settings_text(settings, id);
     return op == SETTING_OP_APPEND ? set_joined(settings, id, old, text, old)
                                    : set_joined(settings, id, "", old, text);
@@ -350,9 +390,13 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
 bool
 settings_inherits(const struct settings *settings, unsigned id)
 {
-    /* A new default must not move the segments of a topic that exists. */
+    /* If a topic inherited storage.type, a new default would change where its existing segments are
+     * expected. */
     if (settings->table == &setting_table_topic)
         return id != TOPIC_STORAGE_TYPE;
+
+    /* A shared setting must be equal on all brokers, so its lookup ends before it reaches the file
+     * and the flags of this one. */
     return !settings->ends_shared || !setting_is_shared(id);
 }
 
@@ -370,6 +414,8 @@ find_effective(const struct settings **settings, unsigned *id)
             return &at->values[*id];
         if (!settings_inherits(at, *id))
             break;
+
+        /* The setting of a topic or group has another id in the broker's table. */
         if (at->parent && at->parent->table != at->table)
             *id += at->table->parent_first;
     }
@@ -411,7 +457,8 @@ is_integral(const struct setting_def *def)
            def->type == SETTING_ENUM;
 }
 
-/* Parsed once, because each request reads many. Those of topics and groups are among them. */
+/* The tables give the defaults as text. Each request reads many settings, so the numbers are parsed
+ * only once. The index is the id in the broker's table, which includes topics and groups. */
 static int64_t integral_defaults[BROKER_SETTINGS];
 
 static void
@@ -447,6 +494,7 @@ settings_fit_defaults(int64_t memory_bytes)
     enum { FRACTIONS = sizeof memory_fractions / sizeof memory_fractions[0] };
     enum { STEP_BYTES = 16 << 20 }; /* gives whole MiB, and room for a request with a full batch */
     static char texts[FRACTIONS][SETTING_FORMAT_BYTES];
+
     memory_bytes = max_i64(memory_bytes / STEP_BYTES, 1) * STEP_BYTES;
     for (size_t i = 0; i < FRACTIONS; i++) {
         struct setting_def *def = &broker_defs[memory_fractions[i].id];
@@ -462,9 +510,11 @@ settings_int(const struct settings *settings, unsigned id)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     MUST(id < settings->table->count && is_integral(&settings->table->defs[id]));
+
     const struct setting_value *value = find_effective(&settings, &id);
     if (value)
         return value->number;
+
     pthread_once(&once, parse_integral_defaults);
     return integral_defaults[settings->table->parent_first + id];
 }
@@ -499,6 +549,7 @@ settings_text(const struct settings *settings, unsigned id)
     MUST(id < settings->table->count);
     enum setting_type type = settings->table->defs[id].type;
     MUST(type == SETTING_STRING || type == SETTING_LIST);
+
     const struct setting_value *value = find_effective(&settings, &id);
     return value ? value->string : settings->table->defs[id].default_value;
 }
