@@ -660,18 +660,15 @@ libbusd_la_SOURCES += \
 	busd/api/admin/alter_configs.c \
 	busd/api/admin/alter_topics.c \
 	busd/api/admin/client_quotas.c \
-	busd/api/admin/cluster_status.c \
 	busd/api/admin/compact_topic.c \
 	busd/api/admin/config_resource.c \
 	busd/api/admin/config_resource.h \
 	busd/api/admin/create_topics.c \
 	busd/api/admin/create_topics.h \
+	busd/api/admin/daemon_status.c \
 	busd/api/admin/declaration.c \
 	busd/api/admin/declaration.h \
-	busd/api/admin/daemon_status.c \
 	busd/api/admin/delete_records.c \
-	busd/api/admin/departure.c \
-	busd/api/admin/departure.h \
 	busd/api/admin/describe_cluster.c \
 	busd/api/admin/describe_configs.c \
 	busd/api/admin/describe_log_dirs.c \
@@ -679,15 +676,20 @@ libbusd_la_SOURCES += \
 	busd/api/admin/export_metadata.c \
 	busd/api/admin/group_config.c \
 	busd/api/admin/group_config.h \
-	busd/api/admin/invite_broker.c \
 	busd/api/admin/list_config_resources.c \
 	busd/api/admin/metadata.c \
 	busd/api/admin/partition_info.c \
-	busd/api/admin/partition_info.h \
-	busd/api/admin/quorum.c \
-	busd/api/admin/reassign.c \
-	busd/api/admin/balance.c \
-	busd/api/admin/recover_cluster.c
+	busd/api/admin/partition_info.h
+
+libbusd_la_SOURCES += \
+	busd/api/cluster/balance.c \
+	busd/api/cluster/cluster_status.c \
+	busd/api/cluster/departure.c \
+	busd/api/cluster/departure.h \
+	busd/api/cluster/invite_broker.c \
+	busd/api/cluster/quorum.c \
+	busd/api/cluster/reassign.c \
+	busd/api/cluster/recover_cluster.c
 
 libbusd_la_SOURCES += \
 	busd/api/security/alter_acls.c \

@@ -40,7 +40,7 @@ awk '
         layer_of(16, "busd/share")
         layer_of(17, "busd/api/request")
         layer_of(18, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
-            "busd/api/share")
+            "busd/api/share busd/api/cluster")
         layer_of(18.5, "busd/api/txn")
         layer_of(18.7, "busd/api/status")
         layer_of(19, "busd/api")

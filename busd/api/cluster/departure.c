@@ -3,7 +3,7 @@
  * out, so neither depends on this broker or the client afterwards. What the image can decide is
  * checked when the record is applied; what takes heartbeats is checked here.
  */
-#include "api/admin/departure.h"
+#include "api/cluster/departure.h"
 
 #include "api/request/checks.h"
 #include "api/request/handlers.h"

@@ -3,8 +3,8 @@
  *
  * Thread: event loop. No function blocks.
  */
-#ifndef API_ADMIN_DEPARTURE_H
-#define API_ADMIN_DEPARTURE_H
+#ifndef API_CLUSTER_DEPARTURE_H
+#define API_CLUSTER_DEPARTURE_H
 
 #include <stdint.h>
 

@@ -2,7 +2,7 @@
  * InviteBroker and ReplaceBroker: commit a one-time key to the metadata, and return it in a token
  * for busd --join. ListTokens and RevokeToken manage the unused ones.
  */
-#include "api/admin/departure.h"
+#include "api/cluster/departure.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
