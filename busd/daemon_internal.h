@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The components of a running busd, for daemon.c and daemon_status.c.
+ * The components of a running busd, for daemon.c and the daemon_*.c files.
  *
  * Thread: event loop, unless a field says otherwise.
  */
@@ -57,6 +57,50 @@ struct daemon {
     char failure_text[ERR_TEXT_BYTES_MAX];
     char reload_error[ERR_TEXT_BYTES_MAX]; /* why the last reload was rejected, or "" */
 };
+
+/** One step of the start-up. `start` returns 0, or an error after undoing its own work. */
+struct component {
+    int (*start)(struct daemon *d);
+    void (*stop)(struct daemon *d); /* NULL if there is nothing to undo */
+};
+
+/* daemon_storage.c */
+extern const struct component flusher_component;
+extern const struct component storage_component;
+extern const struct component environment_component;
+extern const struct component metastore_component;
+extern const struct component checkpointer_component;
+extern const struct component deleter_component;
+extern const struct component maintenance_component;
+extern const struct component cleaner_component;
+extern const struct component idle_scan_component;
+
+/* daemon_cluster.c */
+extern const struct component controller_component;
+extern const struct component transport_component;
+extern const struct component consensus_component;
+extern const struct component peers_component;
+
+/* daemon_clients.c */
+extern const struct component auth_worker_component;
+extern const struct component validator_component;
+extern const struct component api_component;
+extern const struct component console_component;
+extern const struct component listeners_component;
+extern const struct component http_component;
+
+/** Returns the effective broker settings: dynamic values override the file and the flags. */
+static inline const struct settings *
+daemon_settings(const struct daemon *d)
+{
+    return &d->controller.image.settings;
+}
+
+/** Applies log.level to the busd log. */
+void daemon_set_trace_level(const struct settings *settings);
+
+/** Wakes the maintenance thread because a log needs it. `context` is the daemon. Thread: any. */
+void daemon_wake_maintenance(void *context);
 
 /** Gives the request handlers the status of the listeners. The context is a struct daemon. */
 extern const struct api_daemon_ops daemon_api_ops;

@@ -838,8 +838,11 @@ libbusd_la_SOURCES += \
 	busd/broker.h \
 	busd/daemon.c \
 	busd/daemon.h \
+	busd/daemon_clients.c \
+	busd/daemon_cluster.c \
 	busd/daemon_internal.h \
 	busd/daemon_status.c \
+	busd/daemon_storage.c \
 	busd/directories.c \
 	busd/directories.h \
 	busd/environment.c \
