@@ -33,8 +33,18 @@ enum {
 static bool
 is_refusal(int error)
 {
-    return error == EOPNOTSUPP || error == ENOSYS || error == EINVAL || error == ENODEV ||
-           error == EPERM || error == EACCES || error == EROFS;
+    switch (error) {
+    case EOPNOTSUPP:
+    case ENOSYS:
+    case EINVAL:
+    case ENODEV:
+    case EPERM:
+    case EACCES:
+    case EROFS:
+        return true;
+    default:
+        return false;
+    }
 }
 
 /* ---- the kernel ------------------------------------------------------------------------------ */

@@ -32,7 +32,8 @@ is_valid_software_name(const char *text)
     size_t n = 0;
     for (; text[n]; n++) {
         char c = text[n];
-        bool plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
+        bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        bool plain = letter || (c >= '0' && c <= '9');
         bool inner = (c == '-' || c == '.') && n > 0 && text[n + 1] != '\0';
         if (!plain && !inner)
             return false;

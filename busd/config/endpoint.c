@@ -83,7 +83,8 @@ is_host(const char *host, size_t n, bool bracketed)
     for (size_t i = 0; i < n; i++) {
         char c = host[i];
         bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        bool plain = letter || (c >= '0' && c <= '9') || c == '.' || c == '-' || c == '_';
+        bool digit = c >= '0' && c <= '9';
+        bool plain = letter || digit || c == '.' || c == '-' || c == '_';
         if (!plain && !(bracketed && (c == ':' || c == '%')))
             return false;
     }
@@ -140,7 +141,12 @@ int
 endpoint_parse_http(const char *text, struct endpoint *endpoint)
 {
     bool tls = strncasecmp(text, "https://", 8) == 0;
-    const char *address = text + (tls ? 8 : strncasecmp(text, "http://", 7) == 0 ? 7 : 0);
+    const char *address = text;
+    if (tls)
+        address += 8;
+    else if (strncasecmp(text, "http://", 7) == 0)
+        address += 7;
+
     if (strchr(address, '/') || endpoint_parse(address, strlen(address), endpoint) < 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "http.listener=%.100s: expected [https://]HOST:PORT, as in 127.0.0.1:9644, [::1]:9644 "

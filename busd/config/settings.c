@@ -144,9 +144,11 @@ copy_value(struct settings *to, const struct settings *from, unsigned id)
     copy->unusable = value->unusable ? strdup(value->unusable) : NULL;
     copy->spelling = value->spelling ? strdup(value->spelling) : NULL;
 
-    bool has_failed = (has_string && !copy->string) || (value->unusable && !copy->unusable) ||
-                      (value->spelling && !copy->spelling);
-    return has_failed ? err_no_memory() : 0;
+    if (has_string && !copy->string)
+        return err_no_memory();
+    if ((value->unusable && !copy->unusable) || (value->spelling && !copy->spelling))
+        return err_no_memory();
+    return 0;
 }
 
 int

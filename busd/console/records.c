@@ -5,6 +5,7 @@
 #include "api/request/checks.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "console/view.h"
 #include "partition/aborted_list.h"
 #include "partition/log_cache.h"
@@ -267,7 +268,7 @@ seek(struct records_job *job, struct log *log, const struct peer_console_request
         offset = found.offset >= 0 ? found.offset : end;
     }
 
-    job->next_offset = offset < start ? start : offset > end ? end : offset;
+    job->next_offset = offset < start ? start : min_i64(offset, end);
     return rc;
 }
 

@@ -116,9 +116,12 @@ parse_field(char *line, struct http_head *head)
     if (strcasecmp(name, "Connection") == 0 && strcasestr(value, "close"))
         head->keeps_alive = false;
 
-    const char **kept = strcasecmp(name, "Host") == 0            ? &head->host
-                        : strcasecmp(name, "Authorization") == 0 ? &head->authorization
-                                                                 : NULL;
+    const char **kept = NULL;
+    if (strcasecmp(name, "Host") == 0)
+        kept = &head->host;
+    else if (strcasecmp(name, "Authorization") == 0)
+        kept = &head->authorization;
+
     if (kept && *kept)
         return reject(HTTP_BAD_REQUEST, "the header Host or Authorization is repeated");
     if (kept)

@@ -56,6 +56,25 @@ has_space(struct http_request *r)
 
 /* ---- topics and partitions; their names need no escapes -------------------------------------- */
 
+static int64_t
+partition_value(enum metric metric, const struct partition_stats *stats, bool is_leader)
+{
+    switch (metric) {
+    case METRIC_START_OFFSET:
+        return stats->start_offset;
+    case METRIC_STABLE_OFFSET:
+        return stats->stable_offset;
+    case METRIC_HIGH_WATERMARK:
+        return stats->high_watermark;
+    case METRIC_END_OFFSET:
+        return stats->end_offset;
+    case METRIC_PARTITION_SIZE:
+        return stats->bytes;
+    default:
+        return is_leader;
+    }
+}
+
 static void
 put_partition(struct http_request *r, const struct topic_image *topic, int32_t index)
 {
@@ -72,12 +91,7 @@ put_partition(struct http_request *r, const struct topic_image *topic, int32_t i
     if (s->metric == METRIC_STABLE_OFFSET && stats.stable_offset < 0)
         return;
 
-    int64_t value = s->metric == METRIC_START_OFFSET     ? stats.start_offset
-                    : s->metric == METRIC_STABLE_OFFSET  ? stats.stable_offset
-                    : s->metric == METRIC_HIGH_WATERMARK ? stats.high_watermark
-                    : s->metric == METRIC_END_OFFSET     ? stats.end_offset
-                    : s->metric == METRIC_PARTITION_SIZE ? stats.bytes
-                                                         : partition->leader == image->local_node;
+    int64_t value = partition_value(s->metric, &stats, partition->leader == image->local_node);
     buf_printf(&r->body, "%s{topic=\"%s\",partition=\"%" PRId32 "\"} %" PRId64 "\n",
         metric_defs[s->metric].name, topic->name, index, value);
 }
@@ -249,6 +263,32 @@ put_share_group(struct http_request *r, const struct share_group *group)
             (const char *)s->label.data, topic->name);
 }
 
+/** Appends a group's state, size or epoch. `share` is NULL unless it is a share group. */
+static void
+put_group_summary(struct http_request *r, const char *name, const struct share_group *share)
+{
+    const struct scrape *s = r->state;
+    const struct api_deps *deps = &r->api->deps;
+    struct group_summary group =
+        share ? share_group_summarize(share)
+              : group_summarize(groups_find(coordinator_groups(deps->coordinator), name));
+
+    buf_printf(
+        &r->body, "%s{group=\"%s\"", metric_defs[s->metric].name, (const char *)s->label.data);
+    if (s->metric == METRIC_GROUP_INFO)
+        buf_printf(&r->body, ",type=\"%s\",state=\"%s\"} 1\n", group.type, group.state);
+    else
+        buf_printf(&r->body, "} %" PRId32 "\n",
+            s->metric == METRIC_GROUP_MEMBERS ? group.member_count : group.epoch);
+}
+
+static const struct share_group *
+find_live_share_group(const struct api_deps *deps, const char *name)
+{
+    const struct share_group *group = share_groups_find(&deps->shares->groups, name);
+    return group && !group->is_deleted ? group : NULL;
+}
+
 /** Appends the samples of the current metric for one group. Returns 0 or NO_MEMORY. */
 static int
 put_group(struct http_request *r, const char *name)
@@ -264,9 +304,8 @@ put_group(struct http_request *r, const char *name)
 
     /* The names were copied when the scrape began, so the group may have been deleted or have moved
      * to another coordinator since. */
-    const struct share_group *share = share_groups_find(&deps->shares->groups, name);
+    const struct share_group *share = find_live_share_group(deps, name);
     bool is_of_share = s->metric >= METRIC_SHARE_RECORDS;
-    share = share && !share->is_deleted ? share : NULL;
     if ((is_of_share && !share) || !has_space(r) || state_log_ready(deps->state_log, name) < 0 ||
         !http_may_describe(r, ACL_GROUP, name))
         return 0;
@@ -286,16 +325,7 @@ put_group(struct http_request *r, const char *name)
         return 0;
     }
 
-    struct group_summary group =
-        share ? share_group_summarize(share)
-              : group_summarize(groups_find(coordinator_groups(deps->coordinator), name));
-    buf_printf(
-        &r->body, "%s{group=\"%s\"", metric_defs[s->metric].name, (const char *)s->label.data);
-    if (s->metric == METRIC_GROUP_INFO)
-        buf_printf(&r->body, ",type=\"%s\",state=\"%s\"} 1\n", group.type, group.state);
-    else
-        buf_printf(&r->body, "} %" PRId32 "\n",
-            s->metric == METRIC_GROUP_MEMBERS ? group.member_count : group.epoch);
+    put_group_summary(r, name, share);
     return 0;
 }
 

@@ -230,8 +230,11 @@ compare(const struct verifier *verifier, const struct key *a, const struct key *
         memcpy(&y, b->at, sizeof y);
         return x < y ? -1 : x > y;
     }
+
     int order = memcmp(a->at, b->at, a->n < b->n ? a->n : b->n);
-    return order != 0 ? order : a->n < b->n ? -1 : a->n > b->n;
+    if (order != 0)
+        return order;
+    return a->n < b->n ? -1 : a->n > b->n;
 }
 
 /** Marks the bytes of an entry. Fails if they are out of bounds or overlap another entry. */
@@ -292,6 +295,16 @@ check_value(struct verifier *verifier, const struct page_state *page_state, cons
                                   : 0;
 }
 
+/** Returns true if `key` is in the page's range [low, high). Either bound may be absent. */
+static bool
+is_within_page(
+    const struct verifier *verifier, const struct page_state *page_state, const struct key *key)
+{
+    if (page_state->low.at && compare(verifier, key, &page_state->low) < 0)
+        return false;
+    return !page_state->high.at || compare(verifier, key, &page_state->high) < 0;
+}
+
 /** Checks that `key` has a valid size, sorts after `previous`, and is within the page's bounds. */
 static int
 check_order(struct verifier *verifier, const struct page_state *page_state, const struct key *key,
@@ -299,8 +312,7 @@ check_order(struct verifier *verifier, const struct page_state *page_state, cons
 {
     bool key_fits =
         verifier->is_free_tree ? key->n == sizeof(uint64_t) : key->n > 0 && key->n <= KEY_BYTES_MAX;
-    if (!key_fits || (page_state->low.at && compare(verifier, key, &page_state->low) < 0) ||
-        (page_state->high.at && compare(verifier, key, &page_state->high) >= 0) ||
+    if (!key_fits || !is_within_page(verifier, page_state, key) ||
         (previous->at && compare(verifier, key, previous) <= 0))
         return fail_corrupt(verifier, page_state->head.number, "key is invalid or out of order");
     return 0;

@@ -207,8 +207,9 @@ connection_route(struct session *session, int32_t node)
 static void
 start_tunnel_if_ready(struct connection *c)
 {
-    if (c->routed_to < 0 || c->tunnel || c->stream.handshaking || c->first || c->parked ||
-        c->state != CONNECTION_OPEN)
+    if (c->routed_to < 0 || c->tunnel || c->state != CONNECTION_OPEN)
+        return;
+    if (c->stream.handshaking || c->first || c->parked)
         return;
 
     int rc = tunnel_start(c, c->routed_to);
@@ -245,17 +246,22 @@ must_await_pipeline(const struct connection *c)
            !api_can_pipeline(frame_reader_peek_api_key(&c->reader));
 }
 
-/**
- * Returns true if a request may be handled now. A client that does not read its responses gets no
- * more of them. A routed connection leaves its input to the tunnel, but must first receive its TLS
- * handshake here.
- */
+/** Returns true if a request may be handled now. */
 static bool
 may_handle(const struct connection *c)
 {
-    return c->state == CONNECTION_OPEN && !c->parked && !c->muted && !c->server->quiesced &&
-           !must_await_pipeline(c) && c->output_bytes <= OUTPUT_BYTES_HIGH &&
-           (c->routed_to < 0 || c->stream.handshaking);
+    if (c->state != CONNECTION_OPEN || c->parked || c->muted || c->server->quiesced)
+        return false;
+    if (must_await_pipeline(c))
+        return false;
+
+    /* A client that does not read its responses gets no more of them. */
+    if (c->output_bytes > OUTPUT_BYTES_HIGH)
+        return false;
+
+    /* A routed connection leaves its input to the tunnel, but must first receive its TLS handshake
+     * here. */
+    return c->routed_to < 0 || c->stream.handshaking;
 }
 
 bool
@@ -526,12 +532,14 @@ is_finished(struct connection *c)
         return true;
     if (c->first || awaits_response(c))
         return false;
+    if (c->state == CONNECTION_CLOSING && output_is_delivered(c))
+        return true;
+    if (!c->end.half_closed)
+        return false;
 
     /* After the end of input, requests may still be buffered. They wait for their turn, for the end
      * of a throttling delay, or for a client that is still there to receive its fds. */
-    return (c->state == CONNECTION_CLOSING && output_is_delivered(c)) ||
-           (c->end.half_closed && !c->resuming && !c->muted &&
-               (c->fd_wait_since_ms < 0 || is_disconnected(c)));
+    return !c->resuming && !c->muted && (c->fd_wait_since_ms < 0 || is_disconnected(c));
 }
 
 /** Logs a request that ended before its declared length. */
@@ -632,9 +640,9 @@ auth_timed_out(const struct connection *c, int64_t now_ms, int64_t silence_ms, i
            (now_ms - c->active_ms >= silence_ms || now_ms - c->opened_ms >= idle_ms);
 }
 
-/** Returns the reason for closing the connection now, or NULL if no timeout has expired. */
+/** Returns how the client has failed to receive its responses in time, or NULL. */
 static const char *
-timeout_reason(const struct connection *c, int64_t now_ms)
+send_timeout_reason(const struct connection *c, int64_t now_ms)
 {
     const struct settings *settings = c->server->options.settings;
     int64_t send_ms = settings_int(settings, BROKER_RESPONSE_SEND_TIMEOUT_MS);
@@ -644,6 +652,7 @@ timeout_reason(const struct connection *c, int64_t now_ms)
      * files open for days. So once the socket has been full, a minimum rate applies. */
     int64_t enough_ms = send_ms + c->full_sent / ARRIVAL_BYTES_PER_MS;
     bool too_slow = c->full_since_ms >= 0 && now_ms - c->full_since_ms >= enough_ms;
+
     bool fds_stalled = c->fd_wait_since_ms >= 0 && now_ms - c->fd_wait_since_ms >= send_ms;
     if (fds_stalled)
         return "too many file descriptors were sent but not received (client.max.fds, "
@@ -652,7 +661,18 @@ timeout_reason(const struct connection *c, int64_t now_ms)
         return "the client stopped reading responses (response.send.timeout.ms)";
     if (too_slow)
         return "the client is reading responses too slowly (response.send.timeout.ms)";
+    return NULL;
+}
 
+/** Returns the reason for closing the connection now, or NULL if no timeout has expired. */
+static const char *
+timeout_reason(const struct connection *c, int64_t now_ms)
+{
+    const char *reason = send_timeout_reason(c, now_ms);
+    if (reason)
+        return reason;
+
+    const struct settings *settings = c->server->options.settings;
     int64_t arrival_ms = settings_int(settings, BROKER_REQUEST_ARRIVAL_TIMEOUT_MS);
     int64_t idle_ms = settings_int(settings, BROKER_CONNECTIONS_MAX_IDLE_MS);
     if (auth_timed_out(c, now_ms, arrival_ms, idle_ms))

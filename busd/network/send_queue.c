@@ -11,6 +11,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
 #include "storage/log/log.h"
@@ -196,9 +197,13 @@ send_region(struct connection *c)
     const struct log_slice *slice = &entry->response.regions[entry->region].slice;
     size_t left = slice->bytes - entry->region_sent;
     off_t position = slice->position + (off_t)entry->region_sent;
-    ssize_t n = slice->is_recyclable ? send_copy(c, slice->fd, position, left)
-                                     : c->stream.ops->send_file(&c->stream, slice->fd, position,
-                                           left > SEND_CHUNK_BYTES ? SEND_CHUNK_BYTES : left);
+
+    ssize_t n;
+    if (slice->is_recyclable)
+        n = send_copy(c, slice->fd, position, left);
+    else
+        n = c->stream.ops->send_file(
+            &c->stream, slice->fd, position, min_size(left, SEND_CHUNK_BYTES));
     if (n <= 0)
         return n;
 

@@ -689,9 +689,14 @@ on_message(struct tunnels *tunnels, struct link *link, const struct transport_ev
     const struct peer_tunnel_brokers *brokers = event->message;
     const struct peer_tunnel_data *data = event->message;
     enum peer_message_type type = event->message_type;
-    int64_t id = type == PEER_TUNNEL_OPEN      ? open->id
-                 : type == PEER_TUNNEL_BROKERS ? brokers->id
-                                               : data->id;
+
+    int64_t id;
+    if (type == PEER_TUNNEL_OPEN)
+        id = open->id;
+    else if (type == PEER_TUNNEL_BROKERS)
+        id = brokers->id;
+    else
+        id = data->id;
     struct tunnel *t;
     HASH_FIND(hh, link->tunnels, &id, sizeof id, t);
 

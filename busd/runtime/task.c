@@ -41,7 +41,11 @@ arm_timer(struct task_queue *queue)
         return;
 
     const struct heap_node *first = heap_first(&queue->deadlines);
-    int64_t deadline_ms = queue->has_backlog ? 0 : first ? first->key : -1;
+    int64_t deadline_ms = -1;
+    if (queue->has_backlog)
+        deadline_ms = 0;
+    else if (first)
+        deadline_ms = first->key;
     if (deadline_ms == queue->armed_ms)
         return;
 

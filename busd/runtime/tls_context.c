@@ -31,10 +31,14 @@ apply_policy(SSL_CTX *context, const struct tls_policy *policy)
     SSL_CTX_set_security_level(context, SECURITY_LEVEL);
     SSL_CTX_set_verify(context, SSL_VERIFY_NONE, NULL);
     SSL_CTX_set_max_cert_list(context, policy->chain_bytes_max);
-    return SSL_CTX_set_min_proto_version(context, policy->min_version) &&
-           SSL_CTX_set_max_proto_version(context, TLS1_3_VERSION) &&
-           (!policy->ciphers || SSL_CTX_set_cipher_list(context, policy->ciphers)) &&
-           SSL_CTX_set_ciphersuites(context, policy->cipher_suites) &&
+
+    if (!SSL_CTX_set_min_proto_version(context, policy->min_version) ||
+        !SSL_CTX_set_max_proto_version(context, TLS1_3_VERSION))
+        return false;
+    if (policy->ciphers && !SSL_CTX_set_cipher_list(context, policy->ciphers))
+        return false;
+
+    return SSL_CTX_set_ciphersuites(context, policy->cipher_suites) &&
            SSL_CTX_set1_groups_list(context, policy->groups) &&
            SSL_CTX_set1_sigalgs_list(context, policy->signature_algorithms) &&
            SSL_CTX_set1_client_sigalgs_list(context, policy->signature_algorithms) &&

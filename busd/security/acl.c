@@ -90,6 +90,13 @@ acl_check_host(const char *host)
     return 0;
 }
 
+/** Returns true if `text` is present and has 1 to `max_bytes` bytes. */
+static bool
+is_valid_text(const char *text, size_t max_bytes)
+{
+    return text && *text && strlen(text) <= max_bytes;
+}
+
 int
 acl_check(const struct acl_binding *binding)
 {
@@ -103,12 +110,12 @@ acl_check(const struct acl_binding *binding)
     if (binding->permission != ACL_DENY && binding->permission != ACL_ALLOW)
         return reject_acl("the permission type of an ACL must be allow or deny");
 
-    if (!binding->name || !*binding->name || strlen(binding->name) > ACL_NAME_BYTES_MAX)
+    if (!is_valid_text(binding->name, ACL_NAME_BYTES_MAX))
         return reject_acl("the resource name is empty or too long");
     if (binding->resource == ACL_CLUSTER && strcmp(binding->name, ACL_CLUSTER_NAME) != 0)
         return reject_acl(
             "the name of the cluster resource must be " ACL_CLUSTER_NAME " in an ACL");
-    if (!binding->host || !*binding->host || strlen(binding->host) > ACL_HOST_BYTES_MAX)
+    if (!is_valid_text(binding->host, ACL_HOST_BYTES_MAX))
         return reject_acl("the host of an ACL must be a numeric address, or * for all hosts");
     return check_principal(binding->principal);
 }

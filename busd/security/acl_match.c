@@ -256,10 +256,17 @@ matches_name(const struct acl_binding *filter, const struct acl_binding *binding
 bool
 acl_matches(const struct acl_binding *filter, const struct acl_binding *binding)
 {
-    return (filter->resource == ACL_RESOURCE_ANY || filter->resource == binding->resource) &&
-           matches_name(filter, binding) &&
-           (!filter->principal || strcmp(filter->principal, binding->principal) == 0) &&
-           (!filter->host || strcmp(filter->host, binding->host) == 0) &&
-           (filter->operation == ACL_OPERATION_ANY || filter->operation == binding->operation) &&
-           (filter->permission == ACL_PERMISSION_ANY || filter->permission == binding->permission);
+    if (filter->resource != ACL_RESOURCE_ANY && filter->resource != binding->resource)
+        return false;
+    if (!matches_name(filter, binding))
+        return false;
+
+    if (filter->principal && strcmp(filter->principal, binding->principal) != 0)
+        return false;
+    if (filter->host && strcmp(filter->host, binding->host) != 0)
+        return false;
+
+    if (filter->operation != ACL_OPERATION_ANY && filter->operation != binding->operation)
+        return false;
+    return filter->permission == ACL_PERMISSION_ANY || filter->permission == binding->permission;
 }

@@ -98,6 +98,30 @@ find_other_process(struct transport *transport, const struct peer_hello *hello)
     return NULL;
 }
 
+/** Returns 0 if the peer is the member of this cluster that `hello` names. */
+static int
+check_identity(const struct peer_connection *connection, const struct peer_hello *hello)
+{
+    struct transport *transport = connection->transport;
+    if (strcmp(hello->cluster_id, transport->cluster_id) != 0)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "the brokers belong to different clusters, %s and %s; check their data directories",
+            hello->cluster_id, transport->cluster_id);
+    if (hello->node_id == transport->self.node ||
+        !is_key_of(transport, hello->node_id, connection->key))
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "the peer claims to be broker %d, but has not that broker's key", hello->node_id);
+
+    /* A copy of a data directory has the same key, but is another process. */
+    const struct peer_connection *other = find_other_process(transport, hello);
+    if (other)
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "another busd is connected as broker %d, from %s; if one of the two runs on a copy of "
+            "the data directory, stop it",
+            hello->node_id, other->address);
+    return 0;
+}
+
 /** Returns 0 if the sender of `hello` may use the connection. Both ends log the error's text. */
 static int
 check_hello(const struct peer_connection *connection, const struct peer_hello *hello)
@@ -130,24 +154,7 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
     /* A broker that is joining has no node id yet. Its request is checked by the join handler. */
     if (hello->channel == PEER_JOINING)
         return 0;
-
-    if (strcmp(hello->cluster_id, transport->cluster_id) != 0)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "the brokers belong to different clusters, %s and %s; check their data directories",
-            hello->cluster_id, transport->cluster_id);
-    if (hello->node_id == transport->self.node ||
-        !is_key_of(transport, hello->node_id, connection->key))
-        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-            "the peer claims to be broker %d, but has not that broker's key", hello->node_id);
-
-    /* A copy of a data directory has the same key, but is another process. */
-    const struct peer_connection *other = find_other_process(transport, hello);
-    if (other)
-        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-            "another busd is connected as broker %d, from %s; if one of the two runs on a copy of "
-            "the data directory, stop it",
-            hello->node_id, other->address);
-    return 0;
+    return check_identity(connection, hello);
 }
 
 /** Adopts the sender's list of members if it is newer, and records the announced addresses. */

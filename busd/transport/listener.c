@@ -61,7 +61,12 @@ peer_listener_new(struct transport *transport, const struct transport_address *a
     bool is_localhost = strcasecmp(address->host, "localhost") == 0;
     bool is_any = host_classify(address->host) == HOST_NAME || address->host[0] == '\0' ||
                   strcmp(address->host, "::") == 0;
-    const char *first = is_any ? "::" : is_localhost ? "::1" : listener->host;
+    const char *first = listener->host;
+    if (is_any)
+        first = "::";
+    else if (is_localhost)
+        first = "::1";
+
     listener->count = is_any || is_localhost ? 2 : 1;
     listener->sockets[0] = (struct listen_socket){.transport = transport, .host = first};
     listener->sockets[1] =

@@ -117,20 +117,31 @@ verify_certificate(X509_STORE_CTX *store, void *context)
     return 0;
 }
 
+/** Fills in an empty certificate for `pair`, and signs it. Returns true on success. */
+static bool
+self_sign(X509 *certificate, EVP_PKEY *pair)
+{
+    X509_NAME *name = X509_get_subject_name(certificate);
+    if (!name ||
+        !X509_NAME_add_entry_by_txt(
+            name, "CN", MBSTRING_ASC, (const unsigned char *)"busd", -1, -1, 0) ||
+        !X509_set_issuer_name(certificate, name))
+        return false;
+
+    if (!X509_gmtime_adj(X509_getm_notBefore(certificate), 0) ||
+        !X509_gmtime_adj(X509_getm_notAfter(certificate), 0))
+        return false;
+
+    return X509_set_pubkey(certificate, pair) && X509_sign(certificate, pair, NULL) > 0;
+}
+
 /* Gives the context this broker's key, in a self-signed certificate that only carries it. */
 static bool
 use_key(SSL_CTX *context, const uint8_t seed[PEER_SEED_BYTES])
 {
     EVP_PKEY *pair = EVP_PKEY_new_raw_private_key(EVP_PKEY_ED25519, NULL, seed, PEER_SEED_BYTES);
     X509 *certificate = X509_new();
-    X509_NAME *name = certificate ? X509_get_subject_name(certificate) : NULL;
-    bool ok = pair && name &&
-              X509_NAME_add_entry_by_txt(
-                  name, "CN", MBSTRING_ASC, (const unsigned char *)"busd", -1, -1, 0) &&
-              X509_set_issuer_name(certificate, name) &&
-              X509_gmtime_adj(X509_getm_notBefore(certificate), 0) &&
-              X509_gmtime_adj(X509_getm_notAfter(certificate), 0) &&
-              X509_set_pubkey(certificate, pair) && X509_sign(certificate, pair, NULL) > 0 &&
+    bool ok = pair && certificate && self_sign(certificate, pair) &&
               SSL_CTX_use_certificate(context, certificate) == 1 &&
               SSL_CTX_use_PrivateKey(context, pair) == 1;
 

@@ -63,6 +63,19 @@ changes_only_throttles(const struct change_list *changes)
     return changes->count > 0;
 }
 
+static enum metadata_record_type
+alter_record_type(const struct resource *resource)
+{
+    switch (resource->type) {
+    case RESOURCE_TOPIC:
+        return METADATA_TOPIC_ALTER;
+    case RESOURCE_GROUP:
+        return METADATA_GROUP_ALTER;
+    default:
+        return METADATA_BROKER_ALTER;
+    }
+}
+
 /**
  * Fills in the record, and makes the checks that depend on which settings change. Returns 0,
  * PROPOSAL_WAIT for a group, or an error.
@@ -72,9 +85,7 @@ make_record(struct api_request *r, const struct resource *resource,
     const struct change_list *changes, struct metadata_record *record)
 {
     *record = (struct metadata_record){
-        .type = resource->type == RESOURCE_TOPIC   ? METADATA_TOPIC_ALTER
-                : resource->type == RESOURCE_GROUP ? METADATA_GROUP_ALTER
-                                                   : METADATA_BROKER_ALTER,
+        .type = alter_record_type(resource),
         .name = resource->type == RESOURCE_GROUP ? resource->name : NULL,
         .node = resource->node,
         .settings = changes->items,

@@ -69,9 +69,10 @@ prepare_drain(struct api_request *r, int32_t step, struct metadata_record *recor
 
     record->type = METADATA_NODE_DRAIN;
     record->node = request->node_id;
-    record->drain.mode = request->is_cancel          ? DRAIN_CANCEL
-                         : request->reduces_replicas ? DRAIN_START_REDUCING
-                                                     : DRAIN_START;
+    if (request->is_cancel)
+        record->drain.mode = DRAIN_CANCEL;
+    else
+        record->drain.mode = request->reduces_replicas ? DRAIN_START_REDUCING : DRAIN_START;
 
     int rc = check_cluster_admin(r, "drain brokers");
     if (rc < 0 || step == DRAIN_COMMIT)

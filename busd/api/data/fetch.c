@@ -144,6 +144,23 @@ add_aborted(void *context, const struct aborted_txn *txn)
     buf_put(context, &entry, sizeof entry);
 }
 
+/** Counts a slice towards min_bytes, and deducts it from the space left in the response. */
+static void
+charge_slice(struct fetch *f, const struct log_slice *slice)
+{
+    f->more = f->more || slice->has_more;
+    /* Empty batches do not count towards min_bytes, unless they hold up the records after them. */
+    if (slice->has_records || (slice->is_loss && slice->has_more))
+        f->bytes += slice->bytes;
+    f->left -= slice->bytes < f->left ? slice->bytes : f->left;
+
+    /* Each slice keeps a file open until it is sent, so end the response as if it were full. */
+    if (slice->has_records && files_are_scarce(slice->fd)) {
+        f->left = 0;
+        f->more = true;
+    }
+}
+
 /**
  * Reads one partition within the limits that remain for this attempt, and charges the slice to
  * those limits. `end_offset` may be NULL. Returns 0, or an error after releasing the slice.
@@ -180,17 +197,7 @@ read_records(struct api_request *r, const struct cached_log *log,
         return rc;
     }
 
-    f->more = f->more || slice->has_more;
-    /* Empty batches do not count towards min_bytes, unless they hold up the records after them. */
-    if (slice->has_records || (slice->is_loss && slice->has_more))
-        f->bytes += slice->bytes;
-    f->left -= slice->bytes < f->left ? slice->bytes : f->left;
-
-    /* Each slice keeps a file open until it is sent, so end the response as if it were full. */
-    if (slice->has_records && files_are_scarce(slice->fd)) {
-        f->left = 0;
-        f->more = true;
-    }
+    charge_slice(f, slice);
     return 0;
 }
 
@@ -330,13 +337,40 @@ check_out_of_range(struct api_request *r, const struct cached_log *log,
     return rc < 0 ? rc : -BUS_ERR_OFFSET_OUT_OF_RANGE;
 }
 
+static void
+report_bounds(const struct fetch *f, const struct log_bounds *bounds,
+    struct fetch_response_topic_partition *out)
+{
+    out->high_watermark = bounds->visible_offset;
+    out->last_stable_offset = f->isolation == LOG_READ_DURABLE ? isolation_end(f->isolation, bounds)
+                                                               : bounds->stable_offset;
+    out->log_start_offset = bounds->start_offset;
+}
+
+/** Reads the records that the client's isolation level allows. Returns like read_records(). */
+static int
+read_isolated(struct api_request *r, struct cached_log *log,
+    const struct fetch_request_topic_partition *requested, struct log_slice *slice,
+    struct fetch_response_topic_partition *out)
+{
+    const struct fetch_request *request = r->message;
+    int rc;
+    if (isolation_awaits_flush(r, request->isolation_level))
+        rc = read_durable_records(r, log, requested, slice);
+    else
+        rc = read_records(r, log, requested, NULL, slice);
+
+    if (r->session->listener_kind == API_LISTENER_UNIX)
+        out->resume_offset = slice->resume_offset;
+    return rc;
+}
+
 /** Reads or redirects one authorized partition, and fills in its offsets. Returns 0 or an error. */
 static int
 read_partition(struct api_request *r, const struct topic_image *topic,
     const struct fetch_request_topic_partition *requested, struct log_slice *slice,
     struct fetch_response_topic_partition *out)
 {
-    const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     struct cached_log *log;
     struct log_bounds bounds;
@@ -351,13 +385,8 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc == 0 && !out->diverging_epoch)
         out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
     bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
-    if (rc == 0 && !is_redirected) {
-        rc = isolation_awaits_flush(r, request->isolation_level)
-                 ? read_durable_records(r, log, requested, slice)
-                 : read_records(r, log, requested, NULL, slice);
-        if (r->session->listener_kind == API_LISTENER_UNIX)
-            out->resume_offset = slice->resume_offset;
-    }
+    if (rc == 0 && !is_redirected)
+        rc = read_isolated(r, log, requested, slice, out);
 
     /* Take the bounds after the read, so that the high watermark covers the returned records. */
     if (rc == 0)
@@ -371,11 +400,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     f->failed = f->failed || is_redirected;
     f->waits[f->read_count].is_at_end =
         !is_redirected && requested->fetch_offset >= bounds.visible_offset;
-    out->high_watermark = bounds.visible_offset;
-    out->last_stable_offset = f->isolation == LOG_READ_DURABLE
-                                  ? isolation_end(f->isolation, &bounds)
-                                  : bounds.stable_offset;
-    out->log_start_offset = bounds.start_offset;
+    report_bounds(f, &bounds, out);
     return 0;
 }
 
@@ -738,6 +763,21 @@ charge_attempt(struct fetch *f, int64_t now_ms)
     f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
 }
 
+/** Returns true if the attempt has read so much that the request should not wait for more. */
+static bool
+has_read_enough(const struct fetch *f, const struct fetch_request *request)
+{
+    /* As in Kafka, min_bytes is capped at max_bytes. */
+    int32_t min_bytes = min_i32(min_i32(request->min_bytes, request->max_bytes), FETCH_BYTES_MAX);
+    if (min_bytes <= 0 || f->bytes >= (size_t)min_bytes)
+        return true;
+
+    /* Waiting is pointless if a partition returned less than it has, as it does at the end of a
+     * segment. The exception is a read that ran out of its budget for verification: the next
+     * attempt will get further. */
+    return f->bytes > 0 && f->more && f->check_bytes > 0;
+}
+
 /** Runs one time slice of an attempt; see the head of this file. Returns like a handler. */
 static int
 read_or_park(struct api_request *r)
@@ -750,7 +790,7 @@ read_or_park(struct api_request *r)
      * loop. */
     r->wake = read_or_park;
     if (began_ms < f->backoff_until_ms && began_ms < f->expires_ms) {
-        r->deadline_ms = f->backoff_until_ms < f->expires_ms ? f->backoff_until_ms : f->expires_ms;
+        r->deadline_ms = min_i64(f->backoff_until_ms, f->expires_ms);
         return HANDLED_PARKED;
     }
 
@@ -770,16 +810,8 @@ read_or_park(struct api_request *r)
         return HANDLED_PARKED;
     }
 
-    /* As in Kafka, min_bytes is capped at max_bytes. Waiting is also pointless if a partition
-     * returned less than it has, as it does at the end of a segment. The exception is a read that
-     * ran out of its budget for verification: the next attempt will get further. */
-    int32_t min_bytes =
-        request->min_bytes < request->max_bytes ? request->min_bytes : request->max_bytes;
-    if (min_bytes > FETCH_BYTES_MAX)
-        min_bytes = FETCH_BYTES_MAX;
-    bool enough = min_bytes <= 0 || f->bytes >= (size_t)min_bytes ||
-                  (f->bytes > 0 && f->more && f->check_bytes > 0);
-    if (enough || f->failed || f->partition_count == 0 || now_ms >= f->expires_ms)
+    if (has_read_enough(f, request) || f->failed || f->partition_count == 0 ||
+        now_ms >= f->expires_ms)
         return HANDLED_DONE;
 
     charge_attempt(f, now_ms);

@@ -448,6 +448,36 @@ check_txn_duplicate(struct log *log, const struct batch_metadata *original)
         "an earlier transaction has used this epoch and sequence number: abort the transaction");
 }
 
+/** Appends a batch that has passed all checks. Returns like log_append(). */
+static int
+append_to_log(struct api_request *r, struct produce_partition *partition, struct cached_log *log,
+    struct append_result *result)
+{
+    struct produce *p = r->state;
+    const struct produce_request *request = r->message;
+    struct append_batch batch = {.bytes = partition->records.data,
+        .size_bytes = (size_t)partition->records.len,
+        .offset_count = partition->offsets,
+        .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
+
+    /* Blocking on the append lock stops the event loop. So the request blocks only until it has met
+     * contention or has been parked (`copied`), and polls from then on. A transactional batch may
+     * have been parked merely for its admission, and keeps its chance to block. */
+    bool polls = p->busy || (p->copied && !partition->admission);
+    int rc =
+        commit_wait_append(&partition->commit, log, &batch, polls ? 0 : LOCK_TIMEOUT_MS, result);
+
+    /* A retention lease keeps the log full until its requester sends RetainRecords. That request
+     * would wait on the connection behind this one, so fail instead of parking. */
+    if (rc == LOG_APPEND_BUSY && r->session->listener_kind != API_LISTENER_TCP &&
+        log_is_blocked_by_lease(log->log))
+        return err_set(BUS_ERR_THROTTLING_QUOTA_EXCEEDED,
+            "the service's topic is full of unanswered requests or unread replies");
+
+    p->busy = p->busy || rc == LOG_APPEND_BUSY;
+    return rc;
+}
+
 /**
  * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
  * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up,
@@ -457,23 +487,18 @@ static int
 append_once(struct api_request *r, struct produce_partition *partition, struct cached_log *log,
     struct append_result *result)
 {
-    struct produce *p = r->state;
-    const struct produce_request *request = r->message;
-    struct producer_trackers *trackers = r->api->deps.trackers;
-    struct append_batch batch = {.bytes = partition->records.data,
-        .size_bytes = (size_t)partition->records.len,
-        .offset_count = partition->offsets,
-        .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
-    struct batch_metadata original;
+    /* Only the batch of an idempotent producer can be recognized as a duplicate. */
+    if (partition->producer.producer_id < 0)
+        return append_to_log(r, partition, log, result);
 
-    bool idempotent = partition->producer.producer_id >= 0;
-    int rc = idempotent ? check_transaction(r, partition, log) : 0;
+    int rc = check_transaction(r, partition, log);
     if (rc != 0)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
 
     /* A duplicate is not appended. Its original may not be committed yet, so the response waits for
      * that batch instead. */
-    rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
+    struct batch_metadata original;
+    rc = check_sequence(r, partition, log, &original);
     if (rc == PRODUCER_STATE_DUPLICATE && partition->admission)
         rc = check_txn_duplicate(log->log, &original);
     if (rc == PRODUCER_STATE_DUPLICATE)
@@ -487,24 +512,11 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     if (rc != PRODUCER_STATE_NEW)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
 
-    /* Blocking on the append lock stops the event loop. So the request blocks only until it has met
-     * contention or has been parked (`copied`), and polls from then on. A transactional batch may
-     * have been parked merely for its admission, and keeps its chance to block. */
-    rc = commit_wait_append(&partition->commit, log, &batch,
-        p->busy || (p->copied && !partition->admission) ? 0 : LOCK_TIMEOUT_MS, result);
-
-    /* A retention lease keeps the log full until its requester sends RetainRecords. That request
-     * would wait on the connection behind this one, so fail instead of parking. */
-    if (rc == LOG_APPEND_BUSY && r->session->listener_kind != API_LISTENER_TCP &&
-        log_is_blocked_by_lease(log->log))
-        return err_set(BUS_ERR_THROTTLING_QUOTA_EXCEEDED,
-            "the service's topic is full of unanswered requests or unread replies");
-
-    p->busy = p->busy || rc == LOG_APPEND_BUSY;
-    if (rc == LOG_APPENDED && idempotent) {
+    rc = append_to_log(r, partition, log, result);
+    if (rc == LOG_APPENDED) {
         partition->producer.base_offset = result->base_offset;
         partition->producer.append_time_ms = result->log_append_time_ms;
-        trackers_record_append(trackers, log, &partition->producer);
+        trackers_record_append(r->api->deps.trackers, log, &partition->producer);
     }
     return rc;
 }
@@ -645,7 +657,10 @@ continue_produce(struct api_request *r)
     int64_t now_ms = request_now_ms(r);
     r->wake = continue_produce;
     r->can_pipeline = p->checked == p->count && !awaits_lock && !throttle_limits_produce(r);
-    r->deadline_ms = now_ms + (more ? 0 : awaits_lock ? LOG_RETRY_MS : COMMIT_POLL_MS);
+
+    r->deadline_ms = now_ms;
+    if (!more)
+        r->deadline_ms += awaits_lock ? LOG_RETRY_MS : COMMIT_POLL_MS;
     if ((awaits_lock || awaits_commit) && p->expires_ms < r->deadline_ms)
         r->deadline_ms = p->expires_ms;
     return HANDLED_PARKED;

@@ -108,9 +108,9 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
     /* The check_*() calls are reached only without the right, to make and log the error. */
     switch (request->access) {
     case ATTACH_WRITE:
-        return direct              ? ATTACH_WRITE
-               : access.via_broker ? ATTACH_NONE
-                                   : check_topic_write(r, topic);
+        if (direct)
+            return ATTACH_WRITE;
+        return access.via_broker ? ATTACH_NONE : check_topic_write(r, topic);
     case ATTACH_READ:
         return access.read ? ATTACH_READ : check_topic_read(r, topic);
     case ATTACH_NONE:
@@ -248,20 +248,53 @@ map_mirror(struct api_request *r, const struct topic_image *topic)
     return rc;
 }
 
+/** Returns why the metadata topic cannot be read, or else an error that makes libbus use Fetch. */
+static int
+reject_metadata_topic(struct api_request *r, int32_t partition)
+{
+    struct history *history;
+    int rc = metadata_topic_open(r, partition, &history);
+    if (rc < 0)
+        return rc;
+    return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, METADATA_TOPIC " has no shared memory");
+}
+
+/** Records the attachment in the session, and gives the client the log's shared memory. */
+static int
+attach_log(
+    struct api_request *r, const struct topic_image *topic, struct cached_log *log, bool writes)
+{
+    const struct attach_partition_request *request = r->message;
+    struct attach_partition_response *out = r->response;
+
+    /* After a failure, keep an attachment that existed before: the client may still use it. */
+    bool is_new = !attach_find(r->session, topic->id.b, request->partition);
+    int rc = attach_add(r->api, r->session, log, writes);
+    if (rc < 0)
+        return rc;
+    rc = map_log(r, log, writes);
+    if (rc < 0 && is_new)
+        attach_end(r->session, attach_find(r->session, topic->id.b, request->partition));
+
+    /* The disk is too full to attach a direct writer. The log may still have preallocated space,
+     * which the client can use via the broker. */
+    if (rc == -BUS_ERR_DISK_FULL && writes && request_access(r, topic).via_broker) {
+        out->access = ATTACH_NONE;
+        out->via_broker = true;
+        out->via_broker_reason = VIA_BROKER_DISK_FULL;
+        return 0;
+    }
+    return rc;
+}
+
 static int
 attach(struct api_request *r)
 {
     const struct attach_partition_request *request = r->message;
     struct attach_partition_response *out = r->response;
-    int rc;
-    if (request->access == ATTACH_READ && metadata_topic_matches(request->topic_name, NULL)) {
-        struct history *history;
-        rc = metadata_topic_open(r, request->partition, &history);
-        /* This error makes libbus use Fetch. */
-        return rc < 0 ? rc
-                      : err_set(
-                            BUS_ERR_NOT_LEADER_OR_FOLLOWER, METADATA_TOPIC " has no shared memory");
-    }
+
+    if (request->access == ATTACH_READ && metadata_topic_matches(request->topic_name, NULL))
+        return reject_metadata_topic(r, request->partition);
 
     const struct topic_image *topic = request_find_topic(r, request->topic_name);
     if (!topic)
@@ -274,7 +307,7 @@ attach(struct api_request *r)
     if (granted == ATTACH_READ && request->mirror_offset > 0)
         return map_mirror(r, topic);
 
-    rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
+    int rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
     if (rc < 0)
         return rc;
     out->topic_id = topic->id;
@@ -287,26 +320,7 @@ attach(struct api_request *r)
     rc = check_layout(request->layout_version);
     if (rc < 0)
         return rc;
-
-    /* After a failure, keep an attachment that existed before: the client may still use it. */
-    bool is_new = !attach_find(r->session, topic->id.b, request->partition);
-    rc = attach_add(r->api, r->session, log, granted == ATTACH_WRITE);
-    if (rc < 0)
-        return rc;
-    rc = map_log(r, log, granted == ATTACH_WRITE);
-    if (rc < 0 && is_new)
-        attach_end(r->session, attach_find(r->session, topic->id.b, request->partition));
-
-    /* The disk is too full to attach a direct writer. The log may still have preallocated space,
-     * which the client can use via the broker. */
-    if (rc == -BUS_ERR_DISK_FULL && granted == ATTACH_WRITE &&
-        request_access(r, topic).via_broker) {
-        out->access = ATTACH_NONE;
-        out->via_broker = true;
-        out->via_broker_reason = VIA_BROKER_DISK_FULL;
-        return 0;
-    }
-    return rc;
+    return attach_log(r, topic, log, granted == ATTACH_WRITE);
 }
 
 /** Closes any fds already added, since an error response carries none. */

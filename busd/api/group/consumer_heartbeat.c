@@ -130,6 +130,19 @@ respond(struct api_request *r, const struct consumer_result *result)
 
 /* ---- reading the request --------------------------------------------------------------------- */
 
+/** Returns what the first heartbeat of a member lacks, or NULL. */
+static const char *
+find_join_fault(const struct consumer_group_heartbeat_request *request)
+{
+    if (request->rebalance_timeout_ms < 0)
+        return "a join needs a RebalanceTimeoutMs";
+    if (request->topic_partitions_count != 0)
+        return "a join needs an empty list of TopicPartitions";
+    if (request->subscribed_topic_names_count < 0 && !request->subscribed_topic_regex)
+        return "a join needs SubscribedTopicNames or a SubscribedTopicRegex";
+    return NULL;
+}
+
 /** Returns why the request is invalid by Kafka's rules, or NULL. */
 static const char *
 find_fault(const struct api_request *r)
@@ -151,13 +164,7 @@ find_fault(const struct api_request *r)
     if (request->member_epoch == CONSUMER_EPOCH_STATIC_LEAVE && !request->instance_id)
         return "MemberEpoch is -2, but there is no InstanceId";
 
-    if (joins && request->rebalance_timeout_ms < 0)
-        return "a join needs a RebalanceTimeoutMs";
-    if (joins && request->topic_partitions_count != 0)
-        return "a join needs an empty list of TopicPartitions";
-    if (joins && request->subscribed_topic_names_count < 0 && !request->subscribed_topic_regex)
-        return "a join needs SubscribedTopicNames or a SubscribedTopicRegex";
-    return NULL;
+    return joins ? find_join_fault(request) : NULL;
 }
 
 static int
@@ -371,17 +378,24 @@ end_wait(struct api_request *r)
     return h->wait.result;
 }
 
+/** Returns the member that sent a heartbeat, or NULL if it joins, leaves or is unknown. */
+static const struct consumer_member *
+find_sender(const struct api_request *r, const struct consumer_heartbeat *request)
+{
+    const struct group *group = coordinator_find(r, request->group_id);
+    if (request->epoch <= 0 || !group || !group->consumer)
+        return NULL;
+    return consumer_find(group->consumer, request->identity.id);
+}
+
 /** Returns like a handler, or an error for the response. */
 static int
 submit(struct api_request *r, struct heartbeat *h)
 {
     const struct consumer_group_heartbeat_request *message = r->message;
     struct consumer_heartbeat *request = &h->wait.waiter.request;
-    const struct group *group = coordinator_find(r, request->group_id);
-    const struct consumer_member *member =
-        request->epoch > 0 && group && group->consumer
-            ? consumer_find(group->consumer, request->identity.id)
-            : NULL;
+    const struct consumer_member *member = find_sender(r, request);
+
     /* A member that leaves, or that the coordinator will reject as unknown, needs no
      * subscription. */
     int rc = member || request->epoch == CONSUMER_EPOCH_JOIN ? resolve_interest(r, h, member) : 0;

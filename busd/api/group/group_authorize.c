@@ -500,12 +500,15 @@ coordinator_rights_version(const struct api_request *r)
 bool
 coordinator_keeps_access(const struct api_request *r, const char *id, const char *member_id)
 {
+    const struct group *group = member_id ? coordinator_find(r, id) : NULL;
+    if (!group)
+        return true;
+
     /* Only classic members, in either type of group, are checked here. The others are authorized by
      * ConsumerGroupHeartbeat. */
-    const struct group *group = member_id ? coordinator_find(r, id) : NULL;
-    struct group_member *member = group ? group_member_find(group, member_id) : NULL;
+    struct group_member *member = group_member_find(group, member_id);
     struct consumer_member *converted =
-        group && group->consumer ? consumer_find(group->consumer, member_id) : NULL;
+        group->consumer ? consumer_find(group->consumer, member_id) : NULL;
     if (!member && !(converted && converted->identity.classic_protocol))
         return true;
 

@@ -288,7 +288,10 @@ fitting_bytes(const char *name)
 char *
 membership_new_id(struct api_request *r, const char *instance_id)
 {
-    const char *name = instance_id ? instance_id : r->header.client_id ? r->header.client_id : "";
+    const char *name = instance_id ? instance_id : r->header.client_id;
+    if (!name)
+        name = "";
+
     struct uuid id;
     if (controller_new_id(&id) < 0)
         return NULL;

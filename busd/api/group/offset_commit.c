@@ -211,6 +211,36 @@ is_from_forwarder(const struct offset_commit_request *request)
     return metadata && *metadata;
 }
 
+/** Returns the error for the commit of a member whose group the coordinator does not know. */
+static enum bus_err
+unknown_group_error(const struct api_request *r, const char *group_id)
+{
+    /* A group that has offsets exists, so only the member is unknown. */
+    if (offsets_has_group(r->api->deps.offsets, group_id))
+        return BUS_ERR_UNKNOWN_MEMBER_ID;
+
+    enum bus_err error = coordinator_missing(r, group_id);
+    return r->header.api_version < NOT_FOUND_FROM_VERSION ? BUS_ERR_ILLEGAL_GENERATION : error;
+}
+
+static bool
+names_no_member(const struct group_member_ref *claim)
+{
+    return claim->generation < 0 && !*claim->member_id && !claim->instance_id;
+}
+
+/** Checks that the client may act here for the group and the member that it names. */
+static enum bus_err
+check_claim(const struct api_request *r, const struct group_member_ref *claim)
+{
+    enum bus_err error = coordinator_check_group(r, claim->group_id);
+    if (!error)
+        error = coordinator_check_member(r, claim);
+    if (!error && !coordinator_keeps_access(r, claim->group_id, claim->member_id))
+        error = coordinator_deny(r, claim->group_id, ACL_READ);
+    return error;
+}
+
 /** Checks the group and the member. Sets `*member` if that belongs to a consumer group. */
 static enum bus_err
 check_commit(const struct api_request *r, struct consumer_member **member)
@@ -219,17 +249,12 @@ check_commit(const struct api_request *r, struct consumer_member **member)
     const struct group_member_ref claim = {request->group_id, request->member_id,
         request->group_instance_id, request->generation_id_or_member_epoch};
 
-    enum bus_err error = coordinator_check_group(r, request->group_id);
-    if (!error)
-        error = coordinator_check_member(r, &claim);
-    if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
-        error = coordinator_deny(r, request->group_id, ACL_READ);
+    enum bus_err error = check_claim(r, &claim);
 
     /* A transaction may name no member, even if the group has some: before KIP-447, a producer did
      * not know the member for which it committed. Such a commit needs access to the whole group. */
     bool is_transactional = change_of(r)->admission != NULL;
-    if (!error && (is_transactional || is_from_forwarder(request)) && claim.generation < 0 &&
-        !*claim.member_id && !claim.instance_id)
+    if (!error && (is_transactional || is_from_forwarder(request)) && names_no_member(&claim))
         return coordinator_check_access(r, request->group_id, ACL_READ);
 
     const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
@@ -241,15 +266,9 @@ check_commit(const struct api_request *r, struct consumer_member **member)
             coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &claim);
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS && is_transactional)
         return BUS_ERR_NONE; /* as in Kafka: the next owner waits for stable offsets */
-
-    /* The coordinator does not know the group. If it has offsets, it exists, and only the member is
-     * unknown. Otherwise older versions expect ILLEGAL_GENERATION. */
-    if (error != BUS_ERR_GROUP_ID_NOT_FOUND)
-        return error;
-    if (offsets_has_group(r->api->deps.offsets, request->group_id))
-        return BUS_ERR_UNKNOWN_MEMBER_ID;
-    error = coordinator_missing(r, request->group_id);
-    return r->header.api_version < NOT_FOUND_FROM_VERSION ? BUS_ERR_ILLEGAL_GENERATION : error;
+    if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
+        return unknown_group_error(r, request->group_id);
+    return error;
 }
 
 /** Returns true if the client has named a topic id, and the topic now has another one. */

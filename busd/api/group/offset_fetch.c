@@ -144,6 +144,27 @@ fill_partition(struct api_request *r, struct offset_fetch_response_group_topic_p
     return entry->metadata ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
+/** Adds a partition to `out`, with its offset unless `error` or `unstable` is set. */
+static int
+add_requested_partition(struct api_request *r, const char *group, int32_t partition,
+    enum bus_err error, bool unstable, struct offset_fetch_response_group_topic *out)
+{
+    struct offset_fetch_response_group_topic_partition *entry =
+        &out->partitions[out->partitions_count++];
+    struct offsets_position position;
+    bool found = !error && !unstable &&
+                 offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
+    if (found)
+        unread_records_check_fetch(&r->api->deps, group, out->name, partition, position.offset);
+
+    if (fill_partition(r, entry, out->name, partition, found ? &position : NULL) < 0)
+        return -BUS_ERR_NO_MEMORY;
+    entry->error_code = coordinator_error_code(r, error);
+    if (unstable)
+        withhold_offset(entry);
+    return 0;
+}
+
 /** Continues with the partitions of a topic. Returns like a handler, as do its callers. */
 static int
 fill_topic(struct api_request *r, const char *group,
@@ -177,18 +198,8 @@ fill_topic(struct api_request *r, const char *group,
         if (waits_in(r, unstable))
             return HANDLED_PARKED;
 
-        struct offset_fetch_response_group_topic_partition *entry =
-            &out->partitions[out->partitions_count++];
-        struct offsets_position position;
-        bool found = !error && !unstable &&
-                     offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
-        if (found)
-            unread_records_check_fetch(&r->api->deps, group, out->name, partition, position.offset);
-        if (fill_partition(r, entry, out->name, partition, found ? &position : NULL) < 0)
+        if (add_requested_partition(r, group, partition, error, unstable != NULL, out) < 0)
             return -BUS_ERR_NO_MEMORY;
-        entry->error_code = coordinator_error_code(r, error);
-        if (unstable)
-            withhold_offset(entry);
 
         if (request_yields(r, f->since_ms))
             return HANDLED_PARKED;

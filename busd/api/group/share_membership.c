@@ -255,8 +255,9 @@ describe_members(struct api_request *r, const struct share_group *group,
         if (!copy_text(arena, m->identity.id, &item->member_id) ||
             !copy_text(arena, m->identity.rack_id, &item->rack_id) ||
             !copy_text(arena, m->identity.client_id, &item->client_id) ||
-            !copy_text(arena, m->identity.client_host, &item->client_host) ||
-            (shows_topics && !describe_topics(r, m, item)))
+            !copy_text(arena, m->identity.client_host, &item->client_host))
+            return -BUS_ERR_NO_MEMORY;
+        if (shows_topics && !describe_topics(r, m, item))
             return -BUS_ERR_NO_MEMORY;
     }
     return 0;

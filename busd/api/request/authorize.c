@@ -412,8 +412,8 @@ origin_allows(const struct api_request *r, enum acl_operation operation, const c
         origin->kind == ORIGIN_SERVICE && strchr(name + strlen(origin->name) + 1, '.');
     bool has_acl =
         authorize_query(r->api, r->session, operation, ACL_TOPIC, origin->name) == ACL_ALLOWED;
-    return access.read || (is_private_reply_topic && access.via_broker) ||
-           (has_acl && (listed.read || listed.via_broker));
+    bool is_visible = listed.read || listed.via_broker;
+    return access.read || (is_private_reply_topic && access.via_broker) || (has_acl && is_visible);
 }
 
 bool

@@ -60,11 +60,12 @@ dead_letter_format_user(struct api_request *r)
     if (!session->remote)
         free(client.groups);
 
-    return arena_format(&r->arena, "%d;%s%s%s%s;%s;%s;%s", client.node,
-        session->listener_kind == API_LISTENER_UNIX ? "unix" : "tcp",
-        listener && listener->loopback ? "+loopback" : "", listener && listener->tls ? "+tls" : "",
-        listener && listener->sasl ? "+sasl" : "", session->address ? session->address : "", groups,
-        authorize_principal(r->api, r->session));
+    const char *kind = session->listener_kind == API_LISTENER_UNIX ? "unix" : "tcp";
+    const char *loopback = listener && listener->loopback ? "+loopback" : "";
+    const char *tls = listener && listener->tls ? "+tls" : "";
+    const char *sasl = listener && listener->sasl ? "+sasl" : "";
+    return arena_format(&r->arena, "%d;%s%s%s%s;%s;%s;%s", client.node, kind, loopback, tls, sasl,
+        session->address ? session->address : "", groups, authorize_principal(r->api, r->session));
 }
 
 /** Restores the ids of a user of this host, because access lists may name it by number. */

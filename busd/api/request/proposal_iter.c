@@ -209,6 +209,22 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     return rc;
 }
 
+/** Ends the request once no proposal is pending. Returns like a handler. */
+static int
+end_iteration(struct api_request *r, const struct proposal_iter *iter)
+{
+    if (iter->error < 0)
+        return err_prefix(iter->error, "cannot complete %s request", r->info->name);
+
+    /* After the response, no client of this broker should have access that the change revokes. So
+     * wait while a revocation that was postponed during this request is incomplete. */
+    if (r->api->postponed_ms >= iter->started_ms && proposal_iter_may_wait(r)) {
+        r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
+        return HANDLED_PARKED;
+    }
+    return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
+}
+
 static int
 resume_iteration(struct api_request *r)
 {
@@ -247,16 +263,7 @@ resume_iteration(struct api_request *r)
 
     if (iter->pending_count > 0)
         return HANDLED_PARKED;
-    if (iter->error < 0)
-        return err_prefix(iter->error, "cannot complete %s request", r->info->name);
-
-    /* After the response, no client of this broker should have access that the change revokes. So
-     * wait while a revocation that was postponed during this request is incomplete. */
-    if (r->api->postponed_ms >= iter->started_ms && proposal_iter_may_wait(r)) {
-        r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
-        return HANDLED_PARKED;
-    }
-    return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
+    return end_iteration(r, iter);
 }
 
 static void

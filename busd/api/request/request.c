@@ -252,11 +252,13 @@ response_encode(const struct api_info *info, const struct request_header *header
 static void
 try_pipeline(struct session *session)
 {
-    /* The limits on the number and the size of the requests bound the memory of a connection. */
     struct api_request *last = session->requests ? session->requests->prev : NULL;
     if (!last || !last->can_pipeline || last->position == REQUEST_PIPELINED ||
-        !session->ops->pipeline || session->request_count > API_PIPELINED_MAX ||
-        last->arena.used > PIPELINED_BYTES_MAX)
+        !session->ops->pipeline)
+        return;
+
+    /* The limits on the number and the size of the requests bound the memory of a connection. */
+    if (session->request_count > API_PIPELINED_MAX || last->arena.used > PIPELINED_BYTES_MAX)
         return;
 
     last->position = REQUEST_PIPELINED;

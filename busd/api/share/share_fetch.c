@@ -380,6 +380,25 @@ continue_claims(struct api_request *r)
     return is_done ? respond(r) : HANDLED_PARKED;
 }
 
+/** Parks a fetch that has nothing to report yet, until records may be available. */
+static int
+park_fetch(struct api_request *r, int64_t now_ms)
+{
+    struct share_fetch *f = r->state;
+    struct share_request *s = &f->request;
+
+    /* Scan again at once if this scan has stopped early, at offsets without records or at its limit
+     * of verified bytes. */
+    int64_t pause_ms = f->has_more || f->check_bytes == 0 ? 0 : RECHECK_MS;
+    for (size_t i = 0; i < s->count; i++)
+        if (f->items[i].awaits_records && !await_records(r, &s->items[i], &f->items[i]))
+            pause_ms = min_i64(pause_ms, POLL_MS);
+
+    request_wait(r, &s->session->close_waiters);
+    r->deadline_ms = min_i64(min_i64(f->expires_ms, f->resume_ms), now_ms + pause_ms);
+    return HANDLED_PARKED;
+}
+
 static int
 continue_fetch(struct api_request *r)
 {
@@ -403,15 +422,7 @@ continue_fetch(struct api_request *r)
         now_ms >= f->expires_ms)
         return respond(r);
 
-    /* There is nothing to report yet, so wait for records. Scan again at once if this scan has
-     * stopped early, at offsets without records or at its limit of verified bytes. */
-    int64_t pause_ms = f->has_more || f->check_bytes == 0 ? 0 : RECHECK_MS;
-    for (size_t i = 0; i < s->count; i++)
-        if (f->items[i].awaits_records && !await_records(r, &s->items[i], &f->items[i]))
-            pause_ms = min_i64(pause_ms, POLL_MS);
-    request_wait(r, &s->session->close_waiters);
-    r->deadline_ms = min_i64(min_i64(f->expires_ms, f->resume_ms), now_ms + pause_ms);
-    return HANDLED_PARKED;
+    return park_fetch(r, now_ms);
 }
 
 /* ---- the request ----------------------------------------------------------------------------- */

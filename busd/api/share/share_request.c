@@ -100,10 +100,11 @@ fail_invalid(const char *why)
     return err_set(BUS_ERR_INVALID_REQUEST, "invalid acknowledgement: %s", why);
 }
 
-/** Appends the runs of equal types in a batch to `acks`, which has room for them. */
+/** Validates all but the types of a batch. `acks` holds the batches before it. */
 static int
-read_batch(const struct api_request *r, const struct share_acknowledge_request *request,
-    const struct share_acknowledge_request_topic_partition_batch *batch, struct share_acks *acks)
+check_batch(const struct api_request *r,
+    const struct share_acknowledge_request_topic_partition_batch *batch,
+    const struct share_acks *acks)
 {
     int32_t type_count = batch->acknowledge_types_count;
     if (batch->first_offset < (acks->count > 0 ? acks->items[acks->count - 1].end : 0) ||
@@ -113,7 +114,19 @@ read_batch(const struct api_request *r, const struct share_acknowledge_request *
         return fail_invalid("a batch needs one type, or one for each offset");
     if (uses_private_tags(r) && batch->delay_ms < 0)
         return fail_invalid("DelayMs is negative");
+    return 0;
+}
 
+/** Appends the runs of equal types in a batch to `acks`, which has room for them. */
+static int
+read_batch(const struct api_request *r, const struct share_acknowledge_request *request,
+    const struct share_acknowledge_request_topic_partition_batch *batch, struct share_acks *acks)
+{
+    int rc = check_batch(r, batch, acks);
+    if (rc < 0)
+        return rc;
+
+    int32_t type_count = batch->acknowledge_types_count;
     for (int32_t i = 0; i < type_count; i++) {
         int8_t type = batch->acknowledge_types[i];
         if (type < SHARE_ACK_GAP || type > SHARE_ACK_RENEW)

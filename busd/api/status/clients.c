@@ -348,8 +348,9 @@ compare_clients(const struct activity *a, const struct activity *b)
         order = COMPARE(x->remote ? x->remote->node : -1, y->remote ? y->remote->node : -1);
     if (order == 0)
         order = strcmp(x->principal, y->principal);
-    return order ? order
-                 : strcmp(a->client_id ? a->client_id : "", b->client_id ? b->client_id : "");
+    if (order == 0)
+        order = strcmp(a->client_id ? a->client_id : "", b->client_id ? b->client_id : "");
+    return order;
 }
 
 static int

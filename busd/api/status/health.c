@@ -61,7 +61,14 @@ health_class_name(enum health_class problem_class)
 const char *
 health_severity_name(enum health_severity severity)
 {
-    return severity == HEALTH_OK ? "ok" : severity == HEALTH_WARNING ? "warning" : "critical";
+    switch (severity) {
+    case HEALTH_OK:
+        return "ok";
+    case HEALTH_WARNING:
+        return "warning";
+    default:
+        return "critical";
+    }
 }
 
 static int

@@ -70,12 +70,18 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
 
         /* Another broker with a fault is left to check_fault(), whose finding explains why it is
          * silent or fenced. */
-        struct subjects *subjects =
-            node->is_lost                                                                ? &lost
-            : quorum->members[i].fault != FAULT_NONE && node->id != s->image->local_node ? NULL
-            : !is_reachable(s->image, &quorum->members[i])                               ? &down
-            : node->is_fenced                                                            ? &fenced
-                                                                                         : NULL;
+        bool has_own_finding =
+            quorum->members[i].fault != FAULT_NONE && node->id != s->image->local_node;
+        struct subjects *subjects = NULL;
+        if (node->is_lost)
+            subjects = &lost;
+        else if (has_own_finding)
+            continue;
+        else if (!is_reachable(s->image, &quorum->members[i]))
+            subjects = &down;
+        else if (node->is_fenced)
+            subjects = &fenced;
+
         if (subjects)
             subjects_add(subjects, "%d (%s)", node->id, node->addresses.host);
         is_self_fenced |= node->is_fenced && node->id == s->image->local_node;

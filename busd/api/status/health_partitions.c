@@ -69,11 +69,15 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     survey_losses(s, found, topic, log, &faults);
 
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
-    struct subjects *subjects = faults.is_offline          ? &found->failed
-                                : faults.lacks_space       ? &s->blocked[in_memory]
-                                : faults.maintenance_fails ? &found->unmaintained
-                                : faults.compaction_fails  ? &found->uncompacted
-                                                           : NULL;
+    struct subjects *subjects = NULL;
+    if (faults.is_offline)
+        subjects = &found->failed;
+    else if (faults.lacks_space)
+        subjects = &s->blocked[in_memory];
+    else if (faults.maintenance_fails)
+        subjects = &found->unmaintained;
+    else if (faults.compaction_fails)
+        subjects = &found->uncompacted;
     if (subjects)
         subjects_add(subjects, "%s-%d", topic->name, log->partition);
     survey_corruption(s, found, topic, log, &faults);
@@ -111,10 +115,13 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
     for (int32_t i = 0; i < topic->partition_count; i++) {
         const struct partition_info *partition = &topic->partitions[i];
         int32_t expected = partition->replica_count - partition->adding_count;
-        struct subjects *subjects = image_leader(s->image, partition) < 0  ? &found->offline
-                                    : !image_has_min_isr(topic, partition) ? &found->below_min_isr
-                                    : partition->isr_count < expected ? &found->under_replicated
-                                                                      : NULL;
+        struct subjects *subjects = NULL;
+        if (image_leader(s->image, partition) < 0)
+            subjects = &found->offline;
+        else if (!image_has_min_isr(topic, partition))
+            subjects = &found->below_min_isr;
+        else if (partition->isr_count < expected)
+            subjects = &found->under_replicated;
         if (subjects)
             subjects_add(subjects, "%s-%d", topic->name, i);
 

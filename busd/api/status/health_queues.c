@@ -23,9 +23,10 @@ add_problem(void *context, const struct share_key *key, enum share_problem probl
         return;
 
     bool is_named = viewer_sees_group(&s->viewer, key->group, false);
+    bool shows_why = is_named && why;
     subjects_add(&found->subjects[problem], "%.50s in %.80s-%d%s%.160s",
         is_named ? key->group : "a hidden group", topic->name, key->partition,
-        is_named && why ? ": " : "", is_named && why ? why : "");
+        shows_why ? ": " : "", shows_why ? why : "");
 }
 
 /**

@@ -59,50 +59,71 @@ describe_use(const struct space_status *space, char *text, size_t size)
         space->is_limited ? " (data.max.bytes)" : "", (long long)(space->reserve / MIB), forecast);
 }
 
+struct space_finding {
+    bool is_low;
+    bool is_full;                           /* for any reason */
+    bool is_fs_full;                        /* the file system itself lacks blocks or inodes */
+    char figures[HEALTH_MESSAGE_BYTES / 4]; /* for the message; may be empty */
+};
+
+static void
+measure_file_system(const char *path, struct space_finding *found)
+{
+    /* A tmpfs without a limit has no blocks. */
+    struct statvfs fs;
+    if (statvfs(path, &fs) != 0 || fs.f_blocks == 0)
+        return;
+
+    uint64_t free_mib = (uint64_t)fs.f_bavail * fs.f_frsize / MIB;
+    bool lacks_inodes = fs.f_files > 0 && fs.f_favail == 0;
+    found->is_low =
+        fs.f_bavail * 100 < fs.f_blocks * LOW_SPACE_PERCENT && free_mib < LOW_SPACE_MIB_MAX;
+    found->is_fs_full = free_mib < NO_SPACE_MIB || lacks_inodes;
+    found->is_full |= found->is_fs_full;
+
+    snprintf(found->figures, sizeof found->figures, " in %.400s (%llu of %llu MiB free%s)", path,
+        (unsigned long long)free_mib, (unsigned long long)fs.f_blocks * fs.f_frsize / MIB,
+        lacks_inodes ? ", but no inodes" : "");
+}
+
+/** Applies the data directory's own limit and reserve to what was found for its file system. */
+static void
+measure_data_dir(const struct survey *s, struct space_finding *found)
+{
+    struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
+
+    /* If only the limit is used up, the free space of the file system would mislead. */
+    if (disk.space.is_limited && space_is_short(&disk.space) && !found->is_fs_full)
+        snprintf(found->figures, sizeof found->figures, " under the limit data.max.bytes in %.400s",
+            s->api->deps.data_dir);
+
+    /* Little space is normal if data.full.policy deletes the oldest records. */
+    found->is_low = !disk.deletes_oldest && (found->is_low || space_is_short(&disk.space));
+    found->is_full |= log_manager_is_full(s->api->deps.manager, false);
+    describe_use(&disk.space, found->figures, sizeof found->figures);
+}
+
 /** Checks the space on the disk or in shared memory. Returns true if it is low or used up. */
 static bool
 check_space(struct survey *s, bool in_memory)
 {
-    const char *path = in_memory ? SHM_DIR_PARENT : s->api->deps.data_dir;
-    const char *what = in_memory ? "shared memory" : "disk space";
     struct subjects *blocked = &s->blocked[in_memory];
+    struct space_finding found = {.is_full = blocked->count > 0};
+    if (!s->report->is_partial) {
+        measure_file_system(in_memory ? SHM_DIR_PARENT : s->api->deps.data_dir, &found);
+        if (!in_memory)
+            measure_data_dir(s, &found);
+    }
+    if (!found.is_full && !found.is_low)
+        return false;
+
+    const char *what = in_memory ? "shared memory" : "disk space";
     enum health_check_id check = in_memory ? CHECK_SHARED_MEMORY : CHECK_DISK_SPACE;
-
-    char figures[HEALTH_MESSAGE_BYTES / 4] = "";
-    bool fs_has_space = true, is_low = false, is_full = blocked->count > 0;
-    struct statvfs fs;
-    /* A tmpfs without a limit has no blocks. */
-    if (!s->report->is_partial && statvfs(path, &fs) == 0 && fs.f_blocks > 0) {
-        uint64_t free_mib = (uint64_t)fs.f_bavail * fs.f_frsize / MIB;
-        bool lacks_inodes = fs.f_files > 0 && fs.f_favail == 0;
-        is_low =
-            fs.f_bavail * 100 < fs.f_blocks * LOW_SPACE_PERCENT && free_mib < LOW_SPACE_MIB_MAX;
-        is_full |= free_mib < NO_SPACE_MIB || lacks_inodes;
-        fs_has_space = free_mib >= NO_SPACE_MIB && !lacks_inodes;
-        snprintf(figures, sizeof figures, " in %.400s (%llu of %llu MiB free%s)", path,
-            (unsigned long long)free_mib, (unsigned long long)fs.f_blocks * fs.f_frsize / MIB,
-            lacks_inodes ? ", but no inodes" : "");
-    }
-
-    /* The data directory also has a limit and a reserve of its own. Little space is normal if
-     * data.full.policy deletes the oldest records. */
-    if (!s->report->is_partial && !in_memory) {
-        struct disk_report disk = log_manager_disk_report(s->api->deps.manager);
-
-        /* If only the limit is used up, the free space of the file system would mislead. */
-        if (disk.space.is_limited && space_is_short(&disk.space) && fs_has_space)
-            snprintf(figures, sizeof figures, " under the limit data.max.bytes in %.400s", path);
-
-        is_low = !disk.deletes_oldest && (is_low || space_is_short(&disk.space));
-        is_full |= log_manager_is_full(s->api->deps.manager, false);
-        describe_use(&disk.space, figures, sizeof figures);
-    }
-
-    struct health_problem kind = (is_full ? health_critical : health_warning)(check);
-    if (is_full || is_low)
-        survey_add_problem(s, kind, "%s %s is left%s%s%s", is_full ? "no" : "little", what, figures,
-            blocked->count > 0 ? "; partitions that cannot grow: " : "", subjects_text(blocked));
-    return is_full || is_low;
+    struct health_problem kind = (found.is_full ? health_critical : health_warning)(check);
+    survey_add_problem(s, kind, "%s %s is left%s%s%s", found.is_full ? "no" : "little", what,
+        found.figures, blocked->count > 0 ? "; partitions that cannot grow: " : "",
+        subjects_text(blocked));
+    return true;
 }
 
 /** Names the client whose held records are at their limit or, if memory is short, keep the most. */

@@ -53,12 +53,15 @@ links_find(const struct viewer *viewer, const char *group, struct link_view *lin
      * killed. */
     link->is_running = has_members(api, group);
     status->is_connected &= link->is_running;
-    link->state = status->is_connected ? "connected"
-                  : link->is_running   ? "disconnected"
-                                       : "stopped";
-    link->silence_ms = status->is_connected     ? 0
-                       : status->contact_ms > 0 ? max_i64(clock_wall_ms() - status->contact_ms, 0)
-                                                : -1;
+
+    if (status->is_connected) {
+        link->state = "connected";
+        link->silence_ms = 0;
+    } else {
+        link->state = link->is_running ? "disconnected" : "stopped";
+        link->silence_ms =
+            status->contact_ms > 0 ? max_i64(clock_wall_ms() - status->contact_ms, 0) : -1;
+    }
     return true;
 }
 
