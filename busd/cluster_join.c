@@ -309,6 +309,8 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
 
     snprintf(m.key_path, sizeof m.key_path, "%s/cluster.key", data_dir);
     snprintf(m.members_path, sizeof m.members_path, "%s/cluster.members", data_dir);
+
+    /* A token may still be configured after the join. Then it is only checked, not used again. */
     rc = load_key(&m);
     if (rc == 0 && token_path)
         rc = has_been_member(controller) ? check_old_token(&m, token_path) : join(&m, token_path);

@@ -257,6 +257,9 @@ directories_prepare_socket(const char *path, enum directories_mode mode)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", path);
     memcpy(dir, path, n);
     dir[n] = '\0';
+
+    /* Any user could have created this directory in /tmp first, and could then replace the socket.
+     * So its owner and mode are checked as well. */
     snprintf(private_dir, sizeof private_dir, "/tmp/shmbus-%u", (unsigned)geteuid());
     bool is_private = strcmp(dir, private_dir) == 0;
 

@@ -455,6 +455,8 @@ check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
     if (tree->depth > DEPTH_MAX || (tree->depth == 0) != (tree->root == NO_PAGE))
         return fail_corrupt(verifier, tree->root, "invalid tree depth");
 
+    /* An empty tree has no root page. Otherwise give the root an imaginary parent, which puts no
+     * bounds on its keys. */
     if (tree->depth > 0) {
         static const struct key none;
         struct page_state parent = {.depth = tree->depth + 1, .sub_trees = sub_trees};

@@ -133,6 +133,8 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "User:%.80s may not act as another user",
             scram->user);
 
+    /* The client's final message must repeat the GS2 header and the nonce, and its proof covers
+     * this message without that header (RFC 5802). Keep all three. */
     buf_put(&scram->binding, message, (size_t)(bare - (const char *)message));
     buf_put(&scram->nonce, nonce, nonce_bytes);
     scram->client_nonce_bytes = nonce_bytes;

@@ -182,6 +182,8 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
 
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
+        /* A Kafka client gets no inherited values for broker "" (a negative node), and no inherited
+         * throttles for any broker. */
         bool has_value = resource_has_value(r, resource, index);
         bool is_omitted = is_broker && !is_unix && !has_value &&
                           (resource->node < 0 || is_unset_throttle(settings, index));

@@ -583,6 +583,7 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
     if (rc < 0)
         fail_partition(r, partition, rc);
 
+    /* The admission to the transaction is needed only until the append has succeeded or failed. */
     if (partition->admission && partition->step != PARTITION_APPEND)
         txn_question_end(partition->admission);
     if (partition->step == PARTITION_DONE)
@@ -658,6 +659,8 @@ continue_produce(struct api_request *r)
     r->wake = continue_produce;
     r->can_pipeline = p->checked == p->count && !awaits_lock && !throttle_limits_produce(r);
 
+    /* Continue at once if more partitions can be validated. Otherwise poll, and wake in time to
+     * report the request's timeout. */
     r->deadline_ms = now_ms;
     if (!more)
         r->deadline_ms += awaits_lock ? LOG_RETRY_MS : COMMIT_POLL_MS;

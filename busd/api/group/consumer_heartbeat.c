@@ -232,6 +232,8 @@ read_request(struct api_request *r, struct heartbeat *h)
     if (fault)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid ConsumerGroupHeartbeat: %s", fault);
 
+    /* A member normally omits the fields that have not changed. If it sends all of them, it may
+     * have missed a response, so `is_full` makes the coordinator repeat its assignment. */
     bool has_owned = request->topic_partitions_count >= 0;
     *out = (struct consumer_heartbeat){
         .group_id = request->group_id,

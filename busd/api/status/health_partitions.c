@@ -114,6 +114,9 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
 {
     for (int32_t i = 0; i < topic->partition_count; i++) {
         const struct partition_info *partition = &topic->partitions[i];
+
+        /* Replicas that a reassignment is still adding are not expected to be in sync. A partition
+         * is listed only under the worst of these three states. */
         int32_t expected = partition->replica_count - partition->adding_count;
         struct subjects *subjects = NULL;
         if (image_leader(s->image, partition) < 0)

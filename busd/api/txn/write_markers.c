@@ -74,6 +74,8 @@ abort_transaction(struct api_request *r, const struct abort_item *item)
     if (rc < 0)
         return rc;
 
+    /* A request with an offset does not abort an open transaction. It decides one whose status the
+     * log does not know; see log_find_unresolved_txn(). */
     if (item->marker->resolved_offset >= 0)
         return log_resolve_txn(
             log->log, item->marker->resolved_offset, item->marker->transaction_result);
