@@ -129,9 +129,11 @@ trace_settings(const struct metadata_record *record, const struct metadata_delta
 static void
 trace_revoked_tokens(const struct metadata_delta *delta)
 {
-    const char *why = delta->type == METADATA_TOKEN_REVOKE ? "on request"
-                      : delta->node                        ? "because that broker has left"
-                                    : "because its issuer has left super.users";
+    const char *why = "because its issuer has left super.users";
+    if (delta->type == METADATA_TOKEN_REVOKE)
+        why = "on request";
+    else if (delta->node)
+        why = "because that broker has left";
 
     for (int32_t i = 0; delta->admission && i < delta->admission->invitation_count; i++) {
         const struct invitation *now = &delta->admission->invitations[i];

@@ -222,6 +222,17 @@ controller_process(struct controller *controller)
     return rc < 0 ? err_set((enum bus_err) - rc, "%s", reason) : rc;
 }
 
+/**
+ * Returns true, and sets err_text(), after the end of this broker's membership, after a rollback,
+ * or if the cluster has a metadata.version that this broker must not use.
+ */
+static bool
+must_stop(struct controller *controller)
+{
+    return controller_check_revoked(controller) < 0 || local_node_check_rollback(controller) < 0 ||
+           version_check_local(&controller->image) < 0;
+}
+
 /** The controller's task. An entry is never skipped: it is tried again, or busd stops. */
 static void
 run(void *context)
@@ -229,11 +240,8 @@ run(void *context)
     struct controller *controller = context;
     int rc = controller_process(controller);
 
-    /* A lack of memory may pass. Any other error stops busd, and so does the end of this broker's
-     * membership, a rollback, or a metadata.version that it must not use. */
-    if (rc >= 0 &&
-        (controller_check_revoked(controller) < 0 || local_node_check_rollback(controller) < 0 ||
-            version_check_local(&controller->image) < 0))
+    /* A lack of memory may pass. Any other error stops busd. */
+    if (rc >= 0 && must_stop(controller))
         rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);

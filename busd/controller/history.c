@@ -175,7 +175,12 @@ history_append(struct history *history, int64_t index, const struct metadata_rec
 {
     struct buf text = {.limit = FILE_BYTES_MAX / 2};
     const char *key = history_describe(record, delta, &text);
-    int rc = buf_failed(&text) ? err_no_memory() : text.length > 0 ? history_load(history) : 0;
+    int rc = 0;
+    if (buf_failed(&text))
+        rc = err_no_memory();
+    else if (text.length > 0)
+        rc = history_load(history);
+
     /* A restart applies again the entries after the saved image, which are described already. */
     if (rc == 0 && text.length > 0 && index >= history->end_offset)
         rc = append_text(history, index, key, &text);

@@ -51,12 +51,12 @@ put_settings(struct buf *text, const struct metadata_record *record)
         buf_printf(text, "%s%s", i == 0 ? ": " : ", ", change->name);
         if (change->op == SETTING_OP_DELETE || !change->value)
             buf_printf(text, " unset");
+        else if (change->op == SETTING_OP_APPEND)
+            buf_printf(text, "+=%.500s", change->value);
+        else if (change->op == SETTING_OP_SUBTRACT)
+            buf_printf(text, "-=%.500s", change->value);
         else
-            buf_printf(text, "%s=%.500s",
-                change->op == SETTING_OP_APPEND     ? "+"
-                : change->op == SETTING_OP_SUBTRACT ? "-"
-                                                    : "",
-                change->value);
+            buf_printf(text, "=%.500s", change->value);
     }
 }
 
@@ -70,12 +70,15 @@ put_topic(struct buf *text, const struct metadata_record *record, const struct t
             topic->partitions[0].replica_count);
     else if (record->type == METADATA_TOPIC_ADD_PARTITIONS)
         buf_printf(text, "extended to %d partitions", topic->partition_count);
+    else if (record->type == METADATA_TOPIC_DELETE)
+        buf_printf(text, "deleted");
+    else if (record->type == METADATA_TOPIC_ALTER)
+        buf_printf(text, "altered");
+    else if (record->type == METADATA_PARTITION_ELECT)
+        buf_printf(text, "had an unclean election on request");
     else
-        buf_printf(text, "%s",
-            record->type == METADATA_TOPIC_DELETE      ? "deleted"
-            : record->type == METADATA_TOPIC_ALTER     ? "altered"
-            : record->type == METADATA_PARTITION_ELECT ? "had an unclean election on request"
-                                                       : "reassigned");
+        buf_printf(text, "reassigned");
+
     put_settings(text, record);
 }
 
@@ -116,6 +119,48 @@ node_event(const struct metadata_record *record)
     }
 }
 
+static void
+put_node(struct buf *text, const struct metadata_record *record, const struct node_info *node)
+{
+    buf_printf(text, "broker %d ", node->id);
+    if (record->addresses && node->addresses.port > 0)
+        buf_printf(text, "at %s:%d ", node->addresses.host, node->addresses.port);
+    buf_printf(text, "%s", node_event(record));
+}
+
+static void
+put_acl(struct buf *text, const struct metadata_record *record, const struct metadata_delta *delta)
+{
+    char acl[ACL_TEXT_BYTES];
+    acl_format(record->acl ? record->acl : &delta->acl->binding, acl, sizeof acl);
+    buf_printf(text, "ACL %s: %s", record->acl ? "added" : "removed", acl);
+}
+
+static void
+put_broker_settings(struct buf *text, const struct metadata_record *record)
+{
+    if (record->broker.layer == LAYER_STATIC)
+        buf_printf(text, "broker %d reported the shared settings of its file", record->node);
+    else if (record->setting_count == 0)
+        return;
+    else if (record->node == -1)
+        buf_printf(text, "broker settings altered");
+    else
+        buf_printf(text, "settings of broker %d altered", record->node);
+
+    put_settings(text, record);
+}
+
+static void
+put_invitation(struct buf *text, const struct metadata_record *record)
+{
+    if (record->replicas.count > 0)
+        buf_printf(text, "token issued to replace broker %d", record->replicas.nodes[0]);
+    else
+        buf_printf(text, "token issued for %d broker%s", record->invite.uses,
+            record->invite.uses == 1 ? "" : "s");
+}
+
 /*
  * Appends what a record has done, without a newline. Appends nothing if only its effect on
  * partitions is of interest, or if it had no effect.
@@ -124,50 +169,56 @@ static void
 put_event(
     struct buf *text, const struct metadata_record *record, const struct metadata_delta *delta)
 {
-    char acl[ACL_TEXT_BYTES];
     if (delta->topic) {
         put_topic(text, record, delta->topic);
-    } else if (delta->node && node_event(record)) {
-        const struct node_addresses *at = &delta->node->addresses;
-        buf_printf(text, "broker %d ", delta->node->id);
-        if (record->addresses && at->port > 0)
-            buf_printf(text, "at %s:%d ", at->host, at->port);
-        buf_printf(text, "%s", node_event(record));
-    } else if (record->type == METADATA_ACL_ADD ||
-               (record->type == METADATA_ACL_REMOVE && delta->acl)) {
-        acl_format(record->acl ? record->acl : &delta->acl->binding, acl, sizeof acl);
-        buf_printf(text, "ACL %s: %s", record->acl ? "added" : "removed", acl);
-    } else if (record->type == METADATA_USER_SET) {
+        return;
+    }
+    if (delta->node && node_event(record)) {
+        put_node(text, record, delta->node);
+        return;
+    }
+
+    switch (record->type) {
+    case METADATA_ACL_ADD:
+        put_acl(text, record, delta);
+        break;
+    case METADATA_ACL_REMOVE:
+        if (delta->acl)
+            put_acl(text, record, delta);
+        break;
+    case METADATA_USER_SET:
         buf_printf(text, "user %s: %s password set", record->name,
             scram_name(record->credential->mechanism));
-    } else if (record->type == METADATA_USER_REMOVE) {
+        break;
+    case METADATA_USER_REMOVE:
         buf_printf(text, "user %s: %s password removed", record->name,
             scram_name((enum scram_mechanism)record->user.mechanism));
-    } else if (record->type == METADATA_BROKER_ALTER && record->broker.layer == LAYER_STATIC) {
-        buf_printf(text, "broker %d reported the shared settings of its file", record->node);
-        put_settings(text, record);
-    } else if (record->type == METADATA_BROKER_ALTER && record->setting_count > 0) {
-        if (record->node == -1)
-            buf_printf(text, "broker settings altered");
-        else
-            buf_printf(text, "settings of broker %d altered", record->node);
-        put_settings(text, record);
-    } else if (record->type == METADATA_GROUP_ALTER) {
+        break;
+    case METADATA_BROKER_ALTER:
+        put_broker_settings(text, record);
+        break;
+    case METADATA_GROUP_ALTER:
         buf_printf(text, "settings of group %s altered", record->name);
         put_settings(text, record);
-    } else if (record->type == METADATA_NODE_INVITE && record->replicas.count > 0) {
-        buf_printf(text, "token issued to replace broker %d", record->replicas.nodes[0]);
-    } else if (record->type == METADATA_NODE_INVITE) {
-        buf_printf(text, "token issued for %d broker%s", record->invite.uses,
-            record->invite.uses == 1 ? "" : "s");
-    } else if (record->type == METADATA_TOKEN_REVOKE && record->revoke.invitation_id == -1) {
-        buf_printf(text, "all unused tokens revoked");
-    } else if (record->type == METADATA_TOKEN_REVOKE) {
-        buf_printf(text, "token %08x revoked", (unsigned)record->revoke.invitation_id);
-    } else if (record->type == METADATA_UPGRADE && delta->version > 0) {
-        buf_printf(text, "metadata.version raised to %d", delta->version);
-    } else if (record->type == METADATA_SNAPSHOT) {
+        break;
+    case METADATA_NODE_INVITE:
+        put_invitation(text, record);
+        break;
+    case METADATA_TOKEN_REVOKE:
+        if (record->revoke.invitation_id == -1)
+            buf_printf(text, "all unused tokens revoked");
+        else
+            buf_printf(text, "token %08x revoked", (unsigned)record->revoke.invitation_id);
+        break;
+    case METADATA_UPGRADE:
+        if (delta->version > 0)
+            buf_printf(text, "metadata.version raised to %d", delta->version);
+        break;
+    case METADATA_SNAPSHOT:
         buf_printf(text, "this broker received a snapshot, and has not seen the changes before it");
+        break;
+    default:
+        break;
     }
 }
 

@@ -131,11 +131,12 @@ check_request(const struct peer_join_request *request, const uint8_t *invitation
     struct node_addresses *addresses)
 {
     struct public_key key;
-    if (request->public_key.len != sizeof key.bytes ||
-        request->signature.len != PEER_SIGNATURE_BYTES ||
-        strlen(request->host) > CLUSTER_HOST_BYTES_MAX || request->port < 1 ||
-        request->port > UINT16_MAX || request->omitted_roles < 0 ||
-        request->omitted_roles > NODE_ROLES_ALL)
+    bool is_signed = request->public_key.len == sizeof key.bytes &&
+                     request->signature.len == PEER_SIGNATURE_BYTES;
+    bool has_valid_address = strlen(request->host) <= CLUSTER_HOST_BYTES_MAX &&
+                             request->port >= 1 && request->port <= UINT16_MAX;
+    bool has_valid_roles = request->omitted_roles >= 0 && request->omitted_roles <= NODE_ROLES_ALL;
+    if (!is_signed || !has_valid_address || !has_valid_roles)
         return err_set(BUS_ERR_INVALID_REQUEST, "the request to join is malformed");
 
     /* The signature shows that the sender holds the key that it names. Without it, the holder of a

@@ -103,11 +103,14 @@ is_current(const struct controller *controller, const struct node_info *node,
     const struct node_addresses *b)
 {
     const struct node_addresses *a = &node->addresses;
-    return uuid_equal(&node->boot, &controller->image.local_boot) &&
-           node->boots == controller->image.local_boots &&
-           memcmp(a->key, b->key, sizeof a->key) == 0 && strcmp(a->host, b->host) == 0 &&
-           a->port == b->port && strcmp(a->listeners, b->listeners) == 0 &&
-           strcmp(a->rack, b->rack) == 0 && a->omitted_roles == b->omitted_roles;
+    bool has_same_boot = uuid_equal(&node->boot, &controller->image.local_boot) &&
+                         node->boots == controller->image.local_boots;
+    bool has_same_key = memcmp(a->key, b->key, sizeof a->key) == 0;
+    bool has_same_listeners = strcmp(a->host, b->host) == 0 && a->port == b->port &&
+                              strcmp(a->listeners, b->listeners) == 0;
+    bool has_same_placement = strcmp(a->rack, b->rack) == 0 && a->omitted_roles == b->omitted_roles;
+
+    return has_same_boot && has_same_key && has_same_listeners && has_same_placement;
 }
 
 static void
@@ -235,9 +238,11 @@ controller_is_registered(const struct controller *controller)
 const char *
 local_node_explain_revocation(enum revocation_cause cause)
 {
-    return cause == REVOKED_BY_REMOVAL       ? "it has been removed from the cluster"
-           : cause == REVOKED_BY_REPLACEMENT ? "another broker has replaced it"
-                                             : "an operator has given it up as lost, with --force";
+    if (cause == REVOKED_BY_REMOVAL)
+        return "it has been removed from the cluster";
+    if (cause == REVOKED_BY_REPLACEMENT)
+        return "another broker has replaced it";
+    return "an operator has given it up as lost, with --force";
 }
 
 int

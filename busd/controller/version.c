@@ -62,11 +62,12 @@ version_check_local(const struct metadata_image *image)
 static const struct setting_def *
 find_setting(const struct metadata_record *record, const char *name)
 {
-    bool is_topic = record->type == METADATA_TOPIC_CREATE || record->type == METADATA_TOPIC_ALTER;
-    const struct setting_table *table = is_topic ? &setting_table_topic
-                                        : record->type == METADATA_GROUP_ALTER
-                                            ? &setting_table_group
-                                            : &setting_table_broker;
+    const struct setting_table *table = &setting_table_broker;
+    if (record->type == METADATA_TOPIC_CREATE || record->type == METADATA_TOPIC_ALTER)
+        table = &setting_table_topic;
+    else if (record->type == METADATA_GROUP_ALTER)
+        table = &setting_table_group;
+
     for (unsigned id = 0; id < table->count; id++)
         if (strcmp(table->defs[id].name, name) == 0)
             return &table->defs[id];

@@ -12,6 +12,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "metadata/apply_node.h"
 #include "metadata/apply_security.h"
@@ -224,11 +225,11 @@ assign_replicas(const struct metadata_image *image, const struct metadata_record
 
     /* Without a factor in the record, added partitions get that of the topic's first partition, and
      * a new topic gets up to three replicas. */
-    int32_t brokers = image_replica_node_count(image);
-    int32_t factor = record->factor != 0 ? record->factor
-                     : first > 0         ? reassignment_result(&topic->partitions[0]).count
-                     : brokers < 3       ? brokers
-                                         : 3;
+    int32_t factor = record->factor;
+    if (factor == 0 && first > 0)
+        factor = reassignment_result(&topic->partitions[0]).count;
+    else if (factor == 0)
+        factor = min_i32(image_replica_node_count(image), 3);
 
     int rc;
     if (record->assignment_count > 0 || record->replicas.count != 0)

@@ -526,6 +526,39 @@ node_revoke_tokens_of_former_admins(struct metadata_image *image, struct metadat
     return 0;
 }
 
+/** Returns why a token admits no broker at `time_ms`, or NULL. `invitation` may be NULL. */
+static const char *
+find_token_problem(const struct invitation *invitation, int64_t time_ms)
+{
+    if (!invitation)
+        return "is not known to this cluster";
+    if (invitation->is_revoked)
+        return "has been revoked";
+    if (invitation->uses_left == 0)
+        return "has already been used";
+    if (time_ms > invitation->expires_ms)
+        return "has expired";
+    return NULL;
+}
+
+/** Fails if a member has the address of the joiner, unless that is `old`, which it replaces. */
+static int
+check_address_unused(const struct metadata_image *image, const struct node_addresses *joiner,
+    const struct node_info *old)
+{
+    for (size_t i = 0; i < image->node_count; i++) {
+        const struct node_addresses *member = &image->nodes[i].addresses;
+        if (&image->nodes[i] != old && member->port == joiner->port &&
+            strcmp(member->host, joiner->host) == 0)
+            return err_set(BUS_ERR_INVALID_REQUEST,
+                "broker %" PRId32 " already has the address %s:%" PRId32
+                ": choose another cluster.listener, or get a token with `" BUSCTL
+                " cluster invite --replace %" PRId32 "`",
+                image->nodes[i].id, member->host, member->port, image->nodes[i].id);
+    }
+    return 0;
+}
+
 /** Admits a broker with a token, either as a new member or as the replacement of one. */
 static int
 prepare_join(struct metadata_image *image, const struct metadata_record *record,
@@ -546,11 +579,7 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
         if (memcmp(image->nodes[i].addresses.key, joiner->key, sizeof joiner->key) == 0)
             return edit_node(delta, &image->nodes[i]);
 
-    const char *problem = !invitation                  ? "is not known to this cluster"
-                          : invitation->is_revoked     ? "has been revoked"
-                          : invitation->uses_left == 0 ? "has already been used"
-                          : record->time_ms > invitation->expires_ms ? "has expired"
-                                                                     : NULL;
+    const char *problem = find_token_problem(invitation, record->time_ms);
     if (problem)
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "the token %s: get a new one with `" BUSCTL " cluster invite` on any broker", problem);
@@ -560,17 +589,9 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     if (rc < 0)
         return rc;
 
-    /* Only a replacement may have the address of a member, namely of the one that it replaces. */
-    for (size_t i = 0; i < image->node_count; i++) {
-        const struct node_addresses *member = &image->nodes[i].addresses;
-        if (&image->nodes[i] != old && member->port == joiner->port &&
-            strcmp(member->host, joiner->host) == 0)
-            return err_set(BUS_ERR_INVALID_REQUEST,
-                "broker %" PRId32 " already has the address %s:%" PRId32
-                ": choose another cluster.listener, or get a token with `" BUSCTL
-                " cluster invite --replace %" PRId32 "`",
-                image->nodes[i].id, member->host, member->port, image->nodes[i].id);
-    }
+    rc = check_address_unused(image, joiner, old);
+    if (rc < 0)
+        return rc;
 
     /* A new id is above those of all members, and of all brokers that have been removed. */
     int32_t id = image->nodes[image->node_count - 1].id + 1;
@@ -604,22 +625,11 @@ set_fault(struct node_info *node, int32_t cause)
     return 0;
 }
 
-int
-node_prepare(struct metadata_image *image, const struct metadata_record *record,
+/** Prepares a record that changes the state of a member, or of its replicas. */
+static int
+prepare_member_change(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    if (record->type == METADATA_NODE_REGISTER)
-        return prepare_register(image, record, delta);
-    if (record->type == METADATA_NODE_INVITE)
-        return prepare_invite(image, record, delta);
-    if (record->type == METADATA_TOKEN_REVOKE)
-        return prepare_revoke(image, record->revoke.invitation_id, delta);
-    if (record->type == METADATA_NODE_JOIN)
-        return prepare_join(image, record, delta);
-    if (record->type == METADATA_NODE_DRAIN || record->type == METADATA_NODE_REMOVE ||
-        record->type == METADATA_NODE_LOST)
-        return prepare_departure(image, record, delta);
-
     const struct node_info *old = image_find_node(image, record->node);
     if (!old)
         return unknown_node(record->node);
@@ -651,4 +661,26 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
     /* What remains is NODE_FENCE or NODE_UNFENCE. A lost broker is never unfenced. */
     delta->node->is_fenced = record->type == METADATA_NODE_FENCE || old->is_lost;
     return delta->node->is_fenced ? election_fence(image, delta) : election_settle(image, delta);
+}
+
+int
+node_prepare(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    switch (record->type) {
+    case METADATA_NODE_REGISTER:
+        return prepare_register(image, record, delta);
+    case METADATA_NODE_INVITE:
+        return prepare_invite(image, record, delta);
+    case METADATA_TOKEN_REVOKE:
+        return prepare_revoke(image, record->revoke.invitation_id, delta);
+    case METADATA_NODE_JOIN:
+        return prepare_join(image, record, delta);
+    case METADATA_NODE_DRAIN:
+    case METADATA_NODE_REMOVE:
+    case METADATA_NODE_LOST:
+        return prepare_departure(image, record, delta);
+    default:
+        return prepare_member_change(image, record, delta);
+    }
 }

@@ -42,7 +42,11 @@ comparison_need(const struct partition_info *p, int32_t node)
     /* The first report must come from a recovering candidate, because the log of any other replica
      * can only be ranked against a candidate's. After that, all established replicas report. Once
      * there is a leader, only those outside its ISR do, since they may overrule it. */
-    replica_set needed = c->reported ? established_of(p) : p->leader < 0 ? c->recovering : 0;
+    replica_set needed = 0;
+    if (c->reported)
+        needed = established_of(p);
+    else if (p->leader < 0)
+        needed = c->recovering;
     if (p->leader >= 0)
         needed &= ~isr_of(p);
     return replica & needed ? COMPARISON_NEEDS_REPORT : COMPARISON_NEEDS_NOTHING;

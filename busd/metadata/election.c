@@ -390,8 +390,9 @@ start_elsewhere(const struct election *e, struct partition_info *p)
     const struct node_info *best = NULL;
     for (size_t i = 0; i < e->image->node_count; i++) {
         const struct node_info *node = &e->image->nodes[i];
-        if (node_accepts_replicas(node) && !node->is_lost && node->id != e->node->id &&
-            (!best || (best->is_fenced && !node->is_fenced)))
+        if (!node_accepts_replicas(node) || node->is_lost || node->id == e->node->id)
+            continue;
+        if (!best || (best->is_fenced && !node->is_fenced))
             best = node;
     }
     if (!best)
@@ -435,13 +436,10 @@ discard(const struct election *e, struct partition_info *p)
     elect(e, p);
 }
 
-/**
- * Applies a leader's change, unless it would add or elect a replica that must not be. One that
- * keeps the ISR and drops no eligible replica is a handover, for which appends have stopped, so it
- * may complete a reassignment.
- */
-static void
-change_isr(const struct election *e, struct partition_info *p, const struct partition_change *c)
+/** Returns false if a leader's change would add or elect a replica that must not be. */
+static bool
+is_valid_isr_change(
+    const struct election *e, const struct partition_info *p, const struct partition_change *c)
 {
     /* The new ISR must consist of distinct, unfenced replicas, and include the current leader and
      * its successor. The successor must already be in sync. */
@@ -449,15 +447,28 @@ change_isr(const struct election *e, struct partition_info *p, const struct part
     replica_set leaders = set_of(p, &p->leader, 1) | set_of(p, &c->leader, 1);
     if (__builtin_popcount(isr) != c->isr.count || (isr & ~unfenced_of(e, p)) ||
         !nodes_contain(p->isr, p->isr_count, c->leader) || (leaders & ~isr))
-        return;
+        return false;
 
     /* A follower may have lost records since the leader saw it catch up. Its node epoch has then
      * changed, and it must not join (KIP-903). */
     for (int32_t i = 0; i < c->isr.count; i++)
         if (!nodes_contain(p->isr, p->isr_count, c->isr.nodes[i]) &&
             image_find_node(e->image, c->isr.nodes[i])->epoch != c->node_epochs[i])
-            return;
+            return false;
+    return true;
+}
 
+/**
+ * Applies a leader's change, if it is valid. One that keeps the ISR and drops no eligible replica
+ * is a handover, for which appends have stopped, so it may complete a reassignment.
+ */
+static void
+change_isr(const struct election *e, struct partition_info *p, const struct partition_change *c)
+{
+    if (!is_valid_isr_change(e, p, c))
+        return;
+
+    replica_set isr = set_of(p, c->isr.nodes, c->isr.count);
     int32_t min_isr = partition_min_isr(&e->settings, p);
     bool completes = isr == isr_of(p) && (p->eligible_count == 0 || p->isr_count < min_isr) &&
                      c->leader == reassignment_next_leader(p, min_isr);

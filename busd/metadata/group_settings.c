@@ -32,7 +32,9 @@ session_timeout_ms(const struct settings *group)
     int64_t ms = settings_int(group, GROUP_CONSUMER_SESSION_TIMEOUT_MS);
     int64_t min_ms = settings_int(group->parent, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS);
     int64_t max_ms = settings_int(group->parent, BROKER_GROUP_MAX_SESSION_TIMEOUT_MS);
-    return ms < min_ms ? min_ms : ms > max_ms ? max_ms : ms;
+    if (ms < min_ms)
+        return min_ms;
+    return ms > max_ms ? max_ms : ms;
 }
 
 int64_t

@@ -484,9 +484,12 @@ is_valid_partition(const struct metadata_image *image, const struct partition_in
             nodes_contain(p->replicas, i, p->replicas[i]))
             return false;
 
-    return p->leader_epoch >= 0 && p->isr_count >= 1 && p->adding_count < p->replica_count &&
-           (p->leader == -1 || nodes_contain(p->isr, p->isr_count, p->leader)) &&
-           are_replicas(p, p->isr, p->isr_count) &&
+    if (p->leader_epoch < 0 || p->isr_count < 1 || p->adding_count >= p->replica_count)
+        return false;
+    if (p->leader != -1 && !nodes_contain(p->isr, p->isr_count, p->leader))
+        return false;
+
+    return are_replicas(p, p->isr, p->isr_count) &&
            are_replicas(p, p->eligible, p->eligible_count) &&
            are_replicas(p, p->adding, p->adding_count);
 }
@@ -601,6 +604,16 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     return rc;
 }
 
+static bool
+is_valid_node(const struct node_info *node)
+{
+    if (node->id < 0 || node->id > CLUSTER_NODE_ID_MAX)
+        return false;
+    if (node->raft_id < 1 || node->raft_id > INT32_MAX)
+        return false;
+    return node->boots >= 0 && node->boots <= CLUSTER_BOOTS_MAX;
+}
+
 static int
 load_node(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
@@ -629,9 +642,7 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     }
 
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
-    if (in->bad || node.id < 0 || node.id > CLUSTER_NODE_ID_MAX || node.raft_id < 1 ||
-        node.raft_id > INT32_MAX || node.boots < 0 || node.boots > CLUSTER_BOOTS_MAX ||
-        image->node_count >= CLUSTER_NODES_MAX)
+    if (in->bad || !is_valid_node(&node) || image->node_count >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node entry");
 
     int rc = image_reserve_node(image);
@@ -676,6 +687,13 @@ get_issuer(struct unpack *in, struct invitation *invitation, struct arena *arena
         in->bad = true;
 }
 
+/** Returns true if the input is valid so far, and has not ended. */
+static bool
+has_more(const struct unpack *in)
+{
+    return !in->bad && in->at != in->end;
+}
+
 static int
 load_admission(struct metadata_image *image, struct unpack *in, struct arena *arena)
 {
@@ -693,11 +711,11 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
     }
 
     /* The remaining parts are optional; see put_departures(). */
-    if (!in->bad && in->at != in->end)
+    if (has_more(in))
         get_departures(in, &admission);
-    for (int32_t i = 0; !in->bad && i < admission.invitation_count && in->at != in->end; i++)
+    for (int32_t i = 0; i < admission.invitation_count && has_more(in); i++)
         get_issuer(in, &admission.invitations[i], arena);
-    if (!in->bad && in->at != in->end)
+    if (has_more(in))
         admission.recovery_epoch = unpack_i32(in);
 
     if (in->bad || admission.recovery_epoch < 0 || admission.recovery_epoch > INT32_MAX / 2)

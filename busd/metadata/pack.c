@@ -150,9 +150,9 @@ unpack_addresses(struct unpack *in, struct node_addresses *addresses, struct are
     addresses->port = unpack_i32(in);
     const char *listeners = unpack_string(in, arena);
 
+    bool is_valid_port = addresses->port >= 0 && addresses->port <= UINT16_MAX;
     if (!host || strlen(host) >= sizeof addresses->host || !listeners ||
-        strlen(listeners) >= sizeof addresses->listeners || addresses->port < 0 ||
-        addresses->port > UINT16_MAX) {
+        strlen(listeners) >= sizeof addresses->listeners || !is_valid_port) {
         in->bad = true;
         return;
     }

@@ -438,7 +438,9 @@ compare_interleaved(const void *left, const void *right)
      * dividing. */
     int32_t x = (2 * a->index + 1) * b->topic->partition_count;
     int32_t y = (2 * b->index + 1) * a->topic->partition_count;
-    return x != y ? (x < y ? -1 : 1) : compare_by_name(left, right);
+    if (x != y)
+        return x < y ? -1 : 1;
+    return compare_by_name(left, right);
 }
 
 static void

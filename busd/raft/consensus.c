@@ -138,7 +138,10 @@ send_message(void *context, int32_t node, enum peer_message_type type, const voi
 {
     struct consensus *c = context;
     const struct link *link = get_link(c, node);
-    uint64_t connection = !link ? 0 : link->outbound ? link->outbound : link->inbound;
+    if (!link)
+        return;
+
+    uint64_t connection = link->outbound ? link->outbound : link->inbound;
     if (connection && (!is_bulk(type, message) || transport_is_writable(c->transport, connection)))
         transport_send(c->transport, connection, type, message);
 }

@@ -246,10 +246,12 @@ find_best_standby(const struct quorum *q, struct membership *membership)
 {
     for (size_t i = 0; i < membership->count; i++) {
         struct raft_member *member = &membership->members[i];
-        if (!member->is_voter && may_vote(q, member) && fenced_for_ms(q, member) < 0 &&
-            heartbeat_is_member_present(q, member) &&
-            heartbeat_state(q, member->node) == BROKER_READY &&
-            raft_node_match_index(&q->raft, member) >= q->raft.membership_index)
+        if (member->is_voter || !may_vote(q, member))
+            continue;
+
+        bool is_working = fenced_for_ms(q, member) < 0 && heartbeat_is_member_present(q, member) &&
+                          heartbeat_state(q, member->node) == BROKER_READY;
+        if (is_working && raft_node_match_index(&q->raft, member) >= q->raft.membership_index)
             return member;
     }
     return NULL;
@@ -379,12 +381,16 @@ change_membership(struct quorum *q)
 static bool
 can_succeed(const struct quorum *q, const struct raft_member *member, int64_t index)
 {
+    if (!member->is_voter || member->node == q->options.node ||
+        !heartbeat_is_member_present(q, member))
+        return false;
+
     /* A voter that must give up its own vote would have to hand over again. It is accepted only if
      * this broker cannot go on at all. */
-    return member->is_voter && member->node != q->options.node &&
-           heartbeat_is_member_present(q, member) &&
-           (may_vote(q, member) || heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE) &&
-           heartbeat_state(q, member->node) != BROKER_UNAVAILABLE &&
+    if (!may_vote(q, member) && heartbeat_state(q, q->options.node) != BROKER_UNAVAILABLE)
+        return false;
+
+    return heartbeat_state(q, member->node) != BROKER_UNAVAILABLE &&
            raft_node_match_index(&q->raft, member) >= index;
 }
 

@@ -171,8 +171,11 @@ heartbeat_state(const struct quorum *q, int32_t node)
 int64_t
 heartbeat_applied_index(const struct quorum *q, int32_t node)
 {
+    if (node == q->options.node)
+        return q->view.applied_index;
+
     const struct quorum_peer *peer = quorum_find_peer(q, node);
-    return node == q->options.node ? q->view.applied_index : peer ? peer->last.applied_index : 0;
+    return peer ? peer->last.applied_index : 0;
 }
 
 /* ---- the leader ------------------------------------------------------------------------------ */

@@ -172,12 +172,18 @@ read_value(struct metadata_log *log, int64_t key)
 static bool
 is_valid_state(const struct metadata_log_state *s)
 {
-    return s->term > 0 && s->term < INT64_MAX / 2 && s->vote >= 0 && s->commit_index >= 0 &&
-           s->commit_index <= s->last_index && s->last_index < INT64_MAX / 2 &&
-           s->first_index > 0 && s->first_index <= s->last_index + 1 &&
-           s->last_index - s->first_index < INT32_MAX && s->snapshot_bytes >= 0 &&
-           s->snapshot_bytes <= INT32_MAX && (s->snapshot_bytes > 0) == (s->last_index > 0) &&
-           s->revision >= 0 && s->revision < INT64_MAX / 2;
+    bool has_valid_term = s->term > 0 && s->term < INT64_MAX / 2 && s->vote >= 0;
+    bool has_valid_revision = s->revision >= 0 && s->revision < INT64_MAX / 2;
+    bool has_valid_end =
+        s->commit_index >= 0 && s->commit_index <= s->last_index && s->last_index < INT64_MAX / 2;
+    if (!has_valid_term || !has_valid_revision || !has_valid_end)
+        return false;
+
+    bool has_valid_start = s->first_index > 0 && s->first_index <= s->last_index + 1 &&
+                           s->last_index - s->first_index < INT32_MAX;
+    bool has_valid_snapshot = s->snapshot_bytes >= 0 && s->snapshot_bytes <= INT32_MAX &&
+                              (s->snapshot_bytes > 0) == (s->last_index > 0);
+    return has_valid_start && has_valid_snapshot;
 }
 
 /** Decodes the end of the state, from the rollback on. Returns false if it is malformed. */
@@ -317,7 +323,9 @@ encode_state(const struct metadata_log *log, const struct metadata_log_state *st
 static int64_t
 clamp(int64_t value, int64_t low, int64_t high)
 {
-    return value < low ? low : value > high ? high : value;
+    if (value < low)
+        return low;
+    return value > high ? high : value;
 }
 
 int

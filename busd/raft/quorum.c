@@ -393,6 +393,8 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
         const struct raft_member *member = membership_find(&q->raft.membership, node);
         const struct quorum_peer *peer = quorum_find_peer(q, node);
         enum broker_fault rollback = rollback_fault_of(q, &q->view.nodes[i]);
+        int64_t reported_index = peer ? peer->last.last_index : 0;
+
         status->members[i] = (struct quorum_member){
             .node = node,
             .is_voter = member && member->is_voter && member->raft_id == q->view.nodes[i].raft_id,
@@ -403,9 +405,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
             .max_metadata_version = peer ? peer->last.max_metadata_version : 0,
             .silent_ms = peer && node != q->options.node ? q->now_ms - peer->heard_ms : 0,
             .applied_index = heartbeat_applied_index(q, node),
-            .last_index = node == q->options.node ? status->last_index
-                          : peer                  ? peer->last.last_index
-                                                  : 0,
+            .last_index = node == q->options.node ? status->last_index : reported_index,
         };
     }
     wall_clocks_get_status(q, status);

@@ -589,6 +589,31 @@ ignore_invalid(const struct raft_message *message)
 }
 
 /**
+ * Validates the entries of a message, and fills in `entries` for the library and `encoded` for the
+ * store. Returns the index of the last membership among them, 0 if there is none, or -1 if the
+ * message is invalid.
+ */
+static int64_t
+decode_entries(const struct peer_raft *in, struct raft_entry *entries, struct bytes *encoded)
+{
+    int64_t term = in->log_term, membership_index = 0;
+    if (in->index < 1 || term < 1 || in->entries_count > RAFT_BATCH_ENTRIES_MAX)
+        return -1;
+
+    for (int32_t i = 0; i < in->entries_count; i++) {
+        struct log_entry entry;
+        encoded[i] = in->entries[i].data;
+        if (!log_entry_decode(encoded[i], &entry) || entry.term < term || entry.term > in->term)
+            return -1;
+        term = entry.term;
+        entries[i] = (struct raft_entry){.term = (raft_term)term, .type = RAFT_COMMAND};
+        if (entry.type == LOG_ENTRY_MEMBERSHIP)
+            membership_index = in->index + 1 + i;
+    }
+    return membership_index;
+}
+
+/**
  * The library loses track of a membership that is not the first entry of its message, or that
  * arrives with the commit of the previous one. It restores them correctly from a log, so a follower
  * presents them as ordinary entries and starts again whenever its latest membership changes.
@@ -598,20 +623,9 @@ receive_entries(struct raft_node *n, const struct peer_raft *in, struct raft_mes
 {
     struct raft_entry entries[RAFT_BATCH_ENTRIES_MAX];
     struct bytes encoded[RAFT_BATCH_ENTRIES_MAX];
-    int64_t term = in->log_term, membership_index = 0;
-
-    if (in->index < 1 || term < 1 || in->entries_count > RAFT_BATCH_ENTRIES_MAX)
+    int64_t membership_index = decode_entries(in, entries, encoded);
+    if (membership_index < 0)
         return ignore_invalid(message);
-    for (int32_t i = 0; i < in->entries_count; i++) {
-        struct log_entry entry;
-        encoded[i] = in->entries[i].data;
-        if (!log_entry_decode(encoded[i], &entry) || entry.term < term || entry.term > in->term)
-            return ignore_invalid(message);
-        term = entry.term;
-        entries[i] = (struct raft_entry){.term = (raft_term)term, .type = RAFT_COMMAND};
-        if (entry.type == LOG_ENTRY_MEMBERSHIP)
-            membership_index = in->index + 1 + i;
-    }
 
     /* The library frees the first entry's batch unless it requests that entries be stored. So that
      * batch must be a real allocation, although the library sees no data. */
@@ -752,6 +766,33 @@ is_in_range(int64_t value, int64_t low)
     return value >= low && value < INT64_MAX / 4;
 }
 
+/** Returns false if a number of the message is too low, or could overflow. */
+static bool
+has_valid_numbers(const struct peer_raft *in)
+{
+    bool has_valid_terms = is_in_range(in->term, 1) && is_in_range(in->log_term, 0);
+    bool has_valid_indexes = is_in_range(in->index, 0) && is_in_range(in->commit_index, 0) &&
+                             is_in_range(in->rejected_index, 0);
+    return is_in_range(in->raft_id, 1) && has_valid_terms && has_valid_indexes;
+}
+
+static bool
+is_valid_sender(const struct raft_node *n, int32_t from, const struct peer_raft *in)
+{
+    if (in->raft_id == n->raft_id)
+        return false;
+
+    /* A Raft id below the known one belongs to a broker that has been replaced. A higher one is
+     * valid: it belongs to a replacement, which this node's log may not have yet. */
+    const struct raft_member *sender = membership_find(&n->membership, from);
+    if (sender && sender->raft_id > in->raft_id)
+        return false;
+
+    /* A term cannot have a second leader. */
+    bool is_from_leader = in->type == RAFT_APPEND_ENTRIES || in->type == RAFT_INSTALL_SNAPSHOT;
+    return !(is_from_leader && raft_node_is_leader(n) && in->term == n->log.state.term);
+}
+
 int
 raft_node_receive(struct raft_node *n, int32_t from, const struct peer_raft *in, bool has_leader)
 {
@@ -760,17 +801,7 @@ raft_node_receive(struct raft_node *n, int32_t from, const struct peer_raft *in,
     struct raft_message message = {.type = (enum raft_message_type)in->type,
         .server_id = (raft_id)in->raft_id,
         .server_address = address};
-    const struct raft_member *sender = membership_find(&n->membership, from);
-    bool is_from_leader = in->type == RAFT_APPEND_ENTRIES || in->type == RAFT_INSTALL_SNAPSHOT;
-
-    /* Ignore a message from this node's own id, from a broker that has been replaced, with numbers
-     * that could overflow, or from a second leader of this term. A Raft id above the known one is
-     * valid: it belongs to a replacement, which this node's log may not have yet. */
-    if (!is_in_range(in->raft_id, 1) || in->raft_id == n->raft_id ||
-        (sender && sender->raft_id > in->raft_id) || !is_in_range(in->term, 1) ||
-        !is_in_range(in->index, 0) || !is_in_range(in->log_term, 0) ||
-        !is_in_range(in->commit_index, 0) || !is_in_range(in->rejected_index, 0) ||
-        (is_from_leader && raft_node_is_leader(n) && in->term == n->log.state.term))
+    if (!has_valid_numbers(in) || !is_valid_sender(n, from, in))
         return ignore_invalid(&message);
 
     int rc;

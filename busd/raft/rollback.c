@@ -126,9 +126,12 @@ check_sender(struct quorum *q, const struct quorum_peer *peer, const struct peer
     struct peer_revision known = get_known(q, peer->node, in->raft_id);
     bool is_behind = in->revision < known.revision ||
                      (in->incarnation == peer->last.incarnation && in->round < peer->last.round);
-    known.rollback = in->rollback == ROLLBACK_OTHER              ? ROLLBACK_OTHER
-                     : in->rollback == ROLLBACK_OWN || is_behind ? ROLLBACK_OWN
-                                                                 : ROLLBACK_NONE;
+    if (in->rollback == ROLLBACK_OTHER)
+        known.rollback = ROLLBACK_OTHER;
+    else if (in->rollback == ROLLBACK_OWN || is_behind)
+        known.rollback = ROLLBACK_OWN;
+    else
+        known.rollback = ROLLBACK_NONE;
 
     if (in->revision > known.revision)
         known.revision = in->revision;

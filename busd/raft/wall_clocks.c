@@ -53,11 +53,15 @@ wall_clocks_get_status(const struct quorum *q, struct quorum_status *status)
         insert_sorted(maxes, count++, member->wall.max_ms);
     }
 
-    bool is_single = q->view.node_count <= 1 && !q->view.is_partial;
-    status->wall_source = count >= 2 ? WALL_MEDIAN : is_single ? WALL_SINGLE : WALL_UNKNOWN;
+    if (count < 2) {
+        bool is_single = q->view.node_count <= 1 && !q->view.is_partial;
+        status->wall_source = is_single ? WALL_SINGLE : WALL_UNKNOWN;
+        return;
+    }
+
     /* With an even count, take the whole range between the two middle clocks. */
-    if (count >= 2)
-        status->wall = (struct wall_offset){mins[(count - 1) / 2], maxes[count / 2]};
+    status->wall_source = WALL_MEDIAN;
+    status->wall = (struct wall_offset){mins[(count - 1) / 2], maxes[count / 2]};
 }
 
 int64_t

@@ -184,13 +184,17 @@ is_isolated(const struct isr_state *state, const struct isr_input *input)
 static bool
 is_joining(const struct isr_input *input, const struct follower_state *follower)
 {
+    if (is_in_isr(input->partition, follower->node) || !follower->has_caught_up)
+        return false;
+
+    int64_t lag_ms = input->now_ms - follower->caught_up_ms;
+    if (lag_ms > min_i64(ISR_JOIN_LAG_MS, input->lag_max_ms) || !is_available(input, follower))
+        return false;
+
     /* The node epochs differ if the broker has registered again since its report. Its log may then
      * no longer have what it reported (KIP-903). */
-    return !is_in_isr(input->partition, follower->node) && follower->has_caught_up &&
-           input->now_ms - follower->caught_up_ms <= min_i64(ISR_JOIN_LAG_MS, input->lag_max_ms) &&
-           is_available(input, follower) &&
-           !is_barred(input, image_find_node(input->image, follower->node)) &&
-           image_find_node(input->image, follower->node)->epoch == follower->report.node_epoch;
+    const struct node_info *node = image_find_node(input->image, follower->node);
+    return !is_barred(input, node) && node->epoch == follower->report.node_epoch;
 }
 
 /* Returns true if `node` is in the ISR, or if a pending proposal may have added it already. */
@@ -276,6 +280,13 @@ preferred_wait_ms(const struct isr_input *input, int32_t node)
     return max_i64(wait_ms, input->imbalance_ms);
 }
 
+static bool
+is_fit_to_lead(const struct isr_input *input, const struct follower_state *preferred)
+{
+    return preferred->has_caught_up && !preferred->report.is_corrupt &&
+           is_in_isr(input->partition, preferred->node) && is_healthy(input, preferred);
+}
+
 /* Returns true if the leadership should return to the first replica of the assignment. */
 static bool
 is_preferred_leader_due(struct isr_state *state, const struct isr_input *input)
@@ -285,9 +296,7 @@ is_preferred_leader_due(struct isr_state *state, const struct isr_input *input)
 
     /* The wait starts again whenever that replica is unfit to lead. `preferred` is NULL if it is
      * this broker, and an interval of 0 disables the return. */
-    if (!preferred || input->imbalance_ms == 0 || !preferred->has_caught_up ||
-        preferred->report.is_corrupt || !is_in_isr(input->partition, preferred->node) ||
-        !is_healthy(input, preferred)) {
+    if (!preferred || input->imbalance_ms == 0 || !is_fit_to_lead(input, preferred)) {
         state->preferred_ms = input->now_ms;
         return false;
     }

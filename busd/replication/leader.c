@@ -261,16 +261,18 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
         if (!stream->peer)
             continue;
 
+        bool has_records = stream->next_offset < bounds->end_offset && !awaits_retry(stream);
+        bool has_new_state = stream->high_watermark < isr->high_watermark ||
+                             stream->flush_wanted < isr->flush_wanted ||
+                             stream->start_offset < bounds->start_offset ||
+                             stream->blocker != replica->stall.blocker;
+
         /* No producer waits for a follower to learn the committed offset, or the status of an
          * unresolved transaction. So those alone cause at most one message per sweep. */
         bool awaits_sweep = stream->committed_offset < isr->committed_offset ||
                             isr->followers[i].report.unresolved.corrupt_offset > 0;
-        if ((stream->next_offset < bounds->end_offset && !awaits_retry(stream)) ||
-            stream->high_watermark < isr->high_watermark ||
-            stream->flush_wanted < isr->flush_wanted ||
-            stream->start_offset < bounds->start_offset ||
-            stream->blocker != replica->stall.blocker ||
-            (awaits_sweep && stream->sweep_count != replica->owner->sweep_count))
+        bool is_sweep_due = awaits_sweep && stream->sweep_count != replica->owner->sweep_count;
+        if (has_records || has_new_state || is_sweep_due)
             queue_stream(stream, &stream->peer->streams);
 
         replica->is_busy = replica->is_busy || awaits_sweep;
@@ -290,6 +292,20 @@ prepare_handover(const struct replica *replica)
     const struct replication *r = replica->owner;
     return !replica->isr.is_handing_over || r->is_stopping ||
            r->options.prepare_handover(r->options.context, &replica->topic->id, replica->index);
+}
+
+static void
+request_own_flush(
+    struct replica *replica, const struct isr_input *input, const struct log_bounds *bounds)
+{
+    /* Direct writers flush for themselves, so busd flushes here in only two cases: for writers
+     * whose control page the handover has ended, and for the records that this leader began with,
+     * which must be committed although no producer waits for them. */
+    int64_t needed = input->is_sealed ? input->flush_wanted : 0;
+    if (needed < replica->isr.first_end_offset)
+        needed = replica->isr.first_end_offset;
+    if (input->flushes && bounds->durable_offset < needed && bounds->state == SHM_STATE_OPEN)
+        log_cache_request_flush(replica->log, needed);
 }
 
 void
@@ -328,15 +344,7 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
     commit_timer_update(replica, &input);
     replica->is_busy = isr->committed_offset < bounds->end_offset ||
                        isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
-
-    /* Direct writers flush for themselves, so busd flushes here in only two cases: for writers
-     * whose control page the handover has ended, and for the records that this leader began with,
-     * which must be committed although no producer waits for them. */
-    int64_t needed = input.is_sealed ? input.flush_wanted : 0;
-    if (needed < isr->first_end_offset)
-        needed = isr->first_end_offset;
-    if (input.flushes && bounds->durable_offset < needed && bounds->state == SHM_STATE_OPEN)
-        log_cache_request_flush(replica->log, needed);
+    request_own_flush(replica, &input, bounds);
 
     /* While every follower is still receiving, its next report runs this task again. Otherwise
      * request a kick from the next direct writer. A batch that was published since `bounds` was
@@ -477,6 +485,22 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     return true;
 }
 
+/**
+ * Returns the index of the follower that has sent `in`, or -1 if this broker is not its leader.
+ * `replica` may be NULL.
+ */
+static int
+find_fetcher(struct replica *replica, int32_t node, const struct peer_replica_fetch_partition *in)
+{
+    if (!replica || !role_is(replica, REPLICA_LEADING))
+        return -1;
+
+    /* A fetch starts only if this broker leads in the epoch that the follower names. */
+    if (in->is_first && replica->leader_epoch != in->leader_epoch)
+        return -1;
+    return isr_find_follower(&replica->isr, node);
+}
+
 /*
  * Handles one entry of a follower's message, which starts a fetch, reports its progress or cancels
  * it. Returns false if `out` must be sent to reject the fetch.
@@ -487,12 +511,7 @@ on_entry(struct replication *r, struct replication_peer *peer,
     struct peer_replica_data_partition *out)
 {
     struct replica *replica = replication_find(r, &in->topic_id, in->partition);
-    int index = replica && role_is(replica, REPLICA_LEADING) &&
-                        (!in->is_first || replica->leader_epoch == in->leader_epoch)
-                    ? isr_find_follower(&replica->isr, peer->node)
-                    : -1;
-
-    /* A fetch starts only if this broker leads in the epoch that the follower names. */
+    int index = find_fetcher(replica, peer->node, in);
     if (in->is_first && index < 0)
         return false;
     if (in->is_first && !start_stream(replica, index, peer, in, out)) {

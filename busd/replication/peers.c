@@ -33,11 +33,12 @@ add_peer(struct replication *r, int32_t node)
 
     /* The table has a fixed size, so reuse the entry of a broker that has left the cluster. */
     for (int i = 0; i < r->peer_count; i++) {
-        struct replication_peer *unused = &r->peers[i];
-        if (!unused->inbound && !unused->outbound && !unused->streams && !unused->backlogs &&
-            !unused->reports && !image_find_node(r->image, unused->node)) {
-            unused->node = node;
-            return unused;
+        struct replication_peer *peer = &r->peers[i];
+        bool is_connected = peer->inbound || peer->outbound;
+        bool has_work = peer->streams || peer->backlogs || peer->reports;
+        if (!is_connected && !has_work && !image_find_node(r->image, peer->node)) {
+            peer->node = node;
+            return peer;
         }
     }
 
@@ -93,6 +94,72 @@ set_connection(
     }
 }
 
+/** Passes on the request or the response of a call. Returns false if there is no receiver. */
+static bool
+dispatch_call(struct replication *r, const struct transport_event *e)
+{
+    if (!r->receive_call)
+        return false;
+    r->receive_call(r->call_context, e);
+    return true;
+}
+
+/** Passes a request to its handler. Returns false if the message is not a valid request. */
+static bool
+dispatch_request(
+    struct replication *r, struct replication_peer *peer, const struct transport_event *e)
+{
+    switch (e->message_type) {
+    case PEER_REPLICA_FETCH: {
+        const struct peer_replica_fetch *fetch = e->message;
+        if (fetch->partitions_count > REPLICATION_BATCH_MAX)
+            return false;
+        leader_on_fetch(r, peer, fetch);
+        return true;
+    }
+    case PEER_REPAIR_REQUEST:
+        repair_on_request(r, peer, e->message);
+        return true;
+    case PEER_MIRROR_FETCH:
+        mirror_requests_add(r, peer, e->message);
+        return true;
+    case PEER_EPOCH_END_REQUEST:
+        epoch_ends_on_request(r, e->connection, e->message);
+        return true;
+    case PEER_CALL_REQUEST:
+        return dispatch_call(r, e);
+    default:
+        return false;
+    }
+}
+
+/** Passes a response to its handler. Returns false if the message is not a valid response. */
+static bool
+dispatch_response(
+    struct replication *r, struct replication_peer *peer, const struct transport_event *e)
+{
+    switch (e->message_type) {
+    case PEER_REPLICA_DATA: {
+        const struct peer_replica_data *data = e->message;
+        if (data->partitions_count > REPLICATION_BATCH_MAX)
+            return false;
+        follower_on_data(r, peer, data);
+        return true;
+    }
+    case PEER_REPAIR_RESPONSE:
+        repair_on_response(r, peer, e->message);
+        return true;
+    case PEER_MIRROR_DATA:
+        mirrors_on_data(r, e->message);
+        return true;
+    case PEER_EPOCH_END_RESPONSE:
+        epoch_ends_on_response(r, e->message);
+        return true;
+    default:
+        return false;
+    }
+}
+
 /*
  * Dispatches a message. Requests must arrive on the connection that the peer has dialed, and
  * responses on the other one. Only the response to a call is sent on both; see call.c.
@@ -100,31 +167,15 @@ set_connection(
 static void
 on_message(struct replication *r, struct replication_peer *peer, const struct transport_event *e)
 {
-    const struct peer_replica_fetch *fetch = e->message;
-    const struct peer_replica_data *data = e->message;
-    if (e->message_type == PEER_REPLICA_FETCH && e->connection == peer->inbound &&
-        fetch->partitions_count <= REPLICATION_BATCH_MAX)
-        leader_on_fetch(r, peer, fetch);
-    else if (e->message_type == PEER_REPLICA_DATA && e->connection == peer->outbound &&
-             data->partitions_count <= REPLICATION_BATCH_MAX)
-        follower_on_data(r, peer, data);
-    else if (e->message_type == PEER_REPAIR_REQUEST && e->connection == peer->inbound)
-        repair_on_request(r, peer, e->message);
-    else if (e->message_type == PEER_REPAIR_RESPONSE && e->connection == peer->outbound)
-        repair_on_response(r, peer, e->message);
-    else if (e->message_type == PEER_MIRROR_FETCH && e->connection == peer->inbound)
-        mirror_requests_add(r, peer, e->message);
-    else if (e->message_type == PEER_MIRROR_DATA && e->connection == peer->outbound)
-        mirrors_on_data(r, e->message);
-    else if (e->message_type == PEER_EPOCH_END_REQUEST && e->connection == peer->inbound)
-        epoch_ends_on_request(r, e->connection, e->message);
-    else if (e->message_type == PEER_EPOCH_END_RESPONSE && e->connection == peer->outbound)
-        epoch_ends_on_response(r, e->message);
-    else if (((e->message_type == PEER_CALL_REQUEST && e->connection == peer->inbound) ||
-                 e->message_type == PEER_CALL_RESPONSE) &&
-             r->receive_call)
-        r->receive_call(r->call_context, e);
-    else
+    bool is_handled = false;
+    if (e->message_type == PEER_CALL_RESPONSE)
+        is_handled = dispatch_call(r, e);
+    else if (e->connection == peer->inbound)
+        is_handled = dispatch_request(r, peer, e);
+    else if (e->connection == peer->outbound)
+        is_handled = dispatch_response(r, peer, e);
+
+    if (!is_handled)
         transport_close(r->transport, e->connection, "unexpected replication message");
 }
 

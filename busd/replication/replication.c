@@ -331,11 +331,15 @@ replication_is_handed_over(const struct replication *r)
 {
     for (const struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         const struct partition_info *p = replica_partition(replica);
+        if (p->leader != r->image->local_node || p->replica_count <= 1)
+            continue;
+
         /* A replica whose log is not open, or has a loss to report, cannot hand over. The stop does
          * not wait for it. */
-        if (p->leader == r->image->local_node && p->replica_count > 1 && replica->log &&
-            replica->loss == LOSS_NONE &&
-            !(role_is(replica, REPLICA_LEADING) && replica->isr.may_stop))
+        if (!replica->log || replica->loss != LOSS_NONE)
+            continue;
+
+        if (!role_is(replica, REPLICA_LEADING) || !replica->isr.may_stop)
             return false;
     }
     return true;
@@ -349,6 +353,24 @@ wake_receiver(void *context)
     task_wake(&r->receive_task);
 }
 
+/** Returns false if memory runs out. */
+static bool
+init_tasks(struct replication *r, struct task_queue *tasks)
+{
+    /* Tasks of the lower priority, TASK_REQUEST, run in turn. So these run after the replicas'
+     * tasks that are already awake, and handle the work of many replicas at once. */
+    if (task_init(&r->reconcile_task, tasks, TASK_REQUEST, role_reconcile_queued, r) != 0 ||
+        task_init(&r->propose_task, tasks, TASK_REQUEST, proposals_run, r) != 0 ||
+        task_init(&r->send_task, tasks, TASK_REQUEST, peers_send, r) != 0 ||
+        task_init(&r->scrubber.task, tasks, TASK_REQUEST, scrub_run, r) != 0)
+        return false;
+
+    return task_init(&r->receive_task, tasks, TASK_SYSTEM, peers_receive, r) == 0 &&
+           task_init(&r->self_check.task, tasks, TASK_SYSTEM, self_check_run, r) == 0 &&
+           task_init(&r->mirrors.held_task, tasks, TASK_SYSTEM, mirrors_check_held, r) == 0 &&
+           task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
+}
+
 int
 replication_new(const struct replication_options *options, struct replication **replication)
 {
@@ -360,18 +382,7 @@ replication_new(const struct replication_options *options, struct replication **
     r->image = &options->controller->image;
     r->may_have_strays = options->controller->transport != NULL;
 
-    /* Tasks of the lower priority, TASK_REQUEST, run in turn. So the first four run after the
-     * replicas' tasks that are already awake, and handle the work of many replicas at once. */
-    struct task_queue *tasks = options->tasks;
-    bool ok = task_init(&r->reconcile_task, tasks, TASK_REQUEST, role_reconcile_queued, r) == 0 &&
-              task_init(&r->propose_task, tasks, TASK_REQUEST, proposals_run, r) == 0 &&
-              task_init(&r->send_task, tasks, TASK_REQUEST, peers_send, r) == 0 &&
-              task_init(&r->scrubber.task, tasks, TASK_REQUEST, scrub_run, r) == 0 &&
-              task_init(&r->receive_task, tasks, TASK_SYSTEM, peers_receive, r) == 0 &&
-              task_init(&r->self_check.task, tasks, TASK_SYSTEM, self_check_run, r) == 0 &&
-              task_init(&r->mirrors.held_task, tasks, TASK_SYSTEM, mirrors_check_held, r) == 0 &&
-              task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
-
+    bool ok = init_tasks(r, options->tasks);
     if (ok)
         scan_all_topics(r);
     if (!ok || r->needs_scan) {

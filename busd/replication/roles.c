@@ -379,6 +379,22 @@ check_start_offset(struct replica *replica)
     replica->truncation_offset = 0;
 }
 
+/** Gives a replicated log its role, and truncates it if that is due. Returns like reconcile(). */
+static int
+reconcile_log(struct replica *replica, struct log_bounds *bounds)
+{
+    if (!has_wanted_log_role(replica, bounds)) {
+        int rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
+        if (rc != 0)
+            return rc;
+    }
+
+    check_start_offset(replica);
+    if (is_truncation_due(replica))
+        return truncate_log(replica, bounds);
+    return 0;
+}
+
 /*
  * Brings the log and the role in line with the metadata. The steps can be repeated, so after
  * LOG_REPLICA_BUSY or an error, the next call starts from the top. Returns 0 when all are done.
@@ -394,21 +410,20 @@ reconcile(struct replica *replica)
     /* End an outdated role before the log changes, and even if the log is unusable. */
     if (!has_wanted_role(replica))
         stop_role(replica);
+    if (rc != 0)
+        return rc;
 
     /* If the partition has only this replica left, the caller frees the struct replica. */
-    if (rc == 0 && wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
+    if (wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
         return log_set_role(replica->log->log, LOG_ROLE_UNREPLICATED, current_epoch(replica));
-    if (rc == 0 && !has_wanted_log_role(replica, &bounds))
-        rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
 
-    if (rc == 0)
-        check_start_offset(replica);
-    if (rc == 0 && is_truncation_due(replica))
-        rc = truncate_log(replica, &bounds);
+    rc = reconcile_log(replica, &bounds);
+    if (rc != 0)
+        return rc;
 
     /* The cluster knows of the loss, so the replica may take part again. The log's role was chosen
      * while the loss still counted, so another round is needed. */
-    if (rc == 0 && replica->loss == LOSS_APPLIED) {
+    if (replica->loss == LOSS_APPLIED) {
         rc = log_clear_loss(replica->log->log);
         if (rc == 0)
             replica->loss = LOSS_NONE;
@@ -416,8 +431,7 @@ reconcile(struct replica *replica)
     }
 
     /* The steps above may have changed the bounds. */
-    if (rc == 0)
-        rc = log_bounds(replica->log->log, &bounds);
+    rc = log_bounds(replica->log->log, &bounds);
     if (rc == 0 && !has_wanted_role(replica))
         start_role(replica, &bounds);
     return rc;
@@ -501,6 +515,18 @@ role_reconcile_queued(void *context)
     broker_page_publish(r);
 }
 
+/** Returns true if role_reconcile() has work to do for a replica whose log is open. */
+static bool
+needs_reconciling(struct replica *replica, const struct log_bounds *bounds)
+{
+    if (!has_wanted_role(replica) || !has_wanted_log_role(replica, bounds))
+        return true;
+
+    bool is_unreplicated = replica_partition(replica)->replica_count == 1;
+    return is_unreplicated || replica->blocks_lease || is_truncation_due(replica) ||
+           replica->loss == LOSS_APPLIED;
+}
+
 void
 role_run(void *context)
 {
@@ -522,9 +548,7 @@ role_run(void *context)
     }
 
     /* Whatever may need slow disk I/O is left to the queue. */
-    if (!replica->log || !has_wanted_role(replica) || !has_wanted_log_role(replica, &bounds) ||
-        replica_partition(replica)->replica_count == 1 || replica->blocks_lease ||
-        is_truncation_due(replica) || replica->loss == LOSS_APPLIED) {
+    if (!replica->log || needs_reconciling(replica, &bounds)) {
         enqueue(replica);
         return;
     }

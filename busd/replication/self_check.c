@@ -78,12 +78,15 @@ find_fault(struct replication *r, int64_t now_ms)
         is_isolated = false;
 
     struct log_manager *manager = r->options.cache->manager;
-    return has_stall                             ? FAULT_DISK_STALLED
-           : log_manager_is_full(manager, false) ? FAULT_DISK_FULL
-           : log_manager_is_full(manager, true)  ? FAULT_SHM_FULL
-           : has_failure                         ? FAULT_DISK_FAILS
-           : is_isolated                         ? FAULT_NOT_REPLICATING
-                                                 : FAULT_NONE;
+    if (has_stall)
+        return FAULT_DISK_STALLED;
+    if (log_manager_is_full(manager, false))
+        return FAULT_DISK_FULL;
+    if (log_manager_is_full(manager, true))
+        return FAULT_SHM_FULL;
+    if (has_failure)
+        return FAULT_DISK_FAILS;
+    return is_isolated ? FAULT_NOT_REPLICATING : FAULT_NONE;
 }
 
 /**

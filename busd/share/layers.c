@@ -26,6 +26,17 @@ fail_invalid(void)
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "the state of the share-partition is invalid");
 }
 
+static bool
+has_valid_state(const struct share_partition_state_range *range)
+{
+    /* A lock is never stored. */
+    if (range->state < INHERITED || range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED)
+        return false;
+
+    /* The delivery count must have room for one more delivery. */
+    return range->deaths >= 0 && range->delivery_count >= 0 && range->delivery_count != INT16_MAX;
+}
+
 static int
 check_layer(const void *content)
 {
@@ -37,14 +48,11 @@ check_layer(const void *content)
         if (layer->epochs[i].start_offset < 0)
             return fail_invalid();
 
-    /* The ranges must ascend without overlap, and end by next_offset. A lock is never stored, and
-     * the delivery count must have room for one more delivery. */
+    /* The ranges must ascend without overlap, and end by next_offset. */
     for (int32_t i = 0; i < layer->ranges_count; i++) {
         const struct share_partition_state_range *range = &layer->ranges[i];
         if (range->first_offset < offset || range->count <= 0 ||
-            range->first_offset > layer->next_offset - range->count || range->state < INHERITED ||
-            range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED || range->deaths < 0 ||
-            range->delivery_count < 0 || range->delivery_count == INT16_MAX)
+            range->first_offset > layer->next_offset - range->count || !has_valid_state(range))
             return fail_invalid();
         offset = range->first_offset + range->count;
     }

@@ -435,8 +435,10 @@ fail_call(struct share_leader *l, int rc)
     /* A rejected Load ends here. A fenced Store means that the state is outdated. A state that is
      * too large to store is kept while it has sessions, since it shrinks as workers finish its
      * records. All other failures are retried after the backoff. */
-    if (l->phase == LOADING ? is_refusal(rc)
-                            : rc == -BUS_ERR_FENCED_STATE_EPOCH || (is_refusal(rc) && !l->handles))
+    bool must_unload = is_refusal(rc);
+    if (l->phase != LOADING)
+        must_unload = rc == -BUS_ERR_FENCED_STATE_EPOCH || (is_refusal(rc) && !l->handles);
+    if (must_unload)
         unload(l);
     else if (l->phase == LOADED)
         l->store_ms = 0;
@@ -663,6 +665,18 @@ free_leader(struct share_leader *l)
     free(l);
 }
 
+/** Returns true if the share-partition has something to finish, even without sessions. */
+static bool
+has_work(const struct share_leader *l)
+{
+    if (l->phase != LOADED)
+        return l->is_for_letters;
+
+    bool is_unstored = l->state.has_changed || l->call.calls || l->store_ms != INT64_MAX;
+    bool awaits_workers = l->grace_end_ms != 0 || l->state.counts[SHARE_ACQUIRED] > 0;
+    return is_unstored || awaits_workers || dead_letters_are_selected(&l->dead_letters);
+}
+
 static void
 run_leader(void *context)
 {
@@ -672,20 +686,14 @@ run_leader(void *context)
     if (l->phase != UNLOADED)
         due_ms = min_i64(due_ms, run_call(l));
 
-    /* Free a share-partition that has neither sessions nor work. One that is not loaded has work
-     * only if it is being loaded to write dead letters. */
-    bool has_work = l->phase != LOADED
-                        ? l->is_for_letters
-                        : (l->state.has_changed || l->call.calls || l->store_ms != INT64_MAX ||
-                              l->grace_end_ms != 0 || l->state.counts[SHARE_ACQUIRED] > 0 ||
-                              dead_letters_are_selected(&l->dead_letters));
     /* The report of lost records must outlast the last worker. */
     int64_t report_until_ms = max_i64(l->report_expiry_until_ms, l->report_drop_until_ms);
     bool is_reported = l->phase == LOADED && now_ms(l) < report_until_ms;
     /* While the age clock may leap, a Store cannot record when its delays began. Keep them running
      * in memory until run_state() can store them with a date. */
     bool has_undated_delays = l->awaits_age_clock && l->state.counts[SHARE_DELAYED] > 0;
-    if (!l->handles && !has_work && !is_reported && !has_undated_delays) {
+
+    if (!l->handles && !has_work(l) && !is_reported && !has_undated_delays) {
         free_leader(l);
         return;
     }
@@ -807,10 +815,15 @@ static void
 load_for_letters(struct share_leaders *leaders, const struct share_key *key, const char *user)
 {
     struct share_leader *l = find_leader(leaders, key);
+    if (l && l->phase != UNLOADED)
+        return;
+
     struct cached_log *log;
     struct log_bounds bounds;
-    if ((l && l->phase != UNLOADED) || share_open_log(leaders->deps, key, &log, &bounds) < 0 ||
-        replica_check_append(log, false) < 0 || (!l && !(l = add_leader(leaders, key))))
+    if (share_open_log(leaders->deps, key, &log, &bounds) < 0 ||
+        replica_check_append(log, false) < 0)
+        return;
+    if (!l && !(l = add_leader(leaders, key)))
         return;
 
     l->is_for_letters = start_load(l, &(struct share_origin){.user = user}) == PEER_CALL_PENDING;
@@ -1041,6 +1054,21 @@ reject_corrupt(struct share_leader *l, const struct share_config *config, int64_
     free(a.items);
 }
 
+/**
+ * Gives up the corrupt offsets [first, end), unless a replica is expected to repair them. Returns
+ * the error for the fetch.
+ */
+static int
+handle_corruption(struct share_leader *l, const struct share_config *config, struct cached_log *log,
+    int64_t first, int64_t end)
+{
+    if (replica_expects_repair(log, first))
+        return err_set(BUS_ERR_PARTITION_OFFLINE, "the batch is being repaired");
+
+    reject_corrupt(l, config, end);
+    return -BUS_ERR_CORRUPT_MESSAGE;
+}
+
 int
 share_acquire(struct share_handle *handle, struct cached_log *log,
     struct share_acquisition *acquisition, const struct log_read_options *limits,
@@ -1076,23 +1104,23 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
         rc = share_read(l->table->deps, &l->key, log->log, &options,
             min_i64(acquisition->remaining, scan.config.unfinished_max), slice);
 
-    /* A corrupt batch is given up only if no replica is expected to repair it. */
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, options.offset))
-        rc = err_set(BUS_ERR_PARTITION_OFFLINE, "the batch is being repaired");
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-        reject_corrupt(l, &scan.config, slice->next_offset);
+        rc = handle_corruption(l, &scan.config, log, options.offset, slice->next_offset);
 
     share_leader_charge_state(l);
-    if (acquisition->record_count > record_count)
+    bool has_acquired = acquisition->record_count > record_count;
+    if (has_acquired)
         handle->worker.resume_ms = acquisition->now_ms + handle->worker.pause_ms;
     /* The task times the new locks, and stores any change. */
-    if (acquisition->record_count > record_count || l->state.has_changed)
+    if (has_acquired || l->state.has_changed)
         task_wake(&l->task);
 
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) /* retention has just deleted it */
         return PEER_CALL_PENDING;
-    if (rc < 0 || acquisition->record_count > record_count)
-        return rc < 0 ? rc : 0;
+    if (rc < 0)
+        return rc;
+    if (has_acquired)
+        return 0;
 
     /* Nothing was acquired. If the read has passed offsets without records, such as markers,
      * records may follow them, and the caller should try again. */

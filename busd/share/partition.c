@@ -89,9 +89,12 @@ split(struct share_partition *p, int64_t offset)
 static bool
 continues(const struct share_range *a, const struct share_range *b)
 {
-    return a->end == b->first && a->state == b->state && a->deliveries == b->deliveries &&
-           a->deaths == b->deaths && a->holder == b->holder && a->deadline_ms == b->deadline_ms &&
-           a->is_restored == b->is_restored;
+    if (a->end != b->first || a->state != b->state || a->holder != b->holder)
+        return false;
+
+    bool has_same_history = a->deliveries == b->deliveries && a->deaths == b->deaths;
+    bool has_same_deadline = a->deadline_ms == b->deadline_ms && a->is_restored == b->is_restored;
+    return has_same_history && has_same_deadline;
 }
 
 /** Extends `a` by `b`, which continues it. */

@@ -243,7 +243,7 @@ plant "return to a preferred leader as soon after a fault" busd/replication/isr.
     'min_i64(2 * wait_ms, ISR_PREFERRED_MS_MAX)' 'wait_ms' \
     'leads again too soon' firewall-then-wait
 plant "return to a preferred leader that cannot be reached" busd/replication/isr.c \
-    '!is_healthy(input, preferred)' '!is_available(input, preferred)' \
+    'is_healthy(input, preferred)' 'is_available(input, preferred)' \
     'leads again too soon' firewall-then-wait
 plant "scrub nothing unless a read fails" busd/replication/scrub/scrub.c \
     'now_ms - health->since_ms >= interval_ms' 'false' \

@@ -228,11 +228,17 @@ static bool
 is_valid_member(
     const struct consumer_group_value *value, const struct consumer_group_value_member *m)
 {
+    if (m->subscription < 0 || m->subscription >= value->subscriptions_count)
+        return false;
+    if (m->assignor < 0 || m->assignor >= CONSUMER_ASSIGNORS)
+        return false;
+    if (m->epoch < 0 || m->epoch > value->epoch)
+        return false;
+    if (m->session_timeout_ms < 0 || m->rebalance_timeout_ms < 0)
+        return false;
+
     /* A member has either a classic protocol or a principal, and never both. */
-    return m->subscription >= 0 && m->subscription < value->subscriptions_count &&
-           m->assignor >= 0 && m->assignor < CONSUMER_ASSIGNORS && m->epoch >= 0 &&
-           m->epoch <= value->epoch && m->session_timeout_ms >= 0 && m->rebalance_timeout_ms >= 0 &&
-           !m->classic_protocol != !m->principal;
+    return !m->classic_protocol != !m->principal;
 }
 
 static bool

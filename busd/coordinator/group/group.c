@@ -92,8 +92,9 @@ member_new(const struct group_join *join, const char *id)
     member->client_host = strdup(join->client_host);
     member->instance_id = join->instance_id ? strdup(join->instance_id) : NULL;
     member->protocols = copy_protocols(join);
-    if (!member->id || !member->client_id || !member->client_host || !member->protocols ||
-        (join->instance_id && !member->instance_id)) {
+
+    bool has_ids = member->id && (member->instance_id || !join->instance_id);
+    if (!has_ids || !member->client_id || !member->client_host || !member->protocols) {
         member_free(member);
         return NULL;
     }

@@ -248,9 +248,9 @@ grant_free_partitions(struct consumer_member *member)
     }
 }
 
-/** Takes the member's next step. Returns true if that has freed a partition. */
+/** Applies what the member reports to own. Returns true if that has freed a partition. */
 static bool
-reconcile(struct consumer_waiter *waiter, int64_t time_ms)
+apply_report(struct consumer_waiter *waiter, int64_t time_ms)
 {
     struct consumer_member *member = waiter->member;
     const struct consumer_report *owned = waiter->request.owned;
@@ -265,12 +265,20 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
 
     /* For the same reason, a parked heartbeat's report is used only once. A join releases whatever
      * it omits; any other heartbeat only when the member has finished its whole revocation. */
-    bool released = waiter->stage == CONSUMER_ARRIVED && owned &&
-                    (joins || !reports_revoking(member, owned)) &&
-                    consumer_release_revoked(member, owned);
-    if (waiter->stage == CONSUMER_ARRIVED && owned)
-        record_report(member, owned);
+    if (waiter->stage != CONSUMER_ARRIVED || !owned)
+        return false;
+    bool released =
+        (joins || !reports_revoking(member, owned)) && consumer_release_revoked(member, owned);
+    record_report(member, owned);
+    return released;
+}
 
+/** Takes the member's next step. Returns true if that has freed a partition. */
+static bool
+reconcile(struct consumer_waiter *waiter, int64_t time_ms)
+{
+    struct consumer_member *member = waiter->member;
+    bool released = apply_report(waiter, time_ms);
     if (!released && must_defer_revocation(member))
         return false;
 
@@ -290,8 +298,7 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
      * group's, raise the group's too, to leave room for the next release. */
     if (released && member->epoch < member->group->epoch)
         set_epoch(waiter, member->epoch + 1);
-    if (released &&
-        member->epoch == member->group->epoch) /* its next release needs a new one too */
+    if (released && member->epoch == member->group->epoch)
         consumer_mark_stale(member->group, time_ms);
 
     if (member->revoke_by_ms == INT64_MAX) /* it was restored or converted */

@@ -98,9 +98,12 @@ put_commit(const struct offsets *o, struct state_log_job *job, struct offset_com
     int64_t *expires_ms = needs_tags ? &value.expiry : &value.expire_timestamp;
     if (expires && __builtin_add_overflow(wall_ms, retention_ms, expires_ms))
         *expires_ms = INT64_MAX;
-    int16_t version = needs_tags ? VALUE_COMMIT_TAGGED
-                      : expires  ? VALUE_COMMIT_EXPIRES
-                                 : VALUE_COMMIT;
+
+    int16_t version = VALUE_COMMIT;
+    if (needs_tags)
+        version = VALUE_COMMIT_TAGGED;
+    else if (expires)
+        version = VALUE_COMMIT_EXPIRES;
 
     return state_log_job_add(job, &(struct state_log_message){&commit_key_format, KEY_COMMIT, &key},
         &(struct state_log_message){&commit_format, version, &value});

@@ -5,14 +5,28 @@
 
 enum { REPLACEMENT_CHARACTER = 0xfffd }; /* Java's substitute for invalid UTF-8 */
 
+/** Returns the number of bytes that follow the first byte of a UTF-8 sequence. */
+static int
+count_trailing_bytes(uint8_t first)
+{
+    if (first < 0x80)
+        return 0;
+    if ((first & 0xe0) == 0xc0)
+        return 1;
+    if ((first & 0xf0) == 0xe0)
+        return 2;
+    return 3;
+}
+
 /** Decodes the UTF-8 code point at `*at` and advances past it. */
 static uint32_t
 next_code_point(const char **at)
 {
     const uint8_t *p = (const uint8_t *)*at;
-    int trailing = p[0] < 0x80 ? 0 : (p[0] & 0xe0) == 0xc0 ? 1 : (p[0] & 0xf0) == 0xe0 ? 2 : 3;
+    int trailing = count_trailing_bytes(p[0]);
     bool valid = p[0] < 0x80 || (p[0] >= 0xc2 && p[0] <= 0xf4);
     uint32_t code = trailing == 0 ? p[0] : p[0] & (0x3fu >> trailing);
+
     int n = 1;
     while (valid && n <= trailing && (p[n] & 0xc0) == 0x80)
         code = code << 6 | (p[n++] & 0x3f);

@@ -406,6 +406,13 @@ snapshot_run(struct state_log *log)
     end_save(log);
 }
 
+static bool
+has_unsaved_changes(const struct snapshot *snapshot)
+{
+    return snapshot->batch.count > 0 || snapshot->dirty_head || snapshot->deletions.count > 0 ||
+           snapshot->due_ms >= 0;
+}
+
 void
 snapshot_flush(struct state_log *log)
 {
@@ -418,9 +425,7 @@ snapshot_flush(struct state_log *log)
     /* Save the remainder on this thread, and give up at the first failure. */
     log->options.worker = worker_inline();
     snapshot->has_failed = false;
-    while (!snapshot->broken && !snapshot->has_failed &&
-           (snapshot->batch.count > 0 || log->snapshot.dirty_head ||
-               snapshot->deletions.count > 0 || snapshot->due_ms >= 0)) {
+    while (!snapshot->broken && !snapshot->has_failed && has_unsaved_changes(snapshot)) {
         start_save(log);
         end_save(log);
     }

@@ -661,15 +661,28 @@ is_valid_producer(int64_t id, int16_t epoch)
     return id >= 0 && id < INT64_MAX - INT32_MAX && epoch >= 0 && epoch <= TXN_EPOCH_MAX;
 }
 
+static bool
+is_valid_value(const struct transaction_value *value)
+{
+    if (value->state < TXN_EMPTY || value->state >= TXN_DEAD)
+        return false;
+    if (value->ending < TXN_ENDING_V1 || value->ending > TXN_ENDING_FORCED)
+        return false;
+    if (value->timeout_ms <= 0 || value->start_time_ms < 0)
+        return false;
+    if (value->history.len > 0 && value->history.len % TXN_HISTORY_ROW_BYTES != 0)
+        return false;
+    if (!is_valid_producer(value->producer_id, value->producer_epoch))
+        return false;
+
+    bool is_decided = value->state > TXN_ONGOING;
+    return !is_decided || is_valid_producer(value->decided_id, value->decided_epoch);
+}
+
 static int
 check_value(const void *content)
 {
-    const struct transaction_value *value = content;
-    if (value->state < TXN_EMPTY || value->state >= TXN_DEAD || value->ending < TXN_ENDING_V1 ||
-        value->ending > TXN_ENDING_FORCED || value->timeout_ms <= 0 || value->start_time_ms < 0 ||
-        (value->history.len > 0 && value->history.len % TXN_HISTORY_ROW_BYTES != 0) ||
-        !is_valid_producer(value->producer_id, value->producer_epoch) ||
-        (value->state > TXN_ONGOING && !is_valid_producer(value->decided_id, value->decided_epoch)))
+    if (!is_valid_value(content))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a field of the transaction is out of range");
     return 0;
 }

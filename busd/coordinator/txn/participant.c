@@ -423,15 +423,30 @@ is_outdated(const struct marker_write *w, struct log *log, const struct open_txn
            (history.admitted_end > 0 && has_earlier_batch(log, open, history.admitted_end - 1));
 }
 
+/** Sets `*log` to the log that gets the marker. Fails if it cannot take one now. */
 static int
-append_marker(struct marker_write *w, struct txn_producer producer, int flags, struct bytes encoded)
+get_marker_log(const struct marker_write *w, struct cached_log **log)
 {
     const struct txn_deps *deps = w->participant->deps;
     const struct topic_image *topic =
         image_find_topic_by_id(&deps->controller->image, &w->partition.topic_id);
+    int rc = replication_get_leader_log(deps->replication, topic, w->partition.index, log);
+    if (rc < 0)
+        return rc;
+
+    rc = replica_check_append(*log, true);
+    if (rc < 0)
+        return rc;
+    return check_txns_known(*log);
+}
+
+static int
+append_marker(struct marker_write *w, struct txn_producer producer, int flags, struct bytes encoded)
+{
+    const struct txn_deps *deps = w->participant->deps;
     struct cached_log *log;
-    int rc = replication_get_leader_log(deps->replication, topic, w->partition.index, &log);
-    if (rc < 0 || (rc = replica_check_append(log, true)) < 0 || (rc = check_txns_known(log)) < 0)
+    int rc = get_marker_log(w, &log);
+    if (rc < 0)
         return rc;
 
     /* The marker is a repetition if a later transaction is open, and would end that one. Omit it,

@@ -375,6 +375,18 @@ repeat_decision(const struct txn *txn, bool commits)
         commits ? "aborted" : "committed");
 }
 
+/** Returns true if an earlier request of this producer has already ended the transaction. */
+static bool
+is_repeated_end(const struct txn *txn, struct txn_producer producer, enum txn_ending ending)
+{
+    if (txn->state == TXN_EMPTY || txn->state == TXN_ONGOING)
+        return false;
+
+    /* With V2, the decision has raised the epoch, so the request has the previous one. */
+    struct txn_producer expected = ending == TXN_ENDING_V1 ? txn->producer : txn->previous;
+    return is_same(producer, txn->decided) && is_same(producer, expected);
+}
+
 int
 txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_ending ending)
 {
@@ -385,10 +397,7 @@ txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_en
     if (was_aborted(txn, producer) && !(is_v1 && commits))
         return commits ? fail_aborted(BUS_ERR_TRANSACTION_ABORTABLE) : 0;
 
-    /* Recognize a repeated request. With V2, the decision has raised the epoch. */
-    bool is_decided = txn->state != TXN_EMPTY && txn->state != TXN_ONGOING;
-    if (is_decided && is_same(producer, txn->decided) &&
-        is_same(producer, is_v1 ? txn->producer : txn->previous))
+    if (is_repeated_end(txn, producer, ending))
         return repeat_decision(txn, commits);
 
     int rc = txn_check_producer(txn, producer);

@@ -58,9 +58,9 @@ find_next_offset(struct log *log, int64_t offset, int read_rc, const struct log_
 
     if (log_bounds(log, &bounds) < 0)
         return -1;
-    return offset >= bounds.end_offset    ? INT64_MAX
-           : offset < bounds.start_offset ? bounds.start_offset
-                                          : -1;
+    if (offset >= bounds.end_offset)
+        return INT64_MAX;
+    return offset < bounds.start_offset ? bounds.start_offset : -1;
 }
 
 /*
@@ -414,6 +414,42 @@ check_next_offset(const struct scrubber *s, int32_t node, int64_t next_offset)
     return stream && stream->next_offset <= s->repair.offset ? next_offset : -1;
 }
 
+/** Takes the next step after log_repair() has returned `rc` for the response of `source`. */
+static void
+continue_repair(
+    struct replication *r, int32_t source, const struct peer_repair_response *response, int rc)
+{
+    struct scrubber *s = &r->scrubber;
+    struct repair *repair = &s->repair;
+    struct replica *replica = s->replica;
+
+    if (rc == LOG_REPAIRED || rc == LOG_REPAIR_OBSOLETE) {
+        leader_unblock(replica);
+        scrub_end_repair(r, false);
+    } else if (rc == LOG_REPAIR_PARTIAL) {
+        /* A replica that lacked the first batch may have the next. */
+        repair->source_node = repair->successor = -1;
+        start_round(repair, repair->corruption.start.offset);
+    } else if (rc == LOG_REPAIR_MISMATCH) {
+        /* The source has the records in another form, as after compaction. Unless the batches of
+         * another replica fit, give_up() arranges for a new copy of the log. */
+        record_source(s, source);
+        replica->health.has_mismatch = true;
+        repair->reason = "the other replicas store them differently";
+        repair->has_intact_source |= response->is_intact && source == replica->leader;
+        pass_source(s, response->next_offset);
+    } else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
+        /* The response has no valid batch. */
+        pass_source(s, check_next_offset(s, source, response->next_offset));
+    } else if (rc < 0) {
+        /* The fault is local, so the source can still take over as the leader. */
+        role_trace_error(replica, "repair the replica");
+        record_source(s, source);
+        repair->reason = "the segment cannot be written";
+        pass_source(s, response->next_offset);
+    }
+}
+
 void
 repair_on_response(struct replication *r, struct replication_peer *peer,
     const struct peer_repair_response *response)
@@ -443,29 +479,5 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
         trace_repair(s, TRACE_WARNING, "were corrupt, and have been repaired from another replica",
             "; check the disk");
 
-    if (rc == LOG_REPAIRED || rc == LOG_REPAIR_OBSOLETE) {
-        leader_unblock(replica);
-        scrub_end_repair(r, false);
-    } else if (rc == LOG_REPAIR_PARTIAL) {
-        /* A replica that lacked the first batch may have the next. */
-        repair->source_node = repair->successor = -1;
-        start_round(repair, repair->corruption.start.offset);
-    } else if (rc == LOG_REPAIR_MISMATCH) {
-        /* The source has the records in another form, as after compaction. Unless the batches of
-         * another replica fit, give_up() arranges for a new copy of the log. */
-        record_source(s, peer->node);
-        replica->health.has_mismatch = true;
-        repair->reason = "the other replicas store them differently";
-        repair->has_intact_source |= response->is_intact && peer->node == replica->leader;
-        pass_source(s, response->next_offset);
-    } else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        /* The response has no valid batch. */
-        pass_source(s, check_next_offset(s, peer->node, response->next_offset));
-    } else if (rc < 0) {
-        /* The fault is local, so the source can still take over as the leader. */
-        role_trace_error(replica, "repair the replica");
-        record_source(s, peer->node);
-        repair->reason = "the segment cannot be written";
-        pass_source(s, response->next_offset);
-    }
+    continue_repair(r, peer->node, response, rc);
 }
