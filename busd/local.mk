@@ -551,7 +551,9 @@ libbusd_la_SOURCES += \
 	busd/share/leader.h \
 	busd/share/leader_memory.c \
 	busd/share/leader_problems.c \
+	busd/share/leader_requests.c \
 	busd/share/leader_state.h \
+	busd/share/leader_store.c \
 	busd/share/partition.c \
 	busd/share/partition.h \
 	busd/share/reader.c \

@@ -13,6 +13,8 @@
 #include "share/dead_letter.h"
 #include "share/leader.h"
 
+enum { CHECK_DELAY_MS = 5000 }; /* of the Store that checks an unconfirmed token */
+
 enum phase { UNLOADED, LOADING, LOADED };
 
 struct share_leader {
@@ -82,8 +84,48 @@ is_at_lock_limit(const struct share_leader *l, const struct share_config *config
     return l->state.counts[SHARE_ACQUIRED] >= config->acquired_max;
 }
 
+/* ---- leader.c -------------------------------------------------------------------------------- */
+
 /** Returns the current settings of the group, within the memory of its user. */
 struct share_config share_leader_config(const struct share_leader *l);
+
+/** Logs that up to `count` unfinished records were deleted, and reports that to health. */
+void share_leader_report_expiry(struct share_leader *l, int64_t count);
+
+/** Returns the offset before which an operator has deleted the jobs, which is no loss. */
+int64_t share_deleted_offset(
+    const struct share_deps *deps, const struct share_key *key, int64_t start_offset);
+
+/** Finishes the records before the start of the log, and counts the lost ones as expired. */
+void share_leader_trim(struct share_leader *l, const struct log_bounds *bounds);
+
+/* ---- leader_store.c -------------------------------------------------------------------------- */
+
+/** Drops the state, with all locks and unstored changes. The handles stay open. */
+void share_leader_unload(struct share_leader *l);
+
+/** Keeps the state in a new epoch only if no other broker has led, and the log is unchanged. */
+void share_leader_unload_if_deposed(struct share_leader *l);
+
+/** Makes the next Store start as soon as possible, unless `serial` is already on its way. */
+void share_leader_hasten_store(struct share_leader *l, int64_t serial);
+
+/**
+ * Returns 0 once the Store `serial` or a later one has succeeded, or an error if the coordinator
+ * has rejected it. Otherwise hastens that Store, and returns PEER_CALL_PENDING.
+ */
+int share_leader_check_stored(struct share_leader *l, int64_t serial);
+
+/**
+ * Starts to load an UNLOADED share-partition. Returns PEER_CALL_PENDING, NO_MEMORY, or the error
+ * with which the coordinator has recently rejected a call.
+ */
+int share_leader_start_load(struct share_leader *l, const struct share_origin *origin);
+
+/** Advances the Load or the Store. Returns when to do so again, or INT64_MAX. */
+int64_t share_leader_run_call(struct share_leader *l);
+
+/* ---- leader_memory.c ------------------------------------------------------------------------- */
 
 /** Updates the charge for the memory of the state. */
 void share_leader_charge_state(struct share_leader *l);

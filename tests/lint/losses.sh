@@ -11,7 +11,7 @@ partition/producer_tracker.c          limit_producers           limits
 replication/leader.c                  leader_run                only unconfirmed jobs run again
 replication/leader.c                  leader_skip_range         put_loss() reports it
 replication/proposals.c               on_losses_reported        an unclean election reports it
-share/leader.c                        report_expiry             unread_records_deleted
+share/leader.c                        share_leader_report_expiry unread_records_deleted
 storage/log/segments.c                segment_rewrite_unflushed nothing is known to be lost
 storage/manager/reclaim.c             count_deletion            unread_records_deleted
 storage/recovery/loss_segments.c      write_loss_segment        missing_records

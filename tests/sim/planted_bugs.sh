@@ -313,10 +313,10 @@ plant "groups: keep a deleted entry in the snapshot" busd/coordinator/state_log/
     'G6: '
 
 default_model=share-group
-plant "queues: confirm before the Store" busd/share/leader.c \
-    'l ? check_stored(l, handle->ack_serial) : 0' '0' \
+plant "queues: confirm before the Store" busd/share/leader_requests.c \
+    'l ? share_leader_check_stored(l, handle->ack_serial) : 0' '0' \
     'Q2: '
-plant "queues: confirm what an unload has dropped" busd/share/leader.c \
+plant "queues: confirm what an unload has dropped" busd/share/leader_store.c \
     'h->losses += h->ack_serial > l->stored_serial;' '' \
     'Q2: '
 plant "queues: answer a Store before it is committed" busd/share/entry.c \
@@ -334,10 +334,10 @@ plant "queues: accept a Store with an old token" busd/share/entry.c \
 plant "queues: accept a Store with an old serial number" busd/share/entry.c \
     'request->serial <= entry->serial' 'false' \
     'Q2: '
-plant "queues: keep the state of offsets that the log has lost" busd/share/leader.c \
+plant "queues: keep the state of offsets that the log has lost" busd/share/leader_store.c \
     '(&l->state, epoch, log,' '(&l->state, bounds->leader_epoch, log,' \
     'Q1: '
-plant "queues: serve a new session without a Store" busd/share/leader.c \
+plant "queues: serve a new session without a Store" busd/share/leader_requests.c \
     'handle->first_serial = l->sent_serial + 1;' \
     'handle->first_serial = max_i64(l->stored_serial, 1);' \
     'S3: |Q1: '
@@ -469,7 +469,7 @@ plant "mixed: acknowledge a batch of the state log that the followers lack" \
 plant "mixed: give a Kafka client records before their flush" busd/api/data/isolation.c \
     'r->session->listener_kind == API_LISTENER_TCP' 'false' \
     'R2: '
-plant "mixed: confirm a job before its flush" busd/share/leader.c \
+plant "mixed: confirm a job before its flush" busd/share/leader_store.c \
     '.offset = l->done_offset}' '.offset = 0}' \
     'R2: '
 plant "mixed: accept any gap in a compacted log" busd/storage/segment/batch_reader.c \
