@@ -46,6 +46,9 @@ AC_ARG_ENABLE([hardening],
 AC_ARG_ENABLE([asan],
     [AS_HELP_STRING([--enable-asan], [build with the address and undefined behaviour sanitizers])])
 AC_ARG_ENABLE([tsan], [AS_HELP_STRING([--enable-tsan], [build with the thread sanitizer])])
+AC_ARG_ENABLE([lock-checks],
+    [AS_HELP_STRING([--enable-lock-checks],
+        [abort if a function lacks a lock that it requires (default with asan, tsan and coverage)])])
 AC_ARG_ENABLE([fuzz],
     [AS_HELP_STRING([--enable-fuzz], [build tests/fuzz with libFuzzer (needs CC=clang)])])
 AC_ARG_ENABLE([coverage], [AS_HELP_STRING([--enable-coverage], [build for gcov])])
@@ -150,6 +153,11 @@ AS_IF([test -n "$MODE_CFLAGS"], [
     CFLAGS=$saved_CFLAGS
     LDFLAGS=$saved_LDFLAGS
 ])
+
+# See libbus/base/lock_check.h. This is not in MODE_CFLAGS, which would make some tests skip.
+AS_CASE([$enable_asan$enable_tsan$enable_coverage], [*yes*], [: "${enable_lock_checks:=yes}"])
+AS_IF([test "x$enable_lock_checks" = xyes], [LOCK_CHECK_CFLAGS=-DLOCK_CHECKS=1])
+AC_SUBST([LOCK_CHECK_CFLAGS])
 
 # A sanitizer does not check the functions that _FORTIFY_SOURCE substitutes.
 HARDENED=no

@@ -45,6 +45,7 @@ libbase_la_SOURCES = \
 	libbus/base/hex.h \
 	libbus/base/lag.h \
 	libbus/base/list.h \
+	libbus/base/lock_check.h \
 	libbus/base/math.h \
 	libbus/base/repeats.c \
 	libbus/base/repeats.h \

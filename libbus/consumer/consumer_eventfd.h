@@ -8,6 +8,8 @@
 #ifndef CONSUMER_CONSUMER_EVENTFD_H
 #define CONSUMER_CONSUMER_EVENTFD_H
 
+#include "base/lock_check.h"
+
 #include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -39,6 +41,10 @@ fd_watcher_lock(struct fd_watcher *watcher)
     if (__builtin_expect(watcher->is_started, 0))
         pthread_mutex_lock(&watcher->lock);
 }
+
+/** MUST_HOLD() for fd_watcher_lock(). */
+#define MUST_HOLD_WATCHER(watcher)                                                                 \
+    LOCK_CHECK(!(watcher)->is_started || mutex_is_held(&(watcher)->lock), #watcher)
 
 /** Releases the lock taken by fd_watcher_lock(). */
 static inline void

@@ -12,6 +12,8 @@
 #ifndef PROCESS_BIAS_H
 #define PROCESS_BIAS_H
 
+#include "base/lock_check.h"
+
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -80,6 +82,24 @@ void biased_mutex_lock(struct biased_mutex *mutex);
 
 /** Like biased_mutex_lock(), but returns false instead of waiting. */
 bool biased_mutex_trylock(struct biased_mutex *mutex);
+
+/** Works like mutex_is_held(), but also counts a thread that has entered through its bias. */
+static inline bool
+biased_mutex_is_held(const struct biased_mutex *mutex)
+{
+    /* `favored` does not show which thread is inside, since another may be revoking the bias. */
+    for (int i = 0; i < BIAS_THREADS_MAX; i++) {
+        const struct bias_thread *thread = &mutex->threads[i];
+        /* Relaxed: only this thread's own flag matters. The lock orders the stores of the ids. */
+        if (atomic_load_explicit(&thread->is_inside, memory_order_relaxed) &&
+            thread->id == bias_thread_id())
+            return true;
+    }
+    return mutex_is_held(&mutex->mutex);
+}
+
+/** MUST_HOLD() for a biased mutex. */
+#define MUST_HOLD_BIASED(mutex) LOCK_CHECK(biased_mutex_is_held(mutex), #mutex)
 
 /** Unlocks a mutex that this thread has locked. */
 static inline void

@@ -24,6 +24,7 @@
 #ifndef SHM_LOCK_H
 #define SHM_LOCK_H
 
+#include "base/lock_check.h"
 #include "shm/control.h"
 
 #include <linux/futex.h>
@@ -110,6 +111,20 @@ shm_lock_has_pending(struct robust_list_head *head)
 {
     return *(void *volatile *)&head->list_op_pending != NULL;
 }
+
+/**
+ * Returns true if this thread has acquired the lock, other than through a bias, and has not
+ * released it. The word itself proves nothing, since any writer can overwrite it.
+ */
+static inline bool
+shm_lock_is_held(const _Atomic uint32_t *word)
+{
+    const struct robust_list_head *head = shm_lock_self.head;
+    return head && (const char *)head->list_op_pending == (const char *)word - head->futex_offset;
+}
+
+/** MUST_HOLD() for a lock in shared memory. */
+#define MUST_HOLD_SHM(word) LOCK_CHECK(shm_lock_is_held(word), #word)
 
 /** Undoes shm_lock_set_pending(). */
 static inline void

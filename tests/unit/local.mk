@@ -51,6 +51,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/base/test_clock.c \
 	tests/unit/base/test_containers.c \
 	tests/unit/base/test_err.c \
+	tests/unit/base/test_lock_check.c \
 	tests/unit/base/test_trace.c
 
 tests_unit_unit_SOURCES += \
