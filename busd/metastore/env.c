@@ -272,7 +272,11 @@ env_open(struct env *env, MDB_txn **txn)
 void
 env_close(struct env *env)
 {
-    close_lmdb(env);
+    mdb_txn_abort(env->snapshot);
+    mdb_env_close(env->lmdb);
+    env->snapshot = NULL;
+    env->lmdb = NULL;
+
     buf_fini(&env->values[0]);
     buf_fini(&env->values[1]);
     pthread_mutex_destroy(&env->write_lock);

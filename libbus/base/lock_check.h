@@ -24,6 +24,9 @@
 /** Aborts unless the calling thread holds `mutex`, a pointer to a pthread_mutex_t. */
 #define MUST_HOLD(mutex) LOCK_CHECK(mutex_is_held(mutex), #mutex)
 
+/** MUST_HOLD() for reading state that is changed only with two mutexes held. */
+#define MUST_HOLD_EITHER(a, b) LOCK_CHECK(mutex_is_held(a) || mutex_is_held(b), #a " or " #b)
+
 /** The base of MUST_HOLD() and its variants. Evaluates `is_held` only if the checks are on. */
 #define LOCK_CHECK(is_held, name)                                                                  \
     (LOCK_CHECKS && !(is_held) ? lock_check_failed(name, __func__, __FILE__, __LINE__) : (void)0)

@@ -406,7 +406,8 @@ prepare_ahead(
 /*
  * Returns true if the log grows slowly: by less than TRICKLE_BYTES both since the last flush and
  * between the two before. If `is_flushed`, growth by fewer than TRICKLE_RECORDS is slow too, since
- * so few system calls cost little. A new writer assumes slow growth. Requires the append lock.
+ * so few system calls cost little. A new writer assumes slow growth. It changes only this
+ * writer's own statistics, so window_end() may call it without the append lock.
  */
 static bool
 is_trickle(const struct shm_control *control, const struct append_point *point, bool is_flushed)

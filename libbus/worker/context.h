@@ -18,6 +18,7 @@ enum { WORKER_LINGER_MS = 5 };
 struct worker_partition;
 
 struct worker_context {
+    const pthread_mutex_t *lock;    /* constant; the worker's, for MUST_HOLD() */
     struct reader_context *readers; /* constant; borrowed */
     const char *member_id;          /* constant; borrowed */
     _Atomic uint32_t *poll_word;    /* constant; bumped when a poll may make progress */

@@ -655,11 +655,14 @@ stop_thread(struct worker *worker)
 static void
 worker_free(struct worker *worker)
 {
+    pthread_mutex_lock(&worker->lock);
     for (struct session *session = worker->sessions, *next; session; session = next) {
         next = session->next;
         session_free(session);
     }
     worker_partitions_free(&worker->context);
+    pthread_mutex_unlock(&worker->lock);
+
     share_member_free(worker->member);
     pthread_mutex_destroy(&worker->lock);
     free(worker);
@@ -689,6 +692,7 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
         return err_no_memory();
 
     pthread_mutex_init(&created->lock, NULL);
+    created->context.lock = &created->lock;
     created->context.readers = readers;
     created->context.poll_word = poll_word;
     created->context.local_node = -1;

@@ -27,12 +27,12 @@ struct purge_state {
     bool is_pending; /* the files do not reflect the last change yet */
 };
 
-/** The compaction state of a log. Guarded by log->mutex. */
+/** The compaction state of a log. Guarded by log->mutex, unless noted. */
 struct cleaner_state {
     int64_t clean_offset;     /* compacted up to this offset */
     int64_t rewritten_offset; /* segments below this may have offset gaps */
     int64_t skipped_offset;   /* oldest segment that the last run skipped; -1 if none */
-    struct segment_swap swap; /* committed, but not finished */
+    struct segment_swap swap; /* committed, but not finished; guarded by maintenance_lock */
     struct purge_state purged;
     int64_t purge_limit;      /* a follower still needs the tombstones and markers from here on */
     bool requested;           /* a client has requested compaction */

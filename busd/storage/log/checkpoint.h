@@ -13,11 +13,11 @@ void log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoi
 
 /**
  * Records that the log may have lost records, before recovery removes the evidence. Returns 0 or an
- * error from saving the checkpoint. Requires log->mutex.
+ * error from saving the checkpoint. Requires both locks.
  */
 int log_note_loss(struct log *log, enum log_loss loss);
 
-/** Stamps and saves one checkpoint immediately. Returns 0 or an error. Requires log->mutex. */
+/** Stamps and saves one checkpoint immediately. Returns 0 or an error. Requires both locks. */
 int log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
 
 /** Saves a checkpoint that is already stamped. Returns 0 or an error. Requires maintenance_lock. */

@@ -60,7 +60,7 @@ int generation_unlink(struct log *log, uint32_t number);
 
 enum { GENERATION_NAME_BYTES = 128 };
 
-/** Formats the path of a control page. An open log requires log->mutex or its maintenance_lock. */
+/** Formats the path of a control page. Requires either lock of the log. */
 void generation_name(const struct log *log, uint32_t number, char name[GENERATION_NAME_BYTES]);
 
 /** Adds a reference and returns `generation`. */

@@ -2,7 +2,7 @@
  * The log of one partition: its segments, its control page and the operations on them.
  *
  * All functions may be called concurrently on the same log from any thread, except log_close() and
- * log_delete(). "Blocks: briefly" means that a function waits only for a mutex that is never held
+ * log_delete(). "Blocks: briefly" means that a function waits only for a mutex that is rarely held
  * across a flush. The caller must have validated topic names ([a-zA-Z0-9._-]{1,249}).
  */
 #ifndef STORAGE_LOG_LOG_H

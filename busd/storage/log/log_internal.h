@@ -18,8 +18,12 @@
  * manager->mutex.
  *
  * log->maintenance_lock is held to change files (maintenance, eviction, DeleteRecords, close).
- * log->mutex is held to access the log's state; it is never held across a flush or a preallocation,
- * except to start a new shm generation. Removing a segment from the table requires both locks.
+ * log->mutex is held to access the log's state. Removing a segment from the table requires both
+ * locks. They are also taken while a log opens or closes, so that MUST_HOLD() needs no exceptions.
+ *
+ * Requests wait for log->mutex, so it is held across a flush only in rare events: recovery, a
+ * truncation, a new shm generation and log_clear_loss(). Apart from those, only
+ * prealloc_add_writer() and log_use_reserve() preallocate under it, and they make no flush.
  */
 #ifndef STORAGE_LOG_LOG_INTERNAL_H
 #define STORAGE_LOG_LOG_INTERNAL_H

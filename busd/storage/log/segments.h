@@ -40,7 +40,10 @@ void segments_clear(struct log *log);
  */
 size_t segments_find(const struct log *log, int64_t offset);
 
-/** Returns the current path of a segment, which the caller frees, or NULL if out of memory. */
+/**
+ * Returns the current path of a segment, which the caller frees, or NULL if out of memory. Either
+ * lock is enough, because segment_rename() requires both.
+ */
 char *segment_path(const struct log *log, const struct segment *segment);
 
 /**
@@ -87,7 +90,7 @@ void segment_close_file(const struct log *log, struct segment *segment);
 /** Calls segment_close_file(), unless files_may_keep() the file for the next read. */
 void segment_close_surplus_file(const struct log *log, struct segment *segment);
 
-/** Returns the location of a segment's index files. */
+/** Returns the location of a segment's index files. Needs no lock. */
 struct index_files segment_index_files(const struct log *log, const struct segment *segment);
 
 /** Loads a segment's index unless it is already loaded. Returns 0 or an error. */
@@ -116,7 +119,7 @@ struct segment_spec {
 /**
  * Durably creates a segment file and preallocates as much of spec->bytes as the disk allows.
  * Returns 0 or an error. Blocks: on disk I/O, so do not hold log->mutex, except to start a new shm
- * generation. For the first segment of a new log, see directory.h.
+ * generation. For the first segment of a new log, see directory.h. Requires log->maintenance_lock.
  */
 int segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment);
 

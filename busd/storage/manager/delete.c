@@ -60,8 +60,11 @@ static int
 fence_generations(struct log *log, bool unlinks)
 {
     int rc = shm_dir_ensure(&log->manager->shm);
-    if (rc == 0)
-        rc = log_load_checkpoint(log);
+    if (rc < 0)
+        return rc;
+
+    pthread_mutex_lock(&log->mutex);
+    rc = log_load_checkpoint(log);
 
     /* The number 1 is never saved, and every later one is saved before its page is created. So
      * clients may have the page with the saved number, or the one before it. */
@@ -70,6 +73,7 @@ fence_generations(struct log *log, bool unlinks)
         generation_fence(log, number, log->has_moved ? SHM_STATE_FENCED : SHM_STATE_DELETED);
         rc = unlinks ? generation_unlink(log, number) : 0;
     }
+    pthread_mutex_unlock(&log->mutex);
     return rc;
 }
 

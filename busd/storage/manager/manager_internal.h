@@ -38,7 +38,7 @@ void log_manager_serve_writers(struct log_manager *manager);
 
 /**
  * Shrinks the preallocation to the minimum, if the excess is significant and no writer is still
- * running. The log must already be off the manager's list.
+ * running. The log must already be off the manager's list. Requires log->maintenance_lock.
  */
 void prealloc_trim_on_close(struct log *log);
 
@@ -99,10 +99,10 @@ void compaction_schedule(struct log_manager *manager);
 /** Records that `bytes` were appended to a log, for the throttler. Requires log->mutex. */
 void compaction_record_append(struct log *log, int64_t bytes);
 
-/** Cancels the job of a log that is no longer compacted. Thread: any. */
+/** Cancels the job of a log that is no longer compacted. Needs no lock. Thread: any. */
 void compaction_cancel(struct log *log);
 
-/** Returns true if this log's job is waiting for the maintenance thread. */
+/** Returns true if this log's job is waiting for the maintenance thread. Needs no lock. */
 bool compaction_needs_maintenance(struct log *log);
 
 /**

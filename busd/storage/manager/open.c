@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Opening, reconfiguring and closing a log.
  */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -27,7 +28,10 @@ log_free(struct log *log)
 {
     if (log->space)
         space_remove_log(log->space);
+
+    pthread_mutex_lock(&log->mutex);
     segments_clear(log);
+    pthread_mutex_unlock(&log->mutex);
     generation_unref(&log->generation);
     file_pool_clear(&log->retired, log->retired.count > 0 && !log->deleted ? log->dir : NULL);
 
@@ -67,6 +71,10 @@ log_new(struct log_manager *manager, const struct log_options *options)
     if (!log)
         return NULL;
 
+    pthread_mutex_init(&log->maintenance_lock, NULL);
+    pthread_mutex_init(&log->mutex, NULL);
+
+    pthread_mutex_lock(&log->mutex);
     log->manager = manager;
     log->options = *options;
     log->in_memory = options->flags & SHM_FLAG_MEMORY;
@@ -78,10 +86,8 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->prealloc.step_ns = clock_mono_ns();
     log->maintenance.retention_checked_ms = -1;
     log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
-
-    pthread_mutex_init(&log->maintenance_lock, NULL);
-    pthread_mutex_init(&log->mutex, NULL);
     log_hints_clear(log);
+    pthread_mutex_unlock(&log->mutex);
 
     log->topic = strdup(options->topic);
     log->options.topic = log->topic;
@@ -226,12 +232,23 @@ log_close(struct log **log)
     unregister_log(old);
     compaction_detach(old);
 
+    /* No other thread can reach the log now, so the event loop need not wait for this lock. */
+    bool is_unused = log_maintenance_trylock(old);
+    MUST(is_unused);
+
     /* The control page can be saved only if the active segment has its final name. That is worth a
      * flush for a replica, which reports a possible loss if it is opened without the page. */
-    if (log_is_replicated(old) && !old->deleted && !old->corrupt)
+    pthread_mutex_lock(&old->mutex);
+    bool needs_page = log_is_replicated(old) && !old->deleted && !old->corrupt;
+    pthread_mutex_unlock(&old->mutex);
+    if (needs_page)
         (void)prealloc_rename_spares(old);
     prealloc_trim_on_close(old);
+
+    pthread_mutex_lock(&old->mutex);
     saved_page_store(old);
+    pthread_mutex_unlock(&old->mutex);
+    pthread_mutex_unlock(&old->maintenance_lock);
 
     log_free(old);
 }

@@ -155,28 +155,28 @@ prealloc_trim_to_minimum(struct log *log)
 void
 prealloc_trim_on_close(struct log *log)
 {
-    const struct segment *active = segments_active(log);
-    bool alive;
-    log->prealloc.step = prealloc_min_step(log);
-    if (log->deleted || !active)
-        return;
-
     pthread_mutex_lock(&log->mutex);
+    log->prealloc.step = prealloc_min_step(log);
+    if (log->deleted || !segments_active(log)) {
+        pthread_mutex_unlock(&log->mutex);
+        return;
+    }
+
     if (log->generation && !log->corrupt && release_unwritten(log) < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
-    pthread_mutex_unlock(&log->mutex);
 
-    active = segments_active(log);
-    int64_t ahead =
-        active->allocated - log->end_position + (log->spare ? log->spare->allocated : 0);
     /* One step ahead of the tail and one in the spare are kept in any case, so less than three
      * steps are not worth trimming. */
-    if (ahead < 3 * log->prealloc.step)
-        return;
+    int64_t ahead = segments_active(log)->allocated - log->end_position +
+                    (log->spare ? log->spare->allocated : 0);
+    bool has_excess = ahead >= 3 * log->prealloc.step;
 
     /* A writer that outlasts the open log needs its space, since no maintenance will add more. */
-    int rc = log_writers_alive(log, &alive);
-    if (rc == 0 && !alive)
+    bool alive = false;
+    int rc = has_excess ? log_writers_alive(log, &alive) : 0;
+    pthread_mutex_unlock(&log->mutex);
+
+    if (rc == 0 && has_excess && !alive)
         rc = release_excess(log);
     if (rc < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());

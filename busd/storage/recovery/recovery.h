@@ -21,7 +21,7 @@ int partition_metadata_ensure(struct log *log);
 int partition_metadata_check(
     const struct log *log, bool *mismatch, uint8_t topic_id[STORAGE_ID_BYTES]);
 
-/* ---- saved_page.c: no other thread uses the log ---------------------------------------------- */
+/* ---- saved_page.c: the caller holds both locks of the log ------------------------------------ */
 
 /**
  * Unmaps the shm generation of a log that is being closed. If no client uses it, also saves the

@@ -575,7 +575,8 @@ test_removed_meanwhile(void)
         int64_t offset = fixture.storage.log->segments[late ? 1 : 3]->base_offset;
         CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
         for (bool more = true; more;) /* before maintenance handles the job */
-            CU_ASSERT_EQUAL(log_apply_retention(fixture.storage.log, &more), 0);
+            WITH_LOCK(&fixture.storage.log->maintenance_lock,
+                CU_ASSERT_EQUAL(log_apply_retention(fixture.storage.log, &more), 0));
         log_manager_maintain(fixture.storage.manager, true);
         CU_ASSERT_PTR_NOT_NULL_FATAL(fixture.storage.manager->job);
         /* The job continues. */

@@ -44,7 +44,7 @@ compact_all(struct cleaner_fixture *fixture)
 {
     cleaner_fixture_run(fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(fixture).clean_offset,
-        segments_active(fixture->storage.log)->base_offset);
+        fixture_active_segment(&fixture->storage)->base_offset);
     cleaner_fixture_check(fixture, true);
 }
 

@@ -122,8 +122,8 @@ roll_unflushed(struct cleaner_fixture *fixture)
 {
     struct batch_spec filler = {
         .records = 1, .first_key = MODEL_KEYS - 1, .value_size = 3000, .producer_id = -1};
-    int64_t base = segments_active(fixture->storage.log)->base_offset;
-    while (segments_active(fixture->storage.log)->base_offset == base) {
+    int64_t base = fixture_active_segment(&fixture->storage)->base_offset;
+    while (fixture_active_segment(&fixture->storage)->base_offset == base) {
         cleaner_fixture_append(fixture, &filler);
         fixture_maintain(&fixture->storage);
     }
@@ -207,7 +207,7 @@ test_by_age(void)
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT(start_of(&fixture) > start);
-    CU_ASSERT_EQUAL(start_of(&fixture), segments_active(fixture.storage.log)->base_offset);
+    CU_ASSERT_EQUAL(start_of(&fixture), fixture_active_segment(&fixture.storage)->base_offset);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count - start_of(&fixture));
     cleaner_fixture_fini(&fixture);
 }
@@ -239,7 +239,7 @@ test_without_indexes(void)
     struct cleaner_fixture fixture;
     char name[FILES_NAME_BYTES_MAX];
     set_up(&fixture, 5);
-    files_name(name, segments_active(fixture.storage.log)->base_offset, ".index");
+    files_name(name, fixture_active_segment(&fixture.storage)->base_offset, ".index");
     unlink(fixture_path(&fixture.storage, name));
     CU_ASSERT_EQUAL_FATAL(mkdir(fixture_path(&fixture.storage, name), 0700), 0);
     struct batch_spec batch = {.records = 1, .first_key = 1, .value_size = 3000, .producer_id = -1};
@@ -249,7 +249,7 @@ test_without_indexes(void)
     configure(&fixture);
     bool more;
     CU_ASSERT(log_maintain(fixture.storage.log, &more) < 0);
-    CU_ASSERT_EQUAL(start_of(&fixture), segments_active(fixture.storage.log)->base_offset);
+    CU_ASSERT_EQUAL(start_of(&fixture), fixture_active_segment(&fixture.storage)->base_offset);
     rmdir(fixture_path(&fixture.storage, name));
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_fini(&fixture);
@@ -317,7 +317,7 @@ test_both_policies(void)
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
-    CU_ASSERT_EQUAL(start_of(&fixture), segments_active(fixture.storage.log)->base_offset);
+    CU_ASSERT_EQUAL(start_of(&fixture), fixture_active_segment(&fixture.storage)->base_offset);
     cleaner_fixture_reboot(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);

@@ -160,8 +160,8 @@ test_old_segment_of_the_new_size(void)
     log->cleaner.swap =
         (struct segment_swap){.end_offset = job->sources[job->group.end - 1].next_offset,
             .bytes = fixture_size(&fixture.storage, first_log)};
-    CU_ASSERT_EQUAL(cleaner_state_save(log), 0);
-    segment_swap_discard(log);
+    WITH_LOCK(&log->maintenance_lock, CU_ASSERT_EQUAL(cleaner_state_save(log), 0));
+    WITH_LOCK(&log->maintenance_lock, segment_swap_discard(log));
     /* Detecting this must not need disk space. */
     CU_ASSERT_EQUAL(
         symlink("/dev/full", fixture_path(&fixture.storage, "cleaner-checkpoint.new")), 0);

@@ -208,9 +208,11 @@ test_loss_needs_epoch(void)
     struct cached_log *log;
     CU_ASSERT_EQUAL_FATAL(replication_get_leader_log(f.broker.replication, topic, 0, &log), 0);
     int32_t epoch = log_options(log->log)->leader_epoch;
+    pthread_mutex_lock(&log->log->maintenance_lock);
     pthread_mutex_lock(&log->log->mutex);
     CU_ASSERT_EQUAL(log_note_loss(log->log, LOG_LOSS_POSSIBLE), 0);
     pthread_mutex_unlock(&log->log->mutex);
+    pthread_mutex_unlock(&log->log->maintenance_lock);
 
     struct rlimit old;
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);

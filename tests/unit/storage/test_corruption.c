@@ -279,7 +279,8 @@ test_truncation_after_roll(void)
         storage_client_start(&fixture, &mapping, &writers);
         for (int n = 0; n < 3; n++)
             CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
-        CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
+        WITH_LOCK(&fixture.log->maintenance_lock,
+            CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0));
         struct shm_segment *spare; /* a later request for it would show the roll to busd */
         CU_ASSERT_EQUAL(shm_partition_segment(&mapping, 1, &spare), 0);
         CU_ASSERT_EQUAL_FATAL(shm_roll(&mapping, INT64_MAX), APPEND_DONE);

@@ -512,7 +512,8 @@ test_attach(void)
     log_attachment_close(&writer);
     CU_ASSERT_EQUAL(flock(probe, LOCK_EX | LOCK_NB), 0);
     close(probe);
-    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
+    WITH_LOCK(&fixture.log->maintenance_lock,
+        CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0));
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer), 0);
     CU_ASSERT_EQUAL(writer.segment_count, 2);
     CU_ASSERT_EQUAL(writer.segments[1].seq, 1);
@@ -530,7 +531,8 @@ test_direct_writer(void)
     fixture_init(&fixture);
     fixture.options.preallocate_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
+    WITH_LOCK(&fixture.log->maintenance_lock,
+        CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0));
     storage_client_open(&fixture, &mapping, NULL);
     int appended = 0;
     while (storage_client_append(&mapping, 9000) == APPEND_DONE)

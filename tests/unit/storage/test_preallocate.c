@@ -53,7 +53,7 @@ allocated_bytes(const char *name)
 static int64_t
 bytes_ahead(void)
 {
-    return segments_active(fixture.log)->allocated - fixture.log->end_position;
+    return fixture_active_segment(&fixture)->allocated - fixture.log->end_position;
 }
 
 /* Pretends that the preallocation step was last adjusted `ms` ago. */
@@ -159,7 +159,7 @@ test_early_request(void)
 {
     set_up();
     _Atomic uint32_t *request_word = &fixture.log->generation->mapping.control->prealloc_trigger;
-    prealloc_add_writer(fixture.log);
+    WITH_LOCK(&fixture.log->mutex, prealloc_add_writer(fixture.log));
     atomic_store(request_word, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 0);
     CU_ASSERT_EQUAL(atomic_load(request_word), SHM_PREALLOC_REQUESTED);
@@ -495,11 +495,11 @@ test_wait_for_early_deletion(void)
     struct log *log = fixture.log;
     log->prealloc.disk_full = true;
     log->prealloc.full_since_ms = clock_mono_ms() - MINUTE_MS;
-    CU_ASSERT_FALSE(prealloc_awaits_space(log));
+    WITH_LOCK(&log->mutex, CU_ASSERT_FALSE(prealloc_awaits_space(log)));
     log->manager->reclaim.deleted_ms = clock_mono_ms();
-    CU_ASSERT_TRUE(prealloc_awaits_space(log));
+    WITH_LOCK(&log->mutex, CU_ASSERT_TRUE(prealloc_awaits_space(log)));
     log->manager->reclaim.cannot_delete = true;
-    CU_ASSERT_FALSE(prealloc_awaits_space(log));
+    WITH_LOCK(&log->mutex, CU_ASSERT_FALSE(prealloc_awaits_space(log)));
     fixture_fini(&fixture);
 }
 

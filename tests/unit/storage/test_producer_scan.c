@@ -252,7 +252,9 @@ check_flipped_header(int64_t at, bool is_replicated)
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_maintain(&fixture); /* continues where the indexer has stopped */
     if (is_replicated) {
-        CU_ASSERT_EQUAL(producer_scan_before_compaction(fixture.storage.log, fixture.count), 0);
+        WITH_LOCK(&fixture.storage.log->maintenance_lock,
+            CU_ASSERT_EQUAL(
+                producer_scan_before_compaction(fixture.storage.log, fixture.count), 0));
         CU_ASSERT_EQUAL(spy.scanned, offset);
         CU_ASSERT_EQUAL(log_take_suspect_offset(fixture.storage.log), offset);
         flip_bit(position);

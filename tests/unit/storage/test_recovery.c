@@ -140,9 +140,11 @@ test_rewrites_after_unfinished_flush(void)
         CU_ASSERT_EQUAL(shm_flush_nowait(&mapping, 1), FLUSH_DONE);
         mapping.control->durable_offset = 0;
         if (event == EVICTION) {
+            pthread_mutex_lock(&fixture.log->maintenance_lock);
             pthread_mutex_lock(&fixture.log->mutex);
             CU_ASSERT_EQUAL(log_evict(fixture.log), 0);
             pthread_mutex_unlock(&fixture.log->mutex);
+            pthread_mutex_unlock(&fixture.log->maintenance_lock);
         }
         if (event == REBUILD)
             memset(mapping.control, 0, sizeof *mapping.control);
@@ -386,9 +388,9 @@ test_unflushed_epochs(void)
     fixture_disk.dir_sync_fails = false;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_FALSE(epochs_allow_checkpoint(fixture.log));
+    WITH_LOCK(&fixture.log->mutex, CU_ASSERT_FALSE(epochs_allow_checkpoint(fixture.log)));
     fixture_maintain(&fixture);
-    CU_ASSERT(epochs_allow_checkpoint(fixture.log));
+    WITH_LOCK(&fixture.log->mutex, CU_ASSERT(epochs_allow_checkpoint(fixture.log)));
     fixture_fini(&fixture);
 }
 

@@ -279,7 +279,8 @@ test_unsaved_epoch_holds_the_checkpoint(void)
     follower_fixture_settle(&f);
     follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
     follower_fixture_fill(&f, 2);
-    CU_ASSERT_EQUAL(log_index_tail(f.storage.log, &more), 0);
+    WITH_LOCK(
+        &f.storage.log->maintenance_lock, CU_ASSERT_EQUAL(log_index_tail(f.storage.log, &more), 0));
     CU_ASSERT_EQUAL(log_manager_flush(f.storage.manager), 0);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);

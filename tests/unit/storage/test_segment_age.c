@@ -16,7 +16,8 @@ first_segment_arrival_ms(struct cleaner_fixture *fixture)
 {
     struct cleanup_snapshot snapshot;
     cleaner_fixture_maintain(fixture);
-    CU_ASSERT_EQUAL_FATAL(log_cleanup_snapshot(fixture->storage.log, &snapshot), 0);
+    WITH_LOCK(&fixture->storage.log->maintenance_lock,
+        CU_ASSERT_EQUAL_FATAL(log_cleanup_snapshot(fixture->storage.log, &snapshot), 0));
     CU_ASSERT_FATAL(snapshot.log.count > 0);
     int64_t time_ms = snapshot.segments[0].last_arrival_ms;
     free(snapshot.segments);

@@ -122,7 +122,7 @@ test_marker_uses_reserve(void)
     buf_fini(&first);
     space_set_limit(log->space, 1);
     log->space->scanned_bytes = INT32_MAX;
-    prealloc_set_limit(log, segments_active(log), log->end_position);
+    WITH_LOCK(&log->mutex, prealloc_set_limit(log, segments_active(log), log->end_position));
     CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 1, 1), -BUS_ERR_DISK_FULL);
     batch_write_marker(marker, &(struct txn_marker){producer_id + 1, 0, 0, true}, 1000);
     CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_UNUSED);
@@ -337,10 +337,12 @@ test_loss_awaits_no_repair(void)
     txn_log_append(f, "bb");
     struct log *log = f->storage->log;
     CU_ASSERT_FALSE(log_has_lost_offset(log, 0));
+    pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
     log->segments[0]->is_loss = true;
     CU_ASSERT_EQUAL(txns_load(log), 0);
     pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
     CU_ASSERT(log_has_lost_offset(log, 0));
     CU_ASSERT_EQUAL(log_unknown_txn_offset(log), -1);
     txn_log_free(f);

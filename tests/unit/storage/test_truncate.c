@@ -199,7 +199,7 @@ test_crash_while_the_empty_segment_is_replaced(void)
         fill();
         CU_ASSERT_EQUAL(log_truncate(f->storage.log, 60), 0);
         follower_fixture_truncate_model(f, 60);
-        generation_fence_current(f->storage.log);
+        WITH_LOCK(&f->storage.log->mutex, generation_fence_current(f->storage.log));
         crashed = crash_in_child(NULL, after);
         follower_fixture_reopen(f, FOLLOWER_REBOOT);
         check_log_continues();
@@ -302,7 +302,7 @@ take_random_step(unsigned *seed)
         follower_fixture_reopen(f, (enum follower_outage)(what - 12));
         CU_ASSERT_EQUAL(log_clear_loss(f->storage.log), 0);
     } else if (rand_r(seed) % 2 == 0) {
-        (void)log_mark_corrupt(f->storage.log, "test");
+        WITH_LOCK(&f->storage.log->mutex, (void)log_mark_corrupt(f->storage.log, "test"));
         fixture_maintain(&f->storage);
     } else {
         CU_ASSERT_EQUAL_FATAL(log_restart_at(f->storage.log, 2 * offset, NULL), 0);

@@ -32,7 +32,8 @@ set_up(uint32_t flags)
     fixture.options.flags = flags;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
-    CU_ASSERT_EQUAL_FATAL(prealloc_extend(fixture.log, SEGMENT_BYTES / 2), 0);
+    WITH_LOCK(&fixture.log->maintenance_lock,
+        CU_ASSERT_EQUAL_FATAL(prealloc_extend(fixture.log, SEGMENT_BYTES / 2), 0));
     fixture_maintain(&fixture);
     fixture_corrupt(&fixture, segment_name, MARK, 1);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);

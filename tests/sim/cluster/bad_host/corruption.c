@@ -256,7 +256,9 @@ producer_state_awaits_repair(void)
     uint8_t key[TRACKER_KEY_BYTES];
     if (log) {
         tracker_key(log->log, key);
+        pthread_mutex_lock(&sim_broker(leader)->trackers->lock);
         tracker = trackers_find(sim_broker(leader)->trackers, key);
+        pthread_mutex_unlock(&sim_broker(leader)->trackers->lock);
     }
     bool awaits = tracker && tracker->next_offset == last_copy_offset;
     sim_broker_leave();

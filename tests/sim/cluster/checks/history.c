@@ -424,8 +424,11 @@ observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
     struct log_bounds bounds;
     bool is_open = log && log->log && log_bounds(log->log, &bounds) == 0;
     /* busd has yet to notice that its files were deleted. */
-    if (is_open && t->replicas[node].is_corrupt && generation_lacks_segment(log->log))
-        is_open = false;
+    if (is_open && t->replicas[node].is_corrupt) {
+        pthread_mutex_lock(&log->log->mutex);
+        is_open = !generation_lacks_segment(log->log);
+        pthread_mutex_unlock(&log->log->mutex);
+    }
     if (is_open)
         read_replica(t, node, log, &bounds);
     t->replicas[node].is_open = is_open;

@@ -360,8 +360,13 @@ corrupt_batch(int64_t offset)
     sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC + 1, 0); /* beyond correction */
     sim_history_add_corruption(TOPIC_A, LEADER);
     log_slice_release(&slice);
+
+    MUST(log_maintenance_trylock(log));
+    pthread_mutex_lock(&log->mutex);
     log->txns->needs_rebuild = true;
     MUST(txns_maintain(log) == 0);
+    pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
     sim_broker_leave();
 }
 
