@@ -11,6 +11,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "metastore/btrfs_reserve.h"
 #include "metastore/map_fault.h"
@@ -228,6 +229,9 @@ open_tables(struct env *env, MDB_txn *txn, unsigned flags)
 static void
 close_lmdb(struct env *env)
 {
+    MUST_HOLD(&env->write_lock);
+    MUST_HOLD(&env->read_lock);
+
     mdb_txn_abort(env->snapshot);
     mdb_env_close(env->lmdb);
     env->snapshot = NULL;
@@ -239,6 +243,9 @@ close_lmdb(struct env *env)
 static int
 take_snapshot(struct env *env)
 {
+    MUST_HOLD(&env->write_lock);
+    MUST_HOLD(&env->read_lock);
+
     mdb_txn_abort(env->snapshot);
     env->snapshot = NULL;
     int rc = env_call(call_begin_read, &(struct env_call){.env = env, .context = &env->snapshot});
@@ -311,6 +318,8 @@ open_again(struct env *env)
 static int
 ensure_open(struct env *env)
 {
+    MUST_HOLD(&env->write_lock);
+
     if (env->lmdb)
         return 0;
 

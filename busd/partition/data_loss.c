@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -166,6 +167,8 @@ normalize(const struct log_cache *cache, struct buf *rows)
 static void
 save_locked(struct log_cache *cache)
 {
+    MUST_HOLD(&cache->losses.lock);
+
     struct buf stored = {0}, *rows = &cache->losses.unsaved;
     if (rows->length == 0)
         return;

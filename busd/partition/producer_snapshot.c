@@ -9,6 +9,7 @@
  * writes that, once the log has become durable so far. The current state is written regardless
  * before records are deleted or truncated, and when busd stops. See docs/design/storage.md.
  */
+#include "base/lock_check.h"
 #include "partition/producer_tracker_internal.h"
 
 #include "base/array.h"
@@ -177,6 +178,8 @@ static int
 add_snapshot(
     struct producer_trackers *trackers, struct producer_tracker *tracker, struct save_set *set)
 {
+    MUST_HOLD(&trackers->lock);
+
     size_t from = set->bytes.length;
     int rc = pack_snapshot(trackers, tracker, &set->bytes);
     if (rc == 0)
@@ -198,6 +201,8 @@ static int
 add_durable_snapshot(
     struct producer_trackers *trackers, struct producer_tracker *tracker, struct save_set *set)
 {
+    MUST_HOLD(&trackers->lock);
+
     size_t from = set->bytes.length;
     int rc = 0;
     tracker_mark_dirty(trackers, tracker);
@@ -262,6 +267,8 @@ write_entries(struct producer_trackers *trackers, const struct save_set *set)
 static int
 begin_save(struct producer_trackers *trackers, struct save_set *set)
 {
+    MUST_HOLD(&trackers->save_lock);
+
     int64_t used = metastore_table_bytes(meta_of(trackers), METASTORE_PRODUCERS);
     pthread_mutex_lock(&trackers->lock);
     *set = (struct save_set){.free_bytes = trackers->max_bytes - used};
@@ -284,6 +291,8 @@ warn_if_skipped(const struct save_set *set)
 static int
 finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
 {
+    MUST_HOLD(&trackers->save_lock);
+
     const uint8_t *at = set->bytes.data;
     for (size_t i = 0; i < set->count; i++) {
         set->entries[i].key = at;

@@ -11,6 +11,7 @@
  * Invariants: batches are applied in the order of the log, and a new batch is checked only when
  * next_offset has reached the end of the log. See docs/design/storage.md.
  */
+#include "base/lock_check.h"
 #include "partition/producer_tracker_internal.h"
 
 #include "base/bytes.h"
@@ -69,6 +70,8 @@ tracker_key(const struct log *log, uint8_t key[TRACKER_KEY_BYTES])
 struct producer_tracker *
 trackers_find(struct producer_trackers *trackers, const uint8_t key[TRACKER_KEY_BYTES])
 {
+    MUST_HOLD(&trackers->lock);
+
     /* The indexer looks up the same tracker for each batch of a log, so spare it the hash. */
     struct producer_tracker *tracker = trackers->found;
     if (tracker && memcmp(tracker->key, key, TRACKER_KEY_BYTES) == 0)
@@ -100,6 +103,8 @@ remove_tracker(struct producer_trackers *trackers, struct producer_tracker *trac
 void
 tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *tracker)
 {
+    MUST_HOLD(&trackers->lock);
+
     if (!tracker->schedule.has_changes)
         save_schedule_change(&tracker->schedule, trackers_now_ms(trackers), 0);
 
@@ -209,6 +214,8 @@ update_state(struct producer_trackers *trackers, struct producer_tracker *tracke
 static int
 get_tracker(struct producer_trackers *trackers, struct log *log, struct producer_tracker **found)
 {
+    MUST_HOLD(&trackers->lock);
+
     *found = find_tracker(trackers, log);
     if (*found)
         return 0;
@@ -573,6 +580,8 @@ static int
 get_reconciled_tracker(
     struct producer_trackers *trackers, struct log *log, struct producer_tracker **tracker)
 {
+    MUST_HOLD(&trackers->lock);
+
     struct log_bounds bounds;
     /* This fails for a deleted topic, because log_end() precedes trackers_delete(), so no
      * tracker is created for it. Holding the lock also keeps the tracker from advancing past these

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "process/thread.h"
 #include "runtime/crash.h"
@@ -54,6 +55,8 @@ next_tick(const struct worker *worker)
 static void
 wait_for_work(struct worker *worker)
 {
+    MUST_HOLD(&worker->mutex);
+
     while (!worker->first && !worker->stopping && worker->tick_at_ms > clock_mono_ms()) {
         if (worker->tick_at_ms == INT64_MAX) {
             pthread_cond_wait(&worker->work, &worker->mutex);
@@ -69,6 +72,8 @@ wait_for_work(struct worker *worker)
 static void
 run_next_job(struct worker *worker)
 {
+    MUST_HOLD(&worker->mutex);
+
     struct job *job = worker->first;
     DL_DELETE(worker->first, job);
     worker->queued--;
@@ -89,6 +94,8 @@ run_next_job(struct worker *worker)
 static void
 run_tick(struct worker *worker)
 {
+    MUST_HOLD(&worker->mutex);
+
     pthread_mutex_unlock(&worker->mutex);
     worker->options.tick(worker->options.context);
     pthread_mutex_lock(&worker->mutex);

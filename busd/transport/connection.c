@@ -18,6 +18,7 @@
  * posts exactly one TRANSPORT_CLOSED. Only the peer thread frees a connection.
  * See docs/design/cluster.md.
  */
+#include "base/lock_check.h"
 #include "config.h"
 
 #include "base/buf.h"
@@ -64,6 +65,8 @@ drop_first_outgoing(struct peer_connection *connection)
 void
 peer_connection_close(struct peer_connection *connection, const char *format, ...)
 {
+    MUST_HOLD(&connection->lock);
+
     if (connection->state == CONNECTION_CLOSED)
         return;
 
@@ -245,6 +248,8 @@ probe_if_due(struct peer_connection *connection)
 void
 peer_connection_queue(struct peer_connection *connection, struct buf *bytes)
 {
+    MUST_HOLD(&connection->lock);
+
     send_window_add(&connection->window, (int64_t)bytes->length);
     append_outgoing(connection, bytes);
     probe_if_due(connection);
@@ -255,6 +260,8 @@ void
 peer_connection_send(
     struct peer_connection *connection, enum peer_message_type type, const void *message)
 {
+    MUST_HOLD(&connection->lock);
+
     struct buf bytes;
     buf_init(&bytes);
     if (peer_message_encode(type, message, &bytes) < 0)
@@ -265,6 +272,8 @@ peer_connection_send(
 void
 peer_connection_refuse(struct peer_connection *connection)
 {
+    MUST_HOLD(&connection->lock);
+
     if (is_open(connection))
         connection->state = CONNECTION_REFUSING;
     transmit(connection);
@@ -273,6 +282,8 @@ peer_connection_refuse(struct peer_connection *connection)
 void
 peer_connection_reject(struct peer_connection *connection, uint8_t description, const char *reason)
 {
+    MUST_HOLD(&connection->lock);
+
     const uint8_t alert[] = {SSL3_RT_ALERT, 3, 3, 0, 2, SSL3_AL_FATAL, description}; /* RFC 8446 */
     nng_iov bytes = {memcpy(connection->first_bytes, alert, sizeof alert), sizeof alert};
     MUST(!connection->tls && !connection->is_sending);
@@ -438,6 +449,8 @@ on_received(void *context)
 void
 peer_connection_resume(struct peer_connection *connection)
 {
+    MUST_HOLD(&connection->lock);
+
     if (!connection->is_paused)
         return;
     probe_if_due(connection); /* the first one, after Hello */
@@ -449,6 +462,8 @@ peer_connection_resume(struct peer_connection *connection)
 void
 peer_connection_read_preface(struct peer_connection *connection)
 {
+    MUST_HOLD(&connection->lock);
+
     size_t have = connection->first_bytes_count;
     nng_iov space = {connection->first_bytes + have, sizeof connection->first_bytes - have};
     MUST(have < PREFACE_BYTES);
@@ -460,6 +475,8 @@ peer_connection_read_preface(struct peer_connection *connection)
 void
 peer_connection_start(struct peer_connection *connection)
 {
+    MUST_HOLD(&connection->lock);
+
     if (connection->state == CONNECTION_CLOSED)
         return;
     connection->state = CONNECTION_GREETING;
@@ -488,6 +505,8 @@ on_dialed(void *context)
 void
 peer_connection_dial(struct peer_connection *connection)
 {
+    MUST_HOLD(&connection->lock);
+
     char url[PEER_ADDRESS_BYTES + 8];
     snprintf(url, sizeof url, "tcp://%s", connection->address);
     int error = nng_stream_dialer_alloc(&connection->dialer, url);

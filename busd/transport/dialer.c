@@ -6,6 +6,7 @@
  * try several at once. A valid Hello makes one target the `working` one, which all channels then
  * use until a dial to it fails. See "addresses" in docs/design/cluster.md.
  */
+#include "base/lock_check.h"
 #include "config.h"
 
 #include "transport/dialer.h"
@@ -465,6 +466,8 @@ log_failure(struct remote_broker *broker)
 const char *
 dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection, int64_t now_ms)
 {
+    MUST_HOLD(&connection->lock);
+
     struct remote_broker *broker = find_broker(dialer, connection->node);
     struct redial *redial = broker ? &broker->channels[connection->channel] : NULL;
     /* The broker has been removed, or dial_soon() has abandoned this dial. */

@@ -7,6 +7,7 @@
  * The dialer sends its Hello first. The listener responds with its own, which has an error message
  * if it rejects the dialer. See docs/design/cluster.md.
  */
+#include "base/lock_check.h"
 #include "config.h"
 
 #include "protocol/messages.h"
@@ -24,6 +25,8 @@ enum { PROTOCOL_VERSION_MIN = 2, PROTOCOL_VERSION_MAX = 2 };
 void
 hello_send(struct peer_connection *connection, const char *refusal)
 {
+    MUST_HOLD(&connection->lock);
+
     struct transport *transport = connection->transport;
     struct member_list list;
     struct peer_hello_member members[TRANSPORT_PEERS_MAX];

@@ -5,6 +5,7 @@
  * connection.c describes the states of a connection, and internal.h the threads and locks. See
  * docs/design/cluster.md.
  */
+#include "base/lock_check.h"
 #include "config.h"
 
 #include "base/check.h"
@@ -165,6 +166,8 @@ post_refused(struct peer_connection *connection, const char *reason)
 static void
 report_closed(struct peer_connection *connection, int64_t now_ms)
 {
+    MUST_HOLD(&connection->lock);
+
     struct transport *transport = connection->transport;
     const char *failure =
         connection->outbound ? dialer_on_closed(transport->dialer, connection, now_ms) : NULL;
@@ -207,6 +210,8 @@ static void
 check_alive(
     struct peer_connection *connection, int64_t now_ms, int64_t elapsed_ms, int64_t silence_ms)
 {
+    MUST_HOLD(&connection->lock);
+
     connection->age_ms += elapsed_ms;
     connection->silent_ms += elapsed_ms;
     /* While this end does not read, the silence is not the peer's fault. */

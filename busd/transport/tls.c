@@ -2,6 +2,7 @@
  * TLS between brokers: version 1.3, mutual, with pinned keys. A certificate only carries its key;
  * its names, dates and signature are ignored. A handshake starts only after a valid preface.
  */
+#include "base/lock_check.h"
 #include "config.h"
 
 #include "base/clock.h"
@@ -61,6 +62,8 @@ transport_is_dialed_as_other(struct transport *transport)
 bool
 peer_tls_check_preface(struct peer_connection *connection)
 {
+    MUST_HOLD(&connection->lock);
+
     struct transport *transport = connection->transport;
     uint8_t key[PEER_KEY_BYTES];
     enum preface_status status = preface_decode(

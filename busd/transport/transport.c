@@ -4,6 +4,7 @@
  * Callers know a connection only by its id, and look it up for each call, so the peer thread can
  * free it at any time. Each channel has one queue of events. See docs/design/cluster.md.
  */
+#include "base/lock_check.h"
 #include "config.h"
 
 #include "base/buf.h"
@@ -263,6 +264,8 @@ peer_frame_new(enum transport_event_type type, size_t body_bytes)
 void
 transport_post(struct peer_connection *connection, struct peer_frame *frame)
 {
+    MUST_HOLD(&connection->lock);
+
     struct transport *transport = connection->transport;
     struct event_queue *queue = &transport->queues[connection->channel];
     frame->connection = frame->type == TRANSPORT_REFUSED ? 0 : connection->id;

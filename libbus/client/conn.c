@@ -13,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "client/conn_internal.h"
 #include "process/fd.h"
@@ -292,6 +293,8 @@ disconnected_error(const struct conn *conn)
 static void
 request_attempt(struct conn *conn, struct attempts *attempts)
 {
+    MUST_HOLD(&conn->lock);
+
     int64_t now_ns = clock_mono_ns();
     if (now_ns < attempts->next_ns)
         return;
@@ -310,6 +313,8 @@ request_attempt(struct conn *conn, struct attempts *attempts)
 static int
 enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *call)
 {
+    MUST_HOLD(&conn->lock);
+
     /* In a cluster, callers do not wait for one broker, but call again and again. Each such call
      * counts as a wait, or the backoff would delay them after the broker has returned. */
     if (conn->fd < 0 && conn_is_cluster(conn))
@@ -360,6 +365,8 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
 static void
 start_sending(struct conn *conn)
 {
+    MUST_HOLD(&conn->lock);
+
     conn_write(conn);
     if (conn->out_at < conn->out.length)
         conn_wake(conn);

@@ -5,6 +5,7 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "client/conn_internal.h"
 #include "process/fd.h"
@@ -80,6 +81,8 @@ conn_connect(struct conn *conn)
 void
 conn_write(struct conn *conn)
 {
+    MUST_HOLD(&conn->lock);
+
     struct buf *out = &conn->out;
     while (conn->out_at < out->length) {
         ssize_t n =
@@ -102,6 +105,8 @@ conn_write(struct conn *conn)
 void
 conn_compact(struct conn *conn)
 {
+    MUST_HOLD(&conn->lock);
+
     struct buf *out = &conn->out;
     if (conn->out_at < OUT_BYTES_COMPACT || conn->out_at < out->length / 2)
         return;
@@ -113,6 +118,8 @@ conn_compact(struct conn *conn)
 void
 conn_fail_calls(struct conn *conn)
 {
+    MUST_HOLD(&conn->lock);
+
     struct call *call = conn->head;
     conn->head = NULL;
     while (call) {
@@ -363,6 +370,8 @@ receive(struct conn *conn)
 static void
 disconnect(struct conn *conn, int rc)
 {
+    MUST_HOLD(&conn->read_lock);
+
     if (rc != -BUS_ERR_DAEMON_UNAVAILABLE)
         err_prefix(rc, "connection to busd lost");
 
@@ -488,6 +497,8 @@ run_tasks(struct conn *conn)
 static struct pollfd
 socket_events(const struct conn *conn, enum conn_reader reader)
 {
+    MUST_HOLD(&conn->lock);
+
     int events = POLLRDHUP | (conn->read_by == reader ? POLLIN : 0) |
                  (conn->out_at < conn->out.length ? POLLOUT : 0);
     return (struct pollfd){.fd = conn->fd, .events = (short)events};
@@ -497,6 +508,8 @@ socket_events(const struct conn *conn, enum conn_reader reader)
 static int
 handle_events(struct conn *conn, short events)
 {
+    MUST_HOLD(&conn->read_lock);
+
     if (conn->has_read_failed)
         return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
 
@@ -515,6 +528,8 @@ handle_events(struct conn *conn, short events)
 static void
 request_disconnect(struct conn *conn, int rc)
 {
+    MUST_HOLD(&conn->read_lock);
+
     conn->has_read_failed = true;
     pthread_mutex_lock(&conn->lock);
     conn_record_error(conn, rc);
@@ -529,6 +544,8 @@ request_disconnect(struct conn *conn, int rc)
 static bool
 receive_all(struct conn *conn, int64_t deadline_ns)
 {
+    MUST_HOLD(&conn->read_lock);
+
     for (;;) {
         pthread_mutex_lock(&conn->lock);
         bool is_done = !conn->head || conn->read_by != CONN_READER_CALLER;

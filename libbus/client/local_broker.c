@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "shm/broker_page.h"
 #include "shm/control.h"
 
@@ -23,6 +24,8 @@ mapped_page(const struct bus *bus)
 static int
 install_page(struct bus *bus, const struct shm_broker_page *page)
 {
+    MUST_HOLD(&bus->broker_page_lock);
+
     const struct shm_broker_page *old = mapped_page(bus);
     if (!old) {
         /* Release: pairs with mapped_page(). */

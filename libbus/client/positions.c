@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 
 #include <stdlib.h>
 
@@ -21,6 +22,8 @@ on_response(void *context, int rc, struct conn_response *response)
 static bool
 send_report(struct positions *positions, conn_callback *callback)
 {
+    MUST_HOLD(&positions->lock);
+
     struct report_positions_request request = {
         .readers = calloc(positions->count + 1, sizeof *request.readers),
         .names = calloc(positions->name_count + 1, sizeof *request.names)};

@@ -55,6 +55,8 @@ set_alarm(struct bus_consumer *consumer)
 void
 fd_watcher_arm(struct bus_consumer *consumer)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     struct fd_watcher *watcher = &consumer->watcher;
     set_alarm(consumer);
     if (watcher->state == WATCHER_ARMED)

@@ -50,6 +50,8 @@ is_parked(const struct partition_reader *reader)
 void
 consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reader)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     reader->wait.context = reader;
     CDL_APPEND(consumer->wait.awake, reader);
     consumer->wait.awake_count++;
@@ -58,6 +60,7 @@ consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reade
 void
 consumer_unpark(struct bus_consumer *consumer, struct partition_reader *reader)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
     if (is_parked(reader))
         consumer_add_awake(consumer, reader);
 }
@@ -89,6 +92,8 @@ pool_has_reports(const struct bus_consumer *consumer)
 void
 consumer_unpark_reported(struct bus_consumer *consumer)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     if (!pool_has_reports(consumer))
         return;
 
@@ -292,6 +297,8 @@ prefetch_reader(struct partition_reader *reader)
 void
 consumer_check_readers(struct bus_consumer *consumer)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     int64_t second = clock_wall_coarse_ms() / 1000;
     if (second == consumer->wait.check_second)
         return;
@@ -420,6 +427,8 @@ void
 consumer_wait_begin(
     struct bus_consumer *consumer, const _Atomic uint32_t *word, struct wait_set *set)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     wait_init(set);
     wait_add_word(set, word);
     wait_add_word(set, &consumer->group_word);

@@ -12,6 +12,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "client/bus.h"
 #include "client/router.h"
@@ -45,6 +46,8 @@ notify_application(struct membership *membership)
 static void
 publish_state(struct membership *membership)
 {
+    MUST_HOLD(&membership->lock);
+
     const struct member *member = &membership->member;
     atomic_store_explicit(&membership->lease_ms, member_lease_ms(member), memory_order_relaxed);
 
@@ -165,6 +168,8 @@ static void
 end_heartbeat(
     struct membership *membership, const struct consumer_group_heartbeat_response *response)
 {
+    MUST_HOLD(&membership->lock);
+
     struct member *member = &membership->member;
     membership->is_coordinator_known = response && response->error_code == BUS_ERR_NONE;
     if (!response) {
@@ -184,6 +189,8 @@ end_heartbeat(
 static void
 send_heartbeat(struct membership *membership)
 {
+    MUST_HOLD(&membership->lock);
+
     static const struct consumer_group_heartbeat_response unsupported = {
         .error_code = BUS_ERR_UNSUPPORTED_VERSION};
     struct consumer_group_heartbeat_request request;
@@ -220,6 +227,8 @@ send_heartbeat(struct membership *membership)
 static void
 end_wait(struct membership *membership)
 {
+    MUST_HOLD(&membership->lock);
+
     struct metadata_request no_topics = {0};
     pthread_mutex_unlock(&membership->lock);
     /* If this fails, the connection is lost, which ends the heartbeat too. */
@@ -231,6 +240,8 @@ end_wait(struct membership *membership)
 static void
 disconnect(struct membership *membership)
 {
+    MUST_HOLD(&membership->lock);
+
     pthread_mutex_unlock(&membership->lock);
     close_connection(membership);
     pthread_mutex_lock(&membership->lock);
@@ -241,6 +252,8 @@ disconnect(struct membership *membership)
 static void
 wait_until_ms(struct membership *membership, int64_t until_ms)
 {
+    MUST_HOLD(&membership->lock);
+
     struct timespec until = {.tv_sec = until_ms / 1000, .tv_nsec = until_ms % 1000 * NS_PER_MS};
     if (until_ms == INT64_MAX)
         pthread_cond_wait(&membership->changed, &membership->lock);
@@ -285,6 +298,8 @@ remind_to_poll(struct membership *membership, int64_t polled_ms)
 static void
 run_once(struct membership *membership)
 {
+    MUST_HOLD(&membership->lock);
+
     if (membership->has_response) {
         end_heartbeat(membership, membership->response ? membership->response->message : NULL);
         conn_response_free(&membership->response);

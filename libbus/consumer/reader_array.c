@@ -72,6 +72,8 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
 void
 consumer_set_readers(struct bus_consumer *consumer, struct partition_reader **readers, size_t count)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     /* Rebuild the ring with all readers awake. `last_read` stays only if its reader does. */
     struct partition_reader *last_read = consumer->last_read;
     for (size_t i = 0; i < consumer->count; i++)
@@ -97,6 +99,8 @@ consumer_set_readers(struct bus_consumer *consumer, struct partition_reader **re
 void
 consumer_insert_reader(struct bus_consumer *consumer, struct partition_reader *reader)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     size_t index = reader_index(consumer, reader->topic, reader->partition);
     struct partition_reader **at = &consumer->readers[index];
     memmove(at + 1, at, (consumer->count++ - index) * sizeof *at);

@@ -3,6 +3,8 @@
  */
 #include "process/bias.h"
 
+#include "base/lock_check.h"
+
 #include <linux/membarrier.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -68,6 +70,8 @@ is_inside(const struct bias_thread *thread)
 static struct bias_thread *
 revoke_bias(struct biased_mutex *mutex)
 {
+    MUST_HOLD(&mutex->mutex);
+
     /* Relaxed, both: the mutex orders the changes, and the barrier pairs with the compiler barrier
      * in biased_mutex_enter(). */
     struct bias_thread *thread = atomic_load_explicit(&mutex->favored, memory_order_relaxed);
@@ -109,6 +113,8 @@ biased_mutex_trylock(struct biased_mutex *mutex)
 void
 biased_mutex_favor(struct biased_mutex *mutex)
 {
+    MUST_HOLD_BIASED(mutex);
+
     struct bias_thread *thread = mutex->threads, *end = thread + mutex->thread_count;
     while (thread < end && thread->id != bias_thread_id())
         thread++;

@@ -218,6 +218,8 @@ int
 writer_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int rc = try_add_record(writer, message, timestamp_ms);
     if (__builtin_expect(rc == 0, 1))
         return 0;
@@ -276,6 +278,8 @@ int
 writer_add_similar(struct partition_writer *writer, const struct bus_message *model,
     int64_t timestamp_ms, const struct bus_message *messages, int count)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct batch_builder *builder = &writer->builder;
     int32_t first = builder_count(builder);
     bool has_callback = writer->topic->producer->delivered != NULL;
@@ -570,6 +574,8 @@ reset_batch(struct partition_writer *writer)
 void
 writer_release_memory(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (!writer->was_oversized)
         builder_shrink(&writer->builder);
     writer->was_oversized = false;
@@ -588,6 +594,7 @@ writer_send_with_waiter(
 void
 writer_send(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     if (writer->has_builder && builder_count(&writer->builder) > 0)
         (void)writer_send_with_waiter(writer, NULL, NULL);
 }
@@ -604,6 +611,8 @@ has_flush_backlog(const struct bus_topic *topic)
 bool
 writer_has_backlog(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (writer_is_local_only(writer))
         return has_flush_backlog(writer->topic);
 
@@ -627,6 +636,8 @@ delay_batch(struct partition_writer *writer)
 void
 writer_send_or_delay(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (!writer->has_builder || builder_count(&writer->builder) == 0)
         return;
     if (writer_has_backlog(writer))
@@ -651,6 +662,8 @@ bool
 writer_send_without_wait(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (must_wait(writer))
         return false;
 
@@ -681,6 +694,8 @@ writer_send_without_wait(
 void
 writer_discard(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int rc = err_set(BUS_ERR_TRANSACTION_ABORTABLE,
         "%s-%d: the transaction was aborted before the record was delivered", writer->topic->name,
         writer->partition);
@@ -702,6 +717,8 @@ writer_discard(struct partition_writer *writer)
 int
 writer_abandon(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int rc = 0;
     writer->mode = WRITE_CLOSED;
     replicated_ack_cancel(writer);

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
 #include "producer/partition_writer.h"
@@ -106,6 +107,7 @@ flush_pool_run(struct partition_writer *writer)
 static int64_t
 flush_pool_end(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     return max_i64(writer->flush_end, writer->deferred_end);
 }
 
@@ -118,6 +120,8 @@ is_durable(const struct partition_writer *writer, int64_t end)
 bool
 flush_pool_owes_report(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (writer->deferred_end == 0 || is_durable(writer, writer->deferred_end))
         return false;
 
@@ -128,6 +132,8 @@ flush_pool_owes_report(const struct partition_writer *writer)
 bool
 flush_pool_needs_batch(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int64_t end = writer->flush_end;
     /* An appended batch that reaches `end` already causes the flush of all earlier records. */
     return flush_pool_owes_report(writer) ||
@@ -137,6 +143,8 @@ flush_pool_needs_batch(const struct partition_writer *writer)
 void
 flush_pool_add_batch(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (!batch) {
         producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
@@ -157,6 +165,8 @@ flush_pool_add_batch(struct partition_writer *writer)
 static void
 enqueue(struct flush_pool *pool, struct partition_writer *writer)
 {
+    MUST_HOLD(&writer->topic->producer->lock);
+
     writer->flush_job.state = FLUSH_JOB_QUEUED;
     DL_APPEND2(pool->queue, writer, flush_job.prev, flush_job.next);
 }
@@ -165,6 +175,8 @@ enqueue(struct flush_pool *pool, struct partition_writer *writer)
 static void
 run_next_job(struct bus_producer *producer)
 {
+    MUST_HOLD(&producer->lock);
+
     struct flush_pool *pool = &producer->flush_pool;
     struct partition_writer *writer = pool->queue;
     DL_DELETE2(pool->queue, writer, flush_job.prev, flush_job.next);
@@ -211,6 +223,8 @@ flush_main(void *arg)
 static bool
 add_job(struct bus_producer *producer, struct partition_writer *writer)
 {
+    MUST_HOLD(&producer->lock);
+
     struct flush_pool *pool = &producer->flush_pool;
     if (pool->is_stopping)
         return false;
@@ -233,6 +247,8 @@ add_job(struct bus_producer *producer, struct partition_writer *writer)
 bool
 flush_pool_submit(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     pthread_mutex_lock(&producer->lock);
     /* A running flush may have chosen its target before the caller's batch was appended. */

@@ -17,6 +17,7 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/sender_wake.h"
@@ -110,6 +111,8 @@ is_idempotent(const struct partition_writer *writer)
 int
 idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     if (is_idempotent(writer) || producer->txn.id) /* see producer_txn_join() */
         return 0;
@@ -132,6 +135,8 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
 void
 idempotence_retire(const struct partition_writer *writer)
 {
+    MUST_HOLD(&writer->topic->producer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     if (!is_idempotent(writer) || producer->txn.id ||
         writer->idempotence.producer_id != producer->idempotence.producer_id)
@@ -171,6 +176,7 @@ idempotence_release_id(struct bus_producer *producer)
 void
 idempotence_stamp(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     if (is_idempotent(writer))
         builder_set_producer(&writer->builder, writer->idempotence.producer_id,
             writer->idempotence.epoch, writer->idempotence.sequence);
@@ -179,6 +185,8 @@ idempotence_stamp(struct partition_writer *writer)
 void
 idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (!is_idempotent(writer))
         return;
     bytes_put_i64(bytes + BATCH_AT_PRODUCER_ID, writer->idempotence.producer_id);
@@ -196,6 +204,7 @@ idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
 int64_t
 idempotence_in_flight_max(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     return is_idempotent(writer) && !writer->idempotence.id_accepted
                ? 1
                : writer->topic->producer->settings.max_in_flight;
@@ -204,6 +213,7 @@ idempotence_in_flight_max(const struct partition_writer *writer)
 void
 idempotence_batch_accepted(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     writer->idempotence.id_accepted = is_idempotent(writer);
 }
 
@@ -228,6 +238,8 @@ record_failed_request(const struct partition_writer *writer)
 bool
 idempotence_may_retry(struct producer_batch *batch, int rc)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     record_failed_request(batch->writer);
     if (!is_idempotent(batch->writer))
         return false;
@@ -252,6 +264,8 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
 void
 idempotence_mark_in_doubt(struct producer_batch *batch)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     batch->is_in_doubt = is_idempotent(writer);
     /* busd would not recognize the batch under a new sequence number. If resequencing is needed,
@@ -263,6 +277,8 @@ idempotence_mark_in_doubt(struct producer_batch *batch)
 void
 idempotence_batch_failed(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     record_failed_request(writer);
     /* If batches are outstanding, only busd knows whether they are in the log; see the top of this
      * file. */
@@ -318,6 +334,8 @@ assign_sequence(struct partition_writer *writer, struct producer_batch *batch)
 bool
 idempotence_resequence(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (!writer->idempotence.needs_resequence)
         return true;
 

@@ -142,6 +142,8 @@ await_queue(struct partition_writer *writer, int64_t deadline_ns)
 static int
 reserve_in_log(struct loan *loan)
 {
+    MUST_HOLD_BIASED(&loan->writer->lock);
+
     struct partition_writer *writer = loan->writer;
     int64_t deadline_ns =
         clock_mono_ns() + writer->topic->producer->settings.max_block_ms * NS_PER_MS;
@@ -175,6 +177,8 @@ reserve_in_log(struct loan *loan)
 static int
 allocate_loan(struct loan *loan)
 {
+    MUST_HOLD_BIASED(&loan->writer->lock);
+
     struct partition_writer *writer = loan->writer;
     writer_send(writer); /* preserve the order of earlier records */
 

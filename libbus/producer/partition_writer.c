@@ -90,6 +90,8 @@ writer_get(struct bus_topic *topic, int32_t partition)
 void
 writer_check_invariants(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     const struct replicated_ack *ack = &writer->ack;
     const struct writer_idempotence *idempotence = &writer->idempotence;
     int incomplete = writer->unsent + writer->unflushed + ack->batches;

@@ -165,6 +165,7 @@ void writer_check_invariants(const struct partition_writer *writer);
 static inline uint32_t
 writer_control_flags(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     /* Relaxed: the flags publish no other data. */
     return atomic_load_explicit(&writer->attachment.mapping.control->flags, memory_order_relaxed);
 }
@@ -173,6 +174,7 @@ writer_control_flags(const struct partition_writer *writer)
 static inline bool
 writer_is_local_only(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     return writer->mode == WRITE_DIRECT && !writer->is_replicated;
 }
 
@@ -180,6 +182,7 @@ writer_is_local_only(const struct partition_writer *writer)
 static inline bool
 writer_must_commit(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     return writer->is_replicated && writer->topic->producer->settings.acks == SETTING_ACKS_ALL;
 }
 

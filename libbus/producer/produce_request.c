@@ -80,6 +80,8 @@ check_size(const struct producer_batch *batch)
 int
 produce_request_send(struct producer_batch *batch)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     MUST(batch->state == BATCH_WAITING);
     struct partition_writer *writer = batch->writer;
     struct bus_producer *producer = writer->topic->producer;
@@ -118,6 +120,8 @@ produce_request_send(struct producer_batch *batch)
 bool
 produce_request_cancel(struct producer_batch *batch)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct bus_producer *producer = batch->writer->topic->producer;
     conn_cancel(batch->conn, batch->call);
     pthread_mutex_lock(&producer->lock);
@@ -196,6 +200,7 @@ fail_unsent_batches(struct producer_batch *failed, int rc)
 void
 produce_handle_response(struct producer_batch *batch, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
     MUST(batch->state == BATCH_IN_FLIGHT);
 
     struct append_result result = {.base_offset = -1, .log_append_time_ms = -1};

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/writer_report.h"
@@ -52,6 +53,8 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
 void
 producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     writer->unsent += is_unsent(state) - is_unsent(batch->state);
     writer->in_flight += (state == BATCH_IN_FLIGHT) - (batch->state == BATCH_IN_FLIGHT);
@@ -73,6 +76,8 @@ producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
 void
 producer_batch_charge(struct producer_batch *batch, size_t bytes)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct bus_producer *producer = batch->writer->topic->producer;
     batch->charged += bytes;
     atomic_fetch_add_explicit(&producer->queued_bytes, bytes, memory_order_relaxed);
@@ -90,6 +95,8 @@ uncharge(struct producer_batch *batch, size_t bytes)
 void
 producer_batch_set_bytes(struct producer_batch *batch, uint8_t *bytes, size_t size)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     MUST(!batch->bytes);
     batch->bytes = bytes;
     batch->size = size;
@@ -115,6 +122,8 @@ drop_bytes(struct producer_batch *batch)
 void
 producer_batch_appended(struct producer_batch *batch, const struct append_result *result)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     batch->base_offset = result->base_offset;
     batch->log_append_time_ms = result->log_append_time_ms;
     drop_bytes(batch);
@@ -124,6 +133,8 @@ producer_batch_appended(struct producer_batch *batch, const struct append_result
 void
 producer_batch_complete(struct producer_batch *batch, int rc)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     batch->rc = rc;
     if (rc < 0) {
         writer_report_failure(batch->writer, batch->records, rc);
@@ -155,6 +166,8 @@ producer_batch_error_text(const struct producer_batch *batch)
 static void
 keep_error(struct bus_producer *producer, int rc, const char *text)
 {
+    MUST_HOLD(&producer->lock);
+
     if (rc == 0 || producer->first_error != 0)
         return;
     producer->first_error = rc;
@@ -202,6 +215,8 @@ producer_batch_free(struct producer_batch *batch)
 static void
 queue_reports(struct delivery_queue *queue, struct producer_batch *batch)
 {
+    MUST_HOLD(&batch->writer->topic->producer->lock);
+
     DL_APPEND(queue->completed, batch);
     /* Relaxed: producer->lock protects the list, and the writer lock orders this before a later
      * delivery_claim() for the same partition. */
@@ -211,6 +226,8 @@ queue_reports(struct delivery_queue *queue, struct producer_batch *batch)
 void
 writer_collect_batches(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     if (!writer->queue || writer->queue->state != BATCH_DONE)
         return;

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "client/metadata.h"
 #include "process/fork.h"
 #include "producer/accumulator.h"
@@ -37,6 +38,8 @@ enum {
 static struct bus_topic *
 find_and_reference(struct bus_producer *producer, const char *name)
 {
+    MUST_HOLD(&producer->lock);
+
     struct bus_topic *topic = producer->topics;
     while (topic && strcmp(topic->name, name) != 0)
         topic = topic->next;
@@ -193,6 +196,8 @@ bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_t
 static struct partition_writer *
 find_busy_writer(const struct bus_topic *topic)
 {
+    MUST_HOLD(&topic->producer->lock);
+
     for (int32_t i = 0; i < topic_writers_end(topic); i++) {
         struct partition_writer *writer = topic_writer(topic, i);
         /* A pending ResolveAppends points to the writer. An open transaction needs the writer's
@@ -208,6 +213,8 @@ find_busy_writer(const struct bus_topic *topic)
 static void
 unlink_topic(struct bus_topic *topic)
 {
+    MUST_HOLD(&topic->producer->lock);
+
     struct bus_producer *producer = topic->producer;
     for (int32_t i = 0; i < topic_writers_end(topic); i++) {
         struct partition_writer *writer = topic_writer(topic, i);

@@ -52,6 +52,8 @@ too_few_replicas_error(enum bus_err code)
 int
 replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     const struct bus_producer *producer = writer->topic->producer;
 
     /* Batches in doubt may have to be sent again, and a new batch must not overtake them. */
@@ -82,6 +84,8 @@ replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
 void
 replicated_ack_add(struct producer_batch *batch, const struct append_result *result)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     struct replicated_ack *ack = &writer->ack;
     MUST(batch->bytes && !ack->is_in_doubt);
@@ -99,6 +103,8 @@ replicated_ack_add(struct producer_batch *batch, const struct append_result *res
 void
 replicated_ack_doubt(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct replicated_ack *ack = &writer->ack;
     if (ack->batches == 0 || ack->is_in_doubt)
         return;
@@ -111,6 +117,8 @@ replicated_ack_doubt(struct partition_writer *writer)
 int64_t
 replicated_ack_flush_target(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     const struct replicated_ack *ack = &writer->ack;
     if (ack->batches == 0 || ack->is_in_doubt || !writer_must_flush(writer))
         return 0;
@@ -120,6 +128,8 @@ replicated_ack_flush_target(const struct partition_writer *writer)
 int
 replicated_ack_timeout_error(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (writer->ack.is_in_doubt)
         err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s",
             writer->route.error_text ? writer->route.error_text : "the leader did not respond");
@@ -209,6 +219,8 @@ take_response(struct partition_writer *writer, struct conn_response **response)
 void
 replicated_ack_cancel(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct conn_response *response;
     if (!writer->ack.conn)
         return;
@@ -333,6 +345,8 @@ handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
 int64_t
 replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct replicated_ack *ack = &writer->ack;
     int before = ack->batches;
     if (before == 0) {

@@ -41,6 +41,7 @@ bus_of(const struct partition_writer *writer)
 bool
 route_is_cluster(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     return router_is_cluster(bus_of(writer));
 }
 
@@ -104,6 +105,8 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
 int
 route_find(struct partition_writer *writer, struct conn **conn)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     *conn = bus_of(writer)->conn;
     if (!route_is_cluster(writer))
         return 0;
@@ -127,6 +130,8 @@ follows_leader(const struct partition_writer *writer)
 void
 route_follow(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     const struct writer_route *route = &writer->route;
     /* An error of the lookup recurs, and is handled, when the next batch is sent. A former leader
      * gets DEPOSED_WAIT_MS to respond, and longer while there is no new leader to send to. */
@@ -154,6 +159,8 @@ route_follow(struct partition_writer *writer, int64_t now_ns)
 int64_t
 route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (!follows_leader(writer))
         return NEVER_NS;
     return now_ns + (writer->in_flight > 0 ? IN_FLIGHT_POLL_MS : WAITING_POLL_MS) * NS_PER_MS;
@@ -172,6 +179,8 @@ route_explain(int rc)
 int64_t
 route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct writer_route *route = &writer->route;
     int64_t backoff_ms = writer->topic->producer->settings.retry_backoff_ms;
     if (!route_is_cluster(writer)) {
@@ -197,6 +206,8 @@ route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
 void
 route_clear_failure(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct writer_route *route = &writer->route;
     route->failing_since_ns = 0;
     free(route->error_text);
@@ -206,6 +217,8 @@ route_clear_failure(struct partition_writer *writer)
 void
 route_confirm(struct partition_writer *writer, const struct conn *conn)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct writer_route *route = &writer->route;
     /* A late response from a former leader says nothing about the current one. */
     if (!route->is_unconfirmed || writer->in_flight > 0 ||

@@ -223,6 +223,8 @@ static inline __attribute__((always_inline)) int
 append_record(struct partition_writer *writer, const struct bus_message *message,
     const struct timespec *now, struct send_waiter *waiter, struct extras *extras)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_window *window = &writer->window;
     if (writer->topic_partitions > CACHED_PARTITIONS_MAX)

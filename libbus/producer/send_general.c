@@ -189,6 +189,8 @@ is_append_overdue(const struct partition_writer *writer)
 static void
 await_append(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     /* Relaxed: a late value costs one more wait. */
     _Atomic int64_t *no_wait_until_ns = &writer->topic->producer->no_append_wait_until_ns;
     if (!expects_append(writer) || is_append_overdue(writer) ||

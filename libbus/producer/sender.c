@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
 #include "producer/accumulator.h"
@@ -61,6 +62,7 @@ after_ms(int64_t now_ns, int64_t ms)
 static bool
 may_be_in_log(const struct producer_batch *batch)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
     return batch->is_in_doubt ||
            (batch->attempts > 0 && batch->writer->idempotence.producer_id < 0);
 }
@@ -69,6 +71,8 @@ may_be_in_log(const struct producer_batch *batch)
 static int
 timeout_error(const struct producer_batch *batch)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     const struct partition_writer *writer = batch->writer;
     if (batch->state == BATCH_UNCOMMITTED)
         return replicated_ack_timeout_error(writer);
@@ -91,6 +95,8 @@ timeout_error(const struct producer_batch *batch)
 static int64_t
 schedule_retry(struct producer_batch *batch, int64_t now_ns, int64_t pause_ms)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     free(batch->error_text);
     batch->error_text = strdup(err_text());
     batch->retry_ns = after_ms(now_ns, pause_ms);
@@ -101,6 +107,7 @@ schedule_retry(struct producer_batch *batch, int64_t now_ns, int64_t pause_ms)
 static int64_t
 back_off(struct producer_batch *batch, int rc, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
     return schedule_retry(batch, now_ns, route_failed(batch->writer, rc, now_ns));
 }
 
@@ -108,6 +115,8 @@ back_off(struct producer_batch *batch, int rc, int64_t now_ns)
 static int64_t
 handle_log_full(struct producer_batch *batch, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     if (!writer->log_full_since_ns) {
         writer->log_full_since_ns = now_ns;
@@ -137,6 +146,8 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     int64_t deadline_ns = after_ms(now_ns, BUSD_WAIT_MS);
     int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, CONN_WAIT, deadline_ns)
@@ -165,6 +176,8 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 send_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     int rc = produce_request_send(batch);
     if (rc == 0)
@@ -193,6 +206,8 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 resend_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     /* A Produce request must not overtake uncommitted batches, which may have to be sent again. */
     if (batch->writer->ack.batches > 0)
         return NEVER_NS; /* replicated_ack_advance() continues */
@@ -203,6 +218,8 @@ resend_via_broker(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 append_head(struct producer_batch *batch, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     struct partition_writer *writer = batch->writer;
     struct append_batch append = {.bytes = batch->bytes,
         .size_bytes = batch->size,
@@ -262,6 +279,8 @@ append_head(struct producer_batch *batch, int64_t now_ns)
 static void
 expire_batches(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     /* The deadlines rise along the queue. */
     for (struct producer_batch *batch = writer->queue; batch && batch->deadline_ns <= now_ns;
          batch = batch->next) {
@@ -285,6 +304,8 @@ expire_batches(struct partition_writer *writer, int64_t now_ns)
 static int64_t
 send_queue_via_broker(struct producer_batch *first, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&first->writer->lock);
+
     struct partition_writer *writer = first->writer;
     int64_t count = 0;
     if (!idempotence_resequence(writer))
@@ -313,6 +334,8 @@ send_queue_via_broker(struct producer_batch *first, int64_t now_ns)
 static struct producer_batch *
 first_unsent(struct producer_batch *batch)
 {
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
     while (batch && batch->state != BATCH_WAITING && batch->state != BATCH_IN_FLIGHT)
         batch = batch->next;
     return batch;
@@ -322,6 +345,8 @@ first_unsent(struct producer_batch *batch)
 static int64_t
 process_queue(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     expire_batches(writer, now_ns);
     if (writer->unsent == 0)
         return NEVER_NS;
@@ -364,6 +389,8 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
 static int64_t
 linger_due_ns(const struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (writer->linger_deadline_ns == 0 || builder_count(&writer->builder) == 0)
         return NEVER_NS;
     bool is_delayed = writer->topic->producer->linger_ns == 0;
@@ -429,6 +456,7 @@ process_responses(struct bus_producer *producer)
 static bool
 has_watched_change(const struct partition_writer *writer)
 {
+    MUST_HOLD(&writer->topic->producer->lock);
     /* Relaxed: replicated_ack_advance() loads it again. */
     return writer->work.watched_word && atomic_load_explicit(writer->work.watched_word,
                                             memory_order_relaxed) != writer->work.watched_value;
@@ -440,6 +468,8 @@ static int
 take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition_writer **writers,
     int64_t *next_ns)
 {
+    MUST_HOLD(&producer->lock);
+
     int count = 0;
     *next_ns = NEVER_NS;
     for (struct partition_writer *writer = producer->sender.writers, *next; writer; writer = next) {
@@ -496,6 +526,8 @@ sleep_on_watched(struct bus_producer *producer, int64_t until_ns)
 static void
 sleep_until(struct bus_producer *producer, int64_t until_ns)
 {
+    MUST_HOLD(&producer->lock);
+
     producer->sender.sleeps_until_ns = until_ns;
     if (until_ns == NEVER_NS) {
         pthread_cond_wait(&producer->sender.changed, &producer->lock);

@@ -4,6 +4,7 @@
 #include "producer/sender_wake.h"
 
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -12,6 +13,8 @@
 void
 sender_wake_locked(struct partition_writer *writer, int64_t at_ns)
 {
+    MUST_HOLD(&writer->topic->producer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     if (!writer->work.is_listed) {
         writer->work.is_listed = true;
@@ -36,6 +39,8 @@ sender_wake(struct partition_writer *writer, int64_t at_ns)
 void
 sender_watch(struct partition_writer *writer, const _Atomic uint32_t *word, uint32_t value)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     pthread_mutex_lock(&producer->lock);
     writer->work.watched_word = word;
@@ -46,6 +51,8 @@ sender_watch(struct partition_writer *writer, const _Atomic uint32_t *word, uint
 void
 sender_signal(struct bus_producer *producer)
 {
+    MUST_HOLD(&producer->lock);
+
     if (producer->sender.sleeps_on_futex)
         wait_word_wake(&producer->sender.wake_seq);
     else

@@ -3,6 +3,7 @@
  */
 #include "producer/txn_state.h"
 
+#include "base/lock_check.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 
@@ -38,6 +39,8 @@ producer_txn_init(struct bus_producer *producer)
 bool
 producer_txn_has_writer(const struct partition_writer *writer)
 {
+    MUST_HOLD(&writer->topic->producer->lock);
+
     const struct bus_producer *producer = writer->topic->producer;
     return producer->txn.id && writer->idempotence.sequence > 0 &&
            writer->idempotence.producer_id == producer->idempotence.producer_id &&
@@ -47,6 +50,8 @@ producer_txn_has_writer(const struct partition_writer *writer)
 int
 producer_txn_join(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct bus_producer *producer = writer->topic->producer;
     const struct producer_txn *txn = &producer->txn;
     struct writer_idempotence *own = &writer->idempotence;

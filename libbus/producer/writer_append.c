@@ -37,6 +37,8 @@ writer_error_is_final(int rc)
 void
 writer_report_stall(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     const struct attachment *attachment = &writer->attachment;
     struct report_stall_request request = {.topic_id = attachment->topic_id,
         .partition = writer->partition,
@@ -50,6 +52,8 @@ writer_report_stall(struct partition_writer *writer)
 void
 writer_release_segments(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct shm_partition *mapping = &writer->attachment.mapping;
     bool released = shm_partition_release_segments(mapping, INT64_MAX);
     /* The flush mapping must follow: it would keep a released segment, or lack a new one. */
@@ -60,6 +64,8 @@ writer_release_segments(struct partition_writer *writer)
 void
 writer_prefetch(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     topic_refresh_when_due(writer->topic, now_ns);
     /* Map the spare while busd is available, so that neither a roll nor a flush after the roll
      * depends on busd. */
@@ -70,6 +76,8 @@ writer_prefetch(struct partition_writer *writer, int64_t now_ns)
 void
 writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     writer->log_full_since_ns = 0;
     /* For a replicated log, the uncommitted batches determine what is flushed. */
     if (writer_must_flush(writer) && !writer->is_replicated)
@@ -111,6 +119,8 @@ int
 writer_append(struct partition_writer *writer, const struct append_batch *batch, bool has_null_key,
     struct append_result *result)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int64_t now_ns = producer_coarse_ns();
     /* Attaching to a restarted busd waits for a response, and may end the direct mode. */
     if (!batch->no_wait)

@@ -166,6 +166,8 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
 int
 writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (atomic_load_explicit(&writer->topic->producer->closing, memory_order_relaxed))
         return err_set(BUS_ERR_WRONG_STATE, "the producer is being closed");
 
@@ -209,6 +211,8 @@ offline_error(struct partition_writer *writer)
 int
 writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int rc = attach_mapping(writer, 0, deadline_ns);
     if (rc < 0) {
         writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * NS_PER_MS;
@@ -227,6 +231,8 @@ writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
 void
 writer_refresh(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct attachment *attachment = &writer->attachment;
     if (__builtin_expect(attachment_is_stale(attachment), 0) && now_ns >= attachment->retry_ns)
         (void)writer_reattach(writer, clock_mono_ns() + REATTACH_WAIT_MS * NS_PER_MS);

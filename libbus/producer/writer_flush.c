@@ -6,6 +6,7 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "client/list_offsets.h"
 #include "client/router.h"
 #include "process/checkers.h"
@@ -156,6 +157,9 @@ same_pages(const struct attachment *a, const struct attachment *b)
 static void
 copy_segment_refs(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+    MUST_HOLD(&writer->flush.lock);
+
     const struct shm_partition *from = &writer->attachment.mapping;
     struct shm_partition *to = &writer->flush.attachment.mapping;
     if (!same_pages(&writer->attachment, &writer->flush.attachment))
@@ -297,6 +301,8 @@ flush_with_retry(struct partition_writer *writer, int64_t end, int64_t deadline_
 int
 writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     /* A thread that holds the lock is flushing, and so has already attached. */
     if (pthread_mutex_trylock(&writer->flush.lock) != 0)
         return 0;
@@ -308,6 +314,8 @@ writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t de
 void
 writer_flush_sync_segments(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (pthread_mutex_trylock(&writer->flush.lock) != 0)
         return;
     copy_segment_refs(writer);
@@ -318,6 +326,9 @@ writer_flush_sync_segments(struct partition_writer *writer)
 void
 writer_flush_release(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+    MUST_HOLD(&writer->flush.lock);
+
     struct attachment *flusher = &writer->flush.attachment;
     attachment_release_deleted(flusher);
 

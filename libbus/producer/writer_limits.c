@@ -147,6 +147,8 @@ max_grown_bytes(const struct partition_writer *writer)
 int
 writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct broker_limits limits;
     writer->limits.is_stale = fetch_limits(writer, flags, deadline_ns, &limits) < 0;
     if (writer->limits.is_stale && writer->has_builder)
@@ -166,6 +168,8 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
 int
 writer_fetch_max_request(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct broker_limits limits;
     uint32_t before = writer->limits.max_request;
     int rc = fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS, &limits);
@@ -177,6 +181,7 @@ writer_fetch_max_request(struct partition_writer *writer)
 bool
 writer_is_compacted(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     return writer_control_flags(writer) & SHM_FLAG_COMPACTED;
 }
 
@@ -207,6 +212,8 @@ is_direct_attempt_due(const struct partition_writer *writer, int64_t now_ns)
 void
 writer_try_direct(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     const struct settings *settings = &writer->topic->producer->settings;
     int64_t now_ns = producer_coarse_ns();
     if (!is_direct_attempt_due(writer, now_ns))
@@ -220,6 +227,8 @@ writer_try_direct(struct partition_writer *writer)
 int
 writer_update_limits(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (writer->mode == WRITE_VIA_BROKER) {
         int rc = writer->topic->producer->txn.id ? producer_txn_join(writer) : 0;
         if (rc < 0)
@@ -238,6 +247,8 @@ writer_update_limits(struct partition_writer *writer)
 bool
 writer_limits_need_request(const struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     if (writer->mode != WRITE_VIA_BROKER)
         return false;
     return writer->limits.is_stale ||
@@ -247,6 +258,8 @@ writer_limits_need_request(const struct partition_writer *writer)
 void
 writer_invalidate_limits(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     writer->limits.is_stale = true;
     if (writer->mode != WRITE_DIRECT)
         return;

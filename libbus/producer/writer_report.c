@@ -44,6 +44,8 @@ path_reason_text(int reason)
 void
 writer_set_path(struct partition_writer *writer, int reason)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     int before = writer->report.path_reason;
     writer->report.path_reason = reason;
     struct bus_producer *producer = writer->topic->producer;
@@ -117,12 +119,15 @@ log_problem(struct partition_writer *writer, struct logged_problem *last, int rc
 void
 writer_report_delay(struct partition_writer *writer, int rc)
 {
+    MUST_HOLD_BIASED(&writer->lock);
     log_problem(writer, &writer->report.logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
 }
 
 void
 writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     counter_add(&writer->counters.failed_records, records);
     /* Records that fail because the application aborts their transaction are not logged. */
     if (writer->topic->producer->txn.id && !producer_txn_fail(writer->topic->producer, rc))

@@ -4,6 +4,7 @@
 #include "reader/mapping_fault.h"
 
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "record/once.h"
 #include "shm/guard.h"
@@ -35,6 +36,8 @@ struct held_span {
 static void
 check_span(struct held_span *span)
 {
+    MUST_HOLD(&span->mutex);
+
     if (span->holds == 0 || !span->has_reader || span->fault_offset != INT64_MAX)
         return;
     if (once_u8(span->segment->bytes + span->sample_position) != span->sample ||
@@ -58,6 +61,8 @@ unlock_span(struct held_span *span)
 static void
 check_spans(struct partition_reader *reader)
 {
+    MUST_HOLD(&reader->spans_lock);
+
     for (struct held_span **link = &reader->held_spans, *span; (span = *link);) {
         pthread_mutex_lock(&span->mutex);
         check_span(span);

@@ -4,6 +4,7 @@
 #include "reqrep/leases.h"
 
 #include "base/clock.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
 #include "producer/producer.h"
@@ -33,6 +34,8 @@ set_lease(const struct bus_requester *self, const char *topic, int32_t partition
 static int64_t
 find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
 {
+    MUST_HOLD(&self->lock);
+
     struct request_partition *partition = &self->partitions[index];
     if (now_ns - partition->marked_ns >= TAKE_MS * NS_PER_MS) {
         partition->taken_offset = partition->marked_offset;
@@ -60,6 +63,8 @@ find_waiting_offset(struct bus_requester *self, int32_t index, int64_t now_ns)
 static void
 limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_offset)
 {
+    MUST_HOLD(&self->lock);
+
     for (struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next) {
         if (each->partition != index)
             continue;
@@ -79,6 +84,8 @@ limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_
 static int64_t
 find_unacknowledged_id(const struct bus_requester *self)
 {
+    MUST_HOLD(&self->lock);
+
     for (const struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next)
         if (each->partition < 0)
             return each->id;
@@ -98,6 +105,8 @@ find_unacknowledged_id(const struct bus_requester *self)
 static void
 follow_end(struct bus_requester *self, struct request_partition *partition)
 {
+    MUST_HOLD(&self->lock);
+
     const struct seen_end now = {
         partition->status.end_offset, self->table.last_id, clock_mono_ns()};
     struct seen_end *seen = &partition->seen_end;

@@ -3,6 +3,7 @@
  */
 #include "reqrep/replies.h"
 
+#include "base/lock_check.h"
 #include "base/math.h"
 
 #include <string.h>
@@ -90,6 +91,8 @@ take_reply(struct bus_requester *self, struct bus_record *record, struct bus_req
 int
 replies_read(struct bus_requester *self, struct bus_request_result *result, int timeout_ms)
 {
+    MUST_HOLD(&self->poll_lock);
+
     struct bus_record record;
     int rc = bus_poll(self->consumer, &record, 1, timeout_ms);
     pthread_mutex_lock(&self->lock);
@@ -103,6 +106,8 @@ replies_read(struct bus_requester *self, struct bus_request_result *result, int 
 bool
 replies_hold_lent(struct bus_requester *self)
 {
+    MUST_HOLD(&self->poll_lock);
+
     if (self->lent.topic && bus_record_hold(self->consumer, &self->lent, &self->hold) < 0)
         return false;
     self->lent.topic = NULL;
@@ -112,6 +117,8 @@ replies_hold_lent(struct bus_requester *self)
 void
 replies_drain(struct bus_requester *self)
 {
+    MUST_HOLD(&self->poll_lock);
+
     /* Do not read past an error that the application has yet to see, or if a poll would invalidate
      * the application's last reply. */
     int rc = self->poll_error.rc == 0 && replies_hold_lent(self);

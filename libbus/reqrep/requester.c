@@ -18,6 +18,7 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "client/metadata.h"
 #include "client/router.h"
@@ -523,6 +524,8 @@ take_wakeup(struct bus_requester *self)
 static int
 await_result(struct bus_requester *self, struct bus_request_result *result, int timeout_ms)
 {
+    MUST_HOLD(&self->poll_lock);
+
     int64_t now_ns = clock_mono_ns(), until_ns = deadline_after(now_ns, timeout_ms);
     for (bool checks_timers = false;; now_ns = clock_mono_ns()) {
         /* A poll that does not wait ignores wake-ups, because its 0 must mean that there is no
@@ -558,6 +561,8 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
 static void
 reset_fd(struct bus_requester *self)
 {
+    MUST_HOLD(&self->poll_lock);
+
     pthread_mutex_lock(&self->lock);
     const struct heap_node *first = heap_first(&self->table.deadlines);
     self->has_fd = true;

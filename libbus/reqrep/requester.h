@@ -6,6 +6,7 @@
 #define REQREP_REQUESTER_H
 
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "client/bus.h"
 #include "consumer/consumer.h"
 #include "reqrep/in_flight.h"
@@ -84,6 +85,8 @@ enum { LEASE_ADVANCE_BYTES = 1 << 20 };
 static inline void
 requester_signal_at(struct bus_requester *self, int64_t due_ns)
 {
+    MUST_HOLD(&self->lock);
+
     if (due_ns >= self->result_ns)
         return;
     self->result_ns = due_ns;
@@ -94,6 +97,8 @@ requester_signal_at(struct bus_requester *self, int64_t due_ns)
 static inline void
 requester_notify(struct bus_requester *self)
 {
+    MUST_HOLD(&self->lock);
+
     requester_signal_at(self, 0);
     bus_consumer_wakeup(self->consumer);
 }

@@ -200,6 +200,8 @@ must_roll(const struct shm_control *control, const struct shm_tail *tail, size_t
 static int
 find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct append_point *point)
 {
+    MUST_HOLD_SHM(&mapping->control->append_lock);
+
     struct shm_control *control = mapping->control;
     struct shm_tail tail;
     /* The loop is bounded, because a hostile process could keep changing the page. */
@@ -359,6 +361,8 @@ publish(struct shm_partition *mapping, const struct append_point *point, size_t 
 static void
 request_follower_flush(struct shm_control *control, int64_t end_offset)
 {
+    MUST_HOLD_SHM(&control->append_lock);
+
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     uint32_t wanted = SHM_FLAG_REPLICATED | SHM_FLAG_FLUSH_ON_ACK;
     /* Relaxed: publish() releases the store, and busd reads the word after the tail. */
@@ -579,6 +583,8 @@ static int
 store_batch(struct shm_partition *mapping, const struct append_batch *batch,
     const struct append_point *point, bool uses_pwrite, struct append_result *result)
 {
+    MUST_HOLD_SHM(&mapping->control->append_lock);
+
     if (!batch->gap.value && batch->size_bytes <= WHOLE_BYTES_MAX) {
         if (uses_pwrite)
             return write_batch(mapping, batch, point, result);

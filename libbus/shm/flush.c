@@ -308,6 +308,8 @@ adapt_timeout(struct shm_control *control, int64_t flush_ms)
 static int
 flush_locked(struct shm_partition *mapping, int64_t offset)
 {
+    MUST_HOLD_SHM(&mapping->control->flush_lock);
+
     struct shm_control *control = mapping->control;
     struct shm_tail tail, later;
     gather_writers(mapping);

@@ -4,6 +4,7 @@
 #include "shm/guard.h"
 
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "process/mapping.h"
 
 #include <errno.h>
@@ -155,6 +156,8 @@ bucket_of(uintptr_t start)
 static struct region **
 find_link(const void *start)
 {
+    MUST_HOLD(&mutex);
+
     struct region **link = bucket_of((uintptr_t)start);
     while (*link && atomic_load_explicit(&(*link)->start, memory_order_relaxed) != (uintptr_t)start)
         link = &(*link)->next;

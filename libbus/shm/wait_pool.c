@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "process/thread.h"
 #include "shm/wait.h"
 
@@ -36,6 +37,8 @@ struct wait_pool {
 static void
 leave_thread(struct wait_item *item)
 {
+    MUST_HOLD(&item->thread->pool->lock);
+
     struct wait_thread *thread = item->thread;
     struct wait_item *last = thread->items[--thread->count];
     last->index = item->index;
@@ -53,6 +56,8 @@ leave_thread(struct wait_item *item)
 static bool
 check_items(struct wait_thread *thread, struct wait_set *set)
 {
+    MUST_HOLD(&thread->pool->lock);
+
     bool any_changed = false;
     wait_init(set);
     set->max_sleep_ms = INT32_MAX;
@@ -142,6 +147,8 @@ wait_pool_free(struct wait_pool **pool)
 static int
 join_thread(struct wait_pool *pool, struct wait_item *item)
 {
+    MUST_HOLD(&pool->lock);
+
     struct wait_thread *thread = pool->threads;
     while (thread && thread->count == WAIT_WORDS_MAX)
         thread = thread->next;

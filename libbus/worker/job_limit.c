@@ -3,6 +3,7 @@
  */
 #include "worker/job_limit.h"
 
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "worker/partition.h"
 
@@ -11,6 +12,8 @@ enum { DEFAULT_JOB_LIMIT = 16, WARNING_DELAY_S = 10 };
 int64_t
 job_limit_count_unanswered(const struct worker_context *context)
 {
+    MUST_HOLD(context->lock);
+
     int64_t count = 0;
     for (size_t i = 0; i < context->count; i++) {
         const struct jobs *jobs = &context->partitions[i]->jobs;
@@ -48,6 +51,8 @@ int
 job_limit_check(struct job_limit *limit, const struct worker_context *context,
     struct worker_poll *poll, int64_t now_ns)
 {
+    MUST_HOLD(context->lock);
+
     int64_t configured = context->readers->settings->max_poll_records;
     int64_t jobs_max = configured;
     if (configured == 0)

@@ -8,6 +8,7 @@
  */
 #include "worker/locks.h"
 
+#include "base/lock_check.h"
 #include "base/math.h"
 
 #include <stdlib.h>
@@ -60,12 +61,15 @@ void
 locks_lose_all(
     struct worker_context *context, struct worker_partition *partition, const char *reason)
 {
+    MUST_HOLD(context->lock);
     remove_lost(context, partition, INT64_MAX, reason);
 }
 
 int64_t
 locks_maintain(struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
 {
+    MUST_HOLD(context->lock);
+
     struct jobs *jobs = &partition->jobs;
     int64_t interval_ns = min_i64(context->lock_ns / 3, SHARE_RENEW_MS * NS_PER_MS);
     int64_t due_ns = INT64_MAX, renew_ns = INT64_MAX;
@@ -99,6 +103,8 @@ void
 locks_suspend(
     struct worker_context *context, struct worker_partition *partition, int rc, int64_t now_ns)
 {
+    MUST_HOLD(context->lock);
+
     struct jobs *jobs = &partition->jobs;
     bool may_be_lost = partition->is_unconfirmed;
     size_t kept = 0;
@@ -190,6 +196,8 @@ void
 locks_end_claims(struct worker_context *context, struct worker_partition *partition,
     const struct share_fetch_response_topic_partition *response, int64_t sent_ns)
 {
+    MUST_HOLD(context->lock);
+
     for (size_t i = 0; i < partition->jobs.count; i++) {
         struct job *job = &partition->jobs.items[i];
         if (job->sent != JOB_SENT_CLAIM)

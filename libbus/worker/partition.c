@@ -5,6 +5,7 @@
 
 #include "base/array.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "reader/partition_reader.h"
 
@@ -16,6 +17,8 @@
 void
 worker_partition_drop_unread(struct worker_context *context, struct worker_partition *partition)
 {
+    MUST_HOLD(context->lock);
+
     if (!partition->unread.ranges)
         return;
     DL_DELETE(context->unread, partition);
@@ -44,6 +47,8 @@ int
 worker_partition_add_unread(struct worker_context *context, struct worker_partition *partition,
     const struct share_fetch_response_topic_partition *acquired, int64_t now_ns)
 {
+    MUST_HOLD(context->lock);
+
     if (partition->unread.ranges || !is_well_formed(acquired))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent invalid ranges of acquired records");
 
@@ -88,6 +93,8 @@ struct job *
 worker_partition_take_job(
     struct worker_context *context, struct worker_partition *partition, int64_t end)
 {
+    MUST_HOLD(context->lock);
+
     struct unread *unread = &partition->unread;
     struct unread_range *range = &unread->ranges[unread->at];
     struct job *job = jobs_add(&partition->jobs, &(struct job){.id = ++context->last_job_id,
@@ -109,6 +116,8 @@ void
 worker_partition_release_unread(struct worker_context *context, struct worker_partition *partition,
     int64_t failed_end, int64_t now_ns)
 {
+    MUST_HOLD(context->lock);
+
     const struct unread *unread = &partition->unread;
     int64_t since_ns = unread->since_ns;
 
@@ -133,6 +142,8 @@ void
 worker_partition_save_ack_error(
     struct worker_context *context, const struct worker_partition *partition, int rc)
 {
+    MUST_HOLD(context->lock);
+
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);
     worker_save_failure(
@@ -145,6 +156,8 @@ void
 worker_partition_fail_acks(
     struct worker_context *context, const struct worker_partition *partition, int rc)
 {
+    MUST_HOLD(context->lock);
+
     worker_partition_save_ack_error(context, partition, rc);
     client_log(context->readers->bus, BUS_LOG_WARNING,
         "%s-%d: acknowledged records may be delivered again: %s", partition->topic,
@@ -157,6 +170,8 @@ struct worker_partition *
 worker_partition_find(
     const struct worker_context *context, const struct uuid *topic_id, int32_t index)
 {
+    MUST_HOLD(context->lock);
+
     for (size_t i = 0; i < context->count; i++) {
         struct worker_partition *partition = context->partitions[i];
         if (partition->index == index && uuid_equal(&partition->topic_id, topic_id))
@@ -183,6 +198,8 @@ add_partition(struct worker_context *context, const char *topic, int32_t index)
 int
 worker_partitions_add(struct worker_context *context, const char *topic, int32_t count)
 {
+    MUST_HOLD(context->lock);
+
     int32_t known = 0;
     for (size_t i = 0; i < context->count; i++)
         known += context->partitions[i]->topic == topic;
@@ -196,6 +213,8 @@ worker_partitions_add(struct worker_context *context, const char *topic, int32_t
 void
 worker_partitions_free(struct worker_context *context)
 {
+    MUST_HOLD(context->lock);
+
     for (size_t i = 0; i < context->count; i++) {
         struct worker_partition *partition = context->partitions[i];
         worker_partition_drop_unread(context, partition);

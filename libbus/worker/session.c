@@ -14,6 +14,7 @@
 #include "base/backoff.h"
 #include "base/check.h"
 #include "base/err_class.h"
+#include "base/lock_check.h"
 #include "process/checkers.h"
 #include "reader/partition_reader.h"
 #include "worker/locks.h"
@@ -30,6 +31,8 @@ enum {
 struct session_needs
 session_get_needs(const struct session *session)
 {
+    MUST_HOLD(session->context->lock);
+
     const struct worker_context *context = session->context;
     struct session_needs needs = {.claim_ns = INT64_MAX, .ack_ns = INT64_MAX, .list_ns = INT64_MAX};
     for (size_t i = 0; i < context->count; i++) {
@@ -76,6 +79,8 @@ report_error(const struct session *session, int rc)
 void
 session_back_off(struct session *session, int64_t now_ns)
 {
+    MUST_HOLD(session->context->lock);
+
     int64_t retry_ns = settings_retry_ns(session->context->readers->settings);
     backoff_fail(&session->backoff, now_ns, NS_PER_MS,
         max_i64(retry_ns, SESSION_BACKOFF_MS_MAX * NS_PER_MS));
@@ -241,12 +246,15 @@ start_request(struct session *session, enum session_request kind, int max_record
 void
 session_schedule_query(struct session *session, int64_t now_ns)
 {
+    MUST_HOLD(session->context->lock);
     backoff_fail(&session->query, now_ns, SHARE_QUERY_MS * NS_PER_MS, LONG_WAIT_MS * NS_PER_MS);
 }
 
 void
 session_send(struct session *session, enum session_request request, int max_records, int64_t now_ns)
 {
+    MUST_HOLD(session->context->lock);
+
     struct worker_context *context = session->context;
     MUST(session->request == SESSION_IDLE && request != SESSION_IDLE);
 
@@ -289,6 +297,8 @@ session_send(struct session *session, enum session_request request, int max_reco
 void
 session_end_wait(struct session *session)
 {
+    MUST_HOLD(session->context->lock);
+
     if (session->request != SESSION_LONG_POLL)
         return;
     /* Any request ends it. If this fails, the connection is lost, which ends it too. */
@@ -425,6 +435,8 @@ receive_response(struct session *session, int64_t now_ns)
 void
 session_receive(struct session *session, int64_t now_ns)
 {
+    MUST_HOLD(session->context->lock);
+
     /* Acquire: pairs with on_response(). */
     if (session->request == SESSION_IDLE ||
         !atomic_load_explicit(&session->is_complete, memory_order_acquire))
@@ -449,6 +461,8 @@ session_receive(struct session *session, int64_t now_ns)
 void
 session_free(struct session *session)
 {
+    MUST_HOLD(session->context->lock);
+
     conn_close(&session->conn);
     session_receive(session, clock_mono_ns());
     free(session->failed);

@@ -3,6 +3,7 @@
  */
 #include "worker/unread.h"
 
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "reader/decode.h"
 #include "reader/held_buffer.h"
@@ -347,6 +348,8 @@ int
 unread_read(struct worker_context *context, struct worker_partition *partition,
     struct bus_record *records, int max, int64_t now_ns)
 {
+    MUST_HOLD(context->lock);
+
     struct read read = {context, partition, records, .max = max, .now_ns = now_ns};
     struct unread *unread = &partition->unread;
     release_faulty_jobs(context, partition, now_ns);

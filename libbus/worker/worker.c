@@ -19,6 +19,7 @@
 
 #include "base/err_class.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
 #include "reader/mapping_fault.h"
@@ -325,6 +326,8 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
 static void
 receive_from_backlog(struct worker *worker)
 {
+    MUST_HOLD(&worker->lock);
+
     struct session *session = worker->sessions;
     if (!session || !session->has_backlog || session->request == SESSION_IDLE)
         return;
@@ -500,6 +503,8 @@ step_drain(struct worker *worker, int64_t now_ns)
 static int
 run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), int64_t deadline_ns)
 {
+    MUST_HOLD(&worker->lock);
+
     struct wait_set set;
     wait_init(&set);
     wait_add_word(&set, worker->context.poll_word);
@@ -525,6 +530,8 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
 static int
 confirm_acks(struct worker *worker, int64_t deadline_ns)
 {
+    MUST_HOLD(&worker->lock);
+
     for (size_t i = 0; i < worker->context.count; i++) {
         struct worker_partition *p = worker->context.partitions[i];
         /* Pending renewals are sent too, but are no reason to wait for a missing leader. */

@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "process/thread.h"
 
 #include <stdio.h>
@@ -94,6 +95,7 @@ tasks_stop(struct tasks *tasks, int64_t deadline_ms)
 bool
 tasks_wait(struct tasks *tasks, int64_t deadline_ms)
 {
+    MUST_HOLD(&tasks->lock);
     return !tasks->is_stopping && wait_for_change(tasks, deadline_ms);
 }
 

@@ -4,6 +4,7 @@
  */
 #include "storage/log/age.h"
 
+#include "base/lock_check.h"
 #include "storage/log/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -23,6 +24,7 @@ log_saved_arrivals(const struct log_manager *manager, const struct log_checkpoin
 void
 log_trim_arrivals(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     if (log->count > 0)
         arrivals_trim(&log->arrivals, log->segments[0]->base_offset, log->end_offset);
 }
@@ -53,6 +55,7 @@ add_arrival(struct log *log, int64_t age_ms)
 void
 log_record_arrivals(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     add_arrival(log, 0);
 }
 

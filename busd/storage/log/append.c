@@ -7,6 +7,7 @@
  */
 #include "storage/log/append.h"
 
+#include "base/lock_check.h"
 #include "shm/append.h"
 
 #include "base/bytes.h"
@@ -94,6 +95,8 @@ sample_append_lock(struct log *log)
 static int
 check_stall(struct log *log, uint32_t generation)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     if (generation != log->generation_number)
         return LOG_STALL_CLEARED;
@@ -117,6 +120,9 @@ report_eviction(const struct log *log, uint32_t owner)
 int
 log_evict_if_stalled(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int rc = check_stall(log, log->generation_number);
     if (rc != LOG_STALL_EVICTED)
         return rc;
@@ -184,6 +190,8 @@ log_revoke(struct log *log)
 int
 log_check_writable(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->options.role == LOG_ROLE_FOLLOWER)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
 
@@ -221,6 +229,8 @@ static int
 append_and_record(struct log *log, const struct append_batch *batch, int64_t deadline_ns,
     struct append_result *result)
 {
+    MUST_HOLD(&log->mutex);
+
     struct batch_header header;
     int16_t attributes = bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES);
     if (!(attributes & BATCH_ATTR_TRANSACTIONAL))

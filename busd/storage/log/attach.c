@@ -3,6 +3,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "storage/log/append.h"
 #include "storage/log/generation.h"
 #include "storage/log/log_internal.h"
@@ -187,6 +188,8 @@ attach_segment(struct log *log, struct segment *segment, enum log_access access,
 static int
 attach_locked(struct log *log, enum log_access access, struct log_attachment *attachment)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     bool writes = access == LOG_ACCESS_WRITE;
     int rc = log_tail(log, &tail);
@@ -291,6 +294,8 @@ static int
 open_segment_locked(
     struct log *log, const struct log_segment_query *query, struct log_segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     struct segment *found = NULL;
     int rc = log_tail(log, &tail);

@@ -11,6 +11,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "protocol/messages.h"
 #include "storage/log/age.h"
 #include "storage/log/directory.h"
@@ -211,6 +212,8 @@ log_load_checkpoint(struct log *log)
 void
 log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
 {
+    MUST_HOLD(&log->mutex);
+
     checkpoint->flags &= ~(uint32_t)(CHECKPOINT_REPLICATED | CHECKPOINT_LOSS |
                                      CHECKPOINT_EVIDENT_LOSS | CHECKPOINT_LOST_START);
     /* A restart of the log ends the lost start, but clears the field only after this save. */
@@ -242,6 +245,8 @@ log_get_checkpoint(struct log *log)
 struct log_checkpoint
 log_first_checkpoint(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     checkpoint.generation = log->generation_number;
     checkpoint.segment_base = checkpoint.durable_offset = log->segments[0]->base_offset;
@@ -263,6 +268,8 @@ set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint, bool is
 void
 log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
+    MUST_HOLD(&log->manager->checkpoint_lock);
+
     if (log->is_checkpoint_in_memory)
         (void)files_remove(log->dir, memory_file_name);
     set_checkpoint(log, checkpoint, false);
@@ -271,6 +278,8 @@ log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 bool
 log_write_memory_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
+    MUST_HOLD(&log->manager->checkpoint_lock);
+
     if (!log->in_memory || !is_volatile_change(&log->checkpoint, checkpoint))
         return false;
 
@@ -287,6 +296,8 @@ log_write_memory_checkpoint(struct log *log, const struct log_checkpoint *checkp
 int
 log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
+    MUST_HOLD(&log->manager->checkpoint_lock);
+
     const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
     if (log_write_memory_checkpoint(log, checkpoint))
         return 0;
@@ -304,6 +315,8 @@ log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 int
 log_save_stamped_checkpoint(struct log *log, struct log_checkpoint checkpoint)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->manager->checkpoint_lock);
     checkpoint.sequence = log->checkpoint.sequence + 1;
     int rc = log_write_checkpoint(log, &checkpoint);
@@ -314,6 +327,9 @@ log_save_stamped_checkpoint(struct log *log, struct log_checkpoint checkpoint)
 int
 log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct log_checkpoint stamped = *checkpoint;
     log_stamp_checkpoint(log, &stamped);
     return log_save_stamped_checkpoint(log, stamped);
@@ -322,6 +338,9 @@ log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 int
 log_note_loss(struct log *log, enum log_loss loss)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     if (log->loss < loss)
         log->loss = loss;

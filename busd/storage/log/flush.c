@@ -7,6 +7,7 @@
  */
 #include "storage/log/flush.h"
 
+#include "base/lock_check.h"
 #include "shm/flush.h"
 
 #include "base/check.h"
@@ -265,6 +266,8 @@ static bool
 is_save_urgent(
     const struct log *log, const struct log_checkpoint *next, const struct log_checkpoint *saved)
 {
+    MUST_HOLD(&log->mutex);
+
     bool delays_compaction =
         next->segment_base != saved->segment_base || txns_need_save(log, next->segment_base);
     return delays_compaction || next->generation != saved->generation ||
@@ -275,6 +278,8 @@ is_save_urgent(
 static bool
 is_save_due(struct log *log, const struct log_checkpoint *next, const struct log_checkpoint *saved)
 {
+    MUST_HOLD(&log->mutex);
+
     struct log_manager *manager = log->manager;
     struct background_flush *flush = &log->background;
     int64_t now_ms = clock_mono_ms();

@@ -16,6 +16,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hex.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/flush.h"
@@ -39,6 +40,8 @@
 void
 generation_name(const struct log *log, uint32_t number, char name[GENERATION_NAME_BYTES])
 {
+    MUST_HOLD_EITHER(&log->mutex, &log->maintenance_lock);
+
     /* A page that was created while /dev/shm was full has no name; see create_in_memfd(). */
     const struct generation *current = log->generation;
     if (current && current->number == number && current->memfds.control >= 0) {
@@ -347,6 +350,8 @@ generation_create(
 void
 generation_fence_current(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     MUST(log->generation);
     struct shm_partition *mapping = &log->generation->mapping;
     uint32_t found = SHM_STATE_OPEN;
@@ -369,6 +374,8 @@ is_missing(const char *path)
 bool
 generation_lacks_segment(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct segment *active = segments_active(log);
     char *path = active ? segment_path(log, active) : NULL;
     bool is_lost = path && is_missing(path);
@@ -379,6 +386,8 @@ generation_lacks_segment(const struct log *log)
 bool
 generation_is_lost(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     char control[GENERATION_NAME_BYTES];
     generation_name(log, log->generation_number, control);
     bool lost = is_missing(control) || generation_lacks_segment(log);

@@ -18,6 +18,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/flush.h"
@@ -71,6 +72,9 @@ log_delete_unused_spares(struct log *log)
 int
 log_delete_old_segments(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     size_t old = 0;
     while (old + 1 < log->count && log->segments[old + 1]->base_offset <= log->start_offset)
         old++;
@@ -317,6 +321,9 @@ start_generation(struct log *log, int64_t durable_offset)
 int
 generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     MUST(!reuse || log->count > 0);
     reuse = reuse && may_reuse_active_segment(log);
 
@@ -356,6 +363,9 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 int
 log_end_generation(struct log *log, int64_t *durable_offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     MUST(!log->fencing);
     struct shm_tail tail;
     int rc = log_tail(log, &tail);
@@ -380,6 +390,9 @@ log_end_generation(struct log *log, int64_t *durable_offset)
 int
 log_evict(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int64_t durable_offset;
     int rc = log_end_generation(log, &durable_offset);
     if (rc == 0)

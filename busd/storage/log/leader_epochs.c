@@ -21,6 +21,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "record/crc32c.h"
 #include "storage/log/checkpoint.h"
@@ -44,6 +45,8 @@ static const char file_name[] = "leader-epoch-checkpoint";
 int
 epochs_assign(struct log *log, int32_t epoch, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
+
     /* In an unreplicated log, the indexer takes the epochs from batches, in which a direct writer
      * can put any value. Accepting all of them would use unbounded memory. A replica has no such
      * limit: the indexer adds none of its epochs, and its log may be ahead of its metadata. */
@@ -79,6 +82,8 @@ epochs_truncate(struct log *log, int64_t end_offset)
 int
 epochs_note_role(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->options.role != LOG_ROLE_FOLLOWER)
         return epochs_assign(log, log->options.leader_epoch, log->end_offset);
     epochs_truncate(log, log->end_offset - 1);
@@ -95,6 +100,9 @@ remove_file(const struct log *log)
 int
 epochs_discard(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     log->epochs.count = 0;
     log->epochs.dirty = true;
     return remove_file(log);
@@ -324,6 +332,9 @@ may_lack_epochs(const struct log *log)
 int
 epochs_load(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int rc = load_file(log);
     if (rc < 0)
         return rc;
@@ -363,6 +374,8 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
 int
 epochs_save_unreplicated(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     /* During recovery, the table has not been loaded yet. Complete it from the batches that the
      * checkpoint is about to pass. */
     int rc = log->epochs.count == 0 ? load_file(log) : 0;
@@ -388,6 +401,8 @@ epochs_save_unreplicated(struct log *log)
 int
 epochs_save(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     size_t count = log->epochs.count;
     struct epoch_entry *copy = NULL;
@@ -423,6 +438,7 @@ epochs_save(struct log *log)
 bool
 epochs_allow_checkpoint(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     /* An unreplicated log without a file has no outdated one, and would rebuild all epochs. */
     return !(log->epochs.dirty || log->epochs.saving) ||
            (!log_is_replicated(log) && !log->epochs.has_file);

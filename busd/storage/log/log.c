@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "record/murmur2.h"
 #include "shm/flush.h"
@@ -45,6 +46,8 @@ log_dir(const struct log_manager *manager, const struct log_options *options)
 void
 log_publish_settings(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct segment *active = segments_active(log);
     log_check_invariants(log);
     /* There is no active segment while a rebuild is incomplete. */
@@ -82,6 +85,8 @@ log_publish_settings(struct log *log)
 void
 log_clamp_watermarks(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->high_watermark < log->start_offset)
         log->high_watermark = log->start_offset;
     if (log->high_watermark > log->end_offset)

@@ -28,6 +28,7 @@
 #ifndef STORAGE_LOG_LOG_INTERNAL_H
 #define STORAGE_LOG_LOG_INTERNAL_H
 
+#include "base/lock_check.h"
 #include "runtime/save_schedule.h"
 #include "shm/partition.h"
 #include "storage/cleaner/state.h"
@@ -316,6 +317,7 @@ enum { LOG_ROLE_FLAGS = SHM_FLAG_REPLICATED | SHM_FLAG_FOLLOWER | SHM_FLAG_BELOW
 static inline bool
 log_is_replicated(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->options.role != LOG_ROLE_UNREPLICATED;
 }
 
@@ -326,6 +328,8 @@ log_is_replicated(const struct log *log)
 static inline bool
 log_is_unrecoverable(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     enum { INVALID_REBUILDS_MAX = 3 };
     return log->recovery.invalid_rebuilds >= INVALID_REBUILDS_MAX;
 }
@@ -404,6 +408,7 @@ log_flags(const struct log *log)
 static inline bool
 log_has_size_limit(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->options.cleanup.delete_enabled && log->options.cleanup.retention_bytes >= 0;
 }
 

@@ -4,6 +4,7 @@
 #include "storage/log/missing.h"
 
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
@@ -31,6 +32,8 @@ is_restored(const struct log *log, const struct segment *segment)
 bool
 segment_file_is_short(const struct log *log, const struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     struct stat status;
     int64_t bytes = segment->next_offset >= 0 ? segment->end : segment->allocated;
     char *path = segment_path(log, segment);
@@ -42,6 +45,7 @@ segment_file_is_short(const struct log *log, const struct segment *segment)
 bool
 segment_may_have_hole(const struct log *log, const struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
     return segment->base_offset >= log->missing.truncated_offset &&
            segment->base_offset < log->lost_end_offset;
 }
@@ -49,6 +53,8 @@ segment_may_have_hole(const struct log *log, const struct segment *segment)
 void
 segment_request_check(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     if (segment->check != SEGMENT_UNCHECKED || segment->next_offset < 0)
         return;
 
@@ -64,6 +70,8 @@ segment_request_check(struct log *log, struct segment *segment)
 bool
 segment_check_file(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     /* The table still has the size of the loss segment, with which the restored file would seem
      * corrupt. A rebuild lists the files again. */
     if (!log->deleted && is_restored(log, segment)) {
@@ -87,6 +95,8 @@ segment_check_file(struct log *log, struct segment *segment)
 void
 log_poll_files(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->count == 0 || log->corrupt)
         return;
 
@@ -108,6 +118,7 @@ log_poll_files(struct log *log)
 bool
 log_lacks_first_segment(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return !log_is_replicated(log) && !log->in_memory && log->count > 0 &&
            log->start_offset < log->segments[0]->base_offset;
 }
@@ -115,6 +126,8 @@ log_lacks_first_segment(const struct log *log)
 int
 log_defer_read(struct log *log, const struct segment *segment, int rc)
 {
+    MUST_HOLD(&log->mutex);
+
     bool is_pending = log->corrupt || segment->check == SEGMENT_CHECK_DUE;
     if (rc == -BUS_ERR_SYSTEM && is_pending && log_is_replicated(log))
         return -BUS_ERR_PARTITION_OFFLINE;
@@ -130,6 +143,8 @@ log_defer_read(struct log *log, const struct segment *segment, int rc)
 int64_t
 log_readable_start(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log_is_replicated(log) || log->count == 0)
         return log->start_offset;
 

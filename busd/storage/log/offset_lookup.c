@@ -11,6 +11,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/transactions.h"
@@ -35,6 +36,7 @@ enum {
 void
 log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position)
 {
+    MUST_HOLD(&log->mutex);
     log->hints[log->next_hint++ % POSITION_HINTS] = (struct position_hint){
         .base_offset = segment->base_offset, .offset = offset, .position = position};
 }
@@ -96,6 +98,8 @@ corrupt_range_error(struct log *log, const struct segment *segment, int64_t from
 void
 log_report_corruption(struct log *log, struct segment *segment, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t end_offset = segment_end_offset(log, segment);
     if (offset < end_offset)
         end_offset = offset + 1;
@@ -108,6 +112,8 @@ int
 log_skip_corrupt(
     struct log *log, struct segment *segment, struct batch_reader *reader, int64_t *from)
 {
+    MUST_HOLD(&log->mutex);
+
     struct offset_bounds range = {
         .min_offset = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
     int rc = batch_reader_resync(reader, &range, from);
@@ -144,6 +150,8 @@ void
 log_build_marker(
     const struct log *log, const struct txn_marker *marker, int64_t offset, uint8_t *batch)
 {
+    MUST_HOLD(&log->mutex);
+
     batch_write_marker(batch, marker, -1);
 
     size_t n = log->epochs.count;
@@ -155,6 +163,8 @@ log_build_marker(
 bool
 log_rewrite_marker(struct log *log, struct segment *segment, int64_t position, const uint8_t *batch)
 {
+    MUST_HOLD(&log->mutex);
+
     char *path = segment_path(log, segment);
     int fd = path ? open(path, O_WRONLY | O_CLOEXEC) : -1;
     bool is_written =
@@ -418,6 +428,8 @@ rebuild_marker(
 int
 log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
+    MUST_HOLD(&log->mutex);
+
     int rc = locate(log, segment, offset, reader);
 
     /* A replica gets the original of a corrupt batch by a repair. An unreplicated log has lost it,

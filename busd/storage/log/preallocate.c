@@ -21,6 +21,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
@@ -86,6 +87,8 @@ expected_batch_bytes(const struct log_options *options)
 void
 prealloc_update_allowance(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (!log->space)
         return;
 
@@ -106,6 +109,7 @@ prealloc_update_allowance(struct log *log)
 int64_t
 prealloc_max_step(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return min_i64(log_roll_bytes(log), log->prealloc.allowance_bytes / 2 & -FILES_BLOCK_BYTES);
 }
 
@@ -134,6 +138,8 @@ base_step(const struct log *log)
 int64_t
 prealloc_min_step(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t base = base_step(log), size = log->end_position, logs;
 
     /* Only the logs on the data directory's disk share a budget. Consumers must still be able to
@@ -174,6 +180,8 @@ prealloc_resume(struct log *log)
 void
 prealloc_adjust_step(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t now_ns = clock_mono_ns();
     int64_t lasted_ms = (now_ns - log->prealloc.step_ns) / NS_PER_MS;
     log->prealloc.step = prealloc_next_step(
@@ -209,6 +217,7 @@ requested_bytes(const struct log *log)
 int64_t
 prealloc_roll_position(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return min_i64(
         max_i64(log_roll_bytes(log), log->replica_batch_bytes), segments_active(log)->capacity);
 }
@@ -243,6 +252,8 @@ needs_extension(const struct log *log, int64_t min)
 static bool
 prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t end = log->end_position + bytes;
     /* Mirrors must_roll() in shm/append.c. */
     bool rolls = tail->sealed || end > prealloc_roll_position(log) ||
@@ -255,6 +266,7 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 bool
 prealloc_prefers_spare(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->prealloc.disk_full && log->spare && log->end_position > 0 &&
            log->spare->allocated > segments_active(log)->allocated - log->end_position;
 }
@@ -293,6 +305,7 @@ needs_spare(const struct log *log, const struct shm_tail *tail)
 bool
 prealloc_is_needed(struct log *log, const struct shm_tail *tail)
 {
+    MUST_HOLD(&log->mutex);
     return is_open(tail) && (load_request_word(log) & SHM_PREALLOC_REQUESTED ||
                                 needs_extension(log, 0) || needs_spare(log, tail));
 }
@@ -300,6 +313,8 @@ prealloc_is_needed(struct log *log, const struct shm_tail *tail)
 void
 prealloc_publish_threshold(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     MUST(log->generation && log->count > 0);
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
@@ -336,6 +351,7 @@ log_space_is_short(const struct log *log)
 bool
 log_lacks_space(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     /* Only a successful preallocation clears disk_full, and without writers there may be none. */
     return log->prealloc.disk_full && rejects_writers(log);
 }
@@ -363,6 +379,8 @@ is_deleting_early(const struct log *log)
 bool
 prealloc_awaits_space(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct log_manager *manager = log->manager;
     /* Compare the end of the freeing with the last failure, and not with the current time. If that
      * failure came earlier, space may have been freed since, so another attempt is due. */
@@ -397,6 +415,8 @@ completed_pass(const struct log *log)
 static void
 begin_shortage(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct reclaim_state *reclaim = &log->manager->reclaim;
     int64_t started = atomic_load_explicit(&reclaim->started, memory_order_relaxed);
     log->prealloc.disk_full = true;
@@ -420,6 +440,8 @@ begin_shortage(struct log *log)
 static void
 set_disk_full(struct log *log, int64_t bytes, int64_t pass)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct log_manager *manager = log->manager;
     int64_t now_ms = clock_mono_ms();
 
@@ -458,6 +480,8 @@ set_disk_full(struct log *log, int64_t bytes, int64_t pass)
 static void
 clear_disk_full(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     log->prealloc.disk_full = false;
     pthread_mutex_unlock(&log->mutex);
@@ -471,6 +495,8 @@ clear_disk_full(struct log *log)
 void
 prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
 {
+    MUST_HOLD(&log->mutex);
+
     segment->allocated = allocated;
     if (segment->seq < 0 || !log->generation)
         return;
@@ -497,6 +523,8 @@ extend_file(const struct log *log, enum space_use use, const char *path,
 void
 prealloc_add_writer(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct segment *active = segments_active(log);
     bool first = !log->prealloc.has_writer, full;
     log->prealloc.has_writer = true;
@@ -621,6 +649,8 @@ active_request(const struct log *log, int64_t min)
 static struct prealloc_request
 spare_request(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct segment *spare = log->spare;
     struct prealloc_request request = {0};
     if (spare && spare->allocated > 0 && spare->allocated < log->prealloc.step)
@@ -633,6 +663,8 @@ spare_request(const struct log *log)
 int
 prealloc_extend(struct log *log, int64_t min)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     MUST(min >= 0);
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
@@ -665,6 +697,8 @@ prealloc_extend(struct log *log, int64_t min)
 static void
 install_spare(struct log *log, struct segment *spare)
 {
+    MUST_HOLD(&log->mutex);
+
     MUST(spare->base_offset == -1 && spare->seq == -1);
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0 || !is_open(&tail) || log->spare ||
@@ -749,6 +783,8 @@ ensure_first_checkpoint(struct log *log)
 int
 prealloc_rename_spares(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     bool renamed = false;
     int rc = 0;
     pthread_mutex_lock(&log->mutex);
@@ -769,6 +805,8 @@ prealloc_rename_spares(struct log *log)
 bool
 prealloc_awaits_retention(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->spare || segments_over_bound(log) == 0)
         return false;
     if (log->options.role != LOG_ROLE_FOLLOWER)
@@ -806,6 +844,8 @@ plan_spare(const struct log *log, const struct shm_tail *tail, enum spare_urgenc
 int
 prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct shm_tail tail;
     struct segment_spec spec = {0};
     pthread_mutex_lock(&log->mutex);
@@ -837,6 +877,8 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
 static int
 check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     int rc = log_tail(log, &tail);
     if (rc < 0)

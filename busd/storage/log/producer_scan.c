@@ -16,6 +16,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
@@ -61,6 +62,8 @@ open_snapshot(const struct log *log, int flags)
 void
 producer_scan_expect_retries(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     log->expects_retries = true;
     if (!log->in_memory)
         return;
@@ -80,6 +83,8 @@ producer_scan_expect_retries(struct log *log)
 void
 producer_scan_recover(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (!log->in_memory)
         return;
 
@@ -133,6 +138,8 @@ apply_range(struct producer_scan *scan, const struct batch_header *batch, int64_
 bool
 producer_scan_batch(struct producer_scan *scan, struct batch_reader *reader)
 {
+    MUST_HOLD(&scan->log->maintenance_lock);
+
     const struct batch_header *batch = &reader->batch;
     int64_t next_offset = batch_next_offset(batch);
 
@@ -152,6 +159,7 @@ producer_scan_batch(struct producer_scan *scan, struct batch_reader *reader)
 void
 producer_scan_end(struct producer_scan *scan, int64_t next_offset)
 {
+    MUST_HOLD(&scan->log->maintenance_lock);
     if (scan->from >= 0 && next_offset > scan->from)
         apply_range(scan, NULL, next_offset);
 }
@@ -316,6 +324,8 @@ void
 producer_scan_begin(
     struct producer_scan *scan, struct log *log, const struct segment *segment, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     if (init_scan(scan, log) && scan->from < offset && !has_unindexed_predecessor(log, segment))
         (void)catch_up(scan, offset, CHUNK_BYTES, false);
     if (scan->from < offset)
@@ -325,6 +335,8 @@ producer_scan_begin(
 bool
 producer_scan_catch_up(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct producer_scan scan;
     pthread_mutex_lock(&log->mutex);
     int64_t end_offset = log->end_offset;
@@ -352,6 +364,8 @@ needs_snapshot(struct log *log)
 int
 producer_scan_before_delete(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     struct producer_scan scan;
     if (!ops->apply)
@@ -384,6 +398,8 @@ producer_scan_before_delete(struct log *log, int64_t offset)
 int
 producer_scan_before_compaction(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct producer_scan scan;
     pthread_mutex_lock(&log->mutex);
     bool is_replicated = log_is_replicated(log);
@@ -405,6 +421,8 @@ producer_scan_before_compaction(struct log *log, int64_t offset)
 bool
 producer_scan_before_recycle(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     int rc = needs_snapshot(log) ? producer_scan_before_delete(log, offset) : 0;
 
     /* Writers are waiting for the segment, so it is recycled even if the save has failed. */
@@ -419,6 +437,8 @@ producer_scan_before_recycle(struct log *log, int64_t offset)
 int
 producer_scan_truncate(struct log *log, int64_t offset, const struct buf *replacement)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     log->producer_scan = (struct producer_scan_state){0};
     return ops->truncate ? ops->truncate(ops->context, log, offset, replacement) : 0;

@@ -5,6 +5,7 @@
 #ifndef STORAGE_LOG_PRODUCER_SCAN_INTERNAL_H
 #define STORAGE_LOG_PRODUCER_SCAN_INTERNAL_H
 
+#include "base/lock_check.h"
 #include "storage/log/log_internal.h"
 
 struct batch_reader;
@@ -44,6 +45,7 @@ bool producer_scan_batch(struct producer_scan *scan, struct batch_reader *reader
 static inline void
 producer_scan_stop(struct producer_scan *scan)
 {
+    MUST_HOLD(&scan->log->maintenance_lock);
     scan->from = -1;
 }
 

@@ -4,6 +4,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
@@ -34,6 +35,8 @@ struct read_state {
 int
 log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t start_offset = log_readable_start(log);
     if (offset >= start_offset && offset <= tail->end_offset)
         return 0;
@@ -46,6 +49,8 @@ int
 log_locate_any(
     struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader)
 {
+    MUST_HOLD(&log->mutex);
+
     for (size_t at = segments_find(log, offset); at < log->count; at++) {
         int rc = log_locate(log, log->segments[at], offset, reader);
         if (rc != READER_END) {
@@ -344,6 +349,8 @@ find_resume_offset(const struct read_state *state, int rc)
 static int
 read_locked(struct log *log, const struct log_read_options *options, struct log_slice *slice)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     struct read_state state = {.log = log, .options = options, .slice = slice};
     int rc = log_tail(log, &tail);

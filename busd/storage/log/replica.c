@@ -17,6 +17,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
@@ -40,6 +41,8 @@
 void
 log_assign_role(struct log *log, enum log_role role, int32_t leader_epoch)
 {
+    MUST_HOLD(&log->mutex);
+
     uint32_t flags = log->options.flags & ~(uint32_t)LOG_ROLE_FLAGS;
     if (role != LOG_ROLE_UNREPLICATED)
         flags |= SHM_FLAG_REPLICATED;
@@ -54,6 +57,8 @@ log_assign_role(struct log *log, enum log_role role, int32_t leader_epoch)
 static int
 change_role(struct log *log, enum log_role role, int32_t leader_epoch, bool ends_generation)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     int64_t durable_offset = 0;
     int rc = ends_generation ? log_end_generation(log, &durable_offset) : log_tail(log, &tail);
@@ -126,6 +131,7 @@ log_fence_writers(struct log *log)
 static void
 wake_writers(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     if (log->access.has_direct_writer && log->generation)
         wait_word_wake(&log->generation->mapping.control->replicated_seq);
 }
@@ -231,6 +237,8 @@ log_limit_purge(struct log *log, int64_t offset)
 static int
 save_purged_offset(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct purge_state *purged = &log->cleaner.purged;
     pthread_mutex_lock(&log->mutex);
     int64_t old_offset = purged->offset;
@@ -348,6 +356,7 @@ check_batches(struct log *log, const struct log_bounds *bounds, struct follower_
 static bool
 fits_segment(const struct log *log, const struct batch_header *header, int64_t position)
 {
+    MUST_HOLD(&log->mutex);
     return position + (int64_t)batch_bytes(header) <= prealloc_roll_position(log) &&
            batch_next_offset(header) - segments_active(log)->base_offset <= INT32_MAX;
 }
@@ -371,6 +380,8 @@ check_appendable(const struct log *log, const struct shm_tail *tail)
 static int
 choose_step(struct log *log, const struct follower_append *append)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     int rc = log_tail(log, &tail);
     if (rc == 0)
@@ -416,6 +427,8 @@ choose_step(struct log *log, const struct follower_append *append)
 static int
 write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t next_offset)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_partition *mapping = &log->generation->mapping;
     const struct segment *active = segments_active(log);
     struct shm_segment *mapped;
@@ -456,6 +469,8 @@ write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t
 static int
 write_batches(struct log *log, struct follower_append *append)
 {
+    MUST_HOLD(&log->mutex);
+
     struct segment *active = segments_active(log);
     int64_t position = log->end_position, next_offset = log->end_offset;
     size_t bytes = 0;
@@ -515,6 +530,8 @@ write_batches(struct log *log, struct follower_append *append)
 static int
 allow_gap(struct log *log, int64_t gap)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     struct segment *active = segments_active(log);
     int64_t offset = log->cleaner.rewritten_offset;
@@ -558,6 +575,8 @@ handle_full_disk(struct log *log, const struct follower_append *append)
 static int
 add_spare(struct log *log, int64_t unused)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     (void)unused;
     int rc = prealloc_ensure_spare(log, SPARE_NOW);
     pthread_mutex_lock(&log->mutex);

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "protocol/retain.h"
 #include "storage/log/log_internal.h"
@@ -17,6 +18,7 @@ enum { LEASES_MAX = 4096 };
 bool
 log_follows_leases(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->options.role == LOG_ROLE_FOLLOWER && log->options.cleanup.expects_leases &&
            log_is_recycling(log);
 }
@@ -38,6 +40,8 @@ may_lack_leases(const struct log *log, int64_t now_ms)
 int64_t
 log_leased_offset(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t offset = INT64_MAX, now_ms = clock_mono_ms();
 
     if (log_follows_leases(log))

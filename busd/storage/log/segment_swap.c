@@ -26,6 +26,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "protocol/stored.h"
@@ -92,6 +93,9 @@ check_version(const char *path, const char *text)
 int
 cleaner_state_load(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct cleaner_state *state = &log->cleaner;
     char text[TEXT_BYTES] = {0};
     char *path = files_path(log->dir, file_name);
@@ -175,6 +179,7 @@ cleaner_state_save_rewritten(struct log *log, int64_t rewritten_offset)
 int
 cleaner_state_save(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
     return cleaner_state_save_rewritten(log, log->cleaner.rewritten_offset);
 }
 
@@ -274,6 +279,7 @@ remove_unfinished(struct log *log, const char *name)
 void
 segment_swap_discard(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
     (void)for_each_file(log, remove_unfinished);
 }
 
@@ -300,6 +306,8 @@ clear_swap(struct log *log)
 int
 segment_swap_finish(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     if (log->cleaner.swap.base_offset < 0 || log->cleaner.swap_failed)
         return 0;
     int rc = remove_replaced(log);
@@ -395,6 +403,9 @@ redo_swap(struct log *log)
 int
 segment_swap_recover(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     log->cleaner.swap_failed = false;
     int rc = log->cleaner.swap.base_offset >= 0 ? redo_swap(log) : 0;
     return rc < 0 ? rc : for_each_file(log, remove_unfinished);
@@ -440,6 +451,8 @@ new_segment(const struct cleaner_job *job, const struct segment_swap *swap)
 static int
 replace_segments_locked(struct log *log, const struct cleaner_job *job, struct segment *cleaned)
 {
+    MUST_HOLD(&log->mutex);
+
     size_t at, n = job->group.end - job->group.first;
     if (!find_sources(log, job, &at))
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "the segments were deleted during compaction");
@@ -562,6 +575,8 @@ install_swap(struct log *log, struct cleaner_job *job)
 int
 segment_swap_install(struct log *log, struct cleaner_job *job)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     int rc = install_swap(log, job);
     pthread_mutex_lock(&log->mutex);
     log->cleaner.purged.is_pending = false;

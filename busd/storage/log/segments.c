@@ -15,6 +15,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/flush.h"
@@ -42,6 +43,7 @@ enum {
 struct segment *
 segments_active(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->count > 0 ? log->segments[log->count - 1] : NULL;
 }
 
@@ -71,6 +73,8 @@ segment_free(struct segment **segment)
 int
 segments_push(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     if (!ARRAY_RESERVE(log->segments, log->capacity, log->count + 1)) {
         segment_free(&segment);
         return err_no_memory();
@@ -82,6 +86,8 @@ segments_push(struct log *log, struct segment *segment)
 void
 segments_clear(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     for (size_t i = 0; i < log->count; i++)
         segment_free(&log->segments[i]);
     free(log->segments);
@@ -100,6 +106,8 @@ compare_with_base_offset(const void *offset, const void *segment)
 size_t
 segments_find(const struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
+
     MUST(log->count > 0);
     /* The first segment is the result unless a later one starts at or below the offset. */
     return array_lower_bound(&offset, log->segments + 1, log->count - 1, sizeof *log->segments,
@@ -109,6 +117,8 @@ segments_find(const struct log *log, int64_t offset)
 char *
 segment_path(const struct log *log, const struct segment *segment)
 {
+    MUST_HOLD_EITHER(&log->mutex, &log->maintenance_lock);
+
     char name[FILES_NAME_BYTES_MAX];
     if (segment->spare_number >= 0)
         files_spare_name(name, segment->spare_number);
@@ -152,6 +162,7 @@ count_surplus_file(const struct log *opener)
 void
 segment_close_surplus_file(const struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
     if (segment->file && !files_may_keep(segment->file->fd))
         segment_close_file(log, segment);
 }
@@ -159,6 +170,8 @@ segment_close_surplus_file(const struct log *log, struct segment *segment)
 int
 segment_file(struct log *log, struct segment *segment, struct log_file **file)
 {
+    MUST_HOLD(&log->mutex);
+
     segment->recently_used = true;
     if (!segment->file) {
         char *path = segment_path(log, segment);
@@ -181,6 +194,7 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
 void
 segment_close_file(const struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
     if (segment != segments_active(log) && !segment->watches_writeback)
         log_file_unref(&segment->file);
 }
@@ -188,6 +202,8 @@ segment_close_file(const struct log *log, struct segment *segment)
 void
 segment_watch_writeback(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     struct log_file *file;
     segment->watches_writeback = segment_file(log, segment, &file) == 0 && files_may_keep(file->fd);
 }
@@ -212,6 +228,8 @@ segment_rewrite_range(int fd, int64_t from, int64_t to)
 void
 segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_t end)
 {
+    MUST_HOLD(&log->mutex);
+
     pthread_mutex_lock(&log->manager->mutex);
     bool has_checkpoint = log->checkpoint.segment_base == segment->base_offset;
     int64_t from = has_checkpoint ? log->checkpoint.position : 0;
@@ -237,6 +255,8 @@ segment_rewrite_unflushed(struct log *log, const struct segment *segment, int64_
 void
 segment_rewrite_published(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct shm_partition *mapping = &log->generation->mapping;
     struct shm_tail slot;
     int64_t end, durable = shm_durable_offset(mapping);
@@ -266,6 +286,8 @@ reports_writeback(const struct segment *segment)
 void
 segment_check_writeback(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     /* The client's flush may have failed, and the client may die before it records that. If the
      * error cannot be detected below, make the pages dirty again, so that the next flush either
      * stores them or fails too. */
@@ -296,6 +318,7 @@ segment_index_files(const struct log *log, const struct segment *segment)
 int64_t
 segment_end_offset(const struct log *log, const struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
     return segment->next_offset >= 0 ? segment->next_offset : log->end_offset;
 }
 
@@ -365,6 +388,8 @@ index_matches_segment(struct log *log, struct segment *segment)
 int
 segment_load_index(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     if (segment->index.loaded)
         return 0;
 
@@ -459,6 +484,8 @@ find_end(struct segment *segment, int fd)
 int
 segment_end(struct log *log, struct segment *segment, int64_t *end)
 {
+    MUST_HOLD(&log->mutex);
+
     if (segment == segments_active(log)) {
         *end = log->end_position;
         return 0;
@@ -482,6 +509,8 @@ segment_end(struct log *log, struct segment *segment, int64_t *end)
 int
 segment_punch_hole(const struct log *log, const struct segment *segment, int64_t from, int64_t to)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
@@ -522,6 +551,8 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
 int
 segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     MUST(spec->base_offset < 0 || spec->spare_number < 0);
     struct segment *new_segment = segment_new(spec->base_offset, spec->spare_number);
     char *path = new_segment ? segment_path(log, new_segment) : NULL;
@@ -542,6 +573,8 @@ segment_create(struct log *log, const struct segment_spec *spec, struct segment 
 int
 segment_create_active(struct log *log, int64_t base_offset, int64_t bytes, struct segment **segment)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct segment_spec spec = {.base_offset = base_offset,
         .spare_number = -1,
         .bytes = bytes,
@@ -606,6 +639,9 @@ rename_no_replace(const char *from, const char *to)
 int
 segment_rename(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     char *from = segment_path(log, segment);
     int64_t spare = segment->spare_number;
     segment->spare_number = -1;
@@ -627,6 +663,8 @@ segment_rename(struct log *log, struct segment *segment)
 void
 log_hints_clear(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     for (int i = 0; i < POSITION_HINTS; i++)
         log->hints[i].base_offset = -1;
 }
@@ -636,6 +674,8 @@ log_hints_clear(struct log *log)
 void
 segment_assign_file_id(const struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     MUST(segment->seq >= 0 && !segment->file);
     if (!log_is_recycling(log))
         segment->file_id = 0;
@@ -653,6 +693,8 @@ segment_pin(struct segment *segment, int fd)
 void
 segments_forget_file_ids(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     for (size_t i = 0; i < log->count; i++)
         log->segments[i]->file_id = 0;
     if (log->spare)
@@ -662,6 +704,7 @@ segments_forget_file_ids(struct log *log)
 int64_t
 segment_memory_max(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return files_round_up(log_roll_bytes(log));
 }
 
@@ -680,6 +723,8 @@ closed_memory(const struct segment *segment, int64_t full)
 size_t
 segments_over_bound(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (!log_is_recycling(log))
         return 0;
 
@@ -697,6 +742,8 @@ segments_over_bound(const struct log *log)
 int64_t
 log_roll_bytes(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct log_options *options = &log->options;
     int64_t bytes = options->segment_bytes;
 

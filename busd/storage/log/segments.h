@@ -5,6 +5,7 @@
 #ifndef STORAGE_LOG_SEGMENTS_H
 #define STORAGE_LOG_SEGMENTS_H
 
+#include "base/lock_check.h"
 #include "storage/log/log_internal.h"
 
 /* ---- functions that require both locks ------------------------------------------------------- */
@@ -140,6 +141,8 @@ int segment_create_active(
 static inline bool
 log_is_recycling(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct cleanup_config *cleanup = &log->options.cleanup;
     return log->in_memory && cleanup->delete_enabled && cleanup->retention_bytes >= 0 &&
            !cleanup->compact;

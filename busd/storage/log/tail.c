@@ -13,6 +13,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "shm/flush.h"
@@ -87,6 +88,8 @@ read_sealed_slot(const struct log *log, struct shm_tail *slot)
 int
 log_apply_roll(struct log *log, const struct shm_tail *tail)
 {
+    MUST_HOLD(&log->mutex);
+
     struct segment *active = segments_active(log);
     struct segment *spare = log->spare;
     struct shm_tail old;
@@ -146,6 +149,8 @@ check_tail(struct log *log, const struct shm_tail *tail)
 int
 log_tail(struct log *log, struct shm_tail *tail)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->has_moved)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition has moved to other brokers");
     if (log->deleted)
@@ -180,6 +185,8 @@ log_is_maintenance_error(int rc)
 int64_t
 log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation isolation)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t end = tail->end_offset;
     if (isolation == LOG_READ_END)
         return end;
@@ -218,6 +225,8 @@ find_segment_by_seq(struct log *log, int64_t seq)
 static int
 open_by_seq(struct log *log, int64_t seq)
 {
+    MUST_HOLD(&log->mutex);
+
     struct segment *segment = find_segment_by_seq(log, seq);
     if (!segment)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no segment with sequence number %" PRId64, seq);
@@ -320,6 +329,8 @@ log_source_unlocked(struct log *log)
 void
 log_request_size_check(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (!log_has_size_limit(log))
         return;
     log->maintenance.size_check_due = true;
@@ -329,6 +340,8 @@ log_request_size_check(struct log *log)
 void
 log_check_invariants(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     uint32_t flags = log->options.flags;
     MUST(log_is_replicated(log) == ((flags & SHM_FLAG_REPLICATED) != 0));
     MUST((log->options.role == LOG_ROLE_FOLLOWER) == ((flags & SHM_FLAG_FOLLOWER) != 0));

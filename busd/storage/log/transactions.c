@@ -20,6 +20,7 @@
 #include "base/array.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "storage/log/offset_lookup.h"
@@ -103,6 +104,8 @@ resize_index_file(const struct log *log, int64_t count)
 int
 txns_detect(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->checkpoint.flags & CHECKPOINT_TRANSACTIONS)
         return create_state(log, 0);
 
@@ -124,6 +127,8 @@ txns_detect(struct log *log)
 int
 txns_enable(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->txns)
         return 0;
     int rc = resize_index_file(log, 0);
@@ -145,6 +150,8 @@ apply_batch(struct log *log, const void *batch, const struct batch_header *heade
 void
 txns_apply(struct log *log, const void *batch, const struct batch_header *header)
 {
+    MUST_HOLD(&log->mutex);
+
     if (!log->txns)
         return;
 
@@ -158,6 +165,7 @@ txns_apply(struct log *log, const void *batch, const struct batch_header *header
 void
 txns_invalidate(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     if (log->txns)
         log->txns->applied_offset = INT64_MAX;
 }
@@ -218,6 +226,8 @@ request_rebuild(struct log *log, const char *reason)
 int
 txns_search(struct log *log, const struct txn_search *search)
 {
+    MUST_HOLD(&log->mutex);
+
     struct log_txns *txns = log->txns;
     if (!txns || search->from_offset >= search->to_offset)
         return 0;
@@ -245,6 +255,8 @@ txns_search(struct log *log, const struct txn_search *search)
 int
 txns_search_index(struct log *log, const struct txn_search *search)
 {
+    MUST_HOLD(&log->mutex);
+
     struct log_txns *txns = log->txns;
     if (txn_index_search(&txns->index, search) < 0)
         request_rebuild(log, err_text());
@@ -300,6 +312,7 @@ log_repairable_txn_offset(struct log *log)
 bool
 txns_has_unresolved(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->txns && log->txns->unresolved.corrupt_offset > 0 &&
            log->txns->unknown.end_offset > log->start_offset;
 }
@@ -334,6 +347,8 @@ match_recent(void *context, const struct aborted_txn *range, bool commits)
 bool
 txns_recall_marker(const struct log *log, int64_t offset, struct txn_marker *marker)
 {
+    MUST_HOLD(&log->mutex);
+
     struct marker_query query = {offset, marker, false};
     if (log->txns && log->txns->resolution_count == 0) /* several can share an offset */
         recent_txns_each_ended(&log->txns->recent, match_recent, &query);
@@ -357,6 +372,8 @@ match_aborted(void *context, const struct aborted_txn *txn)
 bool
 txns_infer_marker(struct log *log, int64_t offset, struct txn_marker *marker)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct log_txns *txns = log->txns;
     /* The index proves a commit only by omission, so it must be complete up to the offset. */
     if (!txns || offset >= txns->saved_offset || txns->unknown.end_offset > log->start_offset)
@@ -618,6 +635,8 @@ is_checkpoint_usable(
 static void
 load_files(struct log *log, int64_t start_offset)
 {
+    MUST_HOLD(&log->txns->file_lock);
+
     struct log_txns *txns = log->txns;
     struct txn_checkpoint checkpoint;
     char *path = files_path(log->dir, TXN_INDEX_FILE);
@@ -652,6 +671,8 @@ load_files(struct log *log, int64_t start_offset)
 static int
 load_and_unlock(struct log *log)
 {
+    MUST_HOLD(&log->txns->file_lock);
+
     struct log_txns *txns = log->txns;
     int64_t offset = max_i64(log->start_offset, log->segments[0]->base_offset);
     txns->version++;
@@ -676,6 +697,9 @@ load_and_unlock(struct log *log)
 int
 txns_load(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     if (!log->txns)
         return 0;
     pthread_mutex_lock(&log->txns->file_lock);
@@ -685,6 +709,9 @@ txns_load(struct log *log)
 int
 txns_recover(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     const struct log_txns *txns = log->txns;
     /* Only an unreplicated log depends on the state in memory, since a replica gets lost markers by
      * a repair. The state must have been loaded, and must describe no batch past the new end. It
@@ -698,6 +725,9 @@ txns_recover(struct log *log)
 int
 txns_maintain(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct log_txns *txns = log->txns;
 
     /* Health no longer reports an unresolved transaction whose records have been deleted. Without a
@@ -715,6 +745,8 @@ txns_maintain(struct log *log)
 int
 txns_truncate(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct txn_checkpoint checkpoint;
     if (!log->txns)
         return 0;
@@ -742,6 +774,7 @@ txns_truncate(struct log *log)
 void
 txns_repaired(struct log *log, int64_t offset, int64_t end_offset)
 {
+    MUST_HOLD(&log->mutex);
     if (log->txns && offset < log->txns->unknown.end_offset &&
         end_offset > log->txns->unknown.corrupt_offset)
         log->txns->lacks_repaired = true;
@@ -750,6 +783,7 @@ txns_repaired(struct log *log, int64_t offset, int64_t end_offset)
 void
 txns_end_repair(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     if (log->txns && log->txns->lacks_repaired)
         request_rebuild(log, "batches that it lacks have been repaired");
 }
@@ -759,6 +793,7 @@ txns_end_repair(struct log *log)
 void
 txns_compacted(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
     if (log->txns)
         log->txns->compacted_offset = max_i64(log->txns->compacted_offset, offset);
 }
@@ -766,6 +801,8 @@ txns_compacted(struct log *log, int64_t offset)
 int64_t
 txns_cleanable_offset(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct log_txns *txns = log->txns;
     if (!txns)
         return INT64_MAX;
@@ -789,6 +826,7 @@ has_obsolete_entries(const struct log *log)
 bool
 txns_need_save(const struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
     return log->txns && (log->txns->saved_offset < offset || has_obsolete_entries(log));
 }
 
@@ -836,6 +874,8 @@ prepare_save(struct log *log, struct txn_save *save)
 static int
 write_files(struct log *log, struct txn_save *save)
 {
+    MUST_HOLD(&log->txns->file_lock);
+
     char *path = files_path(log->dir, TXN_INDEX_FILE);
     const struct txn_index_update update = {.path = path,
         .entries = save->entries.data,

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "storage/log/log_internal.h"
 
 #include <errno.h>
@@ -81,6 +82,8 @@ trash_add_file(const struct log *log, const char *name)
 void
 trash_add(const struct log *log, int64_t base_offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".log");
     trash_add_file(log, name);

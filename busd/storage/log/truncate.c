@@ -11,6 +11,7 @@
  */
 #include "storage/log/truncate.h"
 
+#include "base/lock_check.h"
 #include "storage/log/replica.h"
 
 #include "base/check.h"
@@ -80,6 +81,8 @@ scan_for_truncation(
 static int
 find_truncation(struct log *log, int64_t offset, struct truncation *truncation)
 {
+    MUST_HOLD(&log->mutex);
+
     *truncation = (struct truncation){.offset = offset, .restarts = true};
     if (offset < log->start_offset || offset <= log->segments[0]->base_offset)
         return 0;
@@ -166,6 +169,9 @@ truncate_cleaner_state(struct log *log, int64_t offset)
 int
 log_truncate_files(struct log *log, struct segment **active)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     MUST(checkpoint.flags & CHECKPOINT_TRUNCATING);
     int64_t offset = checkpoint.truncate_offset;
@@ -255,6 +261,9 @@ truncate_table(struct log *log, const struct truncation *truncation)
 static int
 apply_truncation(struct log *log, const struct truncation *truncation)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int64_t durable_offset;
     int rc = log_end_generation(log, &durable_offset);
     if (rc < 0)
@@ -307,6 +316,8 @@ prepare_truncation(struct log *log, int64_t offset, const struct buf *producer_s
 static int
 truncate_log(struct log *log, int64_t offset, bool restarts, const struct buf *producer_state)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct truncation truncation = {.offset = offset, .restarts = true};
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);

@@ -11,6 +11,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "runtime/worker.h"
 #include "storage/log/checkpoint.h"
@@ -26,6 +27,8 @@ enum { JOBS_MAX = 8 }; /* the flusher's other threads remain free for waiting re
 static void
 unpin_log(struct log *log)
 {
+    MUST_HOLD(&log->manager->mutex);
+
     MUST(log->pin_count > 0);
     if (--log->pin_count == 0)
         pthread_cond_broadcast(&log->manager->log_unpinned);
@@ -55,6 +58,8 @@ is_stale(const struct log_checkpoint *checkpoint, const struct log_checkpoint *s
 static void
 collect_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
 {
+    MUST_HOLD(&manager->checkpoint_lock);
+
     pthread_mutex_lock(&manager->mutex);
     batch->is_final = manager->flushes.is_final;
     for (struct log *log = manager->logs; log; log = log->next) {
@@ -141,6 +146,8 @@ log_manager_checkpoints_fail(const struct log_manager *manager)
 void
 background_flush_cancel(struct log *log)
 {
+    MUST_HOLD(&log->manager->mutex);
+
     if (log->background.prev)
         DL_DELETE2(log->manager->flushes.due, log, background.prev, background.next);
     log->background.prev = NULL;
@@ -163,6 +170,8 @@ find_due_log(const struct log_manager *manager)
 static void
 flush_due_logs(struct log_manager *manager)
 {
+    MUST_HOLD(&manager->mutex);
+
     for (struct log *log; (log = find_due_log(manager));) {
         bool advanced;
         struct log_checkpoint checkpoint;

@@ -15,6 +15,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "storage/cleaner/compaction_policy.h"
@@ -85,6 +86,8 @@ static void
 fill_settings(
     struct cleaner_job *job, const struct log *log, const struct maintenance_config *config)
 {
+    MUST_HOLD(&log->mutex);
+
     bool memory = log->in_memory;
     job->sync = !memory;
     job->index_interval_bytes = log->options.index_interval_bytes;
@@ -353,6 +356,8 @@ not_compacted_error(const struct log *log)
 static int
 check_can_compact(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     if (!log->options.cleanup.compact)
         return not_compacted_error(log);
@@ -378,6 +383,8 @@ check_can_compact(struct log *log)
 static void
 fail_impossible_request(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct cleaner_state *state = &log->cleaner;
     if (!state->requested || check_can_compact(log) == 0)
         return;
@@ -467,6 +474,8 @@ compaction_schedule(struct log_manager *manager)
 void
 compaction_record_append(struct log *log, int64_t bytes)
 {
+    MUST_HOLD(&log->mutex);
+
     struct cleaner_signals *signals = &log->manager->cleaner_signals;
     atomic_store_explicit(&signals->appended_ms, clock_mono_ms(), memory_order_relaxed);
     if (log->options.cleanup.compact)
@@ -520,6 +529,8 @@ report_result(const struct cleaner_job *job)
 static int64_t
 bytes_up_to(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t bytes = 0, end;
     for (size_t i = 0; i + 1 < log->count && log->segments[i]->next_offset <= offset; i++)
         if (segment_end(log, log->segments[i], &end) == 0)
@@ -701,6 +712,8 @@ install_and_resume(struct log *log, struct cleaner_job *job)
 int
 compaction_maintain(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     int rc = segment_swap_finish(log);
     if (rc < 0 || !compaction_needs_maintenance(log))
         return rc;

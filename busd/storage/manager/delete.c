@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "shm/append.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/generation.h"
@@ -194,6 +195,8 @@ check_start_offset(struct log *log, int64_t *offset)
 static int
 delete_records(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     int rc = check_start_offset(log, &offset); /* the log may have been truncated since */
     if (rc <= 0)
         return rc;

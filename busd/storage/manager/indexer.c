@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/leader_epochs.h"
@@ -387,6 +388,8 @@ defer_segment(struct indexer *indexer, int rc)
 static void
 check_if_incomplete(const struct indexer *indexer)
 {
+    MUST_HOLD(&indexer->log->mutex);
+
     bool ends_early = indexer->index.complete && indexer->index.offset < indexer->end_offset;
     if (ends_early || (indexer->has_skipped && !log_is_replicated(indexer->log)))
         segment_request_check(indexer->log, indexer->segment);
@@ -421,6 +424,8 @@ run_indexer(struct indexer *indexer, bool *more)
 int
 log_index_tail(struct log *log, bool *more)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct indexer indexer = {.log = log};
     struct shm_tail tail;
     *more = false;

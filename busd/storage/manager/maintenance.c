@@ -8,6 +8,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/flush.h"
@@ -261,6 +262,8 @@ capacity_is_too_small(const struct log *log)
 static void
 update_allowance(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t roll_bytes = log_roll_bytes(log);
     prealloc_update_allowance(log);
     if (log_roll_bytes(log) != roll_bytes)
@@ -387,6 +390,8 @@ log_maintain(struct log *log, bool *more)
 static bool
 has_pending_request(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     if (log->cleaner.requested || log->maintenance.size_check_due || log_has_unrecorded_loss(log))
         return true;
 
@@ -422,6 +427,8 @@ log_needs_maintenance(struct log *log)
 static void
 find_missing_offsets(const struct log *log, struct log_faults *faults)
 {
+    MUST_HOLD(&log->mutex);
+
     faults->missing_offset = log->start_offset;
     faults->missing_end_offset = log_lacks_first_segment(log) ? log->segments[0]->base_offset : 0;
     faults->missing_ranges = faults->missing_end_offset > 0;

@@ -4,6 +4,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "shm/lock.h"
@@ -30,6 +31,9 @@ struct excess_range {
 static struct excess_range
 lower_limit(struct log *log, struct segment *segment, int64_t keep)
 {
+    MUST_HOLD(&log->mutex);
+    MUST_HOLD_SHM(&log->generation->mapping.control->append_lock);
+
     struct excess_range excess = {.segment = segment, .from = files_round_up(keep)};
     if (!segment || segment->allocated <= excess.from)
         return excess;
@@ -43,6 +47,8 @@ lower_limit(struct log *log, struct segment *segment, int64_t keep)
 static void
 lower_limits(struct log *log, struct excess_range excess[2])
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0)
         return;
@@ -68,6 +74,8 @@ lower_limits(struct log *log, struct excess_range excess[2])
 static int
 release_excess(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct excess_range excess[2] = {{0}};
     pthread_mutex_lock(&log->mutex);
     lower_limits(log, excess);
@@ -87,6 +95,8 @@ release_excess(struct log *log)
 static int
 release_unwritten(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     bool alive;
     if (log_tail(log, &tail) < 0 || log->prealloc.writers_seen || tail.position > 0 ||
@@ -115,6 +125,8 @@ release_unwritten(struct log *log)
 int
 prealloc_trim_idle(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     int rc = release_unwritten(log);
 
@@ -146,6 +158,8 @@ prealloc_trim_idle(struct log *log)
 int
 prealloc_trim_to_minimum(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     log->prealloc.step = min_i64(log->prealloc.step, PREALLOC_STEP_BYTES_FULL);
     pthread_mutex_unlock(&log->mutex);
@@ -155,6 +169,8 @@ prealloc_trim_to_minimum(struct log *log)
 void
 prealloc_trim_on_close(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     log->prealloc.step = prealloc_min_step(log);
     if (log->deleted || !segments_active(log)) {

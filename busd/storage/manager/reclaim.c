@@ -14,6 +14,7 @@
 
 #include "base/clock.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "storage/log/preallocate.h"
@@ -45,6 +46,8 @@ enum {
 static bool
 is_worth_compacting(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t offset = max_i64(log->cleaner.clean_offset, log->cleaner.requested_offset);
     if (!log->options.cleanup.compact || log->cleaner.requested || log->end_offset <= offset)
         return false;
@@ -65,6 +68,7 @@ is_worth_compacting(const struct log *log)
 static bool
 may_have_finished_jobs(struct log *log)
 {
+    MUST_HOLD(&log->mutex);
     return log->options.cleanup.has_queues && log->options.cleanup.retention_ms >= 0 &&
            log->count > 1 && log->unfinished_at_offset != segments_active(log)->base_offset;
 }
@@ -121,6 +125,8 @@ struct deletion {
 static bool
 find_candidate(struct log *log, struct candidate *found)
 {
+    MUST_HOLD(&log->mutex);
+
     const struct cleanup_config *rules = &log->options.cleanup;
     struct shm_tail tail;
     /* The policy only deletes records earlier than retention would. It spares compacted topics, and

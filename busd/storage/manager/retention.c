@@ -14,6 +14,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
@@ -103,6 +104,8 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
 int
 log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct shm_tail tail;
     *snapshot = (struct cleanup_snapshot){0};
     pthread_mutex_lock(&log->mutex);
@@ -158,6 +161,8 @@ is_below_start(const struct log *log, size_t at)
 static size_t
 detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGMENTS])
 {
+    MUST_HOLD(&log->mutex);
+
     size_t old = 0;
     while (old < DELETE_BATCH_SEGMENTS && is_below_start(log, old))
         old++;
@@ -212,6 +217,8 @@ publish_start(struct log *log, int64_t offset)
 int
 log_advance_start(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     int rc = offset > log->start_offset ? save_start_offset(log, offset) : 0;
     if (rc == 0)
         publish_start(log, offset);
@@ -499,6 +506,8 @@ enforce_due_limits(struct log *log, bool *more)
 int
 log_apply_retention(struct log *log, bool *more)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     /* Every step runs even if an earlier one has failed. The first error is returned. */
     int rc = enforce_due_limits(log, more);
 

@@ -4,6 +4,7 @@
  * Flushing space that was only preallocated takes 50% longer, because the file system must also
  * mark the extents as written. Zeros cost memory and disk writes, so other logs get none.
  */
+#include "base/lock_check.h"
 #include "shm/zero_fill.h"
 
 #include "base/check.h"
@@ -71,6 +72,8 @@ needs_fill(struct log *log, const struct shm_tail *tail)
 static bool
 plan_fill(struct log *log, struct zero_fill_range *range, char **path)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0 || tail.state != SHM_STATE_OPEN || tail.sealed || log->in_memory)
         return false;
@@ -137,6 +140,8 @@ fill_range(struct log *log, const struct zero_fill_range *range)
 bool
 log_zero_fill(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct zero_fill_range range;
     char *path = NULL;
     pthread_mutex_lock(&log->mutex);

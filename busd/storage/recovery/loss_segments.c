@@ -13,6 +13,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/transactions.h"
@@ -117,6 +118,9 @@ find_loss(struct batch_reader *reader, bool may_have_hole, struct loss *loss)
 static void
 reset_segment(struct log *log, struct segment *segment, int64_t next_offset, int64_t end)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     log_file_unref(&segment->file);
     (void)files_remove_indexes(log->dir, segment->base_offset);
     *segment = (struct segment){.base_offset = segment->base_offset,
@@ -309,6 +313,8 @@ next_due_segment(const struct log *log)
 bool
 log_has_unrecorded_loss(const struct log *log)
 {
+    MUST_HOLD(&log->mutex);
+
     /* Health reports a failure while `retry_ms` is set. One more run is needed to clear it, even if
      * retention has deleted the segment since. */
     bool is_due = log->missing.retry_ms != 0 || log_lacks_first_segment(log) ||
@@ -319,6 +325,8 @@ log_has_unrecorded_loss(const struct log *log)
 int
 log_record_losses(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     /* The end of a swap deletes every other segment file in its range. Finish a pending one first,
      * or it could delete a new loss segment. */
     int rc = segment_swap_finish(log);
@@ -343,6 +351,8 @@ log_record_losses(struct log *log)
 void
 segment_detect_loss(struct log *log, struct segment *segment)
 {
+    MUST_HOLD(&log->mutex);
+
     uint8_t batch[BATCH_HEADER_BYTES];
     struct batch_header header;
     struct log_file *file;

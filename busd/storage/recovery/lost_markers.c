@@ -17,6 +17,7 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "storage/log/transactions.h"
@@ -379,6 +380,8 @@ read_step(struct marker_search *s)
 static int
 search_memory(struct marker_search *s)
 {
+    MUST_HOLD(&s->log->mutex);
+
     const struct log_txns *txns = s->log->txns;
     if (!txns)
         return 0;

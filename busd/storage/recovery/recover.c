@@ -18,6 +18,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/lock_check.h"
 #include "base/trace.h"
 #include "metrics/metrics.h"
 #include "process/bias.h"
@@ -299,6 +300,9 @@ log_adopt(struct log *log, struct generation *generation)
 int
 log_writers_alive(struct log *log, bool *alive)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", log->writers_lock_path);
@@ -619,6 +623,9 @@ detect_new_log(struct log *log)
 int
 log_recover(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int rc = load_saved_state(log);
     if (rc < 0)
         return rc;
@@ -721,6 +728,9 @@ name_activated_spares(struct log *log, const struct shm_tail *tail)
 int
 log_rebuild(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     bool alive;
     if (log->generation)
         generation_fence_current(log);

@@ -10,6 +10,7 @@
 
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "storage/log/flush.h"
 #include "storage/log/log_internal.h"
@@ -75,6 +76,8 @@ open_step(struct log *log, struct segment *segment, struct scrub_step *step)
 static int
 begin_locked(struct log *log, int64_t end_offset, struct scrub_step *step)
 {
+    MUST_HOLD(&log->mutex);
+
     struct shm_tail tail;
     int rc = log_tail(log, &tail);
     if (rc < 0)
@@ -248,6 +251,8 @@ static bool
 patch_fits(const struct log *log, const struct segment *segment,
     const struct log_corruption *corruption, const struct patch *patch)
 {
+    MUST_HOLD(&log->mutex);
+
     int64_t end = corruption->start.position + patch->n;
     bool is_last = patch->next_offset == corruption->end_offset;
 
@@ -293,6 +298,8 @@ write_patch(const struct log *log, const struct segment *segment, bool is_closed
 static int
 flush_patch(struct log *log, int64_t offset)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     pthread_mutex_lock(&log->mutex);
     char *path =
         log->count > 0 ? segment_path(log, log->segments[segments_find(log, offset)]) : NULL;
@@ -313,6 +320,9 @@ flush_patch(struct log *log, int64_t offset)
 static void
 update_segment(struct log *log, struct segment *segment, const struct log_corruption *rest)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     int64_t end = rest->start.position;
     bool is_last = rest->start.offset == rest->end_offset;
     /* A repair at the end of a closed segment determines its size, and may have extended the
@@ -342,6 +352,8 @@ update_segment(struct log *log, struct segment *segment, const struct log_corrup
 static int
 apply_patch(struct log *log, struct log_corruption *corruption, const struct patch *patch)
 {
+    MUST_HOLD(&log->maintenance_lock);
+
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);

@@ -7,6 +7,7 @@
  */
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "storage/log/generation.h"
 #include "storage/log/segments.h"
 #include "storage/recovery/recovery.h"
@@ -82,6 +83,8 @@ segment_in_use(const struct log *log, struct segment *segment)
 bool
 log_active_segment_in_use(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
     return segment_in_use(log, segments_active(log));
 }
 
@@ -97,6 +100,9 @@ has_clients(struct log *log, const char *control_path)
 void
 saved_page_store(struct log *log)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     char control_path[GENERATION_NAME_BYTES];
     struct saved_page saved;
     if (log->deleted || log->corrupt || !log->generation)
@@ -153,6 +159,9 @@ create_control(struct log *log, const struct shm_control *control, uint32_t numb
 int
 saved_page_restore(struct log *log, uint32_t number)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct saved_page saved;
     char *path = files_path(log->dir, file_name);
     if (!path)

@@ -19,6 +19,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/transactions.h"
@@ -68,6 +69,9 @@ segment_usable_bytes(const struct files_entry *entry)
 int
 log_load_segments(struct log *log, const struct files_list *list)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     segments_clear(log);
     for (size_t i = 0; i < list->count && !list->entries[i].spare; i++) {
         struct segment *segment = segment_new(list->entries[i].number, -1);
@@ -942,6 +946,9 @@ int
 log_verify_tail(
     struct log *log, const struct recovery_options *options, struct recovery_result *end)
 {
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
     struct files_list list;
     int64_t start_ns = clock_mono_ns();
     struct scan scan = {.log = log,
