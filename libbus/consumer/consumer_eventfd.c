@@ -122,14 +122,14 @@ fd_watcher_start(struct bus_consumer *consumer)
 
     watcher->state = WATCHER_ARMED;
     set_alarm(consumer);
+    watcher->is_started = true; /* before the thread reads it in MUST_HOLD_WATCHER() */
     int errnum = thread_start(&watcher->thread, THREAD_STACK_SMALL, watcher_main, consumer);
     if (errnum != 0) {
+        watcher->is_started = false;
         fd_close(watcher->event_fd);
         watcher->event_fd = -1;
         return err_sys(errnum, "start the consumer's watcher thread");
     }
-
-    watcher->is_started = true;
     return 0;
 }
 

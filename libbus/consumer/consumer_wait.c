@@ -268,6 +268,8 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
 int
 consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
+    MUST_HOLD_WATCHER(&consumer->watcher);
+
     /* The fetcher runs first, so that busy local partitions do not starve the others. It visits
      * every reader, so with many of them it skips some polls. */
     if (__builtin_expect(consumer->context.fetcher.is_active, 0) &&

@@ -334,8 +334,6 @@ send_queue_via_broker(struct producer_batch *first, int64_t now_ns)
 static struct producer_batch *
 first_unsent(struct producer_batch *batch)
 {
-    MUST_HOLD_BIASED(&batch->writer->lock);
-
     while (batch && batch->state != BATCH_WAITING && batch->state != BATCH_IN_FLIGHT)
         batch = batch->next;
     return batch;

@@ -203,7 +203,9 @@ test_commit_corrupt(void)
     offsets_fx_commit("g", "t", 1, 2);
     api_fixture_restart(&offsets_fx);
     struct log *log = offsets_fx_log_of("g", &index);
+    pthread_mutex_lock(&log->mutex);
     char *path = segment_path(log, log->segments[0]);
+    pthread_mutex_unlock(&log->mutex);
     FILE *file = fopen(path, "r+e");
     CU_ASSERT_FATAL(file && fseek(file, BATCH_HEADER_BYTES, SEEK_SET) == 0);
     CU_ASSERT(fputs("corrupt", file) >= 0 && fclose(file) == 0);
