@@ -356,6 +356,7 @@ cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *
     if (rc == 1 && header->base_offset < filter->end_offset && !filter->keep_tombstones)
         return filter_unused_marker(&state);
 
+    /* Keep the batches past the range of this pass, and the markers that are still needed. */
     if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL) {
         filter->kept += header->count;
         return FILTER_UNCHANGED;

@@ -276,6 +276,8 @@ void
 clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
 {
     int64_t now_ms = boot_ms();
+
+    /* A wall clock that has not been set is treated like none. */
     if (wall && wall->latest_ms < WALL_MS_MIN)
         wall = NULL;
 

@@ -112,6 +112,7 @@ release_unwritten(struct log *log)
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return 0;
 
+    /* A writer may have appended and left since the first check, so repeat it under the lock. */
     struct excess_range excess = {0};
     if (log_tail(log, &tail) == 0 && tail.position == 0) {
         excess = lower_limit(log, segments_active(log), 0);

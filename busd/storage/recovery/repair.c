@@ -240,6 +240,8 @@ check_batches(
         patch->n += (int64_t)batch_bytes(&header);
     }
 
+    /* A part of the range is progress. Without a single batch, the other replica either has none in
+     * the range, or has sent an invalid one. */
     if (patch->n > 0)
         return 0;
     return patch->has_gap ? LOG_REPAIR_MISMATCH
