@@ -27,6 +27,8 @@ def suite(tools):
     done = tools.attempt(program)
     output = (done.stdout + done.stderr).decode(errors="replace")
     results = toolchain.report(output, r"^\[ +(?P<result>OK|FAILED) +\] (?P<name>\w+\.\w+)")
+    failures = re.findall(r"(?m)^.*/(.*: Failure\n.*\n.*)", output)
+    assert not failures, failures  # on one line, which the summary of the run repeats
     assert done.returncode == 0 and len(results) == source.read_text().count("\nTEST"), output
     assert "shmbus: Jobs-0: the job at offset 0 has failed: thrown by the test" in output, output
 

@@ -421,7 +421,13 @@ TEST_F(Binding, GroupsRebalanceAndCommit)
     });
     consumer.subscribe({name});
     CHECK(first(consumer).value == "b");
+
+    // The group is "Reconciling" until the next heartbeat confirms the assignment. A background
+    // thread sends that heartbeat, so the first record can arrive before it.
+    auto deadline = std::chrono::steady_clock::now() + patience;
     GroupInfo group = admin.describe_group(name);
+    while (group.state == "Reconciling" && std::chrono::steady_clock::now() < deadline)
+        group = admin.describe_group(name);
     CHECK(group.state == "Stable" && group.members.at(0).assignment.at(0).topic == name);
     CHECK(group.members.at(0).type == group.type && group.members.at(0).epoch == group.epoch);
     CHECK(group.type == "consumer" && group.epoch > 0);

@@ -208,7 +208,8 @@ def groups_and_clients(brokers):
     def find_group():
         groups = entries(brokers, "groups")
         ends = [offset["offset"] for group in groups for offset in group["offsets"]]
-        return ends == [100, 101, 102] and len(groups) == 1 and groups[0]
+        has_committed = ends == [100, 101, 102] and len(groups) == 1
+        return has_committed and groups[0]["state"] != "Reconciling" and groups[0]
 
     group = harness.until(find_group, "the commits", detail=consumer.tail)
     assert group["name"] == '"quoted" \\xff' and group["state"] == "Stable", group
