@@ -25,8 +25,8 @@ CLEANFILES =
 MOSTLYCLEANFILES =
 PHONY =
 TESTS =
-EXTRA_DIST = .ci/run .clang-format .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md \
-	README.md SECURITY.md docs libbus.map quickstart
+EXTRA_DIST = .ci/run .clang-format .clang-tidy .github .rustfmt.toml ARCHITECTURE.md \
+	CONTRIBUTING.md LICENSE NEWS.md README.md SECURITY.md docs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
 # any other directory, busctl is a link to it, and is the name that the manuals use. Both
@@ -130,28 +130,40 @@ check-quick:
 # `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
 # Before a test becomes a slow one, try to move its rounds to SHMBUS_ROUNDS.
 SLOW_TESTS = \
+	tests/interop/kafka_clients.py \
+	tests/system/cli/slow_reader.py \
+	tests/system/fault/kill_steps.py \
+	tests/system/forward/incidents.py \
+	tests/system/forward/long_faults.py \
 	tests/packages/week.py \
+	tests/system/fault/hostile_fields.py \
+	tests/packages/image.py \
+	tests/bindings/examples.py \
+	tests/system/forward/faults.py \
+	tests/system/cluster/faults.py \
+	tests/system/network/tcp_listener.py \
+	tests/system/forward/rules.py \
+	tests/interop/fail_over/applications.py \
 	tests/system/daemon/installed.py \
 	tests/interop/segment_read.py \
-	tests/system/cli/slow_reader.py \
-	tests/system/forward/long_faults.py \
+	tests/system/fault/single_step \
 	tests/system/forward/slow_link.py \
+	tests/system/fault/hostile.py \
+	tests/interop/wire_bad_data.py \
 	tests/system/fault/compaction_faults.py \
 	tests/system/cluster/life_cycle.py
 
 # These start first, so that no core is idle at the end. The summary of a run lists the candidates.
 LONG_TESTS = \
-	tests/interop/kafka_clients.py \
-	tests/system/fault/kill_steps.py \
+	tests/bindings/cpp.py \
 	tests/system/fault/disk_full.py \
-	tests/system/forward/faults.py \
 	tests/system/network/fairness.py \
 	tests/bindings/rust.py \
-	tests/bindings/cpp.py \
-	tests/system/cluster/faults.py \
 	tests/system/fault/corruption.py \
-	tests/system/fault/hostile_fields.py \
-	tests/system/fault/stored_state.py
+	tests/system/fault/stored_state.py \
+	tests/system/fault/missing_files.py \
+	tests/system/cluster/faulty_broker.py \
+	tests/system/fault/lost_markers.py
 
 SELECT_TESTS = $(BASH) $(srcdir)/tests/lib/select.sh '$(TESTS)' '$(SLOW_TESTS) $(LONG_TESTS)'
 
@@ -177,14 +189,10 @@ SANITIZED_CLIENT_TESTS = \
 	tests/system/client/isolation.py \
 	tests/system/client/latest.py
 ASAN_TESTS = \
-	tests/unit/unit \
+	tests/unit/short.sh \
 	tests/system/fault/hostile_fields.py \
 	tests/system/fault/hostile.py \
 	tests/system/cluster/replication.py \
-	tests/system/cli/export.py \
-	tests/system/forward/errors.py \
-	tests/system/forward/records.py \
-	$(SANITIZED_CLIENT_TESTS) \
 	tests/interop/wire_share.py \
 	tests/interop/wire_share_cluster.py \
 	tests/interop/wire_txn.py \
@@ -196,8 +204,14 @@ ASAN_TESTS = \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
 	tests/fuzz/run.sh
+ASAN_SLOW_TESTS = \
+	tests/unit/long.sh \
+	tests/system/cli/export.py \
+	tests/system/forward/errors.py \
+	tests/system/forward/records.py \
+	$(SANITIZED_CLIENT_TESTS)
 TSAN_TESTS = \
-	tests/unit/threads.sh \
+	tests/unit/short.sh \
 	tests/system/cluster/replication.py \
 	tests/system/client/embedding.py \
 	tests/system/group/members.py \
@@ -214,6 +228,8 @@ SANITIZER_NEEDS = \
 	tests/unit/unit
 ASAN_NEEDS = $(SANITIZER_NEEDS) tests/system/fault/hostile $(FUZZERS)
 TSAN_NEEDS = $(SANITIZER_NEEDS) tests/system/client/host
+FUZZ_TESTS = tests/fuzz/run.sh
+FUZZ_NEEDS = $(FUZZERS)
 EXTRA_DIST += tests/sanitizers.sh
 
 # In a build with a sanitizer, runs every test that can run under it.
@@ -262,6 +278,10 @@ soak-cluster: all-for-check
 	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/soak_cluster.sh
 
 soak: all-for-check
+	$(BASH) $(srcdir)/tests/soak.sh '$(SOAK_MINUTES)'
+
+# The long runs of a fixed size, which take several hours together.
+soak-long: all-for-check
 	$(BASH) $(srcdir)/tests/model/litmus.sh
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
 	$(BASH) $(srcdir)/tests/packages/bare.sh
@@ -272,14 +292,17 @@ soak: all-for-check
 	SHMBUS_ROUNDS=40 SHMBUS_TEST_LIMIT_S=7200 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/forward/faults.py
 	SHMBUS_ROUNDS=1 SHMBUS_TEST_LIMIT_S=7200 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/fault/missing_files.py
 	SHMBUS_FILE_SYSTEMS="xfs btrfs" $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/fault/disk_full.py
-	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
+	SHMBUS_LAPS=1000000 SHMBUS_TEST_LIMIT_S=14400 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/system/storage/recycle.py
+	SHMBUS_KILLS=100 SHMBUS_ALL_EPOCHS=yes SHMBUS_TEST_LIMIT_S=14400 $(MAKE) $(AM_MAKEFLAGS) check \
+		TESTS="tests/interop/txn/chain.py tests/interop/wire_txn.py"
+	tests/sim/sim --seed "$$(date +%s)" --seeds 2000
 
 # For tests/lint/dist.sh.
 list-distfiles:
 	@echo $(DISTFILES)
 
 PHONY += all-for-check check-all check-quick check-sanitizable check-slow check-suites
-PHONY += list-distfiles soak soak-cluster
+PHONY += list-distfiles soak soak-cluster soak-long
 
 # Replaces the rule of automake, to end with one line that counts all test cases. The inner make has a
 # line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad or
@@ -290,7 +313,11 @@ check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
-	rm -rf site site.work asan asan-all tsan tsan-all tests/fuzz/broken uninstalled
+	rm -rf site site.work asan asan-all coverage tsan tsan-all tests/fuzz/broken uninstalled
+
+# `make clean` keeps the inputs that the fuzzers have found.
+distclean-local:
+	rm -rf fuzz tests/fuzz/found
 
 # A variable, because automake warns if .PHONY has both conditional and unconditional rules.
 .PHONY: $(PHONY)

@@ -51,7 +51,8 @@ AC_ARG_ENABLE([lock-checks],
         [abort if a function lacks a lock that it requires (default with asan, tsan and coverage)])])
 AC_ARG_ENABLE([fuzz],
     [AS_HELP_STRING([--enable-fuzz], [build tests/fuzz with libFuzzer (needs CC=clang)])])
-AC_ARG_ENABLE([coverage], [AS_HELP_STRING([--enable-coverage], [build for gcov])])
+AC_ARG_ENABLE([coverage],
+    [AS_HELP_STRING([--enable-coverage], [count the code that runs, for llvm-cov (needs CC=clang)])])
 AC_ARG_WITH([systemdsystemunitdir],
     [AS_HELP_STRING([--with-systemdsystemunitdir=DIR],
         [directory for the systemd unit @<:@PREFIX/lib/systemd/system@:>@; no: do not install it])],
@@ -130,8 +131,10 @@ AS_IF([test "x$enable_fuzz" = xyes], [
     FUZZ_LDFLAGS="-fsanitize=fuzzer"
 ])
 AS_IF([test "x$enable_coverage" = xyes], [
-    MODE_CFLAGS="$MODE_CFLAGS --coverage"
-    MODE_LDFLAGS="$MODE_LDFLAGS --coverage"
+    # The tests end most processes with SIGKILL, and gcov writes its counters only at exit. With %c,
+    # clang keeps them in a mapped file instead. -Wp keeps libtool from separating the two words.
+    MODE_CFLAGS="$MODE_CFLAGS -fprofile-instr-generate=$PWD/profiles/%m%c.profraw"
+    MODE_CFLAGS="$MODE_CFLAGS -fcoverage-mapping -Wp,-mllvm,-runtime-counter-relocation"
 ])
 AC_SUBST([MODE_CFLAGS])
 AC_SUBST([MODE_LDFLAGS])

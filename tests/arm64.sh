@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Cross-builds the arm64 packages of the last commit, and tests them in qemu on Debian's kernels:
 # both demonstrations with pages of 4 and 16 KiB, and the unit tests with 16 KiB. Needs root and
-# debootstrap, and installs all else in a Debian 13 in /var/cache/shmbus-arm64. `make soak` runs it.
+# debootstrap, and installs all else in a Debian 13 in /var/cache/shmbus-arm64. `make soak-long` runs it.
 #
 #     tests/arm64.sh            runs all steps, and removes that directory if they pass
 #     tests/arm64.sh STEP...    runs some of the steps bootstrap, build, 4k and 16k, and keeps it

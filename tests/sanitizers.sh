@@ -1,12 +1,13 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Builds with a sanitizer in a subdirectory of the build directory, and runs tests there.
+# Makes an instrumented build in a subdirectory of the build directory, and runs tests there.
 #
-#     sanitizers.sh asan | tsan            ASAN_TESTS or TSAN_TESTS of Makefile.am
-#     sanitizers.sh asan-all | tsan-all    all tests, except those in tests/lib/unsanitized
+#     sanitizers.sh asan | asan-slow | tsan    ASAN_TESTS, ASAN_SLOW_TESTS or TSAN_TESTS of Makefile.am
+#     sanitizers.sh asan-all | tsan-all        all tests, except those in tests/lib/unsanitized
+#     sanitizers.sh fuzz                       libFuzzer drives the fuzz targets
+#     sanitizers.sh coverage                   the tests of asan-all, and a report of what they ran
 #
-# AddressSanitizer comes with UBSan, and uses clang, so that a second compiler sees the code. In
-# asan-all, libFuzzer drives the fuzz targets.
+# AddressSanitizer comes with UBSan, and uses clang, so that a second compiler sees the code.
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)
 name=${1-}
@@ -15,11 +16,13 @@ jobs=${SHMBUS_JOBS:-2}
 # For the selections, compiling costs more than running, so they are hardly optimized. -g1 gives
 # the line numbers for a report.
 case $name in
-asan) flags=(--enable-asan CC=clang CFLAGS="-g1 -O0") ;;
-asan-all) flags=(--enable-asan --enable-fuzz CC=clang CFLAGS="-g1 -O1") ;;
+asan | asan-slow) flags=(--enable-asan CC=clang CFLAGS="-g1 -O0") ;;
+asan-all) flags=(--enable-asan CC=clang CFLAGS="-g1 -O1") ;;
 tsan) flags=(--enable-tsan CFLAGS="-g1 -Og") ;;
 tsan-all) flags=(--enable-tsan CFLAGS="-g1 -O1") ;;
-*) echo "usage: sanitizers.sh asan | tsan | asan-all | tsan-all" >&2 && exit 2 ;;
+fuzz) flags=(--enable-asan --enable-fuzz CC=clang CFLAGS="-g1 -O0") ;;
+coverage) flags=(--enable-coverage CC=clang CFLAGS=-O0) ;;
+*) echo "usage: sanitizers.sh asan[-slow|-all] | tsan[-all] | fuzz | coverage" >&2 && exit 2 ;;
 esac
 [[ $name != asan* || ${SHMBUS_CHECK-} != whole ]] || flags+=(--enable-werror)
 
@@ -35,13 +38,33 @@ launcher=(setarch "$(uname -m)" --addr-no-randomize)
 # ./quickstart may have unpacked C-Raft.
 export PKG_CONFIG_PATH=$top/build/raft${PKG_CONFIG_PATH:+:$PKG_CONFIG_PATH}
 
-mkdir -p "$name"
-cd "$name"
+directory=${name%-slow}
+mkdir -p "$directory"
+cd "$directory"
 [ -f Makefile ] || CONFIG_SHELL=/bin/sh "$top/configure" --quiet "${flags[@]}"
-if [[ $name == *-all ]]; then
+
+case $name in
+*-all)
     make -j"$jobs" all-for-check
     exec "${launcher[@]}" make -j$((2 * jobs)) check-sanitizable
-fi
-selection=("check_PROGRAMS=\$(${name^^}_NEEDS)" "TESTS=\$(${name^^}_TESTS)")
-make -j"$jobs" all-for-check "${selection[@]}"
-exec "${launcher[@]}" make -j$((2 * jobs)) check "${selection[@]}"
+    ;;
+coverage)
+    make -j"$jobs" all-for-check
+
+    # All processes of one program count in the same file, and the tests run them as several users.
+    rm -rf profiles
+    mkdir -m 777 profiles
+    setfacl --default --modify group::rw,other::rw profiles
+
+    status=0
+    make -j$((2 * jobs)) check-sanitizable || status=$?
+    "${PYTHON:-python3}" -I "$top/tests/lib/coverage_report.py"
+    exit "$status"
+    ;;
+*)
+    list=${name/-/_}
+    selection=("check_PROGRAMS=\$(${directory^^}_NEEDS)" "TESTS=\$(${list^^}_TESTS)")
+    make -j"$jobs" all-for-check "${selection[@]}"
+    exec "${launcher[@]}" make -j$((2 * jobs)) check "${selection[@]}"
+    ;;
+esac

@@ -33,3 +33,4 @@ EXTRA_DIST += \
 	tests/lib/unsanitized \
 	tests/lib/waiting.py \
 	tests/lib/waiting.sh
+EXTRA_DIST += tests/lib/coverage_report.py

@@ -29,6 +29,13 @@ STYLE_LINTS = \
 	tests/lint/shell.sh
 check-style:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
-PHONY += check-style
 
-EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/exceptions tests/lint/files.sh
+# The script runs at the top of the source tree, so the paths are absolute.
+analyze: $(BUILT_SOURCES)
+	@FILES='$(FILES)' $(BASH) $(srcdir)/tests/lint/analyze.sh -std=c11 -D_GNU_SOURCE $(DEFS) \
+		-Ilibbus -Ibusd -Itools -I$(abs_builddir) -I$(abs_builddir)/libbus -I$(abs_builddir)/busd \
+		$(RAFT_CFLAGS) $(PYTHON_CPPFLAGS) $(MOSQUITTO_CPPFLAGS) $(CPPFLAGS) \
+		-DWEB_DIR='""' -DCHART_JS='""'
+PHONY += analyze check-style
+
+EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.sh tests/lint/exceptions tests/lint/files.sh

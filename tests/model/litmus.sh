@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Checks the memory orders of libbus/shm with herd7, against the C11 memory model (RC11).
-# `make soak` runs it.
+# `make soak-long` runs it.
 #
 #     tests/model/litmus.sh [TEST...]    the default is every test in tests/model/litmus
 #

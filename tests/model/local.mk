@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Models of the shared-memory protocols, checked with spin, and with herd7 in `make soak`.
+# Models of the shared-memory protocols, checked with spin, and with herd7 in `make soak-long`.
 
 TESTS += tests/model/check.sh
 EXTRA_DIST += \

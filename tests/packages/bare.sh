@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Bootstraps a minimal Debian from this machine's mirror, boots it in a container, and runs
 # from_source.sh there on a copy of the last commit. Needs root, 3 GB in /var/tmp, and the packages
-# debootstrap and systemd-container. `make soak` runs it.
+# debootstrap and systemd-container. `make soak-long` runs it.
 #
 #     tests/packages/bare.sh [--release | --readme] [SYSTEM...]    by default, bookworm and trixie
 #

@@ -1,9 +1,9 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Builds libbus with --disable-daemon and musl, where no library of the daemon can be found, and
-# tests it against the busd of this build. `make soak` runs it; it needs the package musl-tools.
+# tests it against the busd of this build. `make soak-long` runs it; it needs the package musl-tools.
 set -euo pipefail
-: "${top_srcdir:?run by make soak}" "${top_builddir:?}"
+: "${top_srcdir:?run by make soak-long}" "${top_builddir:?}"
 type musl-gcc >/dev/null || { echo "client_only.sh: apt-get install musl-tools" >&2 && exit 1; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The Debian packages, and the tests of all ways to install, which CI and `make soak` run.
+# The Debian packages, and the tests of all ways to install, which CI and `make soak-long` run.
 
 EXTRA_DIST += \
 	debian/changelog \

@@ -129,7 +129,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/sim.h
 EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds
 
-# Part of `make soak`. A planted bug may leave a variable unused, hence -w.
+# Part of `make soak-long`. A planted bug may leave a variable unused, hence -w.
 planted-bugs: $(BUILT_SOURCES)
 	$(MAKE) $(AM_MAKEFLAGS) all-for-check
 	$(AM_TESTS_ENVIRONMENT) \

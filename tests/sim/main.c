@@ -219,7 +219,8 @@ usage(void)
     printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--brokers 1|3|5]\n"
            "           [--fault NAME] [--verbose]\n\n"
            "Without options, runs every model with its default seeds, then the regression\n"
-           "seeds in tests/sim/seeds. Models:\n\n");
+           "seeds in tests/sim/seeds. With SHMBUS_SEED, runs as many seeds from that one on,\n"
+           "and no regression seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
         printf("  %-20s %s\n", models[i]->name, models[i]->invariant);
     printf("\nThe faults of %s:\n\n", sim_bad_host.name);
@@ -294,7 +295,8 @@ read_options(int argc, char **argv, struct options *options)
 int
 main(int argc, char **argv)
 {
-    struct options options = {.seed = 1};
+    const char *new_seed = getenv("SHMBUS_SEED"); /* from `make soak` */
+    struct options options = {.seed = new_seed ? strtoull(new_seed, NULL, 10) : 1};
     bool passed = true, any = false;
     int status = read_options(argc, argv, &options);
     if (status != 1)
@@ -309,7 +311,7 @@ main(int argc, char **argv)
     }
     if (!any)
         fprintf(stderr, "sim: unknown model %s; see sim --help\n", options.model);
-    if (argc == 1)
+    if (argc == 1 && !new_seed)
         passed &= run_regression_seeds(&options);
     return any && passed ? 0 : 1;
 }

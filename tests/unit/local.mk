@@ -226,4 +226,5 @@ tests_unit_unit_SOURCES += \
 	tests/unit/storage/test_zero_fill.c
 
 TESTS += tests/unit/cxx_headers.sh
-EXTRA_DIST += tests/unit/cxx_headers.cc tests/unit/cxx_headers.sh tests/unit/threads.sh
+EXTRA_DIST += tests/unit/cxx_headers.cc tests/unit/cxx_headers.sh
+EXTRA_DIST += tests/unit/long.sh tests/unit/long_suites tests/unit/short.sh

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Memory topics recycle their segments, and readers pin what they hold.
 
-SHMBUS_LAPS sets how often a reader is lapped; `make soak` asks for a million."""
+SHMBUS_LAPS sets how often a reader is lapped; `make soak-long` asks for a million."""
 
 import contextlib
 import fcntl
