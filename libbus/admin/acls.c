@@ -13,15 +13,27 @@ struct bus_acls {
     bool removed;                   /* the response is from DeleteAcls */
 };
 
+/* Returns the name of the first required field that is not set, or NULL. */
+static const char *
+find_missing_field(const struct bus_acl *acl)
+{
+    if (!acl->resource)
+        return "resource";
+    if (!acl->name)
+        return "name";
+    if (!acl->principal)
+        return "principal";
+    if (!acl->operation)
+        return "operation";
+    if (!acl->permission)
+        return "permission";
+    return NULL;
+}
+
 static int
 check_new_acl(const struct bus_acl *acl, size_t index)
 {
-    const char *missing = !acl->resource     ? "resource"
-                          : !acl->name       ? "name"
-                          : !acl->principal  ? "principal"
-                          : !acl->operation  ? "operation"
-                          : !acl->permission ? "permission"
-                                             : NULL;
+    const char *missing = find_missing_field(acl);
     if (missing)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "ACL %zu has no %s", index, missing);
     return CHECK_RESERVED(acl);
@@ -120,8 +132,10 @@ bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **
 
     /* A field that is zero matches everything. A filter that the caller has only zeroed would
      * therefore remove all ACLs, so that must be requested explicitly. */
-    if (!filter->resource && !filter->pattern && !filter->name && !filter->principal &&
-        !filter->host && !filter->operation && !filter->permission)
+    bool selects_resource = filter->resource || filter->pattern || filter->name;
+    bool selects_client = filter->principal || filter->host;
+    bool selects_right = filter->operation || filter->permission;
+    if (!selects_resource && !selects_client && !selects_right)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "the filter is empty: to remove every ACL, set its resource to BUS_ACL_ANY_RESOURCE");
 

@@ -200,9 +200,11 @@ static int16_t
 delete_shared_error(const void *message)
 {
     const struct delete_share_group_offsets_response *response = message;
-    return response->error_code             ? response->error_code
-           : response->responses_count == 1 ? response->responses[0].error_code
-                                            : BUS_ERR_UNKNOWN_SERVER_ERROR;
+    if (response->error_code != 0)
+        return response->error_code;
+    if (response->responses_count != 1)
+        return BUS_ERR_UNKNOWN_SERVER_ERROR;
+    return response->responses[0].error_code;
 }
 
 /* The request deletes a whole topic, so consecutive changes of one topic have one result. */

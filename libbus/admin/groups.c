@@ -256,9 +256,11 @@ describe_type(const struct describing *describing, const struct group_type *type
     const struct consumer_group_describe_request consumer = {
         .group_ids = names, .group_ids_count = n};
     const struct share_group_describe_request share = {.group_ids = names, .group_ids_count = n};
-    const void *request = type->api_key == API_DESCRIBE_GROUPS        ? (const void *)&classic
-                          : type->api_key == API_SHARE_GROUP_DESCRIBE ? (const void *)&share
-                                                                      : &consumer;
+    const void *request = &consumer;
+    if (type->api_key == API_DESCRIBE_GROUPS)
+        request = &classic;
+    else if (type->api_key == API_SHARE_GROUP_DESCRIBE)
+        request = &share;
 
     void *response = NULL;
     int rc = response_list_call(&groups->responses, describing->bus, node, type->api_key, request,

@@ -204,6 +204,47 @@ create_copy(const struct restore *restore, char *name, struct backup_file *file)
     return rc < 0 ? rc : backup_file_create(file, restore->data_dir, name);
 }
 
+/* What the manifest says about one file. */
+struct manifest_entry {
+    char *name; /* points into the line */
+    unsigned long crc;
+    long long bytes;
+    bool is_metadata;
+};
+
+/* Parses a line "CRC SIZE NAME". Returns false if it is invalid. */
+static bool
+parse_entry(char *line, struct manifest_entry *entry)
+{
+    char *at;
+    entry->crc = strtoul(line, &at, 16);
+    entry->bytes = strtoll(at, &at, 10);
+    if (*at++ != ' ')
+        return false;
+
+    /* The name is used as a path in both directories, so accept only the names that a backup can
+     * have. */
+    entry->name = at;
+    entry->is_metadata =
+        strcmp(at, BACKUP_METADATA) == 0 || strcmp(at, BACKUP_METADATA BACKUP_COPY) == 0;
+    return entry->is_metadata || is_log_file(at);
+}
+
+/* Works like read_file(), but also fails if the file differs from its entry in the manifest. */
+static int
+read_and_verify(struct restore *restore, struct source *source, const struct manifest_entry *entry)
+{
+    int rc = read_file(restore, source);
+    if (rc != 0)
+        return rc;
+
+    if (source->bytes != entry->bytes)
+        return corrupt(restore, entry->name, "has a wrong size");
+    if (source->crc != entry->crc)
+        return corrupt(restore, entry->name, "has a wrong checksum");
+    return 0;
+}
+
 /**
  * Verifies the file in a line of the manifest, and copies it if there is a data directory. What
  * remains of a corrupt segment is copied too, since busd serves only its intact batches.
@@ -215,27 +256,18 @@ restore_file(struct restore *restore, char *line)
         return report(restore, BUS_BACKUP_OMITTED,
             err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", line + strlen(BACKUP_OMITTED)));
 
-    /* The line is "CRC SIZE NAME". The name is used as a path in both directories, so accept only
-     * the names that a backup can have. */
-    char *at;
-    unsigned long crc = strtoul(line, &at, 16);
-    long long bytes = strtoll(at, &at, 10);
-    bool is_metadata =
-        strcmp(at, " " BACKUP_METADATA) == 0 || strcmp(at, " " BACKUP_METADATA BACKUP_COPY) == 0;
-    if (*at++ != ' ' || (!is_metadata && !is_log_file(at)))
+    struct manifest_entry entry;
+    if (!parse_entry(line, &entry))
         return corrupt(restore, BACKUP_MANIFEST, "has an invalid line");
 
     /* The first intact copy of the metadata is kept in memory; a further one is only verified. */
     struct backup_file file = {.fd = -1};
-    struct source source = {.name = at,
-        .text = is_metadata && restore->metadata.length == 0 ? &restore->metadata : NULL,
-        .file = is_metadata || !restore->data_dir ? NULL : &file};
-    int rc = source.file ? create_copy(restore, at, &file) : 0;
+    struct source source = {.name = entry.name,
+        .text = entry.is_metadata && restore->metadata.length == 0 ? &restore->metadata : NULL,
+        .file = entry.is_metadata || !restore->data_dir ? NULL : &file};
+    int rc = source.file ? create_copy(restore, entry.name, &file) : 0;
     if (rc == 0)
-        rc = read_file(restore, &source);
-    if (rc == 0 && (source.bytes != bytes || source.crc != crc))
-        rc = corrupt(
-            restore, at, source.bytes != bytes ? "has a wrong size" : "has a wrong checksum");
+        rc = read_and_verify(restore, &source, &entry);
     restore->bytes += source.bytes;
 
     /* Drop corrupt metadata, so that the other copy takes its place. */
@@ -244,7 +276,7 @@ restore_file(struct restore *restore, char *line)
 
     /* A cleaner checkpoint has no checksum of its own, so busd could trust a corrupt one. Leave it
      * empty instead, which makes busd allow gaps everywhere in the log. */
-    if (rc < 0 && file.fd >= 0 && strcmp(strrchr(at, '/'), "/cleaner-checkpoint") == 0 &&
+    if (rc < 0 && file.fd >= 0 && strcmp(strrchr(entry.name, '/'), "/cleaner-checkpoint") == 0 &&
         ftruncate(file.fd, 0) < 0)
         rc = err_sys(errno, "cannot truncate %s", file.path);
 

@@ -272,11 +272,29 @@ check_target(const struct descent *d, enum trusted_kind kind)
     return kind == TRUSTED_ANY_KIND || S_ISREG(d->status.st_mode) ? 0 : EINVAL;
 }
 
+/* Sets and returns the error for a descent that has failed with the errno value `error`. */
+static int
+descent_error(const struct descent *d, const char *path, int error)
+{
+    if (error == EINVAL)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path);
+    if (error == EPERM && d->link_owner != 0)
+        return err_set(BUS_ERR_PERMISSION,
+            "%s: a symbolic link of uid %u leads to a file of another user; give the "
+            "real path if that is intended",
+            path, (unsigned)d->link_owner);
+    return err_sys(error, "%s", path);
+}
+
 int
 trusted_path_open(const char *path, enum trusted_kind kind)
 {
     struct descent d = {.dir = open(path[0] == '/' ? "/" : ".", O_PATH | O_CLOEXEC)};
-    int error = d.dir < 0 ? errno : path[0] ? 0 : ENOENT, fd = -1;
+    int error = 0, fd = -1;
+    if (d.dir < 0)
+        error = errno;
+    else if (!path[0])
+        error = ENOENT;
     if (snprintf(d.pending, sizeof d.pending, "%s", path) >= PATH_MAX)
         error = ENAMETOOLONG;
 
@@ -298,13 +316,7 @@ trusted_path_open(const char *path, enum trusted_kind kind)
     if (fd >= 0)
         close(fd);
 
-    int rc = error == EINVAL ? err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path)
-             : error == EPERM && d.link_owner != 0
-                 ? err_set(BUS_ERR_PERMISSION,
-                       "%s: a symbolic link of uid %u leads to a file of another user; give the "
-                       "real path if that is intended",
-                       path, (unsigned)d.link_owner)
-                 : err_sys(error, "%s", path);
+    int rc = descent_error(&d, path, error);
     errno = error;
     return rc;
 }

@@ -75,13 +75,21 @@ struct segment_info {
     int reuse;        /* enum shm_reuse */
 };
 
+static bool
+is_valid_segment_info(const struct segment_info *info)
+{
+    if (info->seq < -1 || info->seq == INT64_MAX)
+        return false;
+    return info->capacity >= 1 && info->capacity <= SHM_SEGMENT_BYTES_MAX + 1 &&
+           info->end <= info->capacity;
+}
+
 /* Maps a segment received from busd. Takes ownership of the fd. Thread: also the connection's. */
 static int
 map_segment(struct attachment *attachment, int fd, const struct segment_info *info,
     struct shm_segment **segment)
 {
-    if (info->seq < -1 || info->seq == INT64_MAX || info->capacity < 1 ||
-        info->capacity > SHM_SEGMENT_BYTES_MAX + 1 || info->end > info->capacity) {
+    if (!is_valid_segment_info(info)) {
         fd_close(fd);
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent an invalid segment description");
     }
@@ -119,9 +127,11 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     (*segment)->base_offset = info->base_offset;
     (*segment)->next_offset = info->next_offset;
     (*segment)->end = info->end > 0 ? (size_t)info->end : 0;
-    if ((*segment)->end >
-        (*segment)->capacity) /* the file was truncated, which the cursor reports */
+
+    /* The end is past the mapping if the file was truncated, which the cursor reports. */
+    if ((*segment)->end > (*segment)->capacity)
         (*segment)->end = (*segment)->capacity;
+
     tsan_release(*segment); /* for a prefetch */
     return 0;
 }
@@ -163,14 +173,16 @@ map_segment_from_response(
 static struct open_segment_request
 segment_request(const struct attachment *attachment, int64_t seq, int64_t offset)
 {
+    int8_t reuse = attachment->access == ATTACH_WRITE ? SHM_REUSE_WRITER : SHM_REUSE_READER;
+    if (checker_limits_mappings())
+        reuse = SHM_REUSE_NONE;
+
     return (struct open_segment_request){.topic_id = attachment->mapped_topic_id,
         .partition = attachment->partition,
         .generation = (int32_t)attachment->generation,
         .seq = seq,
         .offset = offset,
-        .reuse = checker_limits_mappings()            ? SHM_REUSE_NONE
-                 : attachment->access == ATTACH_WRITE ? SHM_REUSE_WRITER
-                                                      : SHM_REUSE_READER,
+        .reuse = reuse,
         .layout_version = SHM_LAYOUT_VERSION};
 }
 

@@ -165,8 +165,11 @@ expected_fd_count(const struct api_info *api, const void *message)
 
     if (api->key == API_OPEN_SEGMENT) {
         const struct open_segment_response *segment = message;
-        return segment->error_code != 0 ? 0 : segment->reuse == SHM_REUSE_READER ? 2 : 1;
+        if (segment->error_code != 0)
+            return 0;
+        return segment->reuse == SHM_REUSE_READER ? 2 : 1;
     }
+
     if (api->key == API_ATTACH_BROKER)
         return ((const struct attach_broker_response *)message)->error_code == 0 ? 1 : 0;
     return 0;

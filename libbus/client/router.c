@@ -152,6 +152,12 @@ router_conn(struct bus *bus, int32_t node, struct conn **conn)
 
 /* ---- lookups --------------------------------------------------------------------------------- */
 
+static bool
+has_partition(const struct cached_topic *topic, int32_t partition)
+{
+    return partition >= 0 && partition < topic->partition_count;
+}
+
 /* Returns true if the cache knows a leader for the partition. */
 static bool
 find_cached(
@@ -161,9 +167,11 @@ find_cached(
     struct cached_topic *topic;
     pthread_mutex_lock(&router->lock);
     HASH_FIND(hh, router->topics, name, strlen(name), topic);
-    bool found = topic && clock_mono_ms() < topic->expires_ms &&
-                 topic->metadata_index == local_broker_metadata_index(bus) && partition >= 0 &&
-                 partition < topic->partition_count && topic->routes[partition].leader >= 0;
+
+    bool is_current = topic && clock_mono_ms() < topic->expires_ms &&
+                      topic->metadata_index == local_broker_metadata_index(bus);
+    bool found =
+        is_current && has_partition(topic, partition) && topic->routes[partition].leader >= 0;
     if (found)
         *route = topic->routes[partition];
     pthread_mutex_unlock(&router->lock);
@@ -227,22 +235,13 @@ router_is_routed(const struct bus *bus, const char *topic)
     return router_is_cluster(bus) || strcmp(topic, "__cluster_metadata") == 0;
 }
 
+/* Requests a partition's route from the local busd, and caches the routes of its topic. */
 static int
-find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t deadline_ns,
+request_route(struct bus *bus, const struct target *target, int64_t deadline_ns,
     struct partition_route *route)
 {
     const char *name = target->topic;
     int32_t partition = target->partition;
-
-    if (!router_is_routed(bus, name)) {
-        *route = (struct partition_route){
-            .leader = router_local_node(bus), .leader_epoch = -1, .is_local_in_sync = true};
-        return 0;
-    }
-    if (fork_is_inherited(bus->fork_depth))
-        return fork_error();
-    if (!refresh && find_cached(bus, name, partition, route))
-        return 0;
 
     /* Read the index first, so that a change during the request invalidates the new entry. */
     int64_t metadata_index = local_broker_metadata_index(bus);
@@ -266,7 +265,7 @@ find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t 
 
     if (topic)
         topic->metadata_index = metadata_index;
-    if (topic && partition >= 0 && partition < topic->partition_count)
+    if (topic && has_partition(topic, partition))
         *route = topic->routes[partition];
     else if (topic)
         rc = err_set(
@@ -275,6 +274,23 @@ find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t 
     /* If the response has an error, this removes the old entry. */
     replace_cached(bus->router, name, topic);
     return rc;
+}
+
+static int
+find_leader(struct bus *bus, const struct target *target, bool refresh, int64_t deadline_ns,
+    struct partition_route *route)
+{
+    if (!router_is_routed(bus, target->topic)) {
+        *route = (struct partition_route){
+            .leader = router_local_node(bus), .leader_epoch = -1, .is_local_in_sync = true};
+        return 0;
+    }
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+
+    if (!refresh && find_cached(bus, target->topic, target->partition, route))
+        return 0;
+    return request_route(bus, target, deadline_ns, route);
 }
 
 int

@@ -213,6 +213,23 @@ commit_free_fetched(struct bus_consumer *consumer)
     free(consumer->fetched.items);
 }
 
+/* Sets and returns the error for a committed offset that has stayed unstable until the deadline. */
+static int
+unstable_offset_error(const struct bus_consumer *consumer, const char *topic, int32_t partition)
+{
+    /* Only read_committed waits for transactions. At the other levels, the offset can be unstable
+     * only because the coordinator waits for the partition's leader. */
+    if (consumer->settings.isolation_level == SETTING_READ_COMMITTED)
+        return err_set(BUS_ERR_UNSTABLE_OFFSET_COMMIT,
+            "%s-%d has an offset in an open transaction, or has no leader: retry later", topic,
+            partition);
+
+    return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+        "%s-%d may have lost records after the commit, and has no leader that can report how "
+        "many: start a broker that has an in-sync replica of it",
+        topic, partition);
+}
+
 int
 bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
@@ -226,19 +243,8 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
     do
         rc = commit_fetch(consumer, -1, &committed, &epoch, 1, deadline_ns);
     while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));
-
-    /* Only read_committed waits for transactions. At the other levels, the offset can be unstable
-     * only because the coordinator waits for the partition's leader. */
-    if (rc == 0 && committed.offset == COMMIT_UNSTABLE &&
-        consumer->settings.isolation_level == SETTING_READ_COMMITTED)
-        return err_set(BUS_ERR_UNSTABLE_OFFSET_COMMIT,
-            "%s-%d has an offset in an open transaction, or has no leader: retry later", topic,
-            partition);
     if (rc == 0 && committed.offset == COMMIT_UNSTABLE)
-        return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
-            "%s-%d may have lost records after the commit, and has no leader that can report how "
-            "many: start a broker that has an in-sync replica of it",
-            topic, partition);
+        return unstable_offset_error(consumer, topic, partition);
 
     /* A crash or an unclean election can lose records that the group had consumed, and new records
      * then reuse their offsets. The group resumes where the epoch of its commit ends (KIP-320). */

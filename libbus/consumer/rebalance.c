@@ -204,9 +204,9 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
     const struct uuid *topic_id, int32_t epoch, struct partition_reader **reader)
 {
     int reset = consumer->settings.auto_offset_reset;
-    int64_t offset = entry->offset >= 0                ? entry->offset
-                     : reset == SETTING_RESET_EARLIEST ? BUS_OFFSET_BEGINNING
-                                                       : BUS_OFFSET_END;
+    int64_t offset = entry->offset;
+    if (offset < 0)
+        offset = reset == SETTING_RESET_EARLIEST ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
 
     *reader = reader_new(&consumer->context, entry->topic, entry->partition);
     if (!*reader)

@@ -44,6 +44,18 @@ bus_position_flush(struct bus_consumer *consumer, const char *topic, int32_t par
     return read_records_await(consumer->bus, records, consumer_deadline_ns(consumer));
 }
 
+/* Parses "OFFSET:EPOCH:TOPIC_ID". Returns the topic id within `text`, or NULL if it is invalid. */
+static const char *
+parse_position(const char *text, int64_t *offset, int64_t *epoch)
+{
+    int id_at = 0; /* stays 0 without the second colon */
+    if (!text || sscanf(text, "%18" SCNd64 ":%10" SCNd64 ":%n", offset, epoch, &id_at) != 2)
+        return NULL;
+    if (id_at == 0 || *offset < 0 || *epoch < -1 || *epoch > INT32_MAX)
+        return NULL;
+    return text + id_at;
+}
+
 int
 bus_position_restore(
     struct bus_consumer *consumer, const char *topic, int32_t partition, const char *text)
@@ -55,16 +67,15 @@ bus_position_restore(
 
     char id[TOPIC_ID_BYTES];
     int64_t offset = -1, epoch = -1;
-    int id_at = 0;
-    if (!text || sscanf(text, "%18" SCNd64 ":%10" SCNd64 ":%n", &offset, &epoch, &id_at) != 2 ||
-        id_at == 0 || offset < 0 || epoch < -1 || epoch > INT32_MAX)
+    const char *saved_id = parse_position(text, &offset, &epoch);
+    if (!saved_id)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s-%d: invalid position: expected a text from bus_position_save()", topic, partition);
 
     /* The log may have lost records since the position was saved, and have others at their offsets.
      * The reader then continues where the saved epoch ends. An `end` of -1 means that the topic id
      * or the epoch does not belong to this log. */
-    int64_t end = strcmp(text + id_at, topic_id_text(reader->topic_id.b, id)) == 0 ? offset : -1;
+    int64_t end = strcmp(saved_id, topic_id_text(reader->topic_id.b, id)) == 0 ? offset : -1;
     if (end >= 0 && epoch >= 0)
         rc = reader_find_epoch_end(
             consumer->bus, topic, partition, (int32_t)epoch, consumer_deadline_ns(consumer), &end);

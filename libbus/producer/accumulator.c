@@ -146,6 +146,20 @@ begin_linger(struct partition_writer *writer)
         sender_wake(writer, writer->linger_deadline_ns);
 }
 
+/* Returns the largest valid size of a key or a value: the format's limit, or 0 for a null one. */
+static inline size_t
+field_bytes_max(const void *bytes)
+{
+    return bytes ? INT32_MAX : 0;
+}
+
+/* Returns the length of a key or a value as the format has it: -1 for a null one. */
+static inline int32_t
+field_length(const void *bytes, size_t size)
+{
+    return bytes ? (int32_t)size : -1;
+}
+
 /* Returns 0, BUILDER_FULL or a negative error. */
 static inline int
 try_add_record(
@@ -159,16 +173,16 @@ try_add_record(
     /* Reject a missing key in a compacted topic, a size without its pointer, and a size that the
      * format cannot hold. */
     if (__builtin_expect((!message->key && writer->limits.needs_key) ||
-                             message->key_size > (message->key ? INT32_MAX : 0) ||
-                             message->value_size > (message->value ? INT32_MAX : 0),
+                             message->key_size > field_bytes_max(message->key) ||
+                             message->value_size > field_bytes_max(message->value),
             0))
         return reject_record(writer, message);
 
     struct builder_record record = {.ts = timestamp_ms,
         .key = message->key,
-        .key_bytes = message->key ? (int32_t)message->key_size : -1,
+        .key_bytes = field_length(message->key, message->key_size),
         .value = message->value,
-        .value_bytes = message->value ? (int32_t)message->value_size : -1};
+        .value_bytes = field_length(message->value, message->value_size)};
 
     /* Make space for the callback's context first, since an added record cannot be removed. */
     bool has_callback = writer->topic->producer->delivered != NULL;
@@ -238,14 +252,19 @@ writer_add_record(
     return try_add_record(writer, message, timestamp_ms);
 }
 
+static inline __attribute__((always_inline)) bool
+has_same_partition_and_time(const struct bus_message *a, const struct bus_message *b)
+{
+    return a->partition == b->partition && a->has_partition == b->has_partition &&
+           a->has_timestamp == b->has_timestamp && a->timestamp_ms == b->timestamp_ms;
+}
+
 /* Returns true if a message passes the same checks as `model`, and has a value. */
 static inline bool
 is_similar(const struct bus_message *m, const struct bus_message *model)
 {
     return (m->header_count | m->reserved[0] | m->reserved[1]) == 0 &&
-           m->partition == model->partition && m->has_partition == model->has_partition &&
-           m->has_timestamp == model->has_timestamp && m->timestamp_ms == model->timestamp_ms &&
-           m->value && m->value_size <= INT32_MAX;
+           has_same_partition_and_time(m, model) && m->value && m->value_size <= INT32_MAX;
 }
 
 /* The loop of writer_add_similar(), which is compiled with and without keys. */

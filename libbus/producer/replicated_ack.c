@@ -342,17 +342,13 @@ handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
             producer_batch_complete(batch, rc);
 }
 
-int64_t
-replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
+/* Completes the batches whose result the control page or the leader has provided. */
+static void
+collect_results(struct partition_writer *writer, int64_t now_ns)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
     struct replicated_ack *ack = &writer->ack;
-    int before = ack->batches;
-    if (before == 0) {
-        replicated_ack_cancel(writer); /* a request about batches that have expired */
-        return NEVER_NS;
-    }
 
     /* First try the control page. Each of these steps may find that the batches are in doubt. */
     if (writer->mode != WRITE_DIRECT)
@@ -370,9 +366,21 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
         rc = request_resolution(writer, now_ns);
     if (rc < 0)
         handle_error(writer, rc, now_ns);
+}
 
-    /* Unsent batches, or a batch that is delayed in the builder, may have waited for this progress.
-     */
+int64_t
+replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
+{
+    struct replicated_ack *ack = &writer->ack;
+    int before = ack->batches;
+    if (before == 0) {
+        replicated_ack_cancel(writer); /* a request about batches that have expired */
+        return NEVER_NS;
+    }
+
+    collect_results(writer, now_ns);
+
+    /* Unsent batches, or a delayed batch in the builder, may have waited for this progress. */
     if (ack->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
         return now_ns;
     if (ack->batches == 0)

@@ -84,11 +84,13 @@ request_bias(struct partition_writer *writer)
 static bool
 open_window(struct partition_writer *writer)
 {
-    /* A record must not overtake those in the queue or the builder. Only the general path clears a
-     * recorded failure, attaches to a restarted busd, and keeps a copy of a batch until it is
-     * replicated. */
-    if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0 ||
-        writer->log_full_since_ns || writer->route.failing_since_ns ||
+    /* A record must not overtake those in the queue or the builder. */
+    if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0)
+        return false;
+
+    /* Only the general path clears a recorded failure, attaches to a restarted busd, and keeps a
+     * copy of a batch until it is replicated. */
+    if (writer->log_full_since_ns || writer->route.failing_since_ns ||
         attachment_is_stale(&writer->attachment) || writer_must_commit(writer))
         return false;
 
@@ -218,6 +220,89 @@ prefetch_pages(const struct partition_writer *writer)
     __builtin_prefetch(window->slot + 1);
 }
 
+/* Returns true if the caller or the callback waits for the flush of a record, if it gets one. */
+static inline __attribute__((always_inline)) bool
+awaits_flush(const struct bus_message *message, const struct send_waiter *waiter, bool has_report)
+{
+    return waiter || (has_report && !message->defers_flush);
+}
+
+/* Returns true if the writer has an open window at the time `now`, after opening one if needed. */
+static inline __attribute__((always_inline)) bool
+ensure_window(struct partition_writer *writer, const struct timespec *now)
+{
+    /* WINDOW_CLOSED equals no time, so this comparison also detects a closed window. */
+    if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec))
+        return begin_tick(writer, now);
+    return true;
+}
+
+/* Returns the timestamp of a record, and makes the writer's batch header match it. */
+static inline __attribute__((always_inline)) int64_t
+prepare_header(struct partition_writer *writer, const struct bus_message *message)
+{
+    int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
+    if (UNLIKELY(timestamp_ms != writer->header.ts))
+        batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
+            writer->idempotence.epoch);
+    return timestamp_ms;
+}
+
+/* Updates the writer after it has appended a batch of one record and of `bytes`. */
+static inline __attribute__((always_inline)) void
+advance_writer(struct partition_writer *writer, const struct window_append *append, uint32_t bytes,
+    bool is_awaited, bool has_report)
+{
+    const struct shm_window *window = &writer->window;
+
+    /* With acks=all, bus_flush() must later flush this record. If the callback has had its report
+     * by then, it must also learn of a failure of that flush. */
+    if (!is_awaited && window->is_flushed) {
+        writer->flush_end = shm_window_offset(window, append) + 1;
+        if (has_report)
+            writer->deferred_end = writer->flush_end;
+    }
+
+    writer->last_end = append->bytes + bytes;
+    idempotence_advance(&writer->idempotence, 1);
+    writer_count_batch(&writer->counters, true, 1, bytes);
+    if (writer->topic_partitions > 1)
+        writer_move_sticky(writer);
+}
+
+/* Returns where the result of a send must be stored, or NULL if it is not needed. */
+static inline __attribute__((always_inline)) struct bus_delivery *
+find_delivery(struct send_waiter *waiter, const struct extras *extras)
+{
+    if (waiter)
+        return &waiter->delivery;
+    return extras ? extras->delivery : NULL;
+}
+
+/* Claims the right to run the delivery callback on this thread. Returns true on success. */
+static inline __attribute__((always_inline)) bool
+claim_callback(struct partition_writer *writer, struct extras *extras)
+{
+    extras->has_claim = delivery_claim(&writer->topic->producer->delivery);
+    return extras->has_claim;
+}
+
+/* Returns true if the open window may take this record. Otherwise the general path must send it. */
+static inline __attribute__((always_inline)) bool
+window_accepts(struct partition_writer *writer, const struct bus_message *message, bool is_awaited)
+{
+    const struct shm_window *window = &writer->window;
+
+    /* If the caller or the callback waits for a flush of this record, the general path writes it
+     * with pwrite() and arranges that flush. */
+    if (is_awaited && UNLIKELY(window->is_flushed))
+        return false;
+
+    if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)))
+        return topic_accepts(writer, message);
+    return true;
+}
+
 /* Works like send_short(), with the writer lock held or entered. */
 static inline __attribute__((always_inline)) int
 append_record(struct partition_writer *writer, const struct bus_message *message,
@@ -230,32 +315,20 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (writer->topic_partitions > CACHED_PARTITIONS_MAX)
         prefetch_pages(writer);
 
-    /* WINDOW_CLOSED equals no time, so this comparison also detects a closed window. */
-    if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
-        !begin_tick(writer, now))
+    if (!ensure_window(writer, now))
         return NOT_SHORT;
 
-    /* If the caller or the callback waits for a flush of this record, the general path writes it
-     * with pwrite() and arranges that flush. */
     bool has_report = extras && extras->delivery;
-    bool is_awaited = waiter || (has_report && !message->defers_flush);
-    if (is_awaited && UNLIKELY(window->is_flushed))
-        return NOT_SHORT;
-
-    if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
-        !topic_accepts(writer, message))
+    bool is_awaited = awaits_flush(message, waiter, has_report);
+    if (!window_accepts(writer, message, is_awaited))
         return NOT_SHORT;
 
     /* This thread runs the callback right after the append. The claim ensures that no earlier
      * report is pending, and that the send is not itself inside the callback. */
-    if (has_report &&
-        UNLIKELY(!(extras->has_claim = delivery_claim(&writer->topic->producer->delivery))))
+    if (has_report && UNLIKELY(!claim_callback(writer, extras)))
         return NOT_SHORT;
 
-    int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
-    if (UNLIKELY(timestamp_ms != writer->header.ts))
-        batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
-            writer->idempotence.epoch);
+    int64_t timestamp_ms = prepare_header(writer, message);
 
     /* Take the append lock, and encode the batch past the published end. */
     struct window_append append;
@@ -278,21 +351,9 @@ append_record(struct partition_writer *writer, const struct bus_message *message
         return status == APPEND_FENCED ? NOT_SHORT
                                        : queue_in_doubt(writer, message, waiter, extras);
 
-    /* With acks=all, bus_flush() must later flush this record. If the callback has had its report
-     * by then, it must also learn of a failure of that flush. */
-    if (!is_awaited && window->is_flushed) {
-        writer->flush_end = shm_window_offset(window, &append) + 1;
-        if (has_report)
-            writer->deferred_end = writer->flush_end;
-    }
+    advance_writer(writer, &append, plain.size, is_awaited, has_report);
 
-    writer->last_end = append.bytes + plain.size;
-    idempotence_advance(&writer->idempotence, 1);
-    writer_count_batch(&writer->counters, true, 1, plain.size);
-    if (writer->topic_partitions > 1)
-        writer_move_sticky(writer);
-
-    struct bus_delivery *delivery = waiter ? &waiter->delivery : extras ? extras->delivery : NULL;
+    struct bus_delivery *delivery = find_delivery(waiter, extras);
     if (delivery)
         *delivery = (struct bus_delivery){.partition = writer->partition,
             .offset = shm_window_offset(window, &append),
@@ -313,8 +374,9 @@ send_short(struct bus_topic *topic, int32_t partition, const struct bus_message 
     struct partition_writer *writer = topic_writer(topic, partition);
     /* The general path creates the writer, copies large records, and reports invalid messages. */
     if (UNLIKELY(!writer || message->timestamp_ms < BUS_TIME_NOW ||
-                 (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX ||
-                 (!message->key && message->key_size > 0) ||
+                 (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX))
+        return NOT_SHORT;
+    if (UNLIKELY((!message->key && message->key_size > 0) ||
                  (!message->value && message->value_size > 0)))
         return NOT_SHORT;
 

@@ -292,6 +292,27 @@ decides_partition(const struct bus_topic *topic, const struct bus_message *messa
                         : atomic_load_explicit(&topic->sticky, memory_order_relaxed) == partition;
 }
 
+/* Waits for space in buffer.memory, and makes `used->locked` the writer of the partition. */
+static inline int
+prepare_writer(struct bus_topic *topic, int partition, struct used_writers *used, bool linger)
+{
+    /* The sender needs the writer lock to free memory, so release it before the wait. */
+    if (__builtin_expect(memory_is_full(topic->producer), 0)) {
+        if (used->locked)
+            unlock_writer(used, linger);
+        int rc = producer_await_buffer(topic->producer);
+        if (rc < 0)
+            return rc;
+    }
+
+    if (used->locked && used->locked->partition == partition)
+        return 0;
+
+    if (used->locked)
+        unlock_writer(used, linger);
+    return send_lock_writer(topic, partition, &used->locked);
+}
+
 /*
  * Adds the first of `count` messages, and then those that need none of its checks and decisions
  * again. Returns the number of messages added, or the error of the first.
@@ -300,30 +321,16 @@ static int
 put_some(struct bus_topic *topic, const struct bus_message *message, int count,
     struct used_writers *used, int64_t *now_ms)
 {
-    struct bus_producer *producer = topic->producer;
-    bool linger = producer->linger_ns != 0;
+    bool linger = topic->producer->linger_ns != 0;
     int64_t timestamp_ms;
     int rc = send_timestamp(message, now_ms, &timestamp_ms);
     int partition = rc < 0 ? rc : send_choose_partition(topic, message);
     if (partition < 0)
         return partition;
 
-    /* The sender needs the writer lock to free memory, so release it before the wait. */
-    if (__builtin_expect(memory_is_full(producer), 0)) {
-        if (used->locked)
-            unlock_writer(used, linger);
-        rc = producer_await_buffer(producer);
-        if (rc < 0)
-            return rc;
-    }
-
-    if (!used->locked || used->locked->partition != partition) {
-        if (used->locked)
-            unlock_writer(used, linger);
-        rc = send_lock_writer(topic, partition, &used->locked);
-        if (rc < 0)
-            return rc;
-    }
+    rc = prepare_writer(topic, partition, used, linger);
+    if (rc < 0)
+        return rc;
 
     rc = writer_add_record(used->locked, message, timestamp_ms);
     if (rc < 0)

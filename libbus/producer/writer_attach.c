@@ -113,9 +113,12 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, 
     return rc;
 }
 
-/* Attaches the writer. Bumps mapping_version for a new or changed mapping, to notify flushes. */
+/*
+ * Calls attachment_attach(), and updates what depends on the old mapping: the pending flush, the
+ * topic's metadata, and mapping_version, which notifies flushes of a new or changed mapping.
+ */
 static int
-attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+replace_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct uuid before = writer->attachment.topic_id;
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
@@ -143,7 +146,14 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
     /* A recreated topic may have another number of partitions. */
     if (is_recreated || (was_deleted && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION))
         topic_refresh(writer->topic, clock_mono_ns());
+    return rc;
+}
 
+/* Attaches the writer, and decides whether it writes in place or via the broker. */
+static int
+attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+{
+    int rc = replace_mapping(writer, flags, deadline_ns);
     if (rc >= 0)
         writer->offline_ns = 0;
 

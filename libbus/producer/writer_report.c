@@ -92,9 +92,9 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
         *reason = path_reason_text(writer->report.path_reason);
     writer_unlock(writer);
 
-    return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
-           : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
-                                      : BUS_PATH_UNKNOWN;
+    if (mode == WRITE_DIRECT)
+        return BUS_PATH_DIRECT;
+    return mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER : BUS_PATH_UNKNOWN;
 }
 
 /* Logs this thread's error, unless it was logged last and no batch has been written since. */

@@ -72,7 +72,9 @@ put_with_nul(struct buf *out, const char *text)
 static void
 encode_string(struct encoder *e, const struct field *field, const char *text)
 {
-    size_t n = !text ? 0 : field->holds_nul ? wire_text_bytes(text) : strlen(text);
+    size_t n = 0;
+    if (text)
+        n = field->holds_nul ? wire_text_bytes(text) : strlen(text);
     if (n > WIRE_STRING_BYTES_MAX) {
         e->rc =
             err_set(BUS_ERR_INVALID_REQUEST, "%s has %zu bytes, but a string may have at most %d",

@@ -150,6 +150,38 @@ handle_failure(struct partition_reader *reader, const struct reader_context *con
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? rc : reader_fail(reader, rc);
 }
 
+/* Returns true if the reader must verify this batch of `size` bytes, and its CRC is wrong. */
+static inline bool
+fails_crc_check(struct partition_reader *reader, const struct reader_context *context,
+    const uint8_t *bytes, size_t size, const struct batch_header *header)
+{
+    return header->base_offset < verify_below(reader, context) && !batch_crc_ok(bytes, size);
+}
+
+/*
+ * Arranges that a batch is read again: from a newly opened file, or once its marker has been found.
+ * `rc` is the result of reader_decide(). Returns like handle_failure().
+ */
+static int
+stay_before_batch(struct partition_reader *reader, const struct reader_context *context,
+    const struct batch_header *header, int rc)
+{
+    reader_move(reader, max_i64(reader->position, header->base_offset));
+    if (rc == LOOKAHEAD_REOPEN) {
+        cursor_seek(&reader->cursor, reader->position);
+        return 1;
+    }
+
+    cursor_unread(&reader->cursor, reader->position);
+    reader->iter_state = ITER_UNDECIDED;
+
+    /* The look-ahead is after the reader's own cursor, so it cannot be out of range by itself
+     * unless the control page is corrupt. Reattach instead of resetting the position. */
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && reader->source == SOURCE_LOCAL)
+        rc = CURSOR_FENCED;
+    return rc == CURSOR_EMPTY ? handle_end(reader) : handle_failure(reader, context, rc);
+}
+
 /*
  * Skips a batch that has no records for the reader, or stays before one of an open transaction.
  * Returns LOOKAHEAD_DELIVER for any other batch, and otherwise like handle_failure().
@@ -169,8 +201,7 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
      * them, so their CRCs no longer match. */
     bool is_verified = reader->iter_state == ITER_UNDECIDED ||
                        (reader->source == SOURCE_LEADER && !batch_has_data(header));
-    if (!is_verified && header->base_offset < verify_below(reader, context) &&
-        !batch_crc_ok(bytes, batch_bytes(header)))
+    if (!is_verified && fails_crc_check(reader, context, bytes, batch_bytes(header), header))
         return reader_reject_batch(reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
 
     reader->has_progressed |= rc == LOOKAHEAD_SKIP || reader->lookahead.cursor.offset > ahead;
@@ -185,21 +216,30 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
         return 1;
     }
 
-    /* The batch must be read again: from a newly opened file, or once its marker has been found. */
-    reader_move(reader, max_i64(reader->position, header->base_offset));
-    if (rc == LOOKAHEAD_REOPEN) {
-        cursor_seek(&reader->cursor, reader->position);
-        return 1;
+    return stay_before_batch(reader, context, header, rc);
+}
+
+/* Points `*bytes` to a copy of the batch if it must not be read in place. Returns 0 or an error. */
+static inline int
+copy_batch_if_needed(struct partition_reader *reader, const struct reader_context *context,
+    const struct batch_header *header, const uint8_t **bytes, size_t size)
+{
+    if (batch_codec(header) != 0 && reader->source != SOURCE_LEADER) {
+        /* Copy the batch, so that a writer cannot modify it during decompression. */
+        buf_clear(&reader->compressed);
+        buf_put(&reader->compressed, *bytes, size);
+        if (buf_failed(&reader->compressed))
+            return err_no_memory();
+
+        *bytes = reader->compressed.data;
+        if ((*bytes)[size - 1] == 0 && !batch_crc_ok(*bytes, size)) /* the file may be truncated */
+            return err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
+    } else if (reader_copies_batches(reader, context->settings)) {
+        *bytes = reader_copy(reader, *bytes, size, true);
+        if (!*bytes)
+            return err_no_memory();
     }
-
-    cursor_unread(&reader->cursor, reader->position);
-    reader->iter_state = ITER_UNDECIDED;
-
-    /* The look-ahead is after the reader's own cursor, so it cannot be out of range by itself
-     * unless the control page is corrupt. Reattach instead of resetting the position. */
-    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && reader->source == SOURCE_LOCAL)
-        rc = CURSOR_FENCED;
-    return rc == CURSOR_EMPTY ? handle_end(reader) : handle_failure(reader, context, rc);
+    return 0;
 }
 
 /* Starts reading a batch, unless filter_batch() handles it. Returns like handle_failure(). */
@@ -217,28 +257,16 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
 
     size_t size = batch_bytes(header);
     int64_t next = batch_next_offset(header);
-    int rc = 0;
     reader->batch_next = next;
     if (header->leader_epoch > reader->epoch)
         reader->epoch = header->leader_epoch;
 
     held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
-    if (batch_codec(header) != 0 && reader->source != SOURCE_LEADER) {
-        /* Copy the batch, so that a writer cannot modify it during decompression. */
-        buf_clear(&reader->compressed);
-        buf_put(&reader->compressed, bytes, size);
-        if (buf_failed(&reader->compressed))
-            return reader_reject_batch(reader, next, err_no_memory());
-        bytes = reader->compressed.data;
-        if (bytes[size - 1] == 0 && !batch_crc_ok(bytes, size)) /* the file may be truncated */
-            return reader_reject_batch(
-                reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
-    } else if (reader_copies_batches(reader, context->settings) &&
-               !(bytes = reader_copy(reader, bytes, size, true))) {
-        return reader_reject_batch(reader, next, err_no_memory());
-    }
+    int rc = copy_batch_if_needed(reader, context, header, &bytes, size);
+    if (rc < 0)
+        return reader_reject_batch(reader, next, rc);
 
-    if (header->base_offset < verify_below(reader, context) && !batch_crc_ok(bytes, size)) {
+    if (fails_crc_check(reader, context, bytes, size, header)) {
         /* A leader trusts a batch for up to a second. Then it notices the corruption too, and
          * repairs it from another replica. So fetch the batch again for a while before failing. */
         if (reader->source == SOURCE_LEADER && reader->route.is_replicated &&
@@ -577,9 +605,11 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
 {
     struct cursor *cursor = &reader->cursor;
     struct batch_range range;
+
     /* This decoder neither pauses, nor aligns values, nor verifies CRCs. */
-    if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16 ||
-        !can_peek(reader) || !cursor_peek(cursor, &range) ||
+    if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16)
+        return 0;
+    if (!can_peek(reader) || !cursor_peek(cursor, &range) ||
         range.offset < verify_below(reader, context) || range.offset >= range.end_offset)
         return 0;
 

@@ -323,6 +323,35 @@ lacks_transactions(const struct partition_reader *reader)
                SHM_FLAG_NO_TXNS);
 }
 
+/*
+ * Queries the leader for the end of the log. On entry, `*end` is what the control page shows, or
+ * -1, and `page_rc` is the result of reading that page.
+ */
+static int
+query_end(struct partition_reader *reader, const struct reader_context *context, int page_rc,
+    int64_t *end)
+{
+    /* The highest end seen so far is the result if the leader does not respond. With such an end,
+     * the query waits only briefly, and is omitted in a cluster while the local busd is down. */
+    if (reader->source != SOURCE_LOCAL && reader->known_end > *end)
+        *end = reader->known_end;
+    bool is_known = page_rc == 0 && *end >= 0;
+    if (is_known && reader->source != SOURCE_LOCAL && !conn_is_connected(context->bus->conn))
+        return 0;
+    int64_t deadline_ns = is_known || page_rc < 0 ? reader_deadline_ns(reader->attachment.bus)
+                                                  : reader_api_deadline_ns(context);
+
+    struct offset_result found;
+    int rc = list_leader_offset(
+        reader, BUS_OFFSET_END, reader_isolation_level(context), deadline_ns, &found);
+    if (rc < 0)
+        return is_known ? 0 : rc;
+
+    if (reader->source != SOURCE_LOCAL || !is_known || found.offset > *end)
+        *end = reader->known_end = found.offset;
+    return 0;
+}
+
 int
 reader_find_end(struct partition_reader *reader, const struct reader_context *context, int64_t *end)
 {
@@ -340,26 +369,7 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
      * then invalidate the last records, so query busd instead. */
     if (reader->source == SOURCE_LOCAL && !reader_is_fenced(reader))
         return rc;
-
-    /* The highest end seen so far is the result if the leader does not respond. With such an end,
-     * the query waits only briefly, and is omitted in a cluster while the local busd is down. */
-    if (reader->source != SOURCE_LOCAL && reader->known_end > *end)
-        *end = reader->known_end;
-    bool is_known = rc == 0 && *end >= 0;
-    if (is_known && reader->source != SOURCE_LOCAL && !conn_is_connected(context->bus->conn))
-        return 0;
-    int64_t deadline_ns = is_known || rc < 0 ? reader_deadline_ns(reader->attachment.bus)
-                                             : reader_api_deadline_ns(context);
-
-    struct offset_result found;
-    rc = list_leader_offset(
-        reader, BUS_OFFSET_END, reader_isolation_level(context), deadline_ns, &found);
-    if (rc < 0)
-        return is_known ? 0 : rc;
-
-    if (reader->source != SOURCE_LOCAL || !is_known || found.offset > *end)
-        *end = reader->known_end = found.offset;
-    return 0;
+    return query_end(reader, context, rc, end);
 }
 
 /*
@@ -661,6 +671,24 @@ is_attach_due(const struct partition_reader *reader, int64_t now_ns)
            reader->jump.end == 0 && !attachment_layout_differs(reader->attachment.bus);
 }
 
+/*
+ * Reading in place is cheaper than Fetch, so this tries to return to the local replica or to a
+ * mirror, if an attempt is due. `has_read` is true if the reader has just finished a response.
+ */
+static void
+try_reading_in_place(
+    struct partition_reader *reader, struct reader_context *context, bool has_read, int64_t now_ns)
+{
+    if (is_attach_due(reader, now_ns)) {
+        /* If this fails, Fetch either works or reports the same error. */
+        (void)reader_attach(reader, context);
+        reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
+    }
+
+    if (has_read && reader->source == SOURCE_LEADER && is_mirror_due(reader, context, now_ns))
+        try_mirror(reader, context, now_ns);
+}
+
 int
 reader_refill(struct partition_reader *reader, struct reader_context *context)
 {
@@ -695,14 +723,7 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
         return 1;
     }
 
-    /* Reading in place is cheaper, so try to return to the local replica or to a mirror. */
-    if (is_attach_due(reader, now_ns)) {
-        /* If this fails, Fetch either works or reports the same error. */
-        (void)reader_attach(reader, context);
-        reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
-    }
-    if (has_read && reader->source == SOURCE_LEADER && is_mirror_due(reader, context, now_ns))
-        try_mirror(reader, context, now_ns);
+    try_reading_in_place(reader, context, has_read, now_ns);
 
     /* A successful attach has made the status FETCH_IDLE. Otherwise that status means that the
      * partition must be added to the fetcher's requests. */

@@ -311,6 +311,37 @@ batch_last_byte(const uint8_t *end, int32_t header_count)
     return header_count > 0 ? end[-1] : end[-2];
 }
 
+/** Returns true if a batch header has the right magic, no attributes and exactly one record. */
+static inline __attribute__((always_inline)) bool
+batch_has_simple_header(const uint8_t *batch)
+{
+    if (batch[BATCH_AT_MAGIC] != BATCH_MAGIC)
+        return false;
+
+    /* The attributes and the last offset delta must be 0. They are six adjacent bytes, so one load
+     * checks both. */
+    if ((once_i64(batch + BATCH_AT_ATTRIBUTES) & ~INT64_C(0xffff)) != 0)
+        return false;
+    return bytes_get_i32(batch + BATCH_AT_COUNT) == 1;
+}
+
+/**
+ * Decodes what follows a value of `length` bytes in a batch of one record, which ends at `end`.
+ * Returns false if that is invalid. A `min_last_byte` of 1 also rejects a batch whose end a
+ * truncation may have zeroed.
+ */
+static inline __attribute__((always_inline)) bool
+batch_read_after_value(const uint8_t *value, size_t length, const uint8_t *end,
+    uint8_t min_last_byte, struct record *out)
+{
+    /* If exactly one byte follows the value, it must be a header count of 0. */
+    if (__builtin_expect((int64_t)length + 1 == end - value, 1))
+        return end[-1] == 0 && batch_last_byte(end, 0) >= min_last_byte;
+
+    return (int64_t)length < end - value && batch_iter_headers(value + length, end, out) &&
+           batch_last_byte(end, 1) >= min_last_byte;
+}
+
 /**
  * Decodes a batch as a producer writes it that sends one small record at a time: no attributes, and
  * one record of less than 8 KiB, at `offset`, with a value, and with a batch_last_byte() of at
@@ -327,12 +358,8 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, ui
         return NULL;
 
     size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
-    /* The batch must be complete, at the expected offset, and have one record. Its attributes and
-     * its last offset delta must be 0. They are six adjacent bytes, so one load checks both. */
     if (bytes < BYTES_MIN || bytes > avail || once_i64(batch + BATCH_AT_BASE_OFFSET) != offset ||
-        batch[BATCH_AT_MAGIC] != BATCH_MAGIC ||
-        (once_i64(batch + BATCH_AT_ATTRIBUTES) & ~INT64_C(0xffff)) != 0 ||
-        bytes_get_i32(batch + BATCH_AT_COUNT) != 1)
+        !batch_has_simple_header(batch))
         return NULL;
 
     /* The one record must fill the batch. */
@@ -358,12 +385,7 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, ui
     /* The value is followed by at least one byte, the header count. */
     if (end - p < 2 || !batch_short_length(&p, &length))
         return NULL;
-    /* If exactly one byte follows the value, it must be a header count of 0. Otherwise the headers
-     * follow. A `min_last_byte` of 1 rejects a batch whose end a truncation may have zeroed. */
-    if (__builtin_expect((int64_t)length + 1 == end - p, 1)
-            ? end[-1] != 0 || batch_last_byte(end, 0) < min_last_byte
-            : (int64_t)length >= end - p || !batch_iter_headers(p + length, end, out) ||
-                  batch_last_byte(end, 1) < min_last_byte)
+    if (!batch_read_after_value(p, length, end, min_last_byte, out))
         return NULL;
 
     out->value = p;

@@ -147,7 +147,10 @@ int builder_append_borrowed(struct batch_builder *b, const struct builder_record
 static inline size_t
 builder_varint_size(uint64_t code)
 {
-    return code < 0x80 ? 1 : __builtin_expect(code < 0x4000, 1) ? 2 : varint_size_u64(code);
+    size_t size = 1;
+    if (code >= 0x80)
+        size = __builtin_expect(code < 0x4000, 1) ? 2 : varint_size_u64(code);
+    return size;
 }
 
 /** Encodes a record up to its header count and returns the end. The caller checks the space. */

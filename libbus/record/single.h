@@ -78,7 +78,9 @@ enum { BATCH_PLAIN_WORDS_BYTES_MAX = 256 }; /* longer fields use memcpy() and cr
 static inline uint32_t
 plain_length_bytes(uint32_t n)
 {
-    return n < 64 ? 1 : __builtin_expect(n < 8192, 1) ? 2 : (uint32_t)varint_size_u32(2 * n);
+    if (n < 64)
+        return 1;
+    return __builtin_expect(n < 8192, 1) ? 2 : (uint32_t)varint_size_u32(2 * n);
 }
 
 /** Sets `length` and `size` from the other fields. The record must be smaller than 1 GiB. */

@@ -19,7 +19,12 @@ utf8_length(const uint8_t *bytes, size_t size)
     if (bytes[0] < 0x80)
         return 1;
 
-    size_t length = bytes[0] >= 0xf0 ? 4 : bytes[0] >= 0xe0 ? 3 : 2;
+    size_t length = 2;
+    if (bytes[0] >= 0xf0)
+        length = 4;
+    else if (bytes[0] >= 0xe0)
+        length = 3;
+
     /* 0x80 to 0xbf only continue a character, 0xc0 and 0xc1 start an overlong one, and a byte above
      * 0xf4 starts one past U+10FFFF. */
     if (bytes[0] < 0xc2 || bytes[0] > 0xf4 || length > size)

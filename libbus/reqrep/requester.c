@@ -386,6 +386,24 @@ lock_when_ready(struct bus_requester *self, bool no_wait)
 
 enum concurrency { ALONE, WITH_OTHERS };
 
+/* Adds a request to those in flight. On failure, returns NULL and sets `*rc`. Lock held. */
+static struct pending *
+add_pending(struct bus_requester *self, enum concurrency concurrency, int64_t deadline_ns, int *rc)
+{
+    /* bus_request() takes the next result as its own, so no other request may be outstanding. */
+    if (concurrency == ALONE && (in_flight_oldest(&self->table) || self->table.results)) {
+        *rc = err_set(BUS_ERR_WRONG_STATE,
+            "cannot wait for one reply while other requests are in flight: use "
+            "bus_request_start() and bus_request_poll()");
+        return NULL;
+    }
+
+    struct pending *pending = in_flight_add(&self->table, deadline_ns);
+    if (!pending)
+        *rc = err_no_memory();
+    return pending;
+}
+
 static int64_t
 send_request(struct bus_requester *self, const struct bus_message *request, int timeout_ms,
     enum concurrency concurrency)
@@ -401,15 +419,10 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
         (rc = lock_when_ready(self, request->no_wait)) < 0)
         return rc;
 
-    /* bus_request() takes the next result as its own, so no other request may be outstanding. */
-    bool is_busy = concurrency == ALONE && (in_flight_oldest(&self->table) || self->table.results);
-    struct pending *pending = is_busy ? NULL : in_flight_add(&self->table, deadline_ns);
+    struct pending *pending = add_pending(self, concurrency, deadline_ns, &rc);
     if (!pending) {
         pthread_mutex_unlock(&self->lock);
-        return !is_busy ? err_no_memory()
-                        : err_set(BUS_ERR_WRONG_STATE,
-                              "cannot wait for one reply while other requests are in flight: use "
-                              "bus_request_start() and bus_request_poll()");
+        return rc;
     }
 
     int64_t number = pending->id;

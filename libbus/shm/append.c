@@ -193,6 +193,46 @@ must_roll(const struct shm_control *control, const struct shm_tail *tail, size_t
                                      tail->end_offset - tail->base_offset > INT32_MAX / 2);
 }
 
+/* Sets `point` to the end of the active segment, if `bytes` fit there. Returns like find_space().
+ */
+static int
+place_at_tail(struct shm_partition *mapping, const struct shm_tail *tail, size_t bytes,
+    struct append_point *point)
+{
+    struct shm_control *control = mapping->control;
+    if (tail->sealed)
+        return corrupt_page_error();
+    if (tail->position + (uint64_t)bytes > tail->limit)
+        return report_no_space(mapping, bytes);
+
+    /* Mapping a segment may wait for busd, so the caller does that without the lock. */
+    struct shm_segment *segment = mapping->segments[(uint64_t)tail->seq % SHM_SLOTS];
+    if (!segment || segment->seq != tail->seq) {
+        point->seq = tail->seq;
+        return NEED_SEGMENT;
+    }
+    if (segment->corrupt)
+        return missing_page_error();
+
+    /* Under valgrind or ThreadSanitizer, the mapping may cover only a part of the segment.
+     * Otherwise a position past the mapping means that the page has a false limit. */
+    if (tail->position + (uint64_t)bytes > segment->capacity) {
+        point->seq = tail->seq;
+        return shm_segment_is_outgrown(segment, tail->position + bytes) ? NEED_SEGMENT
+                                                                        : corrupt_page_error();
+    }
+
+    *point = (struct append_point){.slot = &control->slots[(uint64_t)tail->seq % SHM_SLOTS],
+        .segment = segment,
+        .published =
+            SHM_PUBLISHED(tail->position, (uint32_t)(tail->end_offset - tail->base_offset)),
+        .seq = tail->seq,
+        .base_offset = tail->end_offset,
+        .position = tail->position,
+        .limit = tail->limit};
+    return 0;
+}
+
 /*
  * Finds space under the lock, rolling if necessary. Each iteration takes one step: seal the active
  * segment, activate the spare, or finish.
@@ -227,37 +267,7 @@ find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct a
     }
     if (roll_only)
         return 0;
-
-    if (tail.sealed)
-        return corrupt_page_error();
-    if (tail.position + (uint64_t)bytes > tail.limit)
-        return report_no_space(mapping, bytes);
-
-    /* Mapping a segment may wait for busd, so the caller does that without the lock. */
-    struct shm_segment *segment = mapping->segments[(uint64_t)tail.seq % SHM_SLOTS];
-    if (!segment || segment->seq != tail.seq) {
-        point->seq = tail.seq;
-        return NEED_SEGMENT;
-    }
-    if (segment->corrupt)
-        return missing_page_error();
-
-    /* Under valgrind or ThreadSanitizer, the mapping may cover only a part of the segment.
-     * Otherwise a position past the mapping means that the page has a false limit. */
-    if (tail.position + (uint64_t)bytes > segment->capacity) {
-        point->seq = tail.seq;
-        return shm_segment_is_outgrown(segment, tail.position + bytes) ? NEED_SEGMENT
-                                                                       : corrupt_page_error();
-    }
-
-    *point = (struct append_point){.slot = &control->slots[(uint64_t)tail.seq % SHM_SLOTS],
-        .segment = segment,
-        .published = SHM_PUBLISHED(tail.position, (uint32_t)(tail.end_offset - tail.base_offset)),
-        .seq = tail.seq,
-        .base_offset = tail.end_offset,
-        .position = tail.position,
-        .limit = tail.limit};
-    return 0;
+    return place_at_tail(mapping, &tail, bytes, point);
 }
 
 /*
@@ -744,10 +754,13 @@ shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window 
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     struct shm_segment *segment = mapping->segments[(uint64_t)seq % SHM_SLOTS];
 
-    /* shm_append() maps a missing segment, rejects a follower's log, reports a corrupt slot, and
-     * rolls. The bound on the base offset keeps the offsets of the window from overflowing. */
-    if (!segment || segment->seq != seq || (flags & SHM_FLAG_FOLLOWER) ||
-        !shm_slot_read(control, seq, &tail) || tail.base_offset < 0 ||
+    /* shm_append() maps a missing segment, and rejects a follower's log. */
+    if (!segment || segment->seq != seq || (flags & SHM_FLAG_FOLLOWER))
+        return false;
+
+    /* shm_append() also reports a corrupt slot, and rolls. The bound on the base offset keeps the
+     * offsets of the window from overflowing. */
+    if (!shm_slot_read(control, seq, &tail) || tail.base_offset < 0 ||
         tail.base_offset > INT64_MAX - UINT32_MAX || must_roll(control, &tail, 0))
         return false;
 

@@ -92,6 +92,20 @@ shm_window_enter(
 }
 
 /**
+ * Returns true if another process has changed the slot's segment, the state of the shm generation
+ * or the topic's flags since the window was opened. Append lock held.
+ */
+static inline __attribute__((always_inline)) bool
+shm_window_is_stale(
+    const struct shm_window *window, const struct shm_control *control, const struct shm_slot *slot)
+{
+    /* Relaxed: see the load of `published` in shm_window_begin(), which comes first. */
+    return atomic_load_explicit(&slot->seq, memory_order_relaxed) != window->seq ||
+           atomic_load_explicit(&control->state, memory_order_relaxed) != SHM_STATE_OPEN ||
+           atomic_load_explicit(&control->flags, memory_order_relaxed) != window->flags;
+}
+
+/**
  * Finds space for a batch of `bytes`. Returns true if the caller must write it there, except for
  * the fields of batch_patch(), and call shm_window_commit(). Otherwise it has released the lock,
  * and the caller must use shm_append().
@@ -109,15 +123,13 @@ shm_window_begin(const struct shm_window *window, uint32_t bytes, struct window_
     uint64_t position = published >> 32; /* SHM_SEALED puts it past the end of every window */
     uint64_t end = position + bytes;
 
-    /* The batch must fit into the window. Then check what other processes may have changed since
-     * the window was opened: the preallocated space, the slot's segment, the state of the shm
-     * generation, and the topic's settings. */
+    /* The batch must fit into the window. Other processes may have changed the preallocated space
+     * and the topic's size limit since the window was opened, so check those too. */
+    bool exceeds_window = end > window->end || bytes > window->batch_bytes_max;
     if (__builtin_expect(
-            end > window->end || bytes > window->batch_bytes_max ||
+            exceeds_window ||
                 (uint32_t)end > atomic_load_explicit(&slot->limit, memory_order_relaxed) ||
-                atomic_load_explicit(&slot->seq, memory_order_relaxed) != window->seq ||
-                atomic_load_explicit(&control->state, memory_order_relaxed) != SHM_STATE_OPEN ||
-                atomic_load_explicit(&control->flags, memory_order_relaxed) != window->flags ||
+                shm_window_is_stale(window, control, slot) ||
                 bytes > atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed) ||
                 shm_window_has_ended(window),
             0)) {

@@ -71,8 +71,8 @@ base64_decode(struct buf *out, const char *text, size_t n)
     bool valid = n % 4 == 0;
     for (size_t i = 0; valid && i < n; i += 4) {
         unsigned padding = 0;
-        if (i + 4 == n)
-            padding = text[n - 1] != '=' ? 0 : text[n - 2] != '=' ? 1 : 2;
+        if (i + 4 == n && text[n - 1] == '=')
+            padding = text[n - 2] == '=' ? 2 : 1;
         valid = decode_group(out, text + i, padding);
     }
 

@@ -139,9 +139,11 @@ must_list(const struct worker_partition *partition, enum session_request kind, i
         return kind == SESSION_CLAIM && partition->must_claim &&
                now_ns >= partition->backoff.due_ns;
 
-    return partition->jobs.ack_count > 0 ||
-           (kind == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED) ||
-           (is_fetch(kind) && !partition->is_listed && now_ns >= partition->backoff.due_ns);
+    if (partition->jobs.ack_count > 0)
+        return true;
+    if (kind == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED)
+        return true;
+    return is_fetch(kind) && !partition->is_listed && now_ns >= partition->backoff.due_ns;
 }
 
 static int
@@ -205,6 +207,15 @@ forget_failed(
     return 0;
 }
 
+/* Returns how long busd may delay its response to a request of this kind. */
+static int32_t
+max_wait_ms(enum session_request kind)
+{
+    if (kind == SESSION_LONG_POLL)
+        return LONG_WAIT_MS;
+    return kind == SESSION_CLAIM ? SHARE_RENEW_MS : 0;
+}
+
 static int
 start_request(struct session *session, enum session_request kind, int max_records, int64_t now_ns)
 {
@@ -212,9 +223,7 @@ start_request(struct session *session, enum session_request kind, int max_record
     struct share_fetch_request request = {.group_id = settings->group_id,
         .member_id = session->context->member_id,
         .share_session_epoch = session->epoch,
-        .max_wait_ms = kind == SESSION_LONG_POLL ? LONG_WAIT_MS
-                       : kind == SESSION_CLAIM   ? SHARE_RENEW_MS
-                                                 : 0,
+        .max_wait_ms = max_wait_ms(kind),
         .max_bytes = is_fetch(kind) ? (int32_t)settings->fetch_max_bytes : 0,
         .max_records = is_fetch(kind) ? max_records : 0,
         .share_acquire_mode = SHARE_RECORD_LIMIT,
