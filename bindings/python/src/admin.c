@@ -199,9 +199,12 @@ fetch_settings(PyObject *Py_UNUSED(module), PyObject *args)
     if (!PyArg_ParseTuple(args, "O&zzi", to_bus, &bus, &topic, &group, &node))
         return NULL;
 
-    WITHOUT_GIL(rc, topic   ? bus_settings_fetch(bus, topic, &settings)
-                    : group ? bus_group_settings_fetch(bus, group, &settings)
-                            : bus_broker_settings_fetch(bus, node, &settings));
+    if (topic)
+        WITHOUT_GIL(rc, bus_settings_fetch(bus, topic, &settings));
+    else if (group)
+        WITHOUT_GIL(rc, bus_group_settings_fetch(bus, group, &settings));
+    else
+        WITHOUT_GIL(rc, bus_broker_settings_fetch(bus, node, &settings));
     if (rc < 0)
         return none_or_error(rc);
 
@@ -227,9 +230,13 @@ alter_settings(PyObject *Py_UNUSED(module), PyObject *args)
         !(settings = settings_parse(tuple, &count)))
         return NULL;
 
-    WITHOUT_GIL(rc, topic   ? bus_topic_alter(bus, topic, settings, count)
-                    : group ? bus_group_settings_alter(bus, group, settings, count)
-                            : bus_broker_settings_alter(bus, node, settings, count));
+    if (topic)
+        WITHOUT_GIL(rc, bus_topic_alter(bus, topic, settings, count));
+    else if (group)
+        WITHOUT_GIL(rc, bus_group_settings_alter(bus, group, settings, count));
+    else
+        WITHOUT_GIL(rc, bus_broker_settings_alter(bus, node, settings, count));
+
     free(settings);
     return none_or_error(rc);
 }

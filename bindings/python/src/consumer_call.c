@@ -132,6 +132,14 @@ finish_callback(struct consumer *self, enum state state, PyObject *args, PyGILSt
         longjmp(dispatch->leave_library, 1);
 }
 
+static const char *
+event_name(enum bus_rebalance event)
+{
+    if (event == BUS_ASSIGNED)
+        return "assign";
+    return event == BUS_REVOKED ? "revoke" : "lost";
+}
+
 void
 dispatch_rebalance(void *context, struct bus_consumer *Py_UNUSED(handle), enum bus_rebalance event,
     const struct bus_assignment *assignments, size_t count)
@@ -141,7 +149,6 @@ dispatch_rebalance(void *context, struct bus_consumer *Py_UNUSED(handle), enum b
     if (!self->dispatch)
         return;
 
-    const char *name = event == BUS_ASSIGNED ? "assign" : event == BUS_REVOKED ? "revoke" : "lost";
     PyGILState_STATE gil = PyGILState_Ensure();
 
     /* Another member may continue in these partitions, so no loop may return to them later. */
@@ -149,7 +156,7 @@ dispatch_rebalance(void *context, struct bus_consumer *Py_UNUSED(handle), enum b
         unhandled_forget(
             &self->unhandled, assignments[i].topic, assignments[i].partition, INT64_MAX);
 
-    PyObject *args = Py_BuildValue("sN", name, offsets_new(assignments, count));
+    PyObject *args = Py_BuildValue("sN", event_name(event), offsets_new(assignments, count));
     finish_callback(self, event == BUS_ASSIGNED ? IN_ASSIGN_CALLBACK : IN_CALLBACK, args, gil);
 }
 

@@ -73,6 +73,19 @@ poll_records(struct consumer *self, PyObject *listener, int max_records, int tim
     return dispatch_call(self, listener, &(struct call){POLL, max_records, timeout_ms}, count);
 }
 
+/* Returns the list of the first `count` records, or None if `count` is -1. */
+static PyObject *
+poll_result_new(struct consumer *self, int count)
+{
+    if (count < 0)
+        return new_reference(Py_None);
+
+    PyObject *messages = messages_new(self->handle, self->records, count, self->zero_copy);
+    if (self->is_worker && count > 0 && messages && !messages_keep_jobs(messages, self->records))
+        Py_CLEAR(messages);
+    return messages;
+}
+
 PyObject *
 consumer_poll(struct consumer *self, PyObject *args)
 {
@@ -95,10 +108,7 @@ consumer_poll(struct consumer *self, PyObject *args)
     int count = 0;
     if (unhandled_reserve(&self->unhandled) &&
         poll_records(self, listener, max_records, timeout_ms, &count))
-        messages = count < 0 ? new_reference(Py_None)
-                             : messages_new(self->handle, self->records, count, self->zero_copy);
-    if (self->is_worker && count > 0 && messages && !messages_keep_jobs(messages, self->records))
-        Py_CLEAR(messages);
+        messages = poll_result_new(self, count);
 
     if (count > 0 && !messages) { /* the application gets an exception instead of the records */
         (void)bus_mark_unhandled(self->handle, self->records);

@@ -63,9 +63,14 @@ view_new(struct bus_consumer *consumer, const struct bus_record *record)
     /* If the program already holds as many segments as it may, it gets a copy instead of an
      * error. */
     int rc = bus_record_hold(consumer, record, &held->hold);
-    PyObject *view = rc == -BUS_ERR_LIMIT_REACHED ? copied_view_new(record)
-                     : rc < 0                     ? none_or_error(rc)
-                                                  : PyMemoryView_FromObject(&held->ob_base);
+    PyObject *view;
+    if (rc == -BUS_ERR_LIMIT_REACHED)
+        view = copied_view_new(record);
+    else if (rc < 0)
+        view = none_or_error(rc);
+    else
+        view = PyMemoryView_FromObject(&held->ob_base);
+
     Py_DECREF(&held->ob_base);
     return view;
 }

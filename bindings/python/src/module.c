@@ -212,6 +212,22 @@ add_type(PyObject *module, const char *name, PyObject *type)
     return type && PyObject_SetAttrString(module, name, type) == 0;
 }
 
+static const struct {
+    const char *name; /* in the module; NULL if only C code uses the type */
+    PyType_Spec *spec;
+    PyObject **type;
+} native_types[] = {
+    {"Connection", &connection_spec, &connection_type},
+    {"Message", &message_spec, &message_type},
+    {"Consumer", &consumer_spec, &consumer_type},
+    {"Producer", &producer_spec, &producer_type},
+    {"Requester", &requester_spec, &requester_type},
+    {"Responder", &responder_spec, &responder_type},
+    {"Loan", &loan_spec, &loan_type},
+    {NULL, &held_value_spec, &held_value_type},
+    {NULL, &loan_value_spec, &loan_value_type},
+};
+
 static bool
 add_types(PyObject *module)
 {
@@ -219,17 +235,18 @@ add_types(PyObject *module)
     if (errors && (errors_by_number = PyObject_GetAttrString(errors, "BY_NUMBER")))
         error_type = PyObject_GetAttrString(errors, "Error");
     Py_XDECREF(errors);
+    if (!add_type(module, "Error", error_type))
+        return false;
 
-    return add_type(module, "Error", error_type) &&
-           add_type(module, "Connection", connection_type = PyType_FromSpec(&connection_spec)) &&
-           add_type(module, "Message", message_type = PyType_FromSpec(&message_spec)) &&
-           add_type(module, "Consumer", consumer_type = PyType_FromSpec(&consumer_spec)) &&
-           add_type(module, "Producer", producer_type = PyType_FromSpec(&producer_spec)) &&
-           add_type(module, "Requester", requester_type = PyType_FromSpec(&requester_spec)) &&
-           add_type(module, "Responder", responder_type = PyType_FromSpec(&responder_spec)) &&
-           add_type(module, "Loan", loan_type = PyType_FromSpec(&loan_spec)) &&
-           (held_value_type = PyType_FromSpec(&held_value_spec)) &&
-           (loan_value_type = PyType_FromSpec(&loan_value_spec));
+    for (size_t i = 0; i < sizeof native_types / sizeof native_types[0]; i++) {
+        PyObject *type = PyType_FromSpec(native_types[i].spec);
+        *native_types[i].type = type;
+        if (!type)
+            return false;
+        if (native_types[i].name && !add_type(module, native_types[i].name, type))
+            return false;
+    }
+    return true;
 }
 
 PyMODINIT_FUNC PyInit__native(void);

@@ -126,7 +126,9 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 static PyObject *
 failure_new(int error, const char *text)
 {
-    return error < 0 ? error_new(error, text ? text : bus_err_text(error)) : new_reference(Py_None);
+    if (error >= 0)
+        return new_reference(Py_None);
+    return error_new(error, text ? text : bus_err_text(error));
 }
 
 /* Returns (token, error or None, partition, offset, timestamp). */

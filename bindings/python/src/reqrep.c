@@ -281,6 +281,15 @@ send_reply(struct endpoint *self, const struct bus_request_copy *request, struct
     return rc;
 }
 
+/* Returns true if this process can use the responder. Otherwise raises an exception. */
+static bool
+check_responder(const struct endpoint *self)
+{
+    if (!check_not_inherited(self->forks))
+        return false;
+    return self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed");
+}
+
 /*
  * reply((partition, offset, headers), value, key, headers, error, may_wait=True); `error` is a str
  * or None.
@@ -297,8 +306,7 @@ responder_reply(struct endpoint *self, PyObject *args)
             &headers, &error, &may_wait) &&
         outgoing_init(&request, Py_None, Py_None, BUS_PARTITION_ANY, Py_None, request_headers) &&
         outgoing_init(&reply, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
-        check_not_inherited(self->forks) &&
-        (self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed"))) {
+        check_responder(self)) {
         const struct bus_request_copy copy = {.partition = partition,
             .offset = offset,
             .headers = request.headers,

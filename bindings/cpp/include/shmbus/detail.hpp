@@ -169,12 +169,13 @@ private:
             current.context = Context::ready;
         if (current.context <= strictest)
             return;
-        fail(BUS_ERR_WRONG_STATE,
-            current.context == Context::locked
-                ? "a log callback or a partitioner must not use the bus"
-            : current.context == Context::loan
-                ? "this thread has an open loan: commit or abort it before using a producer"
-                : "a delivery callback may use a producer only for send_async()");
+
+        if (current.context == Context::locked)
+            fail(BUS_ERR_WRONG_STATE, "a log callback or a partitioner must not use the bus");
+        if (current.context == Context::loan)
+            fail(BUS_ERR_WRONG_STATE,
+                "this thread has an open loan: commit or abort it before using a producer");
+        fail(BUS_ERR_WRONG_STATE, "a delivery callback may use a producer only for send_async()");
     }
 };
 
