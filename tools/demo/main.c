@@ -198,6 +198,21 @@ finish(struct demo_daemon *daemons, int count, bool good)
     }
 }
 
+/* Prepares `needed` daemons. Sets `*count` to those that need finish(), even after a failure. */
+static bool
+prepare_daemons(
+    struct demo_daemon *daemons, const char *busd, int needed, bool serves_http, int *count)
+{
+    for (*count = 0; *count < needed; ++*count)
+        if (demo_daemon_prepare(&daemons[*count], busd) != 0)
+            return false;
+
+    for (int i = 0; serves_http && i < needed; i++)
+        if (demo_reserve_port(&daemons[i].http_port) != 0)
+            return false;
+    return true;
+}
+
 int
 main(int argc, char **argv)
 {
@@ -216,12 +231,8 @@ main(int argc, char **argv)
         return 1;
 
     demo_catch_signals();
-    int count = 0, needed = is_cluster ? DEMO_BROKERS : 1;
-    while (count < needed && demo_daemon_prepare(&daemons[count], busd) == 0)
-        count++;
-    bool good = count == needed;
-    for (int i = 0; good && keeps && i < count; i++)
-        good = demo_reserve_port(&daemons[i].http_port) == 0;
+    int count;
+    bool good = prepare_daemons(daemons, busd, is_cluster ? DEMO_BROKERS : 1, keeps, &count);
 
     if (good)
         good = is_cluster ? demo_cluster(daemons, &stanzas, path) : run(daemons, &stanzas, path);

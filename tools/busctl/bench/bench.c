@@ -39,10 +39,11 @@ parse_pin(struct bench *bench, struct opts *opts)
     do {
         char *end;
         long cpu = strtol(at, &end, 10);
-        if (end == at || cpu < 0 || cpu >= BENCH_CPUS_MAX || (*end != ',' && *end != '\0') ||
-            bench->cpu_count == BENCH_CPUS_MAX)
+        bool is_number = end != at && (*end == ',' || *end == '\0');
+        if (!is_number || cpu < 0 || cpu >= BENCH_CPUS_MAX || bench->cpu_count == BENCH_CPUS_MAX)
             return ctl_usage(opts->ctl,
                 "invalid --pin '%s': expected a list of CPUs such as 0,1, or none", opts->value);
+
         bench->cpus[bench->cpu_count++] = (int)cpu;
         at = end + (*end == ',');
     } while (*at);
@@ -115,6 +116,22 @@ find_cpus(struct bench *bench)
     bench->cpus_allowed = bench->cpu_count;
 }
 
+static int
+reject_conflicting_options(const struct bench *bench)
+{
+    /* These options describe the temporary topic, which --topic replaces with an existing one. */
+    if (bench->topic && bench->replication_factor > 0)
+        return ctl_usage(bench->ctl, "-r and --topic are mutually exclusive");
+    if (bench->topic && bench->memory_bytes > 0)
+        return ctl_usage(bench->ctl, "--memory and --topic are mutually exclusive");
+    if (bench->topic && bench->partitions > 1)
+        return ctl_usage(bench->ctl, "--partitions and --topic are mutually exclusive");
+
+    if (bench->uses_loans && bench->batch > 1)
+        return ctl_usage(bench->ctl, "--loan and --batch are mutually exclusive");
+    return CTL_OK;
+}
+
 int
 bench_parse(struct bench *bench, struct opts *opts)
 {
@@ -140,14 +157,8 @@ bench_parse(struct bench *bench, struct opts *opts)
 
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
-    if (code == CTL_OK && bench->topic && bench->replication_factor > 0)
-        code = ctl_usage(bench->ctl, "-r and --topic are mutually exclusive");
-    if (code == CTL_OK && bench->topic && bench->memory_bytes > 0)
-        code = ctl_usage(bench->ctl, "--memory and --topic are mutually exclusive");
-    if (code == CTL_OK && bench->topic && bench->partitions > 1)
-        code = ctl_usage(bench->ctl, "--partitions and --topic are mutually exclusive");
-    if (code == CTL_OK && bench->uses_loans && bench->batch > 1)
-        code = ctl_usage(bench->ctl, "--loan and --batch are mutually exclusive");
+    if (code == CTL_OK)
+        code = reject_conflicting_options(bench);
 
     /* Catch signals so that temporary topics are deleted after the workers have been stopped. */
     if (code == CTL_OK)
@@ -327,10 +338,13 @@ bench_print_placement(const struct bench *bench)
     out_integer(out, "replicas", placement->replicas);
     out_integer(out, "local_broker", placement->local_broker);
     out_integers(out, "leaders", placement->leaders, placement->runs);
-    out_text(out, "appends",
-        placement->direct_runs == placement->runs ? "in place"
-        : placement->direct_runs == 0             ? "through the broker"
-                                                  : "mixed");
+
+    const char *appends = "mixed";
+    if (placement->direct_runs == placement->runs)
+        appends = "in place";
+    else if (placement->direct_runs == 0)
+        appends = "through the broker";
+    out_text(out, "appends", appends);
 }
 
 void

@@ -64,8 +64,10 @@ bench_client_open(struct bench_client *client, struct bench_worker *worker,
         rc = producer_open(client, producer_options);
     if (rc == 0 && consume_topic)
         rc = consumer_open(client, consume_topic, bench->partitions);
-    return rc < 0 ? worker_fail(worker, producer_options ? producer_options->topic : consume_topic)
-                  : 0;
+
+    if (rc < 0)
+        return worker_fail(worker, producer_options ? producer_options->topic : consume_topic);
+    return 0;
 }
 
 void

@@ -140,7 +140,8 @@ run_worker(struct bench_worker *worker)
     const struct request_bench *self = worker->context;
     struct bench_client client = {.report = worker->report};
     struct bus_config *config = bus_config_new();
-    int rc = config ? bus_config_set(config, "spin.us", self->mode == SPINNING ? "1000" : "0") : -1;
+    const char *spin_us = self->mode == SPINNING ? "1000" : "0";
+    int rc = config ? bus_config_set(config, "spin.us", spin_us) : -1;
     if (rc == 0)
         rc = bench_client_connect(&client, self->bench.ctl->socket);
 

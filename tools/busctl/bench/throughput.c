@@ -8,6 +8,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "busctl/bench/bench.h"
 
 #include <sched.h>
@@ -140,10 +141,13 @@ send_chunk(
     const struct bench *bench, struct bus_topic *topic, struct bus_message *messages, int64_t count)
 {
     for (; count > 0; count -= bench->batch) {
-        int rc = bench->uses_loans ? send_loan(topic, messages)
-                 : bench->batch == 1
-                     ? bus_send_async(topic, messages)
-                     : send_batch(topic, messages, count < bench->batch ? count : bench->batch);
+        int rc;
+        if (bench->uses_loans)
+            rc = send_loan(topic, messages);
+        else if (bench->batch == 1)
+            rc = bus_send_async(topic, messages);
+        else
+            rc = send_batch(topic, messages, min_i64(count, bench->batch));
         if (rc < 0)
             return rc;
 
@@ -394,35 +398,30 @@ prepare(struct throughput *throughput)
     /* By default, a batch has 1000 records, or as many as fit in 1 MiB. A loan is one record. */
     if (bench->batch == 0) {
         int64_t fits = ((1 << 20) - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
-        bench->batch = fits < 1 || bench->uses_loans ? 1 : fits < 1000 ? fits : 1000;
+        bench->batch = fits < 1 || bench->uses_loans ? 1 : min_i64(fits, 1000);
     }
 
     /* On disk, the default count limits the space of a run. A memory topic limits that itself. */
     if (bench->count == 0) {
         int64_t fits = default_bytes / bench->size;
-        bench->count = in_memory                  ? BENCH_ANY_COUNT
-                       : fits < default_count_max ? fits
-                                                  : default_count_max;
+        bench->count = in_memory ? BENCH_ANY_COUNT : min_i64(fits, default_count_max);
     }
 
     /* The warm-up fills each partition of a memory topic about one and a half times. */
     int64_t batches = bench->memory_bytes * 3 / 2 / batch_bytes(bench) / bench->producers;
-    throughput->warm_records = batches * bench->batch * bench->partitions;
-    if (throughput->warm_records > bench->count)
-        throughput->warm_records = bench->count;
+    throughput->warm_records = min_i64(batches * bench->batch * bench->partitions, bench->count);
 
     /* A memory topic does not wait for its readers, so the producers must. Within half a segment,
      * or two batches, a reader is not overtaken and does not pin the segment that is recycled. */
-    int64_t window = segment / 2 / batch_bytes(bench) * bench->partitions;
-    window = (window > 2 ? window : 2) * bench->batch;
+    int64_t window_batches = segment / 2 / batch_bytes(bench) * bench->partitions;
+    int64_t window = max_i64(window_batches, 2) * bench->batch;
     throughput->window = in_memory ? window : 0;
 
     /* A chunk has at most CHUNK_RECORDS, 1 MiB and a quarter of the window, but always consists of
      * whole batches. */
-    int64_t chunk =
-        (1 << 20) / bench->size < CHUNK_RECORDS ? (1 << 20) / bench->size : CHUNK_RECORDS;
-    if (in_memory && chunk > window / 4)
-        chunk = window / 4;
+    int64_t chunk = min_i64((1 << 20) / bench->size, CHUNK_RECORDS);
+    if (in_memory)
+        chunk = min_i64(chunk, window / 4);
     throughput->chunk = chunk > bench->batch ? chunk - chunk % bench->batch : bench->batch;
 }
 

@@ -14,14 +14,15 @@
 static const struct {
     const char *word;
     enum offset_spec_kind kind;
+    const char *example; /* NULL if the keyword takes no value */
 } keywords[] = {
-    {"beginning", OFFSET_SPEC_BEGINNING},
-    {"earliest", OFFSET_SPEC_BEGINNING},
-    {"end", OFFSET_SPEC_END},
-    {"latest", OFFSET_SPEC_END},
-    {"offset", OFFSET_SPEC_OFFSET},
-    {"time", OFFSET_SPEC_TIME},
-    {"shift", OFFSET_SPEC_SHIFT},
+    {"beginning", OFFSET_SPEC_BEGINNING, NULL},
+    {"earliest", OFFSET_SPEC_BEGINNING, NULL},
+    {"end", OFFSET_SPEC_END, NULL},
+    {"latest", OFFSET_SPEC_END, NULL},
+    {"offset", OFFSET_SPEC_OFFSET, "offset 100"},
+    {"time", OFFSET_SPEC_TIME, "time -1h"},
+    {"shift", OFFSET_SPEC_SHIFT, "shift -100"},
 };
 
 enum { KEYWORD_COUNT = sizeof keywords / sizeof keywords[0] };
@@ -91,15 +92,13 @@ offset_spec_parse(const char *word, const char *next_word, int64_t now_ms, struc
         next_word = word + n + strspn(word + n, " ");
 
     *spec = (struct offset_spec){.kind = keywords[i].kind};
-    bool needs_value = keywords[i].kind >= OFFSET_SPEC_OFFSET;
+    bool needs_value = keywords[i].example != NULL;
     if (!needs_value)
         return word[n] ? invalid_spec(word) : 0;
 
     if (!next_word || !*next_word)
         return err_set(BUS_ERR_INVALID_FORMAT, "'%s' requires a value, as in %s", keywords[i].word,
-            keywords[i].kind == OFFSET_SPEC_OFFSET ? "offset 100"
-            : keywords[i].kind == OFFSET_SPEC_TIME ? "time -1h"
-                                                   : "shift -100");
+            keywords[i].example);
     return parse_value(keywords[i].word, next_word, now_ms, spec);
 }
 

@@ -55,6 +55,21 @@ rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bo
     return code;
 }
 
+static enum bus_rebalance_action
+action_of_option(int key)
+{
+    switch (key) {
+    case 'n':
+        return BUS_REBALANCE_PLAN;
+    case OPT_STATUS:
+        return BUS_REBALANCE_STATUS;
+    case OPT_CANCEL:
+        return BUS_REBALANCE_CANCEL;
+    default: /* --no-wait */
+        return BUS_REBALANCE_START;
+    }
+}
+
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
@@ -67,10 +82,7 @@ run(struct ctl *ctl, struct opts *opts)
             continue;
         }
         given++;
-        action = key == 'n'          ? BUS_REBALANCE_PLAN
-                 : key == OPT_STATUS ? BUS_REBALANCE_STATUS
-                 : key == OPT_CANCEL ? BUS_REBALANCE_CANCEL
-                                     : BUS_REBALANCE_START;
+        action = action_of_option(key);
     }
 
     if (all && action == BUS_REBALANCE_PLAN)

@@ -31,9 +31,15 @@ put_identity(struct out *out, const struct bus_client_info *client)
 static void
 put_topic(struct out *out, const struct bus_client_topic *topic)
 {
+    const char *access = NULL, *path = NULL;
+    if (topic) {
+        access = topic->is_writer ? "write" : "read";
+        path = topic->is_direct ? "direct" : "busd";
+    }
+
     out_text(out, "topic", topic ? topic->topic : NULL);
-    out_text(out, "access", !topic ? NULL : topic->is_writer ? "write" : "read");
-    out_text(out, "path", !topic ? NULL : topic->is_direct ? "direct" : "busd");
+    out_text(out, "access", access);
+    out_text(out, "path", path);
     out_offset(out, "partitions", topic ? topic->partitions : -1);
     out_offset(out, "lag", topic ? topic->lag : -1);
     out_offset(out, "held_bytes", topic && !topic->is_writer ? topic->held_bytes : -1);

@@ -39,7 +39,9 @@ state_of(const struct bus_broker_state *broker)
         return broker->is_fenced ? "fenced" : "unreachable";
     if (broker->is_removing)
         return "leaving";
-    return !broker->is_draining ? "up" : broker->replicas > 0 ? "draining" : "drained";
+    if (broker->is_draining)
+        return broker->replicas > 0 ? "draining" : "drained";
+    return "up";
 }
 
 static const char *

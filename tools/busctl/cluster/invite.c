@@ -101,14 +101,15 @@ run(struct ctl *ctl, struct opts *opts)
         else
             flags = BUS_DEPARTURE_FORCE;
     }
+    if (code != CTL_OK)
+        return code;
 
-    if (code == CTL_OK && replaced >= 0 && uses > 1)
-        code = ctl_usage(ctl, "only one broker can replace another: omit --uses");
-    if (code == CTL_OK && replaced < 0 && flags != 0)
-        code = ctl_usage(ctl, "--force needs --replace");
-    if (code == CTL_OK)
-        code = opts_expect(opts, 0, 0, "");
+    if (replaced >= 0 && uses > 1)
+        return ctl_usage(ctl, "only one broker can replace another: omit --uses");
+    if (replaced < 0 && flags != 0)
+        return ctl_usage(ctl, "--force needs --replace");
 
+    code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
         code = protect_output(ctl);
     if (code == CTL_OK)

@@ -62,9 +62,11 @@ delete_selected(struct ctl *ctl, struct bus *bus, const char *group,
 
     if (code == CTL_OK) {
         int rc = bus_commits_delete(bus, group, changes, count);
-        code = rc < 0 ? group_fail(ctl, bus, rc, group, "delete its offsets")
-                      : ctl_done(ctl, "group", group, "offsets of %zu partition%s deleted", count,
-                            count == 1 ? "" : "s");
+        if (rc < 0)
+            code = group_fail(ctl, bus, rc, group, "delete its offsets");
+        else
+            code = ctl_done(ctl, "group", group, "offsets of %zu partition%s deleted", count,
+                count == 1 ? "" : "s");
     }
     free(changes);
     return code;

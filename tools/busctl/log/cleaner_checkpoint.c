@@ -95,10 +95,13 @@ cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file)
     if (fd < 0 && (errno == ENOENT || errno == ENOTDIR))
         return 0;
 
-    ssize_t n = fd < 0 ? -1 : read(fd, text, sizeof text - 1);
-    int rc = fd < 0  ? fd
-             : n < 0 ? err_sys(errno, "cannot read the file")
-                     : cleaner_checkpoint_parse(text, file);
+    int rc;
+    if (fd < 0)
+        rc = fd;
+    else if (read(fd, text, sizeof text - 1) < 0)
+        rc = err_sys(errno, "cannot read the file");
+    else
+        rc = cleaner_checkpoint_parse(text, file);
     if (rc < 0)
         *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
 

@@ -164,11 +164,14 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
 
     int64_t position = 0, offset = entry->base < 0 ? 0 : entry->base;
     int code = CTL_OK;
-    /* Stop at the base offset of the next segment, because a closed segment may have unpublished
-     * data past its end. In a recycled file, stop at the old contents. */
-    while (code == CTL_OK && position >= 0 && !reached_limit(dump) &&
-           (entry->next < 0 || offset < entry->next) &&
-           !segment_file_is_leftover(&file, position, offset)) {
+    while (code == CTL_OK && position >= 0 && !reached_limit(dump)) {
+        /* Stop at the base offset of the next segment, because a closed segment may have
+         * unpublished data past its end. In a recycled file, stop at the old contents. */
+        if (entry->next >= 0 && offset >= entry->next)
+            break;
+        if (segment_file_is_leftover(&file, position, offset))
+            break;
+
         const uint8_t *bytes;
         struct batch_header header;
         int rc = segment_file_read_batch(&file, position, &bytes, &header);

@@ -133,6 +133,17 @@ link_files(struct segment_entry *files, size_t count)
     return count;
 }
 
+/* Returns true if a directory entry may be a segment file, or a directory that contains some. */
+static bool
+is_candidate(const struct dirent *entry)
+{
+    if (entry->d_name[0] == '.')
+        return false;
+
+    /* Some file systems do not report the type of an entry. */
+    return entry->d_type == DT_DIR || entry->d_type == DT_UNKNOWN || is_segment_name(entry->d_name);
+}
+
 /*
  * Adds the segment files at or under `path`. At depth 0, the path is the user's own argument, which
  * must exist and may have any name.
@@ -164,10 +175,7 @@ scan_path(struct segment_list *list, const char *path, int depth)
         char inner[4096];
         int length = snprintf(inner, sizeof inner, "%s/%s", path, entries[i]->d_name);
         bool fits = length > 0 && length < (int)sizeof inner;
-        bool dir = entries[i]->d_type == DT_DIR || entries[i]->d_type == DT_UNKNOWN;
-        bool is_candidate =
-            entries[i]->d_name[0] != '.' && (dir || is_segment_name(entries[i]->d_name));
-        if (rc == 0 && fits && is_candidate)
+        if (rc == 0 && fits && is_candidate(entries[i]))
             rc = scan_path(list, inner, depth + 1);
         free(entries[i]);
     }

@@ -12,10 +12,16 @@
 #include <string.h>
 #include <time.h>
 
-/*
- * Appends one UTF-8 character of `length` bytes, or one invalid byte if `length` is 0. The control
- * characters include U+0080 to U+009F, which have two bytes.
- */
+/* Returns true if the UTF-8 character of `length` bytes is a control character. */
+static bool
+is_control(const uint8_t *bytes, size_t length)
+{
+    if (length == 1)
+        return bytes[0] < 0x20 || bytes[0] == 0x7f;
+    return length == 2 && bytes[0] == 0xc2 && bytes[1] < 0xa0; /* U+0080 to U+009F */
+}
+
+/* Appends one UTF-8 character of `length` bytes, or one invalid byte if `length` is 0. */
 static void
 put_visible(struct buf *to, const uint8_t *bytes, size_t length)
 {
@@ -23,13 +29,11 @@ put_visible(struct buf *to, const uint8_t *bytes, size_t length)
     static const char letters[] = "ntr\\";
     char escape[5] = {'\\'};
     const char *found = length == 1 && bytes[0] ? strchr(plain, bytes[0]) : NULL;
-    bool control = length == 0 || (length == 1 && (bytes[0] < 0x20 || bytes[0] == 0x7f)) ||
-                   (length == 2 && bytes[0] == 0xc2 && bytes[1] < 0xa0);
 
     if (found) {
         escape[1] = letters[found - plain];
         buf_put(to, escape, 2);
-    } else if (control) {
+    } else if (length == 0 || is_control(bytes, length)) {
         for (size_t i = 0; i < (length ? length : 1); i++) {
             snprintf(escape, sizeof escape, "\\x%02x", bytes[i]);
             buf_put(to, escape, 4);

@@ -134,11 +134,12 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
         return ctl_fail_bus(ctl, rc, NULL);
 
     const char *letters = find_setting(args, QUEUE_DEAD_SETTING);
+    if (!letters)
+        letters = dead;
+    else if (!*letters)
+        letters = "none for dead letters";
     return ctl_done(ctl, "queue", args->name, "%s with topics %s and %s",
-        rc == 0 ? "updated" : "created", args->topic,
-        !letters   ? dead
-        : *letters ? letters
-                   : "none for dead letters");
+        rc == 0 ? "updated" : "created", args->topic, letters);
 }
 
 static int

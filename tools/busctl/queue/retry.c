@@ -140,7 +140,9 @@ read_original(struct retry *r, const struct letter *letter, struct bus_record *j
     rc = bus_assign(r->originals, &at, 1);
     if (rc == 0 && (rc = bus_poll(r->originals, job, 1, READ_TIMEOUT_MS)) == 0)
         return err_set(BUS_ERR_TIMED_OUT, "timed out reading its job from %s", at.topic);
-    return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc < 0 ? rc : job->offset == letter->offset;
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return 0;
+    return rc < 0 ? rc : job->offset == letter->offset;
 }
 
 /*
@@ -355,21 +357,43 @@ fetch_parent(struct retry *r)
     return 0;
 }
 
+/* Opens the consumer of the dead letters, as a member of `r->group`. Changes `config`. */
+static int
+subscribe_to_letters(struct retry *r, struct bus_config *config)
+{
+    int rc = bus_config_set(config, "auto.offset.reset", "earliest");
+    if (rc == 0)
+        rc = bus_config_set(config, "enable.auto.commit", "false");
+    if (rc == 0)
+        rc = bus_config_set(config, "group.id", r->group);
+
+    if (rc == 0)
+        rc = bus_consumer_open(r->ctl->bus, config, &r->letters);
+    if (rc == 0)
+        rc = bus_subscribe(r->letters, &r->queue.dead_letter_topic, 1);
+    return rc;
+}
+
 static int
 open_clients(struct retry *r)
 {
     struct bus_config *config = ctl_consumer_config_new();
     int rc = config ? 0 : err_no_memory();
     snprintf(r->group, sizeof r->group, "%s.retry", r->queue.dead_letter_topic);
-    if (rc == 0 && (rc = bus_config_set(config, "acks", "all")) == 0 &&
-        (rc = bus_producer_open(r->ctl->bus, config, &r->producer)) == 0 &&
-        (rc = bus_config_set(config, "auto.offset.reset", "none")) == 0 &&
-        (rc = bus_consumer_open(r->ctl->bus, config, &r->originals)) == 0 &&
-        (rc = bus_config_set(config, "auto.offset.reset", "earliest")) == 0 &&
-        (rc = bus_config_set(config, "enable.auto.commit", "false")) == 0 &&
-        (rc = bus_config_set(config, "group.id", r->group)) == 0 &&
-        (rc = bus_consumer_open(r->ctl->bus, config, &r->letters)) == 0)
-        rc = bus_subscribe(r->letters, &r->queue.dead_letter_topic, 1);
+
+    if (rc == 0)
+        rc = bus_config_set(config, "acks", "all");
+    if (rc == 0)
+        rc = bus_producer_open(r->ctl->bus, config, &r->producer);
+
+    /* read_original() recognizes a deleted job by OFFSET_OUT_OF_RANGE, which a reset would hide. */
+    if (rc == 0)
+        rc = bus_config_set(config, "auto.offset.reset", "none");
+    if (rc == 0)
+        rc = bus_consumer_open(r->ctl->bus, config, &r->originals);
+
+    if (rc == 0)
+        rc = subscribe_to_letters(r, config);
     bus_config_free(&config);
     return rc;
 }

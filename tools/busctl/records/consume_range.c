@@ -212,6 +212,30 @@ find_time_stop(struct bus *bus, const struct range_spec *spec, struct bus_assign
     return rc < 0 ? INT64_MAX : search.stop;
 }
 
+/* Sets the end of a range whose start is set. Returns 0 or an error. */
+static int
+find_stop(struct bus *bus, struct bus_assignment at, const struct range_spec *spec,
+    struct bus_partition_state *before, struct consume_range *range)
+{
+    int rc = find_offset(bus, at, spec->isolation_level, &spec->to, before, &range->stop);
+    if (rc != 0)
+        return rc;
+
+    if (range_last_ms(spec) < INT64_MAX && range->stop >= 0) {
+        at.offset = range->stop;
+        range->stop = find_time_stop(bus, spec, at);
+    }
+
+    /* A range that stops at the end of the log is limited later, by consume_ranges_find_ends(). A
+     * bounded range that starts at the end is empty. */
+    if (range->stop == BUS_OFFSET_END)
+        range->stop = INT64_MAX;
+    if (range->offset == BUS_OFFSET_END)
+        range->stop = 0;
+
+    return spec->from.kind == START_OFFSET ? fit_range(bus, at.topic, range) : 0;
+}
+
 /* Sets the start and the requested end of one partition's range. Returns 0 or an error. */
 static int
 find_range(
@@ -230,30 +254,17 @@ find_range(
     int rc = bus_partition_state_fetch(bus, topic, range->partition, &before);
     if (rc == 0)
         rc = find_offset(bus, at, spec->isolation_level, &spec->from, &before, &range->offset);
+    if (rc != 0)
+        return rc;
+
+    if (spec->has_end)
+        return find_stop(bus, at, spec, &before, range);
 
     /* No record is as recent as the start time. BUS_OFFSET_END would skip the records that arrive
      * between the search and the assignment, so start at the end from before the search. */
-    if (rc == 0 && spec->from.kind == START_TIME && range->offset == BUS_OFFSET_END &&
-        !spec->has_end)
+    if (spec->from.kind == START_TIME && range->offset == BUS_OFFSET_END)
         range->offset = before.end_offset;
-
-    if (rc == 0 && spec->has_end)
-        rc = find_offset(bus, at, spec->isolation_level, &spec->to, &before, &range->stop);
-    if (rc == 0 && range_last_ms(spec) < INT64_MAX && range->stop >= 0) {
-        at.offset = range->stop;
-        range->stop = find_time_stop(bus, spec, at);
-    }
-
-    /* A range that stops at the end of the log is limited later, by consume_ranges_find_ends(). A
-     * bounded range that starts at the end is empty. */
-    if (range->stop == BUS_OFFSET_END)
-        range->stop = INT64_MAX;
-    if (spec->has_end && range->offset == BUS_OFFSET_END)
-        range->stop = 0;
-
-    if (rc == 0 && spec->has_end && spec->from.kind == START_OFFSET)
-        rc = fit_range(bus, topic, range);
-    return rc;
+    return 0;
 }
 
 /**

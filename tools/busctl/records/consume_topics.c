@@ -219,11 +219,13 @@ consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *con
     int code = consume_topics_resolve(ctl, bus, topics, list, spec);
     if (code != CTL_OK)
         return code;
+
     int rc = consume_ranges_assign(consumer, topics->items, topics->count);
     for (size_t i = 0; i < topics->count && rc == 0; i++)
         rc = consume_ranges_find_ends(consumer, &topics->items[i]);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, topics->count == 1 ? topics->items[0].topic : NULL)
-                  : CTL_OK;
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, topics->count == 1 ? topics->items[0].topic : NULL);
+    return CTL_OK;
 }
 
 void

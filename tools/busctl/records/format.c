@@ -89,9 +89,13 @@ compile(struct format *format, const char *text)
                 "the format is too long: it has more than %d parts", FORMAT_PARTS_MAX);
 
         size_t plain = strcspn(at, "%"), length = plain ? plain : 2;
-        int rc = plain          ? add_plain(format, &used, at, plain)
-                 : at[1] == '{' ? add_styled_token(format, &used, at, &length)
-                                : add_token(format, &used, at);
+        int rc;
+        if (plain > 0)
+            rc = add_plain(format, &used, at, plain);
+        else if (at[1] == '{')
+            rc = add_styled_token(format, &used, at, &length);
+        else
+            rc = add_token(format, &used, at);
         if (rc < 0)
             return rc;
         at += length;

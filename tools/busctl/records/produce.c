@@ -159,6 +159,24 @@ parse(struct opts *opts, struct produce *produce)
     return opts_expect(opts, 1, -1, "topic name");
 }
 
+/** Validates the records of a regular file. Standard input is rewound, so that it can be sent. */
+static int
+check_records(struct ctl *ctl, struct produce *produce, const char *path, bool is_stdin)
+{
+    int fd = is_stdin ? STDIN_FILENO : trusted_path_open(path, TRUSTED_ANY_KIND);
+    if (fd < 0)
+        return ctl_fail(ctl, "cannot open %s; nothing was sent", err_text());
+
+    off_t start = lseek(fd, 0, SEEK_CUR);
+    int code = start < 0 ? CTL_OK : produce_check_file(ctl, produce, fd);
+
+    if (!is_stdin)
+        close(fd);
+    else if (start >= 0 && lseek(fd, start, SEEK_SET) < 0 && code == CTL_OK)
+        code = ctl_fail(ctl, "cannot rewind standard input: %s; nothing was sent", strerror(errno));
+    return code;
+}
+
 /**
  * Checks that a file can be read and, if it can be read twice, that its records are valid. A FIFO
  * is not opened, because its writer would notice.
@@ -187,17 +205,7 @@ check_path(struct ctl *ctl, struct produce *produce, const char *path)
     /* Only a regular file can be read twice, and only -J and --strict can reject a record. */
     if (!S_ISREG(status.st_mode) || !(produce->is_json || produce->strict))
         return CTL_OK;
-
-    int fd = is_stdin ? STDIN_FILENO : trusted_path_open(path, TRUSTED_ANY_KIND);
-    if (fd < 0)
-        return ctl_fail(ctl, "cannot open %s; nothing was sent", err_text());
-    off_t start = lseek(fd, 0, SEEK_CUR);
-    int code = start < 0 ? CTL_OK : produce_check_file(ctl, produce, fd);
-    if (!is_stdin)
-        close(fd);
-    else if (start >= 0 && lseek(fd, start, SEEK_SET) < 0 && code == CTL_OK)
-        code = ctl_fail(ctl, "cannot rewind standard input: %s; nothing was sent", strerror(errno));
-    return code;
+    return check_records(ctl, produce, path, is_stdin);
 }
 
 /** Sends the records of one file; "-" is standard input. */

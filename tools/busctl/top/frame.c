@@ -239,7 +239,9 @@ add_table(struct top_frame *frame, const struct top_frame_input *input,
     bool good = add_row(frame, input, table, table->title, NULL, true);
     /* If the rows do not all fit, the last line says how many more there are. */
     size_t available = lines - 1, remaining = table->rows - first;
-    size_t rows = remaining <= available ? remaining : available > 0 ? available - 1 : 0;
+    size_t rows = remaining;
+    if (remaining > available)
+        rows = available > 0 ? available - 1 : 0;
 
     if (table->rows == 0 && available > 0)
         return good && add_linef(frame, input, TOP_PLAIN, "%s", table->none);

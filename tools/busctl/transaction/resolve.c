@@ -31,9 +31,11 @@ resolve(struct ctl *ctl, struct bus *bus, const char *name, int64_t offset, bool
     if (code == CTL_OK) {
         struct bus_topic_partition at = partitions.items[0];
         int rc = bus_open_transaction_resolve(bus, at.topic, at.partition, offset, commits);
-        code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL)
-                      : ctl_done(ctl, "topic", name, "transaction at offset %" PRId64 " %s", offset,
-                            commits ? "committed" : "aborted");
+        if (rc < 0)
+            code = ctl_fail_bus(ctl, rc, NULL);
+        else
+            code = ctl_done(ctl, "topic", name, "transaction at offset %" PRId64 " %s", offset,
+                commits ? "committed" : "aborted");
     }
 
     partition_list_fini(&partitions);
