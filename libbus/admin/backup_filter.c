@@ -127,6 +127,7 @@ backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offs
             remaining--;
         }
 
+        /* After a failure, remove what this batch has added, so that `out` has only whole ones. */
         size_t length = out->length;
         if (rc == 0)
             rc = header.attributes & BATCH_ATTR_CONTROL ? put_control(&f, at, &header)

@@ -392,6 +392,9 @@ bus_queue_ensure(
     int rc = queue_check_name(queue);
     if (rc == 0)
         rc = check_group(&q);
+
+    /* A user that may only send jobs is not authorized to describe the group. That user can still
+     * declare the topic, so the denial is not a failure. */
     bool is_new = rc == 1, is_hidden = is_denied(rc);
     if (rc < 0 && !is_hidden)
         return rc;

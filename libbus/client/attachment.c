@@ -94,6 +94,7 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent an invalid segment description");
     }
 
+    /* A `seq` of -1 means a segment from before this shm generation, to which no writer appends. */
     int flags = fcntl(fd, F_GETFL);
     bool writable = attachment->access == ATTACH_WRITE && (flags & O_ACCMODE) == O_RDWR;
     if (attachment->access == ATTACH_WRITE && !writable && info->seq >= 0) {
@@ -670,6 +671,8 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
     if (rc < 0)
         return rc;
 
+    /* busd may grant less than was requested. A writer that may not write in place sends Produce
+     * requests instead, which busd authorizes separately. */
     attachment->via_broker_reason = body->via_broker_reason;
     if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
         return ATTACH_VIA_BROKER;

@@ -577,6 +577,8 @@ conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flag
         if (!wait && !(broken && (flags & CONN_RETRY)))
             return rc;
 
+        /* CONN_WAIT_RESTART waits only for a few attempts to reconnect, and not for the whole
+         * deadline. */
         int64_t until_ns = clock_mono_ns() + conn->settings.reconnect_backoff_max_ms *
                                                  CONN_RESTART_ATTEMPTS * NS_PER_MS;
         rc = conn_await(

@@ -740,6 +740,7 @@ complete_first(struct bus_consumer *consumer)
     if (commit->count > 0)
         record_result(consumer, commit->seq, rc);
 
+    /* busd has stored what was sent, but the caller must learn that an offset was omitted. */
     if (rc == 0 && commit->filter_error < 0)
         rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->filter_text);
 

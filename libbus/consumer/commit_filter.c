@@ -40,6 +40,7 @@ check_offset(const struct bus_consumer *consumer, const struct bus_assignment *e
         return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d: cannot commit invalid offset %lld",
             entry->topic, entry->partition, (long long)entry->offset);
 
+    /* `rc` is negative if the partition is not assigned, which matters only for a member. */
     return rc < 0 && consumer->membership ? rc : 1;
 }
 

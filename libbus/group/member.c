@@ -409,6 +409,8 @@ member_on_response(
     struct member_heartbeat *heartbeat = &member->heartbeat;
     int16_t error = response->error_code;
     heartbeat->state = HEARTBEAT_NONE;
+
+    /* A heartbeat with a negative epoch was the request to leave the group. */
     if (heartbeat->epoch < 0)
         member->state = MEMBER_IDLE;
     if (heartbeat->epoch != member->epoch)

@@ -208,6 +208,9 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
     enum reader_source source = SOURCE_LOCAL;
     if ((flags & SHM_FLAG_REPLICATED) && router_is_cluster(attachment->bus))
         source = flags & SHM_FLAG_MIRROR ? SOURCE_MIRROR : SOURCE_REPLICA;
+
+    /* A replica or a mirror may be behind the reader, or have other records than it has read. Only
+     * the leader can then decide how the reader continues. */
     if (source != SOURCE_LOCAL && !holds_position(reader)) {
         reader_start_fetching(reader);
         return;

@@ -193,8 +193,7 @@ must_roll(const struct shm_control *control, const struct shm_tail *tail, size_t
                                      tail->end_offset - tail->base_offset > INT32_MAX / 2);
 }
 
-/* Sets `point` to the end of the active segment, if `bytes` fit there. Returns like find_space().
- */
+/* Sets `point` to the tail, if `bytes` fit there. Returns like find_space(). */
 static int
 place_at_tail(struct shm_partition *mapping, const struct shm_tail *tail, size_t bytes,
     struct append_point *point)

@@ -279,7 +279,7 @@ session_send(struct session *session, enum session_request request, int max_reco
 
     session->request = request;
     session->sent_ns = now_ns;
-    session->epoch = session->epoch % INT32_MAX + 1;
+    session->epoch = session->epoch % INT32_MAX + 1; /* wraps to 1, since 0 opens a session */
     session->failed_count = 0;
     if (is_fetch(request))
         session->fetched_ns = now_ns;

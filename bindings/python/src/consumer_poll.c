@@ -117,6 +117,8 @@ consumer_poll(struct consumer *self, PyObject *args)
     } else if (count > 0) {
         self->has_read = true;
         self->reader = pthread_self();
+
+        /* A worker answers each job itself, and has no position that a loop could return to. */
         if (!self->is_worker)
             unhandled_add(&self->unhandled, loop, self->records, count);
 

@@ -142,6 +142,8 @@ get_bytes(
     if (left < (int64_t)want)
         want = left > 0 ? (size_t)left : 0;
 
+    /* Read only if the window lacks these bytes. Then fill all of it, so that the following batches
+     * need no system call. */
     if (position < file->window_at || position + (int64_t)want > end || file->window.length == 0) {
         size_t size = want > WINDOW_BYTES ? want : WINDOW_BYTES;
         if ((int64_t)size > left)

@@ -178,6 +178,7 @@ skip_corruption(struct segment_check *check, const char *problem)
             return false;
     }
 
+    /* If no valid batch follows, the base offset of the next segment shows what is lost. */
     char with_range[ERR_TEXT_BYTES_MAX + 80];
     if (next < 0 && check->offset >= 0 && check->offset < check->entry->next) {
         snprintf(with_range, sizeof with_range, "%s; offsets %lld to %lld cannot be read", problem,

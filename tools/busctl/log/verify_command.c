@@ -53,6 +53,8 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
     char segment[PATH_MAX];
     int code = CTL_OK;
 
+    /* The index of aborted transactions belongs to its whole directory, and any other index to the
+     * segment of the same name. */
     if (index_file_kind(path) == INDEX_FILE_TXN &&
         snprintf(segment, PATH_MAX, "%s", path) < PATH_MAX)
         path = dirname(segment);

@@ -171,6 +171,8 @@ verify_transactions(
     struct verify *verify, const struct segment_list *list, size_t first, size_t end)
 {
     struct txn_check check = {0};
+
+    /* A file without a base offset, such as an empty spare segment, has no place in the log. */
     while (first + 1 < end && list->files[first].base < 0)
         first++;
 

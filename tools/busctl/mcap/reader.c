@@ -506,6 +506,8 @@ read_in_file_order(struct mcap_reader *reader, struct mcap_item *item)
         rc = mcap_input_seek(input, reader->next_offset);
         if (rc < 0)
             return rc;
+
+        /* Extras describe the messages of the chunk that they announce, so it must come next. */
         if (reader->link.messages > 0 && input->opcode != MCAP_CHUNK)
             return mcap_input_corrupt(input, "expected a chunk");
         if (input->opcode == MCAP_FOOTER)

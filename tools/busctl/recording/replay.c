@@ -161,6 +161,7 @@ check_options(struct ctl *ctl, const struct replay *replay)
     if (into && prefix)
         return ctl_usage(ctl, "--into cannot be combined with --prefix");
 
+    /* With an empty prefix, each topic would be its own target. */
     if (!reads_files(replay)) {
         if (into ? consume_topics_selects(&selection->topics, into) : !*prefix)
             return ctl_usage(ctl, "cannot replay %s into itself: specify a different target",
@@ -168,6 +169,7 @@ check_options(struct ctl *ctl, const struct replay *replay)
         return CTL_OK;
     }
 
+    /* These options refer to the offsets, partitions and transactions of a bus. */
     if (selection->range_text || selection->partitions || selection->is_uncommitted)
         return ctl_usage(ctl, "-o, -p and --uncommitted cannot be used with --file");
     if (range->from.kind == START_END || (range->has_end && range->to.kind == START_BEGINNING))

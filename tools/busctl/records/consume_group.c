@@ -243,6 +243,7 @@ has_delivered(const struct group_consumer *g)
 static int
 await_reader(struct group_consumer *g, enum stdout_goal goal)
 {
+    /* Only a commit needs to know that the reader has taken the output. */
     if (goal == STDOUT_DELIVERED && !g->request->commits)
         goal = STDOUT_WRITTEN;
 
@@ -427,6 +428,7 @@ consume_loop(struct group_consumer *g)
 {
     int got, code = CTL_OK;
     while (code == CTL_OK && !is_finished(g)) {
+        /* Poll without waiting first, so that the output is flushed only before a wait. */
         code = poll_and_print(g, 0, &got);
         if (code == CTL_OK && got == 0 && !is_finished(g)) {
             if (stdout_is_closed() || await_reader(g, STDOUT_WRITTEN) != CTL_OK)

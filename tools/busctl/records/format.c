@@ -57,6 +57,7 @@ add_styled_token(struct format *format, size_t *used, const char *at, size_t *le
     memcpy(style, at + 2, size);
     style[size] = '\0';
 
+    /* Without the closing brace there is no letter, and the token is rejected below. */
     struct format_part part = {.token = at[2 + size] ? at[3 + size] : '\0', .from = *used};
     bool is_bytes = part.token == 'k' || part.token == 's' || part.token == 'h';
     *length = size + 4;
