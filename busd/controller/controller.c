@@ -255,9 +255,11 @@ run(void *context)
         deadline_ms = min_i64(deadline_ms, now_ms + RETRY_MS);
     else
         send_view(controller);
+
+    /* Also run again to repeat a failed save of the image, and in a cluster to send the next
+     * view. */
     if (controller->store.failure < 0 && !controller->store.save)
         deadline_ms = min_i64(deadline_ms, controller->save_retry_ms);
-
     if (controller->transport && controller_is_member(controller))
         deadline_ms = min_i64(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
     task_set_deadline(&controller->task, deadline_ms == INT64_MAX ? -1 : deadline_ms);

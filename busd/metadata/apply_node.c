@@ -269,6 +269,8 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
     if (step != REMOVAL_FINISH)
         return 0;
 
+    /* This is the controller's step. It requires the operator's, and that all replicas have
+     * moved. */
     if (!old->is_removing || image_count_replicas(image, old->id) > 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " cannot leave yet", old->id);
 
@@ -281,6 +283,7 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
     if (rc == 0)
         rc = revoke_key(image, delta, old, REVOKED_BY_REMOVAL);
 
+    /* A joining broker gets the id after the highest, which could otherwise be this one again. */
     if (rc == 0 && delta->admission->next_node_id <= old->id)
         delta->admission->next_node_id = old->id + 1;
     return rc;
@@ -430,6 +433,7 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
     if (image->node_count == 0) /* a new cluster; this record is not in any log */
         delta->version = METADATA_VERSION_NEWEST;
 
+    /* The boot id is unknown until the first registration, which therefore is no reboot. */
     struct node_info *node = delta->node;
     bool has_rebooted = !uuid_equal(&node->boot, &unknown) && !uuid_equal(&node->boot, &record->id);
 
@@ -459,6 +463,7 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
     if (image_find_invitation(image, record->invitation))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this token has been issued before");
 
+    /* A token for a replacement names the broker in `replicas`. */
     const struct node_info *replaced = NULL;
     if (record->replicas.count > 0 &&
         !(replaced = image_find_node(image, record->replicas.nodes[0])))
@@ -469,6 +474,7 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
     if (rc < 0)
         return rc;
 
+    /* If the list is full, the oldest token is forgotten. */
     struct invitation *all = delta->admission->invitations;
     int32_t *count = &delta->admission->invitation_count;
     if (*count == CLUSTER_INVITATIONS_MAX)

@@ -630,6 +630,8 @@ election_change(struct metadata_image *image, const struct metadata_record *reco
         struct topic_image *topic = image_find_topic_by_id(image, &change->topic_id);
         const struct partition_info *old =
             topic ? image_find_partition(topic, change->partition) : NULL;
+
+        /* The topic may have been deleted, or the replica moved, since the broker proposed this. */
         if (!old || !nodes_contain(old->replicas, old->replica_count, record->node))
             continue;
 

@@ -96,6 +96,8 @@ proposals_send(struct quorum *q)
     if (!q->proposals || q->delivered_term != term)
         return 0;
 
+    /* One batch is in flight at a time. Its message may have been dropped, so it is sent again
+     * after RESEND_MS, or in a new term. */
     int32_t controller = heartbeat_controller(q);
     bool is_in_flight = q->proposals->sequence <= q->sent_sequence && q->sent_term == term;
     if (controller < 0 || (is_in_flight && q->now_ms < q->resend_ms))

@@ -181,6 +181,8 @@ rollback_tick(struct quorum *q)
         q->lease_start = (struct lease_time){0};
     }
 
+    /* A rollback is saved at once, and new revisions after SAVE_DELAY_MS. That delay starts again
+     * as long as there is nothing to save. */
     bool is_due = must_stop || (q->raft.is_running && q->now_ms >= q->save_revisions_ms);
     if (is_due || !log->has_unsaved)
         q->save_revisions_ms = q->now_ms + SAVE_DELAY_MS;

@@ -229,6 +229,7 @@ follower_run(struct replica *replica)
     if (!peer || !peer->outbound)
         return;
 
+    /* Start a fetch, unless the last one has failed and its backoff still runs. */
     if (fetcher->state == FETCH_NONE && replication_now_ms(replica->owner) < fetcher->retry_ms) {
         task_set_deadline(&replica->task, fetcher->retry_ms);
     } else if (fetcher->state == FETCH_NONE) {

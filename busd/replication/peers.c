@@ -72,6 +72,8 @@ static void
 set_connection(
     struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
 {
+    /* This broker fetches on the outbound connection, as a follower or for a mirror. It serves the
+     * fetches of the peer on the inbound one. */
     if (outbound && peer->outbound && !connection)
         peer->closed_ms = replication_now_ms(r);
     *(outbound ? &peer->outbound : &peer->inbound) = connection;

@@ -266,6 +266,9 @@ serve_store(
 {
     struct share_entry *entry = *out =
         share_entry_find(share_topic_find(group, &request->topic_id), request->partition);
+
+    /* Another token means a later load or a reset, and an old serial number a late copy. Either
+     * Store would overwrite newer state. The error makes a leader load again. */
     if (!entry || entry->token == 0 || request->token != entry->token ||
         request->serial <= entry->serial || !has_base(entry, request))
         return err_set(BUS_ERR_FENCED_STATE_EPOCH, "%s", bus_err_text(BUS_ERR_FENCED_STATE_EPOCH));

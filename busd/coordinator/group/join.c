@@ -206,6 +206,7 @@ group_replacement_saved(
     if (!error && leads && !member->skips_assignment && member->replaced_id)
         response.leader = member->replaced_id;
 
+    /* The session of a member that has waited for this response starts again now. */
     if (member->join)
         member_touch(member, time_ms);
     member_respond_join(groups, member, &response);

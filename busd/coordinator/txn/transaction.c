@@ -328,18 +328,23 @@ int
 txn_init_producer(struct txn *txn, struct txn_producer claimed, int64_t new_id)
 {
     MUST(new_id >= 0 || txn->state != TXN_DEAD);
+
+    /* A producer that names its id wants to go on after an error. It must be the current one, or
+     * would fence the producer that has replaced it. A dead state has no producer to compare. */
     bool recovers = claimed.id >= 0 && txn->state != TXN_DEAD;
     if (recovers && is_fenced_for_all(txn))
         return fail_recovered();
     if (recovers && !is_same(claimed, txn->producer) && !is_same(claimed, txn->previous))
         return fail_fenced(claimed);
 
+    /* The markers of the last decision are still being written. */
     if (txn->marker_count > 0)
         return TXN_WAIT;
 
     if (recovers && is_same(claimed, txn->previous))
         return 0; /* the epoch was raised already, by an abort or by this request */
 
+    /* Abort the open transaction, if there is one. The epoch rises in either case. */
     if (txn->admitted_count > 0) {
         txn_abort(txn);
     } else {
@@ -403,6 +408,8 @@ txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_en
     int rc = txn_check_producer(txn, producer);
     if (rc < 0)
         return rc;
+
+    /* The markers of the last decision are still being written. */
     if (txn->marker_count > 0)
         return TXN_WAIT;
 

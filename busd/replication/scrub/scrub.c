@@ -365,6 +365,8 @@ scrub_run(void *context)
     MUST(!s->job || s->replica);
     MUST(s->repair.request_id == 0 || (s->replica && !s->job));
 
+    /* With a job, the scrubber is reading; with only a replica, it is repairing; with neither, it
+     * is idle. Each step may lead to the next state, so several can run in one call. */
     if (s->replica && !repair_is_possible(s->replica))
         scrub_abort(s->replica);
     if (s->job && async_job_is_done(&s->job->job))
