@@ -545,6 +545,8 @@ libbusd_la_SOURCES += \
 	busd/share/group.h \
 	busd/share/holder.c \
 	busd/share/holder.h \
+	busd/share/invariants.c \
+	busd/share/invariants.h \
 	busd/share/layers.c \
 	busd/share/layers.h \
 	busd/share/leader.c \

@@ -27,7 +27,7 @@
  * - In each load, a session waits for one Store before it acquires records.
  * - A record is stored as dead before its dead letter is written.
  *
- * See docs/design/queues.md.
+ * invariants.c asserts those that the state in memory shows. See docs/design/queues.md.
  */
 #include "share/leader.h"
 

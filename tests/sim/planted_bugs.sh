@@ -354,6 +354,12 @@ plant "queues: drop dead records while their topic is unavailable" busd/share/de
     'letters->retry_ms = now_ms + letters->backoff_ms;' \
     'share_partition_finish_dead(p, letters->selected->first, letters->selected->end);' \
     'Q1: .* no dead letter'
+plant "queues: write a letter before its record is stored as dead" busd/share/leader.c \
+    'l->stored_serial >= l->dead_serial &&' '' \
+    'dead_serial <= l->stored_serial'
+plant "queues: do not repeat a failed Store" busd/share/leader_store.c \
+    'else if (l->phase == LOADED)' 'else if (false)' \
+    'is_stored_or_coming'
 plant "queues: keep the locks of a closed session" busd/share/leader.c \
     'share_partition_release(&l->state, &config, now_ms(l), handle->holder);' '' \
     'Q5: '

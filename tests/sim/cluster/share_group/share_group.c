@@ -15,6 +15,8 @@
 #include "base/trace.h"
 #include "coordinator/state_log/state_log.h"
 #include "metadata/group_settings.h"
+#include "share/invariants.h"
+#include "share/share.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
@@ -73,13 +75,24 @@ sim_share_groups_begin_step(void)
     queue_begin_step();
 }
 
+static void
+check_leaders(void)
+{
+    for (int32_t node = 1; node <= cluster.size; node++)
+        if (sim_broker(node))
+            share_leaders_check_invariants(&sim_broker(node)->shares->leaders);
+}
+
 void
 sim_share_groups_step(void)
 {
+    check_leaders(); /* after the tasks of the brokers */
     workers_observe();
     calls_report();
     admin_step();
     workers_step(are_workers_faulty);
+    check_leaders(); /* after the requests */
+
     for (int topic = 0; topic < JOB_TOPICS; topic++)
         for (size_t i = 0; i < PRODUCERS && sim_partition(sim_topic_name(topic)); i++)
             producers[i]->step(topic);
