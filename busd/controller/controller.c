@@ -155,18 +155,30 @@ send_view(struct controller *controller)
     consensus_set_view(controller->consensus, &view);
 }
 
+/*
+ * The quorum takes each view as a sign that this broker works. If periodic reports sent one while
+ * an entry keeps failing, the broker would never be fenced. So while entries wait, the report is
+ * left to run(), which sends a view once it has applied some.
+ */
+static void
+send_report(struct controller *controller)
+{
+    if (!controller->items)
+        send_view(controller);
+}
+
 void
 controller_report_faults(struct controller *controller, const struct fault_report *report)
 {
     controller->report = *report;
-    send_view(controller);
+    send_report(controller);
 }
 
 void
 controller_report_blocked(struct controller *controller, const struct blocked_brokers *blocked)
 {
     controller->blocked = *blocked;
-    send_view(controller);
+    send_report(controller);
 }
 
 /* ---- applying -------------------------------------------------------------------------------- */

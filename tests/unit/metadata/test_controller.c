@@ -348,6 +348,50 @@ test_join(void)
     end(&fixture);
 }
 
+static int view_count;
+
+void __real_consensus_set_view(struct consensus *c, const struct quorum_view *view);
+void __wrap_consensus_set_view(struct consensus *c, const struct quorum_view *view);
+
+void
+__wrap_consensus_set_view(struct consensus *c, const struct quorum_view *view)
+{
+    view_count++;
+    __real_consensus_set_view(c, view);
+}
+
+static int
+lack_memory(void *context, const struct topic_image *topic)
+{
+    (void)context;
+    (void)topic;
+    return err_no_memory();
+}
+
+static void
+test_no_view_while_stuck(void)
+{
+    struct fixture fixture;
+    struct controller *controller = &fixture.controller;
+    struct metadata_record deletion = {.type = METADATA_TOPIC_DELETE};
+    begin(&fixture);
+    CU_ASSERT_EQUAL(create(&fixture, "t", &deletion.id), 0);
+
+    view_count = 0;
+    controller_report_faults(controller, &(struct fault_report){0});
+    CU_ASSERT_EQUAL(view_count, 1);
+
+    fixture.first = (struct controller_listener){.prepare_deletion = lack_memory};
+    controller_listen(controller, &fixture.first);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(controller, &deletion), -BUS_ERR_NO_MEMORY);
+
+    view_count = 0;
+    controller_report_faults(controller, &(struct fault_report){0});
+    controller_report_blocked(controller, &controller->report.blocked);
+    CU_ASSERT_EQUAL(view_count, 0);
+    end(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"the image survives a restart", test_state_persists},
     {"listeners are notified in order, and only of committed changes", test_listeners},
@@ -357,6 +401,7 @@ static const struct unit_case cases[] = {
     {"only a single broker may lose its log", test_lost_log},
     {"a broker that joins gets a new identity", test_join},
     {"a record needs its metadata.version", test_version_too_low},
+    {"a broker that cannot apply entries sends no sign of life", test_no_view_while_stuck},
     {NULL, NULL},
 };
 
