@@ -35,10 +35,8 @@ state_log_partition_discard(struct state_log_partition *partition)
 {
     struct state_log *log = partition->state_log;
     /* The position in the snapshot may no longer be one of this log. */
-    if (partition->applied >= 0) {
-        save_schedule_expedite(&log->snapshot.schedule);
-        snapshot_schedule(log, 0);
-    }
+    if (partition->applied >= 0)
+        snapshot_discard_position(log, partition->index);
     log->cache->discard_partition(log->cache_context, partition->index);
     state_log_entries_discard(partition);
 }

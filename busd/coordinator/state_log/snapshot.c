@@ -246,6 +246,18 @@ snapshot_mark_deleted(struct state_log *log, struct snapshot_node *node)
     queue_key_deletion(log, &key);
 }
 
+void
+snapshot_discard_position(struct state_log *log, int32_t partition)
+{
+    /* The next transaction deletes all old nodes, but may save only some of the new ones. After a
+     * crash, the old position would keep the others from being replayed, so delete it with them. */
+    struct snapshot_key key = snapshot_key_of(SNAPSHOT_PARTITION, (uint32_t)partition);
+    queue_key_deletion(log, &key);
+
+    save_schedule_expedite(&log->snapshot.schedule);
+    snapshot_schedule(log, 0);
+}
+
 /* ---- saving --------------------------------------------------------------------------------- */
 
 /** Returns an array for metastore_table_save(), which the caller frees; NULL if out of memory. */
@@ -546,7 +558,7 @@ snapshot_load(struct state_log *log)
         return rc;
 
     /* Nodes are valid only with a position in the current topic. Without one, they belong to a
-     * deleted topic, or to a first round that did not end. */
+     * deleted topic, or to a round that began without one and did not end. */
     if (log->partition_count == 0 && loader.has_nodes)
         return reset_snapshot(log);
     for (int32_t i = 0; i < log->partition_count; i++)

@@ -18,6 +18,9 @@ int snapshot_load(struct state_log *log);
 /** Schedules the next save, after `appended_bytes` of the topic have been applied. */
 void snapshot_schedule(struct state_log *log, int64_t appended_bytes);
 
+/** Schedules an early save that deletes the position of a partition whose nodes are discarded. */
+void snapshot_discard_position(struct state_log *log, int32_t partition);
+
 /** Processes the result of a finished save, and starts the next one if it is due. */
 void snapshot_run(struct state_log *log);
 

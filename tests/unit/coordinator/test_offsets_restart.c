@@ -4,6 +4,8 @@
  */
 #include "base/bytes.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/state_log/replay.h"
+#include "coordinator/state_log/snapshot.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "metastore/metastore.h"
 #include "partition/data_loss.h"
@@ -262,6 +264,36 @@ test_snapshot_ahead(void)
     offsets_fx_tear_down();
 }
 
+static void
+test_crash_after_truncation(void)
+{
+    offsets_fx_set_up();
+    api_fixture_create_topic(&offsets_fx, "wide", WIDE, NULL);
+    commit_many(1);
+    struct state_log *log = offsets_fx_state_log();
+    snapshot_flush(log);
+
+    /* As on a follower that has truncated its logs, and has fetched the same records again. */
+    for (int32_t i = 0; i < log->partition_count; i++) {
+        log->partitions[i].handle->truncated_to = 0;
+        CU_ASSERT_EQUAL(state_log_partition_replay(&log->partitions[i], INT64_MAX), 0);
+    }
+
+    /* Only the first transaction of the next round is saved. */
+    offsets_fx.mono_ms += 1000;
+    snapshot_run(log);
+    CU_ASSERT(log->snapshot.round_left > 0);
+    log->snapshot.broken = true;
+    api_fixture_restart(&offsets_fx);
+
+    for (int g = 0; g < MANY_GROUPS; g++) {
+        char name[16];
+        snprintf(name, sizeof name, "g%d", g);
+        CU_ASSERT_EQUAL(offsets_fx_committed(name, "wide", WIDE - 1), 1);
+    }
+    offsets_fx_tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"offsets survive a restart", test_restart},
     {"records covered by the snapshot are not replayed", test_topic_is_not_read_again},
@@ -272,6 +304,7 @@ static const struct unit_case cases[] = {
     {"a corrupt snapshot is rebuilt from the log", test_lmdb_corrupt},
     {"a snapshot that is ahead of the log is discarded", test_snapshot_ahead},
     {"a corrupt commit is reported as lost", test_commit_corrupt},
+    {"a crash while a rebuilt snapshot is saved loses no offset", test_crash_after_truncation},
     {NULL, NULL},
 };
 
