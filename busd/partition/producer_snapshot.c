@@ -186,8 +186,10 @@ add_snapshot(
         rc = add_entry(tracker, set, from);
 
     save_schedule_reset(&tracker->schedule);
-    /* A snapshot that is ahead of the durable log is replaced once the log has caught up. */
-    if (rc < 0 || tracker->unflushed)
+    /* A snapshot that is ahead of the durable log is replaced once the log has caught up. A skipped
+     * one must not count as saved, or its records would be deleted without a report. */
+    bool is_skipped = set->bytes.length == from;
+    if (rc < 0 || tracker->unflushed || is_skipped)
         tracker_mark_dirty(trackers, tracker);
     buf_fini(&tracker->pending);
     return rc;

@@ -382,11 +382,13 @@ producer_scan_before_delete(struct log *log, int64_t offset)
         return 0;
 
     /* Keep the records until the save succeeds, or a crash would let their retries through. */
-    if (has_state && rc != -BUS_ERR_DISK_FULL && !log_space_is_short(log))
+    bool lacks_room = rc == -BUS_ERR_DISK_FULL || rc == -BUS_ERR_LIMIT_REACHED;
+    if (has_state && !lacks_room && !log_space_is_short(log))
         return err_prefix(rc, "%s: cannot save producer state before deleting records", log->name);
 
     /* The disk is full, or the state cannot be read. Waiting would never end, because only the
-     * deletion frees space or removes an unreadable segment. */
+     * deletion frees space or removes an unreadable segment. Nor may a state that is too large for
+     * the metastore stop retention, since any client can invent producers. */
     trace(TRACE_WARNING,
         "%s: cannot save producer state before deleting segments; retries of old "
         "batches may not be recognized as duplicates: %s",

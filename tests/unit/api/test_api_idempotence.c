@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "metastore/metastore.h"
 #include "metrics/metrics.h"
+#include "partition/data_loss.h"
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
 #include "record/batch_header.h"
@@ -843,6 +844,36 @@ test_restarted_follower(void)
     tear_down();
 }
 
+static void
+count_loss(void *context, const struct topic_image *topic, int32_t partition, const char *cause)
+{
+    (void)topic;
+    (void)partition;
+    (void)cause;
+    ++*(int *)context;
+}
+
+static void
+test_skipped_snapshot(void)
+{
+    enum { PRODUCERS = 7000 };
+    set_up(NULL);
+    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "metadata.map.bytes", "1048576"), 0);
+    trackers_configure(f.broker.trackers);
+    for (int64_t id = 1; id <= PRODUCERS; id++)
+        append(id, 0, 1);
+    catch_up();
+    CU_ASSERT_EQUAL(snapshot_end_after(5000), -1);
+
+    CU_ASSERT_EQUAL(delete_records(), PRODUCERS);
+
+    int losses = 0;
+    api_fixture_advance(&f, 0);
+    CU_ASSERT_EQUAL(data_loss_each(&f.broker.cache, count_loss, &losses), 0);
+    CU_ASSERT_EQUAL(losses, 1);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"producer ids are random", test_ids},
     {"a duplicate gets the offset of the original", test_duplicates},
@@ -873,6 +904,7 @@ static const struct unit_case cases[] = {
     {"other records of libbus with a used sequence number are rejected", test_reused_sequence},
     {"other records of a Kafka client are counted", test_false_duplicate},
     {"the check bits of an offset are not a producer's", test_offset_check},
+    {"a state that does not fit is reported when its records go", test_skipped_snapshot},
     {NULL, NULL},
 };
 
