@@ -16,6 +16,7 @@
 
 #include <inttypes.h>
 #include <stdbool.h>
+#include <string.h>
 
 static int
 check_count_limit(const struct metadata_record *record, enum broker_setting setting,
@@ -98,6 +99,15 @@ security_find_user(struct metadata_image *image, const struct metadata_record *r
 }
 
 bool
+security_setting_changes_rights(const char *name)
+{
+    /* T.dead inherits the rights of T only while it accepts dead letters; see origin.c. */
+    return setting_controls_rights(name) ||
+           strcmp(name, setting_table_topic.defs[TOPIC_DEAD_LETTER_ENABLE].name) == 0 ||
+           strcmp(name, setting_table_broker.defs[BROKER_TOPIC_DEAD_LETTER_ENABLE].name) == 0;
+}
+
+bool
 security_changes_rights(const struct metadata_image *image, const struct metadata_record *record)
 {
     switch (record->type) {
@@ -108,13 +118,14 @@ security_changes_rights(const struct metadata_image *image, const struct metadat
     case METADATA_USER_SET:
         /* A new password ends the sessions that used the old one. A new user has none. */
         return user_set_find(&image->users, record->name, record->credential->mechanism) != NULL;
+    case METADATA_TOPIC_CREATE:
+        /* No client has rights on a new topic yet. But its access lists, and the ACLs on its name,
+         * now restrict the existing topics that inherit from it. */
+        return origin_has_dependents(image, record->name);
     default:
-        /* No client has rights on a new topic yet. Its access settings can only restrict existing
-         * topics that inherit from it. */
         for (size_t i = 0; i < record->setting_count; i++)
-            if (setting_controls_rights(record->settings[i].name))
-                return record->type != METADATA_TOPIC_CREATE ||
-                       origin_has_dependents(image, record->name);
+            if (security_setting_changes_rights(record->settings[i].name))
+                return true;
         return false;
     }
 }

@@ -35,6 +35,9 @@ void security_commit(struct metadata_image *image, struct metadata_delta *delta)
 /** Frees the ACL and the credentials that `delta` owns. */
 void security_delta_fini(struct metadata_delta *delta);
 
+/** Returns true if a change of this topic or broker setting may take a right from a client. */
+bool security_setting_changes_rights(const char *name);
+
 /** Returns true if a valid record that has yet to be applied may take a right from a client. */
 bool security_changes_rights(
     const struct metadata_image *image, const struct metadata_record *record);

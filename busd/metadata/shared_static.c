@@ -4,7 +4,7 @@
 #include "metadata/shared_static.h"
 
 #include "base/err.h"
-#include "config/protection.h"
+#include "metadata/apply_security.h"
 #include "metadata/image_internal.h"
 
 #include <string.h>
@@ -142,7 +142,7 @@ shared_static_prepare_report(struct metadata_image *image, const struct metadata
         const struct settings *file = &delta->node_static->settings;
         if (!is_adopted(image, record->node, file, id))
             continue;
-        delta->changes_rights |= setting_controls_rights(file->table->defs[id].name);
+        delta->changes_rights |= security_setting_changes_rights(file->table->defs[id].name);
         rc = copy_setting(&delta->shared_static, file, id);
     }
     return rc;

@@ -798,6 +798,24 @@ test_rights_epoch(void)
     stop_cluster();
 }
 
+static void
+test_rights_epoch_of_origins(void)
+{
+    start_cluster(3);
+    MUST_APPLY(TOPIC_CREATE, .name = "t.dead", .id = topic_id, .topic.partition_count = 1,
+        .replicas = {{1}, 1});
+    CU_ASSERT_EQUAL(image.rights_epoch, 0);
+
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = {{9, 9}}, .topic.partition_count = 1,
+        .replicas = {{1}, 1});
+    CU_ASSERT_EQUAL(image.rights_epoch, 1);
+
+    set("errors.deadletterqueue.group.enable", "true");
+    set_broker("log.errors.deadletterqueue.group.enable", "true");
+    CU_ASSERT_EQUAL(image.rights_epoch, 3);
+    stop_cluster();
+}
+
 static const struct unit_case cases[] = {
     {"a token admits its number of brokers until it expires", test_join},
     {"a cluster takes shared settings from the metadata only", test_shared_settings},
@@ -820,6 +838,7 @@ static const struct unit_case cases[] = {
     {"a removed broker has no replicas, and its id and key are not used again", test_remove},
     {"a token is revoked on request, and with its issuer or its broker", test_revoked_tokens},
     {"each record that may take a right raises the rights epoch", test_rights_epoch},
+    {"a topic that gains an origin raises the rights epoch", test_rights_epoch_of_origins},
     {NULL, NULL},
 };
 
