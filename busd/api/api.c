@@ -64,6 +64,10 @@ void
 api_reauthorize(struct api *api)
 {
     mirrors_end_all(api->deps.replication);
+
+    /* A request waits only for revocations that were postponed after it began. This change may add
+     * to older ones, so have the time recorded again. */
+    api->postponed_ms = -1;
     attach_reauthorize(api);
 }
 

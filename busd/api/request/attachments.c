@@ -288,7 +288,7 @@ attach_reauthorize(struct api *api)
     if (log_manager_for_each_grant(api->deps.manager, reauthorize_grant, &state) < 0)
         record_failure(&state);
 
-    /* postponed_ms keeps the time of the first pass in a series of postponed ones. */
+    /* A retry leaves postponed_ms as it is, or unrelated requests would wait for it too. */
     api->revocation_failed = state.failed;
     if (!state.busy || api->postponed_ms < 0)
         api->postponed_ms = state.busy ? clock_source_mono_ms(api->deps.clock) : -1;

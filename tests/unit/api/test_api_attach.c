@@ -514,8 +514,18 @@ test_change_awaits_revocation(void)
         api_fixture_advance(&f, 0);
     api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_PTR_NULL(api_fixture_response(&f, 2));
+
+    /* A second change waits too, although revocations were postponed before it began. */
+    config.value = "2";
+    api_fixture_send(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    while (settings_int(&topic->settings, TOPIC_FLUSH_MESSAGES) != 2)
+        api_fixture_advance(&f, 0);
+    api_fixture_advance(&f, LOG_RETRY_MS);
+    CU_ASSERT_PTR_NULL(api_fixture_response(&f, 0));
+
     pthread_mutex_unlock(&log->maintenance_lock);
     api_fixture_advance(&f, LOG_RETRY_MS);
+    CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 0));
     CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 2));
     CU_ASSERT(log->generation_number > generation);
     tear_down();
