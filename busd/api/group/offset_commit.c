@@ -312,6 +312,11 @@ add_commit_partition(struct api_request *r, const char *topic,
         .metadata = entry->committed_metadata,
     };
 
+    /* A partition that was rejected before a wait might pass now. It keeps its error, because the
+     * wait has not covered its records. */
+    if (out->error_code != 0)
+        return;
+
     int rc = topic_rc < 0 ? topic_rc : check_commit_partition(r, topic, entry);
     out->partition_index = entry->partition_index;
     out->error_code = request_error_code(r, rc);

@@ -559,6 +559,35 @@ test_fetch_all_duplicate(void)
     api_fixture_fini(&f);
 }
 
+/** The commit has not waited for the records of that partition. */
+static void
+test_rejection_is_final(void)
+{
+    struct offset_commit_request_topic topics[] = {topic_of_three, topic_of_three};
+    struct offset_commit_request request = commit_of_three;
+    topics[1].name = "late";
+    request.topics = topics;
+    request.topics_count = 2;
+    set_up();
+
+    f.mono_step_ms = REQUEST_TIME_SLICE_MS;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_OFFSET_COMMIT, 8, &request), API_PARKED);
+    f.mono_step_ms = 0;
+    const struct metadata_record creation = {.type = METADATA_TOPIC_CREATE,
+        .name = "late",
+        .id = {{9}},
+        .topic.partition_count = 1,
+        .replicas = {{API_FIXTURE_NODE}, 1}};
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &creation), 0);
+
+    const struct offset_commit_response *response = api_fixture_settle(&f, 1);
+    CU_ASSERT_EQUAL(
+        response->topics[1].partitions[0].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(fetched("t", 0), 3);
+    CU_ASSERT_EQUAL(fetched("late", 0), -1);
+    api_fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"offsets round-trip between all versions", test_versions},
     {"an uncommitted offset is -1, not an error", test_nothing_committed},
@@ -580,6 +609,7 @@ static const struct unit_case cases[] = {
     {"handles long topic lists in both request and subscription", test_delete_of_many_names},
     {"yields while deleting groups", test_delete_groups_yields},
     {"rejects a repeated request for all offsets of a group", test_fetch_all_duplicate},
+    {"a rejected partition stays rejected while others wait", test_rejection_is_final},
     {NULL, NULL},
 };
 
