@@ -44,6 +44,7 @@ struct membership {
     int failure;            /* member.failure at the last notification */
     int32_t applied_epoch;  /* epoch of the open partitions; -1: none */
     struct backoff backoff; /* before the next attempt to open the missing partitions */
+    int open_failure;       /* the last error that a poll has returned for them, or 0 */
 };
 
 /**

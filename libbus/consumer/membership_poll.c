@@ -63,7 +63,10 @@ rejection_error(struct membership *membership, int rc)
     }
 }
 
-/* Applies the assignment, and schedules another attempt if some partitions could not be opened. */
+/*
+ * Applies the assignment, and schedules another attempt if some partitions could not be opened.
+ * Returns 0, or an error that is new to the application.
+ */
 static int
 apply_assignment(struct membership *membership)
 {
@@ -76,6 +79,11 @@ apply_assignment(struct membership *membership)
         pthread_mutex_lock(&membership->lock);
         membership_unlock_changed(membership);
     }
+
+    /* A lasting error would otherwise fail a poll at every attempt. */
+    if (rc == 0 || rc == membership->open_failure)
+        return 0;
+    membership->open_failure = rc;
     return rc;
 }
 
@@ -107,6 +115,7 @@ run_pending_action(struct membership *membership, int64_t now_ms)
 
     counter_add(&membership->consumer->counters.rebalances, 1);
     membership->backoff = (struct backoff){0};
+    membership->open_failure = 0;
     return apply_assignment(membership);
 }
 
@@ -138,14 +147,15 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     if (rc < 0)
         return rc;
 
-    /* Retry the partitions that could not be opened, without reporting the error again. */
+    /* Retry the partitions that could not be opened. */
     if (now_ms >= membership_retry_ms(membership)) {
         if (consumer->context.must_not_wait)
             return -BUS_ERR_WOULD_BLOCK;
-        apply_assignment(membership);
+        rc = apply_assignment(membership);
     }
 
-    rc = autocommit_poll(consumer, now_ms, until_ns);
+    if (rc == 0)
+        rc = autocommit_poll(consumer, now_ms, until_ns);
     if (rc < 0)
         return rc;
 

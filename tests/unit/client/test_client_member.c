@@ -24,6 +24,8 @@ static _Atomic int64_t committed;
 static _Atomic bool left;
 static _Atomic bool is_loading; /* heartbeats are rejected */
 static _Atomic int retries;     /* of those */
+static _Atomic int16_t fetch_error;
+static _Atomic int fetches;
 
 static void
 handle_heartbeat(const struct fake_request *request)
@@ -45,6 +47,8 @@ handle_fetch(const struct fake_request *request)
     struct offset_fetch_response_group group = {
         .group_id = "g", .topics = &topic, .topics_count = 1};
     struct offset_fetch_response response = {.groups = &group, .groups_count = 1};
+    group.error_code = fetch_error;
+    fetches++;
     fake_respond(request, &response, NULL, 0);
 }
 
@@ -111,9 +115,9 @@ read_records(void)
     }
 }
 
-/* Sets up a member that has read all records. */
+/* Sets up a member that has not polled yet. */
 static void
-set_up(void)
+subscribe(void)
 {
     const char *const topics[] = {"t"};
     rejections = commits = retries = 0;
@@ -130,6 +134,13 @@ set_up(void)
     bus_config_free(&config);
     write_records();
     CU_ASSERT_EQUAL_FATAL(bus_subscribe(consumer, topics, 1), 0);
+}
+
+/* Sets up a member that has read all records. */
+static void
+set_up(void)
+{
+    subscribe();
     read_records();
     CU_ASSERT_EQUAL(commits, 0);
 }
@@ -248,12 +259,39 @@ test_in_flight_with_each_poll(void)
     tear_down();
 }
 
+/* Polls until three more requests for offsets have failed. Returns how often a poll has failed. */
+static int
+count_failed_polls(int16_t error)
+{
+    struct bus_record record;
+    int count = 0;
+    fetch_error = error;
+    fetches = 0;
+    for (int i = 0; fetches < 3 && i < 6000; i++)
+        count += bus_poll(consumer, &record, 1, 10) < 0;
+    fetch_error = 0;
+    return count;
+}
+
+static void
+test_error_in_retry(void)
+{
+    subscribe();
+    CU_ASSERT_EQUAL(count_failed_polls(BUS_ERR_STALE_MEMBER_EPOCH), 0);
+    CU_ASSERT_EQUAL(count_failed_polls(BUS_ERR_GROUP_AUTHORIZATION_FAILED), 1);
+
+    read_records();
+    bus_consumer_close(&consumer, -1);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"keeps reading while its coordinator loads the group", test_reads_on},
     {"retries the final commit until the group accepts it", test_rejected_temporarily},
     {"does not retry a final commit that fails permanently", test_rejected_permanently},
     {"backs off after a rejected automatic commit", test_rejected_with_each_poll},
     {"does not resend a position that is in flight", test_in_flight_with_each_poll},
+    {"reports a new error of a missing partition, once", test_error_in_retry},
     {NULL, NULL},
 };
 
