@@ -197,6 +197,44 @@ fail_unsent_batches(struct producer_batch *failed, int rc)
             producer_batch_complete(batch, rc);
 }
 
+bool
+produce_may_be_in_log(const struct producer_batch *batch)
+{
+    MUST_HOLD_BIASED(&batch->writer->lock);
+
+    /* Without sequence numbers, any earlier attempt may have appended the batch. */
+    return batch->is_in_doubt ||
+           (batch->attempts > 0 && batch->writer->idempotence.producer_id < 0);
+}
+
+int
+produce_in_doubt_error(void)
+{
+    return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+        "%.400s; an earlier attempt may have appended the batch", err_text());
+}
+
+/*
+ * Returns true if the application would conclude from `rc` that the records are not in the log,
+ * although an earlier attempt may have appended them. busd validates a batch before it checks for a
+ * duplicate, but needs space only afterwards.
+ */
+static bool
+hides_earlier_attempt(const struct producer_batch *batch, int rc)
+{
+    switch (-rc) {
+    case BUS_ERR_MESSAGE_TOO_LARGE:
+    case BUS_ERR_RECORD_LIST_TOO_LARGE:
+    case BUS_ERR_INVALID_RECORD:
+    case BUS_ERR_INVALID_TIMESTAMP:
+        return produce_may_be_in_log(batch);
+    case BUS_ERR_DISK_FULL:
+        return batch->writer->idempotence.producer_id < 0 && produce_may_be_in_log(batch);
+    default:
+        return false;
+    }
+}
+
 void
 produce_handle_response(struct producer_batch *batch, int64_t now_ns)
 {
@@ -230,11 +268,15 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     if (rc == -BUS_ERR_NETWORK_EXCEPTION && is_large(batch))
         batch->writer->limits.is_max_request_stale = batch->writer->limits.is_stale = true;
 
+    /* Decide this before the current attempt is recorded as an earlier one. */
+    int reported_rc = hides_earlier_attempt(batch, rc) ? produce_in_doubt_error() : rc;
+
     /* A retry that the sequence numbers call for is limited only by delivery.timeout.ms. */
     batch->attempts += !is_redirect(batch->writer, rc);
     bool again = idempotence_may_retry(batch, rc) && now_ns < batch->deadline_ns;
     if (!again && is_final(batch, rc, now_ns)) {
-        producer_batch_complete(batch, route_is_cluster(batch->writer) ? route_explain(rc) : rc);
+        producer_batch_complete(
+            batch, route_is_cluster(batch->writer) ? route_explain(reported_rc) : reported_rc);
         if (rc == -BUS_ERR_DISK_FULL)
             fail_unsent_batches(batch, rc);
         idempotence_batch_failed(batch->writer);

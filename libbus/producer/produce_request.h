@@ -18,4 +18,10 @@ bool produce_request_cancel(struct producer_batch *batch);
 /** Completes, fails or reschedules the batch according to its response. Writer lock held. */
 void produce_handle_response(struct producer_batch *batch, int64_t now_ns);
 
+/** Returns true if an earlier attempt may have appended the batch. Writer lock held. */
+bool produce_may_be_in_log(const struct producer_batch *batch);
+
+/** Adds to err_text() that a batch may be in the log. Returns REQUEST_TIMED_OUT. */
+int produce_in_doubt_error(void);
+
 #endif

@@ -58,15 +58,6 @@ after_ms(int64_t now_ns, int64_t ms)
 
 /* ---- processing one writer, with its lock held ----------------------------------------------- */
 
-/* Without sequence numbers, any earlier attempt may have appended the batch. */
-static bool
-may_be_in_log(const struct producer_batch *batch)
-{
-    MUST_HOLD_BIASED(&batch->writer->lock);
-    return batch->is_in_doubt ||
-           (batch->attempts > 0 && batch->writer->idempotence.producer_id < 0);
-}
-
 /* Sets and returns the error for an expired batch, naming what held it up. */
 static int
 timeout_error(const struct producer_batch *batch)
@@ -79,7 +70,8 @@ timeout_error(const struct producer_batch *batch)
 
     /* DISK_FULL implies that the record was not written, so it needs a batch that is certainly not
      * in the log. */
-    if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
+    if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT &&
+        !produce_may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
             "%s-%d: no preallocated log space left: free some space if busd's disk is full or "
             "data.max.bytes is reached, or start busd if it is not running",
@@ -189,9 +181,8 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
         return back_off(batch, rc, now_ns);
 
     /* An error such as MESSAGE_TOO_LARGE would suggest that the records are not in the log. */
-    if (may_be_in_log(batch) && !is_deleted)
-        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
-            "%.400s; an earlier attempt may have appended the batch", err_text());
+    if (produce_may_be_in_log(batch) && !is_deleted)
+        rc = produce_in_doubt_error();
     producer_batch_complete(batch, rc);
     idempotence_batch_failed(writer);
     if (is_deleted) /* the partition count may have fallen */

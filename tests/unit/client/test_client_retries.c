@@ -196,6 +196,39 @@ test_append_in_doubt(void)
     write_spy.after_write = NULL;
 }
 
+static _Atomic int final_error;
+
+static bool
+time_out_then_reject(struct fake_busd *busd, const struct fake_request *request)
+{
+    if (!keep_silent(busd, request))
+        return false;
+    fake_respond_produce(request, batches == 1 ? BUS_ERR_REQUEST_TIMED_OUT : final_error, -1);
+    return true;
+}
+
+static void
+test_rejected_after_doubt(void)
+{
+    static const struct {
+        const char *idempotence;
+        int error, reported;
+    } rows[] = {
+        {"true", BUS_ERR_MESSAGE_TOO_LARGE, BUS_ERR_REQUEST_TIMED_OUT},
+        {"true", BUS_ERR_DISK_FULL, BUS_ERR_DISK_FULL},
+        {"false", BUS_ERR_DISK_FULL, BUS_ERR_REQUEST_TIMED_OUT},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
+        final_error = rows[i].error;
+        set_up(true, time_out_then_reject,
+            (const char *[]){"enable.idempotence", rows[i].idempotence, NULL});
+
+        CU_ASSERT_EQUAL(send_one(NULL), -rows[i].reported);
+        CU_ASSERT_EQUAL(send_one(NULL), -rows[i].error); /* at its first attempt */
+        tear_down();
+    }
+}
+
 static const struct unit_case cases[] = {
     {"fails after delivery.timeout.ms", test_delivery_timeout},
     {"retries as often as configured", test_retries},
@@ -203,6 +236,7 @@ static const struct unit_case cases[] = {
     {"limits the batches in flight", test_in_flight},
     {"waits for buffer space for at most max.block.ms", test_blocks},
     {"resends with the same sequence number when fenced during an append", test_append_in_doubt},
+    {"a rejected retry does not deny the first attempt", test_rejected_after_doubt},
     {NULL, NULL},
 };
 
