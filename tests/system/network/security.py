@@ -211,6 +211,11 @@ def defaults_are_kept_exactly():
         assert "topic closed has no ACL left" in warning and writes("closed"), warning
         assert [acl["principal"] for acl in bus.json("acl", "list")] == ["User:bert"]
 
+        # An `acl add` for another topic has kept the defaults, and has yet to add its ACL.
+        add("Users:keep-defaults -t other -o all --keep-defaults")
+        bus.busctl("acl", "remove", "bert")
+        assert [acl["principal"] for acl in bus.json("acl", "list")] == ["Users:keep-defaults"]
+
 
 def acls_apply_to_local_users():
     with running_bus() as bus:

@@ -5,6 +5,7 @@
 #include "busctl/security/acl_defaults.h"
 
 #include <stdio.h>
+#include <string.h>
 
 enum { PRINCIPAL_BYTES = 310 };
 
@@ -120,6 +121,18 @@ confirmed(void)
     return ctl_confirm();
 }
 
+/** Returns true if one of `acls` is for the same name or prefix as `entry`. */
+static bool
+has_resource_of(const struct bus_acls *acls, const struct bus_acl *entry)
+{
+    struct bus_acl acl;
+    for (size_t i = 0; bus_acls_get(acls, i, &acl) == 0; i++)
+        if (acl.resource == entry->resource && acl.pattern == entry->pattern &&
+            strcmp(acl.name, entry->name) == 0)
+            return true;
+    return false;
+}
+
 /**
  * Warns of the resources that are open again, and removes the entries of --keep-defaults that have
  * no ACL left. Users that have just removed their own right to manage ACLs cannot list them, which
@@ -135,10 +148,14 @@ update_defaults(struct ctl *ctl, const struct bus_acls *removed)
 
     acl_defaults_warn_of_return(ctl, removed);
 
+    /* Leave the entries of other resources. One without ACLs may belong to a concurrent `acl add`,
+     * whose ACL would then end the default rights. */
     int code = CTL_OK;
     struct bus_acl acl;
     for (size_t i = 0; code == CTL_OK && bus_acls_get(entries, i, &acl) == 0; i++)
-        code = acl_defaults_prune(ctl, &(struct acl_resource){acl.resource, acl.pattern, acl.name});
+        if (has_resource_of(removed, &acl))
+            code = acl_defaults_prune(
+                ctl, &(struct acl_resource){acl.resource, acl.pattern, acl.name});
 
     bus_acls_free(&entries);
     return code;
