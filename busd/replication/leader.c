@@ -760,7 +760,9 @@ replace_lost_range(struct replica_stream *stream, int64_t offset, int64_t end_of
 
     /* Readers report lost records, but pass a gap silently. A gap is right for a batch that was
      * never committed, such as an invalid one, because no consumer was promised it. Anything from
-     * before this epoch may have been committed by an earlier leader. */
+     * before this epoch may have been committed by an earlier leader. A restart within the epoch
+     * does not lower committed_offset, which follows from two offsets in the control page. A leader
+     * that starts without that page has rebooted or reports a loss, and so gets a new epoch. */
     bool may_be_committed =
         offset < max_i64(replica->isr.committed_offset, replica->epoch_start_offset);
     enum placeholder_type type = may_be_committed ? PLACEHOLDER_LOST_RECORDS : PLACEHOLDER_GAP;

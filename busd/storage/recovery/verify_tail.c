@@ -628,7 +628,10 @@ find_valid_remainder(struct scan *scan, int fd, int64_t *to)
     if (rc == 0)
         rc = batch_reader_next(&reader);
 
-    /* Zeros mark the normal end of the log. */
+    /* Zeros mark the normal end of the log, even if intact batches follow. An ordinary power loss
+     * leaves that when the disk has written later sectors first, and none of those batches was
+     * flushed. A disk that has zeroed a flushed header leaves the same bytes, so a quarantine would
+     * make health report losses that have not occurred. */
     if (rc == READER_BATCH || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         struct offset_bounds range = {.min_offset = scan->offset, .end_offset = INT64_MAX};
         int64_t from;
