@@ -92,14 +92,19 @@ make_messages(const struct bench *bench, char **block)
     static const struct bus_header trace_id = {"trace-id", "0123456789abcdef", 16};
     struct bus_message *messages = calloc((size_t)bench->batch, sizeof *messages);
     *block = calloc((size_t)bench->batch, (size_t)bench->size);
-    for (int64_t i = 0; messages && *block && i < bench->batch; i++)
+    if (!messages || !*block) {
+        free(messages);
+        return NULL;
+    }
+
+    for (int64_t i = 0; i < bench->batch; i++)
         messages[i] = (struct bus_message){.has_partition = true,
             .timestamp_ms = BUS_TIME_NOW,
             .value = *block + i * bench->size,
             .value_size = (size_t)bench->size,
             .headers = &trace_id,
             .header_count = bench->has_header};
-    return *block ? messages : NULL;
+    return messages;
 }
 
 /** Fills a value in place. A producer that loses its CPU for long has its loan revoked. */
