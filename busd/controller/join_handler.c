@@ -261,8 +261,10 @@ join_handler_stop(struct join_handler *handler)
     if (!handler->controller)
         return;
     transport_subscribe(handler->controller->transport, PEER_JOINING, NULL, NULL);
-    while (handler->pending)
-        drop_pending(handler->pending);
+    for (struct pending_join *pending = handler->pending, *next; pending; pending = next) {
+        next = pending->next;
+        drop_pending(pending);
+    }
     task_fini(&handler->task);
     handler->controller = NULL;
 }

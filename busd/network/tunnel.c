@@ -838,7 +838,7 @@ tunnels_close(struct tunnels **tunnels)
 
     transport_subscribe(old->transport, PEER_TUNNEL, NULL, NULL);
     while (old->all)
-        tunnel_free(old->all);
+        tunnel_free(old->all); /* NOLINT(*.Malloc): unlinks the tunnel */
     while (old->links)
         link_free(old, old->links);
 

@@ -431,7 +431,7 @@ log_cache_fini(struct log_cache *cache)
     task_fini(&cache->flush_task);
     topic_deletions_fini(&cache->deletions);
     while (cache->oldest)
-        close_log(cache->oldest);
+        close_log(cache->oldest); /* NOLINT(*.Malloc): unlinks the log */
     data_loss_fini(cache);
     topic_stats_drop(cache, NULL);
     pthread_mutex_destroy(&cache->lock);

@@ -146,6 +146,8 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
 void
 share_appends_fini(struct share_appends *appends)
 {
-    while (appends->uncommitted)
-        free_append(appends->uncommitted);
+    for (struct share_append *a = appends->uncommitted, *next; a; a = next) {
+        next = a->next;
+        free_append(a);
+    }
 }

@@ -585,6 +585,7 @@ static void
 unload_group(struct share_entries *entries, struct share_group *group)
 {
     while (group->topics) {
+        /* NOLINTNEXTLINE(*.Malloc): free_entry() unlinks the entry, and an empty topic */
         fail_caller(entries, group->topics->entries, BUS_ERR_NOT_COORDINATOR);
         free_entry(group->topics->entries);
     }

@@ -371,7 +371,7 @@ void
 share_leaders_fini(struct share_leaders *leaders)
 {
     while (leaders->by_key)
-        free_leader(leaders->by_key);
+        free_leader(leaders->by_key); /* NOLINT(*.Malloc): unlinks the leader */
 }
 
 /**

@@ -185,7 +185,9 @@ fetch_shared(
             groups[request.groups_count++] = (struct describe_share_group_offsets_request_group){
                 .group_id = fetching->names[items[i]], .topics_count = -1};
         }
-    if (request.groups_count == 0)
+
+    int32_t share_count = request.groups_count;
+    if (share_count == 0)
         return 0;
 
     void *message;
@@ -195,7 +197,7 @@ fetch_shared(
         return rc == -BUS_ERR_UNSUPPORTED_VERSION ? 0 : rc;
 
     const struct describe_share_group_offsets_response *body = message;
-    for (int32_t i = 0; i < request.groups_count; i++) {
+    for (int32_t i = 0; i < share_count; i++) {
         if (i >= body->groups_count || strcmp(body->groups[i].group_id, groups[i].group_id) != 0)
             return group_missing_result(groups[i].group_id);
         fetching->results[requested[i]].share = &body->groups[i];

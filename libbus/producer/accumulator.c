@@ -112,7 +112,7 @@ append_with_headers(struct partition_writer *writer, const struct bus_message *m
 
     if (headers != on_stack)
         free(headers);
-    return rc;
+    return rc; /* NOLINT(*.StackAddressEscape): the caller does not use `record` again */
 }
 
 /*

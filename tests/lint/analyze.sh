@@ -9,10 +9,22 @@ read -ra patterns <<<"${FILES:-bindings/python/src/*.c busd/*.c libbus/*.c tools
 mapfile -t sources < <(files "${patterns[@]}")
 [ "${#sources[@]}" -gt 0 ] || { echo "no tracked file matches ${patterns[*]}" >&2 && exit 2; }
 
-# By default, the analyzer explores up to 225,000 states of each function, which takes too long for a
-# stage of CI. It visits unexplored branches first, so the first states are the most useful ones.
-limit=(-Xclang -analyzer-config -Xclang max-nodes=10000)
+# analyze SOURCE FLAG…
+analyze() {
+    # By default, the analyzer explores up to 225,000 states of each function, which takes too long for
+    # a stage of CI. It visits unexplored branches first, so the first states are the most useful ones.
+    local flags=(-fno-caret-diagnostics -Xclang -analyzer-config -Xclang max-nodes=10000)
 
-printf '%s\n' "${sources[@]}" | xargs -P "${SHMBUS_JOBS:-$(nproc)}" -I {} \
-    clang-tidy --quiet {} -- -fno-caret-diagnostics "${limit[@]}" "$@"
+    case $1 in
+    libbus/base/err.c | tools/busctl/cli/context.c) ;; # they define the functions that analyze.h wraps
+    tools/busctl/*) flags+=(-include tests/lint/analyze.h -DANALYZE_BUSCTL) ;;
+    *) flags+=(-include tests/lint/analyze.h) ;;
+    esac
+
+    clang-tidy --quiet "$1" -- "${flags[@]}" "${@:2}"
+}
+export -f analyze
+
+printf '%s\n' "${sources[@]}" |
+    xargs -P "${SHMBUS_JOBS:-$(nproc)}" -I {} bash -c 'analyze "$@"' bash {} "$@"
 echo "clang-tidy found nothing in ${#sources[@]} files"

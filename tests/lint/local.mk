@@ -38,4 +38,5 @@ analyze: $(BUILT_SOURCES)
 		-DWEB_DIR='""' -DCHART_JS='""'
 PHONY += analyze check-style
 
-EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.sh tests/lint/exceptions tests/lint/files.sh
+EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h tests/lint/analyze.sh \
+	tests/lint/exceptions tests/lint/files.sh

@@ -356,8 +356,11 @@ offsets_discard_partition(void *context, int32_t partition)
         next = group->hh.next;
         if (group->partition != partition)
             continue;
-        while (group->entries)
-            offsets_entry_drop(o, group->entries);
+
+        for (struct offsets_entry *entry = group->entries, *next_entry; entry; entry = next_entry) {
+            next_entry = entry->next;
+            offsets_entry_drop(o, entry);
+        }
         offsets_group_set_metadata(o, group, NULL, 0, 0);
         offsets_group_drop(o, group);
     }

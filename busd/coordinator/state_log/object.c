@@ -156,9 +156,10 @@ state_log_partition_unload(struct state_log_partition *partition)
         o->unload(o->context, partition->index);
 
     /* Only deleted objects remain, whose tombstones are not stored yet. */
-    while (partition->objects) {
-        MUST(!partition->objects->owner);
-        free_object(partition->objects);
+    for (struct state_log_object *object = partition->objects, *next; object; object = next) {
+        next = object->hh.next;
+        MUST(!object->owner);
+        free_object(object);
     }
 }
 

@@ -822,6 +822,6 @@ void
 txn_coordinator_fini(struct txn_coordinator *c)
 {
     while (c->entries)
-        free_entry(c->entries);
+        free_entry(c->entries); /* NOLINT(*.Malloc): unlinks the entry */
     MUST(!c->active);
 }

@@ -176,6 +176,8 @@ marker_senders_request_flush(struct marker_senders *senders)
 void
 marker_senders_fini(struct marker_senders *senders)
 {
-    while (senders->list)
-        free_sender(senders->list);
+    for (struct marker_sender *s = senders->list, *next; s; s = next) {
+        next = s->next;
+        free_sender(s);
+    }
 }

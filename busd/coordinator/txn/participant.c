@@ -686,6 +686,8 @@ void
 txn_participant_fini(struct txn_participant *p)
 {
     MUST(!p->admissions && !p->queries);
-    while (p->writes)
-        free_write(p->writes);
+    for (struct marker_write *w = p->writes, *next; w; w = next) {
+        next = w->next;
+        free_write(w);
+    }
 }

@@ -553,5 +553,5 @@ void
 pending_offsets_fini(struct pending_offsets *table)
 {
     while (table->groups)
-        free_entry(table, table->groups->entries);
+        free_entry(table, table->groups->entries); /* NOLINT(*.Malloc): unlinks the entry */
 }

@@ -4,6 +4,7 @@
 #include "busctl/output/table.h"
 
 #include "base/array.h"
+#include "base/check.h"
 #include "busctl/output/text.h"
 
 #include <stdlib.h>
@@ -88,6 +89,7 @@ table_write_table(struct table *table, FILE *to)
     if (table->count == 0)
         return;
 
+    MUST(table->columns > 0);
     update_widths(table);
     if (!table->header_written)
         write_header(table, to);

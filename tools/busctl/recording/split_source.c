@@ -6,6 +6,7 @@
 #include "busctl/recording/split_source.h"
 
 #include "base/array.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/heap.h"
 #include "busctl/recording/file_source.h"
@@ -268,8 +269,9 @@ static int
 get_percent(const struct source *base)
 {
     const struct split_source *source = (const struct split_source *)base;
-    size_t sum = 100 * (source->count - source->heap.count);
+    MUST(source->count > 0);
 
+    size_t sum = 100 * (source->count - source->heap.count);
     for (const struct part *part = source->parts; part < source->parts + source->count; part++)
         if (part->source)
             sum += (size_t)part->source->percent(part->source);
