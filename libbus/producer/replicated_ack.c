@@ -371,6 +371,8 @@ collect_results(struct partition_writer *writer, int64_t now_ns)
 int64_t
 replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
     struct replicated_ack *ack = &writer->ack;
     int before = ack->batches;
     if (before == 0) {

@@ -390,6 +390,8 @@ enum concurrency { ALONE, WITH_OTHERS };
 static struct pending *
 add_pending(struct bus_requester *self, enum concurrency concurrency, int64_t deadline_ns, int *rc)
 {
+    MUST_HOLD(&self->lock);
+
     /* bus_request() takes the next result as its own, so no other request may be outstanding. */
     if (concurrency == ALONE && (in_flight_oldest(&self->table) || self->table.results)) {
         *rc = err_set(BUS_ERR_WRONG_STATE,
