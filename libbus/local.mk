@@ -128,6 +128,8 @@ librecord_la_SOURCES = \
 	libbus/record/single.h \
 	libbus/record/size_error.c \
 	libbus/record/size_error.h \
+	libbus/record/text_crc.c \
+	libbus/record/text_crc.h \
 	libbus/record/transactions.c \
 	libbus/record/transactions.h \
 	libbus/record/utf8.h \

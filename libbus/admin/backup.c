@@ -33,6 +33,7 @@
 #include "protocol/wire.h"
 #include "record/batch.h"
 #include "record/crc32c.h"
+#include "record/text_crc.h"
 
 #include <bus/cluster.h>
 #include <inttypes.h>
@@ -166,10 +167,10 @@ finish_log(struct copy *copy)
      * so that the restored busd accepts the gaps. */
     struct backup_file file;
     char text[64];
-    int n = snprintf(text, sizeof text, "0\nclean 0\nrewritten %" PRId64 "\n", end);
+    snprintf(text, sizeof text, "0\nclean 0\nrewritten %" PRId64 "\n", end);
     rc = create_file(copy, "cleaner-checkpoint", &file);
     if (rc == 0)
-        rc = backup_file_write(&file, text, (size_t)n);
+        rc = backup_file_write(&file, text, text_crc_append(text, sizeof text));
     return finish_file(copy->backup, &file, rc);
 }
 

@@ -274,12 +274,6 @@ restore_file(struct restore *restore, char *line)
     if (rc < 0 && source.text)
         buf_clear(source.text);
 
-    /* A cleaner checkpoint has no checksum of its own, so busd could trust a corrupt one. Leave it
-     * empty instead, which makes busd allow gaps everywhere in the log. */
-    if (rc < 0 && file.fd >= 0 && strcmp(strrchr(entry.name, '/'), "/cleaner-checkpoint") == 0 &&
-        ftruncate(file.fd, 0) < 0)
-        rc = err_sys(errno, "cannot truncate %s", file.path);
-
     return backup_file_close(&file, report(restore, BUS_BACKUP_CORRUPT, rc));
 }
 

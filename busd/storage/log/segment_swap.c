@@ -8,6 +8,7 @@
  *     left <offset>                         the oldest skipped segment, if any
  *     swap <base> <end offset> <bytes>      a swap is in progress
  *     purged <offset>                       tombstones and markers below may have been removed
+ *     <8 hex digits>                        the CRC of the other lines
  *
  * A swap commits when a checkpoint with its "swap" line is in place. After a crash, recovery
  * deletes the new segment of an uncommitted swap and completes a committed one.
@@ -30,6 +31,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "protocol/stored.h"
+#include "record/text_crc.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 #include "storage/log/checkpoint.h"
@@ -50,7 +52,7 @@
 
 static const char file_name[] = "cleaner-checkpoint";
 
-enum { TEXT_BYTES = 256 };
+enum { FILE_VERSION = 0, TEXT_BYTES = 1024 };
 
 /* ---- the checkpoint file --------------------------------------------------------------------- */
 
@@ -60,7 +62,7 @@ parse_checkpoint(const char *text, struct cleaner_state *state)
     int version, used = 0;
     if (sscanf(text, "%d clean %" SCNd64 " rewritten %" SCNd64 "%n", &version, &state->clean_offset,
             &state->rewritten_offset, &used) != 3 ||
-        version != 0 || state->clean_offset < 0 || state->rewritten_offset < 0)
+        version != FILE_VERSION || state->clean_offset < 0 || state->rewritten_offset < 0)
         return false;
 
     /* The remaining lines are optional. */
@@ -80,14 +82,11 @@ parse_checkpoint(const char *text, struct cleaner_state *state)
     return true;
 }
 
-/* The file has no CRC, so only a first line that is just a small number counts as a version. */
 static int
 check_version(const char *path, const char *text)
 {
-    char *end;
-    long version = strtol(text, &end, 10);
-    bool is_newer = version > 0 && version <= STORED_VERSION_MAX && *end == '\n';
-    return is_newer ? stored_fail_too_new(path, version, 0) : 0;
+    long version = strtol(text, NULL, 10);
+    return version > FILE_VERSION ? stored_fail_too_new(path, version, FILE_VERSION) : 0;
 }
 
 int
@@ -113,11 +112,12 @@ cleaner_state_load(struct log *log)
     if (fd >= 0)
         close(fd);
 
-    if (rc == 0)
+    bool is_intact = text_crc_strip(text);
+    if (rc == 0 && is_intact)
         rc = check_version(path, text);
 
     /* Without the file's contents, assume that nothing is clean, and that gaps can be anywhere. */
-    if (rc == 0 && fd >= 0 && !parse_checkpoint(text, state)) {
+    if (rc == 0 && fd >= 0 && !(is_intact && parse_checkpoint(text, state))) {
         trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
             path);
         state->clean_offset = 0;
@@ -147,8 +147,8 @@ write_checkpoint(struct log *log, int64_t rewritten_offset)
     const struct cleaner_state *state = &log->cleaner;
     const struct segment_swap *swap = &state->swap;
     char text[TEXT_BYTES];
-    int n = snprintf(text, sizeof text, "0\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
-        state->clean_offset, rewritten_offset);
+    int n = snprintf(text, sizeof text, "%d\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
+        FILE_VERSION, state->clean_offset, rewritten_offset);
 
     if (state->skipped_offset >= 0)
         n += snprintf(
@@ -160,6 +160,7 @@ write_checkpoint(struct log *log, int64_t rewritten_offset)
     if (state->purged.offset >= 0)
         snprintf(text + n, sizeof text - (size_t)n, "purged %" PRId64 "\n", state->purged.offset);
 
+    text_crc_append(text, sizeof text);
     return replace_file(log, text);
 }
 

@@ -6,6 +6,7 @@ import os
 import shutil
 
 import harness
+import kafka_wire
 import tap
 from harness import expect_failure
 
@@ -67,8 +68,12 @@ def log_verify_compacted():
     directory = shutil.copytree(bus.partition_dir("squeezed"), bus.directory / "squeezed")
     checkpoint = directory / "cleaner-checkpoint"
     first = directory / f"{0:020}.log"
-    good = checkpoint.read_text()
+    stored = checkpoint.read_text()
+    good = stored[:-9]
     assert good.split() == ["0", "clean", "1500", "rewritten", "1500", "purged", "0"], good
+
+    def with_crc(text):
+        return f"{text}{kafka_wire.crc32c(text.encode()):08x}\n"
 
     def verify(*arguments):
         done = bus.busctl("--json", "log", "verify", *arguments, directory, check=False)
@@ -79,11 +84,11 @@ def log_verify_compacted():
     assert verify()[0] == 0
     bus.busctl("log", "verify", first)
     # A gap beyond the compacted range means lost records.
-    checkpoint.write_text(good.replace("rewritten 1500", "rewritten 10"))
+    checkpoint.write_text(with_crc(good.replace("rewritten 1500", "rewritten 10")))
     count, stderr = verify()
     assert count > 0 and "offsets 0 to 999 are missing" in stderr, stderr
     assert verify("-C") == (0, "")
-    for bad in ("", "nonsense", "1\nclean 1500\nrewritten 1500\n", good + "and more\n"):
+    for bad in ("", "nonsense", good, "1" + stored[1:], with_crc(good + "and more\n")):
         checkpoint.write_text(bad)
         count, stderr = verify()
         assert (
@@ -91,14 +96,17 @@ def log_verify_compacted():
             and f"{checkpoint}: " in stderr
             and "not a valid cleaner-checkpoint" in stderr
         ), stderr
+    checkpoint.write_text(with_crc("1" + good[1:]))
+    assert "format version 1" in verify()[1]
     checkpoint.unlink()
     assert verify()[0] > 0 and verify("-C")[0] == 0
     # A crash during a segment swap leaves obsolete segments.
     left = directory / f"{5:020}.log"
     shutil.copy(first, left)
-    checkpoint.write_text(good)
+    checkpoint.write_text(stored)
     assert verify()[0] > 0
-    checkpoint.write_text(good.replace("purged", f"swap 0 1500 {first.stat().st_size}\npurged"))
+    swap = f"swap 0 1500 {first.stat().st_size}\n"
+    checkpoint.write_text(with_crc(good.replace("purged", swap + "purged")))
     assert verify() == (0, "")
     left.rename(directory / f"{1500:020}.log")
     assert verify()[0] > 0, "only segments within the swap range are obsolete"

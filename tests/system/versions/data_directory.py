@@ -208,11 +208,7 @@ def newer_binary(content, at=1, crc_bytes=4):
 
 
 def newer_text(content):
-    return b"%d%smore 1\n" % (NEWER, content[1:])
-
-
-def newer_clock(content):
-    content = newer_text(content[:-9])
+    content = b"%d%smore 1\n" % (NEWER, content[1:-9])
     return content + b"%08x\n" % reader.crc32c(content)
 
 
@@ -224,13 +220,22 @@ def rejects_newer_records():
         rejects_newer_value("offsets", bytes([kind]))
     rejects_newer_value("producers", at=24, topic="once")
 
-    rejects_newer_file("clock", newer_clock)
+    rejects_newer_file("clock", newer_text)
     rejects_newer_file("meta/data-loss", newer_binary)
     rejects_newer_file("meta/loss-marks", newer_binary)
     rejects_newer_file("topics/prices-0/cleaner-checkpoint", newer_text, "prices")
     rejects_newer_file(
         "topics/ledger-0/transaction-checkpoint", lambda old: newer_binary(old, 7, 8), "ledger"
     )
+
+
+def flipped_version():
+    with unpacked(ARCHIVES[-1]) as bus:
+        path, env = bus.data / "topics/prices-0/cleaner-checkpoint", archive_environment(bus)
+        path.write_bytes(b"1" + path.read_bytes()[1:])
+        bus.start(env=env)
+        assert bus.busctl("consume", "-e", "prices", env=env).stdout.split() == ["4", "3"]
+        bus.busd.wait_for_line("cleaner-checkpoint is corrupt")
 
 
 if "SHMBUS_ARCHIVE" in os.environ:
@@ -242,4 +247,5 @@ else:
     tap.run("a newer format is rejected, and left unchanged", rejects_format, "999", "upgrade busd")
     tap.run("so is that of a development version", rejects_format, "2", "new data directory")
     tap.run("a newer record of any kind is an error, and is kept", rejects_newer_records)
+    tap.run("a flipped bit in a version is only corruption", flipped_version)
 tap.done()

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/trusted_path.h"
+#include "record/text_crc.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -74,6 +75,19 @@ cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
     return err_set(BUS_ERR_INVALID_FORMAT, "not a valid %s file", file_name);
 }
 
+static int
+decode_file(char *text, struct cleaner_checkpoint *file)
+{
+    if (!text_crc_strip(text))
+        return err_set(BUS_ERR_INVALID_FORMAT, "not a valid %s file: wrong checksum", file_name);
+
+    long version = strtol(text, NULL, 10);
+    if (version > 0)
+        return err_set(BUS_ERR_DATA_VERSION, "format version %ld needs a newer busctl", version);
+
+    return cleaner_checkpoint_parse(text, file);
+}
+
 bool
 cleaner_checkpoint_path(const char *segment, char path[PATH_MAX])
 {
@@ -101,7 +115,7 @@ cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file)
     else if (read(fd, text, sizeof text - 1) < 0)
         rc = err_sys(errno, "cannot read the file");
     else
-        rc = cleaner_checkpoint_parse(text, file);
+        rc = decode_file(text, file);
     if (rc < 0)
         *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
 

@@ -15,9 +15,9 @@ struct cleaner_checkpoint {
     int64_t swap_bytes;
 };
 
-enum { CLEANER_CHECKPOINT_TEXT_MAX = 256 };
+enum { CLEANER_CHECKPOINT_TEXT_MAX = 1024 };
 
-/** Parses the contents of the file. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
+/** Parses the lines before the CRC. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
 int cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file);
 
 /**
@@ -28,7 +28,8 @@ bool cleaner_checkpoint_path(const char *segment, char path[PATH_MAX]);
 /**
  * Reads the checkpoint in the directory of `segment`; a missing file means that nothing was
  * compacted. Returns 0, or -BUS_ERR_INVALID_FORMAT or -BUS_ERR_SYSTEM if the file is corrupt or
- * unreadable. In that case `file` allows offset gaps everywhere, as busd does.
+ * unreadable, or -BUS_ERR_DATA_VERSION if it is too new. After an error, `file` allows offset gaps
+ * everywhere.
  */
 int cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file);
 
