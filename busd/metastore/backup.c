@@ -72,14 +72,6 @@ format_backup(struct metastore *metastore, struct buf *out)
 }
 
 static int
-replace_backup(const struct metastore *metastore, const struct buf *content)
-{
-    char path[PATH_BYTES_MAX];
-    snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
-    return file_replace(path, content->data, content->length, FILE_SYNC_ALL);
-}
-
-static int
 read_all(const char *path, struct buf *content)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -109,18 +101,60 @@ read_all(const char *path, struct buf *content)
     return rc;
 }
 
-/** Returns true if the backup already has this content, as is usual at start-up. */
-static bool
-backup_is_current(const struct metastore *metastore, const struct buf *content)
+/** Verifies the header line and the CRC. Sets `*lines` to the NUL-terminated text between them. */
+static int
+check_frame(struct buf *content, char **lines)
+{
+    static const char head[] = "shmbus-metadata ";
+    char *text = (char *)content->data;
+    /* `busctl restore` keeps this word in the file until it has written everything else. */
+    if (content->length > strlen("unfinished") &&
+        memcmp(text, "unfinished", strlen("unfinished")) == 0)
+        return err_set(BUS_ERR_INVALID_FORMAT,
+            "`" BUSCTL " restore` did not finish: empty the data directory, and run it again");
+
+    if (content->length < sizeof head + END_LINE_BYTES || memcmp(text, head, sizeof head - 1) != 0)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "not a metadata backup");
+
+    /* Every version ends with this line. Check it first, so that a flipped bit in the version does
+     * not pass for a newer format. */
+    char *end = text + content->length - END_LINE_BYTES;
+    char expected[END_LINE_BYTES + 1];
+    snprintf(expected, sizeof expected, "end %08" PRIx32 "\n", crc32c(text, (size_t)(end - text)));
+    if (memcmp(end, expected, END_LINE_BYTES) != 0)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch");
+
+    long version = strtol(text + sizeof head - 1, lines, 10);
+    if (version > BACKUP_FORMAT_VERSION)
+        return err_set(BUS_ERR_DATA_VERSION, "written by a newer busd; start that version");
+    if (version < 1 || **lines != '\n')
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "not a metadata backup");
+
+    ++*lines;
+    *end = '\0';
+    return 0;
+}
+
+/** Writes the backup, unless it already has this content, as is usual at start-up. */
+static int
+update_backup(const struct metastore *metastore, const struct buf *content)
 {
     char path[PATH_BYTES_MAX];
+    char *lines;
     struct buf existing;
     snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
     buf_init(&existing);
-    bool same = read_all(path, &existing) == 0 && existing.length == content->length &&
-                memcmp(existing.data, content->data, content->length) == 0;
+
+    bool exists = read_all(path, &existing) == 0;
+    bool is_current = exists && existing.length == content->length &&
+                      memcmp(existing.data, content->data, content->length) == 0;
+    int rc = exists ? check_frame(&existing, &lines) : 0;
     buf_fini(&existing);
-    return same;
+
+    /* A corrupt file is replaced. One from a newer busd may have what this one cannot write. */
+    if (rc == -BUS_ERR_DATA_VERSION)
+        return err_prefix(rc, "%s", path);
+    return is_current ? 0 : file_replace(path, content->data, content->length, FILE_SYNC_ALL);
 }
 
 int
@@ -133,8 +167,8 @@ metastore_backup(struct metastore *metastore)
         struct buf content;
         buf_init(&content);
         rc = format_backup(metastore, &content);
-        if (rc == 0 && !backup_is_current(metastore, &content))
-            rc = replace_backup(metastore, &content);
+        if (rc == 0)
+            rc = update_backup(metastore, &content);
         buf_fini(&content);
         if (rc < 0)
             atomic_store_explicit(&metastore->backup_due, true, memory_order_release);
@@ -219,35 +253,6 @@ parse_line(struct metastore *metastore, MDB_txn *txn, char *line)
     if (strcmp(line, "cluster") != 0 || strlen(value) != METASTORE_CLUSTER_ID_BYTES)
         return bad_line(line);
     memcpy(metastore->identity.cluster_id, value, METASTORE_CLUSTER_ID_BYTES);
-    return 0;
-}
-
-/** Verifies the header line and the CRC. Sets `*lines` to the NUL-terminated text between them. */
-static int
-check_frame(struct buf *content, char **lines)
-{
-    static const char head[] = "shmbus-metadata ";
-    char *text = (char *)content->data;
-    /* `busctl restore` keeps this word in the file until it has written everything else. */
-    if (content->length > strlen("unfinished") &&
-        memcmp(text, "unfinished", strlen("unfinished")) == 0)
-        return err_set(BUS_ERR_INVALID_FORMAT,
-            "`" BUSCTL " restore` did not finish: empty the data directory, and run it again");
-
-    if (content->length < sizeof head + END_LINE_BYTES || memcmp(text, head, sizeof head - 1) != 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "not a metadata backup");
-    long version = strtol(text + sizeof head - 1, lines, 10);
-    if (version > BACKUP_FORMAT_VERSION)
-        return err_set(BUS_ERR_DATA_VERSION, "written by a newer busd; start that version");
-
-    char *end = text + content->length - END_LINE_BYTES;
-    char expected[END_LINE_BYTES + 1];
-    snprintf(expected, sizeof expected, "end %08" PRIx32 "\n", crc32c(text, (size_t)(end - text)));
-    if (version < 1 || **lines != '\n' || memcmp(end, expected, END_LINE_BYTES) != 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch");
-
-    ++*lines;
-    *end = '\0';
     return 0;
 }
 

@@ -673,12 +673,14 @@ def backups(template):
         data.rename(data.with_suffix(".away"))
         flipped_one = bytearray(good)
         flipped_one[len(good) // 2] ^= 1
-        newer = good.replace(b"shmbus-metadata 1", b"shmbus-metadata 2", 1)
+        wrong_version = good.replace(b"shmbus-metadata 1", b"shmbus-metadata 2", 1)
+        newer = wrong_version[:-13] + b"end %08x\n" % kafka_wire.crc32c(wrong_version[:-13])
         for content, words in (
             (bytes(flipped_one), ("backup", "checksum")),
             (good[: len(good) // 2], ("backup",)),
             (rng.randbytes(500), ("backup",)),
             (newer, ("backup", "newer busd")),
+            (wrong_version, ("backup", "checksum")),
         ):
             backup.write_bytes(content)
             expect_startup_error(bus, *words)

@@ -229,6 +229,16 @@ def rejects_newer_records():
     )
 
 
+def keeps_newer_backup():
+    with unpacked(ARCHIVES[-1]) as bus:
+        path, content = bus.data / "meta/backup", b"shmbus-metadata %d\n" % NEWER
+        content += b"end %08x\n" % reader.crc32c(content)
+        path.write_bytes(content)
+        bus.start(env=archive_environment(bus))
+        assert bus.stop() == 0 and "backup: written by a newer" in bus.busd.err(), bus.busd.tail()
+        assert path.read_bytes() == content
+
+
 def flipped_version():
     with unpacked(ARCHIVES[-1]) as bus:
         path, env = bus.data / "topics/prices-0/cleaner-checkpoint", archive_environment(bus)
@@ -247,5 +257,6 @@ else:
     tap.run("a newer format is rejected, and left unchanged", rejects_format, "999", "upgrade busd")
     tap.run("so is that of a development version", rejects_format, "2", "new data directory")
     tap.run("a newer record of any kind is an error, and is kept", rejects_newer_records)
+    tap.run("so is a newer backup of the metadata", keeps_newer_backup)
     tap.run("a flipped bit in a version is only corruption", flipped_version)
 tap.done()

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "metastore/env.h"
+#include "record/crc32c.h"
 #include "unit/unit.h"
 
 #include <errno.h>
@@ -415,6 +416,14 @@ test_newer_versions(void)
     unlink(path_of("data.mdb"));
     n = read_file("backup", bytes, sizeof bytes);
     bytes[strlen("shmbus-metadata ")] = '2';
+    write_file("backup", bytes, n);
+    CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
+
+    char end[sizeof "end 01234567\n"];
+    size_t covered = n - (sizeof end - 1);
+    snprintf(end, sizeof end, "end %08x\n", (unsigned)crc32c(bytes, covered));
+    memcpy(bytes + covered, end, sizeof end - 1);
+    unlink(path_of("data.mdb"));
     write_file("backup", bytes, n);
     CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_DATA_VERSION);
     remove_dir();
