@@ -215,7 +215,13 @@ serve_load(
     if (rc < 0)
         return rc;
 
+    /* A Load stores the entry with a new token. That would destroy a value which a newer busd can
+     * still read. */
     struct share_entry *entry = *out;
+    if (entry->is_unreadable)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "the stored state of the queue is invalid, or was written by a newer busd");
+
     if (request->leader_epoch < entry->leader_epoch)
         return err_set(BUS_ERR_FENCED_STATE_EPOCH,
             "leader epoch %" PRId32 " has loaded the share-partition", entry->leader_epoch);
@@ -349,6 +355,7 @@ revoke(struct share_entries *entries, struct share_entry *entry)
 {
     fail_caller(entries, entry, BUS_ERR_FENCED_STATE_EPOCH);
     entry->token = 0;
+    entry->is_unreadable = false;
     entry->topic->group->awaited_count += !entry->is_awaited;
     entry->is_awaited = true;
     state_log_touch(entry->object);
@@ -544,6 +551,7 @@ restore_entry(struct share_entry *entry, struct bytes encoded)
     struct arena arena;
     arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = state_log_decode(&value_format, encoded, &value, &arena);
+    entry->is_unreadable = rc == -BUS_ERR_CORRUPT_MESSAGE;
     if (rc == 0)
         rc = restore_value(entry, &value);
     arena_fini(&arena);

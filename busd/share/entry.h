@@ -29,6 +29,7 @@ struct share_entry {
     int32_t crcs[SHARE_LAYERS_MAX];
     uint32_t unstored_mask;    /* those entries that the next write must store or delete */
     bool is_deleted;           /* it remains only until that is stored */
+    bool is_unreadable;        /* the stored value cannot be decoded, and must not be overwritten */
     bool is_awaited;           /* it counts in share_group.awaited_count */
     struct peer_caller caller; /* of the call that waits for the write; its id is 0 if none does */
     struct share_monitor monitor;

@@ -557,6 +557,15 @@ snapshot_load(struct state_log *log)
     if (rc < 0)
         return rc;
 
+    /* The snapshot has only a mark for a record that an earlier start could not decode. This busd
+     * may be the newer version that can, so it reads the partition again. */
+    for (int32_t i = 0; i < log->partition_count; i++) {
+        if (log->partitions[i].unusable) {
+            snapshot_discard_position(log, i);
+            log->partitions[i].applied = -1;
+        }
+    }
+
     /* Nodes are valid only with a position in the current topic. Without one, they belong to a
      * deleted topic, or to a round that began without one and did not end. */
     if (log->partition_count == 0 && loader.has_nodes)

@@ -3,6 +3,7 @@
 the command that health names removes it. All other names work."""
 
 import struct
+import time
 
 import cluster
 import harness
@@ -43,8 +44,9 @@ def problems(broker):
     return {row["check"]: row for row in rows if harness.NOT_LOADED.search(row["check"])}
 
 
-def append_unusable_values(broker):
-    """Writes to the end of the log while busd is down, as if before a power loss."""
+def append_values(broker, key_types, change):
+    """For each name, appends change(key type, its last value) to the log while busd is down, as if
+    before a power loss."""
     broker.kill()
     broker.remove_shared_memory()
     (segment,) = broker.partition_dir(OFFSETS).glob("*.log")
@@ -53,10 +55,10 @@ def append_unusable_values(broker):
         end += 12 + length
     stored = [record for _, records in batches.read(data[:end]) for record in records]
     records = []
-    for name, (_, key_type) in (GROUPS | OTHERS).items():
+    for name, key_type in key_types.items():
         prefix = struct.pack(">h", key_type) + wire.text(name)
-        _, timestamp, key, *_ = next(record for record in stored if record[2].startswith(prefix))
-        records.append((timestamp, key, b"\0\0?", []))
+        _, timestamp, key, value, *_ = [each for each in stored if each[2].startswith(prefix)][-1]
+        records.append((timestamp, key, change(key_type, value), []))
     batch = batches.build(records, BaseOffset=stored[-1][0] + 1)
     with open(segment, "r+b") as file:
         file.seek(end)
@@ -132,6 +134,37 @@ def is_removed(target, brokers):
     assert not problems(target.broker)
 
 
+def newer_value(key_type, value):
+    """Returns the value in the version of busd_next, which repeats the first field."""
+    first = value[2:10]
+    if key_type == 1003:
+        return b"\0\1" + first + value[2:]
+    return b"\0\5" + first + first + struct.pack(">ibqb", -1, 1, int(time.time() * 1000), 0)
+
+
+def newer_values_are_kept():
+    with harness.Bus(settings={"offsets.topic.num.partitions": 1}) as bus:
+        bus.start()
+        bus.busctl("queue", "create", "jobs")
+        bus.busctl("produce", "--acks", "all", "jobs", stdin="done\n")
+        bus.busctl("consume", "-G", "billing", "-c", 1, "jobs")
+        bus.busctl("work", "-c", 1, "jobs", "--", "cat")
+        bus.busctl("produce", "--acks", "all", "jobs", stdin="waiting\n")
+        append_values(bus, {"billing": 1, "jobs": 1003}, newer_value)
+
+        bus.wait_problem("unusable_state", text="billing")
+        command = [bus.program("busctl"), "--socket", bus.socket, "work", "jobs", "--", "cat"]
+        worker = bus.spawn(command, "worker")
+        bus.busd.wait_for_line("share group jobs: cannot load")
+        worker.kill()
+        assert bus.stop() == 0, bus.busd.tail()
+
+        bus.daemon = harness.BUILD / "tests/system/versions/busd_next"
+        bus.start()
+        assert bus.busctl("consume", "-G", "billing", "-c", 1, "jobs").stdout == "waiting\n"
+        assert bus.busctl("work", "-c", 1, "jobs", "--", "cat").stdout.split() == ["waiting"]
+
+
 def offsets_topic_is_protected():
     topic = {"name": OFFSETS, "resource_name": OFFSETS, "resource_type": storing.TOPIC}
     topic.update(num_partitions=1, replication_factor=1, assignments=[], timeout_ms=60000)
@@ -157,12 +190,14 @@ def main():
         target = storing.Target(brokers.node(1), [1])
         for name, (sequence, _) in (GROUPS | OTHERS).items():
             assert not run_sequence(target, name, sequence), name
-        append_unusable_values(target.broker)
+        key_types = {name: key_type for name, (_, key_type) in (GROUPS | OTHERS).items()}
+        append_values(target.broker, key_types, lambda *_: b"\0\0?")
         tap.run("unusable state is rejected and reported", expect_set_aside, target)
-        tap.run("also after a compaction, and from the snapshot", survives_restart, target)
+        tap.run("also after a compaction, and a restart", survives_restart, target)
         tap.run("an ordinary client cannot remove it", needs_administrator, target)
         tap.run("the next coordinator rejects it too", survives_fail_over, target, brokers)
         tap.run("the commands that health names remove it", is_removed, target, brokers)
+    tap.run("a value that is too new is kept, and a newer busd reads it", newer_values_are_kept)
     tap.run("no request gives __consumer_offsets a harmful setting", offsets_topic_is_protected)
 
 
