@@ -276,9 +276,9 @@ int bus_position_flush(struct bus_consumer *consumer, const char *topic, int32_t
  * Like bus_seek(), to a position of the same partition from bus_position_save(). If the log has
  * since lost records before it, as in a power loss, seeks to the first offset that differs.
  *
- * Fails with INVALID_ARGUMENT if the text is malformed, and with OFFSET_OUT_OF_RANGE if it is from
- * another log, such as a deleted topic of the same name. The position is then unchanged. Thread:
- * owner. Blocks: up to `request.timeout.ms`.
+ * Fails with INVALID_ARGUMENT if the text is malformed, with DATA_VERSION if its format is too new,
+ * and with OFFSET_OUT_OF_RANGE if it is from another log, such as a deleted topic of the same name.
+ * The position is then unchanged. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_position_restore(
     struct bus_consumer *consumer, const char *topic, int32_t partition, const char *text);

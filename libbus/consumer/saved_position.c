@@ -1,17 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Positions that an application stores itself, as the text "OFFSET:LEADER_EPOCH:TOPIC_ID".
+ * Positions that an application stores itself, as the text "v1:OFFSET:LEADER_EPOCH:TOPIC_ID".
  */
 #include "base/err.h"
 #include "base/math.h"
 #include "base/topic_id.h"
 #include "consumer/consumer.h"
 #include "consumer/reader_array.h"
+#include "protocol/stored.h"
 #include "reader/partition_reader.h"
 #include "reader/read_records.h"
 #include "reader/reader_source.h"
 
 #include <inttypes.h>
 #include <string.h>
+
+enum { TEXT_VERSION = 1 };
 
 int
 bus_position_save(struct bus_consumer *consumer, const char *topic, int32_t partition, char *text)
@@ -25,7 +28,7 @@ bus_position_save(struct bus_consumer *consumer, const char *topic, int32_t part
     if (!text)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the buffer for the position is NULL");
 
-    snprintf(text, BUS_POSITION_BYTES, "%" PRId64 ":%" PRId32 ":%s", offset,
+    snprintf(text, BUS_POSITION_BYTES, "v%d:%" PRId64 ":%" PRId32 ":%s", TEXT_VERSION, offset,
         reader_leader_epoch(reader, offset), topic_id_text(reader->topic_id.b, id));
     return 0;
 }
@@ -44,12 +47,12 @@ bus_position_flush(struct bus_consumer *consumer, const char *topic, int32_t par
     return read_records_await(consumer->bus, records, consumer_deadline_ns(consumer));
 }
 
-/* Parses "OFFSET:EPOCH:TOPIC_ID". Returns the topic id within `text`, or NULL if it is invalid. */
+/* Parses a saved position. Returns the topic id within `text`, or NULL if it is invalid. */
 static const char *
 parse_position(const char *text, int64_t *offset, int64_t *epoch)
 {
     int id_at = 0; /* stays 0 without the second colon */
-    if (!text || sscanf(text, "%18" SCNd64 ":%10" SCNd64 ":%n", offset, epoch, &id_at) != 2)
+    if (!text || sscanf(text, "v1:%18" SCNd64 ":%10" SCNd64 ":%n", offset, epoch, &id_at) != 2)
         return NULL;
     if (id_at == 0 || *offset < 0 || *epoch < -1 || *epoch > INT32_MAX)
         return NULL;
@@ -64,6 +67,10 @@ bus_position_restore(
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0)
         return rc;
+
+    int version;
+    if (text && sscanf(text, "v%9d", &version) == 1 && version > TEXT_VERSION)
+        return stored_fail_too_new("the saved position", version, TEXT_VERSION);
 
     char id[TOPIC_ID_BYTES];
     int64_t offset = -1, epoch = -1;

@@ -62,7 +62,7 @@ get_position(struct bus_consumer *consumer, const struct partition *p, struct po
 {
     char text[BUS_POSITION_BYTES];
     if (bus_position_save(consumer, p->topic->name, p->index, text) == 0)
-        sscanf(text, "%" SCNd64 ":%" SCNd64 ":%39s", &at->offset, &at->mark, at->topic_id);
+        sscanf(text, "v1:%" SCNd64 ":%" SCNd64 ":%39s", &at->offset, &at->mark, at->topic_id);
 }
 
 static void
@@ -105,7 +105,8 @@ restore_position(struct bus_consumer *consumer, struct partition *p)
 
     /* The consumer is already in the right place if no record before the position remains. */
     char text[BUS_POSITION_BYTES];
-    snprintf(text, sizeof text, "%" PRId64 ":%" PRId64 ":%s", at->offset, at->mark, start.topic_id);
+    snprintf(
+        text, sizeof text, "v1:%" PRId64 ":%" PRId64 ":%s", at->offset, at->mark, start.topic_id);
     int rc = at->offset <= start.offset
                  ? 0
                  : bus_position_restore(consumer, p->topic->name, p->index, text);

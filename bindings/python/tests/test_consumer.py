@@ -47,6 +47,8 @@ class ConsumerTest(BusTest):
         saved = reader.save_position(self.at())
         member = self.member(on_assign=lambda own, added: own.restore_position(added[0], saved))
         self.assertEqual(self.read(member, 1)[0].value(), b"b")
+        with self.raises("DATA_VERSION", "format version 2"):
+            reader.restore_position(self.at(), saved.replace("v1:", "v2:"))
         self.topic = self.create_topic()
         with self.raises("OFFSET_OUT_OF_RANGE", "another log"):
             self.reader().restore_position(self.at(), saved)
