@@ -171,6 +171,13 @@ static int
 fill_settings(struct api_request *r, const struct topic_image *topic,
     struct create_topics_response_topic *out)
 {
+    /* The right to create a topic does not include reading its settings, which show the broker's
+     * defaults and the users in its access lists. As in Kafka, the creation still succeeds. */
+    if (!authorize(r, ACL_DESCRIBE_CONFIGS, ACL_TOPIC, out->name, true)) {
+        out->topic_config_error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
+        return 0;
+    }
+
     out->configs = wire_array(
         &create_topics_response_topic_config_schema, &r->arena, setting_table_topic.count);
     if (!out->configs)

@@ -146,6 +146,15 @@ def automatic_creation(fixture):
         fixture.call("Metadata", 4, **request)
 
 
+def settings_of_new_topic(fixture):
+    with log_in(fixture, "carl") as client:
+        request = {**fixture.topic_values("new"), "client": client, "validate_only": 1}
+        for operation, is_shown in ("create", False), ("describe-configs", True):
+            fixture.broker.busctl("acl", "add", "-x", "carl", "-t", "new", "-o", operation)
+            (topic,) = fixture.call("CreateTopics", **request)["topics"]
+            assert bool(topic["configs"]) == is_shown, topic
+
+
 def listings_and_http(fixture):
     fixture.begin_transaction()
     with log_in(fixture, "dora") as client:
@@ -225,6 +234,7 @@ for label, function in (
     ("so does each private request, which no login can send", private_requests),
     ("true admits logins, and false not even anonymous clients", values_of_the_setting),
     ("a login creates no topic by naming it", automatic_creation),
+    ("creating a topic does not show its settings", settings_of_new_topic),
     ("listings and HTTP show a login nothing, and are no denials", listings_and_http),
     ("no name changes the meaning of the logged command", hostile_names),
     ("a flood of denials neither fills the log nor hides those of others", bounded_log),
