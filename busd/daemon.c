@@ -30,9 +30,23 @@
 
 /* ---- process limits, directories, event loop ------------------------------------------------- */
 
+/*
+ * Blocks or unblocks SIGHUP. Without a handler, a request to reload would kill busd during its
+ * recovery or its last flush. A blocked signal waits for the handler; new threads inherit the mask.
+ */
+static void
+mask_reload_signal(int how)
+{
+    sigset_t set;
+    sigemptyset(&set);
+    sigaddset(&set, SIGHUP);
+    pthread_sigmask(how, &set, NULL);
+}
+
 static int
 start_process(struct daemon *d)
 {
+    mask_reload_signal(SIG_BLOCK);
     signal(SIGPIPE, SIG_IGN);
     int rc = environment_check_kernel();
     if (rc == 0)
@@ -126,6 +140,7 @@ on_reload(void *context)
 static void
 stop_signals(struct daemon *d)
 {
+    mask_reload_signal(SIG_BLOCK);
     loop_signal_free(&d->on_term);
     loop_signal_free(&d->on_int);
     loop_signal_free(&d->on_hup);
@@ -139,8 +154,11 @@ start_signals(struct daemon *d)
         rc = loop_signal_new(d->loop, SIGINT, on_terminate, d, &d->on_int);
     if (rc == 0)
         rc = loop_signal_new(d->loop, SIGHUP, on_reload, d, &d->on_hup);
+
     if (rc < 0)
         stop_signals(d);
+    else
+        mask_reload_signal(SIG_UNBLOCK);
     return rc;
 }
 

@@ -423,6 +423,15 @@ def one_validation(bus):
     assert bus.stop() == 0
 
 
+def reload_during_start(bus):
+    busd = bus.launch()
+    while busd.alive() and not (bus.data / "lock").exists():
+        pass  # the start takes only milliseconds
+    busd.signal(signal.SIGHUP)
+    busd.wait_for_line("reloaded the configuration")
+    assert bus.stop() == 0, busd.tail()
+
+
 def reload_settings(bus):
     path = bus.directory / "busd.conf"
     path.write_text("num.partitions = 2\nmax.open.partitions = 100\n")
@@ -512,6 +521,7 @@ for name, function in (
     ("SIGINT shuts down without losing records", clean_shutdown),
     ("log lines have a timestamp and a level, or a priority", log_priorities),
     ("SIGHUP reloads the settings", reload_settings),
+    ("SIGHUP during the start waits for its end", reload_during_start),
     ("an idle busd uses little memory", idle_memory),
     ("a thousand topics", thousand_topics),
     ("idle connections", idle_connections),
