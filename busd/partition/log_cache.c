@@ -248,6 +248,7 @@ configure_flush_timer(struct cached_log *log, const struct topic_image *topic)
 {
     struct log_cache *cache = log->cache;
     int64_t ms = settings_int(&topic->settings, TOPIC_FLUSH_MS);
+    bool had_timer = log->flush.timer != NULL;
     loop_timer_free(&log->flush.timer);
     if (!cache->loop || ms >= settings_int(&cache->image->settings, BROKER_FLUSH_INTERVAL_MS))
         return;
@@ -256,8 +257,11 @@ configure_flush_timer(struct cached_log *log, const struct topic_image *topic)
         trace(TRACE_WARNING, "cannot enforce flush.ms for topic %s: %s", topic->name, err_text());
         return;
     }
+
+    /* Any change of settings replaces the timer. Records may have waited for the old one, so the
+     * new one begins with a flush. */
     ms = ms < FLUSH_MS_MIN ? FLUSH_MS_MIN : ms;
-    loop_timer_start(log->flush.timer, ms, ms);
+    loop_timer_start(log->flush.timer, had_timer ? 0 : ms, ms);
 }
 
 static void

@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/lock_check.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "process/thread.h"
 #include "runtime/crash.h"
@@ -254,7 +255,7 @@ worker_tick_every(struct worker *worker, int64_t tick_ms)
 {
     pthread_mutex_lock(&worker->mutex);
     worker->options.tick_ms = tick_ms;
-    worker->tick_at_ms = next_tick(worker);
+    worker->tick_at_ms = min_i64(worker->tick_at_ms, next_tick(worker));
     pthread_cond_signal(&worker->work);
     pthread_mutex_unlock(&worker->mutex);
 }

@@ -39,7 +39,7 @@ void worker_wake(struct worker *worker);
 /** Schedules the next tick in `after_ms`, unless it is due earlier. Thread: any. Blocks: no. */
 void worker_wake_in(struct worker *worker, int64_t after_ms);
 
-/** Changes the tick interval, starting now. Thread: any. Blocks: no. */
+/** Changes the tick interval, but never postpones the next tick. Thread: any. Blocks: no. */
 void worker_tick_every(struct worker *worker, int64_t tick_ms);
 
 /**

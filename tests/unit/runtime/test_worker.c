@@ -135,6 +135,17 @@ test_pool(void)
 }
 
 static void
+test_new_interval(void)
+{
+    struct worker_fixture fixture;
+    set_up(&fixture, 1, 50);
+    worker_tick_every(fixture.worker, 3600000);
+    sem_wait(&fixture.ticked);
+    tear_down(&fixture);
+    CU_ASSERT(ticks(&fixture) >= 1);
+}
+
+static void
 test_ticks(void)
 {
     struct worker_fixture fixture;
@@ -186,6 +197,7 @@ static const struct unit_case cases[] = {
     {"a full queue rejects jobs", test_full_queue},
     {"a pool runs its jobs concurrently", test_pool},
     {"ticks run periodically and when woken", test_ticks},
+    {"a new interval does not postpone the next tick", test_new_interval},
     {"a joined worker may still be woken", test_late_wake},
     {"the inline worker runs a job before worker_post() returns", test_inline},
     {NULL, NULL},
