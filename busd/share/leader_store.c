@@ -381,6 +381,7 @@ complete_call(struct share_leader *l)
 
     l->check_ms = max_i64(l->check_ms, now_ms(l) + CHECK_DELAY_MS);
     l->backoff_ms = 0;
+    l->refusal = 0;
     l->calling_since_ms = INT64_MAX;
     peer_call_end(&l->call);
 
