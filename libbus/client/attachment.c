@@ -748,9 +748,16 @@ attachment_prefetch(struct attachment *attachment)
     int64_t next = active + 1;
     const struct shm_segment *cached = mapping->segments[(uint64_t)next % SHM_SLOTS];
     struct shm_tail spare;
+    if ((cached && cached->seq == next) || !shm_slot_read(mapping->control, next, &spare))
+        return;
+
+    /* If the log rolls right now, source_open() takes the segment for one that the caller needs,
+     * and would wait for busd. */
     struct shm_segment *segment;
-    if ((!cached || cached->seq != next) && shm_slot_read(mapping->control, next, &spare))
-        (void)shm_partition_segment(mapping, next, &segment);
+    bool must_not_wait = attachment->must_not_wait;
+    attachment->must_not_wait = true;
+    (void)shm_partition_segment(mapping, next, &segment);
+    attachment->must_not_wait = must_not_wait;
 }
 
 /*
