@@ -72,6 +72,7 @@ def copies():
     """A full-speed replay with the original timestamps copies the records and the topic
     settings."""
     create_source("src")
+    bus.busctl("config", "set", "-t", "src", "retention.queues=workers")  # this is not copied
     summary = replay("src", "--into", "copy", "--create", "--speed", "max", "--keep-timestamps")
     assert summary["records"] == 60 and summary["done"] is True, summary
     assert summary["topics"] == [{"topic": "src", "into": "copy", "records": 60}], summary

@@ -142,6 +142,7 @@ parse_option(struct opts *opts, struct replay *replay, int key)
         replay->has_linger = true;
         return opts_config(opts, replay->config, "linger.ms", opts->value);
     case 'X':
+        replay->has_linger |= strstr(opts->value, "linger.ms=") == opts->value;
         replay->has_batch_size |= strstr(opts->value, "batch.size=") == opts->value;
         return opts_config_pair(opts, replay->config);
     default:

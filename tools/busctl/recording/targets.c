@@ -144,7 +144,10 @@ fetch_target(struct bus *bus, struct target *target)
     return 0;
 }
 
-/* Creates the target with the settings of its source that are not defaults. */
+/*
+ * Creates the target with the settings of its source that are not defaults. The queues of the
+ * source do not read the target, so retention.queues would keep its records for ever.
+ */
 static int
 create_like_topic(struct bus *bus, const struct target *target)
 {
@@ -156,7 +159,7 @@ create_like_topic(struct bus *bus, const struct target *target)
     for (size_t i = 0; rc == 0 && bus_settings_get(settings, i, &state) == 0; i++) {
         if (!ARRAY_RESERVE(items, capacity, count + 1))
             rc = err_no_memory();
-        else if (!state.is_default)
+        else if (!state.is_default && strcmp(state.name, "retention.queues") != 0)
             items[count++] = (struct bus_setting){.name = state.name, .value = state.value};
     }
 
