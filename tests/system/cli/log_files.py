@@ -4,6 +4,7 @@
 import json
 import os
 import shutil
+import signal
 
 import harness
 import kafka_wire
@@ -110,6 +111,24 @@ def log_verify_compacted():
     assert verify() == (0, "")
     left.rename(directory / f"{1500:020}.log")
     assert verify()[0] > 0, "only segments within the swap range are obsolete"
+
+
+def log_verify_busy():
+    """Whenever the command opens the segment, that is empty until just after the first read."""
+    bus.busctl("topic", "create", "busy", "-c", "segment.bytes=1g")
+    bus.busctl("produce", "busy", stdin=("v" * 600000 + "\n") * 3)
+    path, calls = bus.directory / f"{0:020}.log", bus.directory / "calls"
+    content = (bus.partition_dir("busy") / path.name).read_bytes()
+    path.touch()
+
+    fault = "before:open@0.log:1+:stop;after:pread@0.log:1+:stop"
+    env = {**bus.environment(fault=fault), "SHMBUS_FAULT_LOG": str(calls)}
+    verify = bus.spawn([bus.program("busctl"), "log", "verify", path], "verify", env=env)
+    while os.waitid(os.P_PID, verify.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT) and verify.alive():
+        is_opening = " open " in calls.read_text().splitlines()[-1]
+        path.write_bytes(bytes(len(content)) if is_opening else content)
+        verify.signal(signal.SIGCONT)
+    assert verify.wait() == 0 and " pread " in calls.read_text(), verify.tail()
 
 
 def index_files():
@@ -274,6 +293,7 @@ with bus:
         ("log dump", log_dump),
         ("log verify of an intact log", log_verify_intact),
         ("log verify of a compacted log", log_verify_compacted),
+        ("log verify during appends", log_verify_busy),
         ("log dump and verify of indexes", index_files),
         ("log dump and verify of other files", non_segment_files),
         ("log dump and verify of flipped bits", log_verify_corrupt),

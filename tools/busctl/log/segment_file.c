@@ -97,6 +97,15 @@ segment_file_is_leftover(const struct segment_file *file, int64_t position, int6
 }
 
 void
+segment_file_refresh(struct segment_file *file)
+{
+    struct stat status;
+    if (fstat(file->fd, &status) == 0)
+        file->size = status.st_size;
+    buf_clear(&file->window);
+}
+
+void
 segment_file_close(struct segment_file *file)
 {
     close(file->fd);

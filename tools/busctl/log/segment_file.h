@@ -35,6 +35,9 @@ int segment_file_open_error(const char *path, int errnum);
 /** Opens `path` (borrowed), and keeps busd from recycling it. Returns 0 or a negative error. */
 int segment_file_open(struct segment_file *file, const char *path);
 
+/** Forgets the buffered bytes and the size, so that later reads see what was appended since. */
+void segment_file_refresh(struct segment_file *file);
+
 /** Closes the file and frees its buffers. */
 void segment_file_close(struct segment_file *file);
 

@@ -6,6 +6,7 @@
  *
  *   - a gap in the offsets where the cleaner checkpoint shows that the log was compacted;
  *   - the remains of an unpublished append at the end of the last segment;
+ *   - batches that a producer appends to the last segment during the check;
  *   - any bytes after a closed segment has reached the base offset of the next one;
  *   - the old contents of a recycled file.
  *
@@ -139,12 +140,32 @@ check_offset(struct segment_check *check, const struct batch_header *header)
     return base;
 }
 
-static void
+/**
+ * Returns true if the invalid bytes at the position have become a valid batch. The check has
+ * then caught up with a producer, and ends: it has seen all that the log had when it began.
+ */
+static bool
+was_appended(struct segment_check *check)
+{
+    if (check->entry->next >= 0 || !check->intact)
+        return false;
+
+    const uint8_t *bytes;
+    struct batch_header header;
+    segment_file_refresh(check->file);
+    int rc = segment_file_read_batch(check->file, check->position, &bytes, &header);
+    return rc == SEGMENT_FILE_BATCH && segment_file_verify(check->file, bytes, &header) == 0;
+}
+
+/** Checks a batch with a valid header. Returns false if nothing more can be read. */
+static bool
 check_batch(struct segment_check *check, const uint8_t *bytes, const struct batch_header *header)
 {
     struct verify *verify = check->verify;
     int64_t base = check_offset(check, header);
     if (segment_file_verify(check->file, bytes, header) < 0) {
+        if (was_appended(check))
+            return false;
         report_problem(check, header->base_offset, bus_error());
     } else if (batch_is_loss(header)) {
         char problem[160];
@@ -159,6 +180,7 @@ check_batch(struct segment_check *check, const uint8_t *bytes, const struct batc
 
     check->offset = base + header->last_offset_delta + 1;
     check->position += (int64_t)batch_bytes(header);
+    return true;
 }
 
 /**
@@ -177,6 +199,9 @@ skip_corruption(struct segment_check *check, const char *problem)
         if (got == (ssize_t)sizeof first && bytes_get_i64(first) != check->offset)
             return false;
     }
+
+    if (was_appended(check))
+        return false;
 
     /* If no valid batch follows, the base offset of the next segment shows what is lost. */
     char with_range[ERR_TEXT_BYTES_MAX + 80];
@@ -249,7 +274,7 @@ check_batches(struct segment_check *check)
 
         int rc = segment_file_read_batch(check->file, check->position, &bytes, &header);
         if (rc == SEGMENT_FILE_BATCH)
-            check_batch(check, bytes, &header);
+            more = check_batch(check, bytes, &header);
         else if (rc == SEGMENT_FILE_END)
             more = check_remainder(check);
         else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
@@ -287,9 +312,11 @@ verify_segment(struct verify *verify, const struct segment_entry *entry)
         verify->files++;
     }
 
-    /* The indexes can be compared only with an intact segment, and a spare has none. */
+    /* The indexes can be compared only with an intact segment, and a spare has none. The last
+     * segment may have grown since its check. */
+    int64_t end = entry->next < 0 ? INT64_MAX : check.position;
     if (rc == 0 && check.intact && file.base_offset >= 0)
-        rc = verify_indexes(verify, &file, check.position);
+        rc = verify_indexes(verify, &file, end);
     segment_file_close(&file);
     return rc;
 }

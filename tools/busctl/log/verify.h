@@ -41,8 +41,8 @@ void verify_report(struct verify *verify, const struct verify_corruption *corrup
 int verify_segment(struct verify *verify, const struct segment_entry *entry);
 
 /**
- * Checks the .index and .timeindex of an open segment whose valid batches end at byte `end`. A
- * missing index is not an error. Returns 0 or a read error.
+ * Checks the .index and .timeindex of an open segment that has no valid batch from byte `end` on.
+ * A missing index is not an error. Returns 0 or a read error.
  */
 int verify_indexes(struct verify *verify, struct segment_file *file, int64_t end);
 

@@ -73,6 +73,7 @@ verify_one(struct verify *verify, struct segment_file *file, const char *suffix,
 
     int rc = index_file_open(&index, path);
     if (rc == INDEX_FILE_READ) {
+        segment_file_refresh(file); /* the index may be newer than the buffered bytes */
         check_entries(verify, file, &index, end);
         verify->indexes++;
     }
