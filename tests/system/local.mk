@@ -217,8 +217,6 @@ tests_system_versions_busd_next_SOURCES = \
 	busd/main.c \
 	busd/metadata/apply.c \
 	busd/metadata/apply_node.c \
-	busd/metadata/image_codec.c \
-	busd/metadata/record.c \
 	tests/system/versions/next_version.h
 
 # So do the tables of the codec, in which each stored record has more fields.
@@ -229,6 +227,25 @@ tests/system/versions/next_messages.c: tests/system/versions/next_messages.py \
 		libbus/protocol/messages.h
 	$(AM_V_GEN)$(MKDIR_P) tests/system/versions && \
 	$(PYTHON) $(srcdir)/tests/system/versions/next_messages.py $(srcdir) >$@.made && mv $@.made $@
+
+# So do edited copies of the files with a hand-written format.
+next_sources = \
+	tests/system/versions/next_backup.c \
+	tests/system/versions/next_checkpoint.c \
+	tests/system/versions/next_clock_monitor.c \
+	tests/system/versions/next_image_codec.c \
+	tests/system/versions/next_image_store.c \
+	tests/system/versions/next_metadata_log.c \
+	tests/system/versions/next_metastore.c \
+	tests/system/versions/next_producer_state.c \
+	tests/system/versions/next_record.c \
+	tests/system/versions/next_segment_swap.c
+nodist_tests_system_versions_busd_next_SOURCES += $(next_sources)
+EXTRA_DIST += tests/system/versions/next_sources.py
+CLEANFILES += $(next_sources)
+$(next_sources): tests/system/versions/next_sources.py libbusd.la
+	$(AM_V_GEN)$(MKDIR_P) tests/system/versions && \
+	$(PYTHON) $(srcdir)/tests/system/versions/next_sources.py $(srcdir) $@ >$@.made && mv $@.made $@
 
 if HAVE_RDKAFKA
 check_PROGRAMS += tests/system/versions/forward_next

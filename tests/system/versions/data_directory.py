@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """busd opens the data directory of each release, in data/, and does not touch a newer one. So does
-busd_next, whose stored records have more fields; see next_messages.py.
+busd_next, whose stored records have more fields; see next_messages.py and next_sources.py.
 
 With SHMBUS_ARCHIVE=FILE, writes the archive of this version instead. Never replace the archive of a
 release, and keep the checks true for all of them."""
@@ -90,11 +90,32 @@ def tables(bus):
     return meta_reader.Environment(bus.data / "meta/data.mdb").tables
 
 
-def opens(archive, program):
-    """Runs `program` on the archive, and then this version on what that has stored."""
+def hand_written_versions(bus):
+    """Returns the highest version of each kind of record that next_sources.py changes."""
+    meta = tables(bus)
+    raft = meta_reader.Environment(bus.data / "raft/data.mdb").tables["log"]
+    return {
+        "rows": max(value[4] for key, value in meta["rows"].items() if key != b"x"),
+        "applied index": meta["rows"][b"x"][4],
+        "producers": max(value[4 + 24] for value in meta["producers"].values()),
+        "Raft's state": raft[bytes(8)][4],
+        "last record": raft[max(key for key in raft if key[0] == 0)][4 + 25],
+        "backup": int((bus.data / "meta/backup").read_text().split()[1]),
+        "clock": int((bus.data / "clock").read_text().split()[0]),
+        "cleaner": int((bus.data / "topics/prices-0/cleaner-checkpoint").read_text().split()[0]),
+        "transactions": (bus.data / "topics/ledger-0/transaction-checkpoint").read_bytes()[7],
+    }
+
+
+def opens(archive, program, new_formats=False):
+    """Runs `program` on the archive, and then this version on what that has stored. With
+    `new_formats`, there is no way back, so `program` runs again."""
     with unpacked(archive) as bus:
         env = archive_environment(bus)
         bus.settings["metadata.version.max"] = 1
+        if new_formats:
+            env["SHMBUS_NEW_FORMATS"] = "1"
+            raised = {kind: version + 1 for kind, version in hand_written_versions(bus).items()}
 
         def words(*arguments, stdin=None):
             return bus.busctl(*arguments, stdin=stdin, env=env).stdout.split()
@@ -129,17 +150,39 @@ def opens(archive, program):
         words("produce", "ledger", stdin="new\n")
         assert words("consume", "-c", 2, "ledger") == ["committed", "new"]
         words("produce", "jobs", stdin="later\n")
+        words("topic", "compact", "prices")
+        words("config", "set", "-t", "trimmed", "retention.ms=77d")
         stop()
 
         # The field that busd_next adds to a checkpoint repeats the topic id.
         copies = [value.count(key[:16]) for key, value in tables(bus)["checkpoints"].items()]
         assert max(copies) == (2 if program == NEXT else 1), copies
 
-        start(THIS)
+        if new_formats:
+            assert hand_written_versions(bus) == raised, (hand_written_versions(bus), raised)
+            bus.daemon = THIS
+            assert bus.launch(env=env).wait() == 1 and "newer" in bus.busd.err(), bus.busd.tail()
+
+        start(program if new_formats else THIS)
+        assert str(77 * 86400000) in str(bus.json("config", "list", "-t", "trimmed"))
         assert words("consume", "-G", "billing", "-e", "events") == []
         assert words("work", "-c", 1, "jobs", "--", "cat") == ["later"]
         assert words("consume", "-c", 2, "ledger") == ["committed", "new"]
         stop()
+
+
+def restores_metadata():
+    """The backup is read, and the identity is written, only if meta/data.mdb is missing."""
+    with unpacked(ARCHIVES[-1]) as bus:
+        bus.daemon, env = NEXT, {**archive_environment(bus), "SHMBUS_NEW_FORMATS": "1"}
+        old = tables(bus)["identity"][b"identity"][4:]
+        for is_missing in True, True, False:  # the old backup, the new one, the new identity
+            if is_missing:
+                (bus.data / "meta/data.mdb").unlink()
+            bus.start(env=env)
+            assert "anna" in bus.busctl("user", "list").stdout
+            assert bus.stop() == 0, bus.busd.tail()
+            assert tables(bus)["identity"][b"identity"][4:-1] == bytes([old[0] + 1]) + old[1:]
 
 
 def snapshot(directory):
@@ -254,6 +297,8 @@ else:
     for each in ARCHIVES:
         tap.run(f"busd opens {each.name}", opens, each, THIS)
     tap.run("so does a busd with more fields, and it can go back", opens, ARCHIVES[-1], NEXT)
+    tap.run("so does one that raises each hand-written format", opens, ARCHIVES[-1], NEXT, True)
+    tap.run("that one also restores the metadata from its backup", restores_metadata)
     tap.run("a newer format is rejected, and left unchanged", rejects_format, "999", "upgrade busd")
     tap.run("so is that of a development version", rejects_format, "2", "new data directory")
     tap.run("a newer record of any kind is an error, and is kept", rejects_newer_records)
