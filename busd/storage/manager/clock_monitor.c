@@ -20,7 +20,7 @@
 #include "base/trace.h"
 #include "config/settings.h"
 #include "protocol/stored.h"
-#include "record/crc32c.h"
+#include "record/text_crc.h"
 #include "runtime/clock_source.h"
 #include "shm/control.h"
 #include "storage/cleaner/policy.h"
@@ -73,24 +73,10 @@ struct saved_clock {
 static size_t
 format_file(const struct saved_clock *saved, char text[FILE_BYTES])
 {
-    size_t n = (size_t)snprintf(text, FILE_BYTES,
+    snprintf(text, FILE_BYTES,
         "%d\n%08" PRIx32 " %s %" PRId64 " %" PRId64 " %" PRId64 " %" PRId64 "\n", saved->version,
         saved->id, saved->boot_id, saved->boot_ms, saved->age_ms, saved->lag_ms, saved->uptime_ms);
-    uint32_t crc = crc32c_extend(0, text, n);
-    return n + (size_t)snprintf(text + n, FILE_BYTES - n, "%08" PRIx32 "\n", crc);
-}
-
-/* Every version ends with a line that has the CRC of the others. */
-static bool
-ends_with_crc(const char *text)
-{
-    char line[sizeof "01234567\n"];
-    if (strlen(text) < sizeof line)
-        return false;
-
-    size_t covered = strlen(text) - (sizeof line - 1);
-    snprintf(line, sizeof line, "%08" PRIx32 "\n", crc32c_extend(0, text, covered));
-    return strcmp(text + covered, line) == 0;
+    return text_crc_append(text, FILE_BYTES);
 }
 
 /* Returns 1, 0 if the file is missing or corrupt, or an error. */
@@ -113,7 +99,7 @@ load_file(const char *path, struct saved_clock *saved)
         strcmp(text, expected) == 0)
         return 1;
 
-    if (saved->version > FILE_VERSION && ends_with_crc(text))
+    if (saved->version > FILE_VERSION && text_crc_strip(text))
         return stored_fail_too_new(path, saved->version, FILE_VERSION);
     trace(TRACE_WARNING, "%s is corrupt; the age of all records counts from now", path);
     return 0;

@@ -77,8 +77,8 @@ EDITS = {
     },
     "busd/storage/manager/clock_monitor.c": {
         ".version = FILE_VERSION": "@ + WRITES_NEW",
-        "uint32_t crc =": r"""
-            if (saved->version > FILE_VERSION) { n = strlen(strcat(text, "more 1\n")); } @""",
+        "return text_crc_append(": r"""
+            if (saved->version > FILE_VERSION) { strcat(text, "more 1\n"); } @""",
         "== FILE_VERSION": r'@ + (strstr(text, "more 1\n") ? 1 : 0)',
     },
     "busd/storage/txn/checkpoint.c": {
