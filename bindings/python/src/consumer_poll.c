@@ -99,8 +99,10 @@ consumer_poll(struct consumer *self, PyObject *args)
     enum state outer;
     unhandled_finish(&self->unhandled, loop);
 
-    /* An event loop must not wait for another thread's call. */
-    if (timeout_ms == NO_WAIT && self->state != IDLE && !turn_is_owner(self))
+    /* An event loop must not wait for another thread's call. That includes a call that is about to
+     * begin, because turn_enter() lets a waiting thread go first. */
+    bool is_taken = self->state == IDLE ? self->waiters > 0 : !turn_is_owner(self);
+    if (timeout_ms == NO_WAIT && is_taken)
         return new_reference(Py_None);
     if (!turn_enter(self, IDLE, &outer))
         return NULL;
