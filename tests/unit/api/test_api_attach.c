@@ -66,12 +66,15 @@ static void
 test_writes(void)
 {
     set_up(NULL);
+
     const struct attach_partition_response *response = attach_to(0, "t", 1, WRITE);
+
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, WRITE);
     CU_ASSERT_FALSE(response->via_broker);
     struct uuid id = api_fixture_topic_id(&f, "t");
     CU_ASSERT_EQUAL(memcmp(&response->topic_id, &id, sizeof id), 0);
+
     CU_ASSERT_FATAL(response->segments_count >= 1);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 4 + response->segments_count);
     CU_ASSERT(is_writable(fd_of(0, 0)));
@@ -79,6 +82,7 @@ test_writes(void)
     CU_ASSERT(is_writable(fd_of(0, 4)));
     CU_ASSERT_EQUAL(response->segments[0].base_offset, 0);
     CU_ASSERT(response->segments[0].reserved_bytes > 0);
+
     CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 1);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 1);
     tear_down();
@@ -88,7 +92,9 @@ static void
 test_reads(void)
 {
     set_up(NULL);
+
     const struct attach_partition_response *response = attach_to(1, "t", 0, READ);
+
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, READ);
     CU_ASSERT_TRUE(response->via_broker);
@@ -96,6 +102,7 @@ test_reads(void)
     CU_ASSERT_FALSE(is_writable(fd_of(1, 0)));
     CU_ASSERT(is_writable(fd_of(1, 1)));
     CU_ASSERT_FALSE(is_writable(fd_of(1, 2)));
+
     void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd_of(1, 0), 0);
     CU_ASSERT_PTR_EQUAL(page, MAP_FAILED);
     tear_down();
@@ -106,11 +113,13 @@ test_other_pids(void)
 {
     set_up(NULL);
     f.clients[0].session.same_pid_namespace = false;
+
     const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, NONE);
     CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
+
     response = attach_to(0, "t", 0, READ);
     CU_ASSERT_EQUAL(response->access, READ);
     CU_ASSERT_TRUE(response->via_broker);
@@ -121,12 +130,15 @@ static void
 test_via_broker(void)
 {
     set_up(NULL);
+
     const struct attach_partition_response *response = attach_to(1, "t", 0, WRITE);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, NONE);
     CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 0);
     CU_ASSERT_EQUAL(HASH_COUNT(f.clients[1].session.attachments), 0);
+
+    /* Membership of the group for direct access is all that the client lacked. */
     f.clients[1].session.groups[1] = API_FIXTURE_GID_DIRECT;
     f.clients[1].session.group_count = 2;
     CU_ASSERT_EQUAL(attach_to(1, "t", 0, WRITE)->access, WRITE);
@@ -138,15 +150,18 @@ test_rejects(void)
 {
     static const char *const closed[] = {"access.read=self", "access.write=self", NULL};
     set_up(closed);
+
     CU_ASSERT_EQUAL(attach_to(1, "t", 0, READ)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     const struct attach_partition_response *response = attach_to(1, "t", 0, WRITE);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "User:outsider"));
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "topic t"));
+
     CU_ASSERT_EQUAL(attach_to(0, "nope", 0, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", 2, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", -1, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, 3)->error_code, BUS_ERR_INVALID_REQUEST);
+
     struct attach_partition_request old = {
         .topic_name = "t", .access = READ, .layout_version = SHM_LAYOUT_VERSION + 1};
     response = api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &old);
@@ -160,10 +175,13 @@ test_quota(void)
 {
     set_up(NULL);
     resource_limit_set(&f.clients[0].limits, RESOURCE_ATTACHMENTS, 1, BROKER_CLIENT_MAX_ATTACHED);
+
+    /* A second attachment to the same partition is not charged again. */
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, WRITE)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, BUS_ERR_LIMIT_REACHED);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
+
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
@@ -185,10 +203,12 @@ test_detaches(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(detach(0, 0), BUS_ERR_RESOURCE_NOT_FOUND);
+
     attach_to(0, "t", 0, WRITE);
     attach_to(0, "t", 0, READ);
     CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 1);
     CU_ASSERT_EQUAL(detach(0, 1), BUS_ERR_RESOURCE_NOT_FOUND);
+
     CU_ASSERT_EQUAL(detach(0, 0), 0);
     CU_ASSERT_EQUAL(detach(0, 0), BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 0);
@@ -221,6 +241,7 @@ map_response(
     p->response.fds[0] = p->response.fds[1] = -1;
     CU_ASSERT_EQUAL_FATAL(
         shm_partition_init(mapping, fds, writable, response->topic_id.b, 0, source), 0);
+
     for (int i = 0; i < response->segments_count; i++) {
         struct shm_segment *segment;
         int index = (writable ? 4 : 2) + i;
@@ -252,6 +273,7 @@ test_appends_directly(void)
     struct append_result result;
     int64_t base;
     map_response(0, attach_to(0, "t", 0, WRITE), &mapping);
+
     CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 0);
     CU_ASSERT_EQUAL(
@@ -259,6 +281,7 @@ test_appends_directly(void)
     CU_ASSERT_EQUAL(base, 3);
     CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 5);
+
     shm_partition_fini(&mapping);
     tear_down();
 }
@@ -271,12 +294,16 @@ test_deletion_ends_writers(void)
     struct append_result result;
     map_response(0, attach_to(0, "t", 0, WRITE), &mapping);
     CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
+
     const char *name = "t";
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
     const struct delete_topics_response *response =
         api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
     CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
+
     CU_ASSERT_EQUAL(append_direct(&mapping, &result), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
+    /* The session still lists the deleted partition, which a kick and the close must tolerate. */
     api_kicked(f.api, &f.clients[0].session);
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(HASH_COUNT(f.clients[0].session.attachments), 0);
@@ -292,12 +319,14 @@ test_deleted_do_not_count(void)
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
     set_up(NULL);
     resource_limit_set(&f.clients[0].limits, RESOURCE_ATTACHMENTS, 2, BROKER_CLIENT_MAX_ATTACHED);
+
     for (int round = 0; round < 5; round++) {
         CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
         CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
         api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
         api_fixture_create_topic(&f, "t", 3, NULL);
     }
+
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 2, READ)->error_code, BUS_ERR_LIMIT_REACHED);
@@ -314,6 +343,8 @@ test_kick_preallocates(void)
     struct shm_partition mapping;
     struct append_result result;
     map_response(0, attach_to(0, "t", 0, WRITE), &mapping);
+
+    /* Use up the preallocated space. */
     int appended = 0;
     int rc = APPEND_DONE;
     while (rc == APPEND_DONE && appended < 100000) {
@@ -321,9 +352,11 @@ test_kick_preallocates(void)
         appended += rc == APPEND_DONE;
     }
     CU_ASSERT_EQUAL(rc, APPEND_NO_SPACE);
+
     api_kicked(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 3 * appended);
+
     shm_partition_fini(&mapping);
     tear_down();
 }
@@ -347,6 +380,7 @@ test_opens_segments(void)
     set_up(NULL);
     int32_t generation = attach_to(1, "t", 0, READ)->generation;
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 5, 1, 0), NULL), 0);
+
     const struct open_segment_response *response = open_segment(1, -1, 3, generation);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->base_offset, 0);
@@ -354,6 +388,7 @@ test_opens_segments(void)
     CU_ASSERT_EQUAL(response->bytes, -1);
     CU_ASSERT(response->capacity > 0);
     CU_ASSERT_FALSE(is_writable(fd_of(1, 0)));
+
     attach_to(0, "t", 0, WRITE);
     response = open_segment(0, response->seq, -1, generation);
     CU_ASSERT_EQUAL(response->error_code, 0);
@@ -367,13 +402,16 @@ test_rejects_segments(void)
     static const char *const closed[] = {"access.read=self", NULL};
     set_up(closed);
     int32_t generation = attach_to(0, "t", 0, READ)->generation;
+
     CU_ASSERT_EQUAL(open_segment(0, -1, 99, generation)->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(
         open_segment(0, 0, -1, generation + 1)->error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);
     CU_ASSERT_EQUAL(open_segment(0, 99, -1, generation)->error_code, BUS_ERR_RESOURCE_NOT_FOUND);
+
     CU_ASSERT_EQUAL(
         open_segment(1, -1, 0, generation)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 0);
+
     struct open_segment_request request = {.seq = -1, .layout_version = SHM_LAYOUT_VERSION};
     const struct open_segment_response *response =
         api_fixture_call(&f, 0, API_OPEN_SEGMENT, 0, &request);
@@ -403,6 +441,7 @@ await_report(int client)
         CU_ASSERT(f.armed_ms > f.mono_ms);
         api_fixture_advance(&f, LOG_RETRY_MS);
     }
+
     const struct report_stall_response *response = api_fixture_response(&f, client);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     return response;
@@ -416,14 +455,20 @@ test_evicts(void)
     const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
     int32_t generation = response->generation;
     map_response(0, response, &mapping);
+
     struct lock_holder holder;
     lock_holder_start(&holder, mapping.control);
+
     CU_ASSERT_EQUAL(report(0, generation), API_PARKED);
     CU_ASSERT_TRUE(await_report(0)->evicted);
+
+    /* A second report names the generation that the eviction has ended. */
     CU_ASSERT_EQUAL(report(0, generation), API_RESPONDED);
     CU_ASSERT_FALSE(((const struct report_stall_response *)api_fixture_response(&f, 0))->evicted);
+
     CU_ASSERT(attach_to(0, "t", 0, WRITE)->generation != generation);
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 1, "t", api_fixture_batch(&builder, 1, 1, 0), NULL), 0);
+
     lock_holder_release(&holder);
     shm_partition_fini(&mapping);
     tear_down();
@@ -434,10 +479,14 @@ test_stall_rejects(void)
 {
     set_up(NULL);
     int32_t generation = attach_to(1, "t", 0, READ)->generation;
+
+    /* Only a writer may report a stall. */
     CU_ASSERT_EQUAL(report(1, generation), API_RESPONDED);
     const struct report_stall_response *response = api_fixture_response(&f, 1);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(response->error_message);
+
+    /* A writer may report one, but no process holds the lock. */
     attach_to(0, "t", 0, WRITE);
     CU_ASSERT_EQUAL(report(0, generation), API_RESPONDED);
     response = api_fixture_response(&f, 0);
@@ -453,8 +502,10 @@ test_open_partitions_are_shared(void)
     CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "max.open.partitions", "20"), 0);
     api_fixture_create_topic(&f, "wide", 20, NULL);
     memcpy(f.clients[1].session.account, "anna", sizeof "anna");
+
     for (int32_t i = 0; i < 18; i++)
         CU_ASSERT_EQUAL(attach_to(1, "wide", i, READ)->error_code, 0);
+
     const struct attach_partition_response *response = attach_to(1, "wide", 18, READ);
     CU_ASSERT_EQUAL_FATAL(response->error_code, BUS_ERR_LIMIT_REACHED);
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "max.open.partitions"));
@@ -471,6 +522,7 @@ test_open_partitions_are_shared(void)
         .topics_count = 1};
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_FETCH, 4, &fetch), API_PARKED);
 
+    /* Other users can still open partitions, also while that fetch waits. */
     f.clients[2].session.uid = API_FIXTURE_OTHER_UID + 1;
     memcpy(f.clients[2].session.account, "bert", sizeof "bert");
     CU_ASSERT_EQUAL(attach_to(2, "t", 0, READ)->error_code, 0);
@@ -488,8 +540,10 @@ test_revoked_writer_keeps_lock_file(void)
     f.clients[1].session.group_count = 1;
     CU_ASSERT_EQUAL_FATAL(attach_to(1, "t", 0, WRITE)->access, WRITE);
     CU_ASSERT_EQUAL(flock(fd_of(1, WRITERS_LOCK), LOCK_EX | LOCK_NB), 0);
+
     f.clients[1].session.group_count = 0;
     api_reauthorize(f.api);
+
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, WRITE)->access, WRITE);
     tear_down();
 }
@@ -502,12 +556,16 @@ test_change_awaits_revocation(void)
     struct incremental_alter_configs_request_resource resource = {RESOURCE_TOPIC, "t", &config, 1};
     const struct incremental_alter_configs_request request = {
         .resources = &resource, .resources_count = 1};
+
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(attach_to(0, "t", 0, WRITE)->access, WRITE);
     struct uuid id = api_fixture_topic_id(&f, "t");
     struct log *log = log_cache_find(&f.broker.cache, id.b, 0)->log;
     uint32_t generation = log->generation_number;
+
+    /* The change ends direct writing, but the revocation must wait while this lock is held. */
     pthread_mutex_lock(&log->maintenance_lock);
+
     api_fixture_send(&f, 2, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
     while (settings_int(&topic->settings, TOPIC_FLUSH_MESSAGES) != 1)
@@ -536,6 +594,7 @@ test_doorbell_is_sealed(void)
 {
     int fd = shm_doorbell_create();
     CU_ASSERT_FATAL(fd >= 0);
+
     CU_ASSERT_EQUAL(ftruncate(fd, 0), -1);
     CU_ASSERT_EQUAL(ftruncate(fd, 1 << 20), -1);
     CU_ASSERT_EQUAL(fallocate(fd, FALLOC_FL_KEEP_SIZE, 0, 1 << 20), -1);

@@ -84,6 +84,7 @@ static void
 test_factor(void)
 {
     set_up();
+
     for (int validate_only = 1; validate_only >= 0; validate_only--) {
         const struct create_topics_response_topic *out = create("t", 6, -1, validate_only);
         CU_ASSERT_EQUAL(out->error_code, 0);
@@ -91,11 +92,14 @@ test_factor(void)
         CU_ASSERT_STRING_EQUAL(out->configs[TOPIC_MIN_INSYNC_REPLICAS].value, "2");
         CU_ASSERT_EQUAL(f.controller.image.topic_count, validate_only ? 0 : 1);
     }
+
     for (int32_t node = HERE; node <= THIRD; node++)
         CU_ASSERT_EQUAL(count_led_by("t", node), 2);
+
     const struct create_topics_response_topic *out = create("u", 1, 4, false);
     CU_ASSERT_EQUAL(out->error_code, BUS_ERR_INVALID_REPLICATION_FACTOR);
     CU_ASSERT_PTR_NOT_NULL(strstr(out->error_message, "cluster invite"));
+
     CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "default.replication.factor", "2"), 0);
     CU_ASSERT_EQUAL(create("u", 1, -1, false)->replication_factor, 2);
     api_fixture_fini(&f);
@@ -107,9 +111,11 @@ test_unreplicated(void)
     struct create_partitions_request_topic more = {"local", 6, NULL, -1};
     struct create_partitions_request grow = {.topics = &more, .topics_count = 1};
     set_up();
+
     f.clients[0].session.listener_kind = API_LISTENER_TCP;
     CU_ASSERT_EQUAL(create("spread", 3, 1, false)->error_code, 0);
     CU_ASSERT_EQUAL(count_led_by("spread", HERE), 1);
+
     f.clients[0].session.listener_kind = API_LISTENER_UNIX;
     CU_ASSERT_EQUAL(create("local", 3, 1, false)->error_code, 0);
     api_fixture_call(&f, 0, API_CREATE_PARTITIONS, 3, &grow);
@@ -121,9 +127,12 @@ static void
 test_assignments(void)
 {
     set_up();
+
     CU_ASSERT_EQUAL(create_on("t", (int32_t[]){THIRD, SECOND}, 2), 0);
     CU_ASSERT_EQUAL(find("t")->partitions[0].leader, THIRD);
     CU_ASSERT_EQUAL(find("t")->partitions[0].replicas[1], SECOND);
+
+    /* No broker, one broker twice, an unknown broker, and too many brokers. */
     int32_t wrong[CLUSTER_REPLICAS_MAX + 1] = {HERE, HERE, THIRD + 1};
     CU_ASSERT_EQUAL(create_on("u", wrong, 0), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     CU_ASSERT_EQUAL(create_on("u", wrong, 2), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
@@ -136,6 +145,7 @@ test_assignments(void)
     fence(THIRD);
     CU_ASSERT_EQUAL(create_on("u", (int32_t[]){THIRD}, 1), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     CU_ASSERT_EQUAL(create_on("u", (int32_t[]){THIRD, SECOND}, 2), 0);
+
     struct create_partitions_request_topic_assignment on_third = {(int32_t[]){THIRD}, 1};
     struct create_partitions_request_topic more = {"single", 2, &on_third, 1};
     struct create_partitions_request grow = {.topics = &more, .topics_count = 1};
@@ -145,7 +155,7 @@ test_assignments(void)
     api_fixture_fini(&f);
 }
 
-/** Sends a request from two clients before either has an outcome. */
+/** Sends a request from two clients before either gets its response. */
 static void
 race(int16_t key, int16_t version, const void *request)
 {
@@ -161,6 +171,7 @@ test_races(void)
     struct create_topics_request_topic topic = {
         .name = name, .num_partitions = 1, .replication_factor = 1};
     api_fixture_init(&f);
+
     race(
         API_CREATE_TOPICS, 7, &(struct create_topics_request){.topics = &topic, .topics_count = 1});
     struct create_topics_response *created = api_fixture_settle(&f, 0);
@@ -183,6 +194,7 @@ test_races(void)
         .operation = ACL_READ,
         .permission_type = ACL_ALLOW};
     race(API_CREATE_ACLS, 3, &(struct create_acls_request){&acl, 1});
+
     for (int client = 0; client <= 2; client += 2) {
         struct create_acls_response *added = api_fixture_settle(&f, client);
         CU_ASSERT_EQUAL(added->results[0].error_code, 0);
@@ -201,9 +213,12 @@ test_catches_up(void)
         .topic.partition_count = 1,
         .replicas = {{SECOND}, 1}};
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
+
     set_up();
+    /* The creation is proposed, but has not been applied when the deletion arrives. */
     CU_ASSERT_EQUAL(controller_propose(&f.controller, &earlier, -1, NULL, NULL, NULL), 0);
     CU_ASSERT_PTR_NULL(image_find_topic(&f.controller.image, name));
+
     struct delete_topics_response *response =
         api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
     CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
@@ -218,9 +233,11 @@ test_unauthorized(void)
     struct metadata_request_topic invalid = {.name = "a/b"};
     struct metadata_request metadata = {
         .topics = &invalid, .topics_count = 1, .allow_auto_topic_creation = true};
+
     set_up();
     api_fixture_create_topic(&f, name, 1, NULL);
     int64_t index = f.controller.applied_index;
+
     struct delete_topics_response *response =
         api_fixture_call(&f, 1, API_DELETE_TOPICS, 5, &request);
     CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
@@ -236,7 +253,9 @@ test_broker_settings(void)
     struct incremental_alter_configs_request_resource resources[] = {
         {BROKER_RESOURCE, "7", &config, 1}, {BROKER_RESOURCE, "", &config, 1}};
     struct incremental_alter_configs_request alter = {.resources = resources, .resources_count = 2};
+
     set_up();
+
     struct incremental_alter_configs_response *altered =
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &alter);
     CU_ASSERT_EQUAL_FATAL(altered->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
@@ -275,8 +294,10 @@ test_metadata(void)
 {
     struct metadata_request request = {.topics_count = -1};
     set_up_failure();
+
     struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 12, &request);
     CU_ASSERT_EQUAL(response->brokers_count, 2);
+
     const struct metadata_response_topic_partition *p = &response->topics[0].partitions[0];
     CU_ASSERT(p->error_code == BUS_ERR_LEADER_NOT_AVAILABLE && p->leader_id == -1);
     p = &response->topics[1].partitions[0];
@@ -289,6 +310,7 @@ test_metadata(void)
     CU_ASSERT_EQUAL_FATAL(page->topics[1].partitions[0].eligible_leader_replicas_count, 1);
     CU_ASSERT_EQUAL(page->topics[1].partitions[0].eligible_leader_replicas[0], THIRD);
 
+    /* The broker that responds lists itself as running even if it is fenced. */
     fence(HERE);
     struct describe_cluster_response *cluster =
         api_fixture_call(&f, 0, API_DESCRIBE_CLUSTER, 0, &(struct describe_cluster_request){0});
@@ -306,12 +328,15 @@ static void
 test_status(void)
 {
     set_up_failure();
+
     struct cluster_status_response *status =
         api_fixture_call(&f, 1, API_CLUSTER_STATUS, 0, &(struct cluster_status_request){0});
+
     CU_ASSERT_EQUAL(status->partitions, 2);
     CU_ASSERT_EQUAL(status->offline_partitions, 1);
     CU_ASSERT_EQUAL(status->under_replicated_partitions, 1);
     CU_ASSERT_EQUAL(status->under_min_isr_partitions, 1);
+
     CU_ASSERT_EQUAL_FATAL(status->brokers_count, 3);
     const struct cluster_status_response_broker *b = status->brokers;
     CU_ASSERT(b[0].is_reachable && b[0].is_voter && b[0].replicas == 0);
@@ -327,6 +352,7 @@ test_log_dirs(void)
     set_up();
     CU_ASSERT_EQUAL(create_on("elsewhere", (int32_t[]){THIRD, SECOND}, 2), 0);
     CU_ASSERT_EQUAL(create_on("followed", (int32_t[]){THIRD, HERE}, 2), 0);
+
     struct describe_log_dirs_response *response =
         api_fixture_call(&f, 0, API_DESCRIBE_LOG_DIRS, 4, &request);
     CU_ASSERT_EQUAL_FATAL(response->results[0].topics_count, 1);
@@ -339,11 +365,14 @@ test_elections(void)
 {
     struct elect_leaders_request request = {.topic_partitions_count = -1};
     set_up_failure();
+
     struct elect_leaders_response *response =
         api_fixture_call(&f, 0, API_ELECT_LEADERS, 2, &request);
     CU_ASSERT_EQUAL_FATAL(response->replica_election_results_count, 2);
     CU_ASSERT_EQUAL(response->replica_election_results[1].partition_result[0].error_code,
         BUS_ERR_PREFERRED_LEADER_NOT_AVAILABLE);
+
+    /* An unclean election concerns only the partition without a leader. */
     request.election_type = 1;
     response = api_fixture_call(&f, 0, API_ELECT_LEADERS, 2, &request);
     CU_ASSERT_EQUAL_FATAL(response->replica_election_results_count, 1);
@@ -362,13 +391,16 @@ test_reassignments(void)
     struct alter_partition_reassignments_request_topic topic = {"t", moves, 2};
     struct alter_partition_reassignments_request alter = {.topics = &topic, .topics_count = 1};
     struct list_partition_reassignments_request list = {.topics_count = -1};
+
     set_up();
     CU_ASSERT_EQUAL(create_on("t", same, 2), 0);
     CU_ASSERT_EQUAL(create_on("settled", same, 2), 0);
+
     struct alter_partition_reassignments_response *altered =
         api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 0, &alter);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[1].error_code, 0);
+
     struct list_partition_reassignments_response *listed =
         api_fixture_call(&f, 0, API_LIST_PARTITION_REASSIGNMENTS, 0, &list);
     CU_ASSERT_EQUAL_FATAL(listed->topics_count, 1);
@@ -377,7 +409,8 @@ test_reassignments(void)
     CU_ASSERT_EQUAL_FATAL(listed->topics[0].partitions[0].removing_replicas_count, 1);
     CU_ASSERT_EQUAL(listed->topics[0].partitions[0].removing_replicas[0], THIRD);
 
-    /* The factor is that of the target, although the partition now has three replicas. */
+    /* The replication factor is that of the reassignment's target, 2, although the partition has
+     * three replicas during the move. */
     moves[0].replicas = (int32_t[]){THIRD, SECOND, HERE};
     moves[0].replicas_count = 3;
     altered = api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 1, &alter);
@@ -385,6 +418,7 @@ test_reassignments(void)
     CU_ASSERT_EQUAL(
         altered->responses[0].partitions[0].error_code, BUS_ERR_INVALID_REPLICATION_FACTOR);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[1].error_code, 0);
+
     alter.allow_replication_factor_change = true;
     topic.partitions_count = 1;
     altered = api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 1, &alter);

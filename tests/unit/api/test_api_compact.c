@@ -25,6 +25,7 @@ test_start_and_status(void)
     static const char *const settings[] = {"cleanup.policy=compact", NULL};
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 3, settings);
+
     const struct compact_topic_response *response = compact(0, "t", false);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL_FATAL(response->partitions_count, 3);
@@ -35,6 +36,7 @@ test_start_and_status(void)
         CU_ASSERT_EQUAL(response->partitions[i].runs, 0);
         CU_ASSERT_PTR_NULL(response->partitions[i].failure);
     }
+
     response = compact(0, "t", true);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->partitions[2].state, 1);
@@ -46,11 +48,13 @@ test_rejected(void)
 {
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "plain", 1, NULL);
+
     CU_ASSERT_EQUAL(compact(0, "none", true)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     const struct compact_topic_response *response = compact(0, "plain", true);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_POLICY_VIOLATION);
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "cleanup.policy"));
     CU_ASSERT_EQUAL(compact(0, "plain", false)->error_code, 0);
+
     /* With the cleaner disabled, the client would wait forever. */
     static const char *const settings[] = {"cleanup.policy=compact", NULL};
     api_fixture_create_topic(&f, "t", 1, settings);
@@ -72,9 +76,11 @@ test_closed_in_time(void)
     static const char *const due[] = {
         "cleanup.policy=compact", "max.compaction.lag.ms=5000", "segment.ms=9000", NULL};
     static const char *const brief[] = {"retention.ms=3600000", NULL};
+    /* These are segment.ms, max.compaction.lag.ms, and a quarter of retention.ms. */
     static const int64_t expected_ms[] = {9000, 5000, 900000};
     static const char *const *const settings[] = {lazy, due, brief};
     static const char *const names[] = {"lazy", "due", "brief"};
+
     api_fixture_init(&f);
     for (int i = 0; i < 3; i++) {
         struct cached_log *log;

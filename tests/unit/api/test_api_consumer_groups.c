@@ -110,6 +110,7 @@ owning(int client, unsigned owned)
     for (int32_t i = 0; i < PARTITIONS; i++)
         if (owned >> i & 1)
             partitions[topic.partitions_count++] = i;
+
     struct consumer_group_heartbeat_request request = plain(client);
     request.topic_partitions = &topic;
     request.topic_partitions_count = 1;
@@ -126,10 +127,12 @@ take(int client)
         CU_ASSERT(response->error_message && response->error_message[0] != '\0');
         return response->error_code;
     }
+
     snprintf(m->id, sizeof m->id, "%s", response->member_id);
     m->epoch = response->member_epoch;
     if (!response->assignment)
         return 0;
+
     const struct uuid id = api_fixture_topic_id(&f, "t");
     m->assigned = 0;
     m->topic_count = response->assignment->topic_partitions_count;
@@ -202,6 +205,7 @@ expect_undisturbed(void)
     CU_ASSERT_STRING_EQUAL(group->group_state, "Stable");
     CU_ASSERT_EQUAL(group->members_count, 2);
     CU_ASSERT_EQUAL(group->group_epoch, members[0].epoch);
+
     for (int i = 0; i < 2; i++)
         CU_ASSERT_EQUAL(beat(i, plain(i)), 0);
     CU_ASSERT(members[0].assigned == 0x3 && members[1].assigned == 0xc);
@@ -218,6 +222,7 @@ commit(int client, int32_t epoch, int32_t partition)
         .member_id = epoch < 0 ? "" : members[client].id,
         .topics = &topic,
         .topics_count = 1};
+
     const struct offset_commit_response *response = call(client, API_OFFSET_COMMIT, 9, &request);
     return response->topics[0].partitions[0].error_code;
 }
@@ -239,14 +244,19 @@ test_revokes_first(void)
     set_up();
     CU_ASSERT_EQUAL(beat(0, joining(0)), 0);
     CU_ASSERT(members[0].epoch == 1 && members[0].assigned == ALL);
+
     CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
     CU_ASSERT(members[1].epoch == 2 && members[1].assigned == 0);
+
     CU_ASSERT_EQUAL(beat(0, owning(0, ALL)), 0);
     CU_ASSERT(members[0].epoch == 1 && members[0].assigned == 0x3);
     CU_ASSERT_STRING_EQUAL(describe()->group_state, "Reconciling");
+
+    /* Member 0 has released only one of the two partitions, so member 1 gets neither yet. */
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x7)), 0);
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
     CU_ASSERT(members[0].epoch == 1 && members[1].assigned == 0);
+
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x3)), 0);
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
     CU_ASSERT_EQUAL(beat(1, owning(1, 0xc)), 0);
@@ -270,9 +280,11 @@ test_lost_responses(void)
 {
     set_up();
     CU_ASSERT(beat(0, joining(0)) == 0 && beat(0, owning(0, ALL)) == 0 && beat(1, joining(1)) == 0);
+
     CU_ASSERT(lose_response(0)); /* a revocation */
     CU_ASSERT(beat(0, plain(0)) == 0 && members[0].assigned == 0x3);
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x3)), 0);
+
     CU_ASSERT(lose_response(1)); /* new partitions in the same epoch */
     CU_ASSERT(beat(1, plain(1)) == 0 && members[1].assigned == 0xc);
     CU_ASSERT_STRING_EQUAL(describe()->group_state, "Reconciling");
@@ -293,16 +305,19 @@ test_parked(void)
 {
     set_up();
     make_stable();
+
     park(0);
     advance(SESSION_MS / 3);
     CU_ASSERT_EQUAL(take(0), 0);
+
     park(0);
     park(1);
     f.clients[1].session.is_closed_by_client = true;
     api_session_closed(f.api, &f.clients[1].session);
     CU_ASSERT_EQUAL(take(0), 0);
     CU_ASSERT_EQUAL(members[0].assigned, ALL);
-    /* Over TCP, the private tags mean nothing. */
+
+    /* Over TCP, the private tags are ignored: the request neither fails nor waits. */
     struct consumer_group_heartbeat_request request = plain(0);
     request.wait_ms = INT32_MAX;
     request.session_timeout_ms = 1;
@@ -318,13 +333,16 @@ test_time_outs(void)
 {
     set_up();
     make_stable();
+
     advance(SESSION_MS - 1);
     CU_ASSERT_EQUAL(beat(0, plain(0)), 0);
     CU_ASSERT_EQUAL(members[0].assigned, 0x3);
+
     advance(1);
     CU_ASSERT_EQUAL(beat(0, plain(0)), 0);
     CU_ASSERT_EQUAL(members[0].assigned, ALL);
     CU_ASSERT_EQUAL(beat(1, plain(1)), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     /* Heartbeats do not save a member that does not revoke. */
     CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
     CU_ASSERT_EQUAL(beat(0, owning(0, ALL)), 0);
@@ -332,6 +350,7 @@ test_time_outs(void)
     CU_ASSERT_EQUAL(beat(0, owning(0, ALL)), 0);
     advance(1);
     CU_ASSERT_EQUAL(beat(0, owning(0, ALL)), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
     CU_ASSERT_EQUAL(members[1].assigned, ALL);
     api_fixture_fini(&f);
@@ -344,10 +363,12 @@ test_group_settings(void)
     make_stable();
     set_config(RESOURCE_GROUP, "g", "consumer.session.timeout.ms", "7s");
     set_config(RESOURCE_GROUP, "g", "consumer.heartbeat.interval.ms", "2s");
+
     struct consumer_group_heartbeat_request request = plain(1);
     const struct consumer_group_heartbeat_response *response =
         call(1, API_CONSUMER_GROUP_HEARTBEAT, 1, &request);
     CU_ASSERT_EQUAL(response->heartbeat_interval_ms, 2000);
+
     advance(7000);
     CU_ASSERT_EQUAL(beat(1, plain(1)), BUS_ERR_UNKNOWN_MEMBER_ID);
     api_fixture_fini(&f);
@@ -359,12 +380,16 @@ test_two_revocations(void)
     set_up();
     CU_ASSERT(beat(0, joining(0)) == 0 && beat(1, joining(1)) == 0);
     CU_ASSERT(beat(0, owning(0, ALL)) == 0 && members[0].assigned == 0x3);
+
+    /* The member unsubscribes during its first revocation, so a second one follows. */
     struct consumer_group_heartbeat_request request = owning(0, ALL);
     request.subscribed_topic_names_count = 0;
     CU_ASSERT(beat(0, request) == 0 && members[0].assigned == 0x3);
+
     advance(REBALANCE_MS - 1);
     CU_ASSERT(beat(0, owning(0, 0x3)) == 0 && members[0].assigned == 0);
     CU_ASSERT(beat(1, plain(1)) == 0 && members[1].assigned == 0xc);
+
     advance(REBALANCE_MS - 1);
     CU_ASSERT_EQUAL(beat(0, owning(0, 0)), 0);
     CU_ASSERT(beat(1, plain(1)) == 0 && members[1].assigned == ALL);
@@ -376,17 +401,21 @@ test_epochs(void)
 {
     set_up();
     make_stable();
+
     struct consumer_group_heartbeat_request request = plain(0);
     const int32_t wrong[] = {members[0].epoch + 1, INT32_MAX};
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
         request.member_epoch = wrong[i];
         CU_ASSERT_EQUAL(beat(0, request), BUS_ERR_FENCED_MEMBER_EPOCH);
     }
-    /* The previous epoch is that of a member that has missed a response, if it owns no more. */
+
+    /* A member that has missed a response sends the previous epoch. That is accepted unless the
+     * member reports a partition outside its assignment. */
     members[0].epoch--;
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x7)), BUS_ERR_FENCED_MEMBER_EPOCH);
     CU_ASSERT_EQUAL(beat(0, owning(0, 0x3)), 0);
     expect_undisturbed();
+
     CU_ASSERT(leave(1, -1) == 0 && beat(0, plain(0)) == 0);
     members[0].epoch -= 2;
     CU_ASSERT_EQUAL(beat(0, plain(0)), BUS_ERR_FENCED_MEMBER_EPOCH);
@@ -399,13 +428,17 @@ test_commits(void)
     set_up();
     make_stable();
     int32_t epoch = members[0].epoch;
+
     CU_ASSERT_EQUAL(commit(0, epoch, 0), 0);
     CU_ASSERT_EQUAL(commit(0, epoch - 1, 0), 0);
     CU_ASSERT_EQUAL(commit(0, epoch - 1, 3), BUS_ERR_STALE_MEMBER_EPOCH);
     CU_ASSERT_EQUAL(commit(1, epoch - 1, 3), BUS_ERR_STALE_MEMBER_EPOCH);
     CU_ASSERT_EQUAL(commit(0, epoch + 1, 0), BUS_ERR_STALE_MEMBER_EPOCH);
+
     CU_ASSERT_EQUAL(commit(2, epoch, 0), BUS_ERR_UNKNOWN_MEMBER_ID);
     CU_ASSERT_EQUAL(commit(2, -1, 0), BUS_ERR_UNKNOWN_MEMBER_ID);
+
+    /* A client that is not a member may commit once the group is empty. */
     CU_ASSERT(leave(0, -1) == 0 && leave(1, -1) == 0);
     CU_ASSERT_EQUAL(commit(2, -1, 0), 0);
     api_fixture_fini(&f);
@@ -416,14 +449,17 @@ test_recreated_topic(void)
 {
     set_up();
     make_stable();
+
     struct delete_topics_request_topic topic = {.name = "t"};
     call(2, API_DELETE_TOPICS, 6,
         &(struct delete_topics_request){.topics = &topic, .topics_count = 1});
     advance(0);
     api_fixture_create_topic(&f, "t", PARTITIONS, NULL);
+
     CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), BUS_ERR_STALE_MEMBER_EPOCH);
     CU_ASSERT(beat(0, plain(0)) == 0 && members[0].topic_count == 0);
     CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), BUS_ERR_STALE_MEMBER_EPOCH);
+
     CU_ASSERT(beat(0, owning(0, 0)) == 0 && members[0].assigned != 0);
     CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), 0);
     api_fixture_fini(&f);
@@ -435,6 +471,8 @@ test_other_user(void)
     set_up();
     make_stable();
     api_fixture_restart(&f);
+
+    /* Client 1 is another user, and sends the member id of client 0. */
     struct consumer_group_heartbeat_request request = plain(0);
     request.subscribed_topic_regex = ".*";
     CU_ASSERT_EQUAL(beat(1, request), BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -448,6 +486,7 @@ test_invalid(void)
     struct consumer_group_heartbeat_request requests[9];
     set_up();
     make_stable();
+
     for (size_t i = 0; i < sizeof requests / sizeof requests[0]; i++)
         requests[i] = joining(2);
     requests[0].group_id = "";
@@ -459,14 +498,18 @@ test_invalid(void)
     requests[6].rebalance_timeout_ms = -1;
     requests[7].topic_partitions_count = -1;
     requests[8].subscribed_topic_names_count = -1;
+
     for (size_t i = 0; i < sizeof requests / sizeof requests[0]; i++)
         CU_ASSERT_EQUAL(beat(2, requests[i]), BUS_ERR_INVALID_REQUEST);
+
     struct consumer_group_heartbeat_request request = joining(2);
     request.server_assignor = "sticky";
     CU_ASSERT_EQUAL(beat(2, request), BUS_ERR_UNSUPPORTED_ASSIGNOR);
+
     request = plain(0);
     request.group_id = "missing";
     CU_ASSERT_EQUAL(beat(0, request), BUS_ERR_GROUP_ID_NOT_FOUND);
+
     expect_undisturbed();
     api_fixture_fini(&f);
 }
@@ -478,6 +521,7 @@ test_oversized(void)
     static const char *topics[sizeof names / sizeof names[0]];
     set_up();
     make_stable();
+
     struct consumer_group_heartbeat_request request = joining(2);
     request.subscribed_topic_names = topics;
     request.subscribed_topic_names_count = sizeof topics / sizeof topics[0];
@@ -486,8 +530,10 @@ test_oversized(void)
         topics[i] = names[i];
     }
     CU_ASSERT_EQUAL(beat(2, request), BUS_ERR_GROUP_MAX_SIZE_REACHED);
+
     set_config(RESOURCE_BROKER, "", "group.max.size", "2");
     CU_ASSERT_EQUAL(beat(2, joining(2)), BUS_ERR_GROUP_MAX_SIZE_REACHED);
+
     expect_undisturbed();
     api_fixture_fini(&f);
 }
@@ -501,13 +547,17 @@ test_outgrown(void)
     struct consumer_group_heartbeat_request request = joining(2);
     request.subscribed_topic_names = late;
     CU_ASSERT_EQUAL(beat(2, request), 0);
+
+    /* The subscribed topic appears, with an assignment too large for the group's record. */
     set_config(RESOURCE_BROKER, "", "message.max.bytes", "2000");
     api_fixture_create_topic(&f, "late", 300, NULL);
+
     CU_ASSERT_EQUAL(beat(2, plain(2)), 0);
     CU_ASSERT_EQUAL(members[2].topic_count, 0);
     CU_ASSERT_EQUAL(beat(2, plain(2)), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     CU_ASSERT_EQUAL(beat(2, request), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     CU_ASSERT(beat(0, plain(0)) == 0 && members[0].assigned == 0x3);
+
     set_config(RESOURCE_BROKER, "", "message.max.bytes", "20000");
     CU_ASSERT_EQUAL(beat(2, request), 0);
     CU_ASSERT(beat(2, plain(2)) == 0 && members[2].topic_count == 1);
@@ -534,8 +584,11 @@ test_patterns(void)
     char dots[200] = "a";
     memset(dots + 1, '.', sizeof dots - 2);
     api_fixture_create_topic(&f, dots, 1, NULL);
+
+    /* Only t1 counts: the client may not read t2, and no alternative matches the whole of t3x. */
     CU_ASSERT_EQUAL(join_by_pattern(1, "^(?:t)\\d$|__.*|t3|t3xy|.*\\..*\\..*\\..*\\.events"), 0);
     CU_ASSERT_EQUAL(members[1].topic_count, 1);
+
     park(1);
     api_fixture_create_topic(&f, "t4", 1, NULL);
     CU_ASSERT_EQUAL(take(1), 0);
@@ -550,9 +603,11 @@ test_hostile_patterns(void)
     static char too_long[5000];
     const char *patterns[] = {"(", "(?<x>a+)+\\1b", "(?:(?:.*){1,30}){1,30}", "(*UTF)a", "(?R)",
         "(?!b).*", "(?:|){17}(?:^^^^^^^^^^){900}x", memset(too_long, 'a', sizeof too_long - 1)};
+
     set_up();
     api_fixture_create_topic(&f, "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", 1, NULL);
     make_stable();
+
     for (size_t i = 0; i < sizeof patterns / sizeof patterns[0]; i++)
         CU_ASSERT_EQUAL(join_by_pattern(2, patterns[i]), BUS_ERR_INVALID_REGULAR_EXPRESSION);
     expect_undisturbed();
@@ -564,14 +619,17 @@ test_access(void)
 {
     set_up();
     make_stable();
+
     set_config(RESOURCE_TOPIC, "t", "access.read", "self");
     for (int i = 0; i < 3; i++) {
         CU_ASSERT_EQUAL(beat(0, plain(0)), 0);
         CU_ASSERT_EQUAL(beat(1, plain(1)), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
         advance(SESSION_MS / 3);
     }
+
     CU_ASSERT_EQUAL(beat(0, plain(0)), 0);
     CU_ASSERT_EQUAL(members[0].assigned, ALL);
+
     CU_ASSERT_EQUAL(beat(1, joining(1)), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
     members[1] = members[0];
     CU_ASSERT_EQUAL(leave(1, -1), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
@@ -584,10 +642,14 @@ test_static(void)
     set_up();
     members[1].instance_id = members[2].instance_id = "instance";
     make_stable();
+
     CU_ASSERT_EQUAL(beat(2, joining(2)), BUS_ERR_UNRELEASED_INSTANCE_ID);
+
+    /* Epoch -2 leaves temporarily, and keeps the assignment for the next instance. */
     CU_ASSERT_EQUAL(leave(1, -2), 0);
     CU_ASSERT_EQUAL(beat(2, joining(2)), 0);
     CU_ASSERT_EQUAL(members[2].assigned, 0xc);
+
     struct consumer_group_heartbeat_request request = joining(1);
     request.replaces = true;
     CU_ASSERT_EQUAL(beat(1, request), 0);
@@ -602,8 +664,10 @@ test_restart(void)
 {
     set_up();
     make_stable();
+
     api_fixture_restart(&f);
     expect_undisturbed();
+
     CU_ASSERT(leave(0, -1) == 0 && leave(1, -1) == 0);
     int32_t epoch = describe()->group_epoch;
     api_fixture_restart(&f);
@@ -620,14 +684,17 @@ test_expiration(void)
     set_config(RESOURCE_BROKER, "", "offsets.retention.minutes", "1");
     CU_ASSERT_EQUAL(beat(0, joining(0)), 0);
     CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), 0);
+
     for (int i = 0; i < 50; i++) {
         advance(SESSION_MS - 1000);
         CU_ASSERT_EQUAL(beat(0, plain(0)), 0);
     }
     CU_ASSERT_EQUAL(count_offsets(), 1);
+
     CU_ASSERT_EQUAL(leave(0, -1), 0);
     advance(59000);
     CU_ASSERT_EQUAL(count_offsets(), 1);
+
     advance(30 * 60000);
     CU_ASSERT_EQUAL(count_offsets(), 0);
     CU_ASSERT_EQUAL(describe()->error_code, BUS_ERR_GROUP_ID_NOT_FOUND);
@@ -641,11 +708,14 @@ test_delete(void)
     const struct delete_groups_request request = {ids, 1};
     set_up();
     CU_ASSERT_EQUAL(beat(0, joining(0)), 0);
+
     const struct delete_groups_response *response = call(2, API_DELETE_GROUPS, 2, &request);
     CU_ASSERT_EQUAL(response->results[0].error_code, BUS_ERR_NON_EMPTY_GROUP);
+
     CU_ASSERT_EQUAL(leave(0, -1), 0);
     response = call(2, API_DELETE_GROUPS, 2, &request);
     CU_ASSERT_EQUAL(response->results[0].error_code, 0);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(describe()->error_code, BUS_ERR_GROUP_ID_NOT_FOUND);
     api_fixture_fini(&f);
@@ -667,6 +737,7 @@ join_classic(int client, const char *assignor)
         .protocol_type = "consumer",
         .protocols = &protocol,
         .protocols_count = 1};
+
     const struct join_group_response *response = call(client, API_JOIN_GROUP, 3, &request);
     if (response->error_code == 0) {
         snprintf(m->id, sizeof m->id, "%s", response->member_id);
@@ -688,9 +759,11 @@ sync_classic(int client)
         .member_id = members[client].id,
         .assignments = &own,
         .assignments_count = 1};
+
     const struct sync_group_response *response = call(client, API_SYNC_GROUP, 3, &request);
     const uint8_t *data = response->assignment.data;
     CU_ASSERT_EQUAL_FATAL(response->error_code, 0);
+
     unsigned partitions = 0;
     if (response->assignment.len > PARTITIONS_AT)
         for (int32_t i = 0; i < bytes_get_i32(data + COUNT_AT); i++)
@@ -712,10 +785,13 @@ test_conversion(void)
     set_up();
     set_config(RESOURCE_BROKER, "", "group.initial.rebalance.delay.ms", "0");
     CU_ASSERT_EQUAL(join_classic(0, "range"), 0);
+
     CU_ASSERT_EQUAL(beat(1, joining(1)), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+
     CU_ASSERT_EQUAL(sync_classic(0), ALL);
     CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
     CU_ASSERT_EQUAL(members[1].assigned, 0);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(commit(0, members[0].epoch, 3), 0);
     advance(0);
@@ -724,14 +800,17 @@ test_conversion(void)
     CU_ASSERT_EQUAL(sync_classic(0), 0x3);
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
     CU_ASSERT_EQUAL(members[1].assigned, 0xc);
+
     CU_ASSERT_EQUAL(join_classic(2, "custom"), BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
     CU_ASSERT_EQUAL(beat_classic(0), 0);
     CU_ASSERT_EQUAL(describe()->members[0].member_type, 0);
+
     /* Without members, the group can be classic again. */
     advance(SESSION_MS + 1000);
     CU_ASSERT_EQUAL(join_classic(2, "custom"), 0);
     CU_ASSERT_EQUAL(sync_classic(2), ALL);
     CU_ASSERT_EQUAL(beat(1, joining(1)), BUS_ERR_GROUP_ID_NOT_FOUND);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(beat_classic(2), 0);
     api_fixture_fini(&f);
@@ -756,9 +835,12 @@ test_conversion_awaits_metadata(void)
     coordinator_groups(f.broker.coordinator)->ops.metadata_as_of_ms = metadata_as_of_ms;
     set_config(RESOURCE_BROKER, "", "group.initial.rebalance.delay.ms", "0");
     CU_ASSERT_EQUAL(join_classic(0, "range"), 0);
+
+    /* The classic leader assigns a partition that this broker does not know. */
     confirmed_ms = f.mono_ms;
     CU_ASSERT_EQUAL(sync_classic(0), ALL);
     CU_ASSERT_EQUAL(beat(1, joining(1)), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+
     advance(1);
     confirmed_ms = f.mono_ms;
     CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
@@ -777,11 +859,14 @@ test_share_member_after_stall(void)
         call(0, API_SHARE_GROUP_HEARTBEAT, 1, &request);
     CU_ASSERT_EQUAL_FATAL(response->error_code, 0);
     request.member_epoch = response->member_epoch;
+
+    /* One jump of the clock is a stall of busd, which does not count against the member. */
     advance(0);
     api_fixture_advance(&f, 2 * SESSION_MS);
     advance(100);
     response = call(0, API_SHARE_GROUP_HEARTBEAT, 1, &request);
     CU_ASSERT_EQUAL(response->error_code, 0);
+
     advance(SESSION_MS);
     response = call(0, API_SHARE_GROUP_HEARTBEAT, 1, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_UNKNOWN_MEMBER_ID);

@@ -91,6 +91,7 @@ send_fetch(const struct fetch_args *a)
         .topics = &topic,
         .topics_count = 1,
         .rack_id = ""};
+
     if (a->version >= 13 && image_find_topic(&f.controller.image, a->topic))
         topic.topic_id = api_fixture_topic_id(&f, a->topic);
     return api_fixture_send(&f, a->client, API_FETCH, a->version, &request);
@@ -123,16 +124,20 @@ test_crc_computed_once(void)
     set_up();
     produce(1); /* the metadata and the leader epochs of a new log also have checksums */
     (void)log_manager_maintain(f.manager, true);
+
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
+
         struct fetch_args a = from(0);
         struct bytes batch = api_fixture_batch(&builder, RECORDS, 1, codec);
         (void)crc_spy_take_bytes();
+
         CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, &a.offset), 0);
         CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
         (void)log_manager_maintain(f.manager, true);
         CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
+
         CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
         CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
         CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
@@ -140,16 +145,21 @@ test_crc_computed_once(void)
     tear_down();
 }
 
-/* Otherwise the request would reread the log until it timed out. */
+/*
+ * A min_bytes above max_bytes cannot be reached. A request that waited for it would reread the log
+ * until it timed out.
+ */
 static void
 test_min_bytes_above_max_bytes(void)
 {
     set_up();
     produce(3);
+
     struct fetch_args a = from(0);
     a.max_bytes = 1;
     a.min_bytes = INT32_MAX;
     a.wait_ms = 1000;
+
     CU_ASSERT_EQUAL_FATAL(send_fetch(&a), API_RESPONDED);
     CU_ASSERT(partition_result(0)->records.len > 0);
     tear_down();
@@ -167,6 +177,7 @@ test_end_of_a_segment(void)
         CU_ASSERT_EQUAL(
             api_fixture_produce(&f, 0, "rolled", api_fixture_batch(&builder, RECORDS, 1, 0), NULL),
             0);
+
     struct fetch_args a = from(0);
     a.topic = "rolled";
     a.min_bytes = 1 << 20;
@@ -175,6 +186,8 @@ test_end_of_a_segment(void)
     CU_ASSERT_EQUAL_FATAL(send_fetch(&a), API_RESPONDED);
     int32_t length = partition_result(0)->records.len;
     CU_ASSERT(length > 0 && length < a.min_bytes);
+
+    /* In the active segment, the same request waits. */
     a.offset = (BATCHES - 1) * RECORDS;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     tear_down();
@@ -203,6 +216,7 @@ test_versions(void)
     set_up();
     produce(3);
     produce(4);
+
     for (int16_t version = 4; version <= 16; version++) {
         struct fetch_args a = from(0);
         a.version = version;
@@ -215,6 +229,7 @@ test_versions(void)
         CU_ASSERT_EQUAL(first, 0);
         CU_ASSERT_EQUAL(next, 7);
     }
+
     struct fetch_args a = from(5); /* inside the second batch */
     range_of(&fetch(&a)->records, &first, &next);
     CU_ASSERT_EQUAL(first, 3);
@@ -229,19 +244,23 @@ test_limits(void)
     set_up();
     for (int i = 0; i < 10; i++)
         produce(20);
+
     struct fetch_args a = from(0);
     a.partition_bytes = 1;
     range_of(&fetch(&a)->records, &first, &next);
     CU_ASSERT_EQUAL(next, 20);
+
     a = from(0);
     a.max_bytes = 1;
     range_of(&fetch(&a)->records, &first, &next);
     CU_ASSERT_EQUAL(next, 20);
+
     a = from(40);
     a.partition_bytes = -5;
     range_of(&fetch(&a)->records, &first, &next);
     CU_ASSERT_EQUAL(first, 40);
     CU_ASSERT_EQUAL(next, 60);
+
     a = from(0);
     a.max_bytes = INT32_MAX;
     a.partition_bytes = INT32_MAX;
@@ -260,6 +279,7 @@ test_later_partitions_stay_empty(void)
         .name = "t", .partition_data = &entry, .partition_data_count = 1};
     struct produce_request put = {NULL, 1, 1000, &to, 1};
     api_fixture_call(&f, 0, API_PRODUCE, 9, &put);
+
     struct fetch_request_topic_partition entries[] = {{.partition = 0,
                                                           .current_leader_epoch = -1,
                                                           .last_fetched_epoch = -1,
@@ -275,11 +295,13 @@ test_later_partitions_stay_empty(void)
         .topics = &topic,
         .topics_count = 1,
         .rack_id = ""};
+
     const struct fetch_response *response = api_fixture_call(&f, 0, API_FETCH, 11, &request);
     const struct fetch_response_topic_partition *p = response->responses[0].partitions;
     CU_ASSERT(p[0].records.len > 0);
     CU_ASSERT_EQUAL(p[1].records.len, 0);
     CU_ASSERT_EQUAL(p[1].high_watermark, 20);
+
     request.max_bytes = 1 << 20;
     response = api_fixture_call(&f, 0, API_FETCH, 11, &request);
     CU_ASSERT(response->responses[0].partitions[1].records.len > 0);
@@ -301,22 +323,27 @@ test_rejects(void)
     set_up();
     api_fixture_create_topic(&f, "closed", 1, closed);
     produce(3);
+
     struct fetch_args a = from(4);
     a.wait_ms = 1000;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_OFFSET_OUT_OF_RANGE);
     a.offset = -1;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     a = from(0);
     a.partition = 2;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     a = from(0);
     a.topic = "nope";
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     a.version = 13;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_UNKNOWN_TOPIC_ID);
+
     a = from(0);
     a.epoch = 1;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_UNKNOWN_LEADER_EPOCH);
+
     a = from(0);
     a.topic = "closed";
     a.client = 1;
@@ -335,20 +362,24 @@ test_too_many(void)
     CU_ASSERT_FATAL(parts && offsets);
     for (int i = 0; i < MANY; i++)
         parts[i].current_leader_epoch = offsets[i].current_leader_epoch = -1;
+
     struct fetch_request_topic topic = {.topic = "t", .partitions = parts};
     struct fetch_request request = {
         .replica_id = -1, .session_epoch = -1, .topics = &topic, .topics_count = 1, .rack_id = ""};
     topic.partitions_count = MANY;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 12, &request), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "50000 partitions"));
+
     topic.partitions_count = 900;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 12, &request), API_RESPONDED);
+
     struct list_offsets_request_topic requested = {
         .name = "t", .partitions = offsets, .partitions_count = MANY};
     struct list_offsets_request list_request = {
         .replica_id = -1, .topics = &requested, .topics_count = 1};
     CU_ASSERT_EQUAL(
         api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &list_request), -BUS_ERR_INVALID_REQUEST);
+
     free(parts);
     free(offsets);
     tear_down();
@@ -358,20 +389,25 @@ static void
 test_whole_request_rejected(void)
 {
     set_up();
+
     struct fetch_request request = {.replica_id = 3, .session_epoch = -1, .rack_id = ""};
     const struct fetch_response *response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_REPLICA_NOT_AVAILABLE);
+
     request = (struct fetch_request){
         .replica_id = -1, .session_id = 5, .session_epoch = 2, .rack_id = ""};
     response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_FETCH_SESSION_ID_NOT_FOUND);
+
     request = (struct fetch_request){
         .replica_id = -1, .isolation_level = 3, .session_epoch = -1, .rack_id = ""};
     response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
+
     /* Old versions have no field for this error, and an empty response would be misleading. */
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 6, &request), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+
     request.isolation_level = 0;
     request.max_wait_ms = 1000;
     request.min_bytes = 1;
@@ -386,6 +422,7 @@ test_divergence(void)
 {
     set_up();
     produce(3);
+
     struct fetch_args a = from(5);
     a.wait_ms = 1000;
     a.last_epoch = 0;
@@ -394,11 +431,13 @@ test_divergence(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(p->diverging_epoch);
     CU_ASSERT_EQUAL(p->diverging_epoch->epoch, 0);
     CU_ASSERT_EQUAL(p->diverging_epoch->end_offset, 3);
+
     a = from(3);
     a.last_epoch = 4; /* an unknown epoch */
     p = fetch(&a);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_PTR_NULL(p->diverging_epoch);
+
     a = from(0);
     a.last_epoch = 0;
     p = fetch(&a);
@@ -415,6 +454,8 @@ test_zstd_for_old_clients(void)
     CU_ASSERT_EQUAL(
         api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 300, 1, CODEC_ZSTD), NULL), 0);
     produce(1);
+
+    /* The zstd batch has the offsets 1 to 300. Fetch supports zstd from version 10. */
     struct fetch_args a = from(301);
     a.version = 9;
     CU_ASSERT_EQUAL(fetch(&a)->error_code, 0);
@@ -424,6 +465,7 @@ test_zstd_for_old_clients(void)
     const struct fetch_response_topic_partition *p = fetch(&a);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE);
     CU_ASSERT_EQUAL(p->records.len, 0);
+
     a.version = 10;
     CU_ASSERT_EQUAL(fetch(&a)->error_code, 0);
     tear_down();
@@ -438,12 +480,15 @@ test_times_out(void)
     produce(3);
     struct fetch_args a = from(3);
     CU_ASSERT_EQUAL(fetch(&a)->records.len, 0);
+
     int64_t idle_deadline_ms = f.armed_ms;
     a.wait_ms = 500;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     CU_ASSERT(f.armed_ms > f.mono_ms && f.armed_ms <= f.mono_ms + 500);
+
     api_fixture_advance(&f, 499);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+
     api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL(partition_result(0)->error_code, 0);
     CU_ASSERT_EQUAL(partition_result(0)->records.len, 0);
@@ -457,9 +502,11 @@ test_longest_wait(void)
 {
     set_up();
     CU_ASSERT_EQUAL_FATAL(settings_set_named(&f.static_settings, "fetch.max.wait.ms", "300"), 0);
+
     struct fetch_args a = from(0);
     a.wait_ms = 5000;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
     api_fixture_advance(&f, 299);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     api_fixture_advance(&f, 1);
@@ -476,6 +523,7 @@ test_wakes(void)
     a.client = 1;
     a.wait_ms = 5000;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
     produce(2);
     api_fixture_advance(&f, 10);
     range_of(&partition_result(1)->records, &first, &next);
@@ -494,6 +542,7 @@ append_transactional(int64_t producer_id, bool is_marker)
     if (!is_marker)
         bytes[BATCH_AT_ATTRIBUTES + 1] = BATCH_ATTR_TRANSACTIONAL;
     batch_seal(bytes, sizeof bytes);
+
     struct cached_log *log = log_cache_find(f.api->deps.cache, api_fixture_topic_id(&f, "t").b, 0);
     const struct append_batch batch = {
         .bytes = bytes, .size_bytes = sizeof bytes, .offset_count = 1};
@@ -506,13 +555,17 @@ test_aborted_lists(void)
     enum { ENTRIES = 4 };
     static const int64_t offsets[ENTRIES] = {4, 99, 0, 5}, counts[ENTRIES] = {1, 0, 2, 0};
     struct fetch_request_topic_partition partitions[ENTRIES];
+
     set_up();
     produce(1);
+    /* Producer 7 has the offsets 1 and 4, and producer 8 has 2 and 3; both abort. The transaction
+     * of producer 9 stays open at offset 5. */
     append_transactional(7, false);
     append_transactional(8, false);
     append_transactional(8, true);
     append_transactional(7, true);
     append_transactional(9, false);
+
     for (int i = 0; i < ENTRIES; i++)
         partitions[i] = (struct fetch_request_topic_partition){.current_leader_epoch = -1,
             .fetch_offset = offsets[i],
@@ -527,16 +580,19 @@ test_aborted_lists(void)
         .topics = &topic,
         .topics_count = 1,
         .rack_id = ""};
+
     api_fixture_send(&f, 0, API_FETCH, 12, &request);
     const struct fetch_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     const struct fetch_response_topic_partition *out = response->responses[0].partitions;
+
     for (int i = 0; i < ENTRIES; i++)
         CU_ASSERT_EQUAL_FATAL(out[i].aborted_transactions_count, counts[i]);
     CU_ASSERT_EQUAL(out[0].aborted_transactions[0].producer_id, 7);
     CU_ASSERT_EQUAL(out[2].aborted_transactions[0].first_offset, 1);
     CU_ASSERT_EQUAL(out[2].aborted_transactions[1].first_offset, 2);
     CU_ASSERT(out[3].last_stable_offset == 5 && out[3].high_watermark == 6);
+
     struct fetch_args uncommitted = from(0);
     out = fetch(&uncommitted);
     CU_ASSERT(out->last_stable_offset == 5 && out->aborted_transactions_count == -1);
@@ -554,6 +610,7 @@ test_backs_off(void)
     produce(1);
     a.min_bytes = fetch(&a)->records.len + 1;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
     f.mono_step_ms = 20;
     api_fixture_advance(&f, 10);
     f.mono_step_ms = 0;
@@ -587,18 +644,24 @@ test_min_bytes(void)
     a.client = 1;
     a.wait_ms = 5000;
     int32_t one = (fetch(&a)->records).len;
+
     a.min_bytes = 3 * one;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
     produce(1);
     api_fixture_advance(&f, 10);
     CU_ASSERT_EQUAL(f.clients[1].response_count, 0);
+
     produce(1);
     api_fixture_advance(&f, 10);
     CU_ASSERT_EQUAL(partition_result(1)->records.len, 3 * one);
+
+    /* At the timeout, the response has fewer bytes than requested. */
     a.min_bytes = 4 * one;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     api_fixture_advance(&f, 5000);
     CU_ASSERT_EQUAL(partition_result(1)->records.len, 3 * one);
+
     a.min_bytes = 0;
     a.offset = 3;
     CU_ASSERT_EQUAL(fetch(&a)->records.len, 0);
@@ -610,14 +673,17 @@ test_durable(void)
 {
     set_up();
     produce(2);
+
     struct fetch_args a = from(0);
     a.isolation = 2;
     a.wait_ms = 5000;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     api_fixture_advance(&f, 10);
     CU_ASSERT(partition_result(0)->records.len > 0);
     CU_ASSERT_EQUAL(partition_result(0)->last_stable_offset, 2);
+
     a.isolation = 1;
     CU_ASSERT_EQUAL(fetch(&a)->aborted_transactions_count, 0);
     a.isolation = 0;
@@ -625,8 +691,7 @@ test_durable(void)
     tear_down();
 }
 
-/** Returns the simulated time that a Kafka consumer waits for the second of two unflushed records.
- */
+/** Returns how long a Kafka consumer waits for the second of two unflushed records. */
 static int
 wait_for_second_flush_ms(int32_t min_bytes)
 {
@@ -667,9 +732,11 @@ test_ends_early(void)
     a.wait_ms = 500;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     CU_ASSERT_NOT_EQUAL(f.armed_ms, idle_deadline_ms);
+
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     CU_ASSERT_EQUAL(f.armed_ms, idle_deadline_ms);
+
     a.client = 1;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     struct metadata_record record = {
@@ -702,12 +769,14 @@ map_writer(struct shm_partition *mapping)
     const struct attach_partition_response *response =
         api_fixture_call(&f, 2, API_ATTACH_PARTITION, 0, &request);
     CU_ASSERT_EQUAL_FATAL(response->error_code, 0);
+
     int *fds = f.clients[2].response.fds;
     struct shm_partition_fds pages = {fds[0], fds[1]};
     struct shm_source source = {.open = no_source};
     struct shm_segment *segment;
     CU_ASSERT_EQUAL_FATAL(
         shm_partition_init(mapping, pages, true, response->topic_id.b, 0, source), 0);
+
     CU_ASSERT_EQUAL_FATAL(
         shm_segment_open(fds[4], (size_t)response->segments[0].reserved_bytes, true, &segment), 0);
     segment->seq = response->segments[0].seq;
@@ -728,11 +797,13 @@ append_directly_to_parked_fetches(void)
         struct fetch_args a = from(i);
         a.wait_ms = 5000; /* never expires, because the clock is frozen */
         CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
         struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
         struct append_batch append = {
             .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = 1};
         CU_ASSERT_EQUAL(
             shm_append(&mapping, &append, clock_mono_ns() + INT64_C(10000000000), &result), 0);
+
         api_fixture_await(&f, 0);
         CU_ASSERT_EQUAL(partition_result(0)->high_watermark, i + 1);
     }
@@ -764,16 +835,20 @@ test_flusher_responses(void)
     api_fixture_init_threads(&f);
     api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
+
     for (int i = 0; i < 20; i++) {
         struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
         struct produce_request_topic to = {
             .name = "t", .partition_data = &entry, .partition_data_count = 1};
         struct produce_request put = {NULL, -1, 30000, &to, 1};
+
+        /* Block the flusher, so that no request can complete before it is parked. */
         pthread_mutex_lock(&mutex);
         CU_ASSERT_EQUAL(worker_post(f.flusher, await_mutex, &mutex), 0);
         for (int client = 0; client < API_FIXTURE_CLIENTS; client++)
             CU_ASSERT_EQUAL(api_fixture_send(&f, client, API_PRODUCE, 9, &put), API_PARKED);
         pthread_mutex_unlock(&mutex);
+
         for (int client = 0; client < API_FIXTURE_CLIENTS; client++) {
             api_fixture_await(&f, client);
             const struct produce_response *response = api_fixture_response(&f, client);
@@ -792,15 +867,18 @@ test_deletion_wakes_waiters(void)
     api_fixture_init_threads(&f);
     api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
+
     struct fetch_args a = from(0);
     a.wait_ms = 5000;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
     struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
     struct produce_request_topic to = {
         .name = "t", .partition_data = &entry, .partition_data_count = 1};
     struct produce_request put = {NULL, -1, 30000, &to, 1};
-    /* Its flush may still be running at the deletion. */
+    /* The flush for this request may still be running at the deletion. */
     api_fixture_send(&f, 1, API_PRODUCE, 9, &put);
+
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
@@ -863,14 +941,17 @@ set_up_idle_fetches(void)
         .rack_id = ""};
     struct request_header header = {.api_key = API_FETCH, .api_version = 12, .client_id = "idle"};
     struct buf frame;
+
     api_fixture_init_threads(&f);
     const struct session new_session = f.clients[0].session;
     api_fixture_create_topic(&f, "t", 2, NULL);
     api_fixture_create_topic(&f, "idle", 1, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
+
     buf_init(&frame);
     request_header_encode(&frame, api_find(API_FETCH), &header);
     CU_ASSERT_EQUAL_FATAL(wire_encode(api_find(API_FETCH)->request, 12, &request, &frame), 0);
+
     for (int i = 0; i < IDLE_FETCHES; i++) {
         struct session *session = &idle_sessions[i];
         *session = new_session;
@@ -880,6 +961,7 @@ set_up_idle_fetches(void)
         session->requests->wake = count_run;
     }
     buf_fini(&frame);
+
     /* Each fetch runs once more when the append watcher has started to watch the partition. */
     idle_runs = idle_responses = 0;
     run_loop_until(&idle_runs, IDLE_FETCHES);
@@ -891,9 +973,11 @@ static void
 tear_down_idle_fetches(void)
 {
     CU_ASSERT_EQUAL(idle_runs, 0);
+
     CU_ASSERT_EQUAL(
         api_fixture_produce(&f, 0, "idle", api_fixture_batch(&builder, 1, 1, 0), NULL), 0);
     run_loop_until(&idle_responses, IDLE_FETCHES);
+
     for (int i = 0; i < IDLE_FETCHES; i++)
         api_session_closed(f.api, &idle_sessions[i]);
     tear_down();
@@ -903,20 +987,24 @@ static void
 test_produce_wakes_only_its_partition(void)
 {
     set_up_idle_fetches();
+
     for (int i = 0; i < 20; i++) {
         struct produce_request_topic_partition partition = {
             0, api_fixture_batch(&builder, 1, 1, 0)};
         struct produce_request_topic topic = {
             .name = "t", .partition_data = &partition, .partition_data_count = 1};
         struct produce_request request = {NULL, -1, 30000, &topic, 1};
+
         struct fetch_args a = from(i);
         a.wait_ms = 5000;
         CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
         api_fixture_send(&f, 1, API_PRODUCE, 9, &request);
         api_fixture_await(&f, 0);
         api_fixture_await(&f, 1); /* after the flush */
         CU_ASSERT_EQUAL(partition_result(0)->high_watermark, i + 1);
     }
+
     tear_down_idle_fetches();
 }
 

@@ -28,6 +28,7 @@ expect_report(int client, const char *end)
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL_FATAL(health_check(f.api, &f.clients[client].session, &arena, &report), 0);
+
     const struct health_problem *problem = health_find_problem(&report, "stalled_groups");
     CU_ASSERT_EQUAL_FATAL(problem != NULL, end != NULL);
     if (problem) {
@@ -90,8 +91,7 @@ test_classic(void)
     api_fixture_fini(&f);
 }
 
-/** Sends the heartbeat of a member that has a bit in `owned` for each partition. Returns its epoch.
- */
+/** Sends a heartbeat that reports the partitions in the bit mask `owned`. Returns the epoch. */
 static int32_t
 heartbeat(const char *member_id, int32_t epoch, int32_t owned)
 {
@@ -127,6 +127,7 @@ test_consumer(void)
     CU_ASSERT_EQUAL(heartbeat("a", a, 0x3), a);
     advance(59000);
     expect_report(0, NULL);
+
     /* A further change of the target does not restart the count. */
     heartbeat("c", 0, 0);
     heartbeat("c", -1, 0);

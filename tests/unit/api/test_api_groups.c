@@ -85,6 +85,7 @@ take_join(int client)
 {
     const struct join_group_response *response = api_fixture_response(&f, client);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+
     struct test_member *c = &members[client];
     if (response->error_code == 0 || response->error_code == BUS_ERR_MEMBER_ID_REQUIRED)
         snprintf(c->id, sizeof c->id, "%s", response->member_id);
@@ -117,6 +118,7 @@ send_sync(int client, int assignment_count)
         .assignments = entries,
         .assignments_count = assignment_count,
     };
+
     for (int i = 0; i < assignment_count; i++)
         entries[i] = (struct sync_group_request_assignment){
             members[i].id, {(const uint8_t *)texts[i], (int32_t)strlen(texts[i])}};
@@ -152,6 +154,7 @@ make_stable(int count)
     advance(9000);
     for (int i = 0; i < count; i++)
         CU_ASSERT_EQUAL(take_join(i)->error_code, 0);
+
     for (int i = count - 1; i >= 0; i--)
         CU_ASSERT_EQUAL(send_sync(i, i == 0 ? count : 0), API_PARKED);
     advance(0);
@@ -176,6 +179,7 @@ test_find(void)
 {
     set_up();
     const char *keys[] = {"g", "h"};
+
     for (int16_t version = 0; version <= 5; version++) {
         struct find_coordinator_request request = {
             .key = "g", .coordinator_keys = keys, .coordinator_keys_count = 2};
@@ -192,10 +196,12 @@ test_find(void)
             CU_ASSERT_EQUAL(response->port, 9092);
         }
     }
+
     struct find_coordinator_request request = {.key = "g", .key_type = 1};
     const struct find_coordinator_response *response =
         api_fixture_call(&f, 0, API_FIND_COORDINATOR, 2, &request);
     CU_ASSERT_EQUAL(response->node_id, API_FIXTURE_NODE);
+
     request.key_type = 9;
     response = api_fixture_call(&f, 0, API_FIND_COORDINATOR, 2, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
@@ -208,12 +214,15 @@ static void
 test_generation(void)
 {
     set_up();
+
     /* Kafka clients wait for the whole initial delay, which the second one extends. */
     f.clients[0].session.listener_kind = f.clients[2].session.listener_kind = API_LISTENER_TCP;
     join_new_member(0);
     join_new_member(2);
+
     advance(5999);
     CU_ASSERT_PTR_NULL(api_fixture_response(&f, 0));
+
     advance(1);
     const struct join_group_response *response = take_join(0);
     CU_ASSERT_EQUAL(response->error_code, 0);
@@ -224,16 +233,21 @@ test_generation(void)
     CU_ASSERT_EQUAL_FATAL(response->members_count, 2);
     CU_ASSERT_STRING_EQUAL(response->members[1].member_id, members[2].id);
     CU_ASSERT_EQUAL(response->members[1].metadata.len, 13);
+
+    /* A member id is the client id, a dash and a UUID. */
     CU_ASSERT_EQUAL(strncmp(members[0].id, "test-", 5), 0);
     CU_ASSERT_EQUAL(strlen(members[0].id), 5 + 36);
     CU_ASSERT_EQUAL(take_join(2)->members_count, 0);
+
     CU_ASSERT_EQUAL(send_sync(0, 1), API_PARKED);
     CU_ASSERT_PTR_NULL(api_fixture_response(&f, 0));
     advance(0);
     expect_assignment(0, "zero");
+
     CU_ASSERT_EQUAL(send_sync(2, 0), API_RESPONDED);
     expect_assignment(2, "");
     CU_ASSERT_EQUAL(heartbeat(0), 0);
+
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
     CU_ASSERT_EQUAL(heartbeat(2), BUS_ERR_REBALANCE_IN_PROGRESS);
     api_fixture_fini(&f);
@@ -253,14 +267,17 @@ test_versions(void)
             .protocol_type = version == 9 ? "" : "consumer",
             .protocols = &range,
             .protocols_count = 1};
+
         int sent = api_fixture_send(&f, 0, API_JOIN_GROUP, version, &request);
         CU_ASSERT_EQUAL(sent, version < 4 ? API_PARKED : API_RESPONDED);
         if (version < 4)
             advance(6000);
+
         const struct join_group_response *response = take_join(0);
         CU_ASSERT_EQUAL(response->error_code, version < 4   ? 0
                                               : version < 9 ? BUS_ERR_MEMBER_ID_REQUIRED
                                                             : BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
+
         struct leave_group_request leave = {.group_id = "v", .member_id = members[0].id};
         if (version < 9)
             api_fixture_call(&f, 0, API_LEAVE_GROUP, 2, &leave);
@@ -273,8 +290,11 @@ test_disconnect(void)
 {
     set_up();
     make_stable(2);
+
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
     api_session_closed(f.api, &f.clients[0].session);
+
+    /* The rebalance waits for the disconnected member until its session times out. */
     CU_ASSERT_EQUAL(send_join_to(1, "g", "t"), API_PARKED);
     advance(9999);
     CU_ASSERT_PTR_NULL(api_fixture_response(&f, 1));
@@ -282,6 +302,8 @@ test_disconnect(void)
     const struct join_group_response *response = take_join(1);
     CU_ASSERT_EQUAL(response->generation_id, 2);
     CU_ASSERT_EQUAL(response->members_count, 1);
+
+    /* The leader's assignment is stored even if the leader disconnects meanwhile. */
     CU_ASSERT_EQUAL(send_sync(1, 0), API_PARKED);
     api_session_closed(f.api, &f.clients[1].session);
     advance(0);
@@ -294,9 +316,11 @@ test_disconnect_with_new_id(void)
 {
     set_up();
     make_stable(1);
+
     CU_ASSERT_EQUAL(send_join_to(1, "g", "t"), API_RESPONDED);
     CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
+
     api_session_closed(f.api, &f.clients[1].session);
     CU_ASSERT_EQUAL(take_join(0)->generation_id, 2);
     api_fixture_fini(&f);
@@ -307,12 +331,14 @@ test_clock_jumps(void)
 {
     set_up();
     make_stable(2);
+
     for (int i = 0; i < 6; i++) {
         f.wall_ms += i % 2 ? -86400000 : 86400000;
         advance(5000);
         CU_ASSERT_EQUAL(heartbeat(0), 0);
         CU_ASSERT_EQUAL(heartbeat(1), 0);
     }
+
     f.mono_ms += 3600000; /* busd was paused for an hour */
     api_fixture_advance(&f, 0);
     CU_ASSERT_EQUAL(heartbeat(0), 0);
@@ -325,14 +351,18 @@ test_restart(void)
 {
     set_up();
     make_stable(2);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(heartbeat(0), 0);
     CU_ASSERT_EQUAL(heartbeat(1), 0);
     CU_ASSERT_EQUAL(send_sync(1, 0), API_RESPONDED);
     expect_assignment(1, "one");
+
     const struct describe_groups_response_group *group = describe(0, 5, "g");
     CU_ASSERT_STRING_EQUAL(group->group_state, "Stable");
     CU_ASSERT_STRING_EQUAL(group->protocol_data, "range");
+
+    /* Sessions still expire: member 1 now stays silent. */
     advance(5000);
     CU_ASSERT_EQUAL(heartbeat(0), 0);
     advance(5000);
@@ -341,7 +371,7 @@ test_restart(void)
     api_fixture_fini(&f);
 }
 
-/** The name is truncated at a character boundary. */
+/** A member id starts with the instance id, which is truncated at a character boundary. */
 static void
 test_long_name(void)
 {
@@ -350,8 +380,10 @@ test_long_name(void)
     memset(name, 'x', 254);
     snprintf(name + 254, sizeof name - 254, "\xc3\xa9y");
     members[0].instance_id = name;
+
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
     advance(9000);
+
     const struct join_group_response *response = take_join(0);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(strspn(response->member_id, "x"), 254);
@@ -365,13 +397,16 @@ test_group_id_limit(void)
     char id[1026] = {0};
     set_up();
     memset(id, 'g', 1025);
+
     CU_ASSERT_NOT_EQUAL_FATAL(send_join_to(0, id, "t"), API_PARKED);
     CU_ASSERT_EQUAL(take_join(0)->error_code, BUS_ERR_INVALID_GROUP_ID);
+
     struct leave_group_request_member leaver = {"m", NULL, NULL};
     struct leave_group_request leave = {.group_id = id, .members = &leaver, .members_count = 1};
     const struct leave_group_response *left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 5, &leave);
     CU_ASSERT_EQUAL(left->error_code, BUS_ERR_INVALID_GROUP_ID);
     CU_ASSERT_EQUAL(left->members_count, 0);
+
     struct offset_commit_request_topic_partition partition = {.committed_offset = 1};
     struct offset_commit_request_topic topic = {
         .name = "t", .partitions = &partition, .partitions_count = 1};
@@ -383,6 +418,7 @@ test_group_id_limit(void)
     const struct offset_commit_response *committed =
         api_fixture_call(&f, 1, API_OFFSET_COMMIT, 8, &commit);
     CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, BUS_ERR_INVALID_GROUP_ID);
+
     id[1024] = '\0';
     CU_ASSERT_NOT_EQUAL_FATAL(send_join_to(0, id, "t"), API_PARKED);
     CU_ASSERT_EQUAL(take_join(0)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
@@ -398,6 +434,7 @@ test_too_large(void)
     join_new_member(0);
     advance(9000);
     CU_ASSERT_EQUAL(take_join(0)->error_code, 0);
+
     struct sync_group_request_assignment entry = {members[0].id, {assignment, sizeof assignment}};
     struct sync_group_request request = {.group_id = "g",
         .generation_id = members[0].generation,
@@ -406,8 +443,10 @@ test_too_large(void)
         .protocol_name = "range",
         .assignments = &entry,
         .assignments_count = 1};
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_SYNC_GROUP, 5, &request), API_PARKED);
     advance(0);
+
     const struct sync_group_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     CU_ASSERT_EQUAL(response->error_code, -1);
@@ -425,6 +464,8 @@ test_static(void)
     CU_ASSERT_EQUAL(strncmp(members[0].id, "i0-", 3), 0);
     CU_ASSERT_EQUAL(send_sync(0, 1), API_PARKED);
     advance(0);
+
+    /* The instance restarts, and joins without its member id. */
     struct test_member old = members[0];
     members[0].id[0] = '\0';
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
@@ -433,8 +474,10 @@ test_static(void)
     CU_ASSERT_EQUAL(response->generation_id, 1);
     CU_ASSERT_TRUE(response->skip_assignment);
     CU_ASSERT_STRING_NOT_EQUAL(members[0].id, old.id);
+
     members[1] = old;
     CU_ASSERT_EQUAL(heartbeat(1), BUS_ERR_FENCED_INSTANCE_ID);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(heartbeat(0), 0);
     CU_ASSERT_EQUAL(heartbeat(1), BUS_ERR_FENCED_INSTANCE_ID);
@@ -446,16 +489,19 @@ test_leave(void)
 {
     set_up();
     make_stable(2);
+
     struct leave_group_request_member leavers[] = {
         {members[1].id, NULL, "bye"}, {"nobody", NULL, NULL}};
     struct leave_group_request request = {.group_id = "g", .members = leavers, .members_count = 2};
     const struct leave_group_response *response =
         api_fixture_call(&f, 1, API_LEAVE_GROUP, 5, &request);
+
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL_FATAL(response->members_count, 2);
     CU_ASSERT_EQUAL(response->members[0].error_code, 0);
     CU_ASSERT_EQUAL(response->members[1].error_code, BUS_ERR_UNKNOWN_MEMBER_ID);
     CU_ASSERT_EQUAL(heartbeat(0), BUS_ERR_REBALANCE_IN_PROGRESS);
+
     struct leave_group_request old = {.group_id = "g", .member_id = members[1].id};
     response = api_fixture_call(&f, 1, API_LEAVE_GROUP, 1, &old);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -479,6 +525,8 @@ test_settings(void)
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
     CU_ASSERT_EQUAL_FATAL(response->responses[0].error_code, 0);
+
+    /* Without the initial delay, the join with a member id is not parked. */
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_RESPONDED);
     take_join(0);
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_RESPONDED);
@@ -506,6 +554,7 @@ join_alone(int client, const char *topic)
     CU_ASSERT_EQUAL(send_join_to(client, "g", topic), API_PARKED);
     advance(3000);
     CU_ASSERT_EQUAL(take_join(client)->error_code, 0);
+
     send_sync(client, client + 1);
     const struct sync_group_response *response = api_fixture_settle(&f, client);
     CU_ASSERT_EQUAL(response->error_code, 0);
@@ -517,10 +566,13 @@ test_unreadable_topic(void)
     static const char *const closed[] = {"access.read=self", NULL};
     set_up();
     api_fixture_create_topic(&f, "audit", 1, closed);
+
     join_alone(1, "audit");
     CU_ASSERT_EQUAL(heartbeat(1), 0);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(heartbeat(1), 0);
+
     join_new_member(0);
     CU_ASSERT_EQUAL(send_join_to(1, "g", "audit"), API_RESPONDED);
     CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
@@ -544,11 +596,15 @@ test_access(void)
     static const char *const closed[] = {"access.read=self", "access.write=self", NULL};
     set_up();
     api_fixture_create_topic(&f, "secret", 1, closed);
+
+    /* Client 1 cannot join a group that reads a topic which is closed to it. */
     CU_ASSERT_EQUAL(send_join_to(0, "g", "secret"), API_RESPONDED);
     take_join(0);
     CU_ASSERT_EQUAL(send_join_to(0, "g", "secret"), API_PARKED);
     CU_ASSERT_EQUAL(send_join_to(1, "g", "t"), API_RESPONDED);
     CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+
+    /* A member that changes its subscription to the closed topic is removed. */
     CU_ASSERT_EQUAL(send_join_to(1, "mixed", "t"), API_RESPONDED);
     take_join(1);
     CU_ASSERT_EQUAL(send_join_to(1, "mixed", "t"), API_PARKED);
@@ -558,9 +614,11 @@ test_access(void)
     CU_ASSERT_EQUAL(send_join_to(1, "mixed", "secret"), API_RESPONDED);
     CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(describe(2, 5, "mixed")->members_count, 0);
+
     members[1].id[0] = '\0';
     CU_ASSERT_EQUAL(send_join_to(1, "own", "secret"), API_RESPONDED);
     CU_ASSERT_EQUAL(take_join(1)->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+
     CU_ASSERT_EQUAL(describe(1, 5, "g")->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(describe(1, 5, "g")->members_count, 0);
     CU_ASSERT_EQUAL(describe(2, 5, "g")->error_code, 0);
@@ -576,12 +634,15 @@ test_revoked_member(void)
     struct incremental_alter_configs_request_resource resource = {2, "t", &config, 1};
     struct incremental_alter_configs_request request = {
         .resources = &resource, .resources_count = 1};
+
     set_up();
     make_stable(2);
     CU_ASSERT_EQUAL(heartbeat(1), 0);
+
     api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL(heartbeat(1), BUS_ERR_REBALANCE_IN_PROGRESS);
-    /* A member that ignores this cannot keep its session alive. */
+
+    /* A member that ignores the rebalance cannot keep its session alive. */
     for (int i = 0; i < 3; i++) {
         struct offset_commit_request commit = {.group_id = "g",
             .member_id = members[1].id,
@@ -592,6 +653,7 @@ test_revoked_member(void)
         send_sync(1, 0);
         api_fixture_call(&f, 1, API_OFFSET_COMMIT, 8, &commit);
     }
+
     const struct describe_groups_response_group *group = describe(0, 5, "g");
     CU_ASSERT_EQUAL_FATAL(group->members_count, 1);
     CU_ASSERT_STRING_EQUAL(group->members[0].member_id, members[0].id);
@@ -605,6 +667,7 @@ test_describe(void)
 {
     set_up();
     make_stable(2);
+
     for (int16_t version = 0; version <= 5; version++) {
         const struct describe_groups_response_group *group = describe(0, version, "g");
         CU_ASSERT_EQUAL(group->error_code, 0);
@@ -618,11 +681,13 @@ test_describe(void)
         CU_ASSERT_EQUAL(group->members[1].member_metadata.len, 13);
         CU_ASSERT_EQUAL(group->authorized_operations, version >= 3 ? 0xd48 : INT32_MIN);
     }
+
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
     const struct describe_groups_response_group *group = describe(1, 5, "g");
     CU_ASSERT_STRING_EQUAL(group->group_state, "PreparingRebalance");
     CU_ASSERT_STRING_EQUAL(group->protocol_data, "");
     CU_ASSERT_EQUAL(group->members[1].member_metadata.len, 0);
+
     group = describe(1, 5, "nope");
     CU_ASSERT_EQUAL(group->error_code, 0);
     CU_ASSERT_STRING_EQUAL(group->group_state, "Dead");
@@ -636,14 +701,17 @@ test_describe_yields(void)
 {
     set_up();
     make_stable(1);
+
     const char *names[] = {"g", "none"};
     struct describe_groups_request request = {.groups = names, .groups_count = 2};
     f.mono_step_ms = 20;
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_DESCRIBE_GROUPS, 5, &request), API_PARKED);
     f.mono_step_ms = 0;
+
     struct leave_group_request leave = {.group_id = "g", .member_id = members[0].id};
     const struct leave_group_response *left = api_fixture_call(&f, 0, API_LEAVE_GROUP, 0, &leave);
     CU_ASSERT_EQUAL(left->error_code, 0);
+
     advance(0);
     const struct describe_groups_response *response = api_fixture_response(&f, 1);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
@@ -660,6 +728,7 @@ test_list(void)
 {
     set_up();
     CU_ASSERT_EQUAL(list(0, 5, NULL, NULL)->groups_count, 0);
+
     make_stable(1);
     for (int16_t version = 0; version <= 5; version++) {
         const struct list_groups_response *response = list(0, version, NULL, NULL);
@@ -670,6 +739,7 @@ test_list(void)
         CU_ASSERT_STRING_EQUAL(response->groups[0].group_state, version >= 4 ? "Stable" : "");
         CU_ASSERT_STRING_EQUAL(response->groups[0].group_type, version >= 5 ? "classic" : "");
     }
+
     CU_ASSERT_EQUAL(list(0, 4, "stable", NULL)->groups_count, 1);
     CU_ASSERT_EQUAL(list(0, 4, "Empty", NULL)->groups_count, 0);
     CU_ASSERT_EQUAL(list(0, 5, NULL, "Classic")->groups_count, 1);
@@ -684,6 +754,7 @@ delete_group(int client, const char *group)
     int sent = api_fixture_send(&f, client, API_DELETE_GROUPS, 2, &request);
     if (sent == API_PARKED)
         advance(0);
+
     const struct delete_groups_response *response = api_fixture_response(&f, client);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     CU_ASSERT_EQUAL_FATAL(response->results_count, 1);
@@ -697,17 +768,22 @@ test_delete(void)
     set_up();
     CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_GROUP_ID_NOT_FOUND);
     CU_ASSERT_EQUAL(delete_group(0, ""), BUS_ERR_GROUP_ID_NOT_FOUND);
+
     make_stable(1);
     CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_NON_EMPTY_GROUP);
+
     struct leave_group_request leave = {.group_id = "g", .member_id = members[0].id};
     const struct leave_group_response *left = api_fixture_call(&f, 0, API_LEAVE_GROUP, 0, &leave);
     CU_ASSERT_EQUAL(left->error_code, 0);
     advance(0);
     CU_ASSERT_STRING_EQUAL(describe(0, 5, "g")->group_state, "Empty");
+
     api_fixture_restart(&f);
     CU_ASSERT_STRING_EQUAL(describe(0, 5, "g")->group_state, "Empty");
+
     CU_ASSERT_EQUAL(delete_group(0, "g"), 0);
     CU_ASSERT_STRING_EQUAL(describe(0, 5, "g")->group_state, "Dead");
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_GROUP_ID_NOT_FOUND);
     CU_ASSERT_EQUAL(list(0, 5, NULL, NULL)->groups_count, 0);
@@ -733,6 +809,7 @@ has_problem(const char *check, const char *text)
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL(health_check(f.broker.api, NULL, &arena, &report), 0);
+
     const struct health_problem *problem = health_find_problem(&report, check);
     bool is_found = problem && strstr(problem->message, text);
     arena_fini(&arena);
@@ -749,12 +826,15 @@ test_read_later(void)
         make_stable(1);
         hide_offsets("g");
         api_fixture_restart(&f);
+
         CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
         CU_ASSERT_TRUE(has_problem("storage_error", "cannot be read"));
-        /* Kafka's Java consumer fails if SyncGroup returns that error. */
+
+        /* Kafka's Java consumer fails if SyncGroup returns COORDINATOR_LOAD_IN_PROGRESS. */
         CU_ASSERT_EQUAL(send_sync(0, 0), API_RESPONDED);
         const struct sync_group_response *synced = api_fixture_response(&f, 0);
         CU_ASSERT_EQUAL(synced->error_code, BUS_ERR_REBALANCE_IN_PROGRESS);
+
         fixture_disk.bad_inode = 0;
         advance(1000);
         CU_ASSERT_FALSE(has_problem("storage_error", "cannot be read"));
@@ -771,11 +851,14 @@ static void
 test_postponed_join(void)
 {
     set_up();
+    /* An image without nodes has no metadata yet, so the request waits. */
     f.controller.image.node_count = 0;
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
+
     f.controller.image.node_count = 1;
     wait_list_wake(&f.controller.apply_waiters);
     advance(0);
+
     CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
     CU_ASSERT_EQUAL(take_join(0)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
     api_fixture_fini(&f);

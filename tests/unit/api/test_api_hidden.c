@@ -118,6 +118,7 @@ start_member(int client)
 {
     const struct join_group_response *joined = join(client, "");
     CU_ASSERT_EQUAL_FATAL(joined->error_code, 0);
+
     snprintf(member_id, sizeof member_id, "%s", joined->member_id);
     generation = joined->generation_id;
     CU_ASSERT_EQUAL_FATAL(sync_member(client), 0);
@@ -131,6 +132,7 @@ set_up(const char *const *settings)
     api_fixture_create_topic(&f, "open", 1, NULL);
     api_fixture_create_topic(&f, TOPIC, 1, settings);
     topic_id = api_fixture_topic_id(&f, TOPIC);
+
     start_member(OWNER);
     CU_ASSERT_EQUAL(commit(OWNER, GROUP, member_id, TOPIC), 0);
     CU_ASSERT_EQUAL(commit(OWNER, IDLE_GROUP, "", TOPIC), 0);
@@ -194,10 +196,12 @@ fill(const struct schema *schema, int16_t version, const struct probe *probe, vo
         char *member = (char *)out + field->offset;
         if (version < field->first || version > field->last)
             continue;
+
         if (!field->array) {
             fill_value(field, version, probe, member);
             continue;
         }
+
         int32_t count = probe->name || probe->has_topic_id ? 1 : -is_nullable(field, version);
         size_t bytes = field->schema ? field->schema->size : sizeof(struct uuid);
         void *item = arena_alloc(&f.arena, bytes);
@@ -215,6 +219,7 @@ send_probe(int client, const struct api_info *api, int16_t version, const struct
     void *request = arena_alloc(&f.arena, api->request->size);
     CU_ASSERT_PTR_NOT_NULL_FATAL(request);
     fill(api->request, version, probe, request);
+
     activity_end(f.api, &f.clients[client].session); /* ListClients would repeat earlier probes */
     if (api_fixture_send(&f, client, api->key, version, request) == API_PARKED &&
         !api_cancel_long_poll(f.api, &f.clients[client].session))
@@ -241,6 +246,7 @@ find_secret(const struct encoded_response *response, const struct probe *probe)
         if (!is_known && has_bytes(&response->frame, names[i], strlen(names[i])))
             return names[i];
     }
+
     if (!probe->has_topic_id && has_bytes(&response->frame, &topic_id, sizeof topic_id))
         return "the topic id";
     /* A single descriptor is the broker page. */
@@ -271,6 +277,7 @@ count_leaks(const struct api_info *api, int16_t version, int8_t selector)
     const struct probe probes[] = {{0}, {.has_topic_id = true}, {.name = TOPIC}, {.name = GROUP},
         {.name = GROUP, .has_member_id = true}, {.name = IDLE_GROUP}, {.name = OFFSETS_TOPIC},
         {.name = "__cluster_metadata"}};
+
     int leaks = 0;
     for (size_t i = 0; i < sizeof probes / sizeof probes[0]; i++) {
         struct probe probe = probes[i];
@@ -303,6 +310,7 @@ test_probes_find_secrets(void)
         {API_DESCRIBE_GROUPS, {.name = GROUP}}, {API_ATTACH_PARTITION, {.name = TOPIC}},
         {API_ATTACH_PARTITION, {.name = OFFSETS_TOPIC, .selector = 1}},
         {API_SYNC_GROUP, {.name = GROUP, .has_member_id = true}}};
+
     set_up(closed);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         const struct api_info *api = api_find(cases[i].key);
@@ -319,6 +327,7 @@ test_topic_id(void)
 {
     const struct probe probe = {.name = "new-group", .has_topic_id = true};
     set_up(closed);
+
     struct offset_commit_request commit_request = {.group_id = probe.name,
         .generation_id_or_member_epoch = -1,
         .member_id = "",
@@ -330,10 +339,12 @@ test_topic_id(void)
         call(OUTSIDER, API_OFFSET_COMMIT, 10, &commit_request);
     CU_ASSERT_EQUAL(
         committed->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     send_probe(OUTSIDER, api_find(API_OFFSET_FETCH), 10, &probe);
     const struct offset_fetch_response *fetched = api_fixture_response(&f, OUTSIDER);
     CU_ASSERT_EQUAL(
         fetched->groups[0].topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     struct produce_request_topic topic = {.topic_id = topic_id,
         .partition_data = &(struct produce_request_topic_partition){0},
         .partition_data_count = 1};
@@ -382,16 +393,20 @@ test_closed_by_acl(void)
     expect_no_leak();
 }
 
+/** Counts the responses that differ between a hidden name and a missing one. */
 static int
 count_differences(const struct api_info *api, int16_t version, int8_t selector)
 {
     static const char *const pairs[][2] = {{TOPIC, "closed-payrolX"}, {GROUP, "closed-billinX"}};
     int differences = 0;
+
     /* These responses have a counter, or figures of the host. */
     if (api->key == API_INIT_PRODUCER_ID || api->key == API_DAEMON_STATUS ||
         api->key == API_ATTACH_BROKER || (api->key == API_DESCRIBE_LOG_DIRS && version > api->min))
         return 0;
+
     for (size_t i = 0; i < sizeof pairs / sizeof pairs[0]; i++) {
+        /* Take the response for the missing name, and put the hidden name into it. */
         struct buf missing = {0};
         const struct buf *frame =
             &send_probe(OUTSIDER, api, version, &(struct probe){pairs[i][1], .selector = selector})
@@ -400,6 +415,7 @@ count_differences(const struct api_info *api, int16_t version, int8_t selector)
         size_t n = strlen(pairs[i][0]);
         while (has_bytes(&missing, pairs[i][1], n))
             memcpy(memmem(missing.data, missing.length, pairs[i][1], n), pairs[i][0], n);
+
         send_probe(OUTSIDER, api, version, &(struct probe){pairs[i][0], .selector = selector});
         if (frame->length != missing.length ||
             (frame->length > 0 && memcmp(frame->data, missing.data, frame->length) != 0)) {
@@ -481,6 +497,7 @@ test_group_acl_shows_no_topic(void)
     const struct probe probe = {.name = GROUP, .has_member_id = true};
     set_up(closed);
     allow(ACL_GROUP, "*", "User:outsider", ACL_DESCRIBE);
+
     const struct encoded_response *response =
         send_probe(OUTSIDER, api_find(API_DESCRIBE_GROUPS), 5, &probe);
     CU_ASSERT(has_bytes(&response->frame, member_id, strlen(member_id)));
@@ -505,10 +522,12 @@ test_internal_topics(void)
 {
     const int16_t denied = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     struct session *outsider = &f.clients[OUTSIDER].session;
+
     set_up(closed);
     allow(ACL_TOPIC, "*", "User:outsider", ACL_READ);
     allow(ACL_CLUSTER, ACL_CLUSTER_NAME, "User:outsider", ACL_DESCRIBE);
     CU_ASSERT_EQUAL(attach_reader("__cluster_metadata"), denied);
+
     configure(TOPIC, "access.read", "user:outsider");
     /* This error sends the client to Fetch. */
     CU_ASSERT_EQUAL(attach_reader("__cluster_metadata"), BUS_ERR_NOT_LEADER_OR_FOLLOWER);
@@ -516,6 +535,7 @@ test_internal_topics(void)
     CU_ASSERT_EQUAL(attach_reader(OFFSETS_TOPIC), denied);
     configure(OFFSETS_TOPIC, "access.read", "user:outsider");
     CU_ASSERT_EQUAL(attach_reader(OFFSETS_TOPIC), 0);
+
     configure(OFFSETS_TOPIC, "access.read", "self");
     outsider->groups[outsider->group_count++] = API_FIXTURE_GID_DIRECT;
     CU_ASSERT_EQUAL(attach_reader(OFFSETS_TOPIC), denied);
@@ -532,11 +552,13 @@ produce_as(int client, int64_t producer_id, int16_t epoch)
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
     struct bytes batch = api_fixture_batch(&builder, 1, 1000, 0);
     CU_ASSERT_EQUAL_FATAL(batch_header_read(batch.data, (size_t)batch.len, &header), BATCH_OK);
+
     header.producer_id = producer_id;
     header.producer_epoch = epoch;
     header.base_sequence = 0;
     batch_header_write((uint8_t *)batch.data, &header);
     batch_seal((uint8_t *)batch.data, (size_t)batch.len);
+
     int16_t error = api_fixture_produce(&f, client, "open", batch, NULL);
     builder_fini(&builder);
     return error;
@@ -550,8 +572,10 @@ test_producer_ids(void)
     const struct init_producer_id_response *response = call(OWNER, API_INIT_PRODUCER_ID, 4,
         &(struct init_producer_id_request){.producer_id = -1, .producer_epoch = -1});
     int64_t id = response->producer_id;
+
     CU_ASSERT_EQUAL(produce_as(OUTSIDER, id, 1), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(produce_as(OUTSIDER, id + 1, 0), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(produce_as(OWNER, id, 0), 0);
     api_fixture_fini(&f);

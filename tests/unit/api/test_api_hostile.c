@@ -38,10 +38,12 @@ offer(const uint8_t *bytes, size_t n)
     struct api_fixture_client *p = &f.clients[0];
     encoded_response_fini(&p->response);
     p->response_count = 0;
+
     int rc = api_dispatch(f.api, &p->session, bytes, n);
     CU_ASSERT_EQUAL(p->response_count, rc == API_RESPONDED ? 1 : 0);
     CU_ASSERT(rc < 0 || rc == API_RESPONDED || rc == API_PARKED);
     CU_ASSERT_EQUAL(p->session.requests != NULL, rc == API_PARKED);
+
     api_session_closed(f.api, &p->session);
     CU_ASSERT_PTR_NULL(p->session.requests);
 }
@@ -66,6 +68,7 @@ offer_all(enum fill_mode how, bool corrupt)
     uint32_t random = 2463534242u;
     buf_init(&frame);
     arena_init(&arena, 16 << 20);
+
     for (size_t i = 0; i < api_table_count; i++) {
         const struct api_info *api = &api_table[i];
         void *message = message_fill(api->request, how, &arena);
@@ -79,6 +82,7 @@ offer_all(enum fill_mode how, bool corrupt)
         }
         arena_reset(&arena);
     }
+
     arena_fini(&arena);
     buf_fini(&frame);
 }
@@ -96,9 +100,11 @@ test_strange_values(void)
 {
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
+
     offer_all(FILL_FULL, false);
     offer_all(FILL_EMPTY, false);
     offer_all(FILL_NULL, false);
+
     check_alive();
     api_fixture_fini(&f);
 }
@@ -108,8 +114,10 @@ test_corrupt_frames(void)
 {
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
+
     offer_all(FILL_FULL, true);
     offer_all(FILL_EMPTY, true);
+
     check_alive();
     api_fixture_fini(&f);
 }
@@ -132,11 +140,14 @@ test_parking_is_charged(void)
         .topics_count = 1,
         .rack_id = ""};
     topic.partitions_count = 1;
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 11, &request), API_PARKED);
     CU_ASSERT(f.clients[0].limits.used[RESOURCE_BYTES] > 0);
+
     api_fixture_advance(&f, 100);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_BYTES], 0);
+
     resource_limit_set(&f.clients[0].limits, RESOURCE_BYTES, 10, BROKER_CLIENT_MAX_BYTES);
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 11, &request), -BUS_ERR_LIMIT_REACHED);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_BYTES], 0);

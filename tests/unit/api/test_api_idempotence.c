@@ -90,6 +90,7 @@ append(int64_t id, int32_t sequence, int count)
     struct bytes batch = make_batch(id, 0, sequence, count);
     struct append_batch one = {
         .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = (uint32_t)count};
+
     CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
     CU_ASSERT_EQUAL_FATAL(log_append(log->log, &one, 1000, &result), LOG_APPENDED);
 }
@@ -98,6 +99,7 @@ static void
 test_ids(void)
 {
     set_up(NULL);
+
     /* Each of the lower bits varies, which those of a counter or a clock would not. */
     int64_t first = init_id(NULL).producer_id, varying = 0;
     for (int i = 0; i < 100; i++) {
@@ -108,6 +110,7 @@ test_ids(void)
         varying |= response.producer_id ^ first;
     }
     CU_ASSERT_EQUAL(varying, (INT64_C(1) << 49) - 1);
+
     struct init_producer_id_response rejected = init_id("");
     CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(rejected.producer_id, -1);
@@ -119,14 +122,19 @@ test_duplicates(void)
 {
     int64_t first, again, next;
     set_up(NULL);
+
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &first), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
     CU_ASSERT_EQUAL(again, first);
+
     CU_ASSERT_EQUAL(produce(5, 0, 3, 2, &next), 0);
     CU_ASSERT_EQUAL(next, first + 3);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
     CU_ASSERT_EQUAL(again, first);
+
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
+    /* A new epoch starts at sequence 0, and fences the old one. */
     CU_ASSERT_EQUAL(produce(5, 1, 0, 1, &next), 0);
     CU_ASSERT_EQUAL(next, first + 5);
     CU_ASSERT_EQUAL(produce(5, 0, 5, 1, NULL), BUS_ERR_INVALID_PRODUCER_EPOCH);
@@ -138,11 +146,13 @@ test_direct(void)
 {
     int64_t offset;
     set_up(NULL);
+
     append(5, 0, 3);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &offset), 0);
     CU_ASSERT_EQUAL(offset, 0);
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 3);
+
     append(6, 0, 2);
     append(5, 4, 2);
     CU_ASSERT_EQUAL(produce(5, 0, 4, 2, &offset), 0);
@@ -160,17 +170,22 @@ test_restart(void)
     set_up(NULL);
     for (int i = 0; i < 7; i++)
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
+
     api_fixture_restart(&f);
     append(6, 0, 1);
+
+    /* Only the last five batches of a producer are remembered. */
     for (int i = 2; i < 7; i++) {
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, &offset), 0);
         CU_ASSERT_EQUAL(offset, i);
     }
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
     CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
     trackers_free(&f.broker.trackers);
     CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
     CU_ASSERT_EQUAL(produce(5, 0, 6, 1, &offset), 0); /* rebuilt from the log alone */
     CU_ASSERT_EQUAL(offset, 6);
     CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
@@ -188,11 +203,13 @@ test_records_deleted(void)
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
     api_fixture_advance(&f, 6000);
+
     const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
     CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
     CU_ASSERT_EQUAL(log_delete_records(log->log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, 3);
     api_fixture_restart(&f);
+
     CU_ASSERT_EQUAL(produce(5, 0, 2, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 2);
     CU_ASSERT_EQUAL(produce(5, 0, 4, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -208,11 +225,13 @@ save_by_hand(const struct producer_state *state, int64_t end_offset, int64_t dur
     uint8_t key[STORAGE_ID_BYTES + 4] = {0};
     struct buf value;
     memcpy(key, topic->id.b, STORAGE_ID_BYTES);
+
     buf_init(&value);
     bytes_put_i64(buf_extend(&value, 8), end_offset);
     bytes_put_i64(buf_extend(&value, 8), durable_offset);
     bytes_put_i64(buf_extend(&value, 8), 0);
     CU_ASSERT_EQUAL_FATAL(producer_state_pack(state, 0, &value), 0);
+
     struct metastore_entry entry = {
         .key = key, .key_bytes = sizeof key, .value = value.data, .value_bytes = value.length};
     CU_ASSERT_EQUAL_FATAL(metastore_table_save(f.metastore, METASTORE_PRODUCERS, &entry, 1), 0);
@@ -227,9 +246,11 @@ test_diverged_snapshot(void)
         {5, 0, 0, 0, 0, -1, false}, {5, 0, 1, 0, 1, -1, false}};
     struct producer_state state;
     int64_t offset;
+
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     append(6, 0, 1);
+
     trackers_free(&f.broker.trackers);
     producer_state_init(&state);
     CU_ASSERT_EQUAL(producer_state_update(&state, &lost[0], 0), 0);
@@ -237,6 +258,7 @@ test_diverged_snapshot(void)
     save_by_hand(&state, 2, 1);
     producer_state_fini(&state);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 2);
     CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
@@ -251,16 +273,19 @@ test_read_again(void)
     static const struct batch_metadata first = {5, 0, 0, 0, 0, -1, false};
     struct producer_state state;
     int64_t offset;
+
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     append(5, 1, 1);
     append(6, 0, 1);
+
     trackers_free(&f.broker.trackers);
     producer_state_init(&state);
     CU_ASSERT_EQUAL(producer_state_update(&state, &first, 0), 0);
     save_by_hand(&state, 3, 1);
     producer_state_fini(&state);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 1);
     tear_down();
@@ -274,6 +299,7 @@ test_gap(void)
     struct cached_log *log;
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+
     trackers_free(&f.broker.trackers);
     append(5, 1, 1);
     append(5, 2, 1);
@@ -281,6 +307,7 @@ test_gap(void)
     CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
     CU_ASSERT_EQUAL(log_delete_records(log->log, -1, &start), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, NULL), 0);
     tear_down();
 }
@@ -307,7 +334,9 @@ test_direct_deleted(void)
     append(5, 0, 3);
     append(5, 3, 1);
     append(6, 0, 1);
+
     CU_ASSERT_EQUAL(delete_records(), 5);
+
     for (int i = 0; i < 2; i++) {
         CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &offset), 0);
         CU_ASSERT_EQUAL(offset, 0);
@@ -319,7 +348,10 @@ test_direct_deleted(void)
     tear_down();
 }
 
-/** That also holds after a crash that left the indexes ahead of the snapshot. */
+/**
+ * The state of direct producers also outlives their records after a crash that left the indexes
+ * ahead of the snapshot.
+ */
 static void
 test_direct_deleted_later(void)
 {
@@ -328,9 +360,11 @@ test_direct_deleted_later(void)
     append(5, 0, 3);
     append(5, 3, 1);
     CU_ASSERT_EQUAL(log_manager_maintain(f.manager, true), 0);
+
     trackers_free(&f.broker.trackers);
     CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
     CU_ASSERT_EQUAL(delete_records(), 4);
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 3);
@@ -370,17 +404,20 @@ test_saved_after_flush(void)
 {
     int64_t entry[2] = {-1, -1};
     set_up(NULL);
+
     for (int i = 0; i < 6; i++) {
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
         /* There is always a write between the flush and the save. */
         CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
         CU_ASSERT_EQUAL(produce(6, 0, i, 1, NULL), 0);
         api_fixture_advance(&f, 60000);
+
         CU_ASSERT_EQUAL(
             metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
         CU_ASSERT_EQUAL(entry[0], entry[1]);
         CU_ASSERT_EQUAL(entry[0], i == 0 ? -1 : 2 * i);
     }
+
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     api_fixture_advance(&f, 60000);
     CU_ASSERT_EQUAL(
@@ -409,11 +446,15 @@ test_large_state_saved_rarely(void)
     for (int64_t id = 1; id <= 1000; id++)
         CU_ASSERT_EQUAL(produce(id, 0, 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(snapshot_end_after(5000), 1000);
+
+    /* The snapshot covers the deleted records, so the next one can wait. */
     CU_ASSERT_EQUAL(produce(1, 0, 1, 1, NULL), 0);
     struct cached_log *log = log_cache_find(&f.broker.cache, api_fixture_topic_id(&f, "t").b, 0);
     CU_ASSERT_EQUAL(log_delete_records(log->log, 1000, &start), 0);
     CU_ASSERT_EQUAL(snapshot_end_after(9 * 60000), 1000);
     CU_ASSERT_EQUAL(snapshot_end_after(2 * 60000), 1001);
+
+    /* Here the snapshot does not cover them, so it is saved at once. */
     CU_ASSERT_EQUAL(produce(1, 0, 2, 1, NULL), 0);
     CU_ASSERT_EQUAL(delete_records(), 1002);
     CU_ASSERT_EQUAL(snapshot_end_after(0), 1002);
@@ -426,9 +467,11 @@ test_memory_topic(void)
     static const char *const settings[] = {"storage.type=memory", NULL};
     int64_t offset;
     set_up(settings);
+
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(delete_records(), 1);
     CU_ASSERT_EQUAL(snapshot_end_after(3600000), -1);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 0);
@@ -444,6 +487,7 @@ recycle_records(void)
     const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
     CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
     CU_ASSERT_EQUAL_FATAL(log_bounds(log->log, &before), 0);
+
     do {
         append(-1, -1, 3000);
         (void)log_manager_maintain(f.manager, true);
@@ -480,16 +524,19 @@ test_recycled_batch(void)
     static const char *const settings[] = {
         "storage.type=memory", "segment.bytes=1048576", "retention.bytes=1048576", NULL};
     enum { BEFORE_CRASH = 1, AFTER_CRASH = 2 };
+
     for (int when = BEFORE_CRASH; when <= (BEFORE_CRASH | AFTER_CRASH); when++) {
         int64_t offset;
         set_up(settings);
         CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+
         if (when & BEFORE_CRASH)
             recycle_records();
         CU_ASSERT_EQUAL(saved_snapshots(), 0);
         crash();
         if (when & AFTER_CRASH)
             recycle_records();
+
         catch_up();
         CU_ASSERT(produce(5, 0, 0, 1, &offset) == 0 && offset == 0);
         CU_ASSERT_EQUAL(produce(5, 0, 1, 1, NULL), 0);
@@ -505,8 +552,11 @@ test_release(void)
     int64_t id = init_id(NULL).producer_id;
     struct init_producer_id_request request = {.producer_id = id, .release = true};
     CU_ASSERT_EQUAL(produce(id, 0, 0, 1, NULL), 0);
+
+    /* A gap in the sequence is rejected for as long as the producer is remembered. */
     api_fixture_call(&f, 1, API_INIT_PRODUCER_ID, 4, &request);
     CU_ASSERT_EQUAL(produce(id, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
     append(id, 1, 1); /* the tracker reads it after the release */
     api_fixture_call(&f, 0, API_INIT_PRODUCER_ID, 4, &request);
     CU_ASSERT_EQUAL(produce(id, 0, 9, 1, NULL), 0);
@@ -522,18 +572,23 @@ test_too_many_to_save(void)
         settings_set_named(&f.static_settings, "metadata.map.bytes", "1048576"), 0);
     CU_ASSERT_EQUAL_FATAL(settings_set(&f.static_settings, BROKER_CHECKPOINT_INTERVAL_MS, "0"), 0);
     trackers_configure(f.broker.trackers);
+
     for (int64_t id = 1; id <= 12000; id++) {
         append(id, 0, 1);
+        /* Try to save after 100 producers, and after 12000. */
         if (id % 11900 != 100)
             continue;
+
         CU_ASSERT_EQUAL(produce(10000 + id, 0, 0, 1, NULL), 0);
         CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
         api_fixture_advance(&f, 5000);
+
         int64_t entry[2] = {-1, -1};
         CU_ASSERT_EQUAL(
             metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
         CU_ASSERT_EQUAL(entry[0], 101); /* still the snapshot of the first hundred */
     }
+
     /* State that was not saved is rebuilt from the log. */
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(produce(12000, 0, 5, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -547,10 +602,12 @@ test_saved_later(void)
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+
     fixture_disk.flush_fails = true;
     api_fixture_advance(&f, 5000);
     fixture_disk.flush_fails = false;
     CU_ASSERT_EQUAL(saved_snapshots(), 0);
+
     api_fixture_advance(&f, 5000);
     CU_ASSERT_EQUAL(saved_snapshots(), 1);
     tear_down();
@@ -563,9 +620,11 @@ static void
 check_expiry(int64_t expiration_ms)
 {
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+
     f.wall_ms += INT64_C(30) * 86400000; /* the wall clock jumps */
     api_fixture_advance(&f, expiration_ms - 1);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
     api_fixture_advance(&f, 600000);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
 }
@@ -576,6 +635,7 @@ test_expiry(void)
     set_up(NULL);
     check_expiry(86400000);
     tear_down();
+
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&f.static_settings, "producer.id.expiration.ms", "3600000"), 0);
@@ -592,9 +652,11 @@ test_expiry_of_all(void)
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+
     api_fixture_advance(&f, 5000);
     api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
     for (int i = 0; i < 23; i++)
         api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
@@ -607,23 +669,27 @@ test_expiry_over_restart(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+
     trackers_free(&f.broker.trackers);
     f.mono_ms += 86400000;
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
     tear_down();
 }
 
-/** Nor do unflushed records keep a producer alive without a restart. */
+/** Unflushed records do not keep a producer alive while busd runs. */
 static void
 test_expiry_unflushed(void)
 {
     enum { HOUR = 3600000 };
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+
     api_fixture_advance(&f, 5000);
     api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
     for (int i = 0; i < 23; i++)
         api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
@@ -635,10 +701,12 @@ test_topic_recreated(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_create_topic(&f, "t", 1, NULL);
+
     CU_ASSERT_EQUAL(produce(5, 0, 7, 1, NULL), 0);
     tear_down();
 }
@@ -650,6 +718,7 @@ test_log_append_time(void)
     int64_t first, again;
     set_up(settings);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &first), 0);
+
     f.wall_ms += 1000;
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
     CU_ASSERT_EQUAL(first, again);
@@ -668,11 +737,14 @@ test_reused_sequence(void)
         const struct bytes other = {memcpy(changed, batch.data, (size_t)batch.len), batch.len};
         changed[batch.len - 2]++; /* in the last value */
         batch_seal(changed, (size_t)batch.len);
+
         CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", other, NULL), 0);
         CU_ASSERT(produce(5, 0, 0, 3, &offset) == 0 && offset == 0); /* as in Kafka */
+
         f.clients[0].session.library = CLIENT_LIBBUS;
         CU_ASSERT(api_fixture_produce(&f, 0, "t", other, &offset) == 0 && offset == 0);
         CU_ASSERT_EQUAL(produce(5, 0, 0, 3, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+
         append(5, 0, 3);
         CU_ASSERT(produce(5, 0, 0, 3, &offset) == 0 && offset == 3);
         tear_down();
@@ -686,6 +758,7 @@ test_false_duplicate(void)
     int64_t offset, count = metrics_get(METRIC_FALSE_DUPLICATES);
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 100, NULL), 0);
+
     for (int is_changed = 0; is_changed <= 1; is_changed++) {
         struct bytes batch =
             api_fixture_batch(&builder, 100, 7, is_changed ? CODEC_NONE : CODEC_ZSTD);
@@ -697,6 +770,7 @@ test_false_duplicate(void)
         if (is_changed)
             copy[batch.len - 2]++; /* in the last value */
         batch_seal(copy, (size_t)batch.len);
+
         CU_ASSERT(api_fixture_produce(&f, 0, "t", batch, &offset) == 0 && offset == 0);
         CU_ASSERT_EQUAL(metrics_get(METRIC_FALSE_DUPLICATES), count + is_changed);
     }
@@ -711,16 +785,19 @@ test_offset_check(void)
     struct append_result result;
     int64_t offset;
     uint8_t copy[256];
+
     set_up(NULL);
     struct bytes batch = make_batch(5, 0, 0, 1);
     const struct append_batch cleaned = {
         .bytes = copy, .size_bytes = (size_t)batch.len, .offset_count = 1};
     batch.data = memcpy(copy, batch.data, cleaned.size_bytes);
+
     for (int64_t base_offset = 1; base_offset >= 0; base_offset--) {
         bytes_put_u16(copy + BATCH_AT_ATTRIBUTES, (uint16_t)batch_offset_check(base_offset));
         batch_seal(copy, cleaned.size_bytes);
         CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), BUS_ERR_INVALID_RECORD);
     }
+
     const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
     CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
     CU_ASSERT_EQUAL(log_append(log->log, &cleaned, 1000, &result), LOG_APPENDED);
@@ -782,15 +859,18 @@ test_truncated_follower(void)
                 trackers_checkpoint(f.broker.trackers);
             }
         }
+
         CU_ASSERT_EQUAL(log_cache_truncate(log, 3), 0);
         CU_ASSERT_EQUAL(log->truncated_to, 3);
         for (int i = 3; i < 12; i++)
             replicate(log, 6, i, i);
+
         CU_ASSERT_EQUAL(find_original(log, 5, 0), 0);
         CU_ASSERT_EQUAL(find_original(log, 5, 2), 2);
         CU_ASSERT_EQUAL(find_original(log, 5, 3), -1);
         CU_ASSERT_EQUAL(find_original(log, 5, 6), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
         CU_ASSERT_EQUAL(find_original(log, 6, 11), 11);
+
         trackers_checkpoint(f.broker.trackers);
         CU_ASSERT_EQUAL(log_cache_restart_at(log, 12, &(struct buf){0}), 0);
         CU_ASSERT_EQUAL(find_original(log, 6, 11), -1);

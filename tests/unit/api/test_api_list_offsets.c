@@ -49,8 +49,10 @@ list(int client, int16_t version, const struct query *q)
     struct list_offsets_request_topic topic = {q->topic, &partition, 1};
     struct list_offsets_request request = {
         .replica_id = -1, .isolation_level = q->isolation, .topics = &topic, .topics_count = 1};
+
     const struct list_offsets_response *response =
         api_fixture_call(&f, client, API_LIST_OFFSETS, version, &request);
+
     CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
     CU_ASSERT_STRING_EQUAL(response->topics[0].name, q->topic);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, 1);
@@ -58,6 +60,10 @@ list(int client, int16_t version, const struct query *q)
     return &response->topics[0].partitions[0];
 }
 
+/**
+ * Looks up a time in t-0. The special values are -1 (latest), -2 (earliest), -3 (highest
+ * timestamp), -4 (earliest local) and -5 (latest tiered).
+ */
 static const struct list_offsets_response_topic_partition *
 at(int16_t version, int64_t timestamp)
 {
@@ -75,11 +81,13 @@ test_ends(void)
         CU_ASSERT_EQUAL(p->offset, 15);
         CU_ASSERT_EQUAL(p->timestamp, -1);
         CU_ASSERT_EQUAL(p->leader_epoch, version >= 4 ? 0 : -1);
+
         p = at(version, -2);
         CU_ASSERT_EQUAL(p->error_code, 0);
         CU_ASSERT_EQUAL(p->offset, 0);
         CU_ASSERT_EQUAL(p->timestamp, -1);
     }
+
     CU_ASSERT_EQUAL(at(8, -4)->offset, 0);
     CU_ASSERT_EQUAL(at(9, -5)->error_code, 0);
     CU_ASSERT_EQUAL(at(9, -5)->offset, -1);
@@ -93,6 +101,7 @@ test_times(void)
         int64_t timestamp, offset, found;
     } entries[] = {{0, 0, 1000}, {1000, 0, 1000}, {1001, 1, 1001}, {1009, 9, 1009}, {1010, -1, -1},
         {INT64_MAX, -1, -1}};
+
     set_up(NULL);
     for (size_t i = 0; i < sizeof entries / sizeof entries[0]; i++) {
         const struct list_offsets_response_topic_partition *p = at(5, entries[i].timestamp);
@@ -101,6 +110,7 @@ test_times(void)
         CU_ASSERT_EQUAL(p->timestamp, entries[i].found);
         CU_ASSERT_EQUAL(p->leader_epoch, entries[i].offset < 0 ? -1 : 0);
     }
+
     CU_ASSERT_EQUAL(at(7, -3)->offset, 9);
     CU_ASSERT_EQUAL(at(7, -3)->timestamp, 1009);
     tear_down();
@@ -123,8 +133,10 @@ test_durable_end(void)
     set_up(NULL);
     struct query q = {"t", 0, -1, -1, 2};
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 0);
+
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
+
     q.isolation = 1;
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
     q.isolation = 3;
@@ -137,14 +149,17 @@ test_list_rejects(void)
 {
     static const char *const closed[] = {"access.read=self", NULL};
     set_up(closed);
+
     struct query q = {"nope", 0, -1, -1, 0};
     CU_ASSERT_EQUAL(list(0, 5, &q)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     q = (struct query){"t", 1, -1, -1, 0};
     CU_ASSERT_EQUAL(list(0, 5, &q)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     q = (struct query){"t", 0, -1, 1, 0};
     CU_ASSERT_EQUAL(list(0, 5, &q)->error_code, BUS_ERR_UNKNOWN_LEADER_EPOCH);
     q.epoch = 0;
     CU_ASSERT_EQUAL(list(0, 5, &q)->error_code, 0);
+
     CU_ASSERT_EQUAL(list(1, 5, &q)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(list(1, 5, &q)->offset, -1);
     tear_down();
@@ -204,13 +219,17 @@ test_deletes(void)
     set_up(NULL);
     CU_ASSERT_EQUAL(delete_below(0, 0, 0, 3)->low_watermark, 3);
     CU_ASSERT_EQUAL(at(5, -2)->offset, 3);
+
     CU_ASSERT_EQUAL(delete_below(0, 1, 0, 2)->error_code, 0);
     CU_ASSERT_EQUAL(at(5, -2)->offset, 3);
+
     CU_ASSERT_EQUAL(delete_below(0, 1, 0, 16)->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(delete_below(0, 1, 0, -2)->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(delete_below(0, 1, 1, 0)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     CU_ASSERT_EQUAL(delete_below(0, 2, 0, -1)->low_watermark, 15);
     CU_ASSERT_EQUAL(at(5, -2)->offset, 15);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(at(5, -2)->offset, 15);
     CU_ASSERT_EQUAL(at(5, -1)->offset, 15);
@@ -256,6 +275,7 @@ test_resolves_appends(void)
     CU_ASSERT_EQUAL(resolve(0, -1, 15)->error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(resolve(0, 1, 15)->error_code, BUS_ERR_UNKNOWN_LEADER_EPOCH);
     CU_ASSERT_EQUAL(resolve(0, 0, 16)->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     expect_resolution(0, 15, 0);
 
@@ -266,8 +286,10 @@ test_resolves_appends(void)
     CU_ASSERT_EQUAL(
         api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 5, 500, 0), NULL), 0);
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+
     expect_resolution(0, 15, 0);
     expect_resolution(1, 15, 0); /* this log has nothing of that epoch */
+
     CU_ASSERT_EQUAL(delete_below(0, 0, 0, 15)->low_watermark, 15);
     expect_resolution(0, 15, -1);
     tear_down();

@@ -70,9 +70,11 @@ send_to_blocked_validator(int16_t key, int16_t version, const void *request)
 {
     pthread_mutex_lock(&validator_gate);
     CU_ASSERT_EQUAL(worker_post(f.validator, pass_gate, NULL), 0);
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, key, version, request), API_PARKED);
     for (int i = 0; i < 10; i++)
         api_fixture_advance(&f, 10);
+
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_VALIDATIONS], 1);
 }
@@ -104,6 +106,7 @@ zeros(int32_t value_bytes, int64_t ts, int codec)
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     options.codec = codec;
     builder_reset(&builder, &options);
+
     void *value = calloc(1, (size_t)value_bytes);
     CU_ASSERT_PTR_NOT_NULL_FATAL(value);
     for (int i = 0; i < 2; i++) {
@@ -112,6 +115,7 @@ zeros(int32_t value_bytes, int64_t ts, int codec)
         CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
     }
     free(value);
+
     const void *batch;
     size_t bytes;
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch, &bytes), 0);
@@ -146,12 +150,15 @@ test_lookup_in_large_batch(void)
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
+
         int64_t ts = 1000 + 10 * codec;
         CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", zeros(400 << 10, ts, codec), NULL), 0);
         end_offset += 2;
+
         expect_lookup(ts + 1, end_offset - 1);
         expect_lookup(MAX_TIMESTAMP, end_offset - 1);
     }
+
     cancel_at_validator(API_LIST_OFFSETS, 7, lookup_of(1000));
     tear_down();
 }
@@ -164,9 +171,11 @@ append_with_max_timestamp(struct bytes records, int64_t max_timestamp)
     struct append_result result;
     const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
     CU_ASSERT_EQUAL_FATAL(log_cache_get(f.api->deps.cache, topic, 0, &log), 0);
+
     uint8_t *copy = memcpy(new_array(1, (size_t)records.len), records.data, (size_t)records.len);
     bytes_put_i64(copy + BATCH_AT_MAX_TIMESTAMP, max_timestamp);
     batch_seal(copy, (size_t)records.len);
+
     struct append_batch batch = {
         .bytes = copy, .size_bytes = (size_t)records.len, .offset_count = 2};
     CU_ASSERT_EQUAL_FATAL(log_append(log->log, &batch, 1000, &result), LOG_APPENDED);
@@ -181,6 +190,7 @@ test_lookup_past_wrong_headers(void)
     for (int i = 0; i < BATCHES; i++)
         append_with_max_timestamp(small, 5000);
     append_with_max_timestamp(zeros(1, 2000, CODEC_NONE), 2001);
+
     expect_lookup(2000, 2 * BATCHES);
     expect_lookup(3000, -1);
     tear_down();
@@ -196,6 +206,7 @@ test_large_uncompressed_batch(void)
         .name = "t", .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {
         .acks = 1, .timeout_ms = 10000, .topic_data = &topic, .topic_data_count = 1};
+
     const struct produce_response *response = call_via_validator(API_PRODUCE, 9, &request);
     CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code, 0);
     tear_down();
@@ -213,6 +224,7 @@ commit(const char *group, const char *metadata)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
+
     CU_ASSERT(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &request) >= 0);
     const struct offset_commit_response *response =
         f.loop ? await_response(0) : api_fixture_settle(&f, 0);
@@ -236,11 +248,13 @@ test_large_response(void)
     char metadata[4001] = "";
     set_up(api_fixture_init_threads, NULL);
     commit("g", memset(metadata, 'm', sizeof metadata - 1));
+
     struct offset_fetch_request request = repeated_offset_fetch(REPEATS);
     const struct offset_fetch_response *response =
         call_via_validator(API_OFFSET_FETCH, 7, &request);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, REPEATS);
     CU_ASSERT_STRING_EQUAL(response->topics[0].partitions[REPEATS - 1].metadata, metadata);
+
     cancel_at_validator(API_OFFSET_FETCH, 7, &request);
     tear_down();
 }
@@ -293,9 +307,11 @@ test_fetch_yields(void)
     set_up(api_fixture_init, NULL);
     struct bytes batch = zeros(1, 1000, CODEC_NONE);
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), 0);
+
     struct fetch_request request = fetch_of_all_partitions();
     send_slowly(API_FETCH, 11, &request);
     const struct fetch_response *response = finish_slowly(ITEMS - 1);
+
     for (int i = 0; i < ITEMS; i++) {
         const struct fetch_response_topic_partition *entry = &response->responses[0].partitions[i];
         CU_ASSERT_EQUAL(entry->error_code, 0);
@@ -310,9 +326,11 @@ test_offset_fetch_yields(void)
 {
     set_up(api_fixture_init, NULL);
     commit("g", "old");
+
     struct offset_fetch_request request = repeated_offset_fetch(ITEMS);
     send_slowly(API_OFFSET_FETCH, 7, &request);
     const struct offset_fetch_response *response = finish_slowly(ITEMS - 1);
+
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, ITEMS);
     for (int i = 0; i < ITEMS; i++)
         CU_ASSERT_STRING_EQUAL(response->topics[0].partitions[i].metadata, "old");
@@ -325,6 +343,7 @@ test_list_groups_yields(void)
     set_up(api_fixture_init, NULL);
     for (char name[] = "a"; name[0] < 'a' + ITEMS; name[0]++)
         commit(name, "");
+
     send_slowly(API_LIST_GROUPS, 4, &(struct list_groups_request){0});
     const struct list_groups_response *response = finish_slowly(ITEMS - 1);
     CU_ASSERT_EQUAL(response->groups_count, ITEMS);
@@ -337,23 +356,27 @@ test_list_clients_yields(void)
 {
     struct report_positions_request_reader readers[] = {{.topic = "t"}, {.topic = "u"}};
     struct report_positions_request report = {.readers = readers, .readers_count = 2};
+
     set_up(api_fixture_init, NULL);
     api_fixture_create_topic(&f, "u", 1, NULL);
     for (int client = 0; client < API_FIXTURE_CLIENTS; client++) {
         api_fixture_advance(&f, 1); /* the list is ordered by age */
         api_fixture_call(&f, client, API_REPORT_POSITIONS, 0, &report);
     }
+
     send_slowly(API_LIST_CLIENTS, 0, &(struct list_clients_request){0});
     api_session_closed(f.api, &f.clients[1].session);
     struct metadata_record deletion = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "u")};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &deletion), 0);
+
     const struct list_clients_response *response = finish_slowly(1);
     CU_ASSERT_EQUAL_FATAL(response->clients_count, 2);
     for (int i = 0; i < 2; i++) {
         CU_ASSERT_EQUAL_FATAL(response->clients[i].topics_count, 1);
         CU_ASSERT_STRING_EQUAL(response->clients[i].topics[0].name, "t");
     }
+
     send_slowly(API_LIST_CLIENTS, 0, &(struct list_clients_request){0}); /* never completes */
     f.mono_step_ms = 0;
     api_session_closed(f.api, &f.clients[0].session);
@@ -370,6 +393,7 @@ test_items_are_limited(void)
     struct offset_fetch_request request = repeated_offset_fetch(ITEMS_MAX);
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_FETCH, 7, &request), -BUS_ERR_LIMIT_REACHED);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "more than 65576 array elements"));
+
     request.topics[0].partition_indexes_count--; /* the topic is an element too */
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_FETCH, 7, &request), API_RESPONDED);
     tear_down();
@@ -382,6 +406,7 @@ send_tags(uint32_t in_header, uint32_t in_body)
     uint8_t *frame = new_array(in_header + in_body + 16, 8), *at = frame + 10;
     bytes_put_i16(frame, API_API_VERSIONS);
     bytes_put_i16(frame + 2, 3);
+
     for (int part = 0; part < 2; part++) {
         uint32_t count = part == 0 ? in_header : in_body;
         if (part == 1)
@@ -390,6 +415,7 @@ send_tags(uint32_t in_header, uint32_t in_body)
         for (uint32_t tag = 0; tag < count; tag++)
             at += uvarint_put(at, tag) + 1;
     }
+
     encoded_response_fini(&f.clients[0].response);
     return api_dispatch(f.api, &f.clients[0].session, frame, (size_t)(at - frame));
 }
@@ -413,6 +439,7 @@ join(const char *instance_id, int32_t count, int32_t at, char name)
     bytes_put_i32(metadata + 2, count);
     bytes_put_i16(metadata + 6 + 2 * at, 1);
     metadata[6 + 2 * at + 2] = (uint8_t)name;
+
     struct join_group_request_protocol protocol = {"range", {metadata, size}};
     struct join_group_request request = {.group_id = "g",
         .session_timeout_ms = 10000,
@@ -422,6 +449,7 @@ join(const char *instance_id, int32_t count, int32_t at, char name)
         .protocol_type = "consumer",
         .protocols = &protocol,
         .protocols_count = 1};
+
     if (api_fixture_send(&f, 1, API_JOIN_GROUP, 9, &request) == API_RESPONDED)
         return ((struct join_group_response *)api_fixture_response(&f, 1))->error_code;
     api_session_closed(f.api, &f.clients[1].session); /* a static member stays */
@@ -433,8 +461,10 @@ test_subscriptions_are_limited(void)
 {
     enum { COUNT = GROUP_TOPICS_MAX / 2 + 100 };
     set_up(api_fixture_init, NULL);
+
     CU_ASSERT_EQUAL(join("a", GROUP_TOPICS_MAX + 100, 0, 't'), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     CU_ASSERT_EQUAL(join("a", 200000, 0, 't'), BUS_ERR_INVALID_REQUEST);
+
     CU_ASSERT_EQUAL(join("a", COUNT, 0, 'u'), 0);
     CU_ASSERT_EQUAL(join("a", COUNT, 0, 't'), 0); /* replaces its subscription */
     CU_ASSERT_EQUAL(join("b", COUNT, 7, 't'), 0); /* the same topics in another order */
@@ -450,6 +480,7 @@ test_repeated_quorum(void)
     struct describe_quorum_request_topic topic = {
         "__cluster_metadata", new_array(101, sizeof *topic.partitions), 101};
     struct describe_quorum_request request = {&topic, 1};
+
     const struct describe_quorum_response *response =
         api_fixture_call(&f, 0, API_DESCRIBE_QUORUM, 2, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
@@ -481,6 +512,7 @@ test_unknown_settings_are_limited(void)
             .name = "unknown", .config_operation = SETTING_OP_DELETE};
     struct incremental_alter_configs_request request = {
         .resources = &resource, .resources_count = 1};
+
     f.clients[0].session.listener_kind = API_LISTENER_TCP;
     const struct incremental_alter_configs_response *response =
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);

@@ -51,8 +51,10 @@ commit(int client, int16_t version, const struct committer *as, const char *topi
         .topics = &requested,
         .topics_count = 1,
     };
+
     if (api_fixture_send(&f, client, API_OFFSET_COMMIT, version, &request) == API_PARKED)
         api_fixture_advance(&f, 0);
+
     const struct offset_commit_response *response = api_fixture_response(&f, client);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
@@ -76,6 +78,7 @@ fetch(int client, int16_t version, const char *group, const char *topic, int32_t
         .groups_count = 1};
     if (!topic)
         request.topics_count = group_entry.topics_count = -1;
+
     return api_fixture_call(&f, client, API_OFFSET_FETCH, version, &request);
 }
 
@@ -114,11 +117,13 @@ become_member(const void *subscription, size_t n)
         .protocol_type = "consumer",
         .protocols = &range,
         .protocols_count = 1};
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_JOIN_GROUP, 3, &join), API_PARKED);
     api_fixture_advance(&f, 3000); /* group.initial.rebalance.delay.ms */
     const struct join_group_response *joined = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(joined);
     snprintf(id, sizeof id, "%s", joined->member_id);
+
     struct sync_group_request sync = {
         .group_id = "g", .generation_id = joined->generation_id, .member_id = id};
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_SYNC_GROUP, 3, &sync), API_PARKED);
@@ -135,6 +140,7 @@ test_versions(void)
     set_up();
     for (int16_t version = 2; version <= 9; version++)
         CU_ASSERT_EQUAL(commit(0, version, &simple, "t", 1, version * 100, "note"), 0);
+
     for (int16_t version = 1; version <= 9; version++) {
         const struct offset_fetch_response *response = fetch(0, version, "g", "t", 1);
         if (version < 8) {
@@ -171,6 +177,7 @@ test_nothing_committed(void)
         CU_ASSERT_EQUAL(entry->error_code, 0);
         CU_ASSERT_STRING_EQUAL(entry->metadata, "");
     }
+
     CU_ASSERT_EQUAL(fetched("nope", 7), -1);
     CU_ASSERT_EQUAL(fetch(0, 8, "g", NULL, 0)->groups[0].topics_count, 0);
     api_fixture_fini(&f);
@@ -183,6 +190,7 @@ test_fetch_all(void)
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 10, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 30, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 2, 12, NULL), 0);
+
     const struct offset_fetch_response *response = fetch(0, 2, "g", NULL, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics_count, 2);
     CU_ASSERT_STRING_EQUAL(response->topics[0].name, "t");
@@ -191,6 +199,7 @@ test_fetch_all(void)
     CU_ASSERT_EQUAL(response->topics[0].partitions[1].committed_offset, 12);
     CU_ASSERT_EQUAL_FATAL(response->topics[1].partitions_count, 1);
     CU_ASSERT_EQUAL(response->topics[1].partitions[0].committed_offset, 30);
+
     api_fixture_restart(&f);
     response = fetch(0, 9, "g", NULL, 0);
     CU_ASSERT_EQUAL_FATAL(response->groups[0].topics_count, 2);
@@ -204,12 +213,15 @@ test_commit_rejected(void)
     static char long_note[4098];
     memset(long_note, 'x', 4097);
     set_up();
+
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "nope", 0, 1, NULL), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 3, 1, NULL), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", -1, 1, NULL), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, long_note), BUS_ERR_OFFSET_METADATA_TOO_LARGE);
     long_note[4096] = '\0';
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, long_note), 0);
+
     struct committer ghost = {"h", "ghost", 3};
     CU_ASSERT_EQUAL(commit(0, 8, &ghost, "t", 0, 1, NULL), BUS_ERR_ILLEGAL_GENERATION);
     CU_ASSERT_EQUAL(commit(0, 9, &ghost, "t", 0, 1, NULL), BUS_ERR_GROUP_ID_NOT_FOUND);
@@ -230,10 +242,12 @@ test_commit_with_topic_id(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
+
     for (int is_same = 0; is_same < 2; is_same++) {
         entry.topic_id = api_fixture_topic_id(&f, is_same ? "t" : "u");
         if (api_fixture_send(&f, 0, API_OFFSET_COMMIT, 9, &request) == API_PARKED)
             api_fixture_advance(&f, 0);
+
         const struct offset_commit_response *response = api_fixture_response(&f, 0);
         CU_ASSERT_PTR_NOT_NULL_FATAL(response);
         CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code,
@@ -252,6 +266,7 @@ test_commit_negative_offset(void)
         CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 7, NULL), 0);
         CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, offset, NULL), 0);
         CU_ASSERT_EQUAL(fetched("t", 0), offset);
+
         api_fixture_restart(&f);
         CU_ASSERT_EQUAL(fetched("t", 0), offset);
     }
@@ -265,6 +280,7 @@ test_commit_of_members(void)
     struct committer member = become_member(reads_t, sizeof reads_t);
     CU_ASSERT_EQUAL(commit(0, 7, &member, "t", 0, 42, NULL), 0);
     CU_ASSERT_EQUAL(fetched("t", 0), 42);
+
     CU_ASSERT_EQUAL(commit(0, 7, &simple, "t", 0, 1, NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
     member.generation++;
     CU_ASSERT_EQUAL(commit(0, 7, &member, "t", 0, 1, NULL), BUS_ERR_ILLEGAL_GENERATION);
@@ -284,9 +300,11 @@ test_disconnect_while_committing(void)
         .member_id = "",
         .topics = &requested,
         .topics_count = 1};
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
     api_session_closed(f.api, &f.clients[0].session);
     api_fixture_advance(&f, 0);
+
     CU_ASSERT_PTR_NULL(api_fixture_response(&f, 0));
     CU_ASSERT_EQUAL(fetched("t", 0), 7);
     api_fixture_fini(&f);
@@ -309,8 +327,10 @@ test_records_first(void)
 {
     set_up();
     produce_three();
+
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 2, NULL), 0);
     CU_ASSERT(durable() >= 2);
+
     /* An offset past the log end waits only for the records that exist. */
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1000, NULL), 0);
     CU_ASSERT_EQUAL(durable(), 3);
@@ -333,8 +353,10 @@ test_records_flushed_beside(void)
     api_fixture_init_threads(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
     produce_three();
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &commit_of_three), API_PARKED);
     api_fixture_await(&f, 0);
+
     CU_ASSERT_EQUAL(durable(), 3);
     CU_ASSERT_EQUAL(fetched("t", 0), 3);
     api_fixture_fini(&f);
@@ -356,14 +378,17 @@ test_records_not_flushed(void)
     api_fixture_create_topic(&f, "t", 1, NULL);
     produce_three();
     CU_ASSERT_EQUAL_FATAL(worker_post(f.flusher, wait_at, &barrier), 0);
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &commit_of_three), API_PARKED);
     api_fixture_advance(&f, 4999);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+
     api_fixture_advance(&f, 1);
     const struct offset_commit_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     CU_ASSERT_EQUAL(
         response->topics[0].partitions[0].error_code, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+
     pthread_barrier_wait(&barrier);
     CU_ASSERT_EQUAL(fetched("t", 0), -1);
     api_fixture_fini(&f);
@@ -378,13 +403,16 @@ test_access(void)
     api_fixture_create_topic(&f, "secret", 1, closed);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "secret", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
+
     CU_ASSERT_EQUAL(
         commit(1, 8, &simple, "secret", 0, 2, NULL), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(fetch(1, 5, "g", "secret", 0)->topics[0].partitions[0].error_code,
         BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     const struct offset_fetch_response *response = fetch(1, 5, "g", NULL, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
     CU_ASSERT_STRING_EQUAL(response->topics[0].name, "t");
+
     const char *name = "g";
     struct delete_groups_request request = {.groups_names = &name, .groups_names_count = 1};
     const struct delete_groups_response *deleted =
@@ -399,11 +427,13 @@ test_topic_deleted(void)
     set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 2, NULL), 0);
+
     const char *name = "t";
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
     api_fixture_call(&f, 0, API_DELETE_TOPICS, 4, &request);
     api_fixture_advance(&f, 0);
     api_fixture_advance(&f, 0);
+
     CU_ASSERT_EQUAL(fetched("t", 0), -1);
     CU_ASSERT_EQUAL(fetched("u", 0), 2);
     api_fixture_fini(&f);
@@ -419,8 +449,10 @@ test_expiry_beside_members(void)
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 2, NULL), 0);
     const struct committer member = become_member(reads_t, sizeof reads_t);
+
     api_fixture_advance(&f, 600000); /* offsets.retention.check.interval.ms */
     api_fixture_advance(&f, 0);
+
     CU_ASSERT_EQUAL(fetched("t", 0), 1);
     CU_ASSERT_EQUAL(fetched("u", 0), -1);
     CU_ASSERT_EQUAL(commit(0, 7, &member, "t", 0, 3, NULL), 0);
@@ -447,13 +479,16 @@ test_delete(void)
 {
     set_up();
     CU_ASSERT_EQUAL(delete_offset("g", "t", 0)->error_code, BUS_ERR_GROUP_ID_NOT_FOUND);
+
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 1, 1, NULL), 0);
+
     const struct offset_delete_response *response = delete_offset("g", "t", 0);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(fetched("t", 0), -1);
     CU_ASSERT_EQUAL(fetched("t", 1), 1);
+
     response = delete_offset("g", "nope", 0);
     CU_ASSERT_EQUAL(
         response->topics[0].partitions[0].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -467,6 +502,7 @@ test_delete_of_members(void)
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 1, NULL), 0);
     become_member(reads_t, sizeof reads_t);
+
     CU_ASSERT_EQUAL(delete_offset("g", "t", 0)->topics[0].partitions[0].error_code,
         BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
     CU_ASSERT_EQUAL(delete_offset("g", "u", 0)->topics[0].partitions[0].error_code, 0);
@@ -482,6 +518,7 @@ test_delete_unreadable(void)
     static const char *const prefixes[] = {"", "\0\0\0\0\0", "\0\0\0\0\0\1", "\0\0\0\0\0\1\0",
         "\0\0\0\0\0\1\0\2t", "\0\0\0\0\0\1\377\377", "\0\0\177\377\377\377\0\1t"};
     static const size_t bytes[] = {0, 5, 6, 7, 9, 8, 9};
+
     for (size_t i = 0; i < sizeof bytes / sizeof bytes[0]; i++) {
         set_up();
         become_member(prefixes[i], bytes[i]);
@@ -500,14 +537,17 @@ test_delete_of_many_names(void)
     static struct offset_delete_request_topic requested[REQUESTED];
     struct offset_delete_request_topic_partition entry = {0};
     struct offset_delete_request request = {"g", requested, REQUESTED};
+
     bytes_put_i32(subscription + 2, READ);
     memcpy(subscription + sizeof subscription - 3, "\0\1t", 3); /* the others are "" */
     for (int i = 0; i < REQUESTED; i++)
         requested[i] = (struct offset_delete_request_topic){i % 2 ? "u" : "t", &entry, i < 4};
     set_up();
     become_member(subscription, sizeof subscription);
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_DELETE, 0, &request), API_PARKED);
     api_fixture_advance(&f, 0);
+
     const struct offset_delete_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     for (int i = 0; i < 4; i++)
@@ -522,14 +562,18 @@ test_delete_groups_yields(void)
     const char *names[] = {"g", "h", "g"};
     const struct committer other = {"h", "", -1};
     struct delete_groups_request request = {.groups_names = names, .groups_names_count = 3};
+
     set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &other, "t", 0, 1, NULL), 0);
+
+    /* The request yields after its first group. */
     f.mono_step_ms = REQUEST_TIME_SLICE_MS;
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_DELETE_GROUPS, 2, &request), API_PARKED);
     f.mono_step_ms = 0;
     state_log_run(f.broker.state_log);
     CU_ASSERT_TRUE(offsets_has_group(f.broker.offsets, "h"));
+
     api_fixture_advance(&f, 0);
     api_fixture_advance(&f, 0);
     const struct delete_groups_response *response = api_fixture_response(&f, 1);
@@ -541,7 +585,10 @@ test_delete_groups_yields(void)
     api_fixture_fini(&f);
 }
 
-/** Otherwise a small request could ask for all offsets of a large group many times over. */
+/**
+ * If a group could be repeated, a small request could fetch all offsets of a large group many times
+ * over.
+ */
 static void
 test_fetch_all_duplicate(void)
 {
@@ -549,8 +596,10 @@ test_fetch_all_duplicate(void)
         .group_id = "g", .member_epoch = -1, .topics_count = -1};
     struct offset_fetch_request_group entries[] = {all, all};
     struct offset_fetch_request request = {.groups = entries, .groups_count = 2};
+
     set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
+
     const struct offset_fetch_response *response =
         api_fixture_call(&f, 0, API_OFFSET_FETCH, 8, &request);
     CU_ASSERT_EQUAL_FATAL(response->groups_count, 2);
@@ -559,7 +608,10 @@ test_fetch_all_duplicate(void)
     api_fixture_fini(&f);
 }
 
-/** The commit has not waited for the records of that partition. */
+/**
+ * A topic is created after its partition was rejected. The commit has not waited for the records of
+ * that partition, so it must not store that offset.
+ */
 static void
 test_rejection_is_final(void)
 {

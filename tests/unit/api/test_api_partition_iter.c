@@ -16,6 +16,7 @@ set_up(void)
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", MANY, NULL);
     api_fixture_create_topic(&f, "u", 1, NULL);
+    /* Each reading of the clock uses up a time slice. */
     f.mono_step_ms = 20;
 }
 
@@ -52,7 +53,9 @@ test_list_offsets(void)
     struct list_offsets_request_topic topics[] = {
         {"t", of_t, MANY}, {"none", NULL, 0}, {"u", &of_u, 1}};
     struct list_offsets_request request = {.replica_id = -1, .topics = topics, .topics_count = 3};
+
     CU_ASSERT_EQUAL(count_time_slices(API_LIST_OFFSETS, 7, &request), MANY + 1);
+
     const struct list_offsets_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics_count, 3);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
@@ -77,7 +80,9 @@ test_epochs(void)
     struct offset_for_leader_epoch_request_topic topic = {"t", partitions, MANY};
     struct offset_for_leader_epoch_request request = {
         .replica_id = -1, .topics = &topic, .topics_count = 1};
+
     CU_ASSERT_EQUAL(count_time_slices(API_OFFSET_FOR_LEADER_EPOCH, 4, &request), MANY);
+
     const struct offset_for_leader_epoch_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     CU_ASSERT_EQUAL(response->topics[0].partitions[MANY - 1].error_code, 0);
@@ -94,7 +99,9 @@ test_delete_records(void)
             (struct delete_records_request_topic_partition){.partition_index = i, .offset = -1};
     struct delete_records_request_topic topic = {"t", partitions, MANY};
     struct delete_records_request request = {.topics = &topic, .topics_count = 1};
+
     CU_ASSERT_EQUAL(count_time_slices(API_DELETE_RECORDS, 2, &request), MANY);
+
     const struct delete_records_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     CU_ASSERT_EQUAL(response->topics[0].partitions[MANY - 1].error_code, 0);
@@ -118,7 +125,9 @@ test_commit(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
+
     CU_ASSERT(count_time_slices(API_OFFSET_COMMIT, 8, &request) >= MANY);
+
     const struct offset_commit_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     for (int i = 0; i < MANY; i++)
@@ -145,7 +154,9 @@ test_fetch(void)
         .topics_count = 1,
         .rack_id = ""};
     topic.partitions_count = MANY;
+
     CU_ASSERT_EQUAL(count_time_slices(API_FETCH, 11, &request), MANY - 1);
+
     const struct fetch_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
     CU_ASSERT_EQUAL_FATAL(response->responses[0].partitions_count, MANY);
@@ -165,12 +176,14 @@ test_topic_deleted(void)
             .partition_index = i, .current_leader_epoch = -1, .timestamp = -2};
     struct list_offsets_request_topic topic = {"t", partitions, MANY};
     struct list_offsets_request request = {.replica_id = -1, .topics = &topic, .topics_count = 1};
+
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&f.controller, &record), 0);
     while (f.clients[0].response_count == 0)
         api_fixture_advance(&f, 0);
+
     const struct list_offsets_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code, 0);
@@ -195,12 +208,14 @@ test_commit_is_late(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
+
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&f.controller, &record), 0);
     while (f.clients[0].response_count == 0)
         api_fixture_advance(&f, 0);
+
     const struct offset_commit_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     for (int i = 0; i < MANY; i++)
@@ -222,14 +237,17 @@ test_two_at_once(void)
     for (int i = 0; i < MANY; i++)
         each[i] = (struct list_offsets_request_topic_partition){
             .partition_index = i, .current_leader_epoch = -1, .timestamp = -1};
+
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &long_one), API_PARKED);
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_LIST_OFFSETS, 7, &long_one), API_PARKED);
+
     int ticks = 0;
     for (; (f.clients[0].response_count == 0 || f.clients[1].response_count == 0) && ticks < 100;
          ticks++) {
         api_fixture_advance(&f, 0);
         CU_ASSERT(f.armed_ms == 0 || f.clients[0].response_count + f.clients[1].response_count > 0);
     }
+
     /* Each tick visited one partition of one request. */
     CU_ASSERT(ticks >= 2 * (MANY - 1));
     CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 0));
@@ -246,10 +264,12 @@ test_growth_is_charged(void)
     struct list_offsets_request_topic topics[] = {{"u", &one, 1}, {"t", each, MANY}};
     struct list_offsets_request request = {.replica_id = -1, .topics = topics, .topics_count = 2};
     struct resource_limit *limits = &f.clients[0].limits;
+
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
     resource_limit_set(
         limits, RESOURCE_BYTES, limits->used[RESOURCE_BYTES], BROKER_CLIENT_MAX_BYTES);
     api_fixture_advance(&f, 0);
+
     CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
     CU_ASSERT(f.clients[0].response.close);
     CU_ASSERT_EQUAL(limits->used[RESOURCE_BYTES], 0);
@@ -264,10 +284,12 @@ test_metadata_over_and_over(void)
     for (int i = 0; i < TIMES; i++)
         topics[i] = (struct metadata_request_topic){.name = "t"};
     struct metadata_request request = {.topics = topics, .topics_count = TIMES / 2};
+
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", PARTITIONS, NULL);
     const struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 9, &request);
     CU_ASSERT_EQUAL(response->topics_count, TIMES / 2);
+
     request.topics_count = TIMES;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_METADATA, 9, &request), -BUS_ERR_INVALID_REQUEST);
     api_fixture_fini(&f);
@@ -277,12 +299,14 @@ static void
 test_many_groups(void)
 {
     set_up();
+
     const char *groups[MANY] = {"a", "b", "c", "d", "e", "f"};
     struct describe_groups_request describe = {.groups = groups, .groups_count = MANY};
     CU_ASSERT_EQUAL(count_time_slices(API_DESCRIBE_GROUPS, 5, &describe), MANY - 1);
     const struct describe_groups_response *described = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(described->groups_count, MANY);
     CU_ASSERT_STRING_EQUAL(described->groups[MANY - 1].group_id, "f");
+
     struct leave_group_request_member members[MANY];
     for (int i = 0; i < MANY; i++)
         members[i] = (struct leave_group_request_member){.member_id = "m"};
@@ -304,16 +328,18 @@ test_too_many_topics(void)
     for (int i = 0; i < NAMES; i++)
         topics[i].name = "none";
     struct metadata_request request = {.topics = topics, .topics_count = NAMES - 1};
+
     set_up();
     const struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 9, &request);
     CU_ASSERT_EQUAL(response->topics_count, NAMES - 1);
+
     request.topics_count = NAMES;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_METADATA, 9, &request), -BUS_ERR_INVALID_REQUEST);
     tear_down();
     free(topics);
 }
 
-/* Decoding a request also blocks the event loop. */
+/* Decoding a request blocks the event loop, so the memory that it may use is limited. */
 static void
 test_more_names_than_fit(void)
 {
@@ -324,9 +350,11 @@ test_more_names_than_fit(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(names);
     for (int i = 0; i < NAMES; i++)
         names[i] = name;
+
     api_fixture_init(&f);
     struct list_groups_request request = {.states_filter = names, .states_filter_count = NAMES};
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_LIST_GROUPS, 4, &request), -BUS_ERR_NO_MEMORY);
+
     request.states_filter_count = NAMES / 2;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_LIST_GROUPS, 4, &request), API_RESPONDED);
     api_fixture_fini(&f);

@@ -61,6 +61,7 @@ set_up(void)
     api_fixture_init_threads(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 16), 0);
+
     sem_init(&flusher_gate, 0, 0);
     CU_ASSERT_EQUAL_FATAL(worker_post(f.flusher, wait_for_test, NULL), 0);
     f.clients[0].session.ops = &ops;
@@ -99,6 +100,7 @@ post(int16_t key, int16_t version, const void *request)
     buf_init(&frame);
     request_header_encode(&frame, api, &header);
     CU_ASSERT_EQUAL_FATAL(wire_encode(api->request, version, request, &frame), 0);
+
     int rc = api_dispatch(f.api, &f.clients[0].session, frame.data, frame.length);
     buf_fini(&frame);
     return rc;
@@ -130,13 +132,16 @@ test_pipelines(void)
         CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
         CU_ASSERT_EQUAL(pipeline_calls, i);
     }
+
     /* This request completes at once, but its response must wait for the earlier ones. */
     CU_ASSERT_EQUAL(produce("t", 1), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, 4);
     CU_ASSERT_EQUAL(responses, 0);
+
     release_flusher(4);
     expect_order(4);
     CU_ASSERT_EQUAL(closes, 0);
+
     CU_ASSERT_EQUAL(produce("t", 1), API_RESPONDED);
     tear_down();
 }
@@ -148,8 +153,10 @@ test_pipeline_limit(void)
     for (int i = 0; i < API_PIPELINED_MAX; i++)
         CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, API_PIPELINED_MAX);
+
     CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, API_PIPELINED_MAX);
+
     release_flusher(API_PIPELINED_MAX + 1);
     expect_order(API_PIPELINED_MAX + 1);
     tear_down();
@@ -163,9 +170,11 @@ test_end_is_last(void)
     CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
     CU_ASSERT_EQUAL(produce("t", 0), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, 2);
+
     CU_ASSERT_EQUAL(produce("no such topic", 0), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, 2);
     CU_ASSERT_EQUAL(closes, 0);
+
     release_flusher(3);
     CU_ASSERT_EQUAL(correlation_ids[0], 0);
     CU_ASSERT_EQUAL(correlation_ids[1], SILENT);
@@ -188,8 +197,11 @@ test_no_gap(void)
     set_up();
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
+
+    /* The second request fails when it wakes. */
     f.clients[0].session.requests->queue_next->wake = run_out_of_memory;
     release_flusher(3);
+
     CU_ASSERT_EQUAL(correlation_ids[0], 0);
     CU_ASSERT_EQUAL(correlation_ids[1], SILENT);
     CU_ASSERT_EQUAL(correlation_ids[2], SILENT);
@@ -206,10 +218,12 @@ test_large(void)
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = PARTITIONS};
     struct produce_request request = {NULL, -1, 60000, &topic, 1};
+
     set_up();
     for (int i = 0; i < PARTITIONS; i++)
         entries[i] = (struct produce_request_topic_partition){
             .index = i > 0 ? 7 : 0, .records = api_fixture_batch(&builder, 1, 1, 0)};
+
     CU_ASSERT_EQUAL(post(API_PRODUCE, 9, &request), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, 0);
     release_flusher(1);
@@ -222,8 +236,10 @@ test_disconnect(void)
     set_up();
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(produce("t", i % 2 ? 1 : -1), API_PARKED);
+
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(f.clients[0].session.request_count, 0);
+
     sem_post(&flusher_gate);
     worker_drain(f.flusher);
     task_queue_run(f.broker.tasks);
@@ -252,11 +268,14 @@ test_charged(void)
     CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
     int64_t one = limits->used[RESOURCE_BYTES];
     CU_ASSERT(one > 0);
+
     CU_ASSERT_EQUAL(produce("t", 1), API_PARKED);
     CU_ASSERT(limits->used[RESOURCE_BYTES] > one);
+
     resource_limit_set(
         limits, RESOURCE_BYTES, limits->used[RESOURCE_BYTES], BROKER_CLIENT_MAX_BYTES);
     CU_ASSERT_EQUAL(produce("t", 1), -BUS_ERR_LIMIT_REACHED);
+
     release_flusher(2);
     expect_order(2);
     tear_down();

@@ -100,6 +100,7 @@ test_codecs(void)
         CU_ASSERT_EQUAL(
             api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 300, 1, codec), NULL), 0);
     }
+
     struct produce_args s = plain(api_fixture_batch(&builder, 300, 1, CODEC_ZSTD));
     s.version = 6;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE);
@@ -136,13 +137,16 @@ test_corrupt(void)
     uint8_t buffer[1024];
     set_up(NULL);
     struct bytes batch = mutable_batch(buffer, sizeof buffer);
+
     CU_ASSERT_EQUAL(code_of((struct bytes){NULL, -1}), BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(code_of((struct bytes){buffer, 0}), BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(code_of((struct bytes){buffer, 60}), BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(code_of((struct bytes){buffer, batch.len - 1}), BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(code_of((struct bytes){buffer, batch.len + 1}), BUS_ERR_INVALID_RECORD);
+
     buffer[batch.len - 1] ^= 1;
     CU_ASSERT_EQUAL(code_of(batch), BUS_ERR_CORRUPT_MESSAGE);
+
     mutable_batch(buffer, sizeof buffer);
     buffer[BATCH_AT_MAGIC] = 1;
     CU_ASSERT_EQUAL(code_of(batch), BUS_ERR_INVALID_RECORD);
@@ -169,9 +173,11 @@ test_rules(void)
         BUS_ERR_INVALID_TXN_STATE);
     CU_ASSERT_EQUAL(code_of(with_attributes(buffer, sizeof buffer, BATCH_ATTR_CONTROL)),
         BUS_ERR_INVALID_RECORD);
+
     struct bytes batch = mutable_batch(buffer, sizeof buffer);
     buffer[BATCH_AT_BASE_OFFSET + 7] = 1;
     CU_ASSERT_NOT_EQUAL(code_of(batch), 0);
+
     mutable_batch(buffer, sizeof buffer);
     memset(buffer + BATCH_AT_PRODUCER_ID, 0, 8); /* a producer without a sequence */
     batch_seal(buffer, (size_t)batch.len);
@@ -185,10 +191,12 @@ test_sizes(void)
     set_up(NULL);
     struct bytes batch = api_fixture_batch(&builder, 40, 1, 0);
     char setting[64];
+
     snprintf(setting, sizeof setting, "max.message.bytes=%d", batch.len);
     const char *const exact[] = {setting, NULL};
     api_fixture_create_topic(&f, "exact", 1, exact);
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "exact", batch, NULL), 0);
+
     snprintf(setting, sizeof setting, "max.message.bytes=%d", batch.len - 1);
     api_fixture_create_topic(&f, "less", 1, exact);
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "less", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
@@ -209,6 +217,7 @@ test_larger_than_segment(void)
     builder_reset(&builder, &options);
     CU_ASSERT_EQUAL(builder_append(&builder, &record), BUILDER_OK);
     CU_ASSERT_EQUAL(builder_finish(&builder, &batch, &bytes), 0);
+
     CU_ASSERT_EQUAL(code_of((struct bytes){batch, (int32_t)bytes}), BUS_ERR_RECORD_LIST_TOO_LARGE);
     tear_down();
 }
@@ -219,6 +228,7 @@ test_compacted(void)
     static const char *const compacted[] = {"cleanup.policy=compact", NULL};
     set_up(compacted);
     CU_ASSERT_EQUAL(code_of(api_fixture_batch(&builder, 3, 1, 0)), 0);
+
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     builder_reset(&builder, &options);
     for (int i = 0; i < 4; i++) {
@@ -229,6 +239,7 @@ test_compacted(void)
     const void *batch;
     size_t bytes;
     CU_ASSERT_EQUAL(builder_finish(&builder, &batch, &bytes), 0);
+
     struct produce_args s = plain((struct bytes){batch, (int32_t)bytes});
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_INVALID_RECORD);
@@ -263,6 +274,7 @@ test_log_append_time(void)
         "message.timestamp.type=LogAppendTime", "message.timestamp.before.max.ms=1", NULL};
     set_up(stamped);
     struct produce_args s = plain(api_fixture_batch(&builder, 2, 1000, 0));
+
     int64_t before = clock_wall_coarse_ms();
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, 0);
@@ -278,26 +290,33 @@ test_targets(void)
     static const char *const closed[] = {"access.write=self", NULL};
     set_up(closed);
     struct produce_args good = plain(api_fixture_batch(&builder, 1, 1, 0));
+
     struct produce_args s = good;
     s.topic = "nope";
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(p->error_message, "nope"));
+
     s = good;
     s.partition = 1;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     s = good;
     s.client = 1;
     p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(p->error_message, "User:outsider"));
+
     s = good;
     s.acks = 2;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_REQUIRED_ACKS);
+
     api_fixture_create_topic(&f, "__consumer_offsets", 1, NULL);
     s = good;
     s.topic = "__consumer_offsets";
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
+
+    /* None of the rejected requests has appended anything. */
     CU_ASSERT_EQUAL(produce(&good)->base_offset, 0);
     tear_down();
 }
@@ -312,7 +331,9 @@ test_independent_partitions(void)
         {.name = "nope", .partition_data = entries, .partition_data_count = 1},
         {.name = "t", .partition_data = entries, .partition_data_count = 3}};
     struct produce_request request = {NULL, 1, 1000, topics, 2};
+
     const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 10, &request);
+
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 2);
     CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code,
         BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -331,14 +352,17 @@ test_acks_0(void)
     set_up(NULL);
     struct produce_args s = plain(api_fixture_batch(&builder, 1, 1, 0));
     s.acks = 0;
+
     CU_ASSERT_EQUAL(post(&s), API_RESPONDED);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
     CU_ASSERT_EQUAL(f.clients[0].response.frame.length, 0);
     CU_ASSERT_FALSE(f.clients[0].response.close);
+
     s.partition = 9;
     CU_ASSERT_EQUAL(post(&s), API_RESPONDED);
     CU_ASSERT_EQUAL(f.clients[0].response.frame.length, 0);
     CU_ASSERT_TRUE(f.clients[0].response.close);
+
     s = plain(api_fixture_batch(&builder, 1, 1, 0));
     CU_ASSERT_EQUAL(produce(&s)->base_offset, 1);
     tear_down();
@@ -364,6 +388,7 @@ test_acks_all(void)
     struct produce_args s = plain(api_fixture_batch(&builder, 4, 1, 0));
     CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
     CU_ASSERT_EQUAL(durable_end(), 0);
+
     s.acks = -1;
     CU_ASSERT_EQUAL(produce(&s)->base_offset, 4);
     CU_ASSERT_EQUAL(durable_end(), 8);
@@ -379,6 +404,7 @@ test_acks_all_relaxed(void)
     s.acks = -1;
     CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
     CU_ASSERT_EQUAL(durable_end(), 0);
+
     static const char *const memory[] = {"storage.type=memory", NULL};
     api_fixture_create_topic(&f, "m", 1, memory);
     s.topic = "m";
@@ -392,6 +418,8 @@ test_flush_messages(void)
     static const char *const few[] = {"flush.messages=5", "flush.on.ack=false", NULL};
     set_up(few);
     struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
+
+    /* Every third batch of two records reaches the limit of five. */
     for (int i = 1; i <= 6; i++) {
         CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
         CU_ASSERT_EQUAL(durable_end(), i / 3 * 6);
@@ -436,13 +464,16 @@ test_waits_for_lock(void)
 {
     set_up_held(60000);
     struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
+
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     CU_ASSERT(f.armed_ms > f.mono_ms);
+
     api_fixture_batch(&builder, 9, 1, 0); /* overwrite the batch: busd must have copied it */
     lock_holder_release(&holder);
     api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, 0);
+
     s = plain(api_fixture_batch(&builder, 1, 1, 0));
     CU_ASSERT_EQUAL(produce(&s)->base_offset, 2);
     tear_down_held();
@@ -454,13 +485,16 @@ test_gives_up(void)
     set_up_held(60000);
     struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     s.timeout_ms = 50;
+
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     api_fixture_advance(&f, 50);
     CU_ASSERT_EQUAL(result(0)->error_code, BUS_ERR_REQUEST_TIMED_OUT);
+
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     CU_ASSERT_PTR_NULL(f.clients[0].session.requests);
+
     lock_holder_release(&holder);
     tear_down_held();
 }
@@ -473,11 +507,14 @@ test_evicts(void)
     s.timeout_ms = INT32_MAX;
     int64_t deadline_ms = clock_mono_ms() + 60000;
     CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "request.timeout.ms", "3600000"), 0);
+
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     while (f.clients[0].response_count == 0 && clock_mono_ms() < deadline_ms)
         api_fixture_advance(&f, LOG_RETRY_MS);
+
     CU_ASSERT_EQUAL(result(0)->error_code, 0);
     CU_ASSERT_EQUAL(result(0)->base_offset, 0);
+
     lock_holder_release(&holder);
     tear_down_held();
 }
@@ -488,11 +525,14 @@ test_deleted_meanwhile(void)
     set_up_held(60000);
     struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
+
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_advance(&f, LOG_RETRY_MS);
+
     CU_ASSERT_EQUAL(result(0)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     lock_holder_release(&holder);
     tear_down_held();
 }
@@ -509,6 +549,7 @@ highly_compressed_batch(void)
         .ts = 1, .key_bytes = -1, .value = value, .value_bytes = sizeof value};
     const void *batch;
     size_t bytes;
+
     options.codec = CODEC_ZSTD;
     builder_reset(&builder, &options);
     CU_ASSERT_EQUAL(builder_append(&builder, &record), BUILDER_OK);
@@ -535,7 +576,7 @@ post_with_busy_validator(const struct produce_args *s)
     return status;
 }
 
-/** The validator thread decompresses it, and copes with a cancelled request. */
+/** The validator thread decompresses a large batch, and copes with a cancelled request. */
 static void
 test_large_compressed(void)
 {
@@ -543,6 +584,7 @@ test_large_compressed(void)
     api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     struct produce_args s = plain(highly_compressed_batch());
+
     for (int64_t i = 0; i < 2; i++) {
         (void)crc_spy_take_bytes();
         CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
@@ -550,8 +592,11 @@ test_large_compressed(void)
         CU_ASSERT_EQUAL(result(0)->error_code, 0);
         CU_ASSERT_EQUAL(result(0)->base_offset, i);
     }
+
     /* The event loop already checked the CRC, so the validator does not repeat that. */
     CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)s.records.len - BATCH_AT_ATTRIBUTES);
+
+    /* This request is cancelled by tear_down(). */
     CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
     tear_down();
 }
@@ -564,13 +609,16 @@ test_null_records(void)
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = 2};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
+
     set_up(NULL);
     entries[0].records = api_fixture_batch(&builder, 1, 1, 0);
     entries[1].records = (struct bytes){NULL, -1};
+
     f.mono_step_ms = 20;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_PRODUCE, 10, &request), API_PARKED);
     api_fixture_advance(&f, 1);
     f.mono_step_ms = 0;
+
     const struct produce_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code, 0);
@@ -586,15 +634,18 @@ test_time_slices(void)
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = MANY};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
+
     set_up(NULL);
     struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
     for (int i = 0; i < MANY; i++)
         entries[i] = (struct produce_request_topic_partition){0, batch};
+
     f.mono_step_ms = 20;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_PRODUCE, 10, &request), API_PARKED);
     for (int i = 0; i < MANY && f.clients[0].response_count == 0; i++)
         api_fixture_advance(&f, 1);
     f.mono_step_ms = 0;
+
     const struct produce_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     for (int i = 0; i < MANY; i++)

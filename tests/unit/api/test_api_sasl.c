@@ -27,6 +27,7 @@ configure_sasl(bool tls)
     session->listener = &listener;
     session->authenticated = false;
     session->principal[0] = '\0';
+
     struct crypto_password password = {"pencil", 6, salt, sizeof salt, 4096};
     CU_ASSERT_EQUAL_FATAL(crypto_pbkdf2(CRYPTO_SHA256, &password, salted), 0);
     struct alter_user_scram_credentials_request_upsertion u = {
@@ -84,11 +85,13 @@ prove(const char *bare, const char *challenge, const uint8_t *with, struct buf *
     int nonce = (int)strcspn(challenge, ",");
     snprintf(plain, sizeof plain, "c=biws,%.*s", nonce, challenge);
     snprintf(text, sizeof text, "%s,%s,%s", bare, challenge, plain);
+
     CU_ASSERT_EQUAL(crypto_hmac(CRYPTO_SHA256, with, 32, "Client Key", 10, key), 0);
     CU_ASSERT_EQUAL(crypto_digest(CRYPTO_SHA256, key, 32, stored), 0);
     CU_ASSERT_EQUAL(crypto_hmac(CRYPTO_SHA256, stored, 32, text, strlen(text), signature), 0);
     for (int i = 0; i < 32; i++)
         key[i] ^= signature[i];
+
     buf_put(last, plain, strlen(plain));
     buf_put(last, ",p=", 3);
     base64_encode(last, key, 32);
@@ -106,6 +109,7 @@ exchange(const char *user, const uint8_t *with)
     CU_ASSERT_EQUAL_FATAL(a->error_code, 0);
     CU_ASSERT_FATAL(a->auth_bytes.len < (int)sizeof challenge);
     memcpy(challenge, a->auth_bytes.data, (size_t)a->auth_bytes.len);
+
     buf_init(&last);
     prove(first + 3, challenge, with, &last);
     a = authenticate((const char *)last.data, last.length);
@@ -125,17 +129,20 @@ test_login_succeeds(void)
 {
     set_up(false);
     CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_ILLEGAL_SASL_STATE);
+
     const struct sasl_handshake_response *h = handshake(1, "SCRAM-SHA-256");
     CU_ASSERT_EQUAL(h->error_code, 0);
     CU_ASSERT_EQUAL_FATAL(h->mechanisms_count, 2);
     CU_ASSERT_STRING_EQUAL(h->mechanisms[0], "SCRAM-SHA-256");
     CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_ILLEGAL_SASL_STATE);
+
     const struct sasl_authenticate_response *a = exchange("anna", salted);
     CU_ASSERT_PTR_NOT_NULL_FATAL(a);
     CU_ASSERT_EQUAL(a->error_code, 0);
     CU_ASSERT_EQUAL(a->session_lifetime_ms, 0);
     CU_ASSERT_EQUAL(memcmp(a->auth_bytes.data, "v=", 2), 0);
     CU_ASSERT_STRING_EQUAL(f.clients[1].session.principal, "User:anna");
+
     CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     CU_ASSERT_FALSE(f.clients[1].response.close);
     api_fixture_fini(&f);
@@ -150,11 +157,13 @@ test_login_fails(void)
         set_up(false);
         CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
         CU_ASSERT_PTR_NULL(exchange(known ? "anna" : "nobody", guess));
+
         int before = f.clients[1].response_count;
         api_fixture_advance(&f, 99);
         CU_ASSERT_EQUAL(f.clients[1].response_count, before);
         api_fixture_advance(&f, 1);
         CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, before + 1);
+
         const struct sasl_authenticate_response *a = api_fixture_response(&f, 1);
         CU_ASSERT_EQUAL(a->error_code, BUS_ERR_SASL_AUTHENTICATION_FAILED);
         CU_ASSERT_PTR_NOT_NULL(strstr(a->error_message, "invalid credentials"));
@@ -173,6 +182,7 @@ test_handshakes(void)
     CU_ASSERT_EQUAL(h->mechanisms_count, 2);
     CU_ASSERT(f.clients[1].response.close);
     api_fixture_fini(&f);
+
     /* A listener without SASL. */
     set_up(false);
     listener.sasl = false;
@@ -182,6 +192,7 @@ test_handshakes(void)
     CU_ASSERT_FALSE(f.clients[1].response.close);
     CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     api_fixture_fini(&f);
+
     /* A token without a handshake. */
     set_up(false);
     CU_ASSERT_PTR_NULL(authenticate("x", 1));
@@ -199,6 +210,7 @@ test_no_login(void)
     set_up(false);
     listener.sasl = false;
     CU_ASSERT_EQUAL(authenticate(token, sizeof token)->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
+
     f.clients[1].session.listener = NULL;
     f.clients[1].session.address = "";
     /* Exceed the limit on failed logins; these requests must not count as such. */
@@ -219,6 +231,7 @@ test_plain(void)
             CU_ASSERT_EQUAL(
                 settings_set_named(&f.static_settings, "allow.anonymous.remote", "true"), 0);
         set_broker("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256");
+
         const struct sasl_handshake_response *h = handshake(1, "PLAIN");
         CU_ASSERT_EQUAL(h->error_code, is_offered ? 0 : BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
         CU_ASSERT_EQUAL(h->mechanisms_count, 1 + is_offered);
@@ -245,6 +258,7 @@ test_auth_worker(void)
     api_fixture_init_threads(&f);
     configure_sasl(true);
     set_broker("sasl.enabled.mechanisms", "PLAIN");
+
     for (int leaves = 1; leaves >= 0; leaves--) {
         CU_ASSERT_EQUAL_FATAL(worker_post(f.flusher, hold, &over), 0);
         CU_ASSERT_EQUAL(handshake(1, "PLAIN")->error_code, 0);
@@ -255,10 +269,12 @@ test_auth_worker(void)
         CU_ASSERT_FALSE(f.clients[1].session.authenticated);
         pthread_barrier_wait(&over);
     }
+
     api_fixture_await(&f, 1);
     const struct sasl_authenticate_response *a = api_fixture_response(&f, 1);
     CU_ASSERT_EQUAL(a->error_code, 0);
     CU_ASSERT_STRING_EQUAL(f.clients[1].session.principal, "User:anna");
+
     api_fixture_fini(&f);
     pthread_barrier_destroy(&over);
 }
@@ -271,11 +287,13 @@ test_guesses(void)
     set_broker("sasl.enabled.mechanisms", "PLAIN");
     set_broker("failed.logins.per.minute", "3");
     struct sasl_handshake_request request = {"PLAIN"};
+
     for (int i = 0; i < 4; i++) {
         CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_RESPONDED);
         CU_ASSERT_PTR_NULL(authenticate("\0anna\0pen", 9));
         api_session_closed(f.api, &f.clients[1].session);
     }
+
     f.clients[1].response_count = 0;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_PARKED);
     api_fixture_advance(&f, 4999);
@@ -283,6 +301,7 @@ test_guesses(void)
     api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, 1);
     CU_ASSERT_EQUAL(authenticate("\0anna\0pencil", 12)->error_code, 0);
+
     /* Other networks are unaffected. */
     api_session_closed(f.api, &f.clients[1].session);
     f.clients[1].session.authenticated = false;
@@ -302,23 +321,28 @@ test_raw(void)
     set_broker("sasl.enabled.mechanisms", "PLAIN");
     struct session *session = &f.clients[1].session;
     CU_ASSERT_EQUAL(handshake(0, "PLAIN")->error_code, 0);
+
     int before = f.clients[1].response_count;
     CU_ASSERT_EQUAL(
         api_dispatch(f.api, session, (const uint8_t *)"\0anna\0pencil", 12), API_RESPONDED);
     CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, before + 1);
     CU_ASSERT_EQUAL_FATAL(f.clients[1].response.frame.length, 4);
     CU_ASSERT_EQUAL(bytes_get_i32(f.clients[1].response.frame.data), 0);
+
     CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 1));
     api_fixture_fini(&f);
+
     /* A wrong password closes the connection after a delay, without a response. */
     set_up(true);
     set_broker("sasl.enabled.mechanisms", "PLAIN");
     CU_ASSERT_EQUAL(handshake(0, "PLAIN")->error_code, 0);
+
     before = f.clients[1].response_count;
     CU_ASSERT_EQUAL(
         api_dispatch(f.api, &f.clients[1].session, (const uint8_t *)"\0anna\0pen", 9), API_PARKED);
     api_fixture_advance(&f, 100);
+
     CU_ASSERT_EQUAL(f.clients[1].response_count, before + 1);
     CU_ASSERT_EQUAL(f.clients[1].response.frame.length, 0);
     CU_ASSERT(f.clients[1].response.close);
@@ -332,15 +356,19 @@ test_expires(void)
     set_broker("connections.max.reauth.ms", "5000");
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->session_lifetime_ms, 5000);
+
+    /* A new login starts the lifetime again. */
     api_fixture_advance(&f, 4000);
     CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
+
     api_fixture_advance(&f, 4999);
     CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
     api_fixture_fini(&f);
+
     /* Reauthentication is rate-limited. */
     set_up(false);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
@@ -394,10 +422,12 @@ test_password_change(void)
         log_in();
         change_password(client, salted);
         CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
+
         change_password(client, other);
         CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
         api_fixture_fini(&f);
     }
+
     /* A new user of the same name does not revive the session. */
     log_in();
     change_password(0, NULL);
@@ -418,11 +448,14 @@ test_parked_request_of_deleted_user(void)
         .max_bytes = 1000,
         .topics = &t,
         .topics_count = 1};
+
     log_in();
     api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_FETCH, 4, &request), API_PARKED);
+
     change_password(0, NULL);
     api_fixture_advance(&f, 1000);
+
     CU_ASSERT(f.clients[1].response.close && f.clients[1].response.frame.length == 0);
     api_fixture_fini(&f);
 }
@@ -437,11 +470,13 @@ test_acls(void)
     allow_anna(ACL_TOPIC, "t");
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
+
     struct list_offsets_request_topic_partition p = {.current_leader_epoch = -1, .timestamp = -1};
     struct list_offsets_request_topic t = {"t", &p, 1};
     struct list_offsets_request request = {.topics = &t, .topics_count = 1};
     const struct list_offsets_response *a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, 0);
+
     struct create_acls_request_creation rule = {
         ACL_TOPIC, "t", ACL_LITERAL, "User:*", "10.0.0.7", ACL_ALL, ACL_DENY};
     struct create_acls_request rules = {&rule, 1};
@@ -449,6 +484,7 @@ test_acls(void)
     CU_ASSERT_EQUAL(added->results[0].error_code, 0);
     a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     /* With this setting, a SASL user may create topics until ACLs forbid it. */
     CU_ASSERT_EQUAL(
         settings_set_named(&f.static_settings, "allow.everyone.if.no.acl.found", "true"), 0);
@@ -457,6 +493,7 @@ test_acls(void)
     struct create_topics_request create = {.topics = &topic, .topics_count = 1};
     const struct create_topics_response *c = api_fixture_call(&f, 1, API_CREATE_TOPICS, 5, &create);
     CU_ASSERT_EQUAL(c->topics[0].error_code, 0);
+
     rule.resource_type = ACL_CLUSTER;
     rule.resource_name = ACL_CLUSTER_NAME;
     api_fixture_call(&f, 0, API_CREATE_ACLS, 3, &rules);

@@ -90,6 +90,7 @@ test_acls(void)
     rule(ACL_ALLOW, ACL_READ, "t");
     rule(ACL_DENY, ACL_WRITE, "t");
     rule(ACL_ALLOW, ACL_READ, "other");
+
     for (int16_t version = 1; version <= 3; version++) {
         const struct describe_acls_response *response = describe(0, version, all_acls);
         CU_ASSERT_EQUAL_FATAL(response->resources_count, 2);
@@ -98,6 +99,7 @@ test_acls(void)
         CU_ASSERT_EQUAL(response->resources[1].pattern_type, ACL_LITERAL);
         CU_ASSERT_STRING_EQUAL(response->resources[1].acls[0].principal, "User:outsider");
     }
+
     struct describe_acls_request narrow = all_acls;
     narrow.permission_type = ACL_DENY;
     const struct describe_acls_response *response = describe(0, 3, narrow);
@@ -105,14 +107,17 @@ test_acls(void)
     CU_ASSERT_EQUAL(response->resources[0].acls[0].operation, ACL_WRITE);
     narrow.operation = 0;
     CU_ASSERT_EQUAL(describe(0, 3, narrow)->error_code, BUS_ERR_INVALID_REQUEST);
+
     api_fixture_restart(&f);
     f.clients[1].session.principal[0] = '\0';
     CU_ASSERT_EQUAL(describe(0, 3, all_acls)->resources_count, 2);
+
     int16_t error;
     CU_ASSERT_EQUAL(remove_acls(0, ACL_READ, &error), 2);
     CU_ASSERT_EQUAL(error, 0);
     CU_ASSERT_EQUAL(describe(0, 3, all_acls)->resources_count, 1);
     CU_ASSERT_EQUAL(remove_acls(0, ACL_READ, &error), 0);
+
     CU_ASSERT_EQUAL(remove_acls(0, (enum acl_operation)99, &error), 0);
     CU_ASSERT_EQUAL(error, BUS_ERR_INVALID_REQUEST);
     tear_down();
@@ -126,17 +131,21 @@ test_acl_administration(void)
     struct acl_binding cluster = {
         ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME, "User:outsider", "*", ACL_DESCRIBE, ACL_ALLOW};
     int16_t error;
+
     set_up(NULL);
     CU_ASSERT_EQUAL(add_acl(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(remove_acls(1, ACL_OPERATION_ANY, &error), 0);
     CU_ASSERT_EQUAL(error, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(describe(1, 3, all_acls)->error_code, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+
     CU_ASSERT_EQUAL(add_acl(0, cluster), 0);
     CU_ASSERT_EQUAL(describe(1, 3, all_acls)->resources_count, 1);
     CU_ASSERT_EQUAL(add_acl(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+
     cluster.operation = ACL_ALTER;
     CU_ASSERT_EQUAL(add_acl(0, cluster), 0);
     CU_ASSERT_EQUAL(add_acl(1, grab), 0);
+
     struct acl_binding bad = grab;
     bad.principal = "outsider";
     CU_ASSERT_EQUAL(add_acl(0, bad), BUS_ERR_INVALID_REQUEST);
@@ -173,6 +182,7 @@ metadata(int client, const char *name, int32_t *listed)
     struct metadata_request all = {.topics_count = -1};
     const struct metadata_response *response = api_fixture_call(&f, client, API_METADATA, 9, &all);
     *listed = response->topics_count;
+
     struct metadata_request_topic one = {.name = name};
     struct metadata_request named = {.topics = &one, .topics_count = 1};
     response = api_fixture_call(&f, client, API_METADATA, 9, &named);
@@ -185,21 +195,27 @@ test_topics(void)
     int32_t listed;
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(1), 0);
+
+    /* Once an ACL matches the topic, the user has only what the ACLs allow. */
     rule(ACL_ALLOW, ACL_DESCRIBE, "t");
     CU_ASSERT_EQUAL(produce(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(list_test_offsets(1), 0);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), 0);
     CU_ASSERT_EQUAL(listed, 1);
+
     rule(ACL_ALLOW, ACL_WRITE, "t");
     CU_ASSERT_EQUAL(produce(1), 0);
+
     rule(ACL_DENY, ACL_DESCRIBE, "*");
     CU_ASSERT_EQUAL(produce(1), 0);
     CU_ASSERT_EQUAL(list_test_offsets(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(listed, 0);
-    /* Nor can the client learn which topics exist. */
+
+    /* The client cannot learn which topics exist either. */
     CU_ASSERT_EQUAL(metadata(1, "none", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(0, "none", &listed), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     rule(ACL_DENY, ACL_ALL, "t");
     CU_ASSERT_EQUAL(produce(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(produce(0), 0);
@@ -297,9 +313,11 @@ test_hidden_topic(void)
 {
     static int16_t (*const all[])(int client, const char *name) = {list_offsets_of, fetch,
         find_epoch, delete_records, delete_topic, describe_configs, describe_producers, compact};
+
     set_up(NULL);
     const struct bytes records = api_fixture_batch(&builder, 1, 1000, 0);
     rule(ACL_DENY, ACL_ALL, "*");
+
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
         CU_ASSERT_EQUAL(all[i](1, "t"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
         CU_ASSERT_EQUAL(all[i](1, "none"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
@@ -329,6 +347,7 @@ test_hidden_offsets(void)
     set_up(NULL);
     CU_ASSERT_EQUAL(offset_of(1, "t"), 0);
     CU_ASSERT_EQUAL(offset_of(1, "none"), 0);
+
     rule(ACL_DENY, ACL_ALL, "*");
     CU_ASSERT_EQUAL(offset_of(1, "t"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(offset_of(1, "none"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
@@ -342,6 +361,7 @@ test_delegated(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(create_topic(1, "mine"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_TOPIC, ACL_PREFIXED, "mine",
                                    "User:outsider", "127.0.0.1", ACL_ALL, ACL_ALLOW}),
         0);
@@ -360,11 +380,14 @@ test_creates_again(void)
         .name = "mine", .num_partitions = 1, .replication_factor = 1};
     struct create_topics_request request = {
         .topics = &topic, .topics_count = 1, .timeout_ms = 1000};
+
     set_up(NULL);
     struct topic_deletion *deletion = api_fixture_begin_deletion(&f, "mine");
     CU_ASSERT_EQUAL(create_topic(1, "mine"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     rule(ACL_ALLOW, ACL_CREATE, "mine");
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_CREATE_TOPICS, 5, &request), API_PARKED);
+
     api_fixture_end_deletion(&f, deletion);
     const struct create_topics_response *response = api_fixture_settle(&f, 1);
     CU_ASSERT_EQUAL(response->topics[0].error_code, 0);
@@ -390,6 +413,7 @@ test_auto_creation(void)
     rule(ACL_DENY, ACL_CREATE, "denied");
     rule(ACL_ALLOW, ACL_READ, "readable");
     rule(ACL_ALLOW, ACL_ALL, "mine");
+
     CU_ASSERT_EQUAL(auto_create(1, "denied"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(auto_create(1, "readable"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(auto_create(1, "mine"), 0);
@@ -420,13 +444,16 @@ test_defaults(void)
 {
     int32_t listed;
     set_up(NULL);
+
     alter_broker("allow.everyone.if.no.acl.found", "false");
     CU_ASSERT_EQUAL(produce(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(produce(0), 0);
+
     alter_broker("super.users", "User:bert; User:outside;User:outsider");
     CU_ASSERT_EQUAL(produce(1), 0);
     CU_ASSERT_EQUAL(create_topic(1, "x"), 0);
+
     CU_ASSERT_EQUAL(
         alter_broker_as(0, "super.users", "User:outsiders,outsider"), BUS_ERR_INVALID_CONFIG);
     alter_broker("super.users", "User:outside,User:outsiders");
@@ -442,6 +469,7 @@ test_super_certificates(void)
     set_up(NULL);
     session = &f.clients[1].session;
     alter_broker("super.users", "User:CN=anna,O=there; User:CN=bert,O=there,User:CN=carl");
+
     static const struct {
         const char *principal;
         bool super;
@@ -463,6 +491,7 @@ test_no_promotion(void)
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME,
                                    "User:outsider", "*", ACL_ALTER_CONFIGS, ACL_ALLOW}),
         0);
+
     CU_ASSERT_EQUAL(alter_broker_as(1, "num.partitions", "2"), 0);
     CU_ASSERT_EQUAL(
         alter_broker_as(1, "super.users", "User:outsider"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
@@ -471,6 +500,7 @@ test_no_promotion(void)
     CU_ASSERT_EQUAL(
         alter_broker_as(1, "ssl.ca.location", "/ca.pem"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(create_topic(1, "x"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     alter_broker("super.users", "User:outsider");
     CU_ASSERT_EQUAL(create_topic(1, "x"), 0);
     tear_down();
@@ -490,8 +520,10 @@ test_idempotence(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(init_producer(1), 0);
+
     alter_broker("allow.everyone.if.no.acl.found", "false");
     CU_ASSERT_EQUAL(init_producer(1), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+
     rule(ACL_ALLOW, ACL_WRITE, "somewhere");
     CU_ASSERT_EQUAL(init_producer(1), 0);
     tear_down();
@@ -520,15 +552,20 @@ test_groups(void)
 {
     struct acl_binding group = {
         ACL_GROUP, ACL_PREFIXED, "team-", "User:outsider", "*", ACL_DESCRIBE, ACL_ALLOW};
+
     set_up(NULL);
+    /* UNKNOWN_MEMBER_ID shows that a heartbeat has passed authorization. */
     CU_ASSERT_EQUAL(find_coordinator(1, "team-1"), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     CU_ASSERT_EQUAL(add_acl(0, group), 0);
     CU_ASSERT_EQUAL(find_coordinator(1, "team-1"), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+
     group.operation = ACL_READ;
     CU_ASSERT_EQUAL(add_acl(0, group), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     group.permission = ACL_DENY;
     group.operation = ACL_ALL;
     CU_ASSERT_EQUAL(add_acl(0, group), 0);
@@ -547,15 +584,18 @@ test_every_group_request(void)
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "g", "User:outsider",
                                    "*", ACL_ALL, ACL_DENY}),
         0);
+
     struct join_group_request join = {.group_id = name,
         .member_id = "",
         .protocol_type = "consumer",
         .session_timeout_ms = 10000};
     const struct join_group_response *joined = api_fixture_call(&f, 1, API_JOIN_GROUP, 5, &join);
     CU_ASSERT_EQUAL(joined->error_code, no);
+
     struct sync_group_request sync = {.group_id = name, .member_id = "m"};
     const struct sync_group_response *synced = api_fixture_call(&f, 1, API_SYNC_GROUP, 3, &sync);
     CU_ASSERT_EQUAL(synced->error_code, no);
+
     struct leave_group_request leave = {.group_id = name, .member_id = "m"};
     const struct leave_group_response *left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 2, &leave);
     CU_ASSERT_EQUAL(left->error_code, no);
@@ -563,6 +603,7 @@ test_every_group_request(void)
     leave.members_count = 1;
     left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 5, &leave);
     CU_ASSERT_EQUAL(left->error_code, no);
+
     struct offset_commit_request_topic_partition position = {.committed_offset = 1};
     struct offset_commit_request_topic topic = {
         .name = "t", .partitions = &position, .partitions_count = 1};
@@ -574,18 +615,22 @@ test_every_group_request(void)
     const struct offset_commit_response *committed =
         api_fixture_call(&f, 1, API_OFFSET_COMMIT, 7, &commit);
     CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, no);
+
     struct offset_fetch_request fetch = {.group_id = name, .topics_count = -1};
     const struct offset_fetch_response *fetched =
         api_fixture_call(&f, 1, API_OFFSET_FETCH, 7, &fetch);
     CU_ASSERT_EQUAL(fetched->error_code, no);
+
     struct offset_delete_request forget = {.group_id = name};
     const struct offset_delete_response *forgot =
         api_fixture_call(&f, 1, API_OFFSET_DELETE, 0, &forget);
     CU_ASSERT_EQUAL(forgot->error_code, no);
+
     struct delete_groups_request delete_request = {.groups_names = &name, .groups_names_count = 1};
     const struct delete_groups_response *deleted =
         api_fixture_call(&f, 1, API_DELETE_GROUPS, 1, &delete_request);
     CU_ASSERT_EQUAL(deleted->results[0].error_code, no);
+
     struct describe_groups_request describe_request = {.groups = &name, .groups_count = 1};
     const struct describe_groups_response *shown =
         api_fixture_call(&f, 1, API_DESCRIBE_GROUPS, 4, &describe_request);
@@ -616,12 +661,14 @@ test_hidden_group(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
+
     if (api_fixture_send(&f, 0, API_OFFSET_COMMIT, 7, &commit) == API_PARKED)
         api_fixture_advance(&f, 0);
     const struct offset_commit_response *committed = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(committed);
     CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(listed_groups(1), 1);
+
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "*", "User:outsider",
                                    "*", ACL_READ, ACL_ALLOW}),
         0);
@@ -630,6 +677,7 @@ test_hidden_group(void)
     const struct delete_groups_response *deleted =
         api_fixture_call(&f, 1, API_DELETE_GROUPS, 1, &delete_request);
     CU_ASSERT_EQUAL(deleted->results[0].error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_PREFIXED, "g", "User:outsider",
                                    "*", ACL_DESCRIBE, ACL_DENY}),
         0);
@@ -676,14 +724,18 @@ test_evicts_writers(void)
     const struct attach_partition_response *response = attach(1, WRITE);
     CU_ASSERT_EQUAL(response->access, WRITE);
     int32_t generation = response->generation;
+
     /* An unrelated ACL does not affect the attachment. */
     rule(ACL_ALLOW, ACL_READ, "other");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation);
     rule(ACL_ALLOW, ACL_WRITE, "t");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation);
+
+    /* A revocation starts a new generation of the partition's shared memory. */
     rule(ACL_DENY, ACL_WRITE, "t");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
     CU_ASSERT_EQUAL(attach(1, WRITE)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     /* Access is revoked only once. */
     rule(ACL_DENY, ACL_ALTER, "t");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
@@ -695,6 +747,7 @@ test_evicts_readers(void)
 {
     set_up(NULL);
     int32_t generation = attach(1, READ)->generation;
+
     rule(ACL_DENY, ACL_READ, "t");
     CU_ASSERT_EQUAL(attach(0, READ)->generation, generation + 1);
     CU_ASSERT_EQUAL(attach(1, READ)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
@@ -708,13 +761,16 @@ test_narrowed_settings(void)
     set_up(NULL);
     trust();
     int32_t generation = attach(1, WRITE)->generation;
+
     alter_topic("retention.ms", "5000");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation);
+
     alter_topic("access.direct", "self");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
     const struct attach_partition_response *response = attach(1, WRITE);
     CU_ASSERT_EQUAL(response->access, 0);
     CU_ASSERT(response->via_broker);
+
     /* The client can attach again as a reader, and is revoked again. */
     CU_ASSERT_EQUAL(attach(1, READ)->access, READ);
     alter_topic("access.read", "self");
@@ -729,13 +785,16 @@ test_broker_only_constraints(void)
     static const char *const rules[][3] = {{"flush.messages", "1000", "9223372036854775807"},
         {"message.timestamp.before.max.ms", "1000", "9223372036854775807"},
         {"message.timestamp.after.max.ms", "1000", "9223372036854775807"}};
+
     set_up(NULL);
     int32_t generation = attach(0, WRITE)->generation;
+
     for (size_t i = 0; i < sizeof rules / sizeof rules[0]; i++) {
         alter_topic(rules[i][0], rules[i][1]);
         const struct attach_partition_response *response = attach(0, WRITE);
         CU_ASSERT_EQUAL(response->access, 0);
         CU_ASSERT(response->via_broker);
+
         alter_topic(rules[i][0], rules[i][2]);
         response = attach(0, WRITE);
         CU_ASSERT_EQUAL(response->access, WRITE);

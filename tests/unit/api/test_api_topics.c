@@ -40,6 +40,7 @@ test_metadata_all(void)
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "b", 2, NULL);
     api_fixture_create_topic(&f, "a", 1, NULL);
+
     for (size_t i = 0; i < sizeof metadata_versions / sizeof metadata_versions[0]; i++) {
         int16_t version = metadata_versions[i];
         const struct metadata_response *response = metadata_all(0, version);
@@ -47,6 +48,7 @@ test_metadata_all(void)
         CU_ASSERT_STRING_EQUAL(response->topics[0].name, "a");
         CU_ASSERT_STRING_EQUAL(response->topics[1].name, "b");
         CU_ASSERT_EQUAL_FATAL(response->topics[1].partitions_count, 2);
+
         const struct metadata_response_topic_partition *p = &response->topics[1].partitions[1];
         CU_ASSERT_EQUAL(p->partition_index, 1);
         CU_ASSERT_EQUAL(p->leader_id, API_FIXTURE_NODE);
@@ -54,6 +56,7 @@ test_metadata_all(void)
         CU_ASSERT_EQUAL_FATAL(p->replica_nodes_count, 1);
         CU_ASSERT_EQUAL(p->replica_nodes[0], API_FIXTURE_NODE);
         CU_ASSERT_EQUAL(p->isr_nodes_count, 1);
+
         CU_ASSERT_EQUAL_FATAL(response->brokers_count, 1);
         CU_ASSERT_EQUAL(response->brokers[0].node_id, API_FIXTURE_NODE);
         CU_ASSERT_EQUAL(response->brokers[0].port, 9092);
@@ -69,6 +72,7 @@ test_metadata_none(void)
 {
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "a", 1, NULL);
+
     struct metadata_request request = {.topics_count = 0};
     const struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 1, &request);
     CU_ASSERT_EQUAL(response->topics_count, 0);
@@ -83,11 +87,13 @@ test_metadata_named(void)
     CU_ASSERT_EQUAL(
         settings_set_named(&f.static_settings, "auto.create.topics.enable", "false"), 0);
     api_fixture_create_topic(&f, "a", 1, NULL);
+
     CU_ASSERT_EQUAL(metadata_one(0, 4, "a", no_id, false)->error_code, 0);
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "nope", no_id, true)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "no/pe", no_id, true)->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
+
     const struct metadata_response_topic *topic =
         metadata_one(0, 12, NULL, api_fixture_topic_id(&f, "a"), false);
     CU_ASSERT_EQUAL(topic->error_code, 0);
@@ -103,16 +109,19 @@ test_auto_create(void)
 {
     api_fixture_init(&f);
     CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "num.partitions", "3"), 0);
+
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "new", no_id, false)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     const struct metadata_response_topic *topic = metadata_one(0, 4, "new", no_id, true);
     CU_ASSERT_EQUAL(topic->error_code, 0);
     CU_ASSERT_EQUAL(topic->partitions_count, 3);
+
     struct topic_deletion *deletion = api_fixture_begin_deletion(&f, "old");
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "old", no_id, true)->error_code, BUS_ERR_LEADER_NOT_AVAILABLE);
     api_fixture_end_deletion(&f, deletion);
     CU_ASSERT_EQUAL(metadata_one(0, 4, "old", no_id, true)->error_code, 0);
+
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "n/w", no_id, true)->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
     CU_ASSERT_EQUAL(metadata_one(0, 4, "__consumer_offsets", no_id, true)->error_code, 0);
@@ -126,11 +135,14 @@ test_metadata_hides(void)
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "secret", 1, closed);
     api_fixture_create_topic(&f, "open", 1, NULL);
+
     CU_ASSERT_EQUAL(metadata_all(0, 9)->topics_count, 2);
     CU_ASSERT_EQUAL(metadata_all(2, 9)->topics_count, 2);
+
     const struct metadata_response *response = metadata_all(1, 9);
     CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
     CU_ASSERT_STRING_EQUAL(response->topics[0].name, "open");
+
     const struct metadata_response_topic *topic = metadata_one(1, 9, "secret", no_id, false);
     CU_ASSERT_EQUAL(topic->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(topic->partitions_count, 0);
@@ -168,6 +180,7 @@ test_create_versions(void)
         struct create_topics_request_topic topic = {
             .name = names[version - 2], .num_partitions = 2, .replication_factor = 1};
         const struct create_topics_response_topic *out = create(0, version, &topic, false);
+
         CU_ASSERT_EQUAL(out->error_code, 0);
         CU_ASSERT_STRING_EQUAL(out->name, names[version - 2]);
         CU_ASSERT_EQUAL(out->num_partitions, version >= 5 ? 2 : -1);
@@ -190,9 +203,11 @@ test_create_settings(void)
         .replication_factor = -1,
         .configs = configs,
         .configs_count = 2};
+
     const struct create_topics_response_topic *out = create(0, 7, &topic, false);
     CU_ASSERT_EQUAL_FATAL(out->error_code, 0);
     CU_ASSERT_EQUAL(out->num_partitions, 1);
+
     int seen = 0;
     for (int32_t i = 0; i < out->configs_count; i++) {
         if (strcmp(out->configs[i].name, "retention.ms") == 0) {
@@ -216,10 +231,12 @@ test_create_validates(void)
     api_fixture_init(&f);
     struct create_topics_request_topic topic = {
         .name = "t", .num_partitions = 2, .replication_factor = 1};
+
     const struct create_topics_response_topic *out = create(0, 7, &topic, true);
     CU_ASSERT_EQUAL(out->error_code, 0);
     CU_ASSERT_EQUAL(out->num_partitions, 2);
     CU_ASSERT_PTR_NULL(image_find_topic(&f.controller.image, "t"));
+
     topic.num_partitions = 0;
     CU_ASSERT_EQUAL(create(0, 7, &topic, true)->error_code, BUS_ERR_INVALID_PARTITIONS);
     api_fixture_fini(&f);
@@ -234,21 +251,25 @@ test_create_rejects(void)
     struct create_topics_request_topic topic = good;
     CU_ASSERT_EQUAL(create_code(&topic), 0);
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_TOPIC_ALREADY_EXISTS);
+
     topic.name = "a b";
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_TOPIC_EXCEPTION);
     topic.name = "";
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_TOPIC_EXCEPTION);
+
     topic = good;
     topic.name = "u";
     topic.num_partitions = CLUSTER_PARTITIONS_MAX + 1;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_PARTITIONS);
     topic.num_partitions = -2;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_PARTITIONS);
+
     topic.num_partitions = 1;
     topic.replication_factor = 2;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_REPLICATION_FACTOR);
     topic.replication_factor = 0;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_REPLICATION_FACTOR);
+
     struct create_topics_request_topic_config config = {"retention.ms", "soon"};
     topic = (struct create_topics_request_topic){.name = "u",
         .num_partitions = 1,
@@ -258,6 +279,7 @@ test_create_rejects(void)
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_CONFIG);
     config = (struct create_topics_request_topic_config){"no.such.setting", "1"};
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_CONFIG);
+
     CU_ASSERT_EQUAL(f.controller.image.topic_count, 1);
     api_fixture_fini(&f);
 }
@@ -275,9 +297,13 @@ test_create_assignments(void)
         .replication_factor = -1,
         .assignments = entries,
         .assignments_count = 2};
+
     CU_ASSERT_EQUAL(create(0, 5, &topic, true)->num_partitions, 2);
+
     topic.num_partitions = 2;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_REQUEST);
+
+    /* The indexes must be 0 and 1, each once. */
     topic.num_partitions = -1;
     for (int32_t wrong = 2; wrong >= -1; wrong -= 3) {
         entries[1].partition_index = wrong;
@@ -285,8 +311,11 @@ test_create_assignments(void)
     }
     entries[1].partition_index = 0;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+
+    /* Their order does not matter. */
     entries[0].partition_index = 1;
     CU_ASSERT_EQUAL(create(0, 5, &topic, true)->num_partitions, 2);
+
     entries[1].broker_ids = &there;
     CU_ASSERT_EQUAL(create_code(&topic), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     api_fixture_fini(&f);
@@ -301,8 +330,10 @@ test_create_duplicate(void)
         {.name = "b", .num_partitions = 1, .replication_factor = 1},
         {.name = "a", .num_partitions = 1, .replication_factor = 1}};
     struct create_topics_request request = {.topics = topics, .topics_count = 3};
+
     const struct create_topics_response *response =
         api_fixture_call(&f, 0, API_CREATE_TOPICS, 5, &request);
+
     CU_ASSERT_EQUAL(response->topics[0].error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(response->topics[1].error_code, 0);
     CU_ASSERT_EQUAL(response->topics[2].error_code, BUS_ERR_INVALID_REQUEST);
@@ -315,14 +346,17 @@ test_admins_only(void)
     api_fixture_init(&f);
     struct create_topics_request_topic topic = {
         .name = "t", .num_partitions = 1, .replication_factor = 1};
+
     const struct create_topics_response_topic *out = create(1, 5, &topic, false);
     CU_ASSERT_EQUAL(out->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(out->error_message, "User:outsider"));
+
     f.clients[1].session.groups[1] = API_FIXTURE_GID_ADMIN;
     f.clients[1].session.group_count = 2;
     CU_ASSERT_EQUAL(create(1, 5, &topic, false)->error_code, 0);
     topic.name = "u";
     CU_ASSERT_EQUAL(create(2, 5, &topic, false)->error_code, 0);
+
     topic.name = "v";
     /* Over TCP, Kafka's rule applies: any client may, unless an ACL is required. */
     f.clients[0].session.listener_kind = API_LISTENER_TCP;
@@ -349,6 +383,7 @@ delete_topic(int client, int16_t version, const char *name, struct uuid id)
         request.topic_names = &name;
         request.topic_names_count = 1;
     }
+
     const struct delete_topics_response *response =
         api_fixture_call(&f, client, API_DELETE_TOPICS, version, &request);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
@@ -366,10 +401,12 @@ test_delete(void)
         CU_ASSERT_EQUAL(out->error_code, 0);
         CU_ASSERT_STRING_EQUAL(out->name, "t");
         CU_ASSERT_PTR_NULL(image_find_topic(&f.controller.image, "t"));
+
         out = delete_topic(0, versions[i], "t", no_id);
         CU_ASSERT_EQUAL(out->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
         CU_ASSERT_EQUAL(out->error_message != NULL, versions[i] >= 5);
     }
+
     api_fixture_create_topic(&f, "t", 1, NULL);
     struct uuid id = api_fixture_topic_id(&f, "t");
     CU_ASSERT_EQUAL(delete_topic(0, 6, NULL, id)->error_code, 0);
@@ -382,13 +419,16 @@ test_delete_rejects(void)
 {
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
+
     CU_ASSERT_EQUAL(delete_topic(1, 5, "t", no_id)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(delete_topic(0, 6, NULL, no_id)->error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(delete_topic(0, 6, "t", api_fixture_topic_id(&f, "t"))->error_code,
         BUS_ERR_INVALID_REQUEST);
+
     CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "delete.topic.enable", "false"), 0);
     CU_ASSERT_EQUAL(delete_topic(0, 5, "t", no_id)->error_code, BUS_ERR_TOPIC_DELETION_DISABLED);
     CU_ASSERT_EQUAL(delete_topic(0, 2, "t", no_id)->error_code, BUS_ERR_INVALID_REQUEST);
+
     CU_ASSERT_PTR_NOT_NULL(image_find_topic(&f.controller.image, "t"));
     api_fixture_fini(&f);
 }
@@ -398,11 +438,14 @@ test_delete_duplicate(void)
 {
     const char *names[] = {"t", "u", "t"};
     struct delete_topics_request request = {.topic_names = names, .topic_names_count = 3};
+
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
     api_fixture_create_topic(&f, "u", 1, NULL);
+
     const struct delete_topics_response *response =
         api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
+
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 3);
     CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(response->responses[1].error_code, 0);
@@ -420,7 +463,9 @@ count_time_slices(int rc)
     for (; rc == API_PARKED && f.clients[0].response_count == 0 && count < 100; count++)
         api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
-    api_fixture_advance(&f, TXN_SCAN_INTERVAL_MS); /* or that scan takes a slice of the next */
+
+    /* Let the scan of transactions run now, or it would take a time slice from the next request. */
+    api_fixture_advance(&f, TXN_SCAN_INTERVAL_MS);
     return count;
 }
 
@@ -438,12 +483,15 @@ test_time_slices(void)
         grown[i] = (struct create_partitions_request_topic){
             .name = names[i], .count = 2, .assignments_count = -1};
     }
+
     struct create_topics_request create = {.topics = topics, .topics_count = MANY};
     struct create_partitions_request grow_all = {.topics = grown, .topics_count = MANY};
     struct delete_topics_request drop_all = {
         .topic_names = (const char **)names, .topic_names_count = MANY};
+
     api_fixture_init(&f);
     f.mono_step_ms = 20;
+
     CU_ASSERT_EQUAL(
         count_time_slices(api_fixture_send(&f, 0, API_CREATE_TOPICS, 7, &create)), MANY);
     const struct create_topics_response *created = api_fixture_response(&f, 0);
@@ -453,6 +501,7 @@ test_time_slices(void)
     CU_ASSERT_EQUAL(
         count_time_slices(api_fixture_send(&f, 0, API_DELETE_TOPICS, 5, &drop_all)), MANY);
     const struct delete_topics_response *dropped = api_fixture_response(&f, 0);
+
     CU_ASSERT_EQUAL_FATAL(created->topics_count, MANY);
     CU_ASSERT_EQUAL_FATAL(grew->results_count, MANY);
     CU_ASSERT_EQUAL_FATAL(dropped->responses_count, MANY);
@@ -462,6 +511,7 @@ test_time_slices(void)
         CU_ASSERT_EQUAL(dropped->responses[i].error_code, 0);
         CU_ASSERT_STRING_EQUAL(dropped->responses[i].name, names[i]);
     }
+
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_CREATE_TOPICS, 7, &create), API_PARKED);
     api_session_closed(f.api, &f.clients[0].session);
     /* The topic that was proposed is created, but no further one. */
@@ -478,10 +528,12 @@ test_new_id_each_time(void)
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
     struct uuid first = api_fixture_topic_id(&f, "t");
+
     CU_ASSERT_EQUAL(delete_topic(0, 6, "t", no_id)->error_code, 0);
     api_fixture_create_topic(&f, "t", 1, NULL);
     struct uuid second = api_fixture_topic_id(&f, "t");
     CU_ASSERT_NOT_EQUAL(memcmp(&first, &second, sizeof first), 0);
+
     api_fixture_restart(&f);
     struct uuid third = api_fixture_topic_id(&f, "t");
     CU_ASSERT_EQUAL(memcmp(&third, &second, sizeof second), 0);
@@ -513,6 +565,7 @@ test_grow(void)
     api_fixture_create_topic(&f, "t", 1, NULL);
     const struct topic_image *t = image_find_topic(&f.controller.image, "t");
     struct create_partitions_request_topic topic = {.name = "t", .assignments_count = -1};
+
     for (int16_t version = 0; version <= 3; version++) {
         topic.count = version + 2;
         CU_ASSERT_EQUAL(grow(0, version, &topic, true)->error_code, 0);
@@ -520,6 +573,7 @@ test_grow(void)
         CU_ASSERT_EQUAL(grow(0, version, &topic, false)->error_code, 0);
         CU_ASSERT_EQUAL(t->partition_count, version + 2);
     }
+
     int32_t here = API_FIXTURE_NODE;
     struct create_partitions_request_topic_assignment entry = {&here, 1};
     topic = (struct create_partitions_request_topic){"t", 6, &entry, 1};
@@ -536,18 +590,22 @@ test_grow_rejects(void)
     struct create_partitions_request_topic topic = {
         .name = "t", .count = 4, .assignments_count = -1};
     CU_ASSERT_EQUAL(grow(1, 3, &topic, false)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+
     topic.count = 3;
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_PARTITIONS);
     topic.count = CLUSTER_PARTITIONS_MAX + 1;
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_PARTITIONS);
+
     topic.name = "nope";
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     int32_t there = API_FIXTURE_NODE + 1;
     struct create_partitions_request_topic_assignment entry = {&there, 1};
     topic = (struct create_partitions_request_topic){"t", 4, &entry, 1};
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     topic.count = 5;
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+
     struct create_partitions_request_topic two[] = {
         {.name = "t", .count = 4, .assignments_count = -1},
         {.name = "t", .count = 5, .assignments_count = -1}};

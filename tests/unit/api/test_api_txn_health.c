@@ -26,6 +26,7 @@ expect_report(int client, const char *end)
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL_FATAL(health_check(f.api, &f.clients[client].session, &arena, &report), 0);
+
     CU_ASSERT_PTR_NULL(health_find_problem(&report, "coordinator_stalled"));
     const struct health_problem *problem = health_find_problem(&report, "old_transactions");
     CU_ASSERT_EQUAL_FATAL(problem != NULL, end != NULL);
@@ -80,6 +81,7 @@ test_default_timeout(void)
 {
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
+
     /* The transactions overlap, so the partition always has an open one. */
     for (int second = 0; second < 160; second++) {
         if (second % 40 == 0)
@@ -97,11 +99,13 @@ test_long_timeout(void)
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "t", 1, NULL);
     int64_t id = begin_transaction("slow", 100000, "t");
+
     advance(80000);
     snprintf(expected, sizeof expected, "slow (producer %" PRId64 ") in t-0", id);
     expect_report(0, expected);
     snprintf(expected, sizeof expected, "producer %" PRId64 " in t-0", id);
     expect_report(1, expected);
+
     advance(25000);
     expect_report(0, NULL);
     api_fixture_fini(&f);
@@ -115,6 +119,7 @@ test_hidden_topic(void)
     api_fixture_create_topic(
         &f, "t", 1, (const char *[]){"access.read=self", "access.write=self", NULL});
     int64_t id = begin_transaction("slow", 100000, "t");
+
     advance(80000);
     snprintf(expected, sizeof expected, "slow (producer %" PRId64 ") in t-0", id);
     expect_report(0, expected);

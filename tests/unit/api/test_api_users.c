@@ -36,12 +36,14 @@ test_users(void)
     CU_ASSERT_EQUAL(set_user(0, "anna", SCRAM_SHA_256, 4096, 32), 0);
     CU_ASSERT_EQUAL(set_user(0, "anna", SCRAM_SHA_512, 8192, 64), 0);
     CU_ASSERT_EQUAL(set_user(0, "bert", SCRAM_SHA_512, 8192, 64), 0);
+
     CU_ASSERT_EQUAL(set_user(0, "x", SCRAM_SHA_512, 8192, 32), BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     CU_ASSERT_EQUAL(set_user(0, "x", SCRAM_SHA_256, 4095, 32), BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     CU_ASSERT_EQUAL(set_user(0, "", SCRAM_SHA_256, 4096, 32), BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     CU_ASSERT_EQUAL(set_user(0, "x", 3, 4096, 32), BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
     CU_ASSERT_EQUAL(
         set_user(1, "x", SCRAM_SHA_256, 4096, 32), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+
     api_fixture_restart(&f);
     const struct describe_user_scram_credentials_response *a = users(0, NULL);
     CU_ASSERT_EQUAL_FATAL(a->results_count, 2);
@@ -49,6 +51,7 @@ test_users(void)
     CU_ASSERT_EQUAL_FATAL(a->results[0].credential_infos_count, 2);
     CU_ASSERT_EQUAL(a->results[0].credential_infos[0].mechanism, SCRAM_SHA_256);
     CU_ASSERT_EQUAL(a->results[0].credential_infos[0].iterations, 4096);
+
     CU_ASSERT_EQUAL(users(0, "x")->results[0].error_code, BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(users(1, NULL)->error_code, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     api_fixture_fini(&f);
@@ -68,8 +71,10 @@ test_several_users(void)
         {"carl", SCRAM_SHA_256, 5000, {salted, 4}, {salted, 32}},
         {"anna", SCRAM_SHA_512, 1, {salted, 4}, {salted, 64}}};
     struct alter_user_scram_credentials_request request = {d, 2, u, 4};
+
     const struct alter_user_scram_credentials_response *a =
         api_fixture_call(&f, 0, API_ALTER_USER_SCRAM_CREDENTIALS, 0, &request);
+
     static const struct {
         const char *name;
         int16_t code;
@@ -80,6 +85,7 @@ test_several_users(void)
         CU_ASSERT_STRING_EQUAL(a->results[i].user, requested[i].name);
         CU_ASSERT_EQUAL(a->results[i].error_code, requested[i].code);
     }
+
     const struct describe_user_scram_credentials_response *left = users(0, NULL);
     CU_ASSERT_EQUAL_FATAL(left->results_count, 2);
     CU_ASSERT_STRING_EQUAL(left->results[0].user, "anna");

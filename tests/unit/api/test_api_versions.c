@@ -34,9 +34,11 @@ test_announces(void)
         CU_ASSERT_FATAL(response->api_keys_count > 15);
         for (int32_t i = 1; i < response->api_keys_count; i++)
             CU_ASSERT(response->api_keys[i - 1].api_key < response->api_keys[i].api_key);
+
         CU_ASSERT_PTR_NOT_NULL(find_api_key(response, API_ATTACH_PARTITION));
         CU_ASSERT_PTR_NOT_NULL(find_api_key(response, API_ELECT_LEADERS));
         CU_ASSERT_EQUAL((size_t)response->api_keys_count, handler_table_count);
+
         const struct api_versions_response_api_key *produce = find_api_key(response, API_PRODUCE);
         CU_ASSERT_PTR_NOT_NULL_FATAL(produce);
         CU_ASSERT_EQUAL(produce->min_version, 0);
@@ -50,10 +52,12 @@ test_tcp_listener(void)
 {
     api_fixture_init(&f);
     f.clients[0].session.listener_kind = API_LISTENER_TCP;
+
     const struct api_versions_response *response =
         api_fixture_call(&f, 0, API_API_VERSIONS, 3, &named);
     CU_ASSERT_PTR_NULL(find_api_key(response, API_ATTACH_PARTITION));
     CU_ASSERT_PTR_NOT_NULL(find_api_key(response, API_FETCH));
+
     struct daemon_status_request status = {0};
     CU_ASSERT_EQUAL(
         api_fixture_send(&f, 0, API_DAEMON_STATUS, 0, &status), -BUS_ERR_UNSUPPORTED_VERSION);
@@ -72,10 +76,13 @@ test_software_words(void)
         const struct api_versions_response *response =
             api_fixture_call(&f, 0, API_API_VERSIONS, 3, &request);
         CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
+
         request = named;
         request.client_software_version = bad[i];
         response = api_fixture_call(&f, 0, API_API_VERSIONS, 4, &request);
         CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
+
+        /* Version 2 does not have these fields. */
         response = api_fixture_call(&f, 0, API_API_VERSIONS, 2, &request);
         CU_ASSERT_EQUAL(response->error_code, 0);
     }
@@ -89,6 +96,7 @@ send_header(int16_t key, int16_t version)
     uint8_t frame[] = {0, 0, 0, 0, 0, 0, 0, 77, 0xff, 0xff, 0};
     bytes_put_i16(frame, key);
     bytes_put_i16(frame + 2, version);
+
     encoded_response_fini(&f.clients[0].response);
     f.clients[0].response_count = 0;
     f.clients[0].key = key;
@@ -101,6 +109,7 @@ test_newer_than_ours(void)
 {
     api_fixture_init(&f);
     CU_ASSERT_EQUAL_FATAL(send_header(API_API_VERSIONS, 5), API_RESPONDED);
+
     f.clients[0].version = 0;
     const struct api_versions_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(response);
@@ -116,12 +125,14 @@ test_rejects_frames(void)
 {
     api_fixture_init(&f);
     static const uint8_t junk[] = {0, 3, 0, 9, 1, 2, 3};
+
     CU_ASSERT_EQUAL(send_header(9999, 0), -BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(send_header(-1, 0), -BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(send_header(API_ELECT_LEADERS, 3), -BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(send_header(API_PRODUCE, 2), -BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(send_header(API_METADATA, 14), -BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(send_header(API_METADATA, -1), -BUS_ERR_UNSUPPORTED_VERSION);
+
     CU_ASSERT_EQUAL(send_header(API_METADATA, 1), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT(api_dispatch(f.api, &f.clients[0].session, junk, 0) < 0);
     CU_ASSERT(api_dispatch(f.api, &f.clients[0].session, junk, sizeof junk) < 0);
@@ -136,15 +147,18 @@ test_unauthenticated(void)
     api_fixture_init(&f);
     struct api_fixture_client *p = &f.clients[0];
     p->session.authenticated = false;
+
     struct api_versions_request versions = {
         .client_software_name = "test", .client_software_version = "1"};
     const struct api_versions_response *response =
         api_fixture_call(&f, 0, API_API_VERSIONS, 3, &versions);
     CU_ASSERT_EQUAL(response->error_code, 0);
+
     struct metadata_request metadata = {.topics_count = -1};
     CU_ASSERT_EQUAL(
         api_fixture_send(&f, 0, API_METADATA, 9, &metadata), -BUS_ERR_ILLEGAL_SASL_STATE);
     CU_ASSERT_EQUAL(p->response_count, 0);
+
     p->session.authenticated = true;
     CU_ASSERT_PTR_NOT_NULL(api_fixture_call(&f, 0, API_METADATA, 9, &metadata));
     api_fixture_fini(&f);
@@ -156,9 +170,11 @@ test_status(void)
     api_fixture_init(&f);
     api_fixture_create_topic(&f, "a", 3, NULL);
     f.mono_ms += 4321;
+
     struct daemon_status_request request = {0};
     const struct daemon_status_response *response =
         api_fixture_call(&f, 1, API_DAEMON_STATUS, 0, &request);
+
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_STRING_EQUAL(response->version, "1.2.3");
     CU_ASSERT_STRING_EQUAL(response->data_dir, f.dir);
@@ -189,11 +205,13 @@ test_describe_cluster(void)
         CU_ASSERT_STRING_EQUAL(response->brokers[0].host, "here");
         CU_ASSERT_EQUAL(response->cluster_authorized_operations == INT32_MIN, version == 0);
     }
+
     struct describe_cluster_request other = {.endpoint_type = 2};
     const struct describe_cluster_response *response =
         api_fixture_call(&f, 0, API_DESCRIBE_CLUSTER, 1, &other);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_MISMATCHED_ENDPOINT_TYPE);
     CU_ASSERT_PTR_NOT_NULL(response->error_message);
+
     other.endpoint_type = 3;
     response = api_fixture_call(&f, 0, API_DESCRIBE_CLUSTER, 1, &other);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_UNSUPPORTED_ENDPOINT_TYPE);

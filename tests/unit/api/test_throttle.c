@@ -37,6 +37,7 @@ produce(int client, int records)
         .name = "t", .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {
         .acks = 1, .timeout_ms = 1000, .topic_data = &topic, .topic_data_count = 1};
+
     const struct produce_response *a = api_fixture_call(&f, client, API_PRODUCE, 9, &request);
     CU_ASSERT_EQUAL_FATAL(a->responses[0].partition_responses[0].error_code, 0);
     CU_ASSERT_EQUAL(a->throttle_time_ms, f.clients[client].response.mute_ms);
@@ -52,6 +53,7 @@ fetch(int client)
     struct fetch_request request = {.replica_id = -1, .max_bytes = 1 << 20, .session_epoch = -1};
     topic.partitions_count = request.topics_count = 1;
     request.topics = &topic;
+
     const struct fetch_response *a = api_fixture_call(&f, client, API_FETCH, 12, &request);
     CU_ASSERT_EQUAL(a->throttle_time_ms, f.clients[client].response.mute_ms);
     return a->throttle_time_ms;
@@ -78,12 +80,14 @@ test_producer(void)
         pause_ms = produce(1, 1000);
         sent++;
     }
-    /* At about 10 kB each, roughly ten fit into the first second; the excess causes a short delay.
-     */
+
+    /* About ten batches of 10 kB fit into the first second; the excess causes a short delay. */
     CU_ASSERT(sent > 5 && sent < 15);
     CU_ASSERT(pause_ms > 0 && pause_ms < 200);
+
     CU_ASSERT_EQUAL(fetch(1), 0);
     CU_ASSERT_EQUAL(produce(0, 1000), 0); /* another user */
+
     api_fixture_advance(&f, 2000);
     CU_ASSERT_EQUAL(produce(1, 1000), 0);
     tear_down();
@@ -112,11 +116,14 @@ test_shared(void)
         snprintf(session->principal, sizeof session->principal, "User:ANONYMOUS");
         session->address = "/10.0.0.1";
     }
+
     int32_t first_ms = produce(1, 2000), second_ms = produce(2, 1);
     CU_ASSERT(first_ms > 0 && second_ms > first_ms);
+
     api_session_closed(f.api, &f.clients[1].session);
     api_session_closed(f.api, &f.clients[2].session);
     CU_ASSERT(produce(1, 1) > second_ms);
+
     /* Anonymous clients are distinguished by their address. */
     f.clients[2].session.address = "/10.0.0.2";
     CU_ASSERT_EQUAL(produce(2, 1), 0);
@@ -129,13 +136,16 @@ test_time(void)
     set_up("quota.request.default", "10");
     struct metadata_request request = {.topics_count = -1};
     f.mono_step_ms = 20; /* out of a quota of 100 ms per second */
+
     int32_t pause_ms = 0;
     for (int i = 0; i < 50 && pause_ms == 0; i++) {
         const struct metadata_response *a = api_fixture_call(&f, 1, API_METADATA, 9, &request);
         pause_ms = a->throttle_time_ms;
     }
+
     CU_ASSERT(pause_ms > 0 && pause_ms <= 1000);
     CU_ASSERT_EQUAL(f.clients[1].response.mute_ms, pause_ms);
+
     f.mono_step_ms = 0;
     api_fixture_advance(&f, 3000);
     CU_ASSERT_EQUAL(produce(1, 1), 0);
