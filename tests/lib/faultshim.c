@@ -256,8 +256,13 @@ clock_gettime(clockid_t clock, struct timespec *now)
     bool wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
     bool uptime =
         clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_COARSE || clock == CLOCK_BOOTTIME;
-    if (rc == 0 && clocks)
-        now->tv_sec += wall ? clocks->wall_s : uptime ? clocks->uptime_s : 0;
+    if (rc != 0 || !clocks)
+        return rc;
+
+    if (wall)
+        now->tv_sec += clocks->wall_s;
+    else if (uptime)
+        now->tv_sec += clocks->uptime_s;
     return rc;
 }
 
@@ -346,7 +351,13 @@ write_log(const struct rule *rule, enum call call, unsigned long count, const ch
     char line[PATH_TEXT_BYTES_MAX + 128];
     if (!log_path)
         return;
-    const char *when = rule->after ? "after" : rule->only_main ? "main" : "before";
+
+    const char *when = "before";
+    if (rule->after)
+        when = "after";
+    else if (rule->only_main)
+        when = "main";
+
     int length = snprintf(line, sizeof line, "%ld %s %s %lu %s %s\n", (long)getpid(), when,
         calls[call], count, rule->action_text, path);
     int fd = (int)syscall(

@@ -28,8 +28,12 @@ pthread_cond_timedwait(pthread_cond_t *cond, pthread_mutex_t *mutex, const struc
     struct timespec now;
     clock_gettime(until->tv_sec < WALL_S_MIN ? CLOCK_MONOTONIC : CLOCK_REALTIME, &now);
     int64_t left_ns = ns_of(until) - ns_of(&now);
+
     syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
-    int64_t end_ns = ns_of(&now) + (left_ns < 0 ? 0 : left_ns < POLL_NS ? left_ns : POLL_NS);
+    int64_t end_ns = ns_of(&now);
+    if (left_ns > 0)
+        end_ns += left_ns < POLL_NS ? left_ns : POLL_NS;
+
     const struct timespec end = {end_ns / NS_PER_S, end_ns % NS_PER_S};
     int rc = pthread_cond_clockwait(cond, mutex, CLOCK_MONOTONIC, &end);
     return rc == ETIMEDOUT && left_ns > POLL_NS ? 0 : rc; /* a spurious wake-up */

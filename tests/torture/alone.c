@@ -29,9 +29,12 @@ scenario_alone(void *unused)
     int rc = configure(config);
     if (rc == 0) {
         rc = bus_open(config, &bus);
-        if (rc == 0)
+        if (rc == 0) {
             bus_close(&bus);
-        rc = rc == 0 ? 2 : rc == -BUS_ERR_DAEMON_UNAVAILABLE ? 0 : rc;
+            rc = 2;
+        } else if (rc == -BUS_ERR_DAEMON_UNAVAILABLE) {
+            rc = 0;
+        }
     }
     bus_config_free(&config);
     return rc;

@@ -23,7 +23,9 @@ has_entry(struct metastore *metastore)
 {
     bool found = false;
     int rc = metastore_each_entry(metastore, find, &found);
-    return rc < 0 ? rc : found ? 0 : 1;
+    if (rc < 0)
+        return rc;
+    return found ? 0 : 1;
 }
 
 static int

@@ -240,7 +240,12 @@ static uint32_t controller_percent; /* the changes of members and moves that a f
 static void
 inject(const struct fault *fault, int32_t node)
 {
-    int64_t max_ms = random_chance(40) ? 200 : random_chance(90) ? 4 * cluster.session_ms : 8000;
+    int64_t max_ms;
+    if (random_chance(40))
+        max_ms = 200;
+    else
+        max_ms = random_chance(90) ? 4 * cluster.session_ms : 8000;
+
     int64_t ms = random_between(1, max_ms);
     SIM_TRACE("fault: %s at node %d for %" PRId64 " ms", fault->name, node, ms);
     fault->inject(node, ms);

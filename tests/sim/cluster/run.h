@@ -101,7 +101,9 @@ sim_may_strike(void)
 static inline int64_t
 sim_retention_ms(void)
 {
-    return !cluster.has_retention ? -1 : cluster.has_one_bad_host ? 6000 : 2000;
+    if (!cluster.has_retention)
+        return -1;
+    return cluster.has_one_bad_host ? 6000 : 2000;
 }
 
 /** Returns true if the cleaner compacts a topic, which may be TOPIC_OFFSETS. */

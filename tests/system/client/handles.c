@@ -114,7 +114,8 @@ close_in_order(int order)
     int left[] = {BUS, PRODUCER, CONSUMER, REQUESTER, RESPONDER};
     for (int count = HANDLES; count > 0; order /= count--) {
         CHECK(!producer || bus_send(topic, &hello, NULL) == 0);
-        int polled = consumer ? bus_poll(consumer, &record, 1, producer ? WAIT_MS : 0) : 0;
+        int timeout_ms = producer ? WAIT_MS : 0;
+        int polled = consumer ? bus_poll(consumer, &record, 1, timeout_ms) : 0;
         CHECK(!consumer || polled >= !!producer);
         if (polled > 0 && bus_record_deliveries(&record) > 0)
             CHECK(bus_ack(consumer, &record, BUS_ACCEPT) == 0);

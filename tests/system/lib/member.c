@@ -201,11 +201,14 @@ static int
 do_offset_query(const char *verb, const char *topic, int32_t partition)
 {
     int64_t offset;
-    int (*query)(struct bus_consumer *, const char *, int32_t, int64_t *) =
-        strcmp(verb, "position") == 0 ? bus_position
-        : strcmp(verb, "end") == 0    ? bus_end_offset
-                                      : bus_committed;
-    int rc = query(consumer, topic, partition, &offset);
+    int rc;
+    if (strcmp(verb, "position") == 0)
+        rc = bus_position(consumer, topic, partition, &offset);
+    else if (strcmp(verb, "end") == 0)
+        rc = bus_end_offset(consumer, topic, partition, &offset);
+    else
+        rc = bus_committed(consumer, topic, partition, &offset);
+
     if (rc == 0)
         printf("offset %" PRId64 "\n", offset);
     return rc;

@@ -225,9 +225,9 @@ append(struct writer *w, int topic)
         .flush = page_flags(w) & SHM_FLAG_FLUSH_ON_ACK};
     struct append_result result;
     batch->is_corrupt = w->corrupts_next && !cluster.is_calm;
-    size_t at = !batch->is_corrupt  ? 0
-                : random_chance(50) ? BATCH_AT_MAGIC
-                                    : request.size_bytes - 1;
+    size_t at = 0;
+    if (batch->is_corrupt)
+        at = random_chance(50) ? BATCH_AT_MAGIC : request.size_bytes - 1;
     batch->bytes.data[at] ^= batch->is_corrupt;
     int rc = shm_append(&w->mapping, &request, 0, &result);
     batch->bytes.data[at] ^= batch->is_corrupt;

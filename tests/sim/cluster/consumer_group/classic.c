@@ -303,10 +303,14 @@ static void
 on_response(struct sim_member *m, const void *response)
 {
     int16_t key = m->connection.key;
-    int16_t error = key == API_JOIN_GROUP   ? on_joined(m, response)
-                    : key == API_SYNC_GROUP ? on_synced(m, response)
-                    : key == API_HEARTBEAT  ? on_heartbeat(m, response)
-                                            : 0;
+    int16_t error = 0;
+    if (key == API_JOIN_GROUP)
+        error = on_joined(m, response);
+    else if (key == API_SYNC_GROUP)
+        error = on_synced(m, response);
+    else if (key == API_HEARTBEAT)
+        error = on_heartbeat(m, response);
+
     if (error != 0)
         on_error(m, error);
 }

@@ -83,9 +83,13 @@ void
 sim_host_set_wrong_clock(struct sim_host *host)
 {
     int64_t error_ms = INT64_C(120000) << random_below(22); /* up to 8 years */
-    host->wall_error_ms = random_chance(50)   ? error_ms
-                          : random_chance(70) ? -error_ms
-                                              : WALL_START_S * INT64_C(-1000);
+    if (random_chance(50))
+        host->wall_error_ms = error_ms;
+    else if (random_chance(70))
+        host->wall_error_ms = -error_ms;
+    else
+        host->wall_error_ms = WALL_START_S * INT64_C(-1000); /* back to 1970 */
+
     SIM_TRACE(
         "the clock of node %d is %" PRId64 " s ahead", host->node, host->wall_error_ms / 1000);
 }

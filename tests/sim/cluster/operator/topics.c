@@ -28,7 +28,10 @@ sim_topics_init(void)
     creates_offsets_topic = random_chance(90) || cluster.has_one_bad_host || cluster.workload;
     for (int t = 0; t < TOPICS; t++) {
         struct topic_plan *plan = &plans[t];
-        plan->factor = random_chance(20) ? 2 : random_chance(60) ? 3 : cluster.size;
+        if (random_chance(20))
+            plan->factor = 2;
+        else
+            plan->factor = random_chance(60) ? 3 : cluster.size;
         plan->first_factor =
             random_chance(70) ? plan->factor : (int32_t)random_between(1, plan->factor);
         plan->min_isr = random_chance(40) ? 0 : (int32_t)random_between(1, plan->factor);
@@ -43,13 +46,13 @@ sim_topics_init(void)
             plan->segment_ms = sim_is_compacted(t) ? 1000 : INT32_MAX;
             plan->min_isr = 2; /* so that the bad host never has the only copy */
         }
-        if (cluster.has_one_bad_host)
-            *plan = (struct topic_plan){.first_factor = 3,
-                .factor = 3,
-                .segment_ms = cluster.has_retention ? 1500
-                              : random_chance(20)   ? 5000
-                                                    : INT32_MAX,
-                .flushes = true};
+        if (cluster.has_one_bad_host) {
+            *plan = (struct topic_plan){.first_factor = 3, .factor = 3, .flushes = true};
+            if (cluster.has_retention)
+                plan->segment_ms = 1500;
+            else
+                plan->segment_ms = random_chance(20) ? 5000 : INT32_MAX;
+        }
         SIM_TRACE("%s: %d replicas, later %d; min.insync.replicas %d, flush.on.ack %d, unclean %d",
             sim_topic_name(t), plan->first_factor, plan->factor, plan->min_isr, plan->flushes,
             plan->allows_unclean);

@@ -271,14 +271,20 @@ check_not_confirmed(
         q->name, load->leader_epoch, offset, job->confirmed_epoch, job->confirmed_ms);
 }
 
+static const char *
+unavailable_state_name(const struct lock *lock)
+{
+    if (lock->earliest_ms == INT64_MAX)
+        return "finished or dead";
+    return lock->holder ? "locked or delayed" : "delayed";
+}
+
 static void
 check_next_delivery(const struct queue *q, const struct lock *lock, int64_t offset, int32_t count)
 {
     SIM_MUST(sim_now() >= lock->earliest_ms,
         "Q3: %s: offset %" PRId64 " is delivered while it is %s", q->name, offset,
-        lock->earliest_ms == INT64_MAX ? "finished or dead"
-        : lock->holder                 ? "locked or delayed"
-                                       : "delayed");
+        unavailable_state_name(lock));
     SIM_MUST(count == lock->deliveries + 1,
         "Q3: %s: the delivery count of offset %" PRId64 " goes from %d to %d", q->name, offset,
         lock->deliveries, count);

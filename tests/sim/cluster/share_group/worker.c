@@ -221,10 +221,11 @@ static void
 choose_type(struct queue_ack *ack, const struct share_plan *plan, bool renews)
 {
     uint32_t choice = random_below(100);
-    ack->type = renews && choice < 70 ? SHARE_ACK_RENEW
-                : choice < 70         ? SHARE_ACK_ACCEPT
-                : choice < 78         ? SHARE_ACK_REJECT
-                                      : SHARE_ACK_RELEASE;
+    if (choice < 70)
+        ack->type = renews ? SHARE_ACK_RENEW : SHARE_ACK_ACCEPT;
+    else
+        ack->type = choice < 78 ? SHARE_ACK_REJECT : SHARE_ACK_RELEASE;
+
     ack->is_unseen = choice >= 95;
     ack->delay_ms = choice >= 90 ? (int32_t)random_between(1, 2 * plan->lock_ms) : 0;
 }

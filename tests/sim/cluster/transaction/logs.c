@@ -172,12 +172,10 @@ check_visible(const struct copy *c, struct entry *entry)
 {
     struct entry *previous = previous_entry(c, entry);
     const struct sim_record *record = entry->record;
+    const char *marker = entry->commits ? "COMMIT" : "ABORT";
     if (cluster.sim->verbose && c->is_valid && c->bounds.role != LOG_ROLE_FOLLOWER)
         SIM_TRACE("%s: node %d shows offset %" PRId64 ": %s of producer %" PRId64 "/%d",
-            sim_topic_name(c->topic), c->node, entry->offset,
-            record           ? "a record"
-            : entry->commits ? "COMMIT"
-                             : "ABORT",
+            sim_topic_name(c->topic), c->node, entry->offset, record ? "a record" : marker,
             entry->producer_id, entry->epoch);
     if (sim_is_compacted(c->topic))
         check_gap_before(c, entry);

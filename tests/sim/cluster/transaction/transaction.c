@@ -59,7 +59,10 @@ workload_problem(void)
 static void
 choose_parameters(void)
 {
-    cluster.size = random_chance(15) ? 1 : random_chance(85) ? 3 : 5;
+    if (random_chance(15))
+        cluster.size = 1;
+    else
+        cluster.size = random_chance(85) ? 3 : 5;
     cluster.step_ms = 20 << random_below(2);
     cluster.session_ms = 300 + cluster.step_ms * random_between(10, 30);
     cluster.write_percent = 2;

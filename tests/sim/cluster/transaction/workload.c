@@ -177,9 +177,11 @@ start(void)
     steps_per_event = 200U << random_below(4);
     links_init();
     txn_calls_init();
-    common_protocol = random_chance(50)   ? PROTOCOLS
-                      : random_chance(60) ? PROTOCOL_V1
-                                          : PROTOCOL_CHAIN;
+
+    if (random_chance(50))
+        common_protocol = PROTOCOLS;
+    else
+        common_protocol = random_chance(60) ? PROTOCOL_V1 : PROTOCOL_CHAIN;
 }
 
 static void
