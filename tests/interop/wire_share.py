@@ -334,7 +334,7 @@ def crash(bus, client):
 
 @with_bus()
 def uncounted_worker(bus, client):
-    """Only the workers that the state counts can end the wait for claims (S6)."""
+    """Only the workers that the state counts can end the wait for claims."""
     queue = Queue(bus, client, "t")
     queue.send(b"a")
     with queue.worker() as anna:

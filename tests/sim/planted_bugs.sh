@@ -67,7 +67,7 @@ plant_in_libbus() {
 
 plant "acknowledge before the followers flush" busd/replication/isr.c \
     'input->flushes ? min_i64(durable, end) : end' 'end' \
-    'R2: '
+    'durability: '
 plant "never fence a silent broker" busd/raft/decisions.c \
     'if (heartbeat_is_silent(q, peer) && !lease_may_be_inherited(q))' 'if (false)' \
     'more than 15 s' pause
@@ -106,13 +106,13 @@ plant "send no wall clock in heartbeats" busd/raft/heartbeat.c \
     'says "clock"' clock-jumps
 plant "elect outside the ISR" busd/metadata/election.c \
     'first_of(eligible_of(p) & continuous)))' 'first_of(continuous)))' \
-    'R2: '
+    'durability: '
 plant "truncate by the high watermark, not by epochs" busd/replication/divergence.c \
     'if (leader->epoch_end.epoch != follower->last_epoch ||' \
     'if (follower->end_offset <= leader->high_watermark)
         return DIVERGENCE_NONE;
     if (leader->epoch_end.epoch != follower->last_epoch ||' \
-    'R[123]: '
+    '(log matching|durability|visibility): '
 plant "send a Raft message before the write to the store" busd/raft/raft_node.c \
     'int rc = store_update(n, update, payload);' \
     'if (update->messages.n == 1 && update->messages.batch->type != RAFT_APPEND_ENTRIES) {
@@ -123,55 +123,55 @@ plant "send a Raft message before the write to the store" busd/raft/raft_node.c 
     'has not stored'
 plant "keep the leader epoch after a loss" busd/metadata/election.c \
     'p->leader_epoch += node != p->leader;' 'p->leader_epoch += node >= 0 && p->leader >= 0 && node != p->leader;' \
-    'R1: '
+    'log matching: '
 plant "keep the leader epoch in an election" busd/metadata/election.c \
     'p->leader_epoch += node != p->leader;' '' \
-    'R1: '
+    'log matching: '
 plant "commit without the replica that is being added to the ISR" busd/replication/isr.c \
     'if (!may_be_in_isr(state, input->partition, follower->node) && !is_joining(input, follower))' \
     'if (!is_in_isr(input->partition, follower->node))' \
-    'R2: '
+    'durability: '
 plant "commit while the ISR is too small" busd/replication/isr.c \
     'input->partition->isr_count >= input->min_isr && input->partition->eligible_count == 0' 'true' \
-    'R2: '
+    'durability: '
 plant "comparison: commit before the recovering replicas are dropped" busd/replication/isr.c \
     ' && input->partition->eligible_count == 0' '' \
-    'R2: '
+    'durability: '
 plant "comparison: trust a log after a reboot" busd/metadata/election.c \
     'if (e->has_rebooted && p->replica_count > 1)' 'if (false)' \
-    'R[12]: ' lost-tail
+    '(log matching|durability): ' lost-tail
 plant "comparison: elect the shorter log" busd/metadata/comparison.c \
     'return a->end_offset > b->end_offset;' 'return a->end_offset < b->end_offset;' \
-    'R2: ' lost-tail
+    'durability: ' lost-tail
 plant "comparison: wait for every candidate" busd/metadata/comparison.c \
     'return (has_two && flushes) || has_waited;' 'return !(silent & candidates);' \
     'more than 15 s' power-loss
 plant "comparison: ignore the evidence of a loss" busd/metadata/election.c \
     'has_evidence ? node & candidates_of(p) : 0' 'has_evidence && false' \
-    'R2: ' lost-directory
+    'durability: ' lost-directory
 plant "comparison: take a corrupt batch for a torn write" busd/storage/recovery/verify_tail.c \
     'return log_note_loss(scan->log, LOG_LOSS_EVIDENT)' 'return 0' \
-    'R2: ' bit-flip-at-rest
+    'durability: ' bit-flip-at-rest
 plant "comparison: never overrule a single report" busd/metadata/election.c \
     'if (p->leader < 0 && __builtin_popcount(witnesses) >= 2)' 'if (true)' \
-    'R2: ' lost-tail
+    'durability: ' lost-tail
 plant "comparison: keep a log that lacks old segments" busd/replication/roles.c \
     '!log_has_lost_start(replica->log->log)' 'true' \
-    'R2: ' lost-segment
+    'durability: ' lost-segment
 plant "comparison: keep a winner that is faulty" busd/metadata/election.c \
     'leads && p->isr_count == 1 &&' 'false &&' \
     'more than 15 s' no-jumbo-frames
 plant "comparison: trust the file of leader epochs" busd/storage/log/leader_epochs.c \
     'found == EOF ||' 'true ||' \
-    'R[12]: ' bit-flip-in-other-file
+    '(log matching|durability): ' bit-flip-in-other-file
 plant "complete a move without enough in-sync replicas" busd/metadata/reassignment.c \
     'in_target >= needed ? leader : -1' 'leader' \
-    'R2: '
+    'durability: '
 plant "leave a replaced broker eligible" busd/metadata/election.c \
     'set_isr(e, p, isr, node);
     else if' 'set_isr(e, p, isr, 0);
     else if' \
-    'R2: '
+    'durability: '
 plant "revoke the key of a voter" busd/raft/decisions.c \
     '!node->is_removing || (member && member->is_voter)' '!node->is_removing' \
     'no recovery'
@@ -181,16 +181,16 @@ plant "append a repeated proposal" busd/raft/proposals.c \
 plant "show direct writers the high watermark as flushed" busd/replication/leader.c \
     'log->log, isr->high_watermark, isr->replicated_offset' \
     'log->log, isr->high_watermark, isr->high_watermark' \
-    'R2: '
+    'durability: '
 plant "report unflushed records as durable" busd/replication/follower.c \
     '.durable_offset = bounds->durable_offset' '.durable_offset = bounds->end_offset' \
-    'R2: '
+    'durability: '
 plant "keep a loss from the controller" busd/replication/roles.c \
     'replica->loss = LOSS_FOUND;' 'replica->loss = LOSS_APPLIED;' \
-    'R[123]: '
+    '(log matching|durability|visibility): '
 plant "truncate one record too many" busd/storage/log/truncate.c \
     'rc = find_truncation(log, offset, &truncation);' 'rc = find_truncation(log, offset - (offset > 0), &truncation);' \
-    'R2: '
+    'durability: '
 plant "serve a group before replaying its log" busd/coordinator/state_log/failover.c \
     'rc = replay_committed(partition, bounds.end_offset);' 'rc = 0;' \
     'returns offset commit'
@@ -208,10 +208,10 @@ plant "expect no truncation after an election" busd/metadata/election.c \
     'the group skips'
 plant "read durable records before the followers flush" busd/storage/log/tail.c \
     'log_is_replicated(log) && log->replicated_offset < end' 'false' \
-    'R2: '
+    'durability: '
 plant "keep the leader epoch after the loss of a control page" busd/partition/log_cache.c \
     'controller_count_restart(cache->deletions.controller)' '0' \
-    'R1: '
+    'log matching: '
 plant "wait 30 s for the reply to a lost snapshot" busd/raft/raft_node.c \
     'raft_set_install_snapshot_timeout(&n->raft, SNAPSHOT_RESEND_MS);' '' \
     'no recovery'
@@ -250,10 +250,10 @@ plant "scrub nothing unless a read fails" busd/replication/scrub/scrub.c \
     'not repaired in time' bit-flip
 plant "send a placeholder without asking the other replicas" busd/replication/leader.c \
     'offset >= replica->sent_offset' 'true' \
-    'R2: ' bit-flip-move
+    'durability: ' bit-flip-move
 plant "give up a range that a broker which is down may have" busd/replication/scrub/repair.c \
     'has_none ? INT64_MAX : -1' 'has_none || true ? INT64_MAX : -1' \
-    'R2: |tells a consumer to skip' last-copy
+    'durability: |tells a consumer to skip' last-copy
 plant "never pass a range that all replicas have lost" busd/replication/scrub/repair.c \
     'is_lost && replica->role == REPLICA_LEADING' 'false' \
     'not built in time' lost-batch
@@ -276,84 +276,84 @@ plant "rollback: forget the revisions of the other brokers in a restart" busd/ra
 default_model=consumer-group
 plant "groups: assign a partition that is still being revoked" busd/coordinator/group/reconcile.c \
     '!reports_revoking(member, owned)' '(owned = &(struct consumer_report){0})' \
-    'G1: '
+    'ownership: '
 plant "groups: respond before the entry is stored" busd/coordinator/group/reconcile.c \
     'waiter->version <= group->stored_version' 'true' \
-    'G2: '
+    'stored assignment: '
 plant "groups: accept the previous epoch with any partitions" busd/coordinator/group/consumer.c \
     'consumer_owns_all(member, request->owned)' 'true' \
-    'G1: '
+    'ownership: '
 plant "groups: convert a group during a rebalance" busd/coordinator/group/classic_member.c \
     'base->state != GROUP_STABLE || base->joined_count > 0' '!base->protocol' \
-    'G[14]: '
+    '(ownership|convergence): '
 plant "groups: convert without what a member is revoking" busd/coordinator/group/classic_member.c \
     'rc == 0 && j < owned->count' 'false' \
-    'G1: '
+    'ownership: '
 plant "groups: start the session of libbus at the response" libbus/group/member.c \
     'member->session_start_ms, heartbeat->sent_ms' 'member->session_start_ms, now_ms' \
-    'G1: |G2: node . does not know member'
+    'ownership: |stored assignment: node . does not know member'
 plant "groups: accept any older epoch in a commit" busd/coordinator/group/consumer.c \
     'p->owner == member && p->epoch <= epoch' 'true' \
-    'G3: '
+    'commit fencing: '
 plant "groups: leave a heartbeat parked when a partition is free" busd/coordinator/group/reconcile.c \
     'if (waiter->stage != CONSUMER_STORING) {' \
     'if (waiter->stage == CONSUMER_ARRIVED ||
         (waiter->stage == CONSUMER_IDLE && waiter->member->epoch != group->epoch)) {' \
-    'G4: '
+    'convergence: '
 plant "groups: revoke all partitions in a new epoch" busd/coordinator/group/reconcile.c \
     'p->target != member && !p->is_revoking' \
     '(p->target != member || member->epoch != member->group->epoch) && !p->is_revoking' \
-    'G5: '
+    'stickiness: '
 plant "groups: forget a change during a write" busd/coordinator/state_log/object.c \
     'bool has_changed = object->has_changed;' 'bool has_changed = false;' \
-    'G4: '
+    'convergence: '
 plant "groups: keep a deleted entry in the snapshot" busd/coordinator/state_log/entry.c \
     'snapshot_mark_deleted(partition->state_log, &entry->node);' \
     'entry->node.stored = false; snapshot_mark_deleted(partition->state_log, &entry->node);' \
-    'G6: '
+    'cache consistency: '
 
 default_model=share-group
 plant "queues: confirm before the Store" busd/share/leader_requests.c \
     'l ? share_leader_check_stored(l, handle->ack_serial) : 0' '0' \
-    'Q2: '
+    'finality: '
 plant "queues: confirm what an unload has dropped" busd/share/leader_store.c \
     'h->losses += h->ack_serial > l->stored_serial;' '' \
-    'Q2: '
+    'finality: '
 plant "queues: answer a Store before it is committed" busd/share/entry.c \
     'entry->caller = caller;' \
     'if (caller.type == SHARE_CALL_LOAD) entry->caller = caller;
     else peer_call_respond(entries->calls, caller, 0, NULL);' \
-    'Q2: '
+    'finality: '
 plant "queues: store the state without the acquired ranges" busd/share/layers.c \
     'struct share_range *range = &p->ranges[i];' \
     'struct share_range *range = &p->ranges[i]; if (range->state == SHARE_ACQUIRED) continue;' \
-    'Q1: '
+    'completeness: '
 plant "queues: accept a Store with an old token" busd/share/entry.c \
     'request->token != entry->token ||' '' \
-    'Q2: '
+    'finality: '
 plant "queues: accept a Store with an old serial number" busd/share/entry.c \
     'request->serial <= entry->serial' 'false' \
-    'Q2: '
+    'finality: '
 plant "queues: keep the state of offsets that the log has lost" busd/share/leader_store.c \
     '(&l->state, epoch, log,' '(&l->state, bounds->leader_epoch, log,' \
-    'Q1: '
+    'completeness: '
 plant "queues: serve a new session without a Store" busd/share/leader_requests.c \
     'handle->first_serial = l->sent_serial + 1;' \
     'handle->first_serial = max_i64(l->stored_serial, 1);' \
-    'S3: |Q1: '
+    'reset fencing: |completeness: '
 plant "queues: keep the token in a reset" busd/share/entry.c \
     'entry->token = 0;' '' \
-    'S3: |Q1: '
+    'reset fencing: |completeness: '
 plant "queues: accept an acknowledgement from a former holder" busd/share/partition.c \
     'p->ranges[i].holder != acks->holder ||' '' \
-    'Q3: '
+    'exclusivity: '
 plant "queues: finish a dead record before its letter is committed" busd/share/append.c \
     'commit_wait_check(&a->commit)' '0' \
-    'Q1: .* no dead letter'
+    'completeness: .* no dead letter'
 plant "queues: drop dead records while their topic is unavailable" busd/share/dead_letter.c \
     'letters->retry_ms = now_ms + letters->backoff_ms;' \
     'share_partition_finish_dead(p, letters->selected->first, letters->selected->end);' \
-    'Q1: .* no dead letter'
+    'completeness: .* no dead letter'
 plant "queues: write a letter before its record is stored as dead" busd/share/leader.c \
     'l->stored_serial >= l->dead_serial &&' '' \
     'dead_serial <= l->stored_serial'
@@ -362,103 +362,103 @@ plant "queues: do not repeat a failed Store" busd/share/leader_store.c \
     'is_stored_or_coming'
 plant "queues: keep the locks of a closed session" busd/share/leader.c \
     'share_partition_release(&l->state, &config, now_ms(l), handle->holder);' '' \
-    'Q5: '
+    'flow control: '
 plant "queues: wake no worker for a released record" busd/share/leader.c \
     'task_wake(l->record_waiters.head->task);' ';' \
-    'Q5: '
+    'flow control: '
 plant "queues: name a location in the wrong segment" busd/api/share/share_fetch.c \
     '.segment_offset = found->slice.segment_offset' '.segment_offset = 0' \
-    'Q4: '
+    'integrity: '
 
-# The rules C1 to P5 are those of docs/design/transactions.md.
+# These bugs break the rules of docs/design/transactions.md.
 default_model=transaction
 fault_model='transaction-race'
 txn=busd/coordinator/txn
-plant "transactions: C1: admit before the partition is stored" $txn/coordinator.c \
+plant "transactions: admit before the partition is stored" $txn/coordinator.c \
     'txn_find(&e->txn, op->partitions)->version;' '0;' \
-    'T2: ' lost-registration
-plant "transactions: C1: send markers before the decision is stored" $txn/coordinator.c \
+    'atomicity: ' lost-registration
+plant "transactions: send markers before the decision is stored" $txn/coordinator.c \
     'state_log_stored_version(e->object) >= e->txn.decision_version &&' '' \
-    'T2: ' lost-decision
-plant "transactions: C2: go on before a marker is committed" $txn/participant.c \
+    'atomicity: ' lost-decision
+plant "transactions: go on before a marker is committed" $txn/participant.c \
     'w->commit.log ? check_marker(w, flushes) :' 'w->commit.log ? 0 :' \
-    'T2: ' lost-marker
-plant "transactions: C3: answer a repeated request from memory" $txn/coordinator.c \
+    'atomicity: ' lost-marker
+plant "transactions: answer a repeated request from memory" $txn/coordinator.c \
     'op->version = ++e->txn.version;' 'op->version = e->txn.version;' \
-    'T2: ' deposed-coordinator
-plant "transactions: C4: serve a connection that the producer has left" $txn/coordinator.c \
+    'atomicity: ' deposed-coordinator
+plant "transactions: serve a connection that the producer has left" $txn/coordinator.c \
     'op->connection < e->connection' 'false' \
-    'T2: ' late-commit
-plant "transactions: C4: serve a connection that is older than the load" $txn/coordinator.c \
+    'atomicity: ' late-commit
+plant "transactions: serve a connection that is older than the load" $txn/coordinator.c \
     'op->connection < e->min_connection' 'false' \
-    'T2: ' late-commit-after-move
-plant "transactions: P1: append without an admission" $txn/participant.c \
+    'atomicity: ' late-commit-after-move
+plant "transactions: append without an admission" $txn/participant.c \
     'admit_v1(p, q, log, NULL)' '0' \
-    'T3: ' late-batch
-plant "transactions: P2: keep an admission after a marker" $txn/participant.c \
+    'ordering: ' late-batch
+plant "transactions: keep an admission after a marker" $txn/participant.c \
     'void_answers(p->admissions, partition, producer.id);' '' \
-    'T3: ' late-admission
-plant "transactions: P3: append before the previous marker" $txn/participant.c \
+    'ordering: ' late-admission
+plant "transactions: append before the previous marker" $txn/participant.c \
     'q->producer.epoch > open.producer_epoch' 'false' \
-    'T2: ' overtaken-marker
-plant "transactions: P4: accept the marker of an earlier coordinator" $txn/participant.c \
+    'atomicity: ' overtaken-marker
+plant "transactions: accept the marker of an earlier coordinator" $txn/participant.c \
     'txn_check_coordinator(p->deps, producer.id, request->coordinator_epoch)' '0' \
-    'T2: ' old-coordinator-epoch
-plant "transactions: P4: accept a marker for an earlier leader epoch" $txn/participant.c \
+    'atomicity: ' old-coordinator-epoch
+plant "transactions: accept a marker for an earlier leader epoch" $txn/participant.c \
     'info->leader_epoch != request->leader_epoch' 'false' \
-    'T2: ' old-leader-epoch
-plant "transactions: P5: confirm a marker at once if nothing is open" $txn/participant.c \
+    'atomicity: ' old-leader-epoch
+plant "transactions: confirm a marker at once if nothing is open" $txn/participant.c \
     'if (w->has_next) {' \
     'if (!is_open) return 0; if (w->has_next) {' \
-    'T2: ' lost-marker
-plant "transactions: P5: repeat a marker into the next transaction" $txn/participant.c \
+    'atomicity: ' lost-marker
+plant "transactions: repeat a marker into the next transaction" $txn/participant.c \
     'if (w->has_next) {' 'if (false) {' \
-    'T2: ' chain-takeover
+    'atomicity: ' chain-takeover
 plant "transactions: forget a chain at a takeover" $txn/transaction.c \
     'has_next && is_chained(txn)' 'false' \
-    'T2: ' chain-takeover
+    'atomicity: ' chain-takeover
 plant "transactions: check the member before the admission" busd/api/group/offset_commit.c \
     'if (rc == 0 && change->waited)' 'if (false)' \
-    'T4: ' replaced-member
-plant "transactions: C6: let a fenced producer recover" $txn/transaction.c \
+    'exactly once: ' replaced-member
+plant "transactions: let a fenced producer recover" $txn/transaction.c \
     'txn->previous.epoch = -1;' ';' \
-    'T[23]: '
+    '(atomicity|ordering): '
 plant "transactions: ignore RequireStable" busd/api/group/offset_fetch.c \
     'return request->require_stable' 'return false' \
-    'T2: .* stable offset|T4: '
+    'atomicity: .* stable offset|exactly once: '
 plant "transactions: abort no orphan" $txn/orphans.c \
     'txn->is_querying = true;' '' \
-    'T5: ' orphan
+    'termination: ' orphan
 plant "transactions: fetch a stable offset without a write" busd/api/group/offset_fetch.c \
     'request->require_stable && !f->barrier.task' 'false' \
-    'T2: .* stable offset' stale-offset
-plant "transactions: P7: write a marker before a repair" $txn/participant.c \
+    'atomicity: .* stable offset' stale-offset
+plant "transactions: write a marker before a repair" $txn/participant.c \
     'offset < 0 || !replica_expects_repair(log, offset)' 'true' \
-    'T2: ' corrupt-first-batch
-plant "transactions: P6: accept an outdated marker" $txn/participant.c \
+    'atomicity: ' corrupt-first-batch
+plant "transactions: accept an outdated marker" $txn/participant.c \
     '(flags & TXN_FLAG_LOADED)' 'false' \
-    'T2: ' outdated-marker
-plant "transactions: P6: accept an outdated marker as a new leader" $txn/participant.c \
+    'atomicity: ' outdated-marker
+plant "transactions: accept an outdated marker as a new leader" $txn/participant.c \
     'history.admitted_end > 0' 'false' \
-    'T2: ' outdated-marker-new-leader
-plant "transactions: P6: join a transaction that the coordinator has forgotten" $txn/participant.c \
+    'atomicity: ' outdated-marker-new-leader
+plant "transactions: join a transaction that the coordinator has forgotten" $txn/participant.c \
     'q->call.response.txn_admit.is_orphan ||' '' \
-    'T2: ' forgotten-transaction
-plant "transactions: C8: keep the producers after a recovery" $txn/coordinator.c \
+    'atomicity: ' forgotten-transaction
+plant "transactions: keep the producers after a recovery" $txn/coordinator.c \
     'txn_fence_all(&e->txn);' '' \
-    'T2: ' recovery
+    'atomicity: ' recovery
 plant "transactions: map aborted keys in the cleaner" busd/storage/cleaner/compact.c \
     'txn_filter_is_aborted(&job->filter.txns, header)' 'false' \
-    'T1: '
+    'isolation: '
 plant "transactions: keep an index entry past its marker" busd/storage/manager/compaction.c \
     'int rc = copy_sources(new_job, snapshot);' \
     'int rc = copy_sources(new_job, snapshot);
 #define log_each_aborted_txn(l, from, ...) log_each_aborted_txn(l, new_job->clean_offset, __VA_ARGS__)
 #define txns_compacted(...)' \
-    'T6: '
+    'abort index: '
 plant "transactions: take a marker above the high watermark as final" busd/storage/txn/recent.c \
     'if (at < recent->count) {' 'if (false) {' \
-    'T3: .* LSO'
+    'ordering: .* LSO'
 plant_in_libbus "transactions: keep an old segment during the look-ahead" libbus/reader/lookahead.c \
     'lookahead->checked_segment == lookahead->cursor.segments_entered' 'true' \
     'stalls across two compactions' tests/system/client/isolation.py
@@ -471,13 +471,13 @@ plant "mixed: acknowledge a batch of the state log that the followers lack" \
     busd/replication/commit_wait.c \
     'int rc = check_not_lost(wait);' \
     "int rc = log_options(wait->log->log)->topic[0] == '_' ? 0 : check_not_lost(wait);" \
-    'G[236]: |T[24]: |Q2: '
+    '(stored assignment|commit fencing|cache consistency): |(atomicity|exactly once): |finality: '
 plant "mixed: give a Kafka client records before their flush" busd/api/data/isolation.c \
     'r->session->listener_kind == API_LISTENER_TCP' 'false' \
-    'R2: '
+    'durability: '
 plant "mixed: confirm a job before its flush" busd/share/leader_store.c \
     '.offset = l->done_offset}' '.offset = 0}' \
-    'R2: '
+    'durability: '
 plant "mixed: accept any gap in a compacted log" busd/storage/segment/batch_reader.c \
     'header->base_offset == reader->expected_offset' \
     '(reader->allow_gaps ? header->base_offset >= reader->expected_offset

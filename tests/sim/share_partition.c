@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Runs a share-partition with workers that fail, hang and die, on a log with gaps and retention,
  * through restarts and power losses. The model keeps what it expects of each record, and checks
- * every delivery and acknowledgement against that; Q1 to Q5 are in docs/design/queues.md.
+ * every delivery and acknowledgement against that; the invariants are in docs/design/queues.md.
  */
 #include "base/buf.h"
 #include "base/check.h"
@@ -118,10 +118,12 @@ static void
 check_delivery(struct model *m, const struct share_acquisition *a, int64_t offset, int32_t count)
 {
     struct job *job = &m->jobs[offset];
-    sim_must(m->sim, !job->is_finished, "Q2: offset %" PRId64 " is delivered again", offset);
-    sim_must(m->sim, is_available(m, offset), "Q3: offset %" PRId64 " is not available", offset);
+    sim_must(m->sim, !job->is_finished, "finality: offset %" PRId64 " is delivered again", offset);
+    sim_must(m->sim, is_available(m, offset), "exclusivity: offset %" PRId64 " is not available",
+        offset);
     sim_must(m->sim, count == job->deliveries + 1 && count <= m->config.deliveries_max,
-        "Q3: offset %" PRId64 " has the count %d after %d", offset, count, job->deliveries);
+        "exclusivity: offset %" PRId64 " has the count %d after %d", offset, count,
+        job->deliveries);
     sim_must(m->sim, a->record_count == 1 || (count <= 2 && count < m->config.deliveries_max),
         "offset %" PRId64 " is not alone in its delivery %d", offset, count);
     sim_must(m->sim, a->runs_alone == (job->deaths >= (count == m->config.deliveries_max ? 1 : 2)),
@@ -157,12 +159,13 @@ fetch(struct model *m, uint64_t worker)
     int64_t unfinished = count_unfinished(m);
     sim_must(m->sim, a.record_count < max + (a.mode == SHARE_RECORD_LIMIT ? 1 : BATCH_MAX),
         "%" PRId64 " records exceed the maximum of %" PRId64, a.record_count, max);
-    sim_must(m->sim, unfinished <= m->config.unfinished_max, "Q5: too many unfinished records");
+    sim_must(m->sim, unfinished <= m->config.unfinished_max,
+        "flow control: too many unfinished records");
     for (offset = 0; a.record_count == 0 && offset < m->end_offset; offset++)
         sim_must(m->sim,
             !is_available(m, offset) ||
                 (!m->jobs[offset].was_acquired && unfinished == m->config.unfinished_max),
-            "Q5: offset %" PRId64 " is available, but a worker gets nothing", offset);
+            "flow control: offset %" PRId64 " is available, but a worker gets nothing", offset);
     sim_trace(m->sim, "worker %" PRIu64 " acquires %" PRId64 " records", worker, a.record_count);
     return a.record_count;
 }
@@ -195,7 +198,7 @@ submit(struct model *m, const struct share_acks *acks)
              o++)
             is_valid = is_valid && m->jobs[o].holder == acks->holder;
     int rc = share_partition_acknowledge(&m->partition, &m->config, m->sim->now_ms, acks);
-    sim_must(m->sim, (rc == 0) == is_valid, "Q3: an acknowledgement returns %d", rc);
+    sim_must(m->sim, (rc == 0) == is_valid, "exclusivity: an acknowledgement returns %d", rc);
     for (size_t i = 0; rc == 0 && i < acks->count; i++)
         for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end;
              o++)
@@ -252,7 +255,8 @@ write_dead_letter(struct model *m)
         int64_t offset = m->partition.ranges[i].first;
         if (!share_range_is_dead(&m->partition.ranges[i]))
             continue;
-        sim_must(m->sim, m->jobs[offset].is_dead, "Q1: offset %" PRId64 " is dead", offset);
+        sim_must(
+            m->sim, m->jobs[offset].is_dead, "completeness: offset %" PRId64 " is dead", offset);
         m->jobs[offset] = (struct job){.is_finished = true};
         MUST(share_partition_finish_dead(&m->partition, offset, offset + 1) == 0);
         return;
@@ -340,7 +344,7 @@ drain(struct model *m)
     }
     for (int64_t o = 0; o < m->end_offset; o++)
         sim_must(m->sim, m->jobs[o].is_finished || !m->log[o].has_records,
-            "Q1: offset %" PRId64 " is never finished", o);
+            "completeness: offset %" PRId64 " is never finished", o);
 }
 
 static void

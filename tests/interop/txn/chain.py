@@ -266,7 +266,7 @@ def check_history(chain):
         printed.insert(chain.fenced_at.get(process, len(printed)), txn_checker.FENCED)
         history.add_transformer(printed)
     for key in itertools.product(OUTPUTS, range(PARTITIONS)):
-        history.logs[key] = brokers.until(lambda: read_log(brokers, key), f"the LSO of {key} (T5)")
+        history.logs[key] = brokers.until(lambda: read_log(brokers, key), f"the LSO of {key}")
         history.reads.update({(broker, key): [] for broker in brokers})
     for topic, group in zip(OUTPUTS, OUTPUTS[1:]):
         history.offsets |= brokers.until(lambda: read_offsets(brokers, group, topic), "offsets")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A forced recovery from a broker that is behind fences the transactional producers (C8)."""
+"""A forced recovery from a broker that is behind fences the transactional producers."""
 
 import sys
 

@@ -297,7 +297,7 @@ open_process(struct service *service)
     const struct node_addresses *addresses = &service->identity.addresses;
     settings_init(&p->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     MUST(settings_set_named(&p->settings, "node.roles", roles[addresses->omitted_roles]) == 0);
-    /* R4: a local setting changes the metadata only through the log, once all brokers have it.
+    /* A local setting changes the metadata only through the log, once all brokers have it.
      * Health reports files that differ, so they would be a second fault beside a bad host. */
     if (sim_host_current()->node % 2 == 0 && !cluster.has_one_bad_host)
         MUST(settings_set_named(&p->settings, "min.insync.replicas", "1") == 0);

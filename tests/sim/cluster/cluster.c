@@ -8,7 +8,7 @@
  *     clients/   producers, direct writers, consumers and a group
  *     operator/  changes the members and the topics
  *     faults.c   chooses the faults
- *     checks/    Raft, R1 to R4 and the history of the clients
+ *     checks/    Raft, the rules of replication and the history of the clients
  *
  * Further models use these parts:
  *

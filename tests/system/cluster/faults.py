@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults F1, F2, F5, F6, F8 and F10 in a cluster whose brokers each have their own network.
+"""Kills, power loss, pauses, and network and disk faults, with one network for each broker.
 
 Each round injects a fault, holds it until the cluster has reacted, heals it, and waits for a
 healthy cluster and for progress of every client. Only a power loss restarts clients.
@@ -256,7 +256,7 @@ class Nemesis:
         print(f"# the logs are in {directory}", flush=True)
 
 
-# ---- F1: busd ends ------------------------------------------------------------------------------
+# ---- busd ends ----------------------------------------------------------------------------------
 
 
 def fail_over(n, victim):
@@ -303,7 +303,7 @@ def stop_gracefully(n):
     n.start(victim)
 
 
-# ---- F2: power loss -----------------------------------------------------------------------------
+# ---- power loss ---------------------------------------------------------------------------------
 
 
 def power_loss_of_one(n):
@@ -319,7 +319,7 @@ def power_loss_of_all(n):
     n.power_on(list(n.brokers))
 
 
-# ---- F5: busd stands still ----------------------------------------------------------------------
+# ---- busd stands still --------------------------------------------------------------------------
 
 
 def pause_until_replaced(n):
@@ -336,7 +336,7 @@ def pause_briefly(n):
         n.wait_sends(15)
 
 
-# ---- F6: the network ----------------------------------------------------------------------------
+# ---- the network --------------------------------------------------------------------------------
 
 
 def expect_minority(n, victim):
@@ -403,7 +403,7 @@ def packet_loss(n):
     assert nft(victim, "delete table ip loss")
 
 
-# ---- F8 and F10: the disk -----------------------------------------------------------------------
+# ---- the disk -----------------------------------------------------------------------------------
 
 
 def failing_disk(n, rule):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Corrupt segments are repaired from other replicas, and no consumer sees the corruption (F9)."""
+"""Corrupt segments are repaired from other replicas, and no consumer sees the corruption."""
 
 import os
 import signal

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Brokers that have lost their disks are replaced (F18), and a lost quorum is recovered."""
+"""Brokers that have lost their disks are replaced, and a lost quorum is recovered."""
 
 import shutil
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Trouble that loses nothing: a follower's full disk (F7), too few in-sync replicas, a reboot
-without a quorum, and hostile clients on the cluster port (F15)."""
+"""Trouble that loses nothing: a follower's full disk, too few in-sync replicas, a reboot
+without a quorum, and hostile clients on the cluster port."""
 
 import base64
 import contextlib

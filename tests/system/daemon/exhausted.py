@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F12: a client or busd runs out of address space, threads or file descriptors.
+"""A client or busd runs out of address space, threads or file descriptors.
 
 New work is rejected with a helpful message, running work continues, and everything recovers once
 resources are available. See limits.py for the limits on connections and mappings."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F12 and other limits: descriptors, mappings, connections, permissions and interruption.
+"""Limits: descriptors, mappings, connections, permissions and interruption.
 
 New work is rejected with a helpful message, running work continues, and everything recovers. See
 bad_input.py for invalid requests."""

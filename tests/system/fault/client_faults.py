@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults F3 and F4: clients are killed, stopped and continued at random, and busd keeps running.
+"""Clients are killed, stopped and continued at random, and busd keeps running.
 
 The other clients continue during each fault. Afterwards the history must be valid and live: every
 producer is acknowledged and every consumer reaches the end. SHMBUS_SEED selects other faults."""

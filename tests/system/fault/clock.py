@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F11: the wall clock jumps by days, or is wrong from the start. Nothing expires early, and no
+"""The wall clock jumps by days, or is wrong from the start. Nothing expires early, and no
 group rebalances."""
 
 import json

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nothing is confirmed before all in-sync replicas have stored it, and the records to which it
-refers (F24). No background flush runs here, and one replica flushes slowly."""
+refers. No background flush runs here, and one replica flushes slowly."""
 
 import concurrent.futures
 import contextlib

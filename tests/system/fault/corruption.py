@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F9: every kind of file has bits flipped, is truncated or zeroed, or has another version.
+"""Every kind of file has bits flipped, is truncated or zeroed, or has another version.
 
 Corruption is reported with its location, only corrupt records are withheld, derived files are
 rebuilt, and no intact data is deleted."""

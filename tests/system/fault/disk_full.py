@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F7: the disk is full, on a real file system and for single kinds of file through the
+"""The disk is full, on a real file system and for single kinds of file through the
 shim.
 
 A producer gets an error with the partition and a hint. Partitions with preallocated space

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Fault F14: a malicious client that abuses all the access that busd grants it. hostile.py runs it
+ * A malicious client that abuses all the access that busd grants it. hostile.py runs it
  * next to well-behaved clients and checks the effect on them.
  *
  *   hostile SOCKET TOPIC MODE SEED ROUNDS

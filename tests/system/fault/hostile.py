@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F14: a malicious client (hostile.c) abuses all the access that it was granted.
+"""A malicious client (hostile.c) abuses all the access that it was granted.
 
 busd and the clients of other partitions must be unaffected. Clients of the attacked partition
 may get corruption errors, but must neither crash nor hang. The partition must work again once

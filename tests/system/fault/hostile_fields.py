@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F15: for every request and version in kafka.messages, each field in turn is null, empty,
+"""For every request and version in kafka.messages, each field in turn is null, empty,
 negative, huge and repeated. busd must respond or close the connection, and keep serving.
 
 Each mutation starts from a valid request, whose values come from the names of its fields. A new

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F8: the disk returns I/O errors.
+"""The disk returns I/O errors.
 
 A failed flush never results in an acknowledgement, however often it is retried. The partition is
 offline for producers until busd restarts, consumers can still read it, and other partitions are

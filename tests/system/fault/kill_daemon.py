@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F1: busd is killed under load, and local traffic continues.
+"""busd is killed under load, and local traffic continues.
 
 Producers (acks=all and acks=1) and a consumer run continuously while busd is killed at random
 times and restarted. No acknowledged record is lost, duplicated, torn or reordered, and a

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F1 at specific points: busd is killed before and after each flush, rename, preallocation
+"""Kills at specific points: busd is killed before and after each flush, rename, preallocation
 and unlink.
 
 The fault shim kills busd at the n-th call, for n = 1, 2, 3, … until the operation completes in

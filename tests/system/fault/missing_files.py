@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F28: each kind of file of a partition is deleted, emptied or shortened, while busd runs,
+"""Each kind of file of a partition is deleted, emptied or shortened, while busd runs,
 after a stop and after a crash. Every combination has its own topic. Without SHMBUS_ROUNDS, the test
 runs a sample that has every kind of file for every kind of topic.
 

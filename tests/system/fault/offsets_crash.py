@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F19: committed offsets stay correct if busd dies between writing its log and LMDB.
+"""Committed offsets stay correct if busd dies between writing its log and LMDB.
 
 One client commits increasing offsets for several groups, and busd is killed before or after the
 n-th write or flush. After each restart, every acknowledged offset is present, no offset is

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F2: a power loss discards unflushed pages, file sizes and directory entries.
+"""A power loss discards unflushed pages, file sizes and directory entries.
 
 busd and all workers run under the shim, which keeps a shadow copy of the flushed data. A power
 loss keeps the shadow and a seed-dependent part of the rest, in whole and torn pages. busd then

@@ -196,7 +196,7 @@ def stop_workers(run):
         run.wait_finished(*map(int, lines[-1].split()[3:5]))
         process.signal(signal.SIGCONT)
         result = process.until(lambda p: p.lines()[len(lines) :], "the result of its answer")[0]
-        assert result.startswith("failed"), f"Q3: {process.name} has answered for another worker"
+        assert result.startswith("failed"), f"{process.name} has answered for another worker"
 
 
 # ---- faults of brokers --------------------------------------------------------------------------
@@ -292,7 +292,7 @@ def main():
             faults += generator.sample(kinds, len(kinds))
         for first in range(0, rounds, ROUNDS_PER_CLUSTER):
             end = min(first + ROUNDS_PER_CLUSTER, rounds)
-            name = f"Q1 to Q6 hold in rounds {first + 1} to {end} on {brokers}, seed {SEED}"
+            name = f"the invariants hold in rounds {first + 1} to {end} on {brokers}, seed {SEED}"
             tap.run(name, survives, count, faults[first:end], generator)
     tap.done()
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Faults F3 and F4: a producer is killed, or stopped and evicted, at every instruction of an
+ * A producer is killed, or stopped and evicted, at every instruction of an
  * append, a short append with and without the bias, a roll, a loan with its commit, and a flush.
  *
  * The processor's trap flag sends the victim a signal after each instruction. For n = 0, 1, 2, …,

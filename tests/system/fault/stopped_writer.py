@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F4: a producer is stopped while it holds the append lock, and resumes after busd has
+"""A producer is stopped while it holds the append lock, and resumes after busd has
 evicted it. Other clients continue in the meantime, and never see its late writes."""
 
 import random

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F23: whatever busd has accepted, it loads again, with the same state.
+"""Whatever busd has accepted, it loads again, with the same state.
 
 Each sequence of storing.py runs once for each empty, longest and odd value of each field, and
 each setting gets such values too. busd may reject any of them. The state is then compared after a

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults F4, F10 and F14: no client is stuck or permanently slowed by another one."""
+"""No client is stuck or permanently slowed by another one."""
 
 import os
 import pathlib

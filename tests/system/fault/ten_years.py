@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F25: ten years on 256 MiB of disk, with default settings. No write is rejected, no record
+"""Ten years on 256 MiB of disk, with default settings. No write is rejected, no record
 is lost or expires early, and the tenth year needs no more resources than the second.
 
 A year has SHMBUS_ROUNDS rounds. In each, new clients write to 50 partitions, a day passes, and new

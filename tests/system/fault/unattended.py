@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults F11 and F25 on a host that has no operator: stale clocks, power cuts, idle clients,
+"""Years on a host that has no operator: stale clocks, power cuts, idle clients,
 lasting failures and little memory."""
 
 import contextlib

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the rules Q1 to Q6 of docs/design/queues.md on the history of a queue that has drained.
+"""Checks the invariants of docs/design/queues.md on the history of a queue that has drained.
 
 A job is named by its value, which is unique. Each client prints these lines, in which TIME is
 CLOCK_MONOTONIC in seconds:
@@ -12,8 +12,9 @@ CLOCK_MONOTONIC in seconds:
     request TIME ID VALUE
     reply TIME ID VALUE, unanswered TIME ID
 
-A client may be delayed between an event and its line, so no check assumes that they are close. Q2
-is therefore checked on confirmations: a job that is delivered again is also confirmed again."""
+A client may be delayed between an event and its line, so no check assumes that they are close.
+Finality is therefore checked on confirmations: a job that is delivered again is also confirmed
+again."""
 
 import collections
 import dataclasses
@@ -92,9 +93,11 @@ class Checker:
             elif event in ("reply", "unanswered"):
                 sent = requests.pop(fields[0], None)
                 if sent is None:
-                    self.problems.append(f"Q6: a second result: {client} {fields}")
+                    self.problems.append(f"reply matching: a second result: {client} {fields}")
                 elif event == "reply" and fields[1:] != sent:
-                    self.problems.append(f"Q6: the reply to another request: {client} {fields}")
+                    self.problems.append(
+                        f"reply matching: the reply to another request: {client} {fields}"
+                    )
 
     def _check_job(self, job):
         """Checks what holds across all faults."""
@@ -104,14 +107,14 @@ class Checker:
         places = {take.place for take in takes}
         places |= {(each.partition, each.offset) for each in [record, *letters] if each}
         is_exhausted = all(letter.deliveries == self.limits.deliveries for letter in letters)
-        self._expect(record or job not in self.committed, "Q1: lost from the log", job)
-        self._expect(not record or letters or ACCEPT in answers, "Q1: skipped", job)
-        self._expect(is_exhausted or REJECT in answers, "Q1: dead without a cause", job)
-        self._expect(len(final) <= 1, "Q2: finished twice", job)
-        self._expect(not letters or ACCEPT not in final, "Q2: accepted and dead", job)
+        self._expect(record or job not in self.committed, "completeness: lost from the log", job)
+        self._expect(not record or letters or ACCEPT in answers, "completeness: skipped", job)
+        self._expect(is_exhausted or REJECT in answers, "completeness: dead without a cause", job)
+        self._expect(len(final) <= 1, "finality: finished twice", job)
+        self._expect(not letters or ACCEPT not in final, "finality: accepted and dead", job)
         is_limited = all(1 <= take.count <= self.limits.deliveries for take in takes)
-        self._expect(is_limited, "Q3: beyond the delivery limit", job)
-        self._expect(job in self.submitted and len(places) <= 1, "Q4: wrong bytes", job)
+        self._expect(is_limited, "exclusivity: beyond the delivery limit", job)
+        self._expect(job in self.submitted and len(places) <= 1, "integrity: wrong bytes", job)
 
     def _life(self, job):
         return self.submitted[job], max(max(t.time, t.confirmed) for t in self.takes[job])
@@ -139,14 +142,14 @@ class Checker:
         start, end = self._life(job)
         for earlier, later in zip(takes, takes[1:]):
             self.seen["redelivery"] += 1
-            self._expect(earlier.count < later.count, "Q3: a repeated count", job)
+            self._expect(earlier.count < later.count, "exclusivity: a repeated count", job)
             if earlier.confirmed:
                 due = earlier.confirmed + self.limits.backoff_s - CLOCK_STEP_S
-                self._expect(earlier.answer == RELEASE, "Q2: delivered after its end", job)
-                self._expect(later.time >= due, "Q3: delivered while held or delayed", job)
+                self._expect(earlier.answer == RELEASE, "finality: delivered after its end", job)
+                self._expect(later.time >= due, "exclusivity: delivered while held or delayed", job)
         # A delivery has no line if its worker has lost its session or the lock before reading it.
         if end - start < self.limits.lock_s and all(end < fault.start for fault in self.faults):
-            self._expect(takes[-1].count <= len(takes), "Q3: a skipped count", job)
+            self._expect(takes[-1].count <= len(takes), "exclusivity: a skipped count", job)
 
     def _check_unfinished(self, records):
         """A job is unfinished at least from its first delivery to its last confirmed answer."""
@@ -159,4 +162,5 @@ class Checker:
         for _, step, job in sorted(steps):
             unfinished += step
             self.seen["unfinished"] = max(self.seen["unfinished"], unfinished)
-            self._expect(unfinished <= self.limits.unfinished, "Q5: too many unfinished", job)
+            is_bounded = unfinished <= self.limits.unfinished
+            self._expect(is_bounded, "flow control: too many unfinished", job)

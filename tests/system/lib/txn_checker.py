@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the history of transformers, which copy records from topic to topic in transactions.
 
-T1  Every read_committed reader gets exactly the committed records of a partition.
-T2  A transaction is visible wholly or not at all, and with its offsets. It is visible if its commit
-    succeeded, and only if a commit was requested and no abort succeeded.
-T3  No record follows the marker of its transaction, and a fenced producer commits nothing. The last
-    stable offset (LSO) is the one that the log below the high watermark implies.
-T4  Each output topic has each input exactly once.
-T5  In the end, no transaction is open.
+- Isolation: every read_committed reader gets exactly the committed records of a partition.
+- Atomicity: a transaction is visible wholly or not at all, and with its offsets. It is visible if
+  its commit succeeded, and only if a commit was requested and no abort succeeded.
+- Ordering: no record follows the marker of its transaction, and a fenced producer commits nothing.
+  The last stable offset (LSO) is the one that the log below the high watermark implies.
+- Exactly once: each output topic has each input exactly once.
+- Termination: in the end, no transaction is open.
 
 Transactions may interleave, as in Kafka. A transformer appends "/TXN" to each value, where TXN is a
 unique name of the transaction. It prints an `event` with that `txn`: "committing" with the `count`
@@ -78,7 +78,7 @@ def _reads(history):
         records = [(record.offset, record.value) for record in committed(history.logs[partition])]
         for found, expected in itertools.zip_longest(reads, records):
             if found != expected:
-                yield f"T1: {reader} read {found} from {partition} instead of {expected}"
+                yield f"isolation: {reader} read {found} from {partition} instead of {expected}"
                 break
 
 
@@ -87,30 +87,31 @@ def _transactions(history):
     for txn in sorted({*visible, *history.last_events}):
         event, count = history.last_events.get(txn, "open"), history.counts.get(txn)
         if visible[txn] not in {"committed": [count], "committing": [0, count]}.get(event, [0]):
-            yield f"T2: {txn} was last {event}, and {visible[txn]} of {count} records are visible"
+            yield f"atomicity: {txn} was last {event}, and shows {visible[txn]} of {count} records"
         if visible[txn] and txn in history.fenced:
-            yield f"T3: a fenced producer has committed {txn}"
+            yield f"ordering: a fenced producer has committed {txn}"
     for partition, offset in history.offsets.items():
         if any(record.offset >= offset for record in committed(history.logs[partition])):
-            yield f"T2: the committed offset {offset} of {partition} is not after its last record"
+            yield f"atomicity: the committed offset {offset} of {partition} is not past its records"
 
 
 def _log(partition, log, bounds):
     epochs, markers, starts = {}, {}, {}
     for entry in log:
         if entry.epoch < epochs.get(entry.producer, 0):
-            yield f"T3: {entry} of {partition} follows epoch {epochs[entry.producer]}"
+            yield f"ordering: {entry} of {partition} follows epoch {epochs[entry.producer]}"
         epochs[entry.producer] = entry.epoch
     for record, marker in _with_markers(log):
         starts.setdefault(marker.offset, record.offset)
         if markers.setdefault(_txn(record), marker) != marker:
-            yield f"T3: {record} of {partition} follows its marker {markers[_txn(record)]}"
+            yield f"ordering: {record} of {partition} follows its marker {markers[_txn(record)]}"
     for stable, end in sorted(bounds):
         expected = min([end] + [start for marker, start in starts.items() if marker >= end])
         if stable != expected:
-            yield f"T3: at high watermark {end}, {partition} had the LSO {stable}, not {expected}"
+            yield f"ordering: at high watermark {end}, {partition} had LSO {stable}, not {expected}"
     if NO_MARKER.offset in starts:
-        yield f"T5: a transaction is open at offset {starts[NO_MARKER.offset]} of {partition}"
+        start = starts[NO_MARKER.offset]
+        yield f"termination: a transaction is open at offset {start} of {partition}"
 
 
 def _outputs(history):
@@ -120,7 +121,7 @@ def _outputs(history):
         outputs[topic].update(record.value.split("/")[0] for record in committed(log))
     for topic, found in outputs.items():
         for value in (inputs - found) + (found - inputs):
-            yield f"T4: {topic} has the input {value} {found[value]} times, not {inputs[value]}"
+            yield f"exactly once: {topic} has {value} {found[value]} times, not {inputs[value]}"
 
 
 def check(history):

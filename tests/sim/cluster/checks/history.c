@@ -163,8 +163,8 @@ add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_hea
         position->records = record;
     }
     SIM_MUST(record->crc == identify_batch(t, header) || position->is_excused,
-        "R1: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name, node,
-        offset, record->epoch);
+        "log matching: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name,
+        node, offset, record->epoch);
     return record;
 }
 
@@ -176,8 +176,8 @@ add_visible(struct topic *t, int32_t node, int64_t offset, const struct record *
     if (!record || record == old)
         return;
     SIM_MUST(!old || t->may_lose || old->losses < t->losses || record->losses < t->losses,
-        "R3: %s: consumers on node %d read another record at offset %" PRId64, t->name, node,
-        offset);
+        "visibility: %s: consumers on node %d read another record at offset %" PRId64, t->name,
+        node, offset);
     position->visible = record;
 }
 
@@ -191,7 +191,8 @@ add_committed(struct topic *t, int64_t offset, uint32_t crc, struct sim_value va
     if (position->is_committed || t->may_lose)
         return t->may_lose || position->committed_crc == crc;
     SIM_MUST(!position->referenced || position->referenced->crc == crc,
-        "R2: %s: durable state refers to a lost record at offset %" PRId64, t->name, offset);
+        "durability: %s: durable state refers to a lost record at offset %" PRId64, t->name,
+        offset);
     position->is_committed = true;
     position->committed_crc = crc;
     position->committed_value = value;
@@ -214,7 +215,8 @@ sim_history_add_ack(int topic, int64_t offset, const struct buf *batch)
         position_at(&topics[topic], offset)->is_excused = false;
     SIM_MUST(add_committed(&topics[topic], offset, identify_batch(&topics[topic], &header),
                  sim_batch_value(batch->data, batch->length)),
-        "R2: %s: a batch is acknowledged at offset %" PRId64 ", where another one is committed",
+        "durability: %s: a batch is acknowledged at offset %" PRId64
+        ", where another one is committed",
         topics[topic].name, offset);
 }
 
@@ -239,7 +241,8 @@ sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size
     MUST(batch_header_read(batch, n, &header) == BATCH_OK);
     SIM_MUST(header.count == 0 || add_committed(t, header.base_offset, identify_batch(t, &header),
                                       sim_batch_value(batch, n)),
-        "R2: %s: node %d returns a durable batch at offset %" PRId64 ", where another is committed",
+        "durability: %s: node %d returns a durable batch at offset %" PRId64
+        ", where another is committed",
         t->name, node, header.base_offset);
 }
 
@@ -254,7 +257,8 @@ sim_history_add_reference(int topic, int64_t offset, int32_t epoch)
     position->referenced = record;
     SIM_MUST((offset < t->lone_durable_end && !position->is_committed) ||
                  add_committed(t, offset, record->crc, record->value),
-        "R2: %s: durable state refers to a lost record at offset %" PRId64, t->name, offset);
+        "durability: %s: durable state refers to a lost record at offset %" PRId64, t->name,
+        offset);
 }
 
 bool
@@ -300,7 +304,8 @@ read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
         int64_t epoch_end;
         int32_t epoch = log_epoch_of(log, header.base_offset, &epoch_end);
         SIM_MUST(epoch == header.leader_epoch || header.count == 0,
-            "R1: %s: node %d takes offset %" PRId64 " for one of epoch %d, but it is of epoch %d",
+            "log matching: %s: node %d takes offset %" PRId64
+            " for one of epoch %d, but it is of epoch %d",
             t->name, node, header.base_offset, epoch, header.leader_epoch);
         for (int64_t i = header.base_offset; header.count > 0 && i < batch_next_offset(&header);
              i++) {
@@ -323,8 +328,9 @@ static void
 check_leader(struct topic *t, int32_t node, const struct log_bounds *bounds, bool has_appended)
 {
     struct epoch *epoch = epoch_at(t, bounds->leader_epoch);
-    SIM_MUST(epoch->leader == 0 || epoch->leader == node, "R1: %s: nodes %d and %d lead epoch %d",
-        t->name, epoch->leader, node, bounds->leader_epoch);
+    SIM_MUST(epoch->leader == 0 || epoch->leader == node,
+        "log matching: %s: nodes %d and %d lead epoch %d", t->name, epoch->leader, node,
+        bounds->leader_epoch);
     epoch->leader = node;
     SIM_MUST(!has_appended || epoch->ended_ms == 0 ||
                  sim_now() - epoch->ended_ms <= 2 * cluster.session_ms + cluster.step_ms,
@@ -381,8 +387,8 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
         r->checked_offset = r->committed_offset = 0;
     }
     SIM_MUST(now->visible_offset >= old.visible_offset && now->visible_offset <= now->end_offset,
-        "R3: %s: the high watermark of node %d goes from %" PRId64 " to %" PRId64, t->name, node,
-        old.visible_offset, now->visible_offset);
+        "visibility: %s: the high watermark of node %d goes from %" PRId64 " to %" PRId64, t->name,
+        node, old.visible_offset, now->visible_offset);
     /* Until a broker has registered, its log may have a role from outdated metadata. */
     bool has_appended = continues && now->end_offset > old.end_offset;
     /* In one step, a follower can copy batches and then become the leader. */
@@ -399,7 +405,7 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
     for (int64_t i = max64(r->committed_offset, now->start_offset); i < committed; i++) {
         const struct record *record = i < now->end_offset ? position_at(t, i)->on[node] : NULL;
         SIM_MUST(!record || add_committed(t, i, record->crc, record->value),
-            "R2: %s: node %d commits another record at offset %" PRId64, t->name, node, i);
+            "durability: %s: node %d commits another record at offset %" PRId64, t->name, node, i);
     }
     if (cluster.has_retention && t < topics + TOPICS)
         check_retention(t, node, now->start_offset);
@@ -482,7 +488,8 @@ count_failures(struct topic *t, const struct topic_image *image)
         SIM_TRACE("%s: %d replicas have failed, and records may be lost", t->name, failed);
     SIM_MUST(t->may_lose || t->committed_end == 0 ||
                  p->isr_count + p->eligible_count + failed >= t->lowest_min_isr,
-        "R2: %s: only %d replicas are known to have the committed records, although %d had them",
+        "durability: %s: only %d replicas are known to have the committed records, although %d had "
+        "them",
         t->name, p->isr_count + p->eligible_count, t->lowest_min_isr);
 }
 
@@ -623,7 +630,7 @@ sim_history_has_replaced(int topic, int64_t offset)
     return false;
 }
 
-/* ---- R2 -------------------------------------------------------------------------------------- */
+/* ---- durability ------------------------------------------------------------------------------ */
 
 static void
 check_has_committed(struct topic *t, const struct topic_image *image, int32_t node)
@@ -642,7 +649,7 @@ check_has_committed(struct topic *t, const struct topic_image *image, int32_t no
         SIM_MUST(
             !position->is_committed || (i >= bounds->start_offset && i < bounds->end_offset &&
                                            is_same && (!must_be_durable || i < r->durable_offset)),
-            "R2: %s: node %d can be elected, but lacks the committed offset %" PRId64
+            "durability: %s: node %d can be elected, but lacks the committed offset %" PRId64
             "; its log ends at %" PRId64 " and is durable below %" PRId64,
             t->name, node, i, bounds->end_offset, r->durable_offset);
     }
@@ -661,7 +668,7 @@ check_electable(struct topic *t, const struct topic_image *image)
         bool is_empty = info->is_lost || (info->raft_id != node && info->boots == 0 &&
                                              uuid_equal(&info->boot, &(struct uuid){0}));
         SIM_MUST(!is_empty || !nodes_contain(p->eligible, p->eligible_count, node),
-            "R2: %s: node %d is eligible, although its disk was given up", t->name, node);
+            "durability: %s: node %d is eligible, although its disk was given up", t->name, node);
         /* Only a replica that a fault has hit may lack records, and it must not lead unchecked. */
         bool is_recovering =
             r->has_loss || has_unregistered_boot(node) || (p->comparison.recovering & 1U << i);
@@ -800,7 +807,7 @@ check_same_as_leader(struct topic *t, int32_t node, int32_t leader)
         bool is_compacted = expected && !record &&
                             may_be_compacted(t, expected->value.writer == WRITER_TRANSACTIONAL);
         SIM_MUST(record == expected || !expected || is_compacted || position->is_excused,
-            "R3: %s: node %d has a record of epoch %d at offset %" PRId64
+            "visibility: %s: node %d has a record of epoch %d at offset %" PRId64
             ", but its leader one of epoch %d",
             t->name, node, record ? record->epoch : -1, i, expected ? expected->epoch : -1);
     }

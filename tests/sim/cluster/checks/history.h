@@ -2,9 +2,9 @@
  * Reads the log of every replica after each step, takes the clients' word for what they were told,
  * and checks these rules:
  *
- * R1  A leader epoch and an offset name one record, on every replica and for ever.
- * R2  A committed record is on every replica that a clean election can choose.
- * R3  Consumers see only what is below the high watermark, which does not fall.
+ * - Log matching: a leader epoch and an offset name one record, on every replica and for ever.
+ * - Durability: a committed record is on every replica that a clean election can choose.
+ * - Visibility: consumers see only what is below the high watermark, which does not fall.
  *
  * It also checks that retention deletes no committed record early, and in the end deletes all.
  *
@@ -86,8 +86,8 @@ bool sim_history_has_excused_batch(void);
 bool sim_history_has_excused_commit(int topic);
 
 /**
- * Records that a node treats its record at `offset` as committed, so that R2 applies to it. Returns
- * false if that cannot be true.
+ * Records that a node treats its record at `offset` as committed, so that it must never be lost.
+ * Returns false if that cannot be true.
  */
 bool sim_history_add_commit(int topic, int32_t node, int64_t offset);
 

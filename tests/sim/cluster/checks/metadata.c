@@ -177,7 +177,7 @@ sim_metadata_check_image(int32_t node, const struct controller *controller)
     int64_t index = controller->applied_index;
     if (index != 0 && index != quorums[node].checked_index)
         SIM_MUST(index <= last_index && entries[index].image_crc == image_crc(&controller->image),
-            "R4: node %d has other metadata at index %" PRId64, node, index);
+            "determinism: node %d has other metadata at index %" PRId64, node, index);
     quorums[node].checked_index = index;
 }
 

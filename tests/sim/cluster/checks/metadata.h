@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Follows the metadata log as the brokers commit it, and checks the safety of Raft and this rule:
  *
- * R4  The metadata is a function of the Raft log alone.
+ * - Determinism: the metadata is a function of the Raft log alone.
  */
 #ifndef SIM_CLUSTER_CHECKS_METADATA_H
 #define SIM_CLUSTER_CHECKS_METADATA_H

@@ -41,7 +41,8 @@ read_records(struct consumer *c, int topic, const struct fetch_response_topic_pa
             "%s: node %d returns offset %" PRId64 " for offset %" PRId64, sim_topic_name(topic),
             node, header.base_offset, c->position);
         SIM_MUST(header.base_offset < result->high_watermark,
-            "R3: %s: node %d returns offset %" PRId64 ", but its high watermark is %" PRId64,
+            "visibility: %s: node %d returns offset %" PRId64
+            ", but its high watermark is %" PRId64,
             sim_topic_name(topic), node, header.base_offset, result->high_watermark);
         if (c == &durable_consumers[topic])
             sim_history_add_durable_read(topic, node, batch, batch_bytes(&header));

@@ -33,7 +33,7 @@ may_have_lost_state(void)
     return sim_history_may_lose(TOPIC_OFFSETS);
 }
 
-/** Returns those of `partitions` for which a member answers to G1 to G3. */
+/** Returns those of `partitions` to which the first three rules of checks.h apply. */
 static partition_set
 checked(const struct sim_member *m, partition_set partitions)
 {
@@ -42,7 +42,7 @@ checked(const struct sim_member *m, partition_set partitions)
     return m->protocol->is_classic ? partitions & ~partitions_ambiguous() : partitions;
 }
 
-/* ---- G1 -------------------------------------------------------------------------------------- */
+/* ---- ownership ------------------------------------------------------------------------------- */
 
 void
 check_owners(int group)
@@ -52,7 +52,7 @@ check_owners(int group)
         partition_set owned = checked(m, m->owned);
         for (struct sim_member *other = &sim_members[group * GROUP_MEMBERS]; other < m; other++)
             SIM_MUST(!(owned & checked(other, other->owned)),
-                "G1: members %d and %d both own partitions %" PRIx64, other->index, m->index,
+                "ownership: members %d and %d both own partitions %" PRIx64, other->index, m->index,
                 owned & other->owned);
         EACH_PARTITION(p, owned)
         {
@@ -68,17 +68,17 @@ check_stale_heartbeat(
     const struct sim_member *m, const struct consumer_group_heartbeat_response *response)
 {
     SIM_MUST(response->error_code != 0 || may_have_lost_state(),
-        "G1: member %d is accepted with an old epoch and the partitions of another member",
+        "ownership: member %d is accepted with an old epoch and the partitions of another member",
         m->index);
 }
 
-/* ---- G2 -------------------------------------------------------------------------------------- */
+/* ---- stored assignment ----------------------------------------------------------------------- */
 
 void
 check_new_epoch(const struct sim_member *m, int32_t epoch)
 {
     SIM_MUST(epoch >= m->epoch || may_have_lost_state(),
-        "G2: the epoch of member %d falls from %d to %d", m->index, m->epoch, epoch);
+        "stored assignment: the epoch of member %d falls from %d to %d", m->index, m->epoch, epoch);
 }
 
 static const struct consumer_group_describe_response_group_member *
@@ -111,15 +111,18 @@ check_described(const struct sim_member *m)
     if (group->error_code != 0 &&
         (group->error_code != BUS_ERR_GROUP_ID_NOT_FOUND || m->protocol->is_classic))
         return;
-    SIM_MUST(d || !sim_member_is_valid(m), "G2: node %d does not know member %d, of epoch %d",
-        describer.node, m->index, m->epoch);
+    SIM_MUST(d || !sim_member_is_valid(m),
+        "stored assignment: node %d does not know member %d, of epoch %d", describer.node, m->index,
+        m->epoch);
     if (!d)
         return;
-    SIM_MUST(d->member_epoch >= m->epoch, "G2: member %d has epoch %d, but node %d says %d",
-        m->index, m->epoch, describer.node, d->member_epoch);
+    SIM_MUST(d->member_epoch >= m->epoch,
+        "stored assignment: member %d has epoch %d, but node %d says %d", m->index, m->epoch,
+        describer.node, d->member_epoch);
     partition_set missing = checked(m, m->assigned) & ~assignment_of(d);
     SIM_MUST(missing == 0 || group->group_epoch > m->epoch,
-        "G2: member %d has partitions %" PRIx64 " in the group's epoch %d, but not at node %d",
+        "stored assignment: member %d has partitions %" PRIx64
+        " in the group's epoch %d, but not at node %d",
         m->index, missing, m->epoch, describer.node);
 }
 
@@ -155,7 +158,7 @@ check_stored(void)
             check_described(m);
 }
 
-/* ---- G3 -------------------------------------------------------------------------------------- */
+/* ---- commit fencing -------------------------------------------------------------------------- */
 
 struct sim_claim
 check_claim(const struct sim_member *m, partition_set partitions)
@@ -179,7 +182,7 @@ check_commit(const struct sim_member *m, const struct sim_claim *claim, partitio
         struct partition_history *h = &histories[sim_member_group(m)][p];
         SIM_MUST(h->handovers == claim->handovers[p] || h->fetched < 0 ||
                      h->fetched >= claim->number || may_have_lost_state(),
-            "G3: commit %" PRId64
+            "commit fencing: commit %" PRId64
             " of member %d is accepted for partition %d, whose next owner has "
             "begun at commit %" PRId64,
             claim->number, m->index, p, h->fetched);
@@ -197,7 +200,7 @@ check_fetch(
     if (h->handovers != claim->handovers[p])
         return false;
     SIM_MUST(number >= claim->accepted[p] || may_have_lost_state(),
-        "G3: member %d begins partition %d at commit %" PRId64 ", although %" PRId64
+        "commit fencing: member %d begins partition %d at commit %" PRId64 ", although %" PRId64
         " was accepted",
         m->index, p, number, claim->accepted[p]);
     if (h->fetched < 0)
@@ -205,7 +208,7 @@ check_fetch(
     return true;
 }
 
-/* ---- G4 and G5 ------------------------------------------------------------------------------- */
+/* ---- convergence and stickiness -------------------------------------------------------------- */
 
 static const char *
 member_problem(const struct sim_member *m)
@@ -275,7 +278,8 @@ check_balance(void)
         }
         SIM_MUST(max - min <= 1 || of_any != of_all ||
                      strcmp(described[group].assignor_name, "uniform") != 0,
-            "G4: members of group %s own %d and %d partitions", sim_group_id(group), min, max);
+            "convergence: members of group %s own %d and %d partitions", sim_group_id(group), min,
+            max);
     }
 }
 
@@ -285,6 +289,6 @@ check_withdrawn(bool moves_nothing)
     for (const struct sim_member *m = sim_members; m < sim_members + MEMBERS; m++) {
         partition_set needless = moves_nothing ? m->withdrawn : m->withdrawn & m->owned;
         SIM_MUST(!m->protocol || needless == 0,
-            "G5: member %d has had to give up partitions %" PRIx64, m->index, needless);
+            "stickiness: member %d has had to give up partitions %" PRIx64, m->index, needless);
     }
 }

@@ -1,20 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Checks these rules, from the responses, from ConsumerGroupDescribe and, in entries.c, the log:
  *
- * G1  No partition is owned by two members whose sessions are valid by their own clocks, unless one
- *     has exceeded its rebalance timeout, or has a static successor.
- * G2  No member receives an epoch or an assignment that is not stored. A member's epoch never
- *     falls, except by rejoining.
- * G3  No commit is accepted for a partition that has since been given to another member. A new
- *     owner reads every commit that was accepted before.
- * G4  When the faults end, every partition has one owner within three rounds. With the assignor
- *     "uniform" and equal subscriptions, the counts differ by at most one.
- * G5  A partition whose target does not change is never revoked. A takeover of a stable group moves
- *     nothing.
- * G6  The entries that a replica caches equal a replay of the committed log, after any crash.
+ * - Ownership: no partition is owned by two members whose sessions are valid by their own clocks,
+ *   unless one has exceeded its rebalance timeout, or has a static successor.
+ * - Stored assignment: no member receives an epoch or an assignment that is not stored. A member's
+ *   epoch never falls, except by rejoining.
+ * - Commit fencing: no commit is accepted for a partition that has since been given to another
+ *   member. A new owner reads every commit that was accepted before.
+ * - Convergence: when the faults end, every partition has one owner within three rounds. With the
+ *   assignor "uniform" and equal subscriptions, the counts differ by at most one.
+ * - Stickiness: a partition whose target does not change is never revoked. A takeover of a stable
+ *   group moves nothing.
+ * - Cache consistency: the entries that a replica caches equal a replay of the committed log, after
+ *   any crash.
  *
- * Only G4 applies once the faults may have cost __consumer_offsets committed records. A classic
- * member knows no topic ids, so G1 to G3 also leave out its partitions of a recreated topic.
+ * Only convergence applies once the faults may have cost __consumer_offsets committed records. A
+ * classic member knows no topic ids, so the first three rules also leave out its partitions of a
+ * recreated topic.
  */
 #ifndef SIM_CLUSTER_CONSUMER_GROUP_CHECKS_H
 #define SIM_CLUSTER_CONSUMER_GROUP_CHECKS_H
@@ -29,16 +31,17 @@ struct sim_claim {
     int64_t accepted[PARTITIONS];  /* the number of its last accepted commit */
 };
 
-/** Checks G1. Call it after each step of a member. */
+/** Checks ownership. Call it after each step of a member. */
 void check_owners(int group);
 
-/** Describes the groups at their coordinator, and checks G2. Call it before the members' steps. */
+/** Describes the groups at their coordinator, and checks the stored assignments. Call it before the
+ * members' steps. */
 void check_stored(void);
 
 /** Checks the epoch that a member has received with a change, before it takes effect. */
 void check_new_epoch(const struct sim_member *m, int32_t epoch);
 
-/** Returns a claim to those of the member's `partitions` to which G3 applies now. */
+/** Returns a claim to those of the member's `partitions` to which commit fencing applies now. */
 struct sim_claim check_claim(const struct sim_member *m, partition_set partitions);
 
 /** Checks and records that a commit was accepted for some of its partitions. */
@@ -62,12 +65,12 @@ void check_stale_heartbeat(
  */
 const char *check_stable(void);
 
-/** Checks the balance of G4. The groups must be stable. */
+/** Checks that the assignments are balanced. The groups must be stable. */
 void check_balance(void);
 
 /**
- * Checks G5 for groups that have become stable again after one change: no member has had to give up
- * a partition that it owns now, or any partition if `moves_nothing`.
+ * Checks stickiness for groups that have become stable again after one change: no member has had to
+ * give up a partition that it owns now, or any partition if `moves_nothing`.
  */
 void check_withdrawn(bool moves_nothing);
 

@@ -290,7 +290,7 @@ void
 sim_consumer_groups_finish(void (*run_step)(void))
 {
     sim_cluster_run_until_solved(run_step, cluster_problem, "no recovery", RECOVERY_MS);
-    sim_cluster_run_until_solved(run_step, recovery_problem, "G4", RECOVERY_MS);
+    sim_cluster_run_until_solved(run_step, recovery_problem, "convergence", RECOVERY_MS);
     if (!cluster.sim->failed)
         check_balance();
 }
@@ -349,7 +349,7 @@ run_change(bool is_takeover)
         run_until_solved(calm_problem, "no recovery", RECOVERY_MS);
     } else {
         change_members();
-        run_until_solved(check_stable, "G4", rounds_ms);
+        run_until_solved(check_stable, "convergence", rounds_ms);
     }
     if (cluster.sim->failed || (is_takeover && sim_history_may_lose(TOPIC_OFFSETS)))
         return;
@@ -388,7 +388,7 @@ run_groups(void)
     cluster.is_calm = true;
     sim_consumer_groups_finish(step);
     SIM_TRACE("all members restart");
-    run_until_solved(restart_problem, "G4", RECOVERY_MS);
+    run_until_solved(restart_problem, "convergence", RECOVERY_MS);
     for (uint32_t i = 0, takeover = random_below(CHANGES); i < CHANGES && !sim->failed; i++)
         run_change(i == takeover);
     if (!sim->failed)

@@ -82,7 +82,7 @@ read_batch(struct log *log, bool only_placeholder)
     return true;
 }
 
-/* ---- G6 -------------------------------------------------------------------------------------- */
+/* ---- cache consistency ----------------------------------------------------------------------- */
 
 /** Returns the value of a group's entry after a replay of the records below `offset`. */
 static struct bytes
@@ -121,8 +121,9 @@ check_replica(int32_t node, const struct state_log_partition *partition)
         SIM_MUST(
             cached.len == replayed.len &&
                 (cached.len <= 0 || memcmp(cached.data, replayed.data, (size_t)cached.len) == 0),
-            "G6: node %d has another entry of group %s than the log below offset %" PRId64, node,
-            sim_group_id(group), partition->applied);
+            "cache consistency: node %d has another entry of group %s than the log below offset "
+            "%" PRId64,
+            node, sim_group_id(group), partition->applied);
     }
 }
 
@@ -137,7 +138,7 @@ entries_step(void)
     }
 }
 
-/* ---- G2 -------------------------------------------------------------------------------------- */
+/* ---- stored assignment ----------------------------------------------------------------------- */
 
 static partition_set
 assignment_of(const struct consumer_group_value *value, int32_t member)
@@ -178,6 +179,8 @@ entries_check_response(const struct sim_member *m, int32_t epoch, partition_set 
     const struct entry_record *r = records[sim_member_group(m)];
     while (r && (r->value.len < 0 || !has_member(r->value, m, epoch, assigned)))
         r = r->next;
-    SIM_MUST(r, "G2: member %d receives epoch %d and partitions %" PRIx64 ", which are not stored",
+    SIM_MUST(r,
+        "stored assignment: member %d receives epoch %d and partitions %" PRIx64
+        ", which are not stored",
         m->index, epoch, assigned);
 }

@@ -6,10 +6,10 @@
 
 #include "sim/cluster/consumer_group/member.h"
 
-/** Reads the newly committed entries, and checks G6. Call it after partitions_step(). */
+/** Reads the newly committed entries, and checks the caches. Call it after partitions_step(). */
 void entries_step(void);
 
-/** Checks G2: some committed entry has what a coordinator has just sent to a member. */
+/** Checks that some committed entry has what a coordinator has just sent to a member. */
 void entries_check_response(const struct sim_member *m, int32_t epoch, partition_set assigned);
 
 #endif

@@ -151,7 +151,7 @@ step_reset(int group)
     int64_t offset = send_reset(r, plan->id);
     response = sim_receive(&r->connection);
     SIM_MUST(!response || !has_succeeded(r->connection.key, response),
-        "S3: a reset of %s succeeds before it is stored", plan->id);
+        "reset fencing: a reset of %s succeeds before it is stored", plan->id);
     for (int topic = 0; !response && topic < JOB_TOPICS; topic++)
         if (r->topic < 0 || r->topic == topic)
             queue_begin_reset(group, topic, offset);

@@ -21,7 +21,7 @@
 
 /** A record that was delivered. The ids are those of the last such events, or 0. */
 struct job {
-    int32_t epoch; /* with the offset, it names the record (R1) */
+    int32_t epoch; /* with the offset, it names the record */
     struct sim_value value;
     int64_t accepted_id, dead_id, confirmed_id;
     int32_t confirmed_epoch; /* of the leader */
@@ -267,7 +267,8 @@ check_not_confirmed(
                           step_began_ms - job->confirmed_ms <= 2 * cluster.session_ms;
     SIM_MUST(job->confirmed_id <= max_i64(q->begun_reset_id, q->lost_epochs_id) || may_have_lease ||
                  sim_history_may_lose(TOPIC_OFFSETS),
-        "Q2: %s: epoch %d delivers offset %" PRId64 ", which epoch %d confirmed at %" PRId64 " ms",
+        "finality: %s: epoch %d delivers offset %" PRId64 ", which epoch %d confirmed at %" PRId64
+        " ms",
         q->name, load->leader_epoch, offset, job->confirmed_epoch, job->confirmed_ms);
 }
 
@@ -283,11 +284,11 @@ static void
 check_next_delivery(const struct queue *q, const struct lock *lock, int64_t offset, int32_t count)
 {
     SIM_MUST(sim_now() >= lock->earliest_ms,
-        "Q3: %s: offset %" PRId64 " is delivered while it is %s", q->name, offset,
+        "exclusivity: %s: offset %" PRId64 " is delivered while it is %s", q->name, offset,
         unavailable_state_name(lock));
     SIM_MUST(count == lock->deliveries + 1,
-        "Q3: %s: the delivery count of offset %" PRId64 " goes from %d to %d", q->name, offset,
-        lock->deliveries, count);
+        "exclusivity: %s: the delivery count of offset %" PRId64 " goes from %d to %d", q->name,
+        offset, lock->deliveries, count);
 }
 
 /** Counts only the records that the load has delivered, and that cannot be dead. */
@@ -317,15 +318,17 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     struct sim_record *record = ledger_record_in(batch.data, &header);
     if (record)
         ledger_deliver(record, session->node, offset);
-    SIM_MUST(batch_has_data(&header), "Q4: %s: offset %" PRId64 " has no record", q->name, offset);
+    SIM_MUST(batch_has_data(&header), "integrity: %s: offset %" PRId64 " has no record", q->name,
+        offset);
     struct job *job = add_job(q, &header, batch);
     struct lock *lock = lock_at(load, offset);
     check_not_confirmed(q, load, job, offset);
     SIM_MUST(session->id < q->reset_end_id || !precedes(load, q->reset_id) ||
                  sim_history_may_lose(TOPIC_OFFSETS),
-        "S3: %s: node %d serves a new session from before the reset", q->name, session->node);
+        "reset fencing: %s: node %d serves a new session from before the reset", q->name,
+        session->node);
     SIM_MUST(count >= 1 && count <= plan->deliveries_max,
-        "Q3: %s: offset %" PRId64 " has the delivery count %d", q->name, offset, count);
+        "exclusivity: %s: offset %" PRId64 " has the delivery count %d", q->name, offset, count);
     if (lock->job)
         check_next_delivery(q, lock, offset, count);
     *lock = (struct lock){.job = job, .deliveries = count, .holder = session->id};
@@ -336,7 +339,7 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     int32_t unfinished =
         count_unfinished(load, topic, bounds_on(session->node, topic).start_offset);
     SIM_MUST(unfinished <= plan->unfinished_max || has_lost_log(session->node, topic),
-        "Q5: %s: %d records are unfinished", q->name, unfinished);
+        "flow control: %s: %d records are unfinished", q->name, unfinished);
 }
 
 int64_t
@@ -380,7 +383,8 @@ queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
     }
     if (lock->holder != session->id || step_began_ms >= lock->end_ms) {
         SIM_MUST(has_lost_log(session->node, ack->topic),
-            "Q3: %s: node %d takes an acknowledgement of offset %" PRId64 " without its lock",
+            "exclusivity: %s: node %d takes an acknowledgement of offset %" PRId64
+            " without its lock",
             q->name, session->node, ack->offset);
         return;
     }
@@ -419,7 +423,7 @@ queue_confirm(const struct queue_session *session, const struct queue_ack *ack)
     job->confirmed_ms = sim_now();
 }
 
-/* ---- Q1 -------------------------------------------------------------------------------------- */
+/* ---- completeness ---------------------------------------------------------------------------- */
 
 void
 queue_add_letter(int group, int topic, int64_t offset, struct bytes value)
@@ -433,11 +437,12 @@ queue_add_letter(int group, int topic, int64_t offset, struct bytes value)
         if (job->dead_id != 0 &&
             (value.len < 0 || memcmp(value.data + value.len - n, &job->value, n) == 0))
             is_dead = job->has_letter = true;
-    SIM_MUST(is_dead, "Q1: %s: the dead letter of offset %" PRId64 " is for no dead record",
-        q->name, offset);
+    SIM_MUST(is_dead,
+        "completeness: %s: the dead letter of offset %" PRId64 " is for no dead record", q->name,
+        offset);
     SIM_MUST(value.len >= 0 || cluster.has_retention || sim_history_may_lose(topic) ||
                  !is_job(topic, offset),
-        "Q4: %s: the dead letter of offset %" PRId64 " has no copy", q->name, offset);
+        "integrity: %s: the dead letter of offset %" PRId64 " has no copy", q->name, offset);
 }
 
 /** Returns what a record lacks, or NULL. */

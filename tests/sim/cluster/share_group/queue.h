@@ -1,21 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Keeps what the responses imply about each record, and checks the rules of docs/design/queues.md:
  *
- * Q1  In the end, each record of the log was accepted since the last reset, or has a dead letter.
- *     Without a dead-letter topic, it may have been rejected or have reached the delivery limit.
- * Q2  After a confirmed acceptance or rejection, only a deposed leader delivers the record again,
- *     and only until its lease ends. A confirmed record is durable.
- * Q3  Within one load, a record has one holder, and only that one can acknowledge it. Its count
- *     rises by one with each delivery, up to the limit, and no delivery comes before a delay ends.
- * Q4  A worker gets the bytes that are at the offset, in the response or at the location it names.
- * Q5  The unfinished records do not exceed the limit, and none stays available while a worker
- * waits. S3  A session that opens after a reset gets no records from a load that precedes the
- * reset.
+ * - Completeness: in the end, each record of the log was accepted since the last reset, or has a
+ *   dead letter. Without a dead-letter topic, it may have been rejected or have reached the
+ *   delivery limit.
+ * - Finality: after a confirmed acceptance or rejection, only a deposed leader delivers the record
+ *   again, and only until its lease ends. A confirmed record is durable.
+ * - Exclusivity: within one load, a record has one holder, and only that one can acknowledge it.
+ *   Its count rises by one with each delivery, up to the limit, and no delivery comes before a
+ *   delay ends.
+ * - Integrity: a worker gets the bytes that are at the offset, in the response or at the location
+ *   that the response names.
+ * - Flow control: the unfinished records do not exceed the limit, and none stays available while a
+ *   worker waits.
+ * - Reset fencing: a session that opens after a reset gets no records from a load that precedes the
+ *   reset.
  *
- * Q2 and S3 do not apply once the faults may have cost __consumer_offsets committed records, and
- * dead letters may be missing once that is true of their topic. Q1 applies also to a log that has
- * lost records, and has others at their offsets. So does Q2, except for the earlier confirmations
- * if the log has lost all epochs that S2 stores.
+ * Finality and reset fencing do not apply once the faults may have cost __consumer_offsets
+ * committed records, and dead letters may be missing once that is true of their topic. Completeness
+ * applies also to a log that has lost records, and has others at their offsets. So does finality,
+ * except for the earlier confirmations if the log has lost all the leader epochs that are stored
+ * with the state (share/epochs.h).
  *
  * In the model "mixed", the groups read only committed transactions, and the rules leave out the
  * records that compaction may remove.
@@ -59,7 +64,7 @@ void queue_load(int group, int topic, int32_t node, int32_t leader_epoch);
 /** Records that a leader has sent a Store, and has therefore completed its load. */
 void queue_store(int group, int topic, int32_t node);
 
-/** Records that a load has found none of its stored leader epochs in the log (S2). */
+/** Records that a load has found none of its stored leader epochs in the log. */
 void queue_lose_epochs(int topic);
 
 /** Starts `session`. */
@@ -89,7 +94,8 @@ void queue_end_reset(int group, int topic);
 /** Checks and records a committed dead letter, with the value of its copy or a negative length. */
 void queue_add_letter(int group, int topic, int64_t offset, struct bytes value);
 
-/** Returns a description of a record that Q1 still awaits, or NULL. It lasts until the next call.
+/**
+ * Describes a record that is not finished yet, or returns NULL. The text lasts until the next call.
  */
 const char *queue_problem(void);
 

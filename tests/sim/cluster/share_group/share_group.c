@@ -149,8 +149,8 @@ sim_share_groups_finish(void (*run_step)(void))
     SIM_TRACE("the workers have no more faults");
     are_workers_faulty = false;
     sim_cluster_run_until_solved(run_step, reset_problem, "no recovery", RECOVERY_MS);
-    sim_cluster_run_until_solved(run_step, record_problem, "Q1", RECOVERY_MS);
-    sim_cluster_run_until_solved(run_step, admin_lag_problem, "Q1", RECOVERY_MS);
+    sim_cluster_run_until_solved(run_step, record_problem, "completeness", RECOVERY_MS);
+    sim_cluster_run_until_solved(run_step, admin_lag_problem, "completeness", RECOVERY_MS);
 }
 
 static void

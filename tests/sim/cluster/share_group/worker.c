@@ -33,7 +33,7 @@ enum {
     STEPS_PER_FAULT = 150,
 };
 
-/** F26: what every worker does with a job while there are faults, by its offset modulo JOB_KINDS.
+/** What every worker does with a job while there are faults, by its offset modulo JOB_KINDS.
  */
 enum job_kind { JOB_FAILS = 5, JOB_HANGS = 17, JOB_CRASHES = 29, JOB_KINDS = 41 };
 
@@ -147,7 +147,8 @@ take_records(struct worker *w, int topic, const struct share_fetch_response_topi
         const struct share_fetch_response_topic_partition_range *range = &p->acquired_records[i];
         for (int64_t offset = range->first_offset; offset <= range->last_offset; offset++) {
             int32_t size = seek_batch(&batches, offset);
-            SIM_MUST(size > 0, "Q4: %s: node %d has acquired offset %" PRId64 ", but %s lacks it",
+            SIM_MUST(size > 0,
+                "integrity: %s: node %d has acquired offset %" PRId64 ", but %s lacks it",
                 sim_topic_name(topic), node, offset, p->location ? "its location" : "its response");
             if (size == 0)
                 return;
@@ -303,7 +304,7 @@ believes_to_lead(int32_t node, int topic)
     return found && found->partitions->leader == node;
 }
 
-/** S7: during a handover, even a request with NoWait waits for its Store. */
+/** During a handover, even a request with NoWait waits for its Store. */
 static bool
 is_handing_over(const struct worker *w)
 {
@@ -394,7 +395,8 @@ open_session(struct worker *w)
     fetch(w, false);
 }
 
-/** Q5. Another worker may be served first, so the same record must have stayed available. */
+/** Checks flow control. Another worker may be served first, so the same record must have stayed
+ * available. */
 static void
 check_wait(struct worker *w)
 {
@@ -413,7 +415,8 @@ check_wait(struct worker *w)
             t->available_step = cluster.sim->step;
         t->available_offset = offset;
         SIM_MUST(cluster.sim->step - t->available_step <= WAKE_STEPS_MAX,
-            "Q5: %s/%s: session %" PRId64 " waits, although offset %" PRId64 " is available",
+            "flow control: %s/%s: session %" PRId64 " waits, although offset %" PRId64
+            " is available",
             share_plans[w->group].id, sim_topic_name(topic), w->session.id, offset);
     }
 }

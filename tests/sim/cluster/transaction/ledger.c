@@ -107,7 +107,7 @@ consume_inputs(const struct sim_txn *txn)
     for (int i = 0; i < txn->input_count; i++) {
         struct sim_record *input = txn->inputs[i];
         SIM_MUST(!input->consumer,
-            "T4: %s: transactions %d and %d have both processed offset %" PRId64,
+            "exactly once: %s: transactions %d and %d have both processed offset %" PRId64,
             sim_topic_name(input->topic), input->consumer ? input->consumer->number : -1,
             txn->number, input->offset);
         input->consumer = txn;
@@ -126,13 +126,13 @@ ledger_decide(struct sim_txn *txn, bool commits, const char *witness)
     SIM_TRACE("transaction %d has %s according to %s", txn->number, verb, witness);
     sim_digest(cluster.sim, (uint64_t)txn->number);
     SIM_MUST(txn->status == SIM_TXN_UNKNOWN,
-        "T2: transaction %d has %s according to %s, but not according to %s", txn->number, verb,
-        witness, txn->witness);
+        "atomicity: transaction %d has %s according to %s, but not according to %s", txn->number,
+        verb, witness, txn->witness);
     SIM_MUST(!commits || txn->requests_commit,
-        "T2: transaction %d has committed according to %s, although that was not requested",
+        "atomicity: transaction %d has committed according to %s, although that was not requested",
         txn->number, witness);
     SIM_MUST(!commits || !txn->is_fenced,
-        "T3: transaction %d of a fenced producer has committed according to %s", txn->number,
+        "ordering: transaction %d of a fenced producer has committed according to %s", txn->number,
         witness);
     txn->status = status;
     txn->witness = witness;
@@ -146,7 +146,8 @@ ledger_deliver(struct sim_record *record, int32_t node, int64_t offset)
     const struct sim_txn *txn = record->txn;
     SIM_MUST((txn->requests_commit && txn->status != SIM_TXN_ABORTED && record->offset == offset) ||
                  !ledger_is_strict(),
-        "T1: %s: node %d delivers offset %" PRId64 ", which transaction %d has not committed",
+        "isolation: %s: node %d delivers offset %" PRId64
+        ", which transaction %d has not committed",
         sim_topic_name(record->topic), node, offset, txn->number);
     ledger_decide(record->txn, true, "a reader");
 }
@@ -186,7 +187,7 @@ ledger_check_gap(int topic, int32_t node, int64_t offset, int64_t end_offset)
         const struct sim_record *record = log->items[offset];
         if (ledger_must_remain(topic, offset))
             SIM_MUST(!ledger_is_strict(),
-                "T1: %s: node %d omits offset %" PRId64 " of the committed transaction %d",
+                "isolation: %s: node %d omits offset %" PRId64 " of the committed transaction %d",
                 sim_topic_name(topic), node, offset, record->txn->number);
     }
 }

@@ -2,19 +2,21 @@
  * What the producers have written, and what is known about the end of each transaction. The model
  * "transaction" checks these rules:
  *
- * T1  A read_committed reader gets every committed record, and no other. Compaction removes a
- *     committed record only if a later committed one has its key, and a tombstone only with the
- *     earlier records of its key. On a topic that flushes, a Kafka client gets only durable
- * batches. T2  A transaction ends in one way: in every partition, in its offsets, and in the
- * response to its producer. It commits only on request, and no fault of a broker aborts it. T3  No
- * batch follows the marker of its transaction. A fenced producer commits nothing. The last stable
- * offset (LSO) is the start of the oldest transaction that has no visible marker. T4  Each
- * committed input of a transformer is in exactly one committed output. T5  Once the cluster has
- * recovered, no transaction outlasts its timeout by more than 10 s. T6  The index of each replica
- * has the aborted ranges of its log.
+ * - Isolation: a read_committed reader gets every committed record, and no other. Compaction
+ *   removes a committed record only if a later committed one has its key, and a tombstone only with
+ *   the earlier records of its key. On a topic that flushes, a Kafka client gets only durable
+ *   batches.
+ * - Atomicity: a transaction ends in one way: in every partition, in its offsets, and in the
+ *   response to its producer. It commits only on request, and no fault of a broker aborts it.
+ * - Ordering: no batch follows the marker of its transaction. A fenced producer commits nothing.
+ *   The last stable offset (LSO) is the start of the oldest transaction that has no visible marker.
+ * - Exactly once: each committed input of a transformer is in exactly one committed output.
+ * - Termination: once the cluster has recovered, no transaction outlasts its timeout by more than
+ *   10 s.
+ * - Abort index: the index of each replica has the aborted ranges of its log.
  *
- * Once the faults may have cost committed records, only T5, T6 and the rule of the LSO apply, and
- * to a log with a gap only T5.
+ * Once the faults may have cost committed records, only termination, the abort index and the LSO
+ * are checked. In a log with a gap, only termination is.
  */
 #ifndef SIM_CLUSTER_TRANSACTION_LEDGER_H
 #define SIM_CLUSTER_TRANSACTION_LEDGER_H

@@ -162,7 +162,8 @@ check_gap_before(const struct copy *c, const struct entry *entry)
             continue;
         const struct sim_record *kept = find_value(c, entry, removed->key);
         SIM_MUST(!kept || kept->is_tombstone,
-            "T1: %s: node %d lacks the tombstone at offset %" PRId64 ", but has a value of its key",
+            "isolation: %s: node %d lacks the tombstone at offset %" PRId64
+            ", but has a value of its key",
             sim_topic_name(c->topic), c->node, offset);
     }
 }
@@ -184,10 +185,10 @@ check_visible(const struct copy *c, struct entry *entry)
     if (!record || !previous || !ledger_is_strict())
         return;
     SIM_MUST(entry->epoch >= previous->epoch && previous->ended != record->txn,
-        "T3: %s: node %d has a batch of transaction %d at offset %" PRId64 ", after its end",
+        "ordering: %s: node %d has a batch of transaction %d at offset %" PRId64 ", after its end",
         sim_topic_name(c->topic), c->node, record->txn->number, entry->offset);
     SIM_MUST(!previous->record || previous->record->txn == record->txn,
-        "T2: %s: node %d has no marker between the transactions at offsets %" PRId64
+        "atomicity: %s: node %d has no marker between the transactions at offsets %" PRId64
         " and %" PRId64,
         sim_topic_name(c->topic), c->node, previous->offset, entry->offset);
 }
@@ -221,8 +222,8 @@ check_stable_offset(struct copy *c)
         bounds->stable_offset < expected &&
         sim_history_is_excused(c->topic, bounds->stable_offset, bounds->stable_offset + 1);
     SIM_MUST(bounds->stable_offset == expected || starts_earlier,
-        "T3: %s: the LSO of node %d is %" PRId64 " instead of %" PRId64, sim_topic_name(c->topic),
-        c->node, bounds->stable_offset, expected);
+        "ordering: %s: the LSO of node %d is %" PRId64 " instead of %" PRId64,
+        sim_topic_name(c->topic), c->node, bounds->stable_offset, expected);
 }
 
 /** Returns the index of the first entry at or after `offset`. */
@@ -257,7 +258,7 @@ check_range(void *context, const struct aborted_txn *range)
         entry->is_indexed = true;
     }
     SIM_MUST(has_marker && !has_other,
-        "T6: %s: the index of node %d has the range from %" PRId64 " to %" PRId64
+        "abort index: %s: the index of node %d has the range from %" PRId64 " to %" PRId64
         ", but its log does not",
         sim_topic_name(c->topic), c->node, range->first_offset, range->last_offset);
 }
@@ -270,7 +271,8 @@ check_index(struct copy *c, struct log *log)
     for (size_t i = 0; i < c->count; i++) {
         struct entry *entry = &c->entries[i];
         if (rc == 0 && entry->record && entry->marker_offset != OPEN && !entry->commits)
-            SIM_MUST(entry->is_indexed, "T6: %s: the index of node %d lacks offset %" PRId64,
+            SIM_MUST(entry->is_indexed,
+                "abort index: %s: the index of node %d lacks offset %" PRId64,
                 sim_topic_name(c->topic), c->node, entry->offset);
         entry->is_indexed = false;
     }
@@ -395,7 +397,7 @@ logs_check_age(int64_t recovered_ms)
             continue;
         const struct sim_txn *txn = c->entries[c->stable].record->txn;
         SIM_MUST(sim_now() - max_i64(recovered_ms, txn->began_ms) <= txn->timeout_ms + ORPHAN_MS,
-            "T5: %s: transaction %d is still open at offset %" PRId64 " of node %d",
+            "termination: %s: transaction %d is still open at offset %" PRId64 " of node %d",
             sim_topic_name(c->topic), txn->number, c->entries[c->stable].offset, c->node);
     }
 }

@@ -28,7 +28,8 @@ check_offset(const struct offset_query *q, const struct offset_fetch_response_to
     }
     SIM_MUST(
         (got->committed_offset == expected && expected >= q->min_offset) || !ledger_is_strict(),
-        "T2: %s: node %d returns the stable offset %" PRId64 ", although %" PRId64 " is committed",
+        "atomicity: %s: node %d returns the stable offset %" PRId64 ", although %" PRId64
+        " is committed",
         q->link.name, q->link.connection->node, got->committed_offset,
         max_i64(expected, q->min_offset));
 }

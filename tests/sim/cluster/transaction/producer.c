@@ -216,7 +216,7 @@ set_epoch(struct sim_producer *p, int64_t producer_id, int16_t epoch)
 {
     SIM_MUST(producer_id >= 0 && epoch >= 0 && epoch < INT16_MAX &&
                  (producer_id != p->producer_id || epoch > p->epoch),
-        "T3: %s: producer %" PRId64 "/%d becomes %" PRId64 "/%d", p->id->name, p->producer_id,
+        "ordering: %s: producer %" PRId64 "/%d becomes %" PRId64 "/%d", p->id->name, p->producer_id,
         p->epoch, producer_id, epoch);
     p->producer_id = producer_id;
     p->epoch = epoch;
@@ -291,7 +291,7 @@ is_expected(const struct sim_producer *p, int16_t error)
     case BUS_ERR_INVALID_TXN_STATE:
     case BUS_ERR_PRODUCER_FENCED:
     case BUS_ERR_TRANSACTION_ABORTABLE:
-        return !p->id->is_steady || sim_metadata()->admission.recovery_epoch > 0; /* C8 */
+        return !p->id->is_steady || sim_metadata()->admission.recovery_epoch > 0;
     case BUS_ERR_ILLEGAL_GENERATION:
     case BUS_ERR_UNKNOWN_MEMBER_ID:
         return p->state == PRODUCER_SENDING_OFFSET;
@@ -304,7 +304,7 @@ static void
 on_error(struct sim_producer *p, int16_t error)
 {
     SIM_MUST(is_expected(p, error) || !ledger_is_strict(),
-        "T2: %s: node %d fails %s with %s without a cause", p->id->name,
+        "atomicity: %s: node %d fails %s with %s without a cause", p->id->name,
         current_link(p)->connection->node, requests[p->state].name, bus_err_name(-error));
     bool is_abortable =
         p->state == PRODUCER_ENDING && p->plan.commits && error == BUS_ERR_TRANSACTION_ABORTABLE;

@@ -50,7 +50,7 @@ on_message(int32_t from, int32_t to, const struct peer_call_request *request)
 static bool
 step(int64_t deadline_ms, const char *awaited)
 {
-    SIM_MUST(sim_now() < deadline_ms, "T5: the script waits in vain for %s", awaited);
+    SIM_MUST(sim_now() < deadline_ms, "termination: the script waits in vain for %s", awaited);
     if (cluster.sim->failed)
         return false;
     cluster.sim->now_ms += random_between(1, STEP_MS);
@@ -182,7 +182,7 @@ begin(bool commits, enum sim_producer_state state)
 
 /* ---- the scripts ----------------------------------------------------------------------------- */
 
-/* C1: the coordinator fails before the registration of a partition is committed. */
+/* The coordinator fails before the registration of a partition is committed. */
 static void
 lose_registration(void)
 {
@@ -193,7 +193,7 @@ lose_registration(void)
     sim_broker_crash(COORDINATOR, CRASH_KILL, WAIT_MS_MAX);
 }
 
-/* C1: the same for a decision. The successor aborts before the producer retries. */
+/* The same for a decision. The successor aborts before the producer retries. */
 static void
 lose_decision(void)
 {
@@ -205,7 +205,7 @@ lose_decision(void)
     pause_for(SESSION_MS + SHORT_TIMEOUT_MS);
 }
 
-/* C2, P5: a leader fails with an uncommitted marker, which a new coordinator has repeated. */
+/* A leader fails with an uncommitted marker, which a new coordinator has repeated. */
 static void
 lose_marker(void)
 {
@@ -218,7 +218,7 @@ lose_marker(void)
     sim_broker_crash(LEADER, CRASH_KILL, WAIT_MS_MAX);
 }
 
-/* C3: to a deposed coordinator, the commit looks like a repetition of the previous one. */
+/* To a deposed coordinator, the commit looks like a repetition of the previous one. */
 static void
 use_deposed_coordinator(void)
 {
@@ -234,7 +234,7 @@ use_deposed_coordinator(void)
     try_request();
 }
 
-/* C4: a commit that the producer has repeated arrives during the next transaction. */
+/* A commit that the producer has repeated arrives during the next transaction. */
 static void
 delay_commit(void)
 {
@@ -248,7 +248,7 @@ delay_commit(void)
     }
 }
 
-/* C4: the same, but another broker has served the producer in between. */
+/* The same, but another broker has served the producer in between. */
 static void
 delay_commit_past_coordinator(void)
 {
@@ -265,7 +265,7 @@ delay_commit_past_coordinator(void)
     }
 }
 
-/* P1: a batch arrives after the abort of its transaction. */
+/* A batch arrives after the abort of its transaction. */
 static void
 delay_batch(void)
 {
@@ -280,7 +280,7 @@ delay_batch(void)
     }
 }
 
-/* P2: the same for its admission. */
+/* The same for its admission. */
 static void
 delay_admission(void)
 {
@@ -295,7 +295,7 @@ delay_admission(void)
     release_calls();
 }
 
-/* P3: the next batch of a chain arrives before the marker. */
+/* The next batch of a chain arrives before the marker. */
 static void
 overtake_marker(void)
 {
@@ -307,7 +307,7 @@ overtake_marker(void)
     release_calls();
 }
 
-/* P4: the marker of an earlier coordinator arrives during the next transaction. */
+/* The marker of an earlier coordinator arrives during the next transaction. */
 static void
 delay_marker_past_coordinator(void)
 {
@@ -319,7 +319,7 @@ delay_marker_past_coordinator(void)
     release_calls();
 }
 
-/* P4: the same for a marker that was sent to a broker which leads again. */
+/* The same for a marker that was sent to a broker which leads again. */
 static void
 delay_marker_past_leader(void)
 {
@@ -333,7 +333,7 @@ delay_marker_past_leader(void)
     release_calls();
 }
 
-/* P5: a new coordinator repeats the markers of a chain whose next transaction is open. */
+/* A new coordinator repeats the markers of a chain whose next transaction is open. */
 static void
 take_over_chain(void)
 {
@@ -383,7 +383,7 @@ corrupt_marker(void)
     release_calls();
 }
 
-/* P7: a new coordinator repeats a marker while the first batch of the next transaction is corrupt.
+/* A new coordinator repeats a marker while the first batch of the next transaction is corrupt.
  */
 static void
 corrupt_first_batch(void)
@@ -478,7 +478,8 @@ commit_behind_records(void)
     begin(true, PRODUCER_IDLE);
     transform(&producer, &member);
     try_request();
-    SIM_MUST(producer.state != PRODUCER_SENDING_OFFSET, "T5: an offset waits behind records");
+    SIM_MUST(
+        producer.state != PRODUCER_SENDING_OFFSET, "termination: an offset waits behind records");
     sim_network_stall(LEADER, SPARE, 0);
 }
 
@@ -532,7 +533,7 @@ roll_coordinator_back(bool commits, bool changes_leader)
     return e;
 }
 
-/* P6: a coordinator that has lost state repeats a COMMIT during a later transaction. */
+/* A coordinator that has lost state repeats a COMMIT during a later transaction. */
 static void
 repeat_commit(bool changes_leader)
 {
@@ -560,7 +561,7 @@ repeat_marker_to_new_leader(void)
     repeat_commit(true);
 }
 
-/* P6: it takes an abort for a repetition, and sends no marker before the next transaction. */
+/* It takes an abort for a repetition, and sends no marker before the next transaction. */
 static void
 forget_transaction(void)
 {
@@ -574,7 +575,7 @@ forget_transaction(void)
     begin(true, PRODUCER_IDLE);
 }
 
-/* C8: a recovery ends the open transaction, but not the decided one whose markers are on the way.
+/* A recovery ends the open transaction, but not the decided one whose markers are on the way.
  */
 static void
 recover_during_chain(void)
@@ -598,7 +599,8 @@ recover_during_chain(void)
     sim_producer_stop(&producer);
     start(PROTOCOL_V1, false);
     begin(true, PRODUCER_IDLE);
-    SIM_MUST(producer.state == PRODUCER_IDLE, "T2: a producer from after the recovery is fenced");
+    SIM_MUST(
+        producer.state == PRODUCER_IDLE, "atomicity: a producer from after the recovery is fenced");
 }
 
 /* ---- a run ----------------------------------------------------------------------------------- */

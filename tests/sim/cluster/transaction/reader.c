@@ -70,7 +70,7 @@ read_batches(struct sim_reader *r, const struct fetch_response_topic_partition *
         MUST(batch_header_read(batch, (size_t)(result->records.len - at), &header) == BATCH_OK);
         SIM_MUST(header.base_offset < result->last_stable_offset &&
                      result->last_stable_offset <= result->high_watermark,
-            "T3: %s: node %d returns offset %" PRId64 " with an LSO of %" PRId64,
+            "ordering: %s: node %d returns offset %" PRId64 " with an LSO of %" PRId64,
             sim_topic_name(topic), node, header.base_offset, result->last_stable_offset);
         if (r->link.is_kafka_client && header.count > 0) {
             sim_history_add_read(topic, node, batch, batch_bytes(&header));

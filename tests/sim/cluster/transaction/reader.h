@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A read_committed consumer. It applies the list of aborted transactions in a Fetch response as
- * Kafka's clients do, and checks T1.
+ * Kafka's clients do, and checks isolation.
  */
 #ifndef SIM_CLUSTER_TRANSACTION_READER_H
 #define SIM_CLUSTER_TRANSACTION_READER_H

@@ -213,20 +213,20 @@ find_problem(void)
     if (steps_per_event == 0)
         return NULL;
     if (logs_have_open_txn())
-        return "T5: a transaction stays open";
+        return "termination: a transaction stays open";
     for (int i = 0; i < 2 * APPLICATIONS; i++)
         if (applications[i / 2].processes[i % 2].producer.state > PRODUCER_IDLE)
-            return "T5: a producer is stuck";
+            return "termination: a producer is stuck";
     if (has_late_requests || !has_committed_when_calm(applications->processes))
-        return "T5: a request does not end, or a producer cannot commit";
+        return "termination: a request does not end, or a producer cannot commit";
     for (int topic = 0; topic < TOPICS && ledger_is_strict(); topic++) {
         if (observers[topic].reader.position < ledger_committed_end(topic))
-            return "T1: a reader is stuck";
+            return "isolation: a reader is stuck";
         if (observers[topic].group_offset < ledger_group_offset(topic))
-            return "T5: the offset of a group does not become stable";
+            return "termination: the offset of a group does not become stable";
     }
     if (ledger_lacks_output())
-        return "T4: a committed input is in no output";
+        return "exactly once: a committed input is in no output";
     ledger_trace();
     return NULL;
 }
