@@ -55,6 +55,7 @@ send_with_fds(int fd, const struct buf *out, const int *fds, int fd_count)
         header->cmsg_len = CMSG_LEN(size);
         memcpy(CMSG_DATA(header), fds, size);
     }
+
     ssize_t n = sendmsg(fd, &message, MSG_NOSIGNAL);
     if (n > 0 && (size_t)n < out->length)
         fake_send(fd, out->data + n, out->length - (size_t)n);
@@ -98,6 +99,7 @@ handle_route(struct fake_busd *fake, const struct fake_request *request)
     struct route_response response = {0};
     if (node == fake->unreachable)
         response = (struct route_response){BUS_ERR_BROKER_NOT_AVAILABLE, "the broker is down"};
+
     for (int i = 0; i < FAKE_CLIENTS_MAX; i++)
         if (fake->clients[i].fd == request->fd && response.error_code == 0)
             fake->clients[i].node = node;
@@ -121,6 +123,7 @@ handle_metadata(struct fake_busd *fake, const struct fake_request *request)
     bool is_named = body->topics_count == 1 && body->topics[0].name;
     const char *name = is_named ? body->topics[0].name : "t";
     bool known = strcmp(name, "t") == 0;
+
     struct metadata_response_topic_partition partitions[1 + FAKE_OTHERS_MAX] = {0};
     int count = 1 + fake->other_count;
     int32_t local = 0;
@@ -130,11 +133,13 @@ handle_metadata(struct fake_busd *fake, const struct fake_request *request)
             .leader_epoch = fake->leader_epoch,
             .isr_nodes = &local,
             .isr_nodes_count = fake->is_local_in_sync};
+
     struct metadata_response_topic topic = {.name = name,
         .partitions = partitions,
         .partitions_count = known ? count : 0,
         .error_code = known ? 0 : BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION};
     memcpy(topic.topic_id.b, fake->topic_id, sizeof fake->topic_id);
+
     struct metadata_response response = {.cluster_id = "fake", .topics = &topic, .topics_count = 1};
     struct metadata_response_broker brokers[] = {
         {.node_id = 0, .host = ""}, {.node_id = 1, .host = ""}, {.node_id = 2, .host = ""}};
@@ -175,6 +180,7 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
         .generation = (int32_t)fake->generation,
         .via_broker = body->access == 2 && fake->via_broker};
     memcpy(response.topic_id.b, fake->topic_id, sizeof fake->topic_id);
+
     int fds[FAKE_FDS_MAX], count = 0;
     if (!known) {
         response.error_code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
@@ -186,6 +192,7 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
             fds[count++] = eventfd(0, EFD_CLOEXEC);
             fds[count++] = open("/dev/null", O_RDWR | O_CLOEXEC);
         }
+
         struct shm_tail tail;
         shm_partition_tail(mapping_of(fake, body->partition), &tail);
         response.leader_epoch = body->leader_epoch;
@@ -198,6 +205,7 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
             fds[count++] = open_segment_file(fixture, seq);
         }
     }
+
     fake_respond(request, &response, fds, count);
     for (int i = 0; i < count; i++)
         close(fds[i]);
@@ -213,6 +221,7 @@ handle_open_segment(struct fake_busd *fake, const struct fake_request *request)
         if (fixture->segments[i].base_offset >= 0 &&
             fixture->segments[i].base_offset <= body->offset)
             seq = i;
+
     struct open_segment_response response = {.seq = seq, .next_base_offset = -1, .bytes = -1};
     int fd = seq < fixture->segment_count ? open_segment_file(fixture, seq) : -1;
     if ((uint32_t)body->generation != fake->generation || fd < 0) {
@@ -224,6 +233,7 @@ handle_open_segment(struct fake_busd *fake, const struct fake_request *request)
         response.bytes = known->next_offset >= 0 ? (int64_t)known->end : -1;
         response.capacity = fixture->segment_bytes;
     }
+
     fake_respond(request, &response, &fd, response.error_code == 0 ? 1 : 0);
     if (fd >= 0)
         close(fd);
@@ -240,6 +250,7 @@ fake_respond_heartbeat(struct fake_busd *fake, const struct fake_request *reques
     struct consumer_group_heartbeat_response_assignment assignment = {&topic, 1};
     struct consumer_group_heartbeat_response response = {
         .error_code = (int16_t)code, .member_epoch = 1, .assignment = &assignment};
+
     if (body->wait_ms > 0) /* the member sends the next one at once */
         poll(&(struct pollfd){.fd = request->fd, .events = POLLIN}, 1, HEARTBEAT_WAIT_MS);
     fake_respond(request, &response, NULL, 0);
@@ -267,6 +278,7 @@ handle_produce(struct fake_busd *fake, const struct fake_request *request)
         .partition_responses = &partition,
         .partition_responses_count = 1};
     struct produce_response response = {.responses = &topic, .responses_count = 1};
+
     struct batch_header header;
     int rc = batch_header_read(from->records.data, (size_t)from->records.len, &header);
     if (rc == 0) {
@@ -278,6 +290,7 @@ handle_produce(struct fake_busd *fake, const struct fake_request *request)
             mapping_of(fake, from->index), &batch, clock_mono_ns() + INT64_C(10000000000), &result);
         partition.base_offset = rc == 0 ? result.base_offset : -1;
     }
+
     if (rc == APPEND_NO_SPACE) {
         rc = -BUS_ERR_DISK_FULL;
         partition.error_message = "no preallocated log space";
@@ -331,15 +344,18 @@ handle_request(struct fake_busd *fake, const struct fake_request *request)
         handle_route(fake, request);
         return;
     }
+
     /* A timer sends this one, so it would disturb a test that counts or intercepts requests. */
     if (request->api->key == API_REPORT_POSITIONS) {
         respond_empty(request);
         return;
     }
+
     fake->requests++;
     fake_hook *hook = fake->hook;
     if (hook && hook(fake, request))
         return;
+
     switch (request->api->key) {
     case API_METADATA:
         handle_metadata(fake, request);
@@ -379,6 +395,7 @@ handle_frame(struct fake_busd *fake, int index, const uint8_t *frame, size_t n)
     void *message = request.api ? arena_alloc(&arena, request.api->request->size) : NULL;
     bool ok = message && wire_decode(request.api->request, request.header.api_version, frame + body,
                              n - (size_t)body, message, &arena) == 0;
+
     if (ok) {
         request.message = message;
         handle_request(fake, &request);
@@ -397,6 +414,7 @@ read_requests(struct fake_busd *fake, int index)
     if (n <= 0)
         return false;
     frame_reader_filled(reader, (size_t)n);
+
     const uint8_t *frame;
     size_t bytes;
     int rc;
@@ -422,6 +440,7 @@ accept_client(struct fake_busd *fake)
     int fd = accept4(fake->listen_fd, NULL, NULL, SOCK_CLOEXEC);
     if (fd < 0)
         return;
+
     fake->connections++;
     for (int i = 0; i < FAKE_CLIENTS_MAX; i++) {
         if (fake->clients[i].fd >= 0)
@@ -440,6 +459,7 @@ fake_main(void *arg)
     struct fake_busd *fake = arg;
     if (fake->on_thread_start)
         fake->on_thread_start();
+
     for (;;) {
         struct pollfd polled[FAKE_CLIENTS_MAX + 2];
         polled[0] = (struct pollfd){.fd = fake->stop_pipe[0], .events = POLLIN};
@@ -448,6 +468,7 @@ fake_main(void *arg)
             polled[i + 2] = (struct pollfd){.fd = fake->clients[i].fd, .events = POLLIN};
         if (poll(polled, FAKE_CLIENTS_MAX + 2, -1) < 0)
             continue;
+
         if (polled[0].revents)
             return NULL;
         for (int i = 0; i < FAKE_CLIENTS_MAX; i++)
@@ -465,11 +486,13 @@ fake_busd_start(struct fake_busd *fake)
     memcpy(address.sun_path, fake->path, strlen(fake->path) + 1);
     for (int i = 0; i < FAKE_CLIENTS_MAX; i++)
         fake->clients[i].fd = -1;
+
     fake->listen_fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fake->listen_fd < 0 ||
         bind(fake->listen_fd, (struct sockaddr *)&address, sizeof address) < 0 ||
         listen(fake->listen_fd, FAKE_CLIENTS_MAX) < 0 || pipe2(fake->stop_pipe, O_CLOEXEC) < 0)
         return err_sys(errno, "listen on %s", fake->path);
+
     int errnum = pthread_create(&fake->thread, NULL, fake_main, fake);
     if (errnum != 0)
         return err_sys(errnum, "start the fake busd thread");
@@ -482,10 +505,12 @@ fake_busd_stop(struct fake_busd *fake)
 {
     if (!fake->running)
         return;
+
     ssize_t n = write(fake->stop_pipe[1], "", 1);
     (void)n;
     pthread_join(fake->thread, NULL);
     fake->running = false;
+
     for (int i = 0; i < FAKE_CLIENTS_MAX; i++)
         drop_client(fake, i);
     close(fake->listen_fd);
@@ -510,6 +535,7 @@ fake_busd_init_with(struct fake_busd *fake, const struct shm_fixture_options *op
     int rc = shm_fixture_init(&fake->fixture, options ? options : &defaults);
     if (rc < 0)
         return rc;
+
     rc = shm_fixture_map(&fake->fixture, true, &fake->mapping);
     if (rc == 0 && !mkdtemp(fake->dir))
         rc = err_sys(errno, "create directory %s", fake->dir);

@@ -156,6 +156,7 @@ parse_call(struct rule *rule, char *text, const char *rule_text)
             reject_rule(rule_text, "the path is too long");
         memcpy(rule->path, at, strlen(at) + 1);
     }
+
     for (size_t i = 0; i < CALLS_COUNT; i++) {
         if (strcmp(text, calls[i]) == 0) {
             rule->call = (enum call)i;
@@ -192,6 +193,7 @@ parse_action(struct rule *rule, const char *text, const char *delay, const char 
             reject_rule(rule_text, "hold requires SHMBUS_FAULT_WHEN");
         return;
     }
+
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
         if (strcmp(text, errors[i].name) == 0) {
             rule->action = ACTION_ERROR;
@@ -210,6 +212,7 @@ parse_rule(struct rule *rule, const char *rule_text)
         reject_rule(rule_text, "too long");
     memcpy(text, rule_text, strlen(rule_text) + 1);
     memcpy(rule->text, rule_text, strlen(rule_text) + 1);
+
     char *rest = text;
     char *when = strsep(&rest, ":");
     char *call = strsep(&rest, ":");
@@ -217,16 +220,19 @@ parse_rule(struct rule *rule, const char *rule_text)
     char *action = strsep(&rest, ":");
     if (!action)
         reject_rule(rule_text, "expected when:call:n:action");
+
     rule->after = strcmp(when, "after") == 0;
     rule->only_main = strcmp(when, "main") == 0;
     if (!rule->after && !rule->only_main && strcmp(when, "before") != 0)
         reject_rule(rule_text, "expected before, after or main");
     parse_call(rule, call, rule_text);
+
     char *end;
     rule->n = strtoul(n, &end, 10);
     rule->and_later = *end == '+';
     if (rule->n == 0 || (*end != '\0' && strcmp(end, "+") != 0))
         reject_rule(rule_text, "expected a count of at least 1, optionally followed by +");
+
     parse_action(rule, action, rest, rule_text);
 }
 
@@ -243,6 +249,7 @@ open_clocks(const char *path)
     int fd = path ? (int)syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0)
         return;
+
     long at = syscall(SYS_mmap, NULL, sizeof *clocks, PROT_READ, MAP_SHARED, fd, 0L);
     if (at > 0)
         clocks = (const volatile struct clocks *)at;
@@ -281,9 +288,11 @@ read_environment(void)
     arm_path = getenv("SHMBUS_FAULT_WHEN");
     log_path = getenv("SHMBUS_FAULT_LOG");
     open_clocks(getenv("SHMBUS_WALL"));
+
     const char *dir = getenv("SHMBUS_SHADOW");
     if (dir && dir[0])
         shadow_open(dir);
+
     const char *text = getenv("SHMBUS_FAULT");
     while (text && *text) {
         char one[RULE_BYTES_MAX];
@@ -308,12 +317,14 @@ exists(const char *path)
     return syscall(SYS_faccessat, AT_FDCWD, path, 0 /* F_OK */) == 0;
 }
 
+/* Returns true if SHMBUS_FAULT_WHEN lets a rule count calls now. */
 static bool
 is_armed(const struct rule *rule)
 {
     char text[RULE_BYTES_MAX];
     if (!arm_path || !exists(arm_path))
         return !arm_path;
+
     int fd = (int)syscall(SYS_openat, AT_FDCWD, arm_path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return errno != ENOENT; /* the process may be out of descriptors */
@@ -321,6 +332,7 @@ is_armed(const struct rule *rule)
     syscall(SYS_close, fd);
     if (length <= 0)
         return true;
+
     text[length] = '\0';
     return strstr(text, rule->text) != NULL;
 }
@@ -337,6 +349,7 @@ name_subject(const struct subject *subject, char text[PATH_TEXT_BYTES_MAX])
     }
     if (subject->fd < 0)
         return;
+
     char link[64];
     snprintf(link, sizeof link, "/proc/self/fd/%d", subject->fd);
     ssize_t length = syscall(SYS_readlinkat, AT_FDCWD, link, text, (size_t)PATH_TEXT_BYTES_MAX - 1);
@@ -417,27 +430,33 @@ inject_fault(bool after, enum call call, const struct subject *subject)
     bool named = false;
     bool fails = false;
     int saved_errno = errno;
+
     for (size_t i = 0; i < rules_count; i++) {
         struct rule *rule = &rules[i];
         if (rule->after != after || (rule->call != call && rule->call != CALL_any))
             continue;
         if (rule->only_main && syscall(SYS_gettid) != getpid())
             continue;
+
+        /* A descriptor's path costs system calls, so it is found only once, and only if needed. */
         if (!named && (rule->path[0] || log_path))
             name_subject(subject, path), named = true;
         if (rule->path[0] && !strstr(path, rule->path))
             continue;
         if (!is_armed(rule))
             continue;
+
         unsigned long count = atomic_fetch_add_explicit(&rule->count, 1, memory_order_relaxed) + 1;
         if (count != rule->n && !(rule->and_later && count > rule->n))
             continue;
+
         write_log(rule, call, count, named ? path : "");
         if (run_action(rule)) {
             fails = true;
             saved_errno = errno;
         }
     }
+
     errno = saved_errno;
     return fails;
 }
@@ -497,6 +516,7 @@ syncfs(int fd)
             syscall(SYS_close, dir_fd);
         }
     }
+
     return (int)syscall(SYS_syncfs, fd);
 }
 

@@ -60,6 +60,8 @@ key_of(int dir, const char *name, int flags, char key[KEY_BYTES_MAX], mode_t *mo
     struct statx st;
     if (statx(dir, name, flags, STATX_TYPE | STATX_INO | STATX_BTIME, &st) < 0)
         return false;
+
+    /* An inode number may be reused, so the key also has the time of creation. */
     int64_t birth_ns =
         st.stx_mask & STATX_BTIME ? st.stx_btime.tv_sec * 1000000000 + st.stx_btime.tv_nsec : 0;
     snprintf(key, KEY_BYTES_MAX, "%" PRIu64 "-%" PRId64, (uint64_t)st.stx_ino, birth_ns);
@@ -79,6 +81,8 @@ open_shadow(int fd, const char *key)
     while (syscall(SYS_flock, shadow, 2 /* LOCK_EX */) < 0)
         if (errno != EINTR)
             die(path);
+
+    /* A flush also makes the size durable. */
     struct stat st;
     if (fstat(fd, &st) < 0)
         die(path);
@@ -139,11 +143,13 @@ copy_sparse(int from, int to, off_t at, off_t end)
             copy_range(from, to, at, end - at); /* the file system does not support holes */
             return;
         }
+
         if (data < 0 || data > end)
             data = end;
         clear_range(to, at, data - at);
         if (data == end)
             return;
+
         off_t hole = lseek(from, data, SEEK_HOLE);
         if (hole < 0 || hole > end)
             hole = end;
@@ -168,11 +174,13 @@ flush_bytes(int fd, const char *key, off_t at, off_t n)
     if (from < 0)
         die("cannot open the flushed file");
     int to = open_shadow(from, key);
+
     struct stat st;
     if (fstat(from, &st) < 0)
         die("cannot stat the flushed file");
     off_t end = n < 0 || at + n > st.st_size ? st.st_size : at + n;
     copy_sparse(from, to, at, end);
+
     close(to);
     close(from);
 }
@@ -204,6 +212,7 @@ flush_entries(int fd, const char *key)
     while (syscall(SYS_flock, lock, 2 /* LOCK_EX */) < 0)
         if (errno != EINTR)
             die(shadow_dir);
+
     snprintf(path, sizeof path, "%s/dirs/%s", shadow_dir, key);
     snprintf(tmp_path, sizeof tmp_path, "%s.%ld", path, (long)syscall(SYS_gettid));
     int dir_fd = reopen(fd);
@@ -212,6 +221,7 @@ flush_entries(int fd, const char *key)
     FILE *to = file < 0 ? NULL : fdopen(file, "w");
     if (!dir || !to)
         die("cannot list the flushed directory");
+
     write_entries(to, dir);
     closedir(dir);
     if (fclose(to) != 0 || syscall(SYS_renameat, AT_FDCWD, tmp_path, AT_FDCWD, path) < 0)
@@ -224,6 +234,7 @@ shadow_flush(int fd)
 {
     if (!shadow_dir[0])
         return;
+
     int saved_errno = errno;
     char key[KEY_BYTES_MAX];
     mode_t mode;
@@ -241,6 +252,7 @@ shadow_flush_range(int fd, off_t at, off_t n)
 {
     if (!shadow_dir[0])
         return;
+
     int saved_errno = errno;
     char key[KEY_BYTES_MAX];
     mode_t mode;
@@ -261,10 +273,12 @@ flush_mapping(const char *line, uintptr_t from, uintptr_t to)
             &offset, &path_at) != 3 ||
         line[path_at] != '/')
         return;
+
     uintptr_t low = first > from ? first : from;
     uintptr_t high = end < to ? end : to;
     if (low >= high)
         return;
+
     int fd = open_raw(line + path_at, O_RDONLY);
     if (fd < 0)
         return; /* deleted, so it would not survive a power loss */
@@ -277,12 +291,14 @@ shadow_flush_memory(const void *at, size_t n)
 {
     if (!shadow_dir[0])
         return;
+
     int saved_errno = errno;
     char line[4096];
     int fd = open_raw("/proc/self/maps", O_RDONLY);
     FILE *maps = fd < 0 ? NULL : fdopen(fd, "r");
     if (!maps)
         die("/proc/self/maps");
+
     while (fgets(line, sizeof line, maps)) {
         line[strcspn(line, "\n")] = '\0';
         flush_mapping(line, (uintptr_t)at, (uintptr_t)at + n);

@@ -26,6 +26,7 @@ segment_create(struct shm_fixture *fixture, int64_t base_offset)
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "create %s", path);
+
     int rc = fallocate(fd, 0, 0, fixture->limit) < 0 ? err_sys(errno, "preallocate %s", path) : 0;
     close(fd);
     if (rc < 0)
@@ -54,6 +55,7 @@ source_open(
     char path[128];
     if (seq < 0)
         seq = seq_of_offset(fixture, offset);
+
     segment_path(fixture, seq, path, sizeof path);
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0)
@@ -61,6 +63,7 @@ source_open(
     int rc = shm_segment_open(fd, fixture->segment_bytes, true, segment);
     if (rc < 0)
         return rc;
+
     const struct shm_fixture_segment *known = &fixture->segments[seq];
     (*segment)->seq = seq;
     (*segment)->base_offset = known->base_offset;
@@ -87,12 +90,14 @@ objects_create(struct shm_fixture *fixture, const struct shm_fixture_options *op
         .segment_bytes = options->segment_bytes,
     };
     memcpy(control.topic_id, options->topic_id, sizeof control.topic_id);
+
     /* A killed process with the same pid may have left this object. */
     shm_object_unlink(fixture->control_name);
     int control_fd = shm_control_create(fixture->control_name, &control);
     if (control_fd < 0)
         return control_fd;
     close(control_fd);
+
     fixture->doorbell_fd = shm_doorbell_create();
     return fixture->doorbell_fd < 0 ? fixture->doorbell_fd : 0;
 }
@@ -108,6 +113,7 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
         options->dir ? options->dir : "/dev/shm");
     if (!mkdtemp(fixture->dir))
         return err_sys(errno, "create directory %s", fixture->dir);
+
     int number = ++count;
     snprintf(fixture->control_name, sizeof fixture->control_name, "/dev/shm/shmbus-test-%d-%d.ctl",
         (int)getpid(), number);
@@ -121,6 +127,7 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
         shm_fixture_fini(fixture);
         return rc;
     }
+
     shm_slot_prepare(mapping.control, 0, 0, 0, 0, fixture->limit);
     shm_partition_fini(&mapping);
     return 0;
@@ -135,6 +142,7 @@ shm_fixture_fini(struct shm_fixture *fixture)
         unlink(path);
     }
     rmdir(fixture->dir);
+
     shm_object_unlink(fixture->control_name);
     if (fixture->doorbell_fd >= 0)
         close(fixture->doorbell_fd);
@@ -171,6 +179,7 @@ shm_fixture_map(struct shm_fixture *fixture, bool writable, struct shm_partition
             close(fds.doorbell);
         return err_set(BUS_ERR_SYSTEM, "cannot open the fixture's shared-memory objects");
     }
+
     struct shm_source source = {.open = source_open, .kick = source_kick, .context = fixture};
     return shm_partition_init(mapping, fds, writable, NULL, -1, source);
 }

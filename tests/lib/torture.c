@@ -63,9 +63,11 @@ fault_now(enum kind kind)
 {
     if (!running || paused > 0)
         return false;
+
     size_t number = atomic_fetch_add_explicit(&counts[kind], 1, memory_order_relaxed) + 1;
     if (armed != kind || number != fail_at)
         return false;
+
     atomic_store_explicit(&hit, true, memory_order_relaxed);
     errno = fail_errno;
     return true;
@@ -112,6 +114,7 @@ __wrap_realloc(void *block, size_t size)
 {
     if (fault_now(KIND_MEMORY))
         return NULL;
+
     live_block_remove(block);
     void *moved = __real_realloc(block, size);
     live_block_add(moved ? moved : block, SITE);
@@ -203,6 +206,7 @@ __wrap_open(const char *path, int flags, ...)
     va_start(args, flags);
     mode_t mode = flags & (O_CREAT | O_TMPFILE) ? va_arg(args, mode_t) : 0;
     va_end(args);
+
     int fd = fault_now(KIND_SYSTEM) ? -1 : __real_open(path, flags, mode);
     if (fd >= 0 && flags & O_CREAT && strstr(path, ".ctl"))
         track_shm_object(path);
@@ -256,6 +260,7 @@ __wrap_mremap(void *old, size_t old_n, size_t n, int flags, ...)
     va_start(args, flags);
     void *at = flags & MREMAP_FIXED ? va_arg(args, void *) : NULL;
     va_end(args);
+
     if (fault_now(KIND_SYSTEM))
         return MAP_FAILED;
     void *mapped = __real_mremap(old, old_n, n, flags, at);
@@ -294,6 +299,7 @@ on_signal(int number)
     ignored = __real_write(STDOUT_FILENO, state_text, strlen(state_text));
     ignored = __real_write(STDOUT_FILENO, end, strlen(end));
     (void)ignored;
+
     signal(number, SIG_DFL);
     raise(number);
     _exit(1);
@@ -315,6 +321,7 @@ run_once(const char *name, torture_scenario *scenario, void *arg)
     for (size_t i = 0; i < KINDS; i++)
         atomic_store_explicit(&counts[i], 0, memory_order_relaxed);
     atomic_store_explicit(&hit, false, memory_order_relaxed);
+
     alarm(RUN_SECONDS_MAX);
     running = true;
     int rc = scenario(arg);
@@ -335,6 +342,7 @@ run_checked(const char *name, torture_scenario *scenario, void *arg, const struc
         snprintf(why, TORTURE_WHY_BYTES_MAX, "%s returns %d", state_text, rc);
         return false;
     }
+
     if (!live_same(before, difference, sizeof difference)) {
         snprintf(why, TORTURE_WHY_BYTES_MAX, "%s leaks: %s", state_text, difference);
         return false;
@@ -367,6 +375,7 @@ torture_check(
         {KIND_MEMORY, ENOMEM}, {KIND_SYSTEM, EMFILE}, {KIND_SYSTEM, ENOSPC}, {KIND_SYSTEM, EIO}};
     struct live before;
     catch_signals();
+
     /* The first run makes all one-time allocations; after it, nothing may grow. */
     armed = KIND_NONE;
     int rc = run_once(name, scenario, arg);
@@ -374,6 +383,7 @@ torture_check(
         snprintf(why, TORTURE_WHY_BYTES_MAX, "without any fault it returns %d", rc);
         return false;
     }
+
     live_snapshot(&before);
     size_t faults[KINDS] = {0};
     for (size_t i = 0; i < sizeof rounds / sizeof rounds[0]; i++) {
@@ -382,6 +392,7 @@ torture_check(
         if (!run_kind(name, scenario, arg, &before, why, &faults[armed]))
             return false;
     }
+
     snprintf(why, TORTURE_WHY_BYTES_MAX, "%zu failed allocations, %zu failed system calls",
         faults[KIND_MEMORY], faults[KIND_SYSTEM]);
     return true;

@@ -48,6 +48,7 @@ live_block_add(const void *block, const void *site)
 {
     if (!block)
         return;
+
     pthread_mutex_lock(&mutex);
     MUST(blocks < SLOTS / 2);
     size_t slot = slot_of(block);
@@ -79,6 +80,7 @@ live_block_remove(const void *block)
 {
     if (!block)
         return;
+
     pthread_mutex_lock(&mutex);
     size_t slot = slot_of(block);
     while (table[slot].at && table[slot].at != block)
@@ -141,6 +143,7 @@ count_file_mappings(char *last_line, size_t size)
 {
     FILE *maps = fopen("/proc/self/maps", "re");
     MUST(maps);
+
     char line[1024];
     size_t count = 0;
     while (fgets(line, sizeof line, maps)) {
@@ -164,6 +167,7 @@ live_snapshot(struct live *live)
     };
     for (int fd = 0; fd < LIVE_FILES_MAX; fd++)
         live->files[fd] = fcntl(fd, F_GETFD) >= 0;
+
     pthread_mutex_lock(&mutex);
     live->blocks = blocks;
     number_of_baseline = numbers;
@@ -200,6 +204,7 @@ files_same(const struct live *before, char *why, size_t size)
         bool open_now = fcntl(fd, F_GETFD) >= 0;
         if (open_now == before->files[fd])
             continue;
+
         char link[64];
         char target[256] = "closed";
         snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
@@ -217,11 +222,13 @@ live_same(const struct live *before, char *why, size_t size)
 {
     if (!blocks_same(before, why, size) || !files_same(before, why, size))
         return false;
+
     size_t bytes = (size_t)atomic_load_explicit(&mapped, memory_order_relaxed);
     if (bytes != before->mapped_bytes) {
         snprintf(why, size, "%zu bytes mapped, %zu before", bytes, before->mapped_bytes);
         return false;
     }
+
     char line[256] = "";
     size_t file_mappings = count_file_mappings(line, sizeof line);
     if (file_mappings != before->file_mappings) {
@@ -229,6 +236,7 @@ live_same(const struct live *before, char *why, size_t size)
             before->file_mappings, line);
         return false;
     }
+
     size_t objects = count_shm();
     if (objects != before->shm_objects) {
         snprintf(why, size, "%zu shared-memory objects, %zu before; the last one: %s", objects,

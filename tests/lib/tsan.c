@@ -13,6 +13,7 @@ pthread_mutex_clocklock(pthread_mutex_t *mutex, clockid_t clock, const struct ti
     typedef int clocklock(pthread_mutex_t *, clockid_t, const struct timespec *);
     clocklock *real = NULL;
     *(void **)&real = dlsym(RTLD_NEXT, "pthread_mutex_clocklock");
+
     __tsan_mutex_pre_lock(mutex, __tsan_mutex_try_lock);
     int rc = real(mutex, clock, until);
     unsigned how = __tsan_mutex_try_lock | (rc == 0 ? 0 : __tsan_mutex_try_lock_failed);

@@ -127,6 +127,7 @@ handle_error(struct gs *gs, int client, enum bus_err error)
         sim_must(gs->sim, false, "client %d: unexpected error %d", client, (int)error);
         return;
     }
+
     c->phase = GS_JOINING;
     wake_after(gs, client, RETRY_MS);
 }
@@ -142,6 +143,7 @@ on_joined(struct gs *gs, int client, const struct gs_message *response)
     c->skips = response->skips;
     c->member_count = response->member_count;
     memcpy(c->members, response->members, sizeof c->members);
+
     c->phase = GS_SYNCING;
     wake_after(
         gs, client, sim_between(gs->sim, 0, gs->faulty && sim_chance(gs->sim, 10) ? 5000 : 5));
@@ -154,6 +156,7 @@ on_synced(struct gs *gs, int client, const struct gs_message *response)
     sim_must(gs->sim, response->generation == c->generation,
         "client %d synced for generation %d but received %d", client, (int)c->generation,
         (int)response->generation);
+
     /* Keep the positions of partitions already owned in this generation; they must not regress. */
     bool has_all = (response->partitions & ~c->partitions) == 0;
     c->partitions = has_all ? response->partitions : 0;
@@ -181,6 +184,7 @@ gs_client_receive(struct gs *gs, int client, const struct gs_message *response)
     if (response->kind == GS_JOIN &&
         (response->error == BUS_ERR_NONE || response->error == BUS_ERR_MEMBER_ID_REQUIRED))
         memcpy(c->id, response->id, GS_TEXT);
+
     if (response->kind == GS_LEAVE) {
         gs_client_kill(gs, client);
     } else if (response->error) {

@@ -64,15 +64,21 @@ removal_is_justified(const struct gs *gs, const struct gs_monitor *monitor,
 {
     int64_t now_ms = gs->sim->now_ms;
     int number = id_number(seen->id);
+
     if (!gs->in_tick && strcmp(gs->event_id, seen->id) == 0)
         return true;
     if (was_replaced(group, seen))
         return true;
+
+    /* An expired session is a reason, unless the coordinator has itself stalled and has yet to read
+     * the member's heartbeat. */
     if (!seen->parked && now_ms - gs->heard_ms[number] >= seen->session_ms)
         return now_ms - gs->heard_ms[number] < seen->session_ms + GROUP_STALL_MS ||
                !has_unread_heartbeat(gs, monitor, seen->id);
     if (now_ms - gs->added_ms[number] >= GROUP_NEW_MEMBER_TIMEOUT_MS)
         return true;
+
+    /* Otherwise the member must have missed the time for its JoinGroup or its SyncGroup. */
     bool over = now_ms - monitor->since_ms >= monitor->timeout_ms;
     if (monitor->state == GROUP_PREPARING && !seen->parked && !seen->instance[0])
         return over;
@@ -116,15 +122,18 @@ record_state(struct gs *gs, struct gs_monitor *monitor, const struct group *grou
     int64_t timeout_ms = 0;
     if (monitor->state == group->state && monitor->generation == group->generation)
         return;
+
     for (const struct group_member *m = group->first; m; m = m->next)
         if (m->rebalance_timeout_ms > timeout_ms)
             timeout_ms = m->rebalance_timeout_ms;
     if (monitor->state == GROUP_EMPTY)
         timeout_ms = gs->groups.config.initial_delay_ms;
+
     /* A static member enters a new generation even without joining; treat that as contact. */
     for (const struct group_member *m = group->first; m; m = m->next)
         if (group->state == GROUP_COMPLETING)
             gs_heard(gs, m->id);
+
     monitor->state = group->state;
     monitor->since_ms = gs->sim->now_ms;
     monitor->timeout_ms = timeout_ms;
@@ -160,9 +169,11 @@ monitor_group(struct gs *gs, int number)
         monitor->member_count = 0;
         return;
     }
+
     sim_must(gs->sim, group->generation >= monitor->generation,
         "group %s regressed from generation %" PRId32 " to %" PRId32, group->id,
         monitor->generation, group->generation);
+
     record_state(gs, monitor, group);
     check_kept_members(gs, group);
     record_members(monitor, group);
@@ -188,6 +199,7 @@ gs_monitor_restart(struct gs *gs)
             "group %s was restored in generation %" PRId32 ", but assignments of %" PRId32
             " had been sent",
             gs_group_name(i), group ? group->generation : 0, monitor->synced);
+
         monitor->generation = group ? group->generation : 0;
         monitor->state = group ? group->state : GROUP_EMPTY;
         monitor->since_ms = gs->sim->now_ms;
@@ -209,6 +221,7 @@ gs_monitor_synced(struct gs *gs, int number, const char *owner, uint32_t partiti
         "group %s sends assignments of generation %" PRId32 " after those of %" PRId32, group->id,
         generation, monitor->synced);
     monitor->synced = generation > monitor->synced ? generation : monitor->synced;
+
     for (int i = 0; i < GS_PARTITIONS && generation < GS_GENERATIONS; i++) {
         char *current_owner = monitor->owners[generation][i];
         if (!(partitions >> i & 1))
@@ -258,6 +271,7 @@ gs_monitor_recovered(struct gs *gs)
             "client %d, member %s, in phase %d of generation %" PRId32 " is not in its group", i,
             c->id, (int)c->phase, c->generation);
     }
+
     for (int i = 0; i < GS_GROUPS; i++) {
         const struct group *group = groups_find(&gs->groups, gs_group_name(i));
         sim_must(gs->sim, (group ? group->member_count : 0) == living[i],

@@ -36,6 +36,7 @@ gs_after(struct gs *gs, int64_t delay_ms, enum gs_event_kind kind, int client)
     sim_must(gs->sim, gs->event_count < GS_EVENTS, "the simulator has too many events");
     if (gs->event_count == GS_EVENTS)
         return &overflow;
+
     struct gs_event *event = &gs->events[gs->event_count++];
     *event = (struct gs_event){
         .at_ms = gs->sim->now_ms + delay_ms, .order = ++gs->order, .kind = kind, .client = client};
@@ -88,8 +89,11 @@ gs_send(struct gs *gs, int client, const struct gs_message *message)
     struct gs_event *timeout =
         gs_after(gs, timeout_ms(gs, client, message->kind), GS_TIMEOUT, client);
     timeout->revision = ++c->revision;
+
+    /* A lost request shows only by its time-out. */
     if (gs->faulty && sim_chance(gs->sim, 3))
         return;
+
     struct gs_event *arrives = gs_after(gs, delay_ms(gs), GS_REQUEST, client);
     arrives->revision = c->revision;
     arrives->connection = c->connection;
@@ -132,6 +136,7 @@ gs_reconnect(struct gs *gs, int client)
         drain_connection(gs, old);
         gs_after(gs, delay_ms(gs), GS_HANGUP, client)->connection = old;
     }
+
     c->connection = ++gs->last_connection;
     next = &gs->connections[c->connection % GS_CONNECTIONS];
     sim_must(gs->sim, !next->open, "the simulator has too many connections");
@@ -144,12 +149,14 @@ disconnect(struct gs *gs, int number)
     struct gs_connection *connection = connection_of(gs, number);
     if (!connection)
         return;
+
     const struct group_waiter *waiters[] = {&connection->join, &connection->sync};
     for (int i = 0; i < 2; i++)
         if (waiters[i]->member) {
             snprintf(gs->event_id, GS_TEXT, "%s", waiters[i]->member->id);
             gs_heard(gs, gs->event_id);
         }
+
     group_cancel(&gs->groups, gs->sim->now_ms, &connection->join);
     group_cancel(&gs->groups, gs->sim->now_ms, &connection->sync);
     group_drop_pending_ids(&gs->groups, gs->sim->now_ms, &connection->pending_ids);
@@ -196,6 +203,7 @@ joined(void *context, struct group_waiter *waiter, const struct group_join_resul
         if (result->lists_members)
             list_members(&message, result->group);
     }
+
     on_response(gs, connection->join_id, result->error);
     send_response(gs, connection->client, connection->revision, &message);
 }
@@ -231,6 +239,7 @@ make_image(struct gs_image *image, const struct group *group)
     *image = (struct gs_image){.generation = group->generation, .known = true};
     copy(image->protocol, group->protocol);
     copy(image->leader, group->leader ? group->leader->id : NULL);
+
     for (const struct group_member *m = group->first; m; m = m->next) {
         struct gs_member *to = &image->members[image->member_count++];
         struct bytes metadata = group_member_metadata(m);
@@ -252,10 +261,12 @@ queue_save(struct gs *gs, int group)
     sim_must(sim, gs->save_count < GS_SAVES, "the simulator has too many saves");
     if (gs->save_count == GS_SAVES)
         gs->save_count--;
+
     if (at_ms < gs->save_ms)
         at_ms = gs->save_ms;
     gs->save_ms = at_ms;
     gs_after(gs, at_ms - sim->now_ms, GS_SAVED, -1);
+
     struct gs_save *save = &gs->saves[gs->save_count++];
     *save = (struct gs_save){.group = group};
     return save;
@@ -267,6 +278,7 @@ save_group(void *context, const struct group *group, uint64_t number)
     struct gs *gs = context;
     if (gs->faulty && sim_chance(gs->sim, 3))
         return -BUS_ERR_DISK_FULL;
+
     struct gs_save *save = queue_save(gs, group_number(group->id));
     save->number = number;
     make_image(&save->image, group);
@@ -285,6 +297,7 @@ apply_save(struct gs *gs, const struct gs_save *save)
         gs->images[save->group] = save->image;
         return;
     }
+
     gs_monitor_commit(gs, save);
     for (int i = 0; i < GS_PARTITIONS; i++)
         if (save->partitions >> i & 1)
@@ -296,12 +309,15 @@ end_save(struct gs *gs)
 {
     if (gs->save_count == 0)
         return;
+
     struct gs_save save = gs->saves[0];
     bool fails = gs->faulty && sim_chance(gs->sim, 3);
     gs->save_count--;
     memmove(&gs->saves[0], &gs->saves[1], (size_t)gs->save_count * sizeof save);
+
     if (!fails)
         apply_save(gs, &save);
+
     if (save.number) {
         groups_saved(&gs->groups, gs->sim->now_ms, gs_group_name(save.group), save.number,
             fails ? -BUS_ERR_DISK_FULL : 0);
@@ -352,6 +368,7 @@ restore(struct gs *gs, int number)
             .assignment = {(const uint8_t *)&m->partitions, (int32_t)sizeof m->partitions}};
         gs_heard(gs, m->id);
     }
+
     int rc = groups_restore(&gs->groups, gs->sim->now_ms, &saved);
     sim_must(gs->sim, rc == 0, "group %s cannot be restored", saved.id);
 }
@@ -376,6 +393,9 @@ crash(struct gs *gs)
     gs->save_count = 0;
     gs->save_ms = 0;
     drop_events(gs, GS_SAVED);
+
+    /* A dead process sends no responses, so detach the parked requests before the groups are
+     * freed. */
     for (int i = 0; i < GS_CONNECTIONS; i++) {
         struct gs_connection *connection = &gs->connections[i];
         if (connection->join.member)
@@ -383,6 +403,7 @@ crash(struct gs *gs)
         if (connection->sync.member)
             connection->sync.member->sync = NULL;
     }
+
     groups_fini(&gs->groups);
     memset(gs->connections, 0, sizeof gs->connections);
     gs->groups = (struct groups){.ops = ops};
@@ -395,16 +416,20 @@ boot(struct gs *gs)
 {
     if (gs->up)
         return;
+
     sim_trace(gs->sim, "the coordinator restarts");
     start_coordinator(gs);
+
     /* Nothing that was sent to the dead process reaches the new one. */
     drop_events(gs, GS_HANGUP);
     drop_events(gs, GS_REQUEST);
     memset(gs->connections, 0, sizeof gs->connections);
+
     for (int i = 0; i < GS_GROUPS; i++)
         if (gs->images[i].known)
             restore(gs, i);
     gs_monitor_restart(gs);
+
     for (int i = 0; i < GS_CLIENTS; i++) {
         gs->clients[i].connection = 0;
         gs_reconnect(gs, i);
@@ -423,6 +448,7 @@ do_join(struct gs *gs, int client, struct gs_connection *connection, const struc
     sim_must(gs->sim, gs->ids < GS_IDS - 1, "the simulator ran out of member ids");
     snprintf(new_id, sizeof new_id, "m%d", ++gs->ids % GS_IDS);
     gs->added_ms[gs->ids % GS_IDS] = gs->heard_ms[gs->ids % GS_IDS] = gs->sim->now_ms;
+
     for (int i = 0; i < 2; i++)
         protocols[i] = (struct group_protocol){names[(client + i) % 2], {&c->subscription, 1}};
     struct group_join join = {
@@ -441,6 +467,7 @@ do_join(struct gs *gs, int client, struct gs_connection *connection, const struc
         .needs_known_id = c->version >= 4,
         .skips_assignment = c->version >= 9,
     };
+
     copy(gs->event_id, m->id[0] ? m->id : new_id);
     group_join(&gs->groups, gs->sim->now_ms, &join, &connection->join);
     if (connection->join.member)
@@ -457,6 +484,7 @@ do_sync(struct gs *gs, struct gs_connection *connection, const struct group_memb
             {(const uint8_t *)&m->members[i].partitions, (int32_t)sizeof m->members[i].partitions}};
     struct group_sync sync = {
         .ref = *ref, .assignments = assignments, .assignment_count = m->member_count};
+
     group_sync(&gs->groups, gs->sim->now_ms, &sync, &connection->sync);
     if (connection->sync.member) {
         copy(connection->sync_id, m->id);
@@ -474,6 +502,7 @@ do_commit(struct gs *gs, const struct gs_event *event, const struct group_member
         send_response(gs, event->client, event->revision, &result);
         return;
     }
+
     gs_heard(gs, event->message.id);
     struct gs_save *save = queue_save(gs, c->group);
     save->partitions = event->message.partitions;
@@ -494,6 +523,7 @@ do_simple(struct gs *gs, const struct gs_event *event, const struct group_member
         result.error = group_leave(&gs->groups, gs->sim->now_ms, ref);
     else
         memcpy(result.offsets, gs->committed[c->group], sizeof result.offsets);
+
     if (result.kind == GS_HEARTBEAT &&
         (result.error == BUS_ERR_NONE || result.error == BUS_ERR_REBALANCE_IN_PROGRESS))
         gs_heard(gs, event->message.id);
@@ -509,13 +539,16 @@ arrive(struct gs *gs, const struct gs_event *event)
     const struct gs_message *m = &event->message;
     if (!connection || !gs->up)
         return;
+
     sim_trace(gs->sim, "client %d of %s, %s %s: %s, generation %" PRId32, event->client,
         gs_group_name(c->group), c->instance[0] ? c->instance : "dynamic", m->id, names[m->kind],
         m->generation);
+
     struct group_member_ref ref = {
         gs_group_name(c->group), m->id, c->instance[0] ? c->instance : NULL, m->generation};
     connection->revision = event->revision;
     copy(gs->event_id, m->id);
+
     if (m->kind == GS_JOIN)
         do_join(gs, event->client, connection, m);
     else if (m->kind == GS_SYNC)
@@ -524,6 +557,7 @@ arrive(struct gs *gs, const struct gs_event *event)
         do_commit(gs, event, &ref);
     else
         do_simple(gs, event, &ref);
+
     gs_monitor_all(gs);
 }
 
@@ -537,6 +571,7 @@ inject_client_fault(struct gs *gs, int client)
         gs_client_start(gs, client);
         return;
     }
+
     switch (sim_pick(gs->sim, 5)) {
     case 0:
         gs_client_kill(gs, client);
@@ -567,6 +602,7 @@ inject_fault(struct gs *gs)
     if (!gs->faulty)
         return;
     gs_after(gs, sim_between(sim, 1, 6000), GS_FAULT, -1);
+
     if (gs->up && sim_chance(sim, 5)) {
         crash(gs);
         gs_after(gs, sim_between(sim, 1, 5000), GS_BOOT, -1);
@@ -643,8 +679,10 @@ advance(struct gs *gs, int64_t end_ms)
     int64_t tick_ms = gs->up ? groups_deadline_ms(&gs->groups) : INT64_MAX;
     if (tick_ms < gs->stalled_ms)
         tick_ms = gs->stalled_ms;
+
     if ((tick_ms < event.at_ms ? tick_ms : event.at_ms) > end_ms)
         return false;
+
     sim->step++;
     if (tick_ms <= event.at_ms) {
         sim->now_ms = tick_ms > sim->now_ms ? tick_ms : sim->now_ms;
@@ -655,12 +693,14 @@ advance(struct gs *gs, int64_t end_ms)
         gs->in_tick = false;
         return true;
     }
+
     sim->now_ms = event.at_ms;
     if (held_until_ms(gs, &event) > sim->now_ms) {
         gs->events[first].at_ms = held_until_ms(gs, &event);
         gs->events[first].held = true;
         return true;
     }
+
     gs->events[first] = gs->events[--gs->event_count];
     dispatch_event(gs, &event);
     return true;
@@ -674,6 +714,7 @@ stop_faults(struct gs *gs)
     gs->stalled_ms = gs->sim->now_ms;
     if (!gs->up)
         gs_after(gs, 0, GS_BOOT, -1);
+
     for (int i = 0; i < GS_CLIENTS; i++)
         gs->clients[i].stopped_ms = gs->sim->now_ms;
     for (int i = 0; i < gs->event_count; i++)
@@ -713,14 +754,17 @@ run(struct sim *sim)
         gs->faulty = true;
         start_coordinator(gs);
         populate(gs);
+
         gs_after(gs, 1000, GS_FAULT, -1);
         while (!sim->failed && sim->step < sim->steps && advance(gs, INT64_MAX))
             ;
+
         stop_faults(gs);
         int64_t end_ms = sim->now_ms + RECOVERY_MS;
         while (!sim->failed && advance(gs, end_ms))
             ;
         gs_monitor_recovered(gs);
+
         while (!sim->failed && advance(gs, end_ms + CALM_MS))
             gs_monitor_recovered(gs);
         crash(gs);

@@ -66,6 +66,7 @@ sim_must(struct sim *sim, bool holds, const char *format, ...)
 {
     if (holds || sim->failed)
         return;
+
     sim->failed = true;
     printf("not ok - %s: seed %" PRIu64 "\n#   step %" PRId64 ", %" PRId64 " ms: ", sim->model,
         sim->seed, sim->step, sim->now_ms);
@@ -73,6 +74,7 @@ sim_must(struct sim *sim, bool holds, const char *format, ...)
     va_start(args, format);
     vprintf(format, args);
     va_end(args);
+
     printf("\n#   to reproduce: tests/sim/sim --model %s --seed %" PRIu64 " --steps %" PRId64
            " --verbose",
         sim->model, sim->seed, sim->steps);
@@ -88,6 +90,7 @@ sim_trace(const struct sim *sim, const char *format, ...)
 {
     if (!sim->verbose)
         return;
+
     printf("# %6" PRId64 " %9" PRId64 " ms  ", sim->step, sim->now_ms);
     va_list args;
     va_start(args, format);
@@ -121,9 +124,11 @@ run_once(const struct sim_model *model, const struct options *options, uint64_t 
         .verbose = options->verbose};
     for (int i = 0; i < 8; i++)
         sim_pick(&sim, 2);
+
     running = &sim;
     model->run(&sim);
     running = NULL;
+
     sim_digest(&sim, sim.random);
     sim_trace(&sim, "the digest is %016" PRIx64, sim.digest);
     return sim;
@@ -158,6 +163,7 @@ run_model(const struct sim_model *model, const struct options *options)
     bool passed = true;
     if (options->fault && !has_fault(model, options->fault))
         return false;
+
     for (uint64_t i = 0; i < seeds; i++)
         passed &= run_seed(model, options, options->seed + i, steps);
     if (passed)
@@ -176,11 +182,13 @@ run_line(const char *line, const struct options *options)
     int64_t steps;
     if (line[0] == '#' || line[0] == '\n')
         return true;
+
     if (sscanf(line, "%31s %" SCNu64 " %" SCNd64 " %" SCNd32 " %31s", name, &seed, &steps,
             &own.brokers, fault) < 3) {
         printf("not ok - tests/sim/seeds: invalid line: %s", line);
         return false;
     }
+
     own.fault = fault[0] == '#' ? NULL : fault;
     for (size_t i = 0; i < MODELS; i++)
         if (strcmp(models[i]->name, name) == 0) {
@@ -190,6 +198,7 @@ run_line(const char *line, const struct options *options)
                 printf("ok - regression: %s %" PRIu64 " %" PRId64 "\n", name, seed, steps);
             return passed;
         }
+
     printf("not ok - tests/sim/seeds: unknown model %s\n", name);
     return false;
 }
@@ -206,6 +215,7 @@ run_regression_seeds(const struct options *options)
         printf("not ok - cannot read %s; set top_srcdir to the source directory\n", path);
         return false;
     }
+
     setvbuf(file, NULL, _IONBF, 0); /* otherwise the exit of a child would move the position */
     while (fgets(line, sizeof line, file))
         passed &= run_line(line, options);
@@ -223,12 +233,14 @@ usage(void)
            "and no regression seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
         printf("  %-20s %s\n", models[i]->name, models[i]->invariant);
+
     printf("\nThe faults of %s:\n\n", sim_bad_host.name);
     for (size_t i = 0; sim_bad_host.fault_name(i); i++)
         printf("  %s\n", sim_bad_host.fault_name(i));
     printf("\nThe scripts of %s, also for --fault:\n\n", sim_transaction_race.name);
     for (size_t i = 0; sim_transaction_race.fault_name(i); i++)
         printf("  %s\n", sim_transaction_race.fault_name(i));
+
     printf("\nExamples:\n"
            "  sim --model groups --seed 42 --steps 3000 --verbose   trace one history\n"
            "  sim --model producers --seed 1000 --seeds 100000      search for failures\n");
@@ -250,6 +262,7 @@ read_options(int argc, char **argv, struct options *options)
         {"help", no_argument, NULL, 'h'},
         {NULL, 0, NULL, 0},
     };
+
     int name;
     while ((name = getopt_long(argc, argv, "h", names, NULL)) != -1)
         switch (name) {
@@ -284,6 +297,7 @@ read_options(int argc, char **argv, struct options *options)
         default:
             return 2 + 2;
         }
+
     if (options->brokers == 1 &&
         (!options->model || strcmp(options->model, sim_transaction.name) != 0)) {
         fprintf(stderr, "sim: --brokers 1 requires --model %s\n", sim_transaction.name);
@@ -301,8 +315,10 @@ main(int argc, char **argv)
     int status = read_options(argc, argv, &options);
     if (status != 1)
         return status - 2;
+
     signal(SIGABRT, on_abort);
     setvbuf(stdout, NULL, _IOLBF, 0);
+
     for (size_t i = 0; i < MODELS; i++) {
         if (options.model && strcmp(options.model, models[i]->name) != 0)
             continue;
@@ -311,6 +327,7 @@ main(int argc, char **argv)
     }
     if (!any)
         fprintf(stderr, "sim: unknown model %s; see sim --help\n", options.model);
+
     if (argc == 1 && !new_seed)
         passed &= run_regression_seeds(&options);
     return any && passed ? 0 : 1;

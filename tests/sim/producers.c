@@ -132,10 +132,12 @@ validate_snapshot(struct model *w)
         producer_state_truncate(&w->state, w->scanned > w->log_start ? w->scanned : w->log_start);
         w->scanned = w->log_start;
     }
+
     if (known < w->log_start) {
         sim_trace(w->sim, "the batches before %" PRId64 " were never scanned", w->log_start);
         producer_state_fini(&w->state);
     }
+
     w->loaded = false;
     if (w->scanned < w->log_start)
         w->scanned = w->log_start;
@@ -174,6 +176,7 @@ start(struct model *w)
     producer_state_init(&w->state);
     if (w->saved.length == 0)
         return;
+
     int rc = producer_state_unpack(&w->state, w->saved.data, w->saved.length, w->sim->now_ms);
     sim_must(w->sim, rc == 0, "the snapshot cannot be read");
     w->scanned = w->saved_flushed;
@@ -188,8 +191,10 @@ die(struct model *w, bool power)
         w->log_end = sim_between(w->sim, w->flushed, w->log_end);
     sim_trace(w->sim, "%s; the log ends at %" PRId64, power ? "power loss" : "the daemon dies",
         w->log_end);
+
     producer_state_fini(&w->state);
     start(w);
+
     /* All connections break, and the messages in flight are lost. */
     w->message_count = 0;
     for (int i = 0; i < PRODUCERS; i++)
@@ -205,16 +210,20 @@ post(struct model *w, const struct message *message)
     struct producer_sim *p = &w->producers[message->producer];
     int64_t at_ms = sim->now_ms + sim_between(sim, 0, 3);
     bool current = p->connection == message->connection;
+
     if (w->faulty && sim_chance(sim, 5))
         at_ms += sim_between(sim, 0, NETWORK_DELAY_MAX_MS);
     if (w->faulty && current && sim_chance(sim, 3))
         p->broken = true;
     if ((current && p->broken) || w->message_count == MESSAGES)
         return;
+
+    /* A live connection delivers its messages in order. Those of an old one arrive at any time. */
     if (current) {
         int64_t *last_ms = message->is_response ? &p->responded_ms : &p->arrives_ms;
         at_ms = *last_ms = at_ms > *last_ms ? at_ms : *last_ms;
     }
+
     struct message *m = &w->messages[w->message_count++];
     *m = *message;
     m->at_ms = at_ms;
@@ -231,6 +240,7 @@ send_response(struct model *w, const struct message *request, enum bus_err error
     m.order = ++w->order;
     m.waits = error == BUS_ERR_NONE && offset >= w->flushed;
     m.at_ms = w->sim->now_ms;
+
     if (!m.waits)
         post(w, &m);
     else if (w->message_count < MESSAGES)
@@ -276,6 +286,7 @@ produce(struct model *w, const struct message *m)
         send_response(w, m, BUS_ERR_NONE, known.base_offset);
         return;
     }
+
     /* Later batches must not overtake a failed append. Inject failures only for known producers,
      * because for an unknown or expired one any batch is accepted as the first. */
     struct batch_metadata older = batch;
@@ -287,6 +298,7 @@ produce(struct model *w, const struct message *m)
         send_response(w, m, (enum bus_err) - rc, -1);
         return;
     }
+
     struct entry entry = {m->id, m->epoch, m->first, m->records, 0};
     send_response(w, m, BUS_ERR_NONE, append(w, &entry));
     if (sim_chance(w->sim, 50))
@@ -313,6 +325,7 @@ begin(struct model *w, struct producer_sim *p, bool new_id)
     } else {
         p->epoch++;
     }
+
     p->next = 0;
     p->in_flight = 0;
 }
@@ -348,12 +361,15 @@ produce_more(struct model *w, int number)
         begin(w, p, sim_chance(w->sim, 50));
         return;
     }
+
     if (p->in_flight > 0 && w->sim->now_ms - p->window[0].sent_ms > 500) {
         resend(w, number);
         return;
     }
+
     if (p->in_flight == PRODUCER_STATE_WINDOW || w->log_end > LOG_MAX - 64)
         return;
+
     struct sent *sent = &p->window[p->in_flight++];
     *sent = (struct sent){.first = p->next, .records = (int32_t)sim_between(w->sim, 1, 3)};
     p->next = sequence_add(p->next, sent->records);
@@ -383,6 +399,7 @@ handle_response(struct model *w, const struct message *m)
         return;
     if (m->error)
         return; /* out of order: the batch is resent later, after its predecessors */
+
     check_acked(w, m);
     for (int i = 0; i < p->in_flight; i++)
         if (p->window[i].first == m->first) {
@@ -402,9 +419,11 @@ check_log(struct model *w)
     sim_must(w->sim, next, "out of memory");
     if (!next)
         return;
+
     int32_t *epochs = next + w->last_id + 1;
     for (int64_t i = 0; i <= w->last_id; i++)
         epochs[i] = -1;
+
     for (int64_t i = 0; i < w->log_end; i++) {
         const struct entry *at = &w->log[i];
         if (at->id < 0)
@@ -417,6 +436,7 @@ check_log(struct model *w)
         epochs[at->id] = at->epoch;
         next[at->id] = sequence_add(at->first, at->records);
     }
+
     free(next);
 }
 
@@ -438,6 +458,7 @@ deliver(struct model *w)
             first = i;
     if (first < 0)
         return false;
+
     struct message m = w->messages[first];
     w->messages[first] = w->messages[--w->message_count];
     if (m.is_response)
@@ -492,6 +513,7 @@ step(struct model *w)
     sim->now_ms += sim_between(sim, 0, 3);
     while (!sim->failed && deliver(w))
         ;
+
     produce_more(w, (int)sim_pick(sim, PRODUCERS));
     if (sim_chance(sim, 30))
         flush(w);
@@ -515,6 +537,7 @@ run_to_completion(struct model *w)
                 resend(w, j);
         flush(w);
     }
+
     for (int i = 0; i < PRODUCERS; i++)
         in_flight += w->producers[i].in_flight;
     sim_must(w->sim, in_flight == 0, "%d batches are never acknowledged", in_flight);
@@ -537,10 +560,12 @@ run(struct sim *sim)
         start(w);
         for (int i = 0; i < PRODUCERS; i++)
             begin(w, &w->producers[i], true);
+
         for (; !sim->failed && sim->step < sim->steps; sim->step++)
             step(w);
         run_to_completion(w);
         check_log(w);
+
         producer_state_fini(&w->state);
         buf_fini(&w->saved);
     }

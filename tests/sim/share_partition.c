@@ -128,6 +128,7 @@ check_delivery(struct model *m, const struct share_acquisition *a, int64_t offse
         "offset %" PRId64 " is not alone in its delivery %d", offset, count);
     sim_must(m->sim, a->runs_alone == (job->deaths >= (count == m->config.deliveries_max ? 1 : 2)),
         "offset %" PRId64 " is marked wrongly after %d deaths", offset, job->deaths);
+
     *job = (struct job){.was_acquired = true,
         .holder = a->holder,
         .until_ms = m->sim->now_ms + LOCK_MS,
@@ -144,6 +145,7 @@ fetch(struct model *m, uint64_t worker)
         .now_ms = m->sim->now_ms,
         .remaining = max,
         .mode = sim_chance(m->sim, 50) ? SHARE_RECORD_LIMIT : SHARE_BATCH_OPTIMIZED};
+
     while (a.remaining > 0 &&
            (offset = share_partition_peek(&m->partition, &m->config)) < m->end_offset) {
         while (m->log[offset].is_removed && offset + 1 < m->end_offset)
@@ -152,10 +154,12 @@ fetch(struct model *m, uint64_t worker)
         MUST(share_partition_acquire(&m->partition, &m->config, &a,
                  batch->has_records ? batch->first : batch->end, batch->end) == 0);
     }
+
     for (size_t i = 0; i < a.item_count; i++)
         for (offset = a.items[i].first; offset < a.items[i].end; offset++)
             check_delivery(m, &a, offset, a.items[i].deliveries);
     free(a.items);
+
     int64_t unfinished = count_unfinished(m);
     sim_must(m->sim, a.record_count < max + (a.mode == SHARE_RECORD_LIMIT ? 1 : BATCH_MAX),
         "%" PRId64 " records exceed the maximum of %" PRId64, a.record_count, max);
@@ -166,6 +170,7 @@ fetch(struct model *m, uint64_t worker)
             !is_available(m, offset) ||
                 (!m->jobs[offset].was_acquired && unfinished == m->config.unfinished_max),
             "flow control: offset %" PRId64 " is available, but a worker gets nothing", offset);
+
     sim_trace(m->sim, "worker %" PRIu64 " acquires %" PRId64 " records", worker, a.record_count);
     return a.record_count;
 }
@@ -177,6 +182,7 @@ expect_ack(struct model *m, const struct share_ack *ack, struct job *job)
         job->until_ms = m->sim->now_ms + LOCK_MS;
         return;
     }
+
     job->holder = 0;
     job->until_ms = 0;
     if (ack->type == SHARE_ACK_REJECT)
@@ -197,8 +203,10 @@ submit(struct model *m, const struct share_acks *acks)
         for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end;
              o++)
             is_valid = is_valid && m->jobs[o].holder == acks->holder;
+
     int rc = share_partition_acknowledge(&m->partition, &m->config, m->sim->now_ms, acks);
     sim_must(m->sim, (rc == 0) == is_valid, "exclusivity: an acknowledgement returns %d", rc);
+
     for (size_t i = 0; rc == 0 && i < acks->count; i++)
         for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end;
              o++)
@@ -214,6 +222,7 @@ acknowledge(struct model *m, uint64_t worker)
     for (int64_t o = 0; o < m->end_offset && acks.count < ACKS_MAX; o++) {
         if (m->jobs[o].holder == worker ? sim_chance(m->sim, 20) : sim_pick(m->sim, 2000) > 0)
             continue;
+
         struct share_ack *ack = &items[acks.count++];
         *ack = (struct share_ack){.first = o,
             .type = (enum share_ack_type)sim_pick(m->sim, SHARE_ACK_RENEW + 1),
@@ -223,6 +232,7 @@ acknowledge(struct model *m, uint64_t worker)
             o++;
         ack->end = o + 1;
     }
+
     submit(m, &acks);
 }
 
@@ -243,6 +253,7 @@ pass_time(struct model *m, int64_t ms)
     m->sim->now_ms += ms;
     if (share_partition_deadline_ms(&m->partition) <= m->sim->now_ms)
         share_partition_tick(&m->partition, &m->config, m->sim->now_ms);
+
     for (int64_t o = 0; o < m->end_offset; o++)
         if (m->jobs[o].holder && m->jobs[o].until_ms <= m->sim->now_ms)
             expect_death(m, &m->jobs[o]);
@@ -255,6 +266,7 @@ write_dead_letter(struct model *m)
         int64_t offset = m->partition.ranges[i].first;
         if (!share_range_is_dead(&m->partition.ranges[i]))
             continue;
+
         sim_must(
             m->sim, m->jobs[offset].is_dead, "completeness: offset %" PRId64 " is dead", offset);
         m->jobs[offset] = (struct job){.is_finished = true};
@@ -272,6 +284,8 @@ store(struct model *m)
     buf_fini(&m->buffers[index]);
     m->buffers[index] = layer;
     m->stored.items[index] = (struct bytes){layer.data, (int32_t)layer.length};
+
+    /* Locks are not stored, so a restart forgets the delivery that is in progress. */
     for (int64_t o = 0; o < OFFSETS; o++) {
         struct job *job = &m->stored_jobs[o];
         *job = m->jobs[o];
@@ -289,10 +303,12 @@ restart(struct model *m, bool loses_records)
     for (int i = 0; loses_records && i < 3 && m->end_offset > 0; i++)
         if (m->log[m->end_offset - 1].first >= m->start_offset)
             m->end_offset = m->log[m->end_offset - 1].first;
+
     share_partition_fini(&m->partition);
     int32_t epoch;
     MUST(share_layers_decode(&m->partition, now(m), &m->stored, &epoch) == 0);
     share_partition_truncate(&m->partition, m->end_offset);
+
     for (int64_t o = 0; o < OFFSETS; o++)
         m->jobs[o] = o < m->end_offset ? m->stored_jobs[o] : (struct job){0};
     delete_records(m);
@@ -324,6 +340,7 @@ step(struct model *m)
         delete_records(m);
     else
         restart(m, pick == 99);
+
     sim_digest(m->sim, (uint64_t)share_partition_start(&m->partition));
 }
 
@@ -342,6 +359,7 @@ drain(struct model *m)
         if (share_partition_start(&m->partition) == m->end_offset)
             break;
     }
+
     for (int64_t o = 0; o < m->end_offset; o++)
         sim_must(m->sim, m->jobs[o].is_finished || !m->log[o].has_records,
             "completeness: offset %" PRId64 " is never finished", o);
@@ -360,9 +378,11 @@ run(struct sim *sim)
     m->config.lock_ms = LOCK_MS;
     m->config.backoff_max_ms = DELAY_MS_MAX;
     store(m);
+
     for (sim->step = 0; sim->step < sim->steps && !sim->failed; sim->step++)
         step(m);
     drain(m);
+
     share_partition_fini(&m->partition);
     for (int i = 0; i < SHARE_LAYERS_MAX; i++)
         buf_fini(&m->buffers[i]);

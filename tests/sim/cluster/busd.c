@@ -163,6 +163,7 @@ run_maintenance(void *context)
         bool is_known = controller_wall_time(&p->controller, &clock_source_system, &wall);
         clock_monitor_poll(&p->clock_monitor, is_known ? &wall : NULL);
     }
+
     if (log_manager_maintain(p->manager, all) > 0)
         worker_wake_in(p->maintenance, MAINTENANCE_RETRY_MS);
     if (all)
@@ -185,6 +186,7 @@ open_storage(struct process *p)
     char meta_dir[sizeof p->data_dir + 8];
     snprintf(p->data_dir, sizeof p->data_dir, "%s/data", sim_host_current()->dir);
     snprintf(meta_dir, sizeof meta_dir, "%s/meta", p->data_dir);
+
     /* Few threads, so that flushes also wait for one. */
     const struct worker_options flusher = {
         .name = "flusher", .jobs_max = JOBS_MAX, .threads_max = 4};
@@ -193,6 +195,7 @@ open_storage(struct process *p)
     p->deleter = start_worker(p, "deleter", run_deleter, 0);
     p->maintenance = start_worker(p, "maintenance", run_maintenance, MAINTENANCE_TICK_MS);
     p->cleaner = start_worker(p, "cleaner", run_cleaner, 0);
+
     const struct log_manager_options manager = {.data_dir = p->data_dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, p},
         .flusher = p->flusher,
@@ -205,6 +208,7 @@ open_storage(struct process *p)
         .append_lock_timeout_ms = settings_int(&p->settings, BROKER_APPEND_LOCK_TIMEOUT_MS)};
     const struct metastore_options metastore = {
         .dir = meta_dir, .map_bytes = 16 << 20, .node_id = 1};
+
     int rc = clock_monitor_init(&p->clock_monitor, p->data_dir);
     if (rc == 0)
         rc = log_manager_open(&manager, &p->manager);
@@ -220,6 +224,7 @@ apply_settings(void *context, const struct metadata_delta *delta)
     const struct settings *settings = &p->controller.image.settings;
     if (delta && delta->type != METADATA_BROKER_ALTER && delta->type != METADATA_SNAPSHOT)
         return;
+
     struct maintenance_config config = maintenance_config_from_settings(settings);
     worker_tick_every(p->checkpointer, settings_int(settings, BROKER_FLUSH_INTERVAL_MS));
     log_manager_configure(p->manager, &config);
@@ -247,18 +252,23 @@ open_controller(struct process *p, const struct sim_identity *identity)
     int rc = controller_open(controller, p->metastore, &p->settings);
     if (rc < 0)
         return rc;
+
+    /* The first broker to start founds the cluster. Any other that has an id of its own joins. */
     const char *own_id = metastore_identity(p->metastore)->cluster_id;
     if (cluster_id[0] == '\0') {
         memcpy(cluster_id, own_id, sizeof cluster_id);
         sim_metadata_init(controller);
     }
+
     sim_host_boot_id(sim_host_current(), boot.b);
     controller_set_boot(controller, &boot);
     if (strcmp(own_id, cluster_id) != 0 &&
         (rc = controller_join(controller, cluster_id, node, identity->raft_id)) < 0)
         return rc;
+
     p->listener = (struct controller_listener){.changed = apply_settings, .context = p};
     controller_listen(controller, &p->listener);
+
     p->transport = sim_transport_new(identity->addresses.key);
     if (!image_find_node(&controller->image, node))
         set_first_peers(p->transport);
@@ -281,6 +291,7 @@ on_consensus_failure(void *context, int rc)
     bool is_bad_host = sim_host_current()->node == cluster.bad_host;
     SIM_MUST(rc == -BUS_ERR_INVALID_CONFIG || sim_host_current()->is_dying || is_bad_host,
         "node %d cannot continue: %s", sim_host_current()->node, err_text());
+
     snprintf(service->exit_message, sizeof service->exit_message, "%s", err_text());
     service->is_revoked = rc == -BUS_ERR_INVALID_CONFIG || !is_bad_host;
     service->down_ms = RESTART_MS;
@@ -295,20 +306,25 @@ open_process(struct service *service)
     static const struct api_daemon_ops ops;
     struct process *p = service->process;
     const struct node_addresses *addresses = &service->identity.addresses;
+
     settings_init(&p->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     MUST(settings_set_named(&p->settings, "node.roles", roles[addresses->omitted_roles]) == 0);
+
     /* A local setting changes the metadata only through the log, once all brokers have it.
      * Health reports files that differ, so they would be a second fault beside a bad host. */
     if (sim_host_current()->node % 2 == 0 && !cluster.has_one_bad_host)
         MUST(settings_set_named(&p->settings, "min.insync.replicas", "1") == 0);
+
     /* Few runs last as long as the default interval. A bad host's faults aim below a checkpoint. */
     if (cluster.has_one_bad_host || cluster.session_ms % 3 != 0)
         MUST(settings_set(&p->settings, BROKER_CHECKPOINT_INTERVAL_MS, "0") == 0);
+
     int rc = open_storage(p);
     if (rc == 0)
         rc = open_controller(p, &service->identity);
     if (rc < 0)
         return rc;
+
     const struct broker_options options = {.arm = ignore_deadline,
         .flusher = p->flusher,
         .checkpointer = p->checkpointer,
@@ -327,6 +343,7 @@ open_process(struct service *service)
             .data_dir = p->data_dir}};
     if ((rc = broker_open(&p->broker, &options)) < 0)
         return rc;
+
     api_reauthorize(p->broker.api);
     apply_settings(p, NULL);
     wake_deleter(p);
@@ -348,23 +365,28 @@ close_process(struct process *p)
     enum sim_context previous = sim_set_context(CONTEXT_EXEMPT);
     while (p->sessions)
         close_session(p, p->sessions);
+
     if (p->broker.api && !sim_host_current()->is_dying)
         (void)log_manager_final_flush(p->manager, 1000);
     broker_close(&p->broker);
+
     worker_join(p->maintenance);
     worker_join(p->deleter);
     worker_join(p->checkpointer);
     worker_join(p->flusher);
+
     transport_free(&p->transport);
     controller_close(&p->controller);
     metastore_close(&p->metastore);
     log_manager_close(&p->manager);
     clock_monitor_fini(&p->clock_monitor);
+
     worker_stop(&p->cleaner);
     worker_stop(&p->maintenance);
     worker_stop(&p->deleter);
     worker_stop(&p->checkpointer);
     worker_stop(&p->flusher);
+
     settings_fini(&p->settings);
     free(p);
     sim_set_context(previous);
@@ -384,8 +406,11 @@ sim_broker_leave(void)
     struct sim_host *host = sim_host_current();
     struct service *service = &services[host->node];
     struct process *p = service->process;
+
+    /* The time that the calls have spent on the disk becomes a stall of the event loop. */
     if (p && host->io_ms > 0)
         sim_broker_stall(host->node, sim_now() + host->io_ms);
+
     if (p && (host->is_dying || p->phase == PHASE_EXITING)) {
         close_process(p);
         SIM_TRACE("node %d has %s", host->node, host->is_dying ? "crashed" : "stopped");
@@ -393,10 +418,14 @@ sim_broker_leave(void)
         service->start_ms = sim_now() + service->down_ms;
         host->paused_until_ms = 0;
     }
+
     host->io_ms = 0;
     sim_host_set_current(NULL);
     if (!host->is_dying)
         return;
+
+    /* The process has crashed. Undo what it wrote after the capture, and apply what this kind of
+     * crash destroys. */
     sim_disk_set_fault(host, DISK_CRASHES, 0);
     if (service->crash == CRASH_POWER_LOSS || service->crash == CRASH_SAME_BOOT) {
         sim_disk_restore_after_power_loss(host);
@@ -405,6 +434,7 @@ sim_broker_leave(void)
     } else {
         sim_disk_restore(host);
     }
+
     if (service->crash == CRASH_NEW_SHM)
         sim_disk_remove_shm(host);
     host->client_epoch += service->crash != CRASH_KILL;
@@ -418,13 +448,16 @@ start(int32_t node)
     SIM_TRACE("node %d starts", node);
     MUST((service->process = calloc(1, sizeof *service->process)));
     service->starts++;
+
     if (!host->is_powered)
         host->booted_ms = sim_now();
     host->is_powered = true;
+
     sim_broker_enter(node);
     enum sim_context previous = sim_set_context(CONTEXT_EXEMPT);
     int rc = open_process(service);
     sim_set_context(previous);
+
     if (rc < 0) {
         SIM_TRACE("node %d cannot start: %s", node, err_text());
         SIM_MUST(sim_disk_is_failing(host) || host->is_dying || node == cluster.bad_host,
@@ -457,8 +490,10 @@ sim_broker_step(int32_t node)
     if (!service->process && service->identity.raft_id != 0 && !service->is_revoked &&
         !sim_fault_lasts(service->start_ms))
         start(node);
+
     if (!service->process || sim_fault_lasts(sim_host(node)->paused_until_ms))
         return;
+
     struct broker *broker = sim_broker_enter(node);
     sim_network_step();
     sim_threads_step();
@@ -532,11 +567,14 @@ sim_broker_is_stopping(int32_t node)
 void
 sim_broker_crash(int32_t node, enum sim_crash crash, int64_t down_ms)
 {
+    /* A kill needs a process. The other crashes also strike a host on which busd is down. */
     if (crash == CRASH_KILL ? !sim_broker(node) : !sim_host(node)->is_powered)
         return;
+
     services[node].crash = crash;
     services[node].down_ms = down_ms;
     sim_disk_capture(sim_host(node));
+    /* sim_broker_leave() ends the process of a dying host. */
     sim_broker_enter(node);
     sim_broker_leave();
 }
@@ -569,6 +607,7 @@ sim_broker_terminate(int32_t node, int64_t down_ms)
     struct process *p = services[node].process;
     if (!sim_broker_is_serving(node) || p->phase != PHASE_RUNNING)
         return;
+
     services[node].down_ms = down_ms;
     sim_broker_enter(node);
     p->phase = p->controller.image.node_count > 1 ? PHASE_HANDING_OVER : PHASE_EXITING;

@@ -57,6 +57,7 @@ sim_cluster_init(void)
         cluster.size = cluster.sim->brokers;
     SIM_TRACE("%d brokers, steps of up to %" PRId64 " ms, sessions of %" PRId64 " ms, retention %d",
         cluster.size, cluster.step_ms, cluster.session_ms, cluster.has_retention);
+
     sim_hosts_init();
     sim_history_init();
     sim_operator_init();
@@ -149,11 +150,14 @@ run_cluster(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
+
     choose_parameters();
     sim_faults_init();
     sim_cluster_init();
+
     while (sim->step < sim->steps && !sim->failed)
         step();
+
     SIM_TRACE("the faults end");
     cluster.is_calm = true;
     const char *problem = "";
@@ -162,6 +166,7 @@ run_cluster(void)
         sim_history_step(); /* the clients may have appended */
         problem = sim_cluster_problem();
     }
+
     SIM_MUST(!problem, "no recovery: %s", problem ? problem : "");
     sim_cluster_finish();
 }

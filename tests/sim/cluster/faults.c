@@ -108,6 +108,7 @@ lose_disk(int32_t node, int64_t ms)
     (void)ms;
     if (!sim_members_can_lose_disk(node))
         return;
+
     SIM_TRACE("node %d loses its disk", node);
     sim_broker_wipe(node);
     for (int topic = 0; topic <= TOPIC_OFFSETS; topic++)
@@ -126,9 +127,11 @@ lose_tail(int32_t node, int64_t ms)
     }
     if (!p || !sim_broker(node))
         return;
+
     kill_busd(node, ms);
     if (!sim_disk_lose_tail(sim_host(node), sim_topic_name(topic)))
         return;
+
     SIM_TRACE("%s: node %d loses the end of its log", sim_topic_name(topic), node);
     sim_host(node)->client_epoch++;
     sim_history_add_loss(topic, node);
@@ -141,6 +144,7 @@ lose_unflushed_in_same_boot(int32_t node, int64_t ms)
     const struct partition_info *p = sim_partition(sim_topic_name((int)random_below(TOPICS)));
     if (!p || p->replica_count > 1 || !sim_broker(node = p->leader))
         return;
+
     sim_broker_crash(node, CRASH_SAME_BOOT, ms);
     for (int topic = 0; topic <= TOPIC_OFFSETS; topic++)
         sim_history_add_loss(topic, node);
@@ -266,6 +270,8 @@ is_busy_controller(int32_t node)
         controller_status(sim_broker(node)->controller, &status);
     if (status.controller != node)
         return false;
+
+    /* Two bits for each member, and the lowest bit for any move. */
     for (size_t i = 0; i < status.member_count; i++)
         state |= (status.members[i].is_voter ? 2U : 1U) << 2 * status.members[i].node;
     for (size_t t = 0; (topic = image_topic_at(sim_metadata(), t)); t++)
@@ -296,6 +302,7 @@ sim_faults_step(void)
             random_chance(controller_percent))
             inject(&faults[random_below(CONTROLLER_FAULTS)], node);
     }
+
     uint32_t kind = random_below(cluster.keeps_records ? FAULTS - LOSS_FAULTS : FAULTS);
     if (sim_may_strike() && is_used[kind] && random_below(steps_per_fault) == 0)
         inject(&faults[kind], random_node());

@@ -27,9 +27,11 @@ run_child(struct sim *sim, const char *dir, void (*run)(void))
     setrlimit(RLIMIT_CPU, &(struct rlimit){cpu_s, cpu_s + 1});
     MUST(getrlimit(RLIMIT_NOFILE, &files) == 0);
     setrlimit(RLIMIT_NOFILE, &(struct rlimit){files.rlim_max, files.rlim_max});
+
     signal(SIGABRT, SIG_DFL); /* the parent names the seed */
     cluster = (struct sim_cluster){.sim = sim, .dir = dir};
     run();
+
     if (sim->failed)
         _exit(0); /* the brokers are still open, which is no leak */
     cluster.sim = NULL;
@@ -44,6 +46,7 @@ wait_for_child(pid_t child, const sigset_t *blocked)
     while (waitpid(child, &status, WNOHANG) != child) {
         if ((received = sigwaitinfo(blocked, NULL)) < 0 || received == SIGCHLD)
             continue;
+
         kill(child, SIGKILL);
         MUST(waitpid(child, &status, 0) == child);
         raise(received); /* it stays pending until it is unblocked */
@@ -63,10 +66,13 @@ sim_run_in_child(struct sim *sim, void (*run)(void))
     sigaddset(&blocked, SIGINT);
     sigaddset(&blocked, SIGTERM);
     sigprocmask(SIG_BLOCK, &blocked, &before);
+
+    /* The child returns its results through this shared copy. */
     struct sim *shared =
         mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     MUST(shared != MAP_FAILED && mkdtemp(dir));
     *shared = *sim;
+
     fflush(stdout);
     pid_t child = fork();
     MUST(child >= 0);
@@ -74,11 +80,13 @@ sim_run_in_child(struct sim *sim, void (*run)(void))
         sigprocmask(SIG_SETMASK, &before, NULL);
         run_child(shared, dir, run);
     }
+
     int status = wait_for_child(child, &blocked);
     *sim = *shared;
     munmap(shared, sizeof *shared);
     sim_remove_tree(dir);
     sigprocmask(SIG_SETMASK, &before, NULL);
+
     sim_must(sim, status == 0, "the run has ended with %s %d",
         WIFSIGNALED(status) ? "signal" : "status",
         WIFSIGNALED(status) ? WTERMSIG(status) : WEXITSTATUS(status));

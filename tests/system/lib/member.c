@@ -10,7 +10,8 @@
  *   poll MS                    prints "read TOPIC PARTITION OFFSET" for each record
  *   wait MS                    polls the consumer's fd; prints "readable" or "silent"
  *   wake COUNT                 runs COUNT polls without a timeout, each ended by
- * bus_consumer_wakeup() commit [TOPIC PARTITION OFFSET]      async [TOPIC PARTITION OFFSET]
+ *                              bus_consumer_wakeup()
+ *   commit [TOPIC PARTITION OFFSET]      async [TOPIC PARTITION OFFSET]
  *   faithful                   commits on every later revocation; prints "committed ERROR TEXT"
  *   hang                       makes the next callback print "hangs" and wait for an input line
  *   committed TOPIC PARTITION  position TOPIC PARTITION          end TOPIC PARTITION
@@ -48,6 +49,7 @@ maybe_hang(void)
     char line[8];
     if (!hang_next_callback)
         return;
+
     hang_next_callback = false;
     puts("hangs");
     if (!fgets(line, sizeof line, stdin))
@@ -64,6 +66,7 @@ on_rebalance(void *context, struct bus_consumer *from, enum bus_rebalance what,
     for (size_t i = 0; i < count; i++)
         printf("%s %s %d %" PRId64 "\n", words[what], assignments[i].topic,
             (int)assignments[i].partition, assignments[i].offset);
+
     maybe_hang();
     if (commit_on_revoke && what == BUS_REVOKED) {
         int rc = bus_commit_offsets(from, assignments, count, -1);
@@ -180,6 +183,7 @@ do_wake(int count)
     atomic_store_explicit(&polls_returned, 0, memory_order_relaxed);
     if (pthread_create(&thread, NULL, wakeup_thread, &count) != 0)
         exit(1);
+
     for (int i = 1; i <= count; i++) {
         rc = rc < 0 ? rc : do_poll(-1);
         atomic_store_explicit(&polls_returned, i, memory_order_relaxed);
@@ -236,6 +240,7 @@ do_partition_command(
         return bus_commit_async(consumer, has_partition ? &assignment : NULL, 1, on_commit, NULL);
     if (strcmp(verb, "committed") == 0 || strcmp(verb, "position") == 0 || strcmp(verb, "end") == 0)
         return do_offset_query(verb, topic, partition);
+
     fprintf(stderr, "member: unknown command: %s\n", verb);
     exit(2);
 }
@@ -268,6 +273,7 @@ dispatch_command(const char *const *words, int count)
     }
     if (strcmp(verb, "close") == 0)
         return bus_consumer_close(&consumer, -1);
+
     long number = count > 1 ? strtol(words[1], NULL, 10) : 0;
     if (strcmp(verb, "poll") == 0)
         return do_poll((int)number);
@@ -275,6 +281,7 @@ dispatch_command(const char *const *words, int count)
         return do_wait((int)number);
     if (strcmp(verb, "wake") == 0)
         return do_wake((int)number);
+
     return do_partition_command(verb, count > 1 ? words[1] : "",
         count > 2 ? (int32_t)strtol(words[2], NULL, 10) : 0,
         count > 3 ? strtoll(words[3], NULL, 10) : 0, count > 1);
@@ -295,6 +302,7 @@ run_command(char *line)
     line[strcspn(line, "\n")] = '\0';
     for (char *word; count < WORDS_MAX && (word = strsep(&line, " "));)
         words[count++] = word;
+
     int rc = dispatch_command(words, count);
     printf("= %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
 }
@@ -307,6 +315,7 @@ main(int argc, char **argv)
     size_t capacity = 0;
     if (argc < 2 || !config)
         return 2;
+
     setvbuf(stdout, NULL, _IOLBF, 0);
     if (bus_config_set(config, "socket.path", argv[1]) < 0)
         fail("set socket.path");
@@ -318,11 +327,14 @@ main(int argc, char **argv)
         if (bus_config_set(config, argv[i], value) < 0)
             fail(argv[i]);
     }
+
     if (bus_open(config, &bus) < 0 || bus_consumer_open(bus, config, &consumer) < 0)
         fail("open");
     bus_consumer_on_rebalance(consumer, on_rebalance, NULL);
+
     while (getline(&line, &capacity, stdin) > 0)
         run_command(line);
+
     free(line);
     bus_consumer_close(&consumer, -1);
     bus_close(&bus);

@@ -97,6 +97,7 @@ work(struct bus *bus, const char *topic)
             printf("take %f %.*s %d %" PRId64 " %d\n", now_s(), (int)job->value_size,
                 (const char *)job->value, job->partition, job->offset, bus_record_deliveries(job));
         stop_if_requested();
+
         double answered_s = now_s();
         for (int i = 0; i < count; i++)
             succeeds(bus_ack(consumer, &jobs[i], answer(&jobs[i]))); /* the commit fails too */
@@ -112,12 +113,14 @@ serve(struct bus *bus, const char *topic)
     struct bus_responder *responder;
     CHECK(bus_responder_open(bus, topic, NULL, &responder) == 0);
     struct bus_consumer *consumer = subscribe(bus, topic);
+
     for (struct bus_record request;;) {
         CHECK(bus_poll(consumer, &request, 1, -1) == 1);
         const struct bus_message reply = {.value = request.value, .value_size = request.value_size};
         if (succeeds(bus_reply(responder, &request, &reply)))
             printf("served %f\n", now_s());
         stop_if_requested();
+
         bool repeats = request.offset % 2 == 0 && bus_record_deliveries(&request) == 1;
         succeeds(bus_ack(consumer, &request, repeats ? BUS_RELEASE : BUS_ACCEPT));
     }
@@ -129,6 +132,7 @@ request(struct bus *bus, const char *topic)
     struct bus_requester *requester;
     struct bus_request_result result;
     CHECK(bus_requester_open(bus, topic, NULL, &requester) == 0);
+
     for (int in_flight = 0, number = 0;;) {
         for (; in_flight < REQUESTS_IN_FLIGHT; in_flight++) {
             char value[32];
@@ -140,6 +144,7 @@ request(struct bus *bus, const char *topic)
                 break;
             printf("request %f %" PRId64 " %s\n", now_s(), id, value);
         }
+
         /* The poll after the last result meets the repeated replies. */
         for (int rc; succeeds(rc = bus_request_poll(requester, &result, POLL_MS)) && rc > 0;) {
             in_flight--;
@@ -159,10 +164,12 @@ main(int argc, char **argv)
     struct bus_config *config = bus_config_new();
     setvbuf(stdout, NULL, _IOLBF, 0);
     signal(SIGUSR1, on_signal);
+
     CHECK(argc == 4 && bus_config_set(config, "socket.path", argv[2]) == 0);
     CHECK(bus_open(config, &bus) == 0);
     bus_config_free(&config);
     bus_on_log(bus, print_log, NULL);
+
     if (strcmp(argv[1], "work") == 0)
         work(bus, argv[3]);
     else if (strcmp(argv[1], "serve") == 0)

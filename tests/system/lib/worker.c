@@ -132,6 +132,7 @@ set_option(const char *text)
     const char *equals = strchr(text, '=');
     if (set_worker_option(text))
         return;
+
     if (!equals || (size_t)(equals - text) >= sizeof name)
         die("an argument is not name=value");
     memcpy(name, text, (size_t)(equals - text));
@@ -149,6 +150,7 @@ value_fill(char *value, long seq)
     memset(value, 'a' + (int)(seq % 26), size);
     int used = snprintf(value, size, "%d %ld %zu 00000000", options.id, seq, size);
     value[used] = ' ';
+
     uint32_t crc = crc32c(value, size);
     snprintf(value + used - 8, 9, "%08" PRIx32, crc);
     value[used] = ' ';
@@ -164,11 +166,13 @@ value_check(const void *bytes, size_t size, int *id, long *seq)
     int at = 0;
     if (size > VALUE_BYTES_MAX)
         return false;
+
     memcpy(copy, bytes, size);
     copy[size] = '\0';
     if (sscanf(copy, "%d %ld %zu %n%" SCNx32, id, seq, &declared_size, &at, &crc) != 4 ||
         declared_size != size)
         return false;
+
     memset(copy + at, '0', 8);
     return crc32c(copy, size) == crc;
 }
@@ -238,6 +242,7 @@ trap_value(struct bus_message *message)
     if (trapped == MAP_FAILED)
         die("map memory");
     message->value = memcpy(trapped, message->value, message->value_size);
+
     sigaction(SIGSEGV, &(struct sigaction){.sa_handler = on_trap}, NULL);
     mprotect(trapped, VALUE_BYTES_MAX, PROT_NONE);
 }
@@ -248,11 +253,13 @@ produce(struct bus *bus)
     struct bus_producer *producer;
     struct bus_topic *topic;
     open_topic(bus, &producer, &topic);
+
     for (long seq = 0; should_send(seq); seq++) {
         struct bus_delivery delivery;
         struct bus_message message = next_message(seq);
         if (options.stop_in >= 0 && seq >= options.stop_in && !has_stopped)
             trap_value(&message);
+
         int rc = bus_send(topic, &message, &delivery);
         if (rc < 0)
             printf("fail %d %ld %s %s\n", options.id, seq, bus_err_name(rc), bus_error());
@@ -285,6 +292,7 @@ stream(struct bus *bus)
     struct bus_topic *topic;
     open_topic(bus, &producer, &topic);
     bus_producer_on_delivery(producer, on_delivered, NULL);
+
     for (long seq = 0; should_send(seq); seq++) {
         struct bus_message message = next_message(seq);
         if (bus_send_async(topic, &message) < 0)
@@ -319,6 +327,7 @@ send_as_loan(struct bus_topic *topic, const struct bus_message *message)
     frame.value_size += (size_t)options.loan_spare;
     if (bus_loan_begin(topic, &frame, &loan) < 0)
         die("take a loan");
+
     memset(loan.value, 0xff, loan.value_size);
     memcpy(loan.value, message->value, message->value_size);
     loan.value_size = message->value_size;
@@ -340,6 +349,7 @@ script_record(struct bus_topic *topic, char *line)
         die("a line of the script is too short");
     message.key = unhex(key, &message.key_size);
     message.value = unhex(value, &message.value_size);
+
     while (line && message.header_count < HEADERS_MAX && (name = strsep(&line, " ")) && line) {
         struct bus_header *header = &headers[message.header_count++];
         size_t size;
@@ -348,6 +358,7 @@ script_record(struct bus_topic *topic, char *line)
         name[size] = '\0';
         header->value = unhex(value, &header->value_size);
     }
+
     if (options.loan_spare >= 0 && message.value)
         send_as_loan(topic, &message);
     else if (bus_send_async(topic, &message) < 0)
@@ -365,6 +376,7 @@ script(struct bus *bus)
     if (bus_producer_open(bus, options.config, &producer) < 0 ||
         bus_producer_topic(producer, options.topic, &topic) < 0)
         die("open a producer");
+
     while ((length = getline(&line, &capacity, stdin)) > 0) {
         line[length - 1] = '\0';
         if (length > 1)
@@ -372,6 +384,7 @@ script(struct bus *bus)
         else if (bus_flush(producer, FLUSH_MS) < 0)
             die("flush");
     }
+
     free(line);
     if (bus_producer_close(&producer, FLUSH_MS) < 0)
         die("close");
@@ -393,9 +406,11 @@ run_loan(struct bus *bus)
             &(struct bus_message){.has_partition = true, .value_size = (size_t)options.size},
             &loan) < 0)
         die("take a loan");
+
     value_fill(loan.value, 0);
     memset(loan.value, 'L', loan.value_size); /* invalid on purpose: a consumer reports it */
     printf("lent\n");
+
     ssize_t got = read(STDIN_FILENO, line, sizeof line);
     (void)got;
     memset(loan.value, 'M', loan.value_size); /* a late write, if the loan was revoked */
@@ -424,6 +439,7 @@ assign(struct bus *bus, struct bus_consumer *consumer)
         die("fetch topic metadata");
     int32_t partitions = bus_topics_partitions(topics, 0);
     bus_topics_free(&topics);
+
     int count = 0;
     for (int32_t i = 0; i < partitions && count < 256; i++)
         if (options.partition < 0 || options.partition == i)
@@ -453,6 +469,7 @@ handle_poll_error(struct bus_consumer *consumer, int rc)
         return bus_err_retriable(rc);
     if (options.on_corruption != 2)
         return options.on_corruption == 1;
+
     if (bus_position(consumer, options.topic, partition, &at) < 0)
         return false;
     printf("skip %d %" PRId64 "\n", (int)partition, at);
@@ -490,6 +507,7 @@ commit_if_due(struct bus_consumer *consumer, const struct bus_record *record)
         .topic = options.topic, .partition = record->partition, .offset = record->offset + 1};
     if (options.commit_ms == 0 || now_ms() < due_ms)
         return;
+
     if (bus_commit_offsets(consumer, &next, 1, -1) == 0)
         printf("commit %d %" PRId64 "\n", (int)next.partition, next.offset);
     due_ms = now_ms() + options.commit_ms;
@@ -512,6 +530,7 @@ consume(struct bus *bus, bool in_group)
     if (bus_consumer_open(bus, options.config, &consumer) < 0)
         die("open a consumer");
     int32_t partitions = in_group ? subscribe(consumer) : assign(bus, consumer);
+
     int64_t last_ms = now_ms();
     for (long seen = 0; !stopping && (options.count == 0 || seen < options.count);) {
         long left = options.count == 0 ? RECORDS_MAX : options.count - seen;
@@ -519,12 +538,14 @@ consume(struct bus *bus, bool in_group)
             bus_poll(consumer, records, left < RECORDS_MAX ? (int)left : RECORDS_MAX, POLL_MS);
         if (got < 0 && !handle_poll_error(consumer, got))
             break;
+
         if (got > 0 && in_group)
             print_epoch(consumer);
         for (int i = 0; i < got; i++)
             print_record(&records[i]);
         if (got > 0 && in_group)
             commit_if_due(consumer, &records[got - 1]);
+
         seen += got > 0 ? got : 0;
         if (got != 0) { /* skipping corrupt data offset by offset can take long */
             last_ms = now_ms();
@@ -532,6 +553,7 @@ consume(struct bus *bus, bool in_group)
             break;
         }
     }
+
     for (int32_t i = 0; i < partitions; i++) {
         int64_t position;
         if (bus_position(consumer, options.topic, i, &position) == 0)
@@ -570,8 +592,10 @@ main(int argc, char **argv)
         fprintf(stderr, "worker: too few arguments; see the comment at the top of worker.c\n");
         return 2;
     }
+
     setvbuf(stdout, NULL, _IOLBF, 0);
     signal(SIGTERM, on_term);
+
     options.topic = argv[3];
     options.id = (int)strtol(argv[4], NULL, 10);
     options.count = strtol(argv[5], NULL, 10);
@@ -580,10 +604,12 @@ main(int argc, char **argv)
         die("set socket.path");
     for (int i = 6; i < argc; i++)
         set_option(argv[i]);
+
     if (bus_open(options.config, &bus) < 0)
         die("open the bus");
     if (options.opened_fd >= 0)
         close((int)options.opened_fd);
+
     if (strcmp(argv[1], "produce") == 0)
         produce(bus);
     else if (strcmp(argv[1], "stream") == 0)
@@ -598,6 +624,7 @@ main(int argc, char **argv)
         watch_connection(bus);
     else
         consume(bus, strcmp(argv[1], "group") == 0);
+
     bus_close(&bus);
     bus_config_free(&options.config);
     return 0;

@@ -78,9 +78,11 @@ static bool
 is_busy(void)
 {
     static int64_t last_state, changed_ms;
+    /* The sum rises with each metadata record, each start and each end. */
     int64_t state = sim_metadata_index();
     for (int32_t node = 1; node <= cluster.size; node++)
         state += 2 * sim_broker_starts(node) - (sim_broker(node) != NULL);
+
     if (state != last_state)
         changed_ms = sim_now();
     last_state = state;
@@ -95,6 +97,7 @@ step(void)
         fault->step(cluster.bad_host);
     if (cluster.is_calm)
         sim_operator_step();
+
     sim_cluster_step();
     if (is_fault_active && fault->exceeds_promise)
         promise_restart_clock();
@@ -131,16 +134,22 @@ set_up(void)
     settings_init(&defaults, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     cluster.session_ms = settings_int(&defaults, BROKER_BROKER_SESSION_TIMEOUT_MS);
     settings_fini(&defaults);
+
     cluster.step_ms = SHORT_STEP_MS;
     cluster.write_percent = 2U << random_below(3);
     cluster.has_retention = fault->has_retention;
     cluster.has_one_bad_host = cluster.is_calm = true;
     cluster.workload = added_workload;
+
     sim_cluster_init();
     const char *problem = run_until_solved(sim_cluster_problem);
     SIM_MUST(!problem, "the cluster does not form: %s", problem ? problem : "");
 }
 
+/*
+ * Chooses a topic and one of its replicas. Half of the runs take the leader, a quarter any replica,
+ * and a quarter the controller, if it has a replica.
+ */
 static void
 choose_host(void)
 {
@@ -150,6 +159,7 @@ choose_host(void)
     chosen_topic = (int)random_below(TOPICS);
     const struct partition_info *p = sim_partition(sim_topic_name(chosen_topic));
     cluster.bad_host = kind < 2 ? p->leader : p->replicas[random_below((uint32_t)p->replica_count)];
+
     for (int topic = 0; kind == 3 && topic < TOPICS; topic++) {
         p = sim_partition(sim_topic_name(topic));
         if (nodes_contain(p->replicas, p->replica_count, status.controller)) {
@@ -157,6 +167,7 @@ choose_host(void)
             chosen_topic = topic;
         }
     }
+
     SIM_TRACE("node %d will be the bad host; node %d is the controller", cluster.bad_host,
         status.controller);
 }
@@ -190,27 +201,35 @@ restart_all_hosts(enum sim_crash crash)
     promise_extend(fault->slow_restart_ms);
 }
 
+/* Begins the fault and lets it last, with a restart of all hosts at the given time. */
 static void
 run_fault(enum restart_time restart)
 {
     enum sim_crash crash = (enum sim_crash)random_below(CRASH_KINDS);
     bool is_short = random_chance(20); /* it ends while the cluster reacts to it */
     int64_t duration_ms = fault->min_duration_ms > FAULT_MS ? fault->min_duration_ms : FAULT_MS;
+
     if (restart == RESTART_BEFORE || restart == RESTART_AT_BEGIN)
         restart_all_hosts(crash);
     if (restart == RESTART_BEFORE)
         run_for(random_between(1, 2 * DOWN_MS_MAX));
+
     if (fault->strikes_while_down && sim_broker(cluster.bad_host))
         restart_host(cluster.bad_host, crash);
+
     SIM_TRACE("fault: %s at node %d", fault->name, cluster.bad_host);
     is_fault_active = true;
     promise_restart_clock();
     if (fault->begin)
         fault->begin(cluster.bad_host);
+
     if (restart == RESTART_DURING) {
         run_for(random_between(1, random_chance(50) ? DOWN_MS_MAX : FAULT_MS));
         restart_all_hosts(crash);
     }
+
+    /* A fault of full length is timed by the clock of the promise, which starts again whenever a
+     * healthy broker is down. */
     if (is_short || fault->exceeds_promise)
         run_for(is_short ? random_between(1, FAULT_MS) : duration_ms);
     for (int64_t end_ms = sim_now() + duration_ms + RECOVERY_MS;
@@ -219,6 +238,7 @@ run_fault(enum restart_time restart)
         SIM_MUST(sim_now() < end_ms, "busd does not keep running on a healthy host");
         step();
     }
+
     if (!is_short && fault->health_words)
         promise_check_report(fault->health_words, step);
 }
@@ -232,6 +252,7 @@ find_lasting_effect(void)
     return problem ? problem : promise_health_problem();
 }
 
+/* Returns true if busd has exited on the bad host, and names the command that the fault expects. */
 static bool
 needs_command(void)
 {
@@ -253,19 +274,23 @@ recover(void)
     cluster.is_calm = true;
     if (fault->end)
         fault->end(cluster.bad_host);
+
     const char *problem = run_until_solved(find_effect_or_exit);
     if (!problem && needs_command()) {
         SIM_TRACE("the operator runs '%s' for node %d", fault->command, cluster.bad_host);
         fault->run_command(cluster.bad_host);
         problem = run_until_solved(find_lasting_effect);
     }
+
     cluster.keeps_writing = false;
     if (!problem)
         problem = run_until_solved(sim_cluster_problem);
     SIM_MUST(!problem, "no recovery: %s", problem ? problem : "");
 }
 
-/** Also counts a return to the preferred leader that is still due after the growth of the cluster.
+/**
+ * Returns a number that rises with each change of a leader. A return to the preferred leader may
+ * still be due after the growth of the cluster, and is counted in advance.
  */
 static int64_t
 count_leader_changes(void)
@@ -285,24 +310,29 @@ run_cluster(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
+
     set_up();
     if (sim->failed)
         return;
+
     int64_t changes = count_leader_changes();
     enum restart_time restart = random_chance(50) || fault->exceeds_promise
                                     ? RESTART_NEVER
                                     : (enum restart_time)random_between(1, RESTART_DURING);
     choose_host();
+
     cluster.is_calm = false;
     cluster.keeps_writing = true;
     write_records();
     if (fault->prepare)
         fault->prepare(cluster.bad_host);
     write_records();
+
     if (!sim->failed)
         run_fault(restart);
     if (!sim->failed)
         recover();
+
     SIM_MUST(!fault->is_harmless || restart != RESTART_NEVER || count_leader_changes() == changes,
         "a leader has changed in a healthy cluster");
     sim_cluster_finish();
@@ -317,6 +347,7 @@ bad_host_run(struct sim *sim, const struct sim_workload *workload)
         if (strcmp(faults[i]->name, sim->fault) == 0)
             fault = faults[i];
     sim->fault = fault->name;
+
     sim_run_in_child(sim, run_cluster);
 }
 

@@ -74,6 +74,7 @@ sim_corrupt_batch(struct log *log, int topic_index, int64_t offset)
         .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
     struct log_slice slice;
     int32_t node = sim_host_current()->node;
+
     if (log_read(log, &options, &slice) == 0 && slice.bytes > 0) {
         /* In a compacted log, a corrupt neighbor looks like a gap. */
         bool may_be_at_gap =
@@ -82,6 +83,7 @@ sim_corrupt_batch(struct log *log, int topic_index, int64_t offset)
         SIM_TRACE("%s: node %d flips a bit in byte %" PRId64 " of the batch at offset %" PRId64,
             log->name, node, at, offset);
         sim_disk_flip_bit(slice.fd, slice.position + at, (int)random_below(8));
+
         /* busd corrects a marker that has only one wrong byte. */
         if (at != BATCH_AT_CRC && random_chance(50))
             sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
@@ -90,6 +92,7 @@ sim_corrupt_batch(struct log *log, int topic_index, int64_t offset)
         sim_history_add_corruption(topic_index, node);
     }
     log_slice_release(&slice);
+
     for (size_t i = 0; i < log->count; i++) /* busd trusts a batch for a second after a check */
         log->segments[i]->verified = (struct range_set){0};
 }
@@ -111,8 +114,10 @@ flip_bits(int32_t node)
     return end_offset > 0;
 }
 
-/** Flips a bit in one batch below `end_offset` on all replicas but `intact`. Returns its offset, or
- * -1. */
+/**
+ * Flips a bit in one batch below `end_offset` on all replicas but `intact`. Returns the offset of
+ * the batch, or -1.
+ */
 static int64_t
 flip_everywhere(int32_t intact, int64_t end_offset)
 {
@@ -120,6 +125,7 @@ flip_everywhere(int32_t intact, int64_t end_offset)
     for (int32_t i = 0; i < p->replica_count; i++)
         if (p->replicas[i] != intact)
             end_offset = min_i64(end_offset, stable_offset(p->replicas[i]));
+
     int64_t offset = end_offset > 0 ? random_between(0, end_offset - 1) : -1;
     for (int32_t i = 0; offset >= 0 && i < p->replica_count; i++)
         if (p->replicas[i] != intact)
@@ -148,6 +154,7 @@ resize(int32_t count, int32_t kept)
     const struct partition_info *p = topic_image()->partitions;
     if (p->target.count > 0 || p->replica_count == count)
         return p->target.count == 0;
+
     int32_t via = choose_proposer();
     if (via != 0)
         sim_topics_resize(via, topic_image(), count, kept);
@@ -181,6 +188,7 @@ end_flipping(void)
     flipped_ms = sim_now();
 }
 
+/* Returns true if the time for the repair has passed, since both the flip and any restart. */
 static bool
 is_overdue(void)
 {
@@ -196,11 +204,13 @@ step_scrub(int32_t node)
     int32_t via = is_set ? 0 : choose_proposer();
     if (via != 0)
         sim_propose_setting(via, "log.scrub.interval.ms", SCRUB_INTERVAL_MS);
+
     if (stage == BEFORE_FLIP && flip_bits(node)) {
         end_flipping();
         if (topic < TOPICS)
             sim_consumer_rewind(topic);
     }
+
     SIM_MUST(!is_overdue() || sim_history_is_repaired(topic), "a replica is not repaired in time");
 }
 
@@ -251,6 +261,7 @@ producer_state_awaits_repair(void)
     int32_t leader = topic_image()->partitions->leader;
     if (leader < 0)
         return false;
+
     const struct cached_log *log = enter_log(leader);
     const struct producer_tracker *tracker = NULL;
     uint8_t key[TRACKER_KEY_BYTES];
@@ -260,6 +271,7 @@ producer_state_awaits_repair(void)
         tracker = trackers_find(sim_broker(leader)->trackers, key);
         pthread_mutex_unlock(&sim_broker(leader)->trackers->lock);
     }
+
     bool awaits = tracker && tracker->next_offset == last_copy_offset;
     sim_broker_leave();
     return awaits;
@@ -274,11 +286,13 @@ static void
 step_last_copy(int32_t node)
 {
     sim_broker_crash(node, CRASH_KILL, WHOLE_FAULT_MS);
+
     destroys_markers = true;
     if (stage == BEFORE_FLIP && (last_copy_offset = flip_everywhere(node, last_copy_end)) >= 0) {
         end_flipping();
         sim_consumer_rewind(topic);
     }
+
     if (stage == AFTER_FLIP && producer_state_awaits_repair())
         promise_excuse_producer(topic);
     if (stage == AFTER_FLIP && cluster.size > 3)

@@ -34,6 +34,7 @@ pause_repeatedly(int32_t node)
     static int64_t pause_ms, next_ms;
     if (pause_ms == 0)
         pause_ms = random_between(cluster.session_ms / 2, 2 * cluster.session_ms);
+
     if (!sim_broker(node) || sim_now() < next_ms)
         return;
     sim_host(node)->paused_until_ms = sim_now() + pause_ms;

@@ -60,7 +60,7 @@ fail_disk(int32_t node)
         set_fault(node, DISK_FAILS_COMMITS);
 }
 
-/* A log whose flush has failed is offline until then, and health says so. */
+/* A log whose flush has failed is offline until busd restarts, and health says so. */
 static void
 restart_busd(int32_t node)
 {

@@ -25,6 +25,7 @@ enum { PATH_BYTES = 256, LATE_MS_MIN = 6000, LATE_MS_MAX = 18000, NEWEST_BATCHES
 static int32_t stale_node; /* it has left the ISR before the fault; 0 if none has */
 static int64_t late_until_ms[NODES];
 
+/* Returns the replica that is `distance` places after `node` in the list of replicas. */
 static int32_t
 other_replica(int32_t node, int32_t distance)
 {
@@ -41,6 +42,7 @@ stop_one_early(int32_t node)
 {
     if (!random_chance(40))
         return;
+
     stale_node = other_replica(node, (int32_t)random_between(1, 2));
     SIM_TRACE("node %d stops early", stale_node);
     sim_broker_crash(stale_node, CRASH_POWER_LOSS, WHOLE_FAULT_MS);
@@ -54,18 +56,22 @@ keep_late_hosts_down(int32_t node)
             sim_broker_crash(node, CRASH_POWER_LOSS, late_until_ms[node] - sim_now());
 }
 
+/* Delays the return of healthy replicas, and reports the coming loss to the checks. */
 static void
 begin_loss(int32_t node)
 {
     int64_t until_ms = sim_now() + random_between(LATE_MS_MIN, LATE_MS_MAX);
     if (stale_node)
         sim_broker_start_now(stale_node);
+
+    /* If a replica is stale, the only complete one always returns late. */
     for (int32_t distance = 1; distance <= 2 && random_chance(stale_node ? 100 : 60); distance++)
         if (other_replica(node, distance) != stale_node) {
             SIM_TRACE("node %d returns late", other_replica(node, distance));
             late_until_ms[other_replica(node, distance)] = until_ms;
         }
     keep_late_hosts_down(node);
+
     sim_host(node)->client_epoch++;
     sim_history_add_loss(bad_host_topic(), node);
     sim_history_add_corruption(bad_host_topic(), node);
@@ -95,6 +101,7 @@ find_batch(int32_t node, uint32_t index, struct location *found)
     uint32_t count = 0;
     partition_path(node, "0*.log", found->path);
     glob(found->path, 0, NULL, &segments);
+
     for (size_t i = 0; i < segments.gl_pathc && count <= index; i++) {
         uint8_t bytes[BATCH_HEADER_BYTES];
         struct batch_header header;
@@ -109,6 +116,7 @@ find_batch(int32_t node, uint32_t index, struct location *found)
         }
         close(fd);
     }
+
     globfree(&segments);
     return count;
 }
@@ -145,10 +153,12 @@ corrupt_batch(int32_t node)
     begin_loss(node);
     if (!choose_batch(node, &batch))
         return;
+
     int64_t at = random_below((uint32_t)batch.bytes);
     if (at >= BATCH_AT_LENGTH && at < BATCH_AT_MAGIC && (stale_node || at >= BATCH_OVERHEAD_BYTES))
         at = BATCH_AT_MAGIC;
     flip_bit(batch.path, batch.position + at);
+
     /* This may have been the only copy, in which case the followers get a placeholder. */
     if (!sim_history_is_committed(bad_host_topic(), batch.offset))
         sim_history_excuse(bad_host_topic(), batch.offset);
@@ -163,10 +173,12 @@ corrupt_other_file(int32_t node)
     struct stat status;
     glob_t files = {0};
     begin_loss(node);
+
     partition_path(node, names[random_chance(40) ? 0 : random_below(4)], pattern);
     if (cluster.workload && random_chance(80))
         partition_path(node, random_chance(50) ? TXN_INDEX_FILE : TXN_CHECKPOINT_FILE, pattern);
     glob(pattern, 0, NULL, &files);
+
     const char *path = files.gl_pathc ? files.gl_pathv[random_below((uint32_t)files.gl_pathc)] : "";
     if (stat(path, &status) == 0 && status.st_size > 0)
         flip_bit(path, random_below((uint32_t)status.st_size));
@@ -181,6 +193,7 @@ truncate_segment(int32_t node)
     begin_loss(node);
     if (!choose_batch(node, &batch))
         return;
+
     if (stale_node || random_chance(30))
         batch.position += random_between(BATCH_OVERHEAD_BYTES, (int64_t)batch.bytes - 1);
     SIM_TRACE("%s ends at position %d", strrchr(batch.path, '/') + 1, (int)batch.position);
@@ -195,6 +208,7 @@ delete_segment(int32_t node)
     begin_loss(node);
     if (!(random_chance(50) ? find_batch(node, 0, &batch) > 0 : choose_batch(node, &batch)))
         return;
+
     SIM_TRACE("%s is deleted", strrchr(batch.path, '/') + 1);
     MUST(unlink(batch.path) == 0);
     partition_path(node, "", batch.path);
@@ -218,13 +232,16 @@ delete_open_directories(int32_t node)
 {
     char path[PATH_BYTES];
     glob_t dirs = {0};
+
     snprintf(path, sizeof path, "%s/data/topics/*", sim_host(node)->dir);
     glob(path, 0, NULL, &dirs);
     for (size_t i = 0; i < dirs.gl_pathc; i++)
         sim_remove_tree(dirs.gl_pathv[i]);
     globfree(&dirs);
+
     *strrchr(path, '/') = '\0';
     sim_disk_make_durable(path);
+
     for (int topic = 0; topic <= TOPIC_OFFSETS; topic++) {
         sim_history_add_loss(topic, node);
         sim_history_add_corruption(topic, node);

@@ -36,6 +36,7 @@ query_health(int32_t node)
     static struct health_report report;
     if (!sim_broker_is_serving(node))
         return NULL;
+
     arena_fini(&arena);
     arena_init(&arena, ARENA_BYTES);
     MUST(health_check(sim_broker_enter(node)->api, NULL, &arena, &report) == 0);
@@ -67,6 +68,7 @@ promise_elapsed_ms(void)
     return sim_now() - start_ms;
 }
 
+/* Checks that a client has not waited too long, and that health reports a long wait. */
 static void
 check_wait(int topic, bool is_commit)
 {
@@ -75,16 +77,20 @@ check_wait(int topic, bool is_commit)
     int64_t excused_ms = is_commit ? 0 : producer_excused_ms[topic];
     if (wait.since_ms == 0)
         return;
+
     int64_t waited_ms = sim_now() - max_i64(wait.since_ms, max_i64(start_ms, excused_ms));
     SIM_MUST(waited_ms <= WAIT_MS_MAX + extension_ms,
         "%s: %s on a healthy host has waited for more than 15 s", sim_topic_name(topic), what);
+
     /* The faulty host may start last, and cannot know of the wait before then. */
     bool must_report = waited_ms > UNREPORTED_MS_MAX && wait.node > 0 &&
                        sim_now() - max_i64(down_ms[wait.node], resumed_ms) > UNREPORTED_MS_MAX;
+
     /* A coordinator also waits for the committed records, and their leader reports that stall. */
     int32_t leader = must_report && is_commit ? sim_partition(sim_topic_name(topic))->leader : -1;
     if (leader > 0 && promise_is_reported_by(leader, "could not commit"))
         return;
+
     const struct health_report *report = must_report ? query_health(wait.node) : NULL;
     SIM_MUST(!report || report->severity != HEALTH_OK,
         "%s: the health of node %d is OK, although %s has waited for %" PRId64 " ms",
@@ -99,7 +105,9 @@ is_writable(const char *name)
     return p && p->leader > 0 && image_has_min_isr(topic, p);
 }
 
-/** After a restart of healthy brokers, health first reports the small ISRs. A stall begins later.
+/**
+ * Updates `resumed_ms`. After a restart of healthy brokers, health first reports the small ISRs. A
+ * stall can begin only when the partitions are writable again.
  */
 static void
 follow_restart(void)
@@ -110,6 +118,7 @@ follow_restart(void)
         has_restarted |= node != cluster.bad_host && down_ms[node] > resumed_ms;
     for (int topic = 0; topic < TOPICS; topic++)
         is_all_writable &= is_writable(sim_topic_name(topic));
+
     if (has_restarted && was_unwritable && is_all_writable)
         resumed_ms = sim_now();
     was_unwritable = !is_all_writable;
@@ -119,6 +128,8 @@ void
 promise_step(void)
 {
     follow_restart();
+
+    /* The promise is about one bad host, so no time counts while another one is down. */
     for (int32_t node = 1; node <= cluster.size; node++) {
         if (sim_broker(node))
             continue;
@@ -126,6 +137,7 @@ promise_step(void)
         if (node != cluster.bad_host)
             promise_restart_clock();
     }
+
     for (int topic = 0; topic < TOPICS; topic++) {
         check_wait(topic, false);
         check_wait(topic, true);
@@ -170,11 +182,13 @@ promise_check_report(const char *words, void (*step)(void))
         sim_broker(cluster.bad_host) ? down_ms[cluster.bad_host] + UNREPORTED_MS_MAX : 0;
     while (sim_now() < due_ms && !is_reported(words) && !cluster.sim->failed)
         step();
+
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct health_report *report = query_health(node);
         for (size_t i = 0; report && i < report->count; i++)
             SIM_TRACE("the health of node %d: %s", node, report->problems[i].message);
     }
+
     SIM_MUST(is_reported(words), "the health of no other broker names node %d and says \"%s\"",
         cluster.bad_host, words);
 }

@@ -51,10 +51,12 @@ static void
 roll_back_some(int32_t node)
 {
     static const char *const parts[] = {"topics", "meta", "raft"};
+    /* One bit for each part; neither none nor all of them. */
     int64_t chosen = random_between(1, 6);
     for (int i = 0; i < 3; i++)
         if (chosen & 1 << i)
             roll_back(node, parts[i]);
+
     /* Recovery trusts a checkpoint that is newer than its segment, so the log then has a hole. */
     for (int topic = 0; (chosen & 3) == 1 && topic <= TOPIC_OFFSETS; topic++)
         sim_history_add_corruption(topic, node);

@@ -39,6 +39,7 @@ keep_pausing(int32_t node)
         pause_ms = random_between(900, 3000);
         run_ms = random_between(100, 1000);
     }
+
     if (sim_now() >= sim_host(node)->paused_until_ms + run_ms)
         sim_host(node)->paused_until_ms = sim_now() + pause_ms;
 }

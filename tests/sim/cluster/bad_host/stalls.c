@@ -55,6 +55,7 @@ name_of(int topic)
     return topic == TOPIC_OFFSETS ? OFFSETS_TOPIC : sim_topic_name(topic);
 }
 
+/* Checks that the ISR reports a long wait. The bad host need not, if it is a follower. */
 static void
 check_wait(int index, struct sim_wait wait)
 {
@@ -65,6 +66,7 @@ check_wait(int index, struct sim_wait wait)
     int64_t since_ms = max_i64(wait.since_ms, elections[index].time_ms);
     if (wait.since_ms == 0 || sim_now() - since_ms < REPORTED_AFTER_MS)
         return;
+
     snprintf(
         words, sizeof words, "%s-0 waits for its %s", topic, is_leader ? "leader" : "follower");
     for (int32_t i = 0; i < p->isr_count; i++)
@@ -99,6 +101,7 @@ check_reports(int32_t node)
         if (leader != last->leader)
             *last = (struct election){leader, last->leader == 0 ? 0 : sim_now()};
     }
+
     /* A message names only the first three partitions, and that of the offsets is the first. */
     for (int topic = 0; topic < 2; topic++) {
         check_wait(topic, sim_producer_wait(topic));

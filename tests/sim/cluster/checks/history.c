@@ -128,6 +128,7 @@ original_crc(const struct batch_header *h)
 {
     if (!(h->attributes & BATCH_ATTR_OFFSET_CHECK))
         return h->crc;
+
     size_t n = batch_bytes(h) - BATCH_AT_ATTRIBUTES;
     uint8_t *change = calloc(1, n);
     SIM_MUST(change, "out of memory");
@@ -148,6 +149,7 @@ identify_batch(const struct topic *t, const struct batch_header *h)
     return (producer * 65599 + (uint32_t)h->base_sequence) * 65599 + (uint32_t)h->last_offset_delta;
 }
 
+/* Returns the record of an offset and epoch, which is added when a log first shows it. */
 static const struct record *
 add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_header *header,
     const uint8_t *batch)
@@ -156,12 +158,14 @@ add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_hea
     struct record *record = position->records;
     while (record && record->epoch != header->leader_epoch)
         record = record->next;
+
     if (!record) {
         MUST((record = malloc(sizeof *record)));
         *record = (struct record){header->leader_epoch, identify_batch(t, header),
             sim_batch_value(batch, batch_bytes(header)), t->losses, position->records};
         position->records = record;
     }
+
     SIM_MUST(record->crc == identify_batch(t, header) || position->is_excused,
         "log matching: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name,
         node, offset, record->epoch);
@@ -175,6 +179,9 @@ add_visible(struct topic *t, int32_t node, int64_t offset, const struct record *
     const struct record *old = position->visible;
     if (!record || record == old)
         return;
+
+    /* A visible record may be replaced only if a fault since the append of either record could have
+     * taken an unflushed one. */
     SIM_MUST(!old || t->may_lose || old->losses < t->losses || record->losses < t->losses,
         "visibility: %s: consumers on node %d read another record at offset %" PRId64, t->name,
         node, offset);
@@ -190,6 +197,7 @@ add_committed(struct topic *t, int64_t offset, uint32_t crc, struct sim_value va
         return true;
     if (position->is_committed || t->may_lose)
         return t->may_lose || position->committed_crc == crc;
+
     SIM_MUST(!position->referenced || position->referenced->crc == crc,
         "durability: %s: durable state refers to a lost record at offset %" PRId64, t->name,
         offset);
@@ -198,6 +206,8 @@ add_committed(struct topic *t, int64_t offset, uint32_t crc, struct sim_value va
     position->committed_value = value;
     if (offset >= t->committed_end)
         t->committed_end = offset + 1;
+
+    /* check_has_committed() may have passed this offset while it was not yet committed. */
     for (struct replica_copy *r = t->replicas; r < t->replicas + NODES; r++)
         if (r->checked_offset > offset)
             r->checked_offset = offset;
@@ -210,6 +220,7 @@ sim_history_add_ack(int topic, int64_t offset, const struct buf *batch)
     struct batch_header header;
     MUST(batch_header_read(batch->data, batch->length, &header) == BATCH_OK);
     sim_digest(cluster.sim, (uint64_t)offset);
+
     /* That model excuses only batches that never leave their leader. None may be acknowledged. */
     if (cluster.is_mixed)
         position_at(&topics[topic], offset)->is_excused = false;
@@ -255,6 +266,7 @@ sim_history_add_reference(int topic, int64_t offset, int32_t epoch)
     while (record->epoch != epoch)
         record = record->next;
     position->referenced = record;
+
     SIM_MUST((offset < t->lone_durable_end && !position->is_committed) ||
                  add_committed(t, offset, record->crc, record->value),
         "durability: %s: durable state refers to a lost record at offset %" PRId64, t->name,
@@ -270,6 +282,7 @@ sim_history_is_transactional(int topic, int64_t offset)
 
 /* ---- reading the logs ------------------------------------------------------------------------ */
 
+/* Updates the copy of a replica's log. A replaced record is not durable until its own flush. */
 static void
 set_record(struct topic *t, int32_t node, int64_t offset, const struct record *record)
 {
@@ -289,15 +302,19 @@ read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
         .offset = offset, .max_bytes = 1 << 20, .isolation = LOG_READ_END, .at_least_one = true};
     struct log_slice slice = {0};
     struct batch_header header;
+
     int rc = log_read(log, &options, &slice);
     int64_t next_offset = slice.next_offset > offset ? slice.next_offset : offset + 1;
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && t->replicas[node].needs_repair)
         return next_offset;
     SIM_MUST((rc == 0 && slice.bytes > 0) || t->may_lose || t->replicas[node].is_corrupt,
         "%s: node %d cannot read offset %" PRId64 ": %s", t->name, node, offset, err_text());
+
     buf_clear(&bytes);
     MUST(rc != 0 || slice.bytes == 0 || log_slice_copy(&slice, &bytes) == 0);
     log_slice_release(&slice);
+
+    /* Offsets without a record, such as those that compaction has emptied, are set to NULL. */
     int64_t gap = offset;
     for (size_t at = 0; at < bytes.length; at += batch_bytes(&header)) {
         MUST(batch_header_read(bytes.data + at, bytes.length - at, &header) == BATCH_OK);
@@ -307,6 +324,7 @@ read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
             "log matching: %s: node %d takes offset %" PRId64
             " for one of epoch %d, but it is of epoch %d",
             t->name, node, header.base_offset, epoch, header.leader_epoch);
+
         for (int64_t i = header.base_offset; header.count > 0 && i < batch_next_offset(&header);
              i++) {
             while (gap < i)
@@ -315,6 +333,7 @@ read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
             gap = i + 1;
         }
     }
+
     while (gap < next_offset)
         set_record(t, node, gap++, NULL);
     return next_offset;
@@ -332,6 +351,7 @@ check_leader(struct topic *t, int32_t node, const struct log_bounds *bounds, boo
         "log matching: %s: nodes %d and %d lead epoch %d", t->name, epoch->leader, node,
         bounds->leader_epoch);
     epoch->leader = node;
+
     SIM_MUST(!has_appended || epoch->ended_ms == 0 ||
                  sim_now() - epoch->ended_ms <= 2 * cluster.session_ms + cluster.step_ms,
         "%s: node %d still has a lease, although epoch %d ended at %" PRId64 " ms", t->name, node,
@@ -374,7 +394,10 @@ sim_history_check_deleted(int64_t age_ms)
         }
 }
 
-/** Within one shm generation and one run of busd, a log only grows. */
+/**
+ * Updates the copy of a replica, and checks what is new. Within one shm generation and one run of
+ * busd, a log only grows. Otherwise the whole log is read again.
+ */
 static void
 read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct log_bounds *now)
 {
@@ -386,9 +409,11 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
         old = (struct log_bounds){0};
         r->checked_offset = r->committed_offset = 0;
     }
+
     SIM_MUST(now->visible_offset >= old.visible_offset && now->visible_offset <= now->end_offset,
         "visibility: %s: the high watermark of node %d goes from %" PRId64 " to %" PRId64, t->name,
         node, old.visible_offset, now->visible_offset);
+
     /* Until a broker has registered, its log may have a role from outdated metadata. */
     bool has_appended = continues && now->end_offset > old.end_offset;
     /* In one step, a follower can copy batches and then become the leader. */
@@ -397,22 +422,27 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
             log_epoch_of(log->log, now->end_offset - 1, &(int64_t){0}) == now->leader_epoch;
     if (now->role == LOG_ROLE_LEADER && (has_appended || replica_check_leader(log) == 0))
         check_leader(t, node, now, has_appended);
+
     for (int64_t i = max64(old.end_offset, now->start_offset); i < now->end_offset;)
         i = read_batches(t, node, log->log, i);
     for (int64_t i = max64(old.visible_offset, now->start_offset); i < now->visible_offset; i++)
         add_visible(t, node, i, position_at(t, i)->on[node]);
+
     int64_t committed = replica_committed_offset(log);
     for (int64_t i = max64(r->committed_offset, now->start_offset); i < committed; i++) {
         const struct record *record = i < now->end_offset ? position_at(t, i)->on[node] : NULL;
         SIM_MUST(!record || add_committed(t, i, record->crc, record->value),
             "durability: %s: node %d commits another record at offset %" PRId64, t->name, node, i);
     }
+
     if (cluster.has_retention && t < topics + TOPICS)
         check_retention(t, node, now->start_offset);
+
     const struct topic_image *own = image_find_topic(&sim_broker(node)->controller->image, t->name);
     if (own && !image_has_min_isr(own, own->partitions))
         t->lone_durable_end =
             max64(t->lone_durable_end, min_i64(now->visible_offset, now->durable_offset));
+
     r->bounds = *now;
     r->durable_offset = max64(r->durable_offset, now->durable_offset);
     if (r->durable_offset > now->end_offset)
@@ -429,12 +459,14 @@ observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
     struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
     struct log_bounds bounds;
     bool is_open = log && log->log && log_bounds(log->log, &bounds) == 0;
+
     /* busd has yet to notice that its files were deleted. */
     if (is_open && t->replicas[node].is_corrupt) {
         pthread_mutex_lock(&log->log->mutex);
         is_open = !generation_lacks_segment(log->log);
         pthread_mutex_unlock(&log->log->mutex);
     }
+
     if (is_open)
         read_replica(t, node, log, &bounds);
     t->replicas[node].is_open = is_open;
@@ -462,6 +494,7 @@ sim_history_add_loss(int topic, int32_t node)
     topics[topic].losses++;
 }
 
+/* Sets `may_lose` once more replicas have failed than the partition promises to survive. */
 static void
 count_failures(struct topic *t, const struct topic_image *image)
 {
@@ -472,20 +505,24 @@ count_failures(struct topic *t, const struct topic_image *image)
         bool has_rebooted = r->boots != sim_host(node)->boots;
         r->boots = sim_host(node)->boots;
         t->losses += has_rebooted;
+
         if (!nodes_contain(p->replicas, p->replica_count, node))
             continue;
         r->is_corrupt |= !flushes(image) && has_unregistered_boot(node);
         failed += r->has_failed || r->is_corrupt;
         corrupt += r->is_corrupt;
     }
+
     /* A higher minimum protects the earlier records only once that many replicas have them. */
     if (min_isr < t->lowest_min_isr || (failed == 0 && p->isr_count >= min_isr))
         t->lowest_min_isr = min_isr;
+
     t->may_lose |= (corrupt > 0 && failed >= t->lowest_min_isr) ||
                    settings_bool(&image->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE);
     t->may_lose &= !cluster.has_one_bad_host;
     if (t->may_lose)
         SIM_TRACE("%s: %d replicas have failed, and records may be lost", t->name, failed);
+
     SIM_MUST(t->may_lose || t->committed_end == 0 ||
                  p->isr_count + p->eligible_count + failed >= t->lowest_min_isr,
         "durability: %s: only %d replicas are known to have the committed records, although %d had "
@@ -508,9 +545,11 @@ on_metadata_record(const struct metadata_record *record)
         for (int32_t epoch = image ? image->partitions->leader_epoch : 0;
              epoch > 0 && epoch_at(t, epoch - 1)->ended_ms == 0; epoch--)
             epoch_at(t, epoch - 1)->ended_ms = sim_now();
+
         /* An operator may lower the minimum and raise it again within one step. */
         if (image && image_min_isr(image, image->partitions) < t->lowest_min_isr)
             t->lowest_min_isr = image_min_isr(image, image->partitions);
+
         bool is_failure = record->type == METADATA_REPLICA_LOST &&
                           record->replica_loss.kind != REPLICA_MAY_HAVE_LOST;
         for (size_t i = 0; is_failure && i < record->partition_count; i++)
@@ -541,6 +580,7 @@ is_readable(const struct topic_image *image, int32_t node)
     struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
     struct log_bounds bounds = {0};
     bool ok = log && log->log && log_bounds(log->log, &bounds) == 0;
+
     struct log_read_options options = {
         .offset = bounds.start_offset, .max_bytes = 1 << 20, .isolation = LOG_READ_END};
     while (ok && options.offset < bounds.end_offset) {
@@ -549,6 +589,7 @@ is_readable(const struct topic_image *image, int32_t node)
         options.offset = slice.next_offset;
         log_slice_release(&slice);
     }
+
     sim_broker_leave();
     return ok;
 }
@@ -639,6 +680,7 @@ check_has_committed(struct topic *t, const struct topic_image *image, int32_t no
     const struct log_bounds *bounds = &r->bounds;
     bool must_be_durable = flushes(image) && bounds->state == SHM_STATE_OPEN;
     int64_t i = max64(r->checked_offset, cluster.has_retention ? bounds->start_offset : 0);
+
     for (; i < t->committed_end; i++) {
         const struct position *position = &t->positions[i];
         const struct record *own = position->on[node];
@@ -656,6 +698,7 @@ check_has_committed(struct topic *t, const struct topic_image *image, int32_t no
     r->checked_offset = i;
 }
 
+/* Checks that each replica that a clean election could choose has all committed records. */
 static void
 check_electable(struct topic *t, const struct topic_image *image)
 {
@@ -664,11 +707,13 @@ check_electable(struct topic *t, const struct topic_image *image)
         int32_t node = p->replicas[i];
         struct replica_copy *r = &t->replicas[node];
         bool is_in_isr = nodes_contain(p->isr, p->isr_count, node);
+
         const struct node_info *info = image_find_node(sim_metadata(), node);
         bool is_empty = info->is_lost || (info->raft_id != node && info->boots == 0 &&
                                              uuid_equal(&info->boot, &(struct uuid){0}));
         SIM_MUST(!is_empty || !nodes_contain(p->eligible, p->eligible_count, node),
             "durability: %s: node %d is eligible, although its disk was given up", t->name, node);
+
         /* Only a replica that a fault has hit may lack records, and it must not lead unchecked. */
         bool is_recovering =
             r->has_loss || has_unregistered_boot(node) || (p->comparison.recovering & 1U << i);
@@ -677,6 +722,7 @@ check_electable(struct topic *t, const struct topic_image *image)
         if (!comparison_is_complete(p, node) || !r->is_open ||
             (may_lack_records && (is_recovering || is_unconfirmed)))
             continue;
+
         check_has_committed(t, image, node);
         if (is_in_isr && r->bounds.state == SHM_STATE_OPEN)
             r->has_failed = r->is_corrupt = false;
@@ -757,6 +803,7 @@ awaits_wall_clock(const struct broker *broker)
     return broker && age_now(&broker->cache.manager->options.clock).may_leap;
 }
 
+/* Returns why a topic has not recovered yet, or NULL. */
 static const char *
 topic_problem(struct topic *t)
 {
@@ -766,6 +813,7 @@ topic_problem(struct topic *t)
         return "a partition lacks its leader or an in-sync replica";
     if (p->target.count > 0)
         return "a reassignment has not ended";
+
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct replica_copy *r = &t->replicas[node];
         struct broker *broker = sim_broker(node);
@@ -783,6 +831,7 @@ topic_problem(struct topic *t)
             return "a replica has not deleted its old records";
         }
     }
+
     return sim_history_is_repaired((int)(t - topics)) ? NULL : "a replica is not repaired";
 }
 
@@ -838,11 +887,13 @@ sim_history_finish(void)
         const struct partition_info *p = image->partitions;
         SIM_TRACE("%s: %" PRId64 " records were committed; the leader epoch is %d", t->name,
             t->committed_end, p->leader_epoch);
+
         for (int32_t i = 0; i < p->replica_count; i++) {
             check_same_as_leader(t, p->replicas[i], p->leader);
             if (!t->may_lose)
                 check_has_committed(t, image, p->replicas[i]);
         }
+
         /* Dead letters repeat the values of other topics. */
         if (t < topics + TOPICS && !settings_bool(&image->settings, TOPIC_DEAD_LETTER_ENABLE))
             check_order(t);

@@ -50,13 +50,19 @@ find_slow(pthread_mutex_t *mutex)
     return slow;
 }
 
+/*
+ * Fails if the event loop waits. If another thread does, its mutexes are marked as slow, because
+ * the event loop would wait as long if it locked one of them.
+ */
 static void
 check_wait(const char *what)
 {
     if (!sim_host_current() || context == CONTEXT_EXEMPT)
         return;
+
     SIM_MUST(context != CONTEXT_LOOP, "the event loop of node %d waits for %s",
         sim_host_current()->node, what);
+
     for (int i = 0; i < held_count; i++) {
         if (find_slow(held[i]))
             continue;

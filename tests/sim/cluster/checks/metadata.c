@@ -96,11 +96,13 @@ sim_metadata_init(const struct controller *first)
     MUST(snapshot_encode(&first->image, &bytes) == 0);
     MUST(snapshot_decode(bytes.data, bytes.length, &image) == 0);
     buf_fini(&bytes);
+
     image_set_local_node(&image, -1);
     MUST((last_index = first->applied_index) == 1);
     add_entry((struct committed_entry){0});
 }
 
+/* Returns a list of nodes as one number for the trace: 1, 3 and 2 become 132. */
 static int
 as_digits(const int32_t *nodes, int32_t count)
 {
@@ -128,6 +130,7 @@ apply_record(const struct quorum_item *item)
     struct arena arena;
     arena_init(&arena, METADATA_ARENA_BYTES_MAX);
     MUST(metadata_record_decode(item->data, item->size, &record, &arena) == 0);
+
     if (image_prepare(&image, &record, &delta) == 0) {
         image_commit(&image, &delta);
         SIM_TRACE("entry %" PRId64 ": type %d, node %d", item->index, record.type, record.node);
@@ -156,16 +159,20 @@ check_entry(const struct quorum_options *quorum, const struct quorum_item *item)
         .incarnation = stored.incarnation,
         .sequence = stored.sequence};
     metadata_log_fini(&log);
+
+    /* The first broker to commit an index defines the entry, and the others must agree. */
     if (item->index <= last_index) {
         SIM_MUST(entries[item->index].record_crc == entry.record_crc,
             "node %d commits another entry at index %" PRId64, quorum->node, item->index);
         return;
     }
+
     MUST(item->index == ++last_index);
     for (int64_t i = 1; entry.incarnation != 0 && i < last_index; i++)
         if (entries[i].incarnation == entry.incarnation)
             SIM_MUST(entries[i].sequence < entry.sequence,
                 "entry %" PRId64 " repeats or precedes the proposal at %" PRId64, last_index, i);
+
     if (item->size > 0)
         apply_record(item);
     add_entry(entry);
@@ -189,6 +196,7 @@ check_leader(int32_t node, const struct peer_raft *m)
     MUST(ARRAY_RESERVE(term_leaders, term_capacity, (size_t)m->term + 1));
     while (term_count <= (size_t)m->term)
         term_leaders[term_count++] = 0;
+
     int64_t *leader = &term_leaders[m->term];
     SIM_MUST(*leader == 0 || *leader == m->raft_id,
         "Raft ids %" PRId64 " and %" PRId64 " both lead term %" PRId64, *leader, m->raft_id,
@@ -207,6 +215,7 @@ check_promise(const struct quorum_options *quorum, int32_t to, const struct peer
     struct metadata_log log = {.store = quorum->store};
     if (!is_vote && !is_confirmation)
         return;
+
     MUST(metadata_log_load(&log) == 0);
     /* If the recipient is a replacement, the vote may be for its predecessor. */
     int64_t raft_id = quorums[to].raft_id;
@@ -253,6 +262,7 @@ __wrap_quorum_new(const struct quorum_options *options, const struct quorum_view
     struct quorum_options observed = *options;
     if (options->raft_id != quorums[node].raft_id)
         return __real_quorum_new(options, view, now_ms, quorum);
+
     quorums[node].options = *options;
     quorums[node].checked_index = 0;
     observed.send = send_message;

@@ -20,6 +20,9 @@ on_response(struct session *session, struct encoded_response *response)
     struct sim_connection *c = (struct sim_connection *)session;
     size_t at = FRAME_PREFIX_BYTES;
     MUST(c->state == REQUEST_DISPATCHED && (!response->close || c->may_be_closed));
+
+    /* When the broker closes the connection, sim_receive() handles that like a time-out. The
+     * response of a dying host is never seen. */
     if (response->close) {
         c->deadline_ms = sim_now();
     } else if (!sim_host_current()->is_dying) {
@@ -29,6 +32,7 @@ on_response(struct session *session, struct encoded_response *response)
             MUST(log_slice_copy(&response->regions[i].slice, &c->frame) == 0);
         }
         buf_put(&c->frame, response->frame.data + at, response->frame.length - at);
+
         for (c->fd_count = 0; c->fd_count < response->fd_count; c->fd_count++)
             c->fds[c->fd_count] = response->fds[c->fd_count];
         response->fd_count = 0;
@@ -58,6 +62,7 @@ find_leader(const struct sim_connection *c)
     return topic ? image_leader(image, topic->partitions) : -1;
 }
 
+/* Returns any broker, or with one bad host, the leader that a healthy host knows. */
 static int32_t
 choose_broker(struct sim_connection *c)
 {
@@ -74,6 +79,7 @@ sim_connect(struct sim_connection *c, int32_t node)
     static const struct session_ops ops = {.respond = on_response, .kick_fd = get_kick_fd};
     if (c->session.node != 0)
         return true;
+
     c->node = node;
     if (node > 0 && sim_broker(node))
         sim_session_open(&c->session, node, &ops);
@@ -87,15 +93,20 @@ sim_send(struct sim_connection *c, int16_t key, int16_t version, const void *req
 {
     const struct api_info *api = api_find(key);
     MUST(c->state == REQUEST_NONE);
+
+    /* Close the descriptors of the previous response that the client has not taken. */
     while (c->fd_count > 0)
         if (c->fds[--c->fd_count] >= 0)
             close(c->fds[c->fd_count]);
+
     if (c->session.node == 0 && !sim_connect(c, choose_broker(c)))
         return;
+
     buf_clear(&c->frame);
     request_header_encode(&c->frame, api,
         &(struct request_header){.api_key = key, .api_version = version, .client_id = "sim"});
     MUST(wire_encode(api->request, version, request, &c->frame) == 0);
+
     c->key = key;
     c->version = version;
     c->deadline_ms =
@@ -110,10 +121,12 @@ sim_deliver(struct sim_connection *c)
     bool has_input = c->state == REQUEST_QUEUED || c->is_kicked || c->ends_wait;
     if (!has_input || c->session.node == 0 || !sim_broker_is_serving(c->node))
         return;
+
     struct broker *broker = sim_broker_enter(c->node);
     if (c->is_kicked)
         api_kicked(broker->api, &c->session.session);
     c->is_kicked = false;
+
     if (c->state == REQUEST_QUEUED) {
         struct buf request = c->frame;
         c->frame = (struct buf){0};
@@ -122,6 +135,7 @@ sim_deliver(struct sim_connection *c)
         SIM_MUST(rc >= 0, "node %d rejects a request: %s", c->node, err_text());
         buf_fini(&request);
     }
+
     if (c->ends_wait && api_awaits_input(&c->session.session))
         api_end_wait(&c->session.session);
     c->ends_wait = false;
@@ -134,6 +148,7 @@ decode_response(struct sim_connection *c)
     const struct api_info *api = api_find(c->key);
     int32_t id;
     int at = response_header_decode(api, c->version, c->frame.data, c->frame.length, &id);
+
     arena_fini(&c->arena);
     arena_init(&c->arena, ARENA_BYTES);
     void *response = wire_array(api->response, &c->arena, 1);
@@ -150,6 +165,7 @@ sim_receive(struct sim_connection *c)
     sim_deliver(c);
     if (c->state == REQUEST_ANSWERED)
         return decode_response(c);
+
     /* The client may have connected before the bad host was chosen. */
     bool must_move = c->home != 0 && (c->home == cluster.bad_host || find_leader(c) != c->node);
     if (c->state != REQUEST_NONE &&

@@ -33,6 +33,7 @@ read_records(struct consumer *c, int topic, const struct fetch_response_topic_pa
     for (int32_t at = 0; at < result->records.len; at += (int32_t)batch_bytes(&header)) {
         const uint8_t *batch = result->records.data + at;
         MUST(batch_header_read(batch, (size_t)(result->records.len - at), &header) == BATCH_OK);
+
         /* A loss batch spans many offsets, so it may begin before the position. */
         bool skips = header.base_offset > c->position ||
                      (batch_is_loss(&header) && batch_next_offset(&header) > c->position);
@@ -44,6 +45,7 @@ read_records(struct consumer *c, int topic, const struct fetch_response_topic_pa
             "visibility: %s: node %d returns offset %" PRId64
             ", but its high watermark is %" PRId64,
             sim_topic_name(topic), node, header.base_offset, result->high_watermark);
+
         if (c == &durable_consumers[topic])
             sim_history_add_durable_read(topic, node, batch, batch_bytes(&header));
         else
@@ -70,6 +72,7 @@ on_response(struct consumer *c, int topic, const struct fetch_response_topic_par
         c->position++;
         return; /* a lost range can be long, and reconnecting for each offset is slow */
     }
+
     if (result->error_code != 0 || random_chance(5))
         sim_disconnect(&c->connection);
 }
@@ -80,8 +83,10 @@ step_consumer(struct consumer *c, int topic, int8_t isolation_level)
     const struct fetch_response *response = sim_receive(&c->connection);
     if (response)
         on_response(c, topic, response->responses->partitions);
+
     if (!sim_is_idle(&c->connection) || !random_chance(20))
         return;
+
     struct fetch_request_topic_partition partition = {.current_leader_epoch = -1,
         .fetch_offset = c->position,
         .partition_max_bytes = (int32_t)random_between(1, 20000)};

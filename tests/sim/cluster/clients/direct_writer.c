@@ -108,6 +108,7 @@ detach(struct writer *w)
         shm_partition_fini(&w->mapping);
         close(w->lock_fd);
     }
+
     shm_broker_page_unmap(w->page);
     w->page = NULL;
     w->is_attached = false;
@@ -122,6 +123,7 @@ on_attach_broker(struct writer *w, int topic, const struct attach_broker_respons
     shm_broker_page_unmap(w->page);
     MUST(shm_broker_page_map(fd, &w->page) == 0);
     close(fd);
+
     if (w->connection.session.node != 0)
         sim_send(&w->connection, API_ATTACH_PARTITION, 0,
             &(struct attach_partition_request){.topic_name = sim_topic_name(topic),
@@ -138,6 +140,7 @@ on_attach_partition(struct writer *w, const struct attach_partition_response *re
         detach(w);
         return;
     }
+
     struct shm_partition_fds fds = {sim_take_fd(c, FD_CONTROL), sim_take_fd(c, FD_DOORBELL)};
     struct shm_source source = {.open = request_segment, .kick = kick, .context = w};
     MUST(shm_partition_init(&w->mapping, fds, true, response->topic_id.b, 0, source) == 0);
@@ -145,6 +148,7 @@ on_attach_partition(struct writer *w, const struct attach_partition_response *re
         add_segment(w, FD_SEGMENTS + i, response->segments[i].seq,
             response->segments[i].base_offset, response->segments[i].reserved_bytes);
     w->lock_fd = sim_take_fd(c, FD_LOCK);
+
     w->is_attached = true;
     w->node = c->node;
     w->client_epoch = sim_host(c->node)->client_epoch;
@@ -171,10 +175,12 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
             sim_disconnect(&w->connection);
         return;
     }
+
     struct epoch_resolution resolution = {
         response->end_offset, response->last_epoch, response->checked_offset, response->lost_count};
     SIM_TRACE("%s: node %d says that epoch %d ends at %" PRId64, sim_topic_name(topic),
         w->connection.node, w->epoch, resolution.end_offset);
+
     while (w->done < w->sent) {
         int64_t offset = batch_at(w, w->done)->offset;
         enum append_outcome outcome = append_outcome(&resolution, w->epoch, offset, offset + 1);
@@ -183,6 +189,7 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
         SIM_MUST(outcome != OUTCOME_CORRUPT || sim_history_may_lose(topic) ||
                      sim_history_is_excused(topic, offset, offset + 1),
             "%s: an intact batch is reported as corrupt", sim_topic_name(topic));
+
         if (outcome == OUTCOME_UNCHECKED)
             break;
         if (outcome == OUTCOME_COMMITTED)
@@ -224,6 +231,8 @@ append(struct writer *w, int topic)
         .offset_count = 1,
         .flush = page_flags(w) & SHM_FLAG_FLUSH_ON_ACK};
     struct append_result result;
+
+    /* A bit is flipped only during the append, so that a retry sends the intact batch. */
     batch->is_corrupt = w->corrupts_next && !cluster.is_calm;
     size_t at = 0;
     if (batch->is_corrupt)
@@ -231,9 +240,11 @@ append(struct writer *w, int topic)
     batch->bytes.data[at] ^= batch->is_corrupt;
     int rc = shm_append(&w->mapping, &request, 0, &result);
     batch->bytes.data[at] ^= batch->is_corrupt;
+
     MUST(rc != APPEND_BUSY && rc != APPEND_IN_DOUBT); /* no other thread runs meanwhile */
     if (rc != APPEND_DONE)
         return;
+
     if (batch->is_corrupt) {
         SIM_TRACE("%s: a corrupt batch is appended on node %d at offset %" PRId64,
             sim_topic_name(topic), w->node, result.base_offset);
@@ -243,6 +254,7 @@ append(struct writer *w, int topic)
     } else if (result.must_kick) {
         kick(w);
     }
+
     w->epoch = result.leader_epoch;
     batch->offset = result.base_offset;
     w->sent++;
@@ -253,10 +265,12 @@ static bool
 read_control_page(struct writer *w, int topic)
 {
     const struct shm_control *control = w->mapping.control;
+    /* Under another leader or epoch, the offsets in the page may belong to other records. */
     if (w->mapping.is_replicated &&
         ((page_flags(w) & SHM_FLAG_FOLLOWER) ||
             (w->done < w->sent && atomic_load(&control->leader_epoch) != w->epoch)))
         return false;
+
     int64_t committed =
         w->mapping.is_replicated ? atomic_load(&control->replicated_offset) : INT64_MAX;
     if (page_flags(w) & SHM_FLAG_FLUSH_ON_ACK) {
@@ -265,6 +279,7 @@ read_control_page(struct writer *w, int topic)
         if (shm_durable_offset(&w->mapping) < committed)
             committed = shm_durable_offset(&w->mapping);
     }
+
     while (w->done < w->sent && batch_at(w, w->done)->offset < committed)
         acknowledge_oldest(w, topic);
     return atomic_load(&control->state) == SHM_STATE_OPEN;
@@ -279,16 +294,21 @@ step_attached(struct writer *w, int topic)
         detach(w);
         return;
     }
+
     if (is_connected)
         w->lease_ms = atomic_load(&w->page->lease_ms);
     if (w->done == w->created)
         w->progress_ms = sim_now();
+
+    /* Attach again if the page has ended, if busd has restarted, or if the batches make no
+     * progress. */
     if (!read_control_page(w, topic) ||
         (!is_connected && sim_broker(w->node) && random_chance(10)) ||
         sim_now() - w->progress_ms > PATIENCE_SESSIONS * cluster.session_ms) {
         detach(w);
         return;
     }
+
     if (w->sent < w->created && may_append(w))
         append(w, topic);
     if (w->missing_seq >= 0 && is_connected && sim_is_idle(&w->connection))
@@ -305,6 +325,8 @@ step(int topic)
 {
     struct writer *w = &writers[topic];
     struct sim_connection *c = &w->connection;
+
+    /* After the faults, one acknowledged batch shows that the writer has recovered. */
     if (w->created - w->done < WINDOW &&
         (cluster.is_calm ? !w->has_recovered && w->done == w->created
                          : random_chance(cluster.write_percent))) {
@@ -313,6 +335,7 @@ step(int topic)
             (struct sim_value){.writer = WRITER_DIRECT, .sequence = w->created++}, -1, -1);
         batch->began_when_calm = cluster.is_calm;
     }
+
     const void *response = sim_receive(c);
     if (response && c->key == API_ATTACH_BROKER)
         on_attach_broker(w, topic, response);
@@ -322,6 +345,8 @@ step(int topic)
         on_open_segment(w, response);
     else if (response)
         on_resolution(w, topic, response);
+
+    /* The batches in doubt are resolved before the writer attaches again. */
     if (w->is_attached)
         step_attached(w, topic);
     else if (sim_is_idle(c) && w->done < w->sent)

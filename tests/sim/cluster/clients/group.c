@@ -73,8 +73,10 @@ send_commit(struct member *m, int topic)
     struct commit *commit = &m->commits[m->sent];
     *commit = (struct commit){
         .position = sim_consumer_position(topic), .is_epoch_known = random_chance(30)};
+
     if (random_chance(10))
         m->pause_until_ms = sim_now() + random_between(1, 8000);
+
     struct offset_commit_request_topic_partition partition = {
         .committed_offset = commit->position.offset,
         .committed_leader_epoch = commit->is_epoch_known ? commit->position.leader_epoch : -1,
@@ -88,6 +90,7 @@ send_commit(struct member *m, int topic)
             .member_id = m->id,
             .topics = &data,
             .topics_count = 1});
+
     commit->was_coordinator_current =
         known_epoch(&m->connection, topic) >= commit->position.leader_epoch;
 }
@@ -156,9 +159,11 @@ step_committer(struct member *m, int topic)
     } else if (response) {
         sim_disconnect(&m->connection);
     }
+
     if (m->waiting_since_ms == 0 &&
         (cluster.keeps_writing ? random_chance(cluster.write_percent) : !m->has_recovered))
         m->waiting_since_ms = sim_now();
+
     m->connection.topic = OFFSETS_TOPIC;
     m->generation = -1;
     if (m->waiting_since_ms != 0 && sim_is_idle(&m->connection))
@@ -179,6 +184,7 @@ step_member(int topic)
         step_committer(m, topic);
         return;
     }
+
     const void *response = sim_receive(&m->connection);
     int16_t error = response ? on_response(m, response) : 0;
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID)
@@ -198,6 +204,7 @@ step_member(int topic)
         m->acknowledged = m->sent;
         m->has_recovered = m->began_when_calm;
     }
+
     if (sim_is_idle(&m->connection) && random_chance(30))
         send_request(m, topic);
 }
@@ -244,7 +251,10 @@ lowest_stored_epoch(int topic, const struct commit *commit)
     return epoch;
 }
 
-/** Checks where the group resumes after a commit. Epochs rise along a log, so two records tell. */
+/**
+ * Checks where the group resumes after a commit. Epochs rise along a log, so it is enough to check
+ * the records just before and at that offset.
+ */
 static void
 check_resumption(const struct reader *r, int topic, const struct commit *commit, int64_t offset)
 {
@@ -252,14 +262,18 @@ check_resumption(const struct reader *r, int topic, const struct commit *commit,
     SIM_MUST(offset >= 0 && offset <= read.offset,
         "%s: node %d returns offset %" PRId64 " for a commit of offset %" PRId64,
         sim_topic_name(topic), r->connection.node, offset, read.offset);
+
+    /* The rest needs the epoch of the position, and a broker that knew the current epoch. */
     if (read.leader_epoch < 0 ||
         r->leader_epoch != sim_partition(sim_topic_name(topic))->leader_epoch)
         return;
+
     int64_t end = sim_history_end_offset(topic);
     int64_t last = (offset < end ? offset : end) - 1;
     SIM_MUST(!commit->is_epoch_known || sim_history_epoch_at(topic, last) <= read.leader_epoch,
         "%s: the group skips offset %" PRId64 ", which was reused after it had read it in epoch %d",
         sim_topic_name(topic), last, read.leader_epoch);
+
     int32_t next_epoch = sim_history_epoch_at(topic, offset);
     SIM_MUST(
         offset == read.offset || next_epoch < 0 || next_epoch > lowest_stored_epoch(topic, commit),
@@ -283,6 +297,7 @@ check_offset(
         "%s: node %d returns offset commit %" PRId64 ", although commit %" PRId64
         " was acknowledged",
         sim_topic_name(topic), r->connection.node, number, r->required);
+
     if (number > 0 && number <= members[topic].sent)
         check_resumption(r, topic, &members[topic].commits[number], result->committed_offset);
     r->has_recovered = members[topic].has_recovered && number == members[topic].acknowledged;
@@ -298,8 +313,10 @@ step_reader(int topic)
         check_offset(r, topic, response->topics->partitions);
     if (response)
         sim_disconnect(&r->connection);
+
     if (!sim_is_idle(&r->connection) || !random_chance(15))
         return;
+
     struct offset_fetch_request_topic data = {sim_topic_name(topic), &partition, 1};
     r->required = members[topic].acknowledged;
     sim_send(&r->connection, API_OFFSET_FETCH, 7,

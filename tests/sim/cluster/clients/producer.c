@@ -37,19 +37,23 @@ sim_build_batch(
     value.created_ms = (int32_t)sim_now();
     struct builder_record record = {
         .ts = sim_host_wall_ms(host), .key_bytes = -1, .value = bytes, .value_bytes = n};
+    /* With a unique key, compaction never removes the record. */
     if (cluster.compacted_topics != 0) {
         record.key = &value;
         record.key_bytes = sizeof value;
     }
+
     struct batch_builder builder;
     const void *built;
     size_t size;
     memset(bytes, 1 + value.sequence % 255, sizeof bytes);
     memcpy(bytes + n - sizeof value, &value, sizeof value);
+
     MUST(builder_init(&builder, 2 * sizeof bytes, 2 * sizeof bytes) == 0);
     if (producer_id >= 0)
         builder_set_producer(&builder, producer_id, 0, base_sequence);
     MUST(builder_append(&builder, &record) == 0 && builder_finish(&builder, &built, &size) == 0);
+
     buf_clear(batch);
     buf_put(batch, built, size);
     builder_fini(&builder);
@@ -68,6 +72,7 @@ send_batch(struct producer *p, int topic, enum sim_writer writer)
         p->began_when_calm = cluster.is_calm;
         p->waiting_since_ms = sim_now();
     }
+
     struct produce_request_topic_partition partition = {
         .records = {p->batch.data, (int32_t)p->batch.length}};
     struct produce_request_topic data = {
@@ -120,6 +125,7 @@ step_idempotent(int topic)
         p->sequence = 0;
         sim_disconnect(&p->connection);
     }
+
     if (sim_is_idle(&p->connection) && p->has_id)
         send_batch(p, topic, WRITER_IDEMPOTENT);
     else if (sim_is_idle(&p->connection))
@@ -135,6 +141,8 @@ step_acks_one(int topic)
         p->has_recovered = p->began_when_calm;
     else if (response)
         sim_disconnect(&p->connection);
+
+    /* This producer is not idempotent, so it never repeats a batch. */
     buf_clear(&p->batch);
     if (sim_is_idle(&p->connection))
         send_batch(p, topic, WRITER_ACKS_ONE);

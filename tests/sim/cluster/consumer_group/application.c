@@ -64,9 +64,11 @@ send_commit(const struct sim_member *m, const struct snapshot *s)
     char number[24];
     if (s->claim.partitions == 0 || !prepare_connection(m))
         return;
+
     a->pending = s->claim;
     a->pending.number = ++last_number;
     snprintf(number, sizeof number, "%" PRId64, last_number);
+
     partitions_list(s->claim.partitions, &list);
     for (int32_t t = 0; t < list.count; t++) {
         topics[t] = (struct offset_commit_request_topic){.name = list.topics[t].name,
@@ -79,6 +81,7 @@ send_commit(const struct sim_member *m, const struct snapshot *s)
                 .committed_metadata = number,
                 .topic_id = list.topics[t].id};
     }
+
     SIM_TRACE("member %d sends commit %s for %" PRIx64 " in epoch %d", m->index, number,
         s->claim.partitions, s->epoch);
     sim_send(&a->connection, API_OFFSET_COMMIT, 9,
@@ -98,12 +101,14 @@ send_fetch(const struct sim_member *m, const struct sim_claim *claim)
     struct partition_list list;
     if (!prepare_connection(m))
         return;
+
     a->pending = *claim;
     partitions_list(claim->partitions, &list);
     for (int32_t t = 0; t < list.count; t++)
         topics[t] = (struct offset_fetch_request_group_topic){.name = list.topics[t].name,
             .partition_indexes = list.topics[t].partitions,
             .partition_indexes_count = list.topics[t].count};
+
     struct offset_fetch_request_group group = {.group_id = sim_group_id(sim_member_group(m)),
         .member_id = m->protocol->is_classic ? NULL : m->id,
         .member_epoch = m->protocol->is_classic ? -1 : m->epoch,
@@ -122,10 +127,12 @@ send_stale_heartbeat(const struct sim_member *m, const struct snapshot *s)
     struct partition_list list;
     if (!sim_is_coordinator(m->connection.node) || !prepare_connection(m))
         return;
+
     partitions_list(s->claim.partitions, &list);
     for (int32_t t = 0; t < list.count; t++)
         topics[t] = (struct consumer_group_heartbeat_request_topic){
             list.topics[t].id, list.topics[t].partitions, list.topics[t].count};
+
     sim_send(&a->connection, API_CONSUMER_GROUP_HEARTBEAT, 1,
         &(struct consumer_group_heartbeat_request){.group_id = sim_group_id(sim_member_group(m)),
             .member_id = s->id,
@@ -138,6 +145,7 @@ send_stale_heartbeat(const struct sim_member *m, const struct snapshot *s)
             .session_timeout_ms = m->session_ms});
 }
 
+/* Sends a request with outdated knowledge, as if the network had delayed it. */
 static void
 send_late_request(const struct sim_member *m, struct snapshot *s)
 {
@@ -145,11 +153,13 @@ send_late_request(const struct sim_member *m, struct snapshot *s)
     EACH_MEMBER(other, sim_member_group(m))
     if (other != m && sim_member_is_valid(other) && !other->protocol->is_classic)
         of_others |= other->owned & other->assigned;
+
     if (m->protocol && !m->protocol->is_classic && strcmp(s->id, m->id) == 0 &&
         s->epoch < m->epoch && s->claim.partitions & of_others && random_chance(50))
         send_stale_heartbeat(m, s);
     else
         send_commit(m, s);
+
     if (random_chance(30))
         s->claim.partitions = 0;
 }
@@ -210,10 +220,12 @@ application_step(struct sim_member *m)
     struct application *a = &applications[m->index];
     if (sim_fault_lasts(m->unreachable_until_ms))
         return;
+
     receive(m);
     a->fetched &= m->owned;
     if (!sim_is_idle(&a->connection))
         return;
+
     struct sim_claim unfetched = check_claim(m, m->owned & ~a->fetched);
     if (unfetched.partitions != 0) {
         send_fetch(m, &unfetched);
@@ -243,6 +255,7 @@ revoke(const struct sim_member *m)
         a->state = FINISHING;
         a->finish_ms = choose_finish_ms(m);
     }
+
     if (a->state == FINISHING) {
         if (sim_fault_lasts(a->finish_ms))
             return false;
@@ -252,6 +265,7 @@ revoke(const struct sim_member *m)
             a->late = now;
         a->state = random_chance(70) ? COMMITTING : READING;
     }
+
     return a->state == READING || sim_is_idle(&a->connection);
 }
 
@@ -260,7 +274,9 @@ application_reconcile(struct sim_member *m, partition_set goal)
 {
     if (m->owned & ~goal && !revoke(m))
         return false;
+
     applications[m->index].state = READING;
+    /* A member whose session has ended may give up partitions, but takes no new ones. */
     partition_set owned = sim_now() < m->session_end_ms ? goal : m->owned & goal;
     if (owned != m->owned)
         SIM_TRACE("member %d owns %" PRIx64, m->index, owned);

@@ -54,6 +54,7 @@ check_owners(int group)
             SIM_MUST(!(owned & checked(other, other->owned)),
                 "ownership: members %d and %d both own partitions %" PRIx64, other->index, m->index,
                 owned & other->owned);
+
         EACH_PARTITION(p, owned)
         {
             struct partition_history *h = &histories[group][p];
@@ -108,17 +109,22 @@ check_described(const struct sim_member *m)
 {
     const struct consumer_group_describe_response_group *group = &described[sim_member_group(m)];
     const struct consumer_group_describe_response_group_member *d = find_described(m);
+    /* ConsumerGroupDescribe does not find a classic group. For a member of the new protocol, a
+     * group that is not found is lost state. */
     if (group->error_code != 0 &&
         (group->error_code != BUS_ERR_GROUP_ID_NOT_FOUND || m->protocol->is_classic))
         return;
+
     SIM_MUST(d || !sim_member_is_valid(m),
         "stored assignment: node %d does not know member %d, of epoch %d", describer.node, m->index,
         m->epoch);
     if (!d)
         return;
+
     SIM_MUST(d->member_epoch >= m->epoch,
         "stored assignment: member %d has epoch %d, but node %d says %d", m->index, m->epoch,
         describer.node, d->member_epoch);
+
     partition_set missing = checked(m, m->assigned) & ~assignment_of(d);
     SIM_MUST(missing == 0 || group->group_epoch > m->epoch,
         "stored assignment: member %d has partitions %" PRIx64
@@ -133,9 +139,11 @@ send_describe(void)
     const char *ids[GROUPS];
     for (int group = 0; group < GROUPS; group++)
         ids[group] = sim_group_id(group);
+
     if (!p || p->leader != describer.node)
         sim_disconnect(&describer);
     describe_step = cluster.sim->step;
+
     /* This creates __consumer_offsets, if the operator has begun with the other topics. */
     if (!p && sim_partition(sim_topic_name(0)))
         sim_send(
@@ -152,6 +160,7 @@ check_stored(void)
         send_describe();
     const struct consumer_group_describe_response *response = sim_receive(&describer);
     described = response && describer.key == API_CONSUMER_GROUP_DESCRIBE ? response->groups : NULL;
+
     for (const struct sim_member *m = sim_members; described && m < sim_members + MEMBERS; m++)
         if (m->protocol && m->epoch > 0 && m->assigned_step < describe_step &&
             !may_have_lost_state())
@@ -180,6 +189,7 @@ check_commit(const struct sim_member *m, const struct sim_claim *claim, partitio
     EACH_PARTITION(p, accepted)
     {
         struct partition_history *h = &histories[sim_member_group(m)][p];
+        /* After a handover, a commit is wrong if the next owner has begun without it. */
         SIM_MUST(h->handovers == claim->handovers[p] || h->fetched < 0 ||
                      h->fetched >= claim->number || may_have_lost_state(),
             "commit fencing: commit %" PRId64
@@ -199,6 +209,7 @@ check_fetch(
     struct partition_history *h = &histories[sim_member_group(m)][p];
     if (h->handovers != claim->handovers[p])
         return false;
+
     SIM_MUST(number >= claim->accepted[p] || may_have_lost_state(),
         "commit fencing: member %d begins partition %d at commit %" PRId64 ", although %" PRId64
         " was accepted",
@@ -230,6 +241,7 @@ group_problem(int group)
     int32_t count = 0;
     if (!described || described[group].error_code != 0)
         return "it cannot be described";
+
     EACH_MEMBER(m, group)
     {
         if (m->protocol && member_problem(m))
@@ -239,6 +251,7 @@ group_problem(int group)
     }
     EACH_MEMBER(m, group)
     unowned &= ~m->owned;
+
     if (count != described[group].members_count)
         return "it keeps a member that has ended";
     if (unowned != 0)
@@ -276,6 +289,7 @@ check_balance(void)
             min = count < min ? count : min;
             max = count > max ? count : max;
         }
+
         SIM_MUST(max - min <= 1 || of_any != of_all ||
                      strcmp(described[group].assignor_name, "uniform") != 0,
             "convergence: members of group %s own %d and %d partitions", sim_group_id(group), min,

@@ -64,6 +64,7 @@ encode_subscription(const struct sim_member *m, struct buf *out)
     for (int32_t i = 0; i < list.count; i++)
         owned[i] = (struct consumer_protocol_subscription_owned_partition){
             list.topics[i].name, list.topics[i].partitions, list.topics[i].count};
+
     return encode(&consumer_protocol_subscription_schema,
         &(struct consumer_protocol_subscription){.topics = names,
             .topics_count = subscription_names(m->subscription, names),
@@ -79,6 +80,7 @@ decode_subscription(const struct join_group_response_member *in)
     struct consumer_protocol_subscription data;
     struct arena arena;
     decode(&consumer_protocol_subscription_schema, in->metadata, &data, &arena);
+
     struct listed_member listed = {.id = in->member_id,
         .subscribed = partitions_existing(subscription_of(data.topics, data.topics_count))};
     for (int32_t i = 0; i < data.owned_partitions_count; i++)
@@ -111,6 +113,7 @@ decode_assignment(struct bytes in)
     partition_set set = 0;
     if (in.len <= 0)
         return 0;
+
     decode(&consumer_protocol_assignment_schema, in, &data, &arena);
     for (int32_t i = 0; i < data.assigned_partitions_count; i++)
         set |= partitions_by_name(data.assigned_partitions[i].topic,
@@ -136,6 +139,7 @@ assign(struct listed_member *listed, int32_t count)
                 best = hash;
             }
         }
+
         if (chosen && claims == ((chosen->claimed & bit) != 0))
             chosen->assigned |= bit;
     }
@@ -166,10 +170,12 @@ send_join(struct sim_member *m)
     struct bytes subscription = encode_subscription(m, &data);
     struct join_group_request_protocol protocols[] = {
         {"cooperative-sticky", subscription}, {"range", subscription}};
+
     members[m->index].subscription = m->subscription;
     members[m->index].claimed = m->owned;
     members[m->index].recreated = recreated_partitions();
     sim_member_expect_rebalance(m);
+
     send_request(m, API_JOIN_GROUP, 9,
         &(struct join_group_request){.group_id = sim_group_id(sim_member_group(m)),
             .session_timeout_ms = m->session_ms,
@@ -190,12 +196,14 @@ send_sync(struct sim_member *m, const struct join_group_response *join)
     struct buf data[LISTED_MAX] = {0};
     int32_t count = join->skip_assignment ? 0 : join->members_count;
     MUST(count <= LISTED_MAX);
+
     for (int32_t i = 0; i < count; i++)
         listed[i] = decode_subscription(&join->members[i]);
     assign(listed, count);
     for (int32_t i = 0; i < count; i++)
         assignments[i] = (struct sync_group_request_assignment){
             listed[i].id, encode_assignment(listed[i].assigned, &data[i])};
+
     send_request(m, API_SYNC_GROUP, 5,
         &(struct sync_group_request){.group_id = sim_group_id(sim_member_group(m)),
             .generation_id = join->generation_id,
@@ -205,6 +213,7 @@ send_sync(struct sim_member *m, const struct join_group_response *join)
             .protocol_name = join->protocol_name,
             .assignments = assignments,
             .assignments_count = count});
+
     for (int32_t i = 0; i < count; i++)
         buf_fini(&data[i]);
 }
@@ -239,6 +248,7 @@ on_error(struct sim_member *m, int16_t error)
 {
     if (sim_member_must_retry(m, error))
         return;
+
     SIM_TRACE("member %d: node %d sends error %d", m->index, m->connection.node, error);
     members[m->index].state = CLASSIC_JOINING;
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID)
@@ -274,11 +284,14 @@ on_synced(struct sim_member *m, const struct sync_group_response *response)
     struct classic_member *c = &members[m->index];
     if (response->error_code != 0)
         return response->error_code;
+
     partition_set assigned = decode_assignment(response->assignment);
     if (!c->has_leader)
         entries_check_response(m, c->generation, assigned);
     sim_member_assign(m, c->generation, assigned);
     m->rebalance_end_ms = INT64_MAX;
+
+    /* A member that must revoke a partition joins again, so that another can receive it. */
     c->state = c->claimed & ~m->assigned ? CLASSIC_JOINING : CLASSIC_STABLE;
     if (c->state == CLASSIC_JOINING)
         sim_member_expect_rebalance(m);
@@ -294,6 +307,7 @@ on_heartbeat(struct sim_member *m, const struct heartbeat_response *response)
         sim_member_expect_rebalance(m);
     else if (response->error_code != 0)
         return response->error_code;
+
     sim_member_renew(m, c->sent_ms);
     c->next_ms = c->sent_ms + min_i64(HEARTBEAT_MS_MAX, m->session_ms / 6);
     return response->error_code;
@@ -352,6 +366,7 @@ step(struct sim_member *m)
     m->assigned &= partitions_existing(ALL_TOPIC_NAMES);
     if (m->epoch > 0 && sim_now() >= m->session_end_ms)
         end_session(m);
+
     const void *response = sim_member_receive(m);
     if (response)
         on_response(m, response);
@@ -360,13 +375,17 @@ step(struct sim_member *m)
         sim_member_end(m);
     if (!m->protocol)
         return;
+
     bool has_changed = m->is_closing || c->subscription != m->subscription ||
                        c->recreated != recreated_partitions();
+    /* If a syncing member has no request in flight, its SyncGroup has failed. */
     if (c->state == CLASSIC_STABLE ? has_changed : c->state == CLASSIC_SYNCING && is_idle)
         c->state = CLASSIC_JOINING;
+
     if (c->state == CLASSIC_STABLE)
         application_reconcile(m, m->assigned);
     bool can_join = c->state == CLASSIC_JOINING && prepare_join(m);
+
     if (!is_idle)
         return;
     if (can_join && m->is_closing)

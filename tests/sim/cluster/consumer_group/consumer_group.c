@@ -91,12 +91,14 @@ start_member(struct sim_member *m, uint32_t classic_percent)
         .renewed_ms = sim_now(),
         .rebalance_end_ms = INT64_MAX,
         .connection = m->connection};
+
     m->instance_id = choose_instance_id(m);
     m->subscription = choose_subscription(group);
     m->uses_pattern = random_chance(30);
     m->session_ms =
         cluster.is_calm ? CALM_SESSION_MS : (int32_t)(cluster.step_ms * random_between(40, 120));
     m->rebalance_ms = m->session_ms * (int32_t)random_between(2, 3);
+
     SIM_TRACE("member %d starts process %d: %s, instance %s, subscription %u, session %d ms",
         m->index, m->process, m->protocol->name, m->instance_id ? m->instance_id : "none",
         m->subscription, m->session_ms);
@@ -171,6 +173,7 @@ disturb_group(int group)
     bool is_classic = sim_now() < plans[group].classic_until_ms;
     if (random_below(4 * steps_per_event) == 0 && !is_classic)
         return_to_classic(group);
+
     EACH_MEMBER(m, group)
     {
         if (m->protocol && random_below(steps_per_event) == 0)
@@ -212,14 +215,17 @@ sim_consumer_groups_step(void)
 {
     partitions_step();
     entries_step();
+
     /* Beside other workloads, one busy group keeps a run short. */
     for (int group = 0; group < (cluster.is_mixed ? 1 : GROUPS); group++)
         if (!cluster.is_calm && sim_partition(OFFSETS_TOPIC))
             disturb_group(group);
+
     /* A deposed coordinator may still answer a member that has been replaced. */
     for (struct sim_member *m = sim_members; m < sim_members + MEMBERS; m++)
         if (m->protocol && has_twin(m, m->instance_id, true))
             m->replaced_until_ms = sim_now() + m->session_ms + 3 * cluster.session_ms;
+
     check_stored();
     for (uint32_t i = 0, first = random_below(MEMBERS); i < MEMBERS; i++)
         step_member(&sim_members[(first + i) % MEMBERS]);
@@ -310,6 +316,7 @@ restart_problem(void)
             m->is_closing = true;
         else if (!m->protocol && m->index % GROUP_MEMBERS < 3)
             start_member(m, m->index % GROUP_MEMBERS == 0 ? 0 : 30);
+
     /* Its creation would otherwise be a second change during run_change(). */
     for (int name = 0; name < TOPIC_NAMES; name++)
         if (partitions_existing(1U << name) == 0)
@@ -333,6 +340,10 @@ change_members(void)
     }
 }
 
+/*
+ * Makes one change to stable groups, a crash of the coordinator or a change of members, and checks
+ * what it has moved.
+ */
 static void
 run_change(bool is_takeover)
 {
@@ -340,6 +351,7 @@ run_change(bool is_takeover)
     int32_t coordinator = sim_partition(OFFSETS_TOPIC)->leader;
     for (struct sim_member *m = sim_members; m < sim_members + MEMBERS; m++)
         m->withdrawn = 0;
+
     if (is_takeover) {
         SIM_TRACE("node %d loses power while the groups are stable", coordinator);
         sim_broker_crash(coordinator, (enum sim_crash)random_below(CRASH_KINDS), 0);
@@ -351,6 +363,7 @@ run_change(bool is_takeover)
         change_members();
         run_until_solved(check_stable, "convergence", rounds_ms);
     }
+
     if (cluster.sim->failed || (is_takeover && sim_history_may_lose(TOPIC_OFFSETS)))
         return;
     check_balance();
@@ -364,6 +377,7 @@ sim_consumer_groups_init(void)
         sim_members[i].index = i;
     steps_per_event = 100U << random_below(3);
     strike_percent = random_chance(50) ? 0 : 1U << random_below(3);
+
     for (int group = 0; group < GROUPS; group++) {
         plans[group].assignor = random_chance(25) ? "range" : NULL;
         plans[group].subscription = random_chance(50) ? ALL_TOPIC_NAMES : 0;
@@ -377,20 +391,25 @@ run_groups(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
+
     cluster.step_ms = 10 << random_below(3);
     cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
     sim_faults_init();
     sim_cluster_init();
     sim_consumer_groups_init();
+
     while (sim->step < sim->steps && !sim->failed)
         step();
+
     SIM_TRACE("the faults end");
     cluster.is_calm = true;
     sim_consumer_groups_finish(step);
+
     SIM_TRACE("all members restart");
     run_until_solved(restart_problem, "convergence", RECOVERY_MS);
     for (uint32_t i = 0, takeover = random_below(CHANGES); i < CHANGES && !sim->failed; i++)
         run_change(i == takeover);
+
     if (!sim->failed)
         sim_brokers_close();
 }

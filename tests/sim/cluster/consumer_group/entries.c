@@ -64,15 +64,18 @@ read_batch(struct log *log, bool only_placeholder)
     struct batch_header header;
     struct batch_iter it;
     struct record record;
+
     if (log_read(log, &options, &slice) < 0)
         return false;
     buf_clear(&batch);
     int rc = log_slice_copy(&slice, &batch);
     log_slice_release(&slice);
+
     if (rc < 0 || batch_header_read(batch.data, batch.length, &header) != BATCH_OK)
         return false;
     if (only_placeholder && !batch_is_placeholder(&header))
         return false;
+
     MUST(batch_iter_init(&it, batch.data, batch.length, &header, NULL, INT32_MAX) == 0);
     while (batch_iter_next(&it, &record) > 0)
         for (int group = 0; group < GROUPS; group++)
@@ -115,6 +118,7 @@ check_replica(int32_t node, const struct state_log_partition *partition)
             unreadable_offset = end_offset;
             break;
         }
+
     for (int group = 0; group < GROUPS && partition->applied <= end_offset; group++) {
         struct bytes cached = cached_value(group, partition);
         struct bytes replayed = replayed_value(group, partition->applied);
@@ -161,6 +165,7 @@ has_member(struct bytes encoded, const struct sim_member *m, int32_t epoch, part
     struct consumer_group_value value;
     struct arena arena;
     bool found = false;
+
     arena_init(&arena, ARENA_BYTES);
     MUST(state_log_decode(&consumer_group_format, encoded, &value, &arena) == 0);
     for (int32_t i = 0; i < value.members_count; i++)
@@ -176,6 +181,7 @@ entries_check_response(const struct sim_member *m, int32_t epoch, partition_set 
     /* A broker that has ended may have committed the entry after entries_step() last saw it. */
     if (m->connection.session.node == 0 || sim_history_may_lose(TOPIC_OFFSETS))
         return;
+
     const struct entry_record *r = records[sim_member_group(m)];
     while (r && (r->value.len < 0 || !has_member(r->value, m, epoch, assigned)))
         r = r->next;

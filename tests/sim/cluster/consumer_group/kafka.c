@@ -46,6 +46,7 @@ on_response(struct sim_member *m, const struct consumer_group_heartbeat_response
     k->subscription = 0; /* after an error */
     if (sim_member_must_retry(m, error))
         return;
+
     if (error != 0)
         SIM_TRACE("member %d: node %d sends error %d", m->index, m->connection.node, error);
     if (error == 0) {
@@ -82,6 +83,7 @@ send_request(struct sim_member *m, int32_t epoch, bool is_full, bool reports)
         .topic_partitions_count = -1,
         .session_timeout_ms = m->session_ms}; /* a private tag, so that each member has its own */
     struct partition_list list;
+
     if (is_full) {
         request.server_assignor = m->assignor;
         request.subscribed_topic_names = names;
@@ -89,6 +91,7 @@ send_request(struct sim_member *m, int32_t epoch, bool is_full, bool reports)
             subscription_names(m->uses_pattern ? 0 : m->subscription, names);
         request.subscribed_topic_regex = patterns[m->uses_pattern ? m->subscription : 0];
     }
+
     if (reports) {
         partitions_list(m->owned, &list);
         for (int32_t i = 0; i < list.count; i++)
@@ -97,6 +100,7 @@ send_request(struct sim_member *m, int32_t epoch, bool is_full, bool reports)
         request.topic_partitions = topics;
         request.topic_partitions_count = list.count;
     }
+
     sim_member_send(m, API_CONSUMER_GROUP_HEARTBEAT, 1, &request, m->session_ms / 2);
 }
 
@@ -110,6 +114,7 @@ send_heartbeat(struct sim_member *m, bool reports)
     bool is_full = k->subscription != m->subscription;
     reports |= k->awaits_response && k->sent_report;
     send_request(m, m->epoch, is_full, is_full || reports);
+
     k->sent_ms = sim_now();
     k->next_ms = sim_now() + RETRY_MS;
     k->awaits_response = true;
@@ -138,6 +143,7 @@ step(struct sim_member *m)
         sim_disconnect(&m->connection);
         rejoin(m);
     }
+
     const void *response = sim_member_receive(m);
     if (k->has_left && sim_is_idle(&m->connection))
         sim_member_end(m);
@@ -145,10 +151,13 @@ step(struct sim_member *m)
         on_response(m, response);
     if (!m->protocol)
         return;
+
     bool is_reconciled = application_reconcile(m, m->is_closing ? 0 : m->assigned);
     bool reports = is_reconciled && (k->must_acknowledge || m->owned != k->reported);
     if (!sim_is_idle(&m->connection))
         return;
+
+    /* A change of the owned partitions is reported at once, without awaiting the interval. */
     if (m->is_closing && is_reconciled)
         leave(m);
     else if ((reports && m->owned != k->reported) || sim_now() >= k->next_ms)

@@ -37,6 +37,7 @@ start(struct sim_member *m)
     struct libbus_member *l = &members[m->index];
     member_fini(&l->member);
     *l = (struct libbus_member){0};
+
     snprintf(m->id, sizeof m->id, "libbus-%d", m->process);
     member_init(&l->member, &(struct member_config){.group_id = sim_group_id(sim_member_group(m)),
                                 .member_id = m->id,
@@ -70,6 +71,7 @@ receive(struct sim_member *m)
             member_on_disconnect(member, sim_now());
         return;
     }
+
     if (response->error_code == 0 && member->heartbeat.epoch == member->epoch) {
         sim_member_read_heartbeat(m, response);
         sim_member_renew(m, member->heartbeat.sent_ms);
@@ -158,13 +160,16 @@ run_poll(struct sim_member *m)
         }
         publish(m);
     }
+
     if (!application_reconcile(m, m->is_closing ? 0 : l->taken))
         return;
+
     if (l->state == LIBBUS_REVOKING)
         member_on_revoked(&l->member);
     l->state = LIBBUS_POLLING;
     member_on_poll(&l->member, sim_now(), sim_now());
     publish(m);
+
     if (m->is_closing)
         leave(m);
     else if (random_below(STEPS_PER_LONG_JOB) == 0)
@@ -181,6 +186,7 @@ step(struct sim_member *m)
             sim_member_end(m);
         return;
     }
+
     run_thread(m);
     if (l->member.failure < 0) {
         SIM_MUST(m->instance_id && l->member.failure == -BUS_ERR_FENCED_INSTANCE_ID,

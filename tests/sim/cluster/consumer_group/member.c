@@ -68,14 +68,19 @@ sim_member_receive(struct sim_member *m)
 {
     if (sim_fault_lasts(m->unreachable_until_ms))
         return NULL;
+
     sim_deliver(&m->connection);
     if (sim_fault_lasts(m->delayed_until_ms) || (!cluster.is_calm && random_chance(30)))
         return NULL;
+
     const void *response = sim_receive(&m->connection);
+    /* After a delayed response, the member is cut off for a whole session. It must then rely on its
+     * own clock to stop reading in time. */
     if (response && m->delayed_until_ms != 0) {
         m->delayed_until_ms = 0;
         m->unreachable_until_ms = sim_now() + m->session_ms;
     }
+
     if (!response || cluster.is_calm || !random_chance(LOST_PERCENT))
         return response;
     SIM_TRACE("member %d loses a response", m->index);
@@ -100,14 +105,17 @@ sim_member_assign(struct sim_member *m, int32_t epoch, partition_set assigned)
 {
     if (epoch == m->epoch && assigned == m->assigned)
         return;
+
     SIM_TRACE("member %d: node %d sends epoch %d and partitions %" PRIx64 "; it owns %" PRIx64,
         m->index, m->connection.node, epoch, assigned, m->owned);
     sim_digest(cluster.sim, assigned + (uint64_t)epoch);
     check_new_epoch(m, epoch);
+
     if (epoch != m->epoch)
         m->rebalance_end_ms = INT64_MAX;
     if (m->assigned & ~assigned)
         sim_member_expect_rebalance(m);
+
     m->withdrawn |= m->assigned & ~assigned;
     m->epoch = epoch;
     m->assigned = assigned;
@@ -149,6 +157,7 @@ sim_member_read_heartbeat(
     for (int32_t i = 0; in && i < in->topic_partitions_count; i++)
         assigned |= partitions_by_id(&in->topic_partitions[i].topic_id,
             in->topic_partitions[i].partitions, in->topic_partitions[i].partitions_count);
+
     if (in || response->member_epoch != m->epoch)
         entries_check_response(m, response->member_epoch, assigned);
     sim_member_assign(m, response->member_epoch, assigned);

@@ -83,10 +83,12 @@ partitions_step(void)
             known[known_count++] = (struct known_topic){topic->id, name};
         }
     }
+
     if (cluster.is_calm)
         return;
     if (random_below(STEPS_PER_GROWTH) == 0)
         partitions_grow();
+
     /* The first topic stays, so that all checks apply to some partitions of classic members. */
     const struct topic_image *last = find_topic(TOPIC_NAMES - 1);
     if (last && known_count <= TOPIC_IDS - TOPIC_NAMES && random_below(STEPS_PER_DELETION) == 0) {

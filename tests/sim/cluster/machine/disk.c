@@ -85,6 +85,7 @@ get_inode(int dir_fd, const char *name)
     HASH_FIND(hh, inodes, &key, sizeof key, inode);
     if (inode)
         return inode;
+
     MUST((inode = malloc(sizeof *inode)));
     *inode =
         (struct inode){.key = key, .serial = ++inode_count, .is_dir = S_ISDIR(status.stx_mode)};
@@ -101,6 +102,7 @@ read_file(int fd, struct buf *content)
     content->length = (size_t)status.st_size;
     if (status.st_size == 0 || pread(fd, content->data, content->length, 0) == status.st_size)
         return;
+
     snprintf(path, sizeof path, "/proc/self/fd/%d", fd); /* it is open only for writing */
     MUST((fd = open(path, O_RDONLY | O_CLOEXEC)) >= 0);
     MUST(pread(fd, content->data, content->length, 0) == status.st_size);
@@ -113,6 +115,7 @@ read_dir(int fd, struct buf *entries)
     struct dirent **names;
     int count = scandirat(fd, ".", &names, NULL, versionsort);
     MUST(count >= 0);
+
     for (int i = 0; i < count; i++) {
         const char *name = names[i]->d_name;
         if (strcmp(name, ".") != 0 && strcmp(name, "..") != 0) {
@@ -182,10 +185,12 @@ read_tree(const struct disk *disk, int dir_fd, const char *name, struct inode *i
     int fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC);
     MUST(fd >= 0);
     read_inode(fd, inode, content);
+
     if (disk && !inode->is_dir && inode->captured_in != disk->capture)
         MUST(linkat(dir_fd, name, AT_FDCWD, link_path(inode, path), 0) == 0);
     if (disk)
         inode->captured_in = disk->capture;
+
     const struct entry *entry;
     for (size_t i = 0; inode->is_dir && (entry = entry_at(content, i)); i++)
         read_tree(disk, fd, entry->name, entry->inode);
@@ -198,6 +203,7 @@ sim_disk_capture(struct sim_host *host)
     struct disk *disk = &disks[host->node];
     if (host->is_dying)
         return;
+
     host->is_dying = true;
     disk->capture = ++capture_count;
     disk->root = get_inode(AT_FDCWD, host->dir);
@@ -214,6 +220,10 @@ remove_links(const struct disk *disk)
             MUST(unlink(link_path(inode, path)) == 0 || errno == ENOENT);
 }
 
+/*
+ * Recreates a captured tree. A file whose link still exists keeps its inode, and so the mappings
+ * that clients have of it.
+ */
 static void
 write_tree(const struct disk *disk, int dir_fd, const char *name, struct inode *inode)
 {
@@ -224,16 +234,20 @@ write_tree(const struct disk *disk, int dir_fd, const char *name, struct inode *
     int fd = inode->is_dir ? openat(dir_fd, name, O_RDONLY | O_CLOEXEC)
                            : open(link_path(inode, path), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     MUST(fd >= 0);
+
+    /* A recreated file or directory has a new inode number. */
     HASH_DEL(inodes, inode);
     inode->key = read_key(fd, "", &status);
     HASH_ADD(hh, inodes, key, sizeof inode->key, inode);
     inode->restored_in = disk->capture;
+
     if (!inode->is_dir) {
         MUST(ftruncate(fd, (off_t)content->length) == 0);
         MUST(content->length == 0 ||
              pwrite(fd, content->data, content->length, 0) == (ssize_t)content->length);
         MUST(linkat(AT_FDCWD, path, dir_fd, name, 0) == 0);
     }
+
     const struct entry *entry;
     for (size_t i = 0; inode->is_dir && (entry = entry_at(content, i)); i++)
         write_tree(disk, fd, entry->name, entry->inode);
@@ -273,11 +287,13 @@ write_back_sectors(const struct power_loss *loss, struct inode *inode)
 {
     struct buf *flushed = &inode->flushed;
     const struct buf *captured = &inode->captured;
+    /* The new size and each changed sector survive independently of each other. */
     if (survives(loss, &captured->length, sizeof captured->length)) {
         if (captured->length > flushed->length)
             MUST(buf_extend(flushed, captured->length - flushed->length));
         flushed->length = captured->length;
     }
+
     size_t end = flushed->length < captured->length ? flushed->length : captured->length;
     for (size_t at = 0; at < end; at += SECTOR_BYTES) {
         size_t n = end - at < SECTOR_BYTES ? end - at : SECTOR_BYTES;
@@ -298,6 +314,7 @@ lose_unflushed(const struct power_loss *loss, const char *name, struct inode *in
             write_back_sectors(loss, inode);
     }
     copy_content(&inode->captured, &inode->flushed);
+
     const struct entry *entry;
     for (size_t i = 0; inode->is_dir && (entry = entry_at(&inode->captured, i)); i++)
         lose_unflushed(loss, entry->name, entry->inode, strstr(entry->name, ".mdb") != NULL);
@@ -317,6 +334,7 @@ sim_disk_restore_after_power_loss(struct sim_host *host)
     const struct disk *disk = &disks[host->node];
     struct power_loss loss = {.capture = disk->capture, .seed = random_below(UINT32_MAX)};
     loss.percent = random_chance(50) ? 0 : (uint32_t)random_between(1, 100);
+
     lose_unflushed(&loss, "", disk->root, true);
     remove_links(disk); /* the clients of the last boot must not reach the new files */
     sim_disk_restore(host);
@@ -352,17 +370,21 @@ truncate_segment(const char *path)
     int fd = open(path, O_RDWR | O_CLOEXEC);
     MUST(fd >= 0);
     read_file(fd, &content);
+
+    /* Choose one of the batches that have records, each with the same probability. */
     size_t at = 0, end = 0;
     for (uint32_t count = 0; at < content.length && batch_header_read(content.data + at,
                                                         content.length - at, &header) == 0;
          at += batch_bytes(&header))
         if (header.count > 0 && random_below(++count) == 0)
             end = at + BATCH_HEADER_BYTES + 1;
+
     if (end > 0) {
         struct inode *inode = get_inode(fd, "");
         MUST(ftruncate(fd, (off_t)end) == 0);
         read_inode(fd, inode, &inode->flushed);
     }
+
     buf_fini(&content);
     close(fd);
     return end > 0;
@@ -377,6 +399,7 @@ sim_disk_lose_tail(struct sim_host *host, const char *topic)
     glob(pattern, 0, NULL, &found);
     bool is_lost = found.gl_pathc > 0 && truncate_segment(found.gl_pathv[found.gl_pathc - 1]);
     globfree(&found);
+
     if (is_lost)
         sim_disk_remove_shm(host);
     return is_lost;
@@ -391,6 +414,8 @@ sim_disk_flip_bit(int fd, int64_t position, int bit)
     MUST((fd = open(path, O_RDWR | O_CLOEXEC)) >= 0 && pread(fd, &byte, 1, position) == 1);
     byte ^= (uint8_t)(1U << bit);
     MUST(pwrite(fd, &byte, 1, position) == 1);
+
+    /* The corruption must outlast a power loss. */
     struct buf *flushed = &get_inode(fd, "")->flushed;
     if ((size_t)position < flushed->length)
         flushed->data[position] = byte;
@@ -410,11 +435,13 @@ copy_tree(int from_dir, const char *from_name, int to_dir, const char *to_name)
     int to =
         openat(to_dir, to_name, O_CLOEXEC | (inode->is_dir ? O_RDONLY : O_WRONLY | O_CREAT), 0600);
     MUST(from >= 0 && to >= 0);
+
     read_inode(from, inode, &content);
     for (size_t i = 0; inode->is_dir && (entry = entry_at(&content, i)); i++)
         copy_tree(from, entry->name, to, entry->name);
     MUST(inode->is_dir || content.length == 0 ||
          write(to, content.data, content.length) == (ssize_t)content.length);
+
     buf_fini(&content);
     close(from);
     close(to);
@@ -493,11 +520,13 @@ begin_write(struct sim_host *host, enum sim_disk_fault failure)
 {
     sim_check_flush();
     maybe_crash(host);
+
     if (has_fault(host, DISK_SLOW))
         host->io_ms += random_between(0, cluster.session_ms / 4);
     if (has_fault(host, DISK_TAKES_300_MS))
         host->io_ms += 300;
     maybe_hang(host, DISK_HANGS);
+
     return has_fault(host, failure) && random_chance(50);
 }
 
@@ -509,10 +538,12 @@ flush(int fd)
         errno = EIO;
         return -1;
     }
+
     if (!host || !host->is_dying) {
         struct inode *inode = get_inode(fd, "");
         read_inode(fd, inode, &inode->flushed);
     }
+
     maybe_crash(host);
     return 0;
 }
@@ -547,6 +578,7 @@ __wrap_syncfs(int fd)
     char path[PATH_BYTES];
     if (!cluster.sim)
         return __real_syncfs(fd);
+
     sim_check_flush();
     path_of(fd, path);
     for (int32_t node = 1; node <= cluster.size; node++) {
@@ -565,6 +597,7 @@ __wrap_fallocate(int fd, int mode, off_t offset, off_t n)
     struct stat status;
     if (!cluster.sim || (mode & ~FALLOC_FL_KEEP_SIZE))
         return __real_fallocate(fd, mode, offset, n);
+
     MUST(fstat(fd, &status) == 0);
     if (mode == 0 && status.st_size < offset + n && is_full(path_of(fd, path))) {
         errno = ENOSPC;
@@ -579,6 +612,7 @@ __wrap_statvfs(const char *path, struct statvfs *status)
 {
     if (!sim_host_current())
         return __real_statvfs(path, status);
+
     *status = (struct statvfs){.f_bsize = 4096,
         .f_frsize = 4096,
         .f_blocks = 1 << 24,
@@ -595,12 +629,15 @@ __wrap_mdb_txn_commit(MDB_txn *txn)
         mdb_txn_abort(txn);
         return ENOSPC;
     }
+
+    /* A commit that reports an error may or may not have reached the disk. */
     bool fails = begin_write(host, DISK_FAILS_COMMITS);
     int rc = 0;
     if (fails && random_chance(50))
         mdb_txn_abort(txn);
     else
         rc = __real_mdb_txn_commit(txn);
+
     maybe_crash(host);
     return fails ? EIO : rc;
 }

@@ -99,6 +99,7 @@ __wrap_clock_gettime(clockid_t clock, struct timespec *now)
 {
     if (!cluster.sim)
         return __real_clock_gettime(clock, now);
+
     bool is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
     int64_t ms = is_wall ? sim_host_wall_ms(current) : sim_now();
     if (clock == CLOCK_BOOTTIME && current)
@@ -191,6 +192,7 @@ __wrap_shm_dir_open(
 {
     if (!current)
         return __real_shm_dir_open(dir, topics_dir, instance);
+
     *dir = (struct shm_dir){.mutex = PTHREAD_MUTEX_INITIALIZER};
     snprintf(dir->name, sizeof dir->name, "%s/shm-%d", current->dir, current->shm_losses);
     MUST(mkdir(dir->name, 0700) == 0 || errno == EEXIST);

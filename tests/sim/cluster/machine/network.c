@@ -143,6 +143,7 @@ close_endpoint(struct transport *t, struct endpoint *end)
 {
     if (!end || !end->connection)
         return;
+
     struct endpoint *other = other_end(t, end);
     while (other && other->in_flight && random_chance(60)) /* they were not yet sent */
         discard_frame(&other->in_flight, other->in_flight->prev);
@@ -150,6 +151,7 @@ close_endpoint(struct transport *t, struct endpoint *end)
         discard_frame(&end->held, end->held);
     while (end->in_flight)
         discard_frame(&end->in_flight, end->in_flight);
+
     add_event(t, end, new_frame(end, TRANSPORT_CLOSED));
     end->connection = 0;
 }
@@ -242,6 +244,7 @@ adopt_members(struct transport *t, const struct members *members)
 {
     if (members->index < t->members.index)
         return;
+
     t->members = *members;
     for (struct endpoint *end = t->endpoints; end < t->endpoints + ENDPOINTS; end++)
         if (end->connection && !is_member(t, end->peer, end->key))
@@ -258,24 +261,29 @@ dial(struct transport *t, struct endpoint *end)
         sim_fault_lasts(peer->host->paused_until_ms) || is_blocked(node, end->peer) ||
         is_blocked(end->peer, node) || is_dial_blocked(t, end) || !random_chance(30))
         return;
+
     for (size_t i = 0; i < peer->revocation_count; i++)
         if (memcmp(peer->revocations[i].key, t->self.key, PEER_KEY_BYTES) == 0 && random_chance(5))
             t->revoked_reason = peer->revocations[i].reason;
     if (!is_member(peer, node, t->self.key))
         return;
+
     last_connection++;
     open_endpoint(t, end, peer);
     open_endpoint(peer, endpoint_at(peer, end->channel, node, false), t);
+
     adopt_members(t, &peer->members);
     adopt_members(peer, &t->members);
 }
 
+/* Delivers the frames that are due at one end, and closes that end if the connection is dead. */
 static void
 receive(struct transport *t, struct endpoint *end)
 {
     const struct endpoint *other = other_end(t, end);
     const struct sim_host *peer = sim_host(end->peer);
     bool is_open = !is_blocked(end->peer, t->self.node) && !is_dial_blocked(t, end);
+
     for (struct peer_frame *frame; is_open && !is_stalled(t, end) && (frame = end->in_flight) &&
                                    frame->due_ms <= sim_now() &&
                                    !sim_fault_lasts(frame->written_ms);) {
@@ -283,18 +291,24 @@ receive(struct transport *t, struct endpoint *end)
         end->in_flight_bytes -= frame->bytes.length;
         add_event(t, end, frame);
     }
+
     for (struct peer_frame *frame;
          is_open && (frame = end->held) && !sim_fault_lasts(frame->due_ms);) {
         DL_DELETE(end->held, frame);
         add_event(t, end, frame);
     }
+
+    /* Keep-alive messages are not simulated: the peer is heard whenever its bytes could pass. */
     if (is_open && other && !sim_fault_lasts(peer->paused_until_ms) &&
         (!is_stalled(t, end) || (stalls_at(t, end) & STALL_TRICKLES)))
         end->heard_ms = sim_now();
+
     if (end->awaits_window && other && other->in_flight_bytes < WINDOW_BYTES) {
         end->awaits_window = false;
         add_event(t, end, new_frame(end, TRANSPORT_WRITABLE));
     }
+
+    /* A host that has power reports that its end has closed. Otherwise only silence shows it. */
     if ((is_open && !other && (!end->in_flight || is_stalled(t, end)) && peer->is_powered) ||
         sim_now() - end->heard_ms > t->silence_ms)
         close_endpoint(t, end);
@@ -398,6 +412,7 @@ sim_transport_new(const uint8_t key[PEER_KEY_BYTES])
     t->self = (struct transport_peer){.node = host->node, .host = "host", .port = host->node};
     memcpy(t->self.key, key, PEER_KEY_BYTES);
     t->silence_ms = cluster.session_ms;
+
     for (int i = 0; i < ENDPOINTS; i++)
         t->endpoints[i] = (struct endpoint){.channel = (enum peer_channel)(i / 2 / NODES),
             .peer = i / 2 % NODES,
@@ -411,11 +426,13 @@ transport_free(struct transport **transport)
     struct transport *t = *transport;
     if (!t)
         return;
+
     for (int i = 0; i < ENDPOINTS; i++)
         close_endpoint(t, &t->endpoints[i]);
     for (int i = 0; i < CHANNELS; i++)
         while (t->channels[i].events)
             discard_frame(&t->channels[i].events, t->channels[i].events);
+
     transports[t->self.node] = *transport = NULL;
     free(t);
 }
@@ -477,6 +494,7 @@ transport_next(struct transport *t, enum peer_channel channel, struct transport_
     struct peer_header header;
     if (!frame)
         return false;
+
     DL_DELETE(t->channels[channel].events, frame);
     *event = frame->event;
     if (event->type == TRANSPORT_MESSAGE) {
@@ -506,14 +524,17 @@ transport_send(
     struct endpoint *other = end ? other_end(t, end) : NULL;
     if (!other || t->host->is_dying)
         return;
+
     struct peer_frame *frame = new_frame(other, TRANSPORT_MESSAGE);
     bool is_delayed = sim_fault_lasts(delayed_until_ms[t->self.node][end->peer]);
     MUST(peer_message_encode(type, message, &frame->bytes) == 0);
+
     frame->written_ms = sim_now() + t->host->io_ms;
     frame->due_ms = sim_now() + random_between(0, is_delayed ? cluster.session_ms : 2);
     frame->due_ms += cluster.is_calm ? 0 : latency_ms[t->self.node][end->peer];
     frame->resent_ms = sim_now() + draw_loss_ms(t->self.node, end->peer);
     frame->large = classify(type, message);
+
     if (hold_call && (type == PEER_CALL_REQUEST || type == PEER_CALL_RESPONSE)) {
         frame->due_ms += t->host->io_ms + hold_call(t->self.node, end->peer,
                                               type == PEER_CALL_REQUEST ? message : NULL);
@@ -522,6 +543,7 @@ transport_send(
         DL_APPEND(other->in_flight, frame);
         other->in_flight_bytes += frame->bytes.length;
     }
+
     /* An error message may name the directory of the run, which differs when a seed is repeated. */
     const struct buf *sent = &frame->bytes;
     bool has_path = memmem(sent->data, sent->length, cluster.dir, strlen(cluster.dir));
@@ -552,6 +574,7 @@ transport_close(struct transport *t, uint64_t connection, const char *reason)
     struct endpoint *end = find_endpoint(t, connection);
     if (!end || t->host->is_dying)
         return;
+
     SIM_TRACE("node %d closes a connection to node %d: %s", t->self.node, end->peer, reason);
     struct peer_frame **events = &t->channels[end->channel].events;
     for (struct peer_frame *frame = *events, *next; frame; frame = next) {
@@ -559,5 +582,6 @@ transport_close(struct transport *t, uint64_t connection, const char *reason)
         if (frame->event.connection == connection && frame->event.type == TRANSPORT_MESSAGE)
             discard_frame(events, frame);
     }
+
     close_endpoint(t, end);
 }

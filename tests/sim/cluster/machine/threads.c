@@ -80,13 +80,18 @@ step_thread(struct worker *worker, int64_t *busy_until_ms)
     struct sim_host *host = sim_host_current();
     if (worker->is_joined || sim_fault_lasts(*busy_until_ms) || waits_for_disk(worker))
         return;
+
+    /* Each job runs to its end at once. If it has used the disk, the thread then stays busy for
+     * that time. */
     host->io_ms = 0;
     for (struct job *job; host->io_ms == 0 && (job = find_due_job(worker));)
         run_job(worker, job);
+
     if (worker->options.tick && worker->tick_at_ms <= sim_now()) {
         worker->tick_at_ms = next_tick_ms(worker);
         worker->options.tick(worker->options.context);
     }
+
     *busy_until_ms = sim_now() + host->io_ms;
 }
 
@@ -161,10 +166,12 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
     }
     if (worker->job_count >= worker->options.jobs_max)
         return err_set(BUS_ERR_QUEUE_FULL, "the job queue of %s is full", worker->options.name);
+
     struct job *job = malloc(sizeof *job);
     MUST(job && !worker->is_joined);
     int64_t delay_ms = random_between(0, random_chance(90) ? 2 : 8 * cluster.step_ms);
     delay_ms += cluster.is_calm ? 0 : sim_host_current()->job_delay_ms;
+
     *job = (struct job){.run = run, .context = context, .due_ms = sim_now() + delay_ms};
     DL_APPEND(worker->jobs, job);
     worker->job_count++;

@@ -90,17 +90,20 @@ __wrap_log_append(struct log *log, const struct append_batch *batch, int64_t tim
     if (rc != LOG_APPENDED || !host || host->node != corrupting_node || host->is_dying ||
         cluster.is_calm)
         return rc;
+
     for (int topic = 0; topic <= TOPIC_OFFSETS; topic++) {
         if (find_log(topic) != log || random_below(1000) >= flip_permille(topic, batch->bytes))
             continue;
         /* Nothing could restore that state, and this model excuses no loss of it. */
         if (topic == TOPIC_OFFSETS && commits_alone(find_topic(topic)))
             continue;
+
         SIM_TRACE("fault: node %d corrupts a batch as it appends it", host->node);
         sim_corrupt_batch(log, topic, result->base_offset);
         /* The host then forgets what only its memory knows about the batch. */
         if (random_chance(15))
             power_loss_step = cluster.sim->step + random_between(1, POWER_LOSS_STEPS_MAX);
+
         /* A deposed leader appends at offsets where its successor has committed other records. */
         for (int64_t i = 0; i < batch->offset_count; i++)
             if (!sim_history_is_committed(topic, result->base_offset + i))
@@ -126,6 +129,7 @@ corrupt_old_batch(int topic)
     struct batch_header found = {.base_offset = -1};
     if (!log || log_bounds(log, &bounds) < 0 || bounds.start_offset >= bounds.visible_offset)
         return;
+
     const struct log_read_options options = {
         .offset = random_between(bounds.start_offset, bounds.visible_offset - 1),
         .max_bytes = topic == TOPIC_OFFSETS ? 1 : 4096,
@@ -135,6 +139,7 @@ corrupt_old_batch(int topic)
         .context = &found};
     (void)log_read(log, &options, &slice);
     log_slice_release(&slice);
+
     if (found.base_offset >= 0 && sim_history_is_committed(topic, found.base_offset))
         sim_corrupt_batch(log, topic, found.base_offset);
 }
@@ -166,10 +171,12 @@ move_replica(int32_t via)
     int index = random_topic();
     while ((index == TOPIC_OFFSETS || !sim_is_compacted(index)) && random_chance(90))
         index = random_topic();
+
     const struct topic_image *topic = find_topic(index);
     int32_t count = topic->partitions->replica_count == 3 ? 2 : 3;
     if (topic->partitions->target.count > 0)
         return;
+
     SIM_TRACE("fault: %s moves to %d replicas", topic->name, count);
     sim_topics_resize(via, topic, count, random_node());
 }
@@ -214,15 +221,20 @@ mixed_faults_step(void)
     int32_t via = random_node();
     if (sim_broker_is_serving(via) && controller_is_registered(sim_broker(via)->controller))
         operate(via);
+
     /* This stands for the scrubber, and resumes the checks of a replica that is repaired. */
     for (int topic = 0; topic <= TOPIC_OFFSETS; topic++)
         if (random_below(STEPS_PER_SCRUB) == 0)
             (void)sim_history_is_repaired(topic);
+
     if (cluster.is_calm)
         return;
+
+    /* The faults of the model "cluster" strike only during bursts. */
     if (random_below(STEPS_PER_BURST) == 0)
         burst_end_step = cluster.sim->step + BURST_STEPS;
     cluster.spares_brokers = cluster.sim->step >= burst_end_step;
+
     if (cluster.sim->step == power_loss_step) {
         SIM_TRACE("fault: node %d loses power after a corruption", corrupting_node);
         sim_broker_crash(corrupting_node, CRASH_POWER_LOSS, random_between(1, cluster.session_ms));

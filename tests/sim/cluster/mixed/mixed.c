@@ -96,6 +96,7 @@ recover(void)
     SIM_TRACE("the faults end");
     cluster.is_calm = true;
     sim_cluster_run_until_solved(step, sim_cluster_leader_problem, "no recovery", RECOVERY_MS);
+
     SIM_TRACE("the cluster has recovered");
     has_recovered = true;
     sim_share_groups_finish(step);
@@ -111,6 +112,7 @@ run_workloads(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
+
     choose_parameters();
     sim_cluster_init();
     cluster.is_calm = true;
@@ -118,13 +120,16 @@ run_workloads(void)
         step_without_clients, sim_cluster_leader_problem, "no cluster", RECOVERY_MS);
     if (sim->failed)
         return;
+
     sim_faults_init();
     mixed_faults_init();
     sim_share_groups_init();
     sim_consumer_groups_init();
+
     cluster.is_calm = false;
     for (int64_t i = 0; i < sim->steps && !sim->failed; i++)
         step();
+
     recover();
     SIM_MUST(ledger_is_strict(), "the faults have excused a loss, so that rules were not checked");
     sim_cluster_finish();

@@ -93,6 +93,7 @@ sim_members_can_lose_disk(int32_t victim)
     if (!controller || !find_node(victim) || !controller_is_registered(controller) ||
         find_node(victim)->boots != controller->image.local_boots)
         return false;
+
     controller_status(controller, &status);
     for (int32_t node = 1; node <= cluster.size; node++) {
         bool is_current = applied_index(node) >= sim_metadata_index();
@@ -102,6 +103,7 @@ sim_members_can_lose_disk(int32_t victim)
         if (is_wiped(node) || members[node].applied_index < join_index ||
             (members[node].raft_id != node && !is_current))
             return false;
+
         has_copy |= node != victim && node_may_vote(find_node(node)) &&
                     !members[node].is_retiring && is_current &&
                     applied_index(node) >= status.commit_index;
@@ -109,6 +111,9 @@ sim_members_can_lose_disk(int32_t victim)
     return has_copy;
 }
 
+/*
+ * Recovers the quorum through `via`, if all absent members have lost their disks or been removed.
+ */
 static void
 recover_quorum(int32_t via)
 {
@@ -116,6 +121,7 @@ recover_quorum(int32_t via)
     int32_t lost[NODES];
     size_t count = 0;
     bool has_lost_disk = false;
+
     controller_status(sim_broker(via)->controller, &status);
     for (size_t i = 0; i < status.member_count; i++) {
         int32_t node = status.members[i].node;
@@ -126,6 +132,7 @@ recover_quorum(int32_t via)
         if (is_absent)
             lost[count++] = node;
     }
+
     if (count == 0 || !has_lost_disk) /* nothing else may cost the quorum */
         return;
     if (status.may_be_removed && !status.has_quorum) { /* as the error of the command advises */
@@ -133,6 +140,7 @@ recover_quorum(int32_t via)
         sim_broker_wipe(via);
         return;
     }
+
     SIM_TRACE("node %d recovers the quorum without node %d", via, lost[0]);
     controller_recover(sim_broker_enter(via)->controller, lost, count);
     sim_broker_leave();
@@ -149,6 +157,7 @@ knows_no_member(int32_t node)
             return false;
         others += n->id != node;
     }
+
     /* One that had the keys from the metadata must have passed them to its transport. */
     return others > 0 && applied_index(node) < join_index;
 }
@@ -168,9 +177,11 @@ sim_members_step(void)
         if (status.controller >= 0 || !cluster.is_calm)
             controller_ms = sim_now();
     }
+
     int32_t via = random_node();
     if (sim_now() - controller_ms >= RECOVER_AFTER_MS && sim_broker_is_serving(via))
         recover_quorum(via);
+
     bool is_absent = !find_node(via) || find_node(via)->is_fenced;
     if (cluster.is_calm && sim_broker(via) && is_absent && knows_no_member(via)) {
         SIM_TRACE("node %d knows no member, and is stopped or replaced, as busd(8) advises", via);
@@ -180,6 +191,7 @@ sim_members_step(void)
 
 /* ---- joining and leaving --------------------------------------------------------------------- */
 
+/* Takes the next step of a join: first the invitation, and in a later call the join itself. */
 static void
 admit(int32_t via, int32_t node)
 {
@@ -189,6 +201,7 @@ admit(int32_t via, int32_t node)
         .replicas = {{node}, is_wiped(node)},
         .addresses = &addresses};
     memcpy(record.invitation, addresses.key, sizeof record.invitation);
+
     if (!image_find_invitation(sim_metadata(), record.invitation))
         record.type = METADATA_NODE_INVITE;
     sim_propose(via, &record);
@@ -235,16 +248,21 @@ sim_members_operate(int32_t via)
         admit(via, (int32_t)sim_metadata()->node_count + 1);
         return;
     }
+
     const struct node_info *node = find_node(random_node());
     struct member *m = node ? &members[node->id] : NULL;
     if (!node || node->is_removing || node->raft_id != m->raft_id)
         return;
+
     bool has_no_disk = is_wiped(node->id);
     /* The last broker that can take replicas, and the last voter, cannot be removed. */
     if (cluster.is_calm && (!node->is_draining || is_last_voter(node) || random_below(100) == 0))
         m->is_retiring = false;
     else if (!cluster.is_calm && random_below(1000) < retire_permille * (has_no_disk ? 20 : 1))
         m->is_retiring = !m->is_retiring && sim_members_have_joined();
+
+    /* A broker without a disk is declared lost if a partition depends on it. It is then removed or
+     * replaced. A drain that the operator no longer wants is cancelled. */
     if (has_no_disk && needs_force(node))
         sim_propose(via, &(struct metadata_record){.type = METADATA_NODE_LOST,
                              .node = node->id,
@@ -286,6 +304,7 @@ sim_members_problem(void)
     for (int32_t node = 1; node <= cluster.size; node++)
         if (member_problem(node))
             return member_problem(node);
+
     controller_status(sim_broker(sim_metadata()->nodes[0].id)->controller, &status);
     for (size_t i = 0; i < status.member_count; i++) {
         bool may_vote = node_may_vote(find_node(status.members[i].node));
@@ -294,5 +313,7 @@ sim_members_problem(void)
         voters += status.members[i].is_voter;
         possible += may_vote && possible < limit;
     }
+
+    /* Four voters would tolerate no more failures than three. */
     return voters == (possible == 4 ? 3 : possible) ? NULL : "voters are missing";
 }

@@ -29,17 +29,20 @@ configure(int32_t via)
     sim_settings_add(&s, "cluster.voters", random_chance(50) ? 3 : 5);
     sim_settings_add(&s, "log.retention.check.interval.ms", 500);
     sim_settings_add(&s, "log.initial.task.delay.ms", 0);
+
     sim_settings_add(&s, "log.cleaner.threads", cluster.compacted_topics != 0);
     if (cluster.compacted_topics != 0) {
         sim_settings_add(&s, "log.cleaner.backoff.ms", 500);
         sim_settings_add(&s, "log.cleaner.dedupe.buffer.size", 1 << 16);
         sim_settings_add(&s, "log.cleaner.io.busy.bytes.per.second", 0);
     }
+
     sim_settings_add(&s, "offsets.topic.num.partitions", 1);
     sim_settings_add(&s, "offsets.topic.segment.bytes", 1 << 20);
     sim_settings_add(&s, "message.max.bytes", 4096); /* keeps the preallocated files small */
     sim_settings_add(&s, "group.initial.rebalance.delay.ms", 0);
     sim_settings_add(&s, "group.min.session.timeout.ms", 1);
+
     sim_propose(via, &(struct metadata_record){.type = METADATA_BROKER_ALTER,
                          .node = -1,
                          .settings = s.changes,
@@ -69,10 +72,12 @@ sim_operator_step(void)
     int32_t via = random_node();
     bool grows_first = cluster.has_one_bad_host || cluster.is_mixed;
     sim_members_step();
+
     uint32_t percent = !grows_first && are_members_overdue() ? 90 : 40;
     if (!random_chance(percent) || !sim_broker_is_serving(via) ||
         !controller_is_registered(sim_broker(via)->controller))
         return;
+
     if (!settings_is_set(&sim_metadata()->cluster_settings, BROKER_CLUSTER_VOTERS))
         configure(via);
     else if (random_chance(percent) || (grows_first && !sim_members_have_joined()))

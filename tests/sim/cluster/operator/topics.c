@@ -26,6 +26,7 @@ sim_topics_init(void)
 {
     move_percent = random_chance(40) || cluster.size == 1 ? 0 : 1U << random_below(5);
     creates_offsets_topic = random_chance(90) || cluster.has_one_bad_host || cluster.workload;
+
     for (int t = 0; t < TOPICS; t++) {
         struct topic_plan *plan = &plans[t];
         if (random_chance(20))
@@ -39,6 +40,8 @@ sim_topics_init(void)
             cluster.has_retention || sim_is_compacted(t) || random_chance(30) ? 1500 : INT32_MAX;
         plan->flushes = random_chance(70) || cluster.keeps_records;
         plan->allows_unclean = random_chance(10) && !cluster.keeps_records;
+
+        /* Some models override parts of the random plan. */
         if ((cluster.has_unreplicated_topic && t == 0) || cluster.size == 1)
             plan->factor = plan->first_factor = plan->min_isr = 1;
         if (cluster.is_mixed) {
@@ -53,6 +56,7 @@ sim_topics_init(void)
             else
                 plan->segment_ms = random_chance(20) ? 5000 : INT32_MAX;
         }
+
         SIM_TRACE("%s: %d replicas, later %d; min.insync.replicas %d, flush.on.ack %d, unclean %d",
             sim_topic_name(t), plan->first_factor, plan->factor, plan->min_isr, plan->flushes,
             plan->allows_unclean);
@@ -86,6 +90,7 @@ create(int32_t via, int t)
     }
     if (plan->min_isr > 0)
         sim_settings_add(&s, "min.insync.replicas", plan->min_isr);
+
     sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
                          .name = sim_topic_name(t),
                          .id = {{(uint8_t)(t + 1)}},
@@ -108,6 +113,7 @@ create_offsets_topic(int32_t via)
         sim_settings_add(&s, "min.cleanable.dirty.ratio", 0);
         sim_settings_add(&s, "segment.ms", random_chance(50) ? 4000 : INT32_MAX);
     }
+
     sim_propose(
         via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
                  .name = OFFSETS_TOPIC,
@@ -140,6 +146,7 @@ run_planner(int32_t via, const char *topic, int32_t factor)
     if ((topic && !(goal.topic = image_find_topic(image, topic))) ||
         planner_run(image, &goal, &plan) < 0)
         return;
+
     for (size_t at = 0; at < plan.count && (at == 0 || random_chance(80));) {
         at = plan_record(&plan, at, &record);
         sim_propose(via, &record);
@@ -154,13 +161,16 @@ reassign(int32_t via, const struct topic_image *topic, int32_t factor)
     struct partition_change change = {.partition_epoch = -1};
     struct replica_assignment *target = &change.isr;
     int32_t count = random_chance(60) ? factor : random_node();
+    /* An empty target cancels the reassignment. */
     if (topic->partitions->target.count > 0 && random_chance(50))
         count = 0;
+
     while (target->count < count) {
         int32_t node = random_node();
         if (!nodes_contain(target->nodes, target->count, node))
             target->nodes[target->count++] = node;
     }
+
     sim_propose(via, &(struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
                          .id = topic->id,
                          .partitions = &change,
@@ -189,6 +199,7 @@ sim_topics_operate(int32_t via)
     const struct topic_image *topic = image_find_topic(sim_metadata(), sim_topic_name(t));
     int32_t factor = topic ? reassignment_result(topic->partitions).count : 0;
     int32_t goal = possible_factor(plan->factor);
+
     if (creates_offsets_topic && !sim_partition(OFFSETS_TOPIC))
         create_offsets_topic(via);
     else if (!topic)
@@ -212,6 +223,7 @@ sim_topics_resize(int32_t via, const struct topic_image *topic, int32_t count, i
         if (!nodes_contain(target->nodes, target->count, node))
             target->nodes[target->count++] = node;
     }
+
     sim_propose(via, &(struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
                          .id = topic->id,
                          .partitions = &change,

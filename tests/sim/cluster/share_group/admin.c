@@ -45,6 +45,7 @@ configure_group(int32_t via, const struct share_plan *plan)
     struct sim_settings s = {0};
     if (share_plan_is_in(plan, sim_metadata()))
         return;
+
     sim_settings_add(&s, "share.record.lock.duration.ms", plan->lock_ms);
     sim_settings_add(&s, "share.session.timeout.ms", plan->session_ms);
     sim_settings_add(&s, "share.retry.backoff.ms", plan->backoff_ms);
@@ -57,12 +58,14 @@ configure_group(int32_t via, const struct share_plan *plan)
         add_text(&s, "share.isolation.level", "read_committed");
     if (plan->has_dead_letters)
         add_text(&s, "errors.deadletterqueue.topic.name", sim_topic_name(TOPIC_DEAD));
+
     sim_propose(via, &(struct metadata_record){.type = METADATA_GROUP_ALTER,
                          .name = plan->id,
                          .settings = s.changes,
                          .setting_count = s.count});
 }
 
+/* Makes the dead-letter topic reject letters from time to time. */
 static void
 configure_dead_topic(int32_t via)
 {
@@ -71,9 +74,11 @@ configure_dead_topic(int32_t via)
     struct sim_settings s = {0};
     if (random_below(STEPS_PER_OUTAGE) == 0)
         disabled_until_ms = sim_now() + cluster.step_ms * random_between(1, 200);
+
     bool enables = !sim_fault_lasts(disabled_until_ms);
     if (!topic || settings_bool(&topic->settings, TOPIC_DEAD_LETTER_ENABLE) == enables)
         return;
+
     add_text(&s, "errors.deadletterqueue.group.enable", enables ? "true" : "false");
     sim_settings_add(&s, "retention.ms", -1);
     sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_ALTER,
@@ -94,12 +99,14 @@ send_reset(struct reset *r, const char *id)
         sim_send(&r->connection, API_DELETE_GROUPS, 2, &(struct delete_groups_request){&id, 1});
         return 0;
     }
+
     if (kind == 1) {
         struct delete_share_group_offsets_request_topic topic = {sim_topic_name(r->topic)};
         sim_send(&r->connection, API_DELETE_SHARE_GROUP_OFFSETS, 0,
             &(struct delete_share_group_offsets_request){id, &topic, 1});
         return 0;
     }
+
     int64_t end = sim_history_end_offset(r->topic);
     struct alter_share_group_offsets_request_topic_partition partition = {
         0, end > 0 ? random_between(0, end) : 0};
@@ -124,6 +131,7 @@ has_succeeded(int16_t key, const void *response)
     else
         error =
             altered->error_code ? altered->error_code : altered->responses->partitions->error_code;
+
     SIM_TRACE("request %d gets the error %d", key, error);
     return error == 0;
 }
@@ -141,17 +149,22 @@ step_reset(int group)
                 queue_end_reset(group, topic);
         plan->is_stopped = false;
     }
+
     if (!cluster.is_calm && cluster.sim->step > r->last_step)
         plan->is_stopped = false;
+
     int32_t node = serving_leader(OFFSETS_TOPIC);
     if (!plan->is_stopped || !sim_is_idle(&r->connection) || !node || !random_chance(20))
         return;
+
     sim_disconnect(&r->connection);
     MUST(sim_connect(&r->connection, node));
     int64_t offset = send_reset(r, plan->id);
+
     response = sim_receive(&r->connection);
     SIM_MUST(!response || !has_succeeded(r->connection.key, response),
         "reset fencing: a reset of %s succeeds before it is stored", plan->id);
+
     for (int topic = 0; !response && topic < JOB_TOPICS; topic++)
         if (r->topic < 0 || r->topic == topic)
             queue_begin_reset(group, topic, offset);
@@ -187,6 +200,7 @@ admin_step(void)
     find_coordinator();
     if (proposes)
         configure_dead_topic(via);
+
     for (int group = 0; group < SHARE_GROUPS; group++) {
         const struct share_plan *plan = &share_plans[group];
         if (proposes)
@@ -251,6 +265,7 @@ admin_read_letters(void)
         offset = read_letters(response->responses->partitions->records, offset);
     else if (response)
         sim_disconnect(&connection);
+
     struct fetch_request_topic_partition partition = {
         .current_leader_epoch = -1, .fetch_offset = offset, .partition_max_bytes = 1 << 16};
     struct fetch_request_topic topic = {
@@ -274,10 +289,12 @@ admin_lag_problem(void)
         sim_disconnect(&connection);
     else if (response)
         queues += response->groups->topics->partitions->lag == 0;
+
     if (queues == SHARE_GROUPS * JOB_TOPICS) {
         queues = 0;
         return NULL;
     }
+
     int32_t partition = 0;
     struct describe_share_group_offsets_request_group_topic topic = {
         sim_topic_name(queues % JOB_TOPICS), &partition, 1};

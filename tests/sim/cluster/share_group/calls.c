@@ -46,6 +46,7 @@ calls_threaten(int32_t node)
     if (victim != 0 || cluster.spares_brokers ||
         cluster.sim->step < strike_step + STEPS_PER_STRIKE_MIN || !random_chance(strike_percent))
         return;
+
     victim = node;
     strike_step = cluster.sim->step + random_below(4);
 }
@@ -133,6 +134,7 @@ repeat_call(struct observed_queue *q, int topic)
     int32_t coordinator = sim_partition(OFFSETS_TOPIC)->leader;
     if (coordinator <= 0 || !sim_broker_is_serving(coordinator))
         return;
+
     const union call_arguments *copy = &q->copy.as;
     if (q->copy.type == SHARE_CALL_LOAD)
         SIM_TRACE("fault: node %d gets a late copy of a Load of %s/%s", coordinator,
@@ -144,6 +146,7 @@ repeat_call(struct observed_queue *q, int topic)
     struct peer_calls *calls = &sim_broker_enter(coordinator)->calls;
     calls->serve(calls->context, (struct peer_caller){.id = -1, .type = q->copy.type}, &q->copy);
     sim_broker_leave();
+
     int32_t leader = sim_partition(sim_topic_name(topic))->leader;
     if (leader > 0 && leader != coordinator && random_chance(30))
         sim_broker_crash(leader, CRASH_KILL, 1);
@@ -160,6 +163,7 @@ calls_inject_faults(void)
         sim_broker_crash(victim, crash, random_between(1, cluster.session_ms));
         victim = 0;
     }
+
     int topic = (int)random_below(JOB_TOPICS);
     struct observed_queue *q = &observed[random_below(SHARE_GROUPS)][topic];
     if (steps_per_copy > 0 && q->copy.type != 0 && random_below(steps_per_copy) == 0)

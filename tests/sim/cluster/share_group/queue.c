@@ -93,9 +93,11 @@ add_job(struct queue *q, const struct batch_header *header, struct bytes batch)
     struct job *job = find_job(q, header->base_offset, header->leader_epoch);
     if (job)
         return job;
+
     MUST(ARRAY_RESERVE(q->jobs, q->capacity, (size_t)header->base_offset + 1));
     while (q->count <= (size_t)header->base_offset)
         q->jobs[q->count++] = NULL;
+
     MUST((job = malloc(sizeof *job)));
     *job = (struct job){.epoch = header->leader_epoch,
         .value = sim_batch_value(batch.data, (size_t)batch.len),
@@ -232,6 +234,7 @@ release_lock(struct lock *lock, const struct share_plan *plan, int64_t delay_ms)
     lock->holder = 0;
     if (lock->deliveries >= plan->deliveries_max)
         return;
+
     lock->earliest_ms = min_i64(lock->earliest_ms, step_began_ms + delay_ms);
     lock->latest_ms =
         min_i64(lock->latest_ms, sim_now() + delay_ms + plan->backoff_ms / 4); /* jitter */
@@ -311,15 +314,18 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     struct batch_header header;
     MUST(batch_header_read(batch.data, (size_t)batch.len, &header) == BATCH_OK);
     int64_t offset = header.base_offset;
+
     SIM_TRACE("%s: node %d gives offset %" PRId64 " of epoch %d to session %" PRId64 ", count %d",
         q->name, session->node, offset, header.leader_epoch, session->id, count);
     sim_digest(cluster.sim, (uint64_t)(offset + session->id));
+
     sim_history_add_read(topic, session->node, batch.data, (size_t)batch.len);
     struct sim_record *record = ledger_record_in(batch.data, &header);
     if (record)
         ledger_deliver(record, session->node, offset);
     SIM_MUST(batch_has_data(&header), "integrity: %s: offset %" PRId64 " has no record", q->name,
         offset);
+
     struct job *job = add_job(q, &header, batch);
     struct lock *lock = lock_at(load, offset);
     check_not_confirmed(q, load, job, offset);
@@ -331,11 +337,13 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
         "exclusivity: %s: offset %" PRId64 " has the delivery count %d", q->name, offset, count);
     if (lock->job)
         check_next_delivery(q, lock, offset, count);
+
     *lock = (struct lock){.job = job, .deliveries = count, .holder = session->id};
     start_lock(lock, plan);
     if (count == plan->deliveries_max)
         job->dead_id = max_i64(job->dead_id, load->stored_id);
     session->served_by[topic] = load->id;
+
     int32_t unfinished =
         count_unfinished(load, topic, bounds_on(session->node, topic).start_offset);
     SIM_MUST(unfinished <= plan->unfinished_max || has_lost_log(session->node, topic),
@@ -347,14 +355,20 @@ queue_find_available(const struct queue_session *session, int topic)
 {
     const struct queue *q = queue_at(session->group, topic);
     const struct load *load = &q->loads[session->node];
+    /* Only a current, intact load that has already served this session is bound to deliver. */
     if (load->id == 0 || session->served_by[topic] != load->id ||
         precedes(load, q->begun_reset_id) || sim_history_needs_repair(topic, session->node) ||
         load->leader_epoch != sim_partition(sim_topic_name(topic))->leader_epoch)
         return -1;
+
+    /* First try the records whose lock or delay has certainly ended. */
     struct log_bounds bounds = bounds_on(session->node, topic);
     for (int64_t i = bounds.start_offset; i < (int64_t)load->count; i++)
         if (load->locks[i].job && load->locks[i].latest_ms <= sim_now() && is_job(topic, i))
             return i;
+
+    /* A new record is certainly available only if the log is too short to reach the limit on
+     * unfinished records. */
     int64_t first_new = max_i64((int64_t)q->count, max_i64(q->reset_offset, bounds.start_offset));
     while (first_new < bounds.stable_offset && !is_job(topic, first_new))
         first_new++;
@@ -375,12 +389,14 @@ queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
     struct lock *lock = lock_at(load, ack->offset);
     SIM_TRACE("%s: session %" PRId64 " acknowledges offset %" PRId64 " with type %d", q->name,
         session->id, ack->offset, ack->type);
+
     if (ack->offset < bounds_on(session->node, ack->topic).start_offset) {
         /* Retention may have deleted the record later in this step than the leader rejected it. */
         if (ack->type == SHARE_ACK_REJECT && lock->holder == session->id)
             lock->job->dead_id = max_i64(lock->job->dead_id, load->stored_id);
         return;
     }
+
     if (lock->holder != session->id || step_began_ms >= lock->end_ms) {
         SIM_MUST(has_lost_log(session->node, ack->topic),
             "exclusivity: %s: node %d takes an acknowledgement of offset %" PRId64
@@ -388,10 +404,12 @@ queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
             q->name, session->node, ack->offset);
         return;
     }
+
     if (ack->type == SHARE_ACK_RENEW) {
         start_lock(lock, plan);
         return;
     }
+
     lock->holder = 0;
     lock->earliest_ms = lock->latest_ms = INT64_MAX;
     if (ack->type == SHARE_ACK_RELEASE) {
@@ -400,6 +418,7 @@ queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
         release_lock(lock, plan, ack->is_unseen ? 0 : delay_ms);
         return;
     }
+
     /* What a load from before a reset does is lost, so the event gets the id of its load. */
     int64_t *id = ack->type == SHARE_ACK_ACCEPT ? &lock->job->accepted_id : &lock->job->dead_id;
     *id = max_i64(*id, load->stored_id);
@@ -415,6 +434,7 @@ queue_confirm(const struct queue_session *session, const struct queue_ack *ack)
     struct job *job = ack->job;
     if (!job || ack->id < q->begun_reset_id || job->confirmed_id > q->begun_reset_id)
         return;
+
     SIM_TRACE("%s: offset %" PRId64 " is confirmed", q->name, ack->offset);
     if (cluster.is_mixed)
         sim_history_add_reference(ack->topic, ack->offset, job->epoch);
@@ -437,6 +457,7 @@ queue_add_letter(int group, int topic, int64_t offset, struct bytes value)
         if (job->dead_id != 0 &&
             (value.len < 0 || memcmp(value.data + value.len - n, &job->value, n) == 0))
             is_dead = job->has_letter = true;
+
     SIM_MUST(is_dead,
         "completeness: %s: the dead letter of offset %" PRId64 " is for no dead record", q->name,
         offset);
@@ -471,6 +492,7 @@ queue_problem(void)
         int64_t end = sim_history_end_offset(topic);
         if (end < 0)
             return "a topic has no leader";
+
         for (int64_t offset = max_i64(q->reset_offset, q->expired_offset); offset < end; offset++) {
             int32_t epoch = sim_history_epoch_at(topic, offset);
             const char *problem = job_problem(q, &share_plans[group], find_job(q, offset, epoch));

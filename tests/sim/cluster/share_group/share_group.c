@@ -146,6 +146,7 @@ void
 sim_share_groups_finish(void (*run_step)(void))
 {
     sim_cluster_run_until_solved(run_step, cluster_problem, "no recovery", RECOVERY_MS);
+
     SIM_TRACE("the workers have no more faults");
     are_workers_faulty = false;
     sim_cluster_run_until_solved(run_step, reset_problem, "no recovery", RECOVERY_MS);
@@ -163,6 +164,7 @@ choose_plan(struct share_plan *plan)
     plan->unfinished_max = random_chance(50) ? 2000 : (int32_t)random_between(4, 20);
     plan->has_dead_letters = random_chance(70);
     plan->steps_per_reset = random_chance(60) ? 0 : 500U << random_below(2);
+
     SIM_TRACE("%s: locks of %" PRId64 " ms, a backoff of %" PRId64
               " ms, %d deliveries, %d unfinished records, dead letters %d",
         plan->id, plan->lock_ms, plan->backoff_ms, plan->deliveries_max, plan->unfinished_max,
@@ -194,16 +196,21 @@ run_groups(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
+
     choose_parameters();
     sim_faults_init();
     sim_cluster_init();
+
     while (sim->step < sim->steps && !sim->failed)
         step();
+
     SIM_TRACE("the faults of the cluster end");
     cluster.is_calm = true;
     sim_share_groups_finish(step);
+
     admin_reset((int)random_below(SHARE_GROUPS));
     sim_share_groups_finish(step);
+
     if (!sim->failed)
         sim_brokers_close();
 }

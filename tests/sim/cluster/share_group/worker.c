@@ -33,8 +33,7 @@ enum {
     STEPS_PER_FAULT = 150,
 };
 
-/** What every worker does with a job while there are faults, by its offset modulo JOB_KINDS.
- */
+/** What every worker does with a job while there are faults, by its offset modulo JOB_KINDS. */
 enum job_kind { JOB_FAILS = 5, JOB_HANGS = 17, JOB_CRASHES = 29, JOB_KINDS = 41 };
 
 struct acks {
@@ -112,9 +111,11 @@ read_in_place(
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return (struct bytes){NULL, -1};
+
     ssize_t count = location->position < 0 ? pread(fd, bytes, sizeof bytes, 0)
                                            : pread(fd, bytes, READ_BYTES, location->position);
     close(fd);
+
     /* A location in a compacted topic has no position, and a corrupt batch may precede it. */
     ssize_t at = 0;
     while (location->position < 0 && at < count &&
@@ -152,6 +153,7 @@ take_records(struct worker *w, int topic, const struct share_fetch_response_topi
                 sim_topic_name(topic), node, offset, p->location ? "its location" : "its response");
             if (size == 0)
                 return;
+
             queue_deliver(
                 &w->session, topic, (struct bytes){batches.data, size}, range->delivery_count);
             add_ack(&w->topics[topic].held, (struct queue_ack){.topic = topic, .offset = offset});
@@ -159,6 +161,10 @@ take_records(struct worker *w, int topic, const struct share_fetch_response_topi
     }
 }
 
+/*
+ * Confirms the applied acknowledgements if the request has waited for their Store. After an error
+ * they are forgotten, unless the error concerns only this request.
+ */
 static void
 confirm(struct worker *w, int topic, int16_t error)
 {
@@ -166,6 +172,7 @@ confirm(struct worker *w, int topic, int16_t error)
     if (error == BUS_ERR_INVALID_RECORD_STATE || error == BUS_ERR_INVALID_REQUEST ||
         (error == 0 && !(w->confirms && w->topics[topic].is_listed)))
         return;
+
     for (int i = 0; error == 0 && i < unconfirmed->count; i++)
         queue_confirm(&w->session, &unconfirmed->items[i]);
     if (error == 0 && unconfirmed->count > 0)
@@ -193,6 +200,7 @@ read_response(struct worker *w, const struct share_fetch_response *response)
         w->topics[topic].available_step = 0;
         if (!p)
             continue;
+
         if (p->error_code != 0 || p->acknowledge_error_code != 0)
             SIM_TRACE("session %" PRId64 " gets the errors %d and %d for %s", w->session.id,
                 p->error_code, p->acknowledge_error_code, sim_topic_name(topic));
@@ -200,6 +208,7 @@ read_response(struct worker *w, const struct share_fetch_response *response)
         take_records(w, topic, p);
         has_failed |= p->error_code != 0;
     }
+
     if (w->closes || (has_failed && random_chance(30)))
         end_session(w);
 }
@@ -248,20 +257,24 @@ choose_acks(struct worker *w, struct worker_topic *t, bool is_faulty, bool renew
         other.offset += random_between(other.offset > 0 ? -1 : 0, RECORDS_MAX);
         add_ack(&held, other);
     }
+
     qsort(held.items, (size_t)held.count, sizeof *held.items, compare_offsets);
     t->held.count = 0;
     for (int i = 0; i < held.count; i++) {
         struct queue_ack ack = held.items[i];
         if (i > 0 && ack.offset == held.items[i - 1].offset)
             continue;
+
         ack.type = SHARE_ACK_ACCEPT;
         if (is_faulty)
             choose_type(&ack, &share_plans[w->group], renews);
         if (is_faulty && (w->is_broken || ack.offset % JOB_KINDS == JOB_FAILS))
             ack.type = SHARE_ACK_RELEASE;
+
         bool is_sent = !is_faulty || (ack.offset % JOB_KINDS != JOB_HANGS && random_chance(60));
         if (is_sent)
             add_ack(&t->sent, ack);
+        /* A faulty worker sometimes keeps a record that it has answered, and answers it again. */
         if (!is_sent || ack.type == SHARE_ACK_RENEW || (is_faulty && random_chance(2)))
             add_ack(&t->held, held.items[i]);
     }
@@ -283,6 +296,7 @@ send_fetch(struct worker *w, struct share_fetch_request *request)
             batches[topic][i] = (struct share_fetch_request_topic_partition_batch){
                 ack->offset, ack->offset, &types[topic][i], 1, ack->delay_ms, ack->is_unseen, NULL};
         }
+
         partitions[topic] =
             (struct share_fetch_request_topic_partition){.acknowledgement_batches = batches[topic],
                 .acknowledgement_batches_count = sent->count};
@@ -290,6 +304,7 @@ send_fetch(struct worker *w, struct share_fetch_request *request)
             topics[request->topics_count++] = (struct share_fetch_request_topic){
                 image_find_topic(sim_metadata(), sim_topic_name(topic))->id, &partitions[topic], 1};
     }
+
     sim_send(&w->leader, API_SHARE_FETCH, 2, request);
     request->topics = NULL;
 }
@@ -327,6 +342,7 @@ report_acks(struct worker *w, const struct share_fetch_response *response)
         /* From the leader, this error is about earlier acknowledgements that it has lost. */
         bool is_applied = error == 0 || (error == BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
                                             believes_to_lead(w->session.node, topic));
+
         for (int i = 0; is_applied && i < t->sent.count; i++) {
             queue_acknowledge(&w->session, &t->sent.items[i]);
             add_ack(&t->unconfirmed, t->sent.items[i]);
@@ -345,6 +361,7 @@ fetch(struct worker *w, bool is_faulty)
         .member_id = w->member_id,
         .share_session_epoch = w->closes ? SHARE_EPOCH_CLOSE : w->session_epoch++,
         .start_at = SHARE_START_EARLIEST};
+
     request.is_renew_ack = is_faulty && random_chance(5);
     request.no_wait = request.share_session_epoch == SHARE_EPOCH_OPEN || random_chance(50);
     request.in_place = random_chance(50);
@@ -354,6 +371,7 @@ fetch(struct worker *w, bool is_faulty)
         request.max_bytes = (int32_t)random_between(1, 4000);
         request.max_records = (int32_t)random_between(1, RECORDS_MAX);
     }
+
     /* A request that waits for one partition would hide the error of another from report_acks(). */
     bool lists_all = request.no_wait && !is_handing_over(w);
     int chosen = (int)random_below(JOB_TOPICS);
@@ -364,9 +382,11 @@ fetch(struct worker *w, bool is_faulty)
         if (t->is_listed)
             choose_acks(w, t, is_faulty, request.is_renew_ack);
     }
+
     w->confirms = !request.no_wait;
     w->awaits_record = request.max_records > 0 && !w->closes && !is_handing_over(w);
     send_fetch(w, &request);
+
     const struct share_fetch_response *response = sim_receive(&w->leader);
     report_acks(w, response);
     if (w->closes)
@@ -375,7 +395,9 @@ fetch(struct worker *w, bool is_faulty)
         read_response(w, response);
 }
 
-/** Opens a session at a broker that believes that it leads a topic, and has the group's settings.
+/**
+ * Opens a session at a broker that believes that it leads a topic, and that has the settings of the
+ * group.
  */
 static void
 open_session(struct worker *w)
@@ -385,18 +407,22 @@ open_session(struct worker *w)
         !believes_to_lead(node, (int)(w - workers) / SHARE_GROUPS % JOB_TOPICS) ||
         !share_plan_is_in(&share_plans[w->group], &sim_broker(node)->controller->image))
         return;
+
     for (int topic = 0; topic < JOB_TOPICS; topic++)
         w->topics[topic].is_fetched = believes_to_lead(node, topic);
     MUST(sim_connect(&w->leader, node));
     queue_open(&w->session, w->group, node);
     SIM_TRACE("%s opens session %" PRId64 " at node %d", w->member_id, w->session.id, node);
+
     w->session_epoch = SHARE_EPOCH_OPEN;
     w->closes = false;
     fetch(w, false);
 }
 
-/** Checks flow control. Another worker may be served first, so the same record must have stayed
- * available. */
+/**
+ * Checks that a waiting worker gets an available record. Another worker may be served first, so the
+ * same record must have stayed available.
+ */
 static void
 check_wait(struct worker *w)
 {
@@ -404,6 +430,7 @@ check_wait(struct worker *w)
                  sim_broker_is_serving(w->session.node);
     if (waits && is_handing_over(w))
         waits = w->awaits_record = false;
+
     for (int topic = 0; topic < JOB_TOPICS; topic++) {
         struct worker_topic *t = &w->topics[topic];
         bool may_be_paused =
@@ -411,6 +438,7 @@ check_wait(struct worker *w)
         int64_t offset = waits && t->is_fetched && !may_be_paused
                              ? queue_find_available(&w->session, topic)
                              : -1;
+
         if (offset < 0 || offset != t->available_offset || t->available_step == 0)
             t->available_step = cluster.sim->step;
         t->available_offset = offset;
@@ -438,6 +466,7 @@ heartbeat(struct worker *w)
     } else if (response) {
         sim_disconnect(&w->coordinator);
     }
+
     const char *names[JOB_TOPICS] = {sim_topic_name(0), sim_topic_name(1)};
     if (sim_is_idle(&w->coordinator) && sim_now() >= w->heartbeat_ms)
         sim_send(&w->coordinator, API_SHARE_GROUP_HEARTBEAT, 1,
@@ -514,13 +543,17 @@ step_worker(struct worker *w, bool is_faulty)
         w->paused_until_ms = INT64_MAX;
         return;
     }
+
+    /* The reset has ended, and a worker that hung through it continues a little later. */
     if (w->paused_until_ms == INT64_MAX)
         w->paused_until_ms = sim_now() + random_between(1, share_plans[w->group].session_ms);
+
     if (!is_running && sim_partition(OFFSETS_TOPIC) && random_chance(5) &&
         share_plan_is_in(&share_plans[w->group], sim_metadata()))
         start(w);
     if (!is_running || sim_now() < w->paused_until_ms)
         return;
+
     heartbeat(w);
     if (is_faulty && holds_crashing_job(w))
         kill_worker(w);

@@ -20,17 +20,23 @@ static int32_t victim; /* 0 if there is none */
 static int32_t returning_node;
 static int64_t return_step;
 
+/*
+ * Returns the delay of a call or a response, and sometimes chooses one of its ends to strike.
+ * Messages are then more often late, so that they arrive after the strike.
+ */
 static int64_t
 on_message(int32_t from, int32_t to, const struct peer_call_request *request)
 {
     if (!sim_may_strike())
         return 0;
+
     bool strikes =
         steps_per_strike > 0 && cluster.sim->step >= next_strike_step && random_chance(20);
     if (strikes) {
         victim = random_chance(60) ? from : to;
         next_strike_step = cluster.sim->step + random_between(1, 2 * steps_per_strike);
     }
+
     if (!random_chance(victim != 0 ? 70 : hold_percent))
         return 0;
     int64_t ms = random_between(1, cluster.step_ms << random_between(victim != 0 ? 5 : 3, 7));
@@ -98,6 +104,7 @@ txn_calls_step(void)
     if (victim != 0)
         strike(victim);
     victim = 0;
+
     if (returning_node != 0 && cluster.sim->step == return_step && !cluster.is_calm)
         for (int32_t node = 1; node <= cluster.size; node++)
             hand_over(node, returning_node);

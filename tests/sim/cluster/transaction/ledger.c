@@ -110,6 +110,7 @@ consume_inputs(const struct sim_txn *txn)
             "exactly once: %s: transactions %d and %d have both processed offset %" PRId64,
             sim_topic_name(input->topic), input->consumer ? input->consumer->number : -1,
             txn->number, input->offset);
+
         input->consumer = txn;
         if (group_offsets[input->stage] <= input->offset)
             group_offsets[input->stage] = input->offset + 1;
@@ -123,8 +124,10 @@ ledger_decide(struct sim_txn *txn, bool commits, const char *witness)
     const char *verb = commits ? "committed" : "aborted";
     if (txn->status == status || !ledger_is_strict())
         return;
+
     SIM_TRACE("transaction %d has %s according to %s", txn->number, verb, witness);
     sim_digest(cluster.sim, (uint64_t)txn->number);
+
     SIM_MUST(txn->status == SIM_TXN_UNKNOWN,
         "atomicity: transaction %d has %s according to %s, but not according to %s", txn->number,
         verb, witness, txn->witness);
@@ -134,6 +137,7 @@ ledger_decide(struct sim_txn *txn, bool commits, const char *witness)
     SIM_MUST(!commits || !txn->is_fenced,
         "ordering: transaction %d of a fenced producer has committed according to %s", txn->number,
         witness);
+
     txn->status = status;
     txn->witness = witness;
     if (commits)
@@ -166,6 +170,7 @@ ledger_is_replaced(const struct sim_record *record)
     const struct record_array *log = &by_offset[record->topic];
     if (!sim_is_compacted(record->topic) || record->key == KEY_UNIQUE)
         return false;
+
     for (size_t i = (size_t)record->offset + 1; i < log->count; i++)
         if (is_committed(log->items[i]) && log->items[i]->key == record->key)
             return true;
@@ -226,6 +231,7 @@ ledger_trace(void)
         counts[txns[i]->status]++;
         with_offsets += txns[i]->status == SIM_TXN_COMMITTED && txns[i]->input_count > 0;
     }
+
     SIM_TRACE("of %zu transactions, %d have aborted and %d have committed, %d with offsets%s",
         txn_count, counts[SIM_TXN_ABORTED], counts[SIM_TXN_COMMITTED], with_offsets,
         ledger_is_strict() ? "" : ", before records were lost");

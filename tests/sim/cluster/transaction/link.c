@@ -43,15 +43,18 @@ find_partition(const struct link *link, const struct broker *broker)
     return link->name ? state_log_partition_for(broker->state_log, link->name) : 0;
 }
 
+/* Connects to the leader that a random broker knows, which may be an outdated one. */
 static bool
 connect_link(struct link *link)
 {
     if (link->connection && link->connection->session.node != 0)
         return true;
+
     const struct broker *broker = sim_broker(random_node());
     const struct topic_image *topic = broker ? find_topic(link, &broker->controller->image) : NULL;
     if (!topic)
         return false;
+
     link_close(link);
     MUST((link->connection = malloc(sizeof *link->connection)));
     *link->connection = (struct sim_connection){.timeout_ms = TIMEOUT_TICKS * link_tick_ms(),
@@ -61,6 +64,7 @@ connect_link(struct link *link)
         image_leader(&broker->controller->image, &topic->partitions[find_partition(link, broker)]));
 }
 
+/* Moves the connection with its undelivered request aside. The client retries on a new one. */
 static void
 delay_request(struct link *link)
 {
@@ -68,11 +72,13 @@ delay_request(struct link *link)
     int32_t node = link->connection->node;
     if (late->link.connection)
         return;
+
     int64_t ms = link->next_delay_ms ? link->next_delay_ms
                                      : random_between(1, link_tick_ms() << random_between(3, 7));
     link->next_delay_ms = 0;
     SIM_TRACE("fault: request %d for %s reaches node %d at %" PRId64 " ms", link->connection->key,
         link->name ? link->name : sim_topic_name(link->topic), node, sim_now() + ms);
+
     *late = (struct late_request){*link, sim_now() + ms};
     link->connection = NULL;
 }
@@ -96,6 +102,7 @@ link_send(
 {
     if (!connect_link(link))
         return;
+
     sim_send(link->connection, key, version, request);
     if (delay != DELAY_NONE && !cluster.is_calm &&
         (link->next_delay_ms || random_chance(late_percent)))
@@ -109,6 +116,7 @@ link_receive(struct link *link)
 {
     if (link_is_idle(link))
         return NULL;
+
     const void *response = sim_receive(link->connection);
     if (cluster.is_calm || random_below(response ? 100 : 2000) >= loss_percent)
         return response;

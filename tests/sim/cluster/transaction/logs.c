@@ -61,16 +61,19 @@ find_ended_txn(const struct copy *c, const struct batch_header *header)
         } * at;
         size_t count, capacity;
     } topics[TOPICS];
+
     struct known_markers *known = &topics[c->topic];
     size_t offset = (size_t)header->base_offset;
     MUST(ARRAY_RESERVE(known->at, known->capacity, offset + 1));
     while (known->count <= offset)
         known->at[known->count++] = (struct known_marker){0};
+
     struct known_marker *marker = &known->at[offset];
     if (c->is_valid && c->bounds.role != LOG_ROLE_FOLLOWER &&
         marker->next_epoch <= header->leader_epoch)
         *marker = (struct known_marker){
             header->leader_epoch + 1, ledger_registered_txn(header->producer_id)};
+
     /* The marker of an orphan has that one's epoch, and may come during a later transaction. */
     if (marker->txn && header->producer_epoch < marker->txn->registered_epoch)
         return NULL;
@@ -94,6 +97,7 @@ add_batch(struct copy *c, const uint8_t *batch, const struct batch_header *heade
     struct sim_record *record = ledger_record_in(batch, header);
     if (!record && batch_read_marker(batch, header, &marker) != 1)
         return;
+
     MUST(ARRAY_RESERVE(c->entries, c->capacity, c->count + 1));
     struct entry *entry = &c->entries[c->count++];
     *entry = (struct entry){.offset = header->base_offset,
@@ -103,6 +107,8 @@ add_batch(struct copy *c, const uint8_t *batch, const struct batch_header *heade
         .marker_offset = record ? OPEN : header->base_offset,
         .commits = marker.commits,
         .ended = record ? NULL : find_ended_txn(c, header)};
+
+    /* A marker ends all records of its producer since the previous marker. */
     while (!record && (entry = previous_entry(c, entry)) && entry->record) {
         entry->marker_offset = header->base_offset;
         entry->commits = marker.commits;
@@ -110,7 +116,7 @@ add_batch(struct copy *c, const uint8_t *batch, const struct batch_header *heade
     }
 }
 
-/** Reads up to the end of the log. Returns false if it cannot, which checks/history.c judges. */
+/** Reads up to the end of the log. Returns false if it cannot; checks/history.c checks why. */
 static bool
 read_batches(struct copy *c, struct log *log, int64_t offset)
 {
@@ -127,6 +133,7 @@ read_batches(struct copy *c, struct log *log, int64_t offset)
         log_slice_release(&slice);
         if (!ok)
             return false;
+
         for (size_t at = 0; at < bytes.length; at += batch_bytes(&header)) {
             MUST(batch_header_read(bytes.data + at, bytes.length - at, &header) == BATCH_OK);
             add_batch(c, bytes.data + at, &header);
@@ -151,15 +158,18 @@ find_value(const struct copy *c, const struct entry *entry, int32_t key)
     return NULL;
 }
 
+/* Checks that compaction was allowed to remove what is missing before an entry. */
 static void
 check_gap_before(const struct copy *c, const struct entry *entry)
 {
     int64_t offset = entry > c->entries ? entry[-1].offset + 1 : c->bounds.start_offset;
     ledger_check_gap(c->topic, c->node, offset, entry->offset);
+
     for (; offset < entry->offset && ledger_is_strict(); offset++) {
         const struct sim_record *removed = ledger_committed_at(c->topic, offset);
         if (!removed || ledger_is_replaced(removed))
             continue;
+
         const struct sim_record *kept = find_value(c, entry, removed->key);
         SIM_MUST(!kept || kept->is_tombstone,
             "isolation: %s: node %d lacks the tombstone at offset %" PRId64
@@ -178,10 +188,12 @@ check_visible(const struct copy *c, struct entry *entry)
         SIM_TRACE("%s: node %d shows offset %" PRId64 ": %s of producer %" PRId64 "/%d",
             sim_topic_name(c->topic), c->node, entry->offset, record ? "a record" : marker,
             entry->producer_id, entry->epoch);
+
     if (sim_is_compacted(c->topic))
         check_gap_before(c, entry);
     for (; !record && previous && previous->record; previous = previous_entry(c, previous))
         ledger_decide(previous->record->txn, entry->commits, "a marker");
+
     if (!record || !previous || !ledger_is_strict())
         return;
     SIM_MUST(entry->epoch >= previous->epoch && previous->ended != record->txn,
@@ -209,18 +221,21 @@ check_stable_offset(struct copy *c)
     const struct log_bounds *bounds = &c->bounds;
     while (c->stable < c->count && c->entries[c->stable].marker_offset < bounds->visible_offset)
         c->stable++;
+
     size_t at = c->stable;
     while (at < c->count && c->entries[at].offset < bounds->stable_offset &&
            may_be_stable(c, &c->entries[at]))
         at++;
     int64_t expected =
         min_i64(bounds->visible_offset, at < c->count ? c->entries[at].offset : OPEN);
+
     /* A transaction stays open when retention deletes its records. */
     bool starts_earlier = bounds->start_offset > 0 && bounds->stable_offset <= bounds->start_offset;
     /* The same goes for a first batch that was corrupted before it was replicated. */
     starts_earlier |=
         bounds->stable_offset < expected &&
         sim_history_is_excused(c->topic, bounds->stable_offset, bounds->stable_offset + 1);
+
     SIM_MUST(bounds->stable_offset == expected || starts_earlier,
         "ordering: %s: the LSO of node %d is %" PRId64 " instead of %" PRId64,
         sim_topic_name(c->topic), c->node, bounds->stable_offset, expected);
@@ -257,6 +272,7 @@ check_range(void *context, const struct aborted_txn *range)
             entry->commits || entry->is_indexed || entry->marker_offset != range->last_offset;
         entry->is_indexed = true;
     }
+
     SIM_MUST(has_marker && !has_other,
         "abort index: %s: the index of node %d has the range from %" PRId64 " to %" PRId64
         ", but its log does not",
@@ -278,6 +294,7 @@ check_index(struct copy *c, struct log *log)
     }
 }
 
+/* Brings a copy up to date, and checks what is new. Returns false if the log cannot be read. */
 static bool
 update_copy(struct copy *c, struct log *log)
 {
@@ -286,6 +303,8 @@ update_copy(struct copy *c, struct log *log)
     size_t old_count = c->count;
     if (log_bounds(log, &c->bounds) < 0 || c->bounds.state != SHM_STATE_OPEN)
         return false;
+
+    /* If the new batches do not add up to the size of the log, older ones have been rewritten. */
     log_usage(log, &usage);
     c->is_valid = c->is_valid && c->starts == sim_broker_starts(c->node) &&
                   old.generation == c->bounds.generation &&
@@ -300,13 +319,16 @@ update_copy(struct copy *c, struct log *log)
     }
     c->starts = sim_broker_starts(c->node);
     c->bytes = usage.bytes;
+
     while (c->visible < c->count && c->entries[c->visible].offset < c->bounds.visible_offset)
         check_visible(c, &c->entries[c->visible++]);
+
     /* busd may remember a marker that the log has lost. Its own LSO must still reach the end. */
     if (c->has_gap && sim_history_may_lose(c->topic)) {
         c->stable = c->count;
         return true;
     }
+
     check_stable_offset(c);
     bool has_abort = false;
     for (size_t i = old_count; i < c->count; i++)
@@ -329,6 +351,7 @@ resolve_txn(struct log *log)
     struct buf batch = {0};
     if (!log_find_unresolved_txn(log, &txn))
         return;
+
     const struct log_read_options options = {.offset = txn.first_offset,
         .max_bytes = 1,
         .isolation = LOG_READ_END,
@@ -336,10 +359,12 @@ resolve_txn(struct log *log)
     bool is_read = log_read(log, &options, &slice) == 0 && log_slice_copy(&slice, &batch) == 0 &&
                    batch_header_read(batch.data, batch.length, &header) == BATCH_OK;
     const struct sim_record *record = is_read ? ledger_record_in(batch.data, &header) : NULL;
+
     if (record && record->txn->status != SIM_TXN_UNKNOWN) {
         SIM_TRACE("the operator resolves transaction %d", record->txn->number);
         (void)log_resolve_txn(log, txn.first_offset, record->txn->status == SIM_TXN_COMMITTED);
     }
+
     log_slice_release(&slice);
     buf_fini(&batch);
 }
@@ -361,6 +386,7 @@ logs_step(void)
             struct copy *c = &copies[topic][node];
             struct broker *broker = sim_broker_enter(node);
             struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
+
             c->topic = topic;
             c->node = node;
             c->is_valid = log && log->log && !sim_history_needs_repair(topic, node) &&
@@ -391,10 +417,12 @@ logs_check_age(int64_t recovered_ms)
         const struct copy *c = &copies[i / NODES][i % NODES];
         if (!c->is_valid || c->stable == c->count || !c->entries[c->stable].record)
             continue;
+
         /* A corrupt replica may be copied again, and then has old records before their markers. */
         const struct partition_info *p = sim_partition(sim_topic_name(c->topic));
         if (!nodes_contain(p->isr, p->isr_count, c->node))
             continue;
+
         const struct sim_txn *txn = c->entries[c->stable].record->txn;
         SIM_MUST(sim_now() - max_i64(recovered_ms, txn->began_ms) <= txn->timeout_ms + ORPHAN_MS,
             "termination: %s: transaction %d is still open at offset %" PRId64 " of node %d",

@@ -26,6 +26,7 @@ check_offset(const struct offset_query *q, const struct offset_fetch_response_to
         ledger_decide(txn, true, "its offset");
         expected = txn->inputs[txn->input_count - 1]->offset + 1;
     }
+
     SIM_MUST(
         (got->committed_offset == expected && expected >= q->min_offset) || !ledger_is_strict(),
         "atomicity: %s: node %d returns the stable offset %" PRId64 ", although %" PRId64
@@ -42,10 +43,12 @@ offset_query_step(struct offset_query *q, int stage)
         check_offset(q, response->topics->partitions);
         return max_i64(response->topics->partitions->committed_offset, 0);
     }
+
     if (response)
         link_close(&q->link);
     if (!link_is_idle(&q->link))
         return -1;
+
     int32_t partition = 0;
     struct offset_fetch_request_topic data = {sim_topic_name(stage), &partition, 1};
     q->link.name = groups[stage];
@@ -104,6 +107,7 @@ send_heartbeat(struct stage_member *m)
             .topic_partitions_count = m->is_owner,
             .session_timeout_ms = m->session_ms},
         DELAY_NONE);
+
     if (!link_is_idle(&m->link))
         m->heartbeat_ms = sim_now() + HEARTBEAT_TICKS * link_tick_ms();
 }
@@ -133,6 +137,8 @@ stage_member_step(struct stage_member *m, bool is_in_txn, bool is_silent)
         on_heartbeat(m, response);
     if (link_is_idle(&m->link) && sim_now() >= m->heartbeat_ms && !is_silent)
         send_heartbeat(m);
+
+    /* A member gives up its partition, or reads more of it, only between two transactions. */
     if (is_in_txn || !m->is_owner)
         return;
     if (!m->is_assigned) {
@@ -156,6 +162,7 @@ stage_member_take_inputs(struct stage_member *m, struct sim_txn *txn)
         .leader_epoch = r->input_epoch};
     SIM_TRACE("%s: transaction %d of %s ends at offset %" PRId64, m->link.name, txn->number, m->id,
         offset.offset);
+
     memcpy(offset.member_id, m->id, sizeof m->id);
     memcpy(txn->inputs, r->inputs, sizeof r->inputs);
     txn->input_count = r->input_count;

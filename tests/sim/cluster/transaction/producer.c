@@ -63,6 +63,7 @@ build_batch(const struct sim_producer *p)
         .key_bytes = sizeof key,
         .value = &value,
         .value_bytes = sizeof value};
+
     /* A tombstone ends with a header instead, in which sim_batch_value() finds the value. */
     uint8_t tail[sizeof value + 1] = {0};
     struct builder_header header = {"value", 5, memcpy(tail, &value, sizeof value), sizeof tail};
@@ -71,15 +72,18 @@ build_batch(const struct sim_producer *p)
         fields.headers = &header;
         fields.header_count = 1;
     }
+
     struct batch_builder builder;
     const void *built;
     size_t size;
     MUST(builder_init(&builder, BATCH_BYTES_MAX, BATCH_BYTES_MAX) == 0);
     builder_set_producer(&builder, p->producer_id, p->epoch, p->sequences[record->topic]);
     MUST(builder_append(&builder, &fields) == 0 && builder_finish(&builder, &built, &size) == 0);
+
     buf_clear(&batch);
     buf_put(&batch, built, size);
     builder_fini(&builder);
+
     batch.data[BATCH_AT_ATTRIBUTES + 1] |= BATCH_ATTR_TRANSACTIONAL;
     batch_seal(batch.data, size);
     return &batch;
@@ -146,6 +150,7 @@ send_offset(struct sim_producer *p)
         .committed_leader_epoch = offset->leader_epoch,
         .committed_metadata = number};
     struct txn_offset_commit_request_topic data = {sim_topic_name(offset->topic), &partition, 1};
+
     link_send(&p->group, API_TXN_OFFSET_COMMIT, is_v1(p) ? 3 : 5,
         &(struct txn_offset_commit_request){.transactional_id = p->id->name,
             .group_id = offset->group,
@@ -165,6 +170,7 @@ send_end(struct sim_producer *p)
         p->txn->requests_commit = true;
         p->txn->is_fenced = p->initialized_step < p->id->fenced_until;
     }
+
     link_send(&p->coordinator, API_END_TXN, is_v1(p) ? 3 : 5,
         &(struct end_txn_request){.transactional_id = p->id->name,
             .producer_id = p->producer_id,
@@ -218,6 +224,7 @@ set_epoch(struct sim_producer *p, int64_t producer_id, int16_t epoch)
                  (producer_id != p->producer_id || epoch > p->epoch),
         "ordering: %s: producer %" PRId64 "/%d becomes %" PRId64 "/%d", p->id->name, p->producer_id,
         p->epoch, producer_id, epoch);
+
     p->producer_id = producer_id;
     p->epoch = epoch;
     memset(p->sequences, 0, sizeof p->sequences);
@@ -291,6 +298,7 @@ is_expected(const struct sim_producer *p, int16_t error)
     case BUS_ERR_INVALID_TXN_STATE:
     case BUS_ERR_PRODUCER_FENCED:
     case BUS_ERR_TRANSACTION_ABORTABLE:
+        /* Only a forced recovery may fence a steady producer. */
         return !p->id->is_steady || sim_metadata()->admission.recovery_epoch > 0;
     case BUS_ERR_ILLEGAL_GENERATION:
     case BUS_ERR_UNKNOWN_MEMBER_ID:
@@ -306,10 +314,12 @@ on_error(struct sim_producer *p, int16_t error)
     SIM_MUST(is_expected(p, error) || !ledger_is_strict(),
         "atomicity: %s: node %d fails %s with %s without a cause", p->id->name,
         current_link(p)->connection->node, requests[p->state].name, bus_err_name(-error));
+
     bool is_abortable =
         p->state == PRODUCER_ENDING && p->plan.commits && error == BUS_ERR_TRANSACTION_ABORTABLE;
     if (is_abortable)
         ledger_decide(p->txn, false, "the error of EndTxn");
+
     /* After the faults, a successor with the longest timeout takes over. */
     if (cluster.is_calm || p->state == PRODUCER_INITIALIZING)
         sim_producer_stop(p);
@@ -327,6 +337,7 @@ on_response(struct sim_producer *p, const void *response)
     SIM_TRACE("%s: %" PRId64 "/%d, transaction %d: node %d answers %s: %s", p->id->name,
         p->producer_id, p->epoch, p->txn ? p->txn->number : -1, link->connection->node,
         requests[p->state].name, bus_err_name(-error));
+
     if (error == 0)
         p->state = on_success(p, response);
     else if (bus_err_retriable(-error) || error == BUS_ERR_DISK_FULL ||
@@ -353,6 +364,7 @@ sim_producer_start(struct sim_producer *p, struct sim_txn_id *id, enum sim_txn_p
         .coordinator.name = id->name};
     for (int topic = 0; topic < TOPICS; topic++)
         p->leaders[topic].topic = topic;
+
     SIM_TRACE("%s: a producer starts, with %s and a timeout of %d ms", id->name, names[p->protocol],
         p->timeout_ms);
 }
@@ -401,6 +413,7 @@ sim_producer_give_up(struct sim_producer *p)
 {
     if (current_link(p) == &p->coordinator)
         return;
+
     SIM_TRACE(
         "%s: transaction %d gives up %s", p->id->name, p->txn->number, requests[p->state].name);
     link_abandon(current_link(p));

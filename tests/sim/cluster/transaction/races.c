@@ -53,6 +53,7 @@ step(int64_t deadline_ms, const char *awaited)
     SIM_MUST(sim_now() < deadline_ms, "termination: the script waits in vain for %s", awaited);
     if (cluster.sim->failed)
         return false;
+
     cluster.sim->now_ms += random_between(1, STEP_MS);
     cluster.sim->step++;
     sim_cluster_step_brokers();
@@ -175,6 +176,7 @@ begin(bool commits, enum sim_producer_state state)
     struct sim_txn_plan plan = {.record_count = 2, .commits = commits};
     plan.records[0] = ledger_add_record(txn, TOPIC_A, 0, KEY_UNIQUE);
     plan.records[1] = ledger_add_record(txn, TOPIC_B, STAGE_NONE, KEY_UNIQUE);
+
     if (producer.state == PRODUCER_IDLE)
         sim_producer_begin(&producer, &plan);
     run_to(&producer, state);
@@ -193,7 +195,10 @@ lose_registration(void)
     sim_broker_crash(COORDINATOR, CRASH_KILL, WAIT_MS_MAX);
 }
 
-/* The same for a decision. The successor aborts before the producer retries. */
+/*
+ * The coordinator fails before a decision is committed. Its successor aborts before the producer
+ * retries.
+ */
 static void
 lose_decision(void)
 {
@@ -225,10 +230,12 @@ use_deposed_coordinator(void)
     start(PROTOCOL_V1, true);
     begin(true, PRODUCER_IDLE);
     pause_for(2 * REACTION_MS);
+
     struct link old = producer.coordinator;
     producer.coordinator.connection = NULL;
     depose(ids->name);
     begin(true, PRODUCER_ENDING);
+
     link_close(&producer.coordinator);
     producer.coordinator = old;
     try_request();
@@ -248,7 +255,7 @@ delay_commit(void)
     }
 }
 
-/* The same, but another broker has served the producer in between. */
+/* A commit arrives during the next transaction, after another broker has served the producer. */
 static void
 delay_commit_past_coordinator(void)
 {
@@ -280,7 +287,7 @@ delay_batch(void)
     }
 }
 
-/* The same for its admission. */
+/* The admission of a batch arrives after the abort of its transaction. */
 static void
 delay_admission(void)
 {
@@ -319,7 +326,7 @@ delay_marker_past_coordinator(void)
     release_calls();
 }
 
-/* The same for a marker that was sent to a broker which leads again. */
+/* A marker arrives during the next transaction, at a broker that has become the leader again. */
 static void
 delay_marker_past_leader(void)
 {
@@ -350,12 +357,14 @@ corrupt_batch(int64_t offset)
 {
     if (cluster.sim->failed)
         return;
+
     const struct uuid *id = &image_find_topic(sim_metadata(), sim_topic_name(TOPIC_A))->id;
     struct log *log = log_cache_find(&sim_broker_enter(LEADER)->cache, id->b, 0)->log;
     struct log_slice slice;
     MUST(log_read(log,
              &(struct log_read_options){.offset = offset, .max_bytes = 1, .at_least_one = true},
              &slice) == 0);
+
     sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC, 0);
     sim_disk_flip_bit(slice.fd, slice.position + BATCH_AT_CRC + 1, 0); /* beyond correction */
     sim_history_add_corruption(TOPIC_A, LEADER);
@@ -383,8 +392,7 @@ corrupt_marker(void)
     release_calls();
 }
 
-/* A new coordinator repeats a marker while the first batch of the next transaction is corrupt.
- */
+/* A new coordinator repeats a marker while the first batch of the next transaction is corrupt. */
 static void
 corrupt_first_batch(void)
 {
@@ -409,12 +417,14 @@ transform(struct sim_producer *p, struct stage_member *m)
     {
         stage_member_step(m, false, false);
     }
+
     struct sim_txn *txn = ledger_add_txn(p->producer_id, p->timeout_ms);
     struct sim_txn_plan plan = {.records = {ledger_add_record(txn, TOPIC_B, 1, KEY_UNIQUE)},
         .record_count = 1,
         .commits = true,
         .offset = stage_member_take_inputs(m, txn)};
     stage_member_stop(m);
+
     if (p->state == PRODUCER_IDLE)
         sim_producer_begin(p, &plan);
     run_to(p, PRODUCER_SENDING_OFFSET);
@@ -430,10 +440,12 @@ replace_member(void)
     move_leader(OFFSETS_TOPIC, group_partition, LEADER);
     move_leader(sim_topic_name(TOPIC_B), 0, SPARE);
     MUST(partition_of(ids->name) != group_partition);
+
     start(PROTOCOL_V2, false);
     sim_producer_start(&rival, &ids[1], PROTOCOL_V2);
     run_to(&rival, PRODUCER_IDLE);
     begin(true, PRODUCER_IDLE);
+
     transform(&producer, &member);
     held = HOLD_ADMISSIONS;
     sim_producer_send(&producer);
@@ -451,14 +463,17 @@ fetch_from_deposed_coordinator(void)
     start(PROTOCOL_V2, false);
     begin(true, PRODUCER_IDLE);
     transform(&producer, &member);
+
     move_leader(OFFSETS_TOPIC, partition_of(member.link.name), SPARE);
     UNTIL(offset_query_step(&query, 0) >= 0)
     {
     }
+
     producer.plan.offset.member_id[0] = '\0'; /* its session would expire */
     producer.plan.offset.member_epoch = -1;
     depose(member.link.name);
     run_to(&producer, PRODUCER_IDLE);
+
     UNTIL(offset_query_step(&query, 0) >= 0)
     {
     }
@@ -474,10 +489,12 @@ commit_behind_records(void)
     move_leader(OFFSETS_TOPIC, partition_of(member.link.name), SPARE);
     sim_network_hold_calls(NULL);
     sim_network_stall(LEADER, SPARE, STALL_RECORDS | STALL_TRICKLES);
+
     start(PROTOCOL_V2, false);
     begin(true, PRODUCER_IDLE);
     transform(&producer, &member);
     try_request();
+
     SIM_MUST(
         producer.state != PRODUCER_SENDING_OFFSET, "termination: an offset waits behind records");
     sim_network_stall(LEADER, SPARE, 0);
@@ -496,8 +513,10 @@ leave_orphan(void)
     sim_producer_stop(&producer);
     if (cluster.sim->failed)
         return;
+
     txn_reset(&sim_broker(COORDINATOR)->txns->coordinator.entries->txn);
     producer.txn->timeout_ms = 0;
+
     int64_t lost_ms = sim_now();
     UNTIL(!logs_have_open_txn())
     {
@@ -518,13 +537,16 @@ roll_coordinator_back(bool commits, bool changes_leader)
     begin(commits, PRODUCER_IDLE);
     if (cluster.sim->failed)
         return NULL;
+
     struct txn_entry *e = sim_broker(COORDINATOR)->txns->coordinator.entries;
     struct buf history = {0};
     buf_put(&history, e->txn.history.data, e->txn.history.length);
+
     release_calls();
     begin(false, PRODUCER_ENDING);
     if (changes_leader)
         move_leader(sim_topic_name(TOPIC_A), 0, SPARE);
+
     e->txn.state = commits ? TXN_PREPARE_COMMIT : TXN_PREPARE_ABORT;
     buf_clear(&e->txn.history);
     if (changes_leader) /* the old leader must manage without the offsets of the admissions */
@@ -540,6 +562,7 @@ repeat_commit(bool changes_leader)
     struct txn_entry *e = roll_coordinator_back(true, changes_leader);
     if (!e)
         return;
+
     sim_producer_stop(&producer);
     producer.txn->timeout_ms = 0;
     sim_broker_enter(COORDINATOR);
@@ -561,13 +584,17 @@ repeat_marker_to_new_leader(void)
     repeat_commit(true);
 }
 
-/* It takes an abort for a repetition, and sends no marker before the next transaction. */
+/*
+ * A coordinator that has lost state takes an abort for a repetition, and sends no marker before the
+ * next transaction.
+ */
 static void
 forget_transaction(void)
 {
     struct txn_entry *e = roll_coordinator_back(false, false);
     if (!e)
         return;
+
     e->txn.admitted_count = 0;
     txn_complete(&e->txn);
     run_to(&producer, PRODUCER_IDLE);
@@ -575,8 +602,7 @@ forget_transaction(void)
     begin(true, PRODUCER_IDLE);
 }
 
-/* A recovery ends the open transaction, but not the decided one whose markers are on the way.
- */
+/* A recovery ends the open transaction, but not the decided one whose markers are on the way. */
 static void
 recover_during_chain(void)
 {
@@ -642,10 +668,11 @@ run_race(void)
 {
     if (cluster.sim->verbose)
         trace_open(TRACE_INFO);
+
     cluster.size = 3;
     cluster.step_ms = STEP_MS;
     cluster.session_ms = SESSION_MS;
-    /* The first gives the default timeouts, and three replicas. */
+    /* has_one_bad_host gives the default timeouts, and three replicas. */
     cluster.has_one_bad_host = cluster.keeps_records = cluster.is_calm = true;
     sim_cluster_init();
     UNTIL(sim_partition(OFFSETS_TOPIC) && !sim_cluster_leader_problem())
@@ -654,18 +681,22 @@ run_race(void)
     }
     if (cluster.sim->failed)
         return;
+
     move_coordinator(COORDINATOR);
     move_leader(sim_topic_name(TOPIC_A), 0, LEADER);
     move_leader(sim_topic_name(TOPIC_B), 0, LEADER);
     sim_network_hold_calls(on_message);
+
     cluster.is_calm = false;
     SIM_TRACE("the script %s begins", race->name);
     race->run();
+
     run_to(&producer, PRODUCER_IDLE);
     pause_for(REACTION_MS);
     UNTIL(!logs_have_open_txn())
     {
     }
+
     ledger_trace();
     if (!cluster.sim->failed)
         sim_brokers_close();
@@ -687,6 +718,7 @@ run(struct sim *sim)
             race = &races[i];
     sim->fault = race->name;
     sim->brokers = 0;
+
     sim_run_in_child(sim, run_race);
 }
 

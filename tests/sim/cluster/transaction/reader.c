@@ -42,6 +42,7 @@ deliver(struct sim_reader *r, struct sim_record *record, const struct batch_head
     ledger_deliver(record, r->link.connection->node, header->base_offset);
     if (record->stage == STAGE_NONE || record->stage != r->stage)
         return;
+
     r->inputs[r->input_count++] = record;
     r->input_end = batch_next_offset(header);
     r->input_epoch = header->leader_epoch;
@@ -72,16 +73,19 @@ read_batches(struct sim_reader *r, const struct fetch_response_topic_partition *
                      result->last_stable_offset <= result->high_watermark,
             "ordering: %s: node %d returns offset %" PRId64 " with an LSO of %" PRId64,
             sim_topic_name(topic), node, header.base_offset, result->last_stable_offset);
+
         if (r->link.is_kafka_client && header.count > 0) {
             sim_history_add_read(topic, node, batch, batch_bytes(&header));
             sim_history_add_reference(topic, header.base_offset, header.leader_epoch);
         }
+
         struct sim_record *record = ledger_record_in(batch, &header);
         bool is_delivered = !filter_batch(&filter, batch, &header) && record;
         if (is_delivered)
             deliver(r, record, &header);
         else if (may_be_truncated(topic, &header))
             continue;
+
         ledger_check_gap(topic, node, r->position, batch_next_offset(&header) - is_delivered);
         r->position = batch_next_offset(&header);
     }
@@ -96,6 +100,7 @@ on_response(struct sim_reader *r, const struct fetch_response_topic_partition *r
         read_batches(r, result);
         return;
     }
+
     if (result->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE &&
         ((cluster.has_retention && r->position < start_offset) || !ledger_is_strict()))
         r->position = start_offset;
@@ -110,8 +115,10 @@ sim_reader_step(struct sim_reader *r)
     const struct fetch_response *response = link_receive(&r->link);
     if (response)
         on_response(r, response->responses->partitions);
+
     if (!link_is_idle(&r->link) || r->input_count == INPUTS_MAX || !random_chance(20))
         return;
+
     struct fetch_request_topic_partition partition = {.current_leader_epoch = -1,
         .fetch_offset = r->position,
         .partition_max_bytes = (int32_t)random_between(1, random_chance(30) ? 400 : BYTES_MAX)};

@@ -36,6 +36,7 @@ step(void)
         sim_faults_step();
     if (has_cluster_faults || cluster.is_calm)
         sim_operator_step();
+
     sim_cluster_step_brokers();
     sim_txn_workload.step();
     for (int topic = 0; topic < TOPICS && has_cluster_faults; topic++)
@@ -66,6 +67,7 @@ choose_parameters(void)
     cluster.step_ms = 20 << random_below(2);
     cluster.session_ms = 300 + cluster.step_ms * random_between(10, 30);
     cluster.write_percent = 2;
+
     has_cluster_faults = random_chance(50) || cluster.size == 1;
     cluster.keeps_records = !has_cluster_faults || random_chance(60);
     cluster.compacted_topics = random_chance(35) ? ~0U : 0;
@@ -80,18 +82,22 @@ run_transactions(void)
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
+
     cluster.workload = &sim_txn_workload;
     choose_parameters();
     sim_faults_init();
     sim_cluster_init();
     cluster.is_calm = true;
     run_until_solved(sim_cluster_leader_problem);
+
     cluster.is_calm = false;
     for (int64_t i = 0; i < sim->steps && !sim->failed; i++)
         step();
+
     SIM_TRACE("the faults end");
     cluster.is_calm = true;
     run_until_solved(sim_cluster_leader_problem);
+
     SIM_TRACE("the cluster has recovered");
     recovered_ms = sim_now();
     run_until_solved(workload_problem);

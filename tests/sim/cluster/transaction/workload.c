@@ -69,6 +69,7 @@ should_start(const struct application *a, int index)
     /* A group that has no input commits nothing, and health would report it as falling behind. */
     if (a->stage != STAGE_NONE && cluster.has_one_bad_host && cluster.has_retention)
         return false;
+
     if (cluster.is_calm)
         return a->stage != STAGE_NONE && !has_twin;
     return random_below(has_twin && a->stage == STAGE_NONE ? 2 * steps_per_event : 60) == 0;
@@ -82,6 +83,7 @@ start_process(struct application *a, int index)
     enum sim_txn_protocol protocol = common_protocol == PROTOCOLS
                                          ? (enum sim_txn_protocol)random_below(PROTOCOLS)
                                          : common_protocol;
+
     sim_producer_start(
         &p->producer, &a->ids[a->stage == STAGE_NONE ? 0 : index ^ random_chance(15)], protocol);
     if (a->stage != STAGE_NONE)
@@ -109,11 +111,15 @@ begin_txn(const struct application *a, struct process *p)
     struct sim_txn_plan plan = {.commits = cluster.is_calm || random_chance(75)};
     int next = a->stage + 1;
     int64_t count = random_between(1, a->stage == STAGE_NONE ? TXN_RECORDS_MAX : 2);
+
     if (a->stage != STAGE_NONE)
         plan.offset = stage_member_take_inputs(&p->member, txn);
+    /* The record for the next stage has a unique key, so that compaction keeps it. */
     if (a->stage != STAGE_NONE || cluster.is_calm || random_chance(50))
         plan.records[plan.record_count++] =
             ledger_add_record(txn, next % TOPICS, next < STAGES ? next : STAGE_NONE, KEY_UNIQUE);
+
+    /* The other records share a few keys, and so give the cleaner work. */
     while (plan.record_count < count) {
         int topic = (int)random_below(TOPICS);
         struct sim_record *record =
@@ -121,6 +127,7 @@ begin_txn(const struct application *a, struct process *p)
         record->is_tombstone = sim_is_compacted(topic) && random_chance(30);
         plan.records[plan.record_count++] = record;
     }
+
     p->began_when_calm = cluster.is_calm;
     sim_producer_begin(&p->producer, &plan);
 }
@@ -139,13 +146,17 @@ step_process(const struct application *a, struct process *p)
     bool was_idle = p->producer.state == PRODUCER_IDLE;
     sim_producer_receive(&p->producer);
     bool is_idle = p->producer.state == PRODUCER_IDLE;
+
+    /* After an abort, a transformer must read its inputs again. */
     if (a->stage != STAGE_NONE && is_idle && !was_idle && !p->producer.has_committed)
         stage_member_rewind(&p->member);
     if (a->stage != STAGE_NONE)
         stage_member_step(&p->member, !is_idle, sim_fault_lasts(p->silent_until_ms));
+
     if (is_idle && has_work(a, p))
         begin_txn(a, p);
     sim_producer_send(&p->producer);
+
     if (!cluster.is_calm && random_chance(1))
         sim_producer_give_up(&p->producer);
     if (is_running(p) && !cluster.is_calm && random_below(steps_per_event) == 0)
@@ -163,6 +174,7 @@ step_observer(struct observer *o, int topic)
         sim_reader_seek(&o->reader, cluster.is_calm ? 0 : random_between(0, o->reader.position));
     o->has_rewound = cluster.is_calm;
     sim_reader_step(&o->reader);
+
     int64_t offset = random_chance(5) ? offset_query_step(&o->query, topic) : -1;
     if (offset >= 0)
         o->group_offset = offset;
@@ -191,9 +203,11 @@ step(void)
         return;
     if (steps_per_event == 0)
         start();
+
     logs_step();
     txn_calls_step();
     has_late_requests = links_step();
+
     for (uint32_t i = 0, first = random_below(2 * APPLICATIONS); i < 2 * APPLICATIONS; i++) {
         struct application *a = &applications[(first + i) / 2 % APPLICATIONS];
         int index = (int)(first + i) % 2;
@@ -203,6 +217,7 @@ step(void)
         if (is_running(p) && !sim_fault_lasts(p->paused_until_ms))
             step_process(a, p);
     }
+
     for (int topic = 0; topic < TOPICS; topic++)
         step_observer(&observers[topic], topic);
 }
@@ -212,6 +227,7 @@ find_problem(void)
 {
     if (steps_per_event == 0)
         return NULL;
+
     if (logs_have_open_txn())
         return "termination: a transaction stays open";
     for (int i = 0; i < 2 * APPLICATIONS; i++)
@@ -219,6 +235,7 @@ find_problem(void)
             return "termination: a producer is stuck";
     if (has_late_requests || !has_committed_when_calm(applications->processes))
         return "termination: a request does not end, or a producer cannot commit";
+
     for (int topic = 0; topic < TOPICS && ledger_is_strict(); topic++) {
         if (observers[topic].reader.position < ledger_committed_end(topic))
             return "isolation: a reader is stuck";
@@ -227,6 +244,7 @@ find_problem(void)
     }
     if (ledger_lacks_output())
         return "exactly once: a committed input is in no output";
+
     ledger_trace();
     return NULL;
 }
