@@ -51,6 +51,7 @@ def driver(script, **settings):
         (directory / "t.py").write_text(IMPORTS + script)
         env = {**os.environ, "SHMBUS_CHECK": "", **settings}
         env["PYTHONPATH"] = os.path.dirname(tap.__file__)
+
         command = ["bash", HERE / "driver.sh", "--test-name", "t.py", "--log-file", "t.log"]
         command += ["--trs-file", "t.trs", "--", sys.executable, "t.py"]
         with subprocess.Popen(
@@ -76,6 +77,7 @@ def skips_are_counted():
     missing = "no-such-program is not installed; run ./quickstart check all to install it"
     expected = ["skipped 1 in t: a sanitizer interferes", f"skipped 2 in t: {missing}"]
     assert summary(SKIPS) == (0, [*expected, "1 passed, 0 failed, 3 skipped"])
+
     expected = ["skipped 1 in t: the reason", "0 passed, 0 failed, 1 skipped"]
     assert summary("print('the reason'); sys.exit(77)") == (0, expected)
 
@@ -84,6 +86,7 @@ def unexpected_skips_fail():
     status, lines = summary(SKIPS, SHMBUS_CHECK="whole")
     assert (status, lines[-1]) == (1, "1 passed, 2 failed, 1 skipped"), lines
     assert any(line.startswith("failed in t: first: skipped") for line in lines), lines
+
     status, lines = summary("print('the reason'); sys.exit(77)", SHMBUS_CHECK="whole")
     assert (status, lines[-1]) == (1, "0 passed, 1 failed, 0 skipped"), lines
 

@@ -58,12 +58,14 @@ def check_faults(directory):
     good = [f"done {i}" for i in range(4)]
     finished = run(WRITES, directory)
     tap.case("does nothing without a rule", lines(finished) == good, finished)
+
     finished = run(WRITES, directory, SHMBUS_FAULT="before:fdatasync:3:kill")
     tap.case(
         "kills before the third fdatasync",
         finished.returncode == -signal.SIGKILL and lines(finished) == good[:2],
         finished,
     )
+
     finished = run(WRITES, directory, SHMBUS_FAULT="after:pwrite:2:EIO")
     tap.case(
         "reports an error after the call",
@@ -71,15 +73,18 @@ def check_faults(directory):
         and os.path.getsize(os.path.join(directory, "a.log")) == 4,
         finished,
     )
+
     finished = run(READS, directory, SHMBUS_FAULT="before:pread:2:EIO")
     tap.case(
         "fails a read",
         lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
         finished,
     )
+
     finished = run(WRITES, directory, SHMBUS_FAULT="before:pwrite:3+:ENOSPC")
     full = [f"error {i} {errno.ENOSPC}" for i in (2, 3)]
     tap.case("keeps failing with n+", lines(finished) == good[:2] + full, finished)
+
     finished = run(
         WRITES, directory, SHMBUS_FAULT="before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO"
     )
@@ -88,6 +93,7 @@ def check_faults(directory):
         lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
         finished,
     )
+
     armed = WRITES.replace("os.pwrite", "i == 2 and open('armed', 'w').close(); os.pwrite")
     finished = run(
         armed,
@@ -101,6 +107,7 @@ def check_faults(directory):
         lines(finished) == good[:2] + [f"error 2 {errno.EIO}", "done 3"],
         finished,
     )
+
     with open(os.path.join(directory, "log"), encoding="utf-8") as log:
         words = log.read().split()
     tap.case(
@@ -108,6 +115,7 @@ def check_faults(directory):
         words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log"),
         words,
     )
+
     with open(os.path.join(directory, "armed"), "w", encoding="utf-8") as quoted:
         quoted.write("before:fdatasync:4:EIO")
     finished = run(
@@ -121,6 +129,7 @@ def check_faults(directory):
         lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
         finished,
     )
+
     for bad in (
         "before:fdatasinc:1:EIO",
         "fdatasync:1:EIO",
@@ -139,8 +148,10 @@ def check_stop(directory):
     )
     program = "import os; fd = os.open('s', os.O_RDWR | os.O_CREAT); os.fsync(fd); os._exit(7)"
     child = subprocess.Popen([sys.executable, "-c", program], cwd=directory, env=environment)
+
     _, status = os.waitpid(child.pid, os.WUNTRACED)
     stopped = os.WIFSTOPPED(status)
+
     os.kill(child.pid, signal.SIGCONT)
     _, status = os.waitpid(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
@@ -166,12 +177,14 @@ def check_hold(directory):
         stdout=subprocess.PIPE,
         text=True,
     )
+
     output = child.stdout.readline()
     wait_until(
         lambda: os.path.exists(log) and " hold " in pathlib.Path(log).read_text(),
         what="the call to be held",
     )
     held = child.poll() is None
+
     os.unlink(armed)
     output += child.communicate()[0]
     tap.case(
@@ -214,6 +227,7 @@ def check_power_loss(directory):
     powerloss.begin(live, shadow)
     finished = run(PAGES, live, SHMBUS_SHADOW=shadow)
     tap.case("shadowing does not affect the writer", finished.returncode == 0, finished)
+
     flushed, new, none = b"F" * 4096, b"U" * 4096, bytes(4096)
     torn = [b"U" * 2048 + bytes(2048), bytes(2048) + b"U" * 2048]
     kept_all, names, mixtures, late_bytes, once = True, set(), set(), set(), set()
@@ -223,21 +237,26 @@ def check_power_loss(directory):
         names.update(found)
         log = "renamed" if "renamed" in found else "log"
         kept_all &= ("log" in found) != ("renamed" in found)
+
         with open(os.path.join(out, log), "rb") as file:
             data = file.read()
         pages = [data[i : i + 4096] for i in range(0, len(data), 4096)]
         kept_all &= len(pages) == 64 and only(pages[:32], [flushed])
         kept_all &= only(pages[32:], [new, none] + torn)
         mixtures.add(tuple(pages[32:]))
+
+        # These seeds lose all that is unflushed, or nothing; see powerloss.py.
         if seed % 4 == 0:
             kept_all &= only(pages[32:], [none]) and found == ["log"]
         if seed % 4 == 1:
             kept_all &= only(pages[32:], [new]) and found == ["late", "once", "renamed"]
+
         for name, seen in (("late", late_bytes), ("once", once)):
             if name in found:
                 with open(os.path.join(out, name), "rb") as file:
                     seen.add(file.read())
         shutil.rmtree(out)
+
     tap.case("flushed pages and one name of a renamed file always survive", kept_all)
     tap.case("unflushed pages may or may not survive", len(mixtures) > 20, len(mixtures))
     tap.case(
@@ -275,13 +294,16 @@ def check_memory_and_begin(directory):
     with open(os.path.join(live, "gone"), "w", encoding="utf-8") as file:
         file.write("was flushed before")
     powerloss.begin(live, shadow)
+
     finished = run(MEMORY, live, SHMBUS_SHADOW=shadow)
     tap.case("a mapped file can be flushed", finished.returncode == 0, finished)
+
     out, counts = cut(live, shadow, 0)
     with open(os.path.join(out, "mapped"), "rb") as file:
         data = file.read()
     firsts = [data[i * 4096] for i in range(4)]
     tap.case("msync flushes only the given pages", firsts == [0, 66, 0, 0], (firsts, counts))
+
     # The directory was flushed before the file was removed and before d was created.
     tap.case("an unflushed unlink is undone", os.path.exists(os.path.join(out, "gone")))
     tap.case(
@@ -291,6 +313,7 @@ def check_memory_and_begin(directory):
     with open(os.path.join(out, "gone"), encoding="utf-8") as file:
         text = file.read()
     tap.case("the content recorded by begin is restored", text == "was flushed before", text)
+
     tool = os.path.join(HERE, "powerloss.py")
     finished = subprocess.run(
         [sys.executable, tool, "cut", live, shadow, out + "b", "1"],

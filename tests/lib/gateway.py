@@ -21,6 +21,7 @@ def require():
         raise tap.Skip("the Python binding is disabled")
     if os.environ["SANITIZED"] == "yes":
         raise tap.Skip("a sanitizer interferes")
+
     sys.path.insert(0, str(BINDING))
     return __import__("shmbus")
 
@@ -48,6 +49,7 @@ class Host:
         self.uptime = 0
         self.lag = (self.lag or 0) + downtime if stale else None
         self.let_pass(0)
+
         self._boot = harness.fake_reboot(self.bus.directory)
         self.start()
 

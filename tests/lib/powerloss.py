@@ -44,6 +44,8 @@ def key_of(path):
     if rc != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), path)
+
+    # The offsets are those of stx_mask, stx_ino and stx_btime in struct statx.
     raw = buffer.raw
     mask = int.from_bytes(raw[0:4], sys.byteorder)
     inode = int.from_bytes(raw[32:40], sys.byteorder)
@@ -97,6 +99,7 @@ def begin(live, shadow):
     shutil.rmtree(shadow, ignore_errors=True)
     os.makedirs(os.path.join(shadow, "files"))
     os.makedirs(os.path.join(shadow, "dirs"))
+
     for directory, _, files in os.walk(live):
         with open(os.path.join(shadow, "dirs", key_of(directory)), "w", encoding="utf-8") as rows:
             for name, (key, is_directory) in list_dir(directory).items():
@@ -115,6 +118,7 @@ class Loss:
         self.random = random.Random(seed)
         # The probability that an unflushed change has reached the disk anyway.
         self.chance = {0: 0.0, 1: 1.0}.get(seed % 4, self.random.uniform(0.05, 0.95))
+
         self.paths = {}
         for directory, _, files in os.walk(live):
             self.paths[key_of(directory)] = directory
@@ -122,6 +126,7 @@ class Loss:
                 path = os.path.join(directory, name)
                 if stat.S_ISREG(os.lstat(path).st_mode):
                     self.paths[key_of(path)] = path
+
         self.counts = {
             "seed": seed,
             "files": 0,
@@ -164,11 +169,13 @@ class Loss:
                 name = group_of[name]
             return name
 
+        # Names that have had the same inode form one group.
         first_name = {}
         for name in changed:
             for entry in (old.get(name), new.get(name)):
                 if entry:
                     group_of[root(name)] = root(first_name.setdefault(entry[0], name))
+
         takes_new = {}
         for name in changed:
             if root(name) not in takes_new:
@@ -185,12 +192,14 @@ class Loss:
         if not self.happens():
             self.count("pages", False)
             return old
+
         if self.chance < 1.0 and self.random.random() < 0.2:
             self.counts["pages_torn"] += 1
             half = PAGE // 2
             return (
                 new[:half] + old[half:] if self.random.random() < 0.5 else old[:half] + new[half:]
             )
+
         self.count("pages", True)
         return new
 
@@ -200,6 +209,7 @@ class Loss:
         old = os.pread(target, length, at).ljust(length, b"\0")
         if new == old:
             return
+
         after = self.page_after(old, new)
         if after != old:
             os.pwrite(target, after, at)
@@ -212,6 +222,8 @@ class Loss:
             copy_sparse(flushed, target)
         else:
             open(target, "wb").close()
+
+        # A file that has been deleted has only its flushed content.
         if key not in self.paths:
             return
         with open(self.paths[key], "rb") as live, open(target, "r+b") as out:
@@ -220,6 +232,7 @@ class Loss:
             if live_size != out_size and self.happens():
                 os.ftruncate(out.fileno(), live_size)
                 out_size = live_size
+
             size = min(live_size, out_size)
             pages = set()
             for fd in (live.fileno(), out.fileno()):

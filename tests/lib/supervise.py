@@ -31,6 +31,7 @@ def wait_for_exit(test, seconds, signals):
         if pid == test:
             code = os.waitstatus_to_exitcode(status)
             return code if code >= 0 else 128 - code
+
         if pid == 0:
             received = signal.sigtimedwait(signals, max(deadline - time.monotonic(), 0))
             if not received:
@@ -69,11 +70,13 @@ def main():
     prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     prctl(PR_SET_PDEATHSIG, signal.SIGHUP, 0, 0, 0)
     os.setpgid(0, 0)  # to survive a SIGKILL that is sent to the process group of make
+
     # Python ignores SIGPIPE and SIGXFSZ, and a background job of a script ignores SIGINT.
     defaults = {*SIGNALS, signal.SIGPIPE, signal.SIGXFSZ}
     test = os.posix_spawnp(
         command[0], command, os.environ, setpgroup=0, setsigmask=(), setsigdef=defaults
     )
+
     try:
         return wait_for_exit(test, seconds, SIGNALS)
     except TimeoutError:

@@ -42,6 +42,8 @@ class Browser:
         self._replies, replies = os.pipe()
 
         def pass_pipes():
+            # Chromium uses the descriptors 3 and 4. Either pipe may have one of these numbers
+            # already, so both are first copied to higher ones.
             high = [fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 5) for fd in (commands, replies)]
             os.dup2(high[0], 3)
             os.dup2(high[1], 4)
@@ -59,6 +61,7 @@ class Browser:
         )
         os.close(commands)
         os.close(replies)
+
         try:
             target = harness.until(self._find_page, "Chromium's page", TIMEOUT_S)
             attached = self.call("Target.attachToTarget", targetId=target, flatten=True)
@@ -90,6 +93,7 @@ class Browser:
                 self._log.seek(0)
                 raise RuntimeError(f"Chromium does not respond:\n{self._log.read()[-3000:]}")
             self._input += data
+
         message, _, self._input = self._input.partition(b"\0")
         return json.loads(message)
 
@@ -110,6 +114,7 @@ class Browser:
         if self._session:
             command["sessionId"] = self._session
         os.write(self._commands, json.dumps(command).encode() + b"\0")
+
         while (message := self._receive()).get("id") != self._last_id:
             self._note(message.get("method"), message.get("params"))
         assert "error" not in message, (method, message)

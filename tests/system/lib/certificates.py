@@ -63,6 +63,7 @@ class Authority:
             context.minimum_version = context.maximum_version = version
         if suite:
             context.set_ciphers(suite)
+
         client = wire.Client(address, receive_bytes)
         client.socket = context.wrap_socket(client.socket, server_hostname="localhost")
         return client

@@ -24,6 +24,7 @@ class History:
         self.violations = []
 
     def add_producer(self, lines, name="producer"):
+        # Until the line HEALED, the sends go to a list that is then discarded.
         late = []
         for line in lines:
             word, *rest = line.split()
@@ -62,6 +63,7 @@ def _conflicting_values(history):
                     f"two values at partition {partition} offset {offset}: {known} and"
                     f" {(producer, seq)} (read by {name})"
                 )
+
     for value, position in history.acked.items():
         if position in at and at[position] != value:
             yield f"acknowledged {value} at {position}, but {at[position]} is there"
@@ -84,6 +86,7 @@ def _values(history, complete, duplicates_allowed):
         for _, _, producer, seq in history.reads[name]:
             seen[producer, seq] += 1
         break
+
     for value in history.acked:
         if seen[value] == 0:
             yield f"lost: {value} was acknowledged and is not in the log"
@@ -140,6 +143,7 @@ def check_copy(history, name, duplicates_allowed=False):
     """Like check(), for a consumer that has read a whole copy of the topic, with other offsets.
     With `duplicates_allowed`, the first copies of the values must be in order."""
     violations = [*history.violations, *_values(history, [name], duplicates_allowed)]
+
     first = {}
     for read in history.reads[name]:
         first.setdefault(read[2:], read)

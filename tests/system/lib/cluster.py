@@ -119,6 +119,7 @@ class Broker(harness.Bus):
         no other broker, and leaves out the health checks that depend on the machine."""
         done = self.busctl("--json", "cluster", "status", "--local", "-t", 30, check=False)
         assert done.stdout, f"{self}: {done.stderr}{self.busd.tail()}"
+
         status = json.loads(done.stdout)
         checks = None, "quorum", "broker_down", "offline_partitions", "under_replicated"
         status["problems"] = [p for p in status["problems"] if p.get("check") in checks]
@@ -178,6 +179,7 @@ class Cluster:
         broker.on_topic_created = self._wait_known
         self._cleanup.enter_context(broker)
         self.brokers.append(broker)
+
         if network:
             self._connect(broker)
         return broker
@@ -189,6 +191,7 @@ class Cluster:
         if inviter:
             broker.token = broker.directory / "token"
             broker.token.write_text(inviter.busctl("cluster", "invite").stdout)
+
         broker.start(**start_options)
         if wait:
             self.wait_healthy()
@@ -228,6 +231,7 @@ class Cluster:
         """Empties the data directory of a broker that is down, and joins it in its old place."""
         self.wait_fenced(broker)
         token = self.observer().busctl("cluster", "invite", "--replace", broker.node, *options)
+
         broker.remove_shared_memory()
         shutil.rmtree(broker.data, ignore_errors=True)
         broker.token = broker.directory / "token"
@@ -308,6 +312,7 @@ class Cluster:
         if not self._switch:
             self._switch = self._new_network()
             self._switch.ip("link add switch up type bridge")
+
         self._switch.ip(
             f"link add port{broker.node} up master switch type veth peer name eth0"
             f" address {broker.mac} netns /proc/{os.getpid()}/fd/{broker.network.fd}"
@@ -346,6 +351,7 @@ class Cluster:
             for outside in self.others(*brokers):
                 self.cut(inside, outside)
                 self.cut(outside, inside)
+
         try:
             yield
         finally:

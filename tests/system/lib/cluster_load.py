@@ -74,6 +74,7 @@ def stored_batches(broker, topic, partition):
             break
         except FileNotFoundError:  # the broker has deleted a segment since the listing
             continue
+
     # A truncated segment ends where the next one begins, whatever else it holds.
     limits = [int(path.stem) for path in paths[1:]] + [1 << 63]
     batches = []
@@ -108,6 +109,7 @@ class Client:
             text = out.read()
         text = text[: text.rfind(b"\n") + 1]
         self._read_to += len(text)
+
         for line in text.decode().splitlines():
             word, *rest = line.split()
             assert word not in ("fail", "error", "torn"), f"{self}: {line}"
@@ -137,6 +139,7 @@ class Load:
         self._leaders = {}  # (topic, partition, epoch) → node
         self._epochs = collections.Counter()  # (busd, topic, partition) → epoch
         self._committed = collections.Counter()  # partition → offset
+
         # Small segments roll during faults, and the shim copies a whole file at each flush.
         small = ("-c", "segment.ms=5000", "-c", "segment.preallocate.bytes=262144")
         shape = ("-p", self.partitions, "-r", self.factor())
@@ -182,6 +185,7 @@ class Load:
         """Ends these clients, which must exit cleanly and with a report for each record."""
         for client in clients:
             client.process.popen.terminate()
+
         for client in clients:
             assert client.process.wait(2 * harness.TIMEOUT_S) == 0, client.process.tail()
             client.update()
@@ -237,6 +241,7 @@ class Load:
             for topic in response["Topics"]
             for row in topic["Partitions"]
         }
+
         for key, row in rows.items():
             epoch, leader = row["LeaderEpoch"], row["LeaderId"]
             assert epoch >= self._epochs[broker.busd, *key], f"{broker}: an epoch fell: {key} {row}"
@@ -322,6 +327,7 @@ class Load:
         for client in self.clients:
             if client.kind == "group":
                 read.update(line for line in client.process.lines() if line.startswith("read"))
+
         stored = {line for line in log if line.startswith("read")}
         yield from (f"not in the log, but the group has: {line}" for line in read - stored)
         for line in stored - read:
@@ -335,6 +341,7 @@ class Load:
         replicas = [self.brokers.node(node) for node in nodes]
         copies = [stored_batches(broker, topic, partition) for broker in replicas]
         assert all(copies), f"a replica of {topic}-{partition} is empty"
+
         start = 0
         if topic == OFFSETS:  # each replica compacts by itself, but never its last segment
             start = max(int(segments(broker, topic, partition)[-1].stem) for broker in replicas)
@@ -342,6 +349,7 @@ class Load:
         for node, other in zip(nodes[1:], others):
             for a, b in itertools.zip_longest(first, other):
                 assert a == b, f"{topic}-{partition}: {nodes[0]} has {a!r:.200}, {node} {b!r:.200}"
+
         epochs = [struct.unpack_from(">i", raw, 12)[0] for _, raw in first]
         assert epochs == sorted(epochs), f"the leader epochs of {topic}-{partition} fall"
 
@@ -359,6 +367,7 @@ class Load:
         ends = {t: self.until(lambda: find_ends(t), f"the ends of {t}") for t in (TOPIC, OFFSETS)}
         late = self.brokers.node(1).worker("consume", TOPIC, 0, sum(ends[TOPIC]))
         assert late.wait() == 0, late.tail()
+
         producers = [c.process for c in self.clients if c.kind in ("produce", "stream")]
         readers = [c for c in self.clients if c.kind == "consume"]
         for reader in readers:
@@ -366,6 +375,7 @@ class Load:
         history.expect_valid(producers, late.lines(), [reader.process for reader in readers])
         violations = list(self._member_violations(late.lines()))
         assert not violations, violations[:20]
+
         self.wait_healthy()  # a replica in the ISR has all records below the high watermark
         for topic, offsets in ends.items():
             for partition, end in enumerate(offsets):

@@ -29,6 +29,7 @@ class Disk:
             bus.busd.signal(signal.SIGSTOP)
             bus.busd.wait_stopped()
         lost = powerloss.cut(str(self.live), str(self.shadow), str(after), seed)
+
         bus.kill()
         bus.remove_shared_memory()
         shutil.rmtree(self.live)

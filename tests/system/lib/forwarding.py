@@ -52,6 +52,7 @@ class Relay:
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._sockets = []
+
         self._server = socket.socket()
         # A large buffer would acknowledge bytes long before they have crossed the link.
         self._server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
@@ -98,6 +99,8 @@ class Relay:
                     self.bytes += len(data)
                     sent = max(self._free_at[way], time.monotonic()) + len(data) / self.rate
                     self._free_at[way] = sent
+
+                # After one loss nothing more passes, since a TCP stream cannot have a gap.
                 is_intact &= self.passes_responses if way else self.on_request(data)
                 if is_intact:
                     line.put((sent + self.round_trip_s / 2, data))
@@ -121,11 +124,13 @@ class Link:
         alone["log.segment.bytes"] = "2m"
         self.edge, self.center = hosts.prepare(alone), hosts.prepare(alone)
         self.address = f"{self.center.address}:9093"
+
         authority = certificates.Authority(directory)
         certificates.certificate(directory, "server", "/CN=center", address=self.center.address)
         self.center.settings.update(authority.settings(listeners=f"SASL_SSL://{self.address}"))
         self.center.settings["sasl.enabled.mechanisms"] = "PLAIN,SCRAM-SHA-256"
         self.edge.settings["http.listener"] = "127.0.0.1:0"
+
         self.program, self.preexec, self.relay = PROGRAM, None, None
         self.properties = {
             "security.protocol": "SASL_SSL",
@@ -170,6 +175,7 @@ class Link:
         path = self.directory / f"{self.edge.names}.properties"
         settings = {**self.properties, **(properties or {})}
         path.write_text("# a comment\n\n" + "".join(f"{n} = {v}\n" for n, v in settings.items()))
+
         command = [self.program, direction, address or self.address, "-F", path, "--name", name]
         command += ["--socket", self.edge.socket, *arguments]
         path.chmod(0o644)
@@ -232,6 +238,7 @@ def link(hosts=False, start=True, relay=None, unprivileged=False):
             made.start_center()
         if start and unprivileged:
             made.edge.busctl("acl", "add", "-x", UID, "-t", "*", "-o", TOPIC_RIGHTS)
+
         try:
             yield made
         except Exception:
@@ -296,6 +303,7 @@ def expect(bus, topic, expected, repeats=False):
         f"{len(expected)} records in {topic}",
         detail=lambda: str(values(bus, topic))[:1000],
     )
+
     found = values(bus, topic)
     found = list(dict.fromkeys(found)) if repeats else found
     assert found == expected, [value[:20] for value in found]

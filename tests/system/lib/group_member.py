@@ -51,6 +51,7 @@ class Member:
                 del self.owned[key]
             elif word == "read":
                 self.read.append((rest[0], int(rest[1]), int(rest[2])))
+
             if word in ("assigned", "revoked", "lost", "stored"):
                 self.events.append(line.strip())
         return lines

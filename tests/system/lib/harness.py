@@ -7,8 +7,8 @@
         producer = bus.worker("produce", "t", 1, 1000)
         ...
 
-Nothing here synchronizes by sleeping: start() waits for READY=1, Process.line() for a matching
-line, and Process.wait_for_lines() for a number of lines of one kind."""
+Nothing here synchronizes by sleeping: start() waits for READY=1, Process.wait_for_line() for a
+matching line, and Process.wait_for_lines() for a number of lines of one kind."""
 
 import collections
 import contextlib
@@ -174,6 +174,7 @@ class Process:
                 preexec_fn=preexec,
                 pass_fds=fds,
             )
+
         self.pid = self.popen.pid
         self._read_to = 0  # bytes of output already counted in _words
         self._words = collections.Counter()
@@ -193,6 +194,7 @@ class Process:
         with open(self.out_path, "rb") as out:
             out.seek(self._read_to)
             new_data = out.read()
+
         end = new_data.rfind(b"\n") + 1
         self._read_to += end
         for line in new_data[:end].splitlines():
@@ -285,6 +287,7 @@ class Notify:
         it."""
         deadline = time.monotonic() + seconds
         while True:
+            # Check this first: a process may send the message and exit at once.
             ended = not process.alive()
             while select.select([self.socket], [], [], 0 if ended else 0.02)[0]:
                 message = self.socket.recv(4096).decode()
@@ -317,9 +320,11 @@ class Bus:
                 process.signal(signal.SIGCONT)
             process.kill()
         self._count_connecting()
+
         reports = [
             report for process in self.processes for report in sanitizer_reports(process.err())
         ]
+
         self.remove_shared_memory()
         shutil.rmtree(self.directory, ignore_errors=True)
         if reports:
@@ -332,6 +337,7 @@ class Bus:
             env.pop(name, None)
         env.pop("BUS_SOCKET", None)
         env["HOME"] = str(self.directory)
+
         if fault or shadow:
             env["LD_PRELOAD"] = str(SHIM)
             env["ASAN_OPTIONS"] = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
@@ -342,6 +348,7 @@ class Bus:
             env["SHMBUS_FAULT_WHEN"] = str(when)
         if shadow:
             env["SHMBUS_SHADOW"] = str(shadow)
+
         env.update(extra or {})
         return env
 
@@ -401,6 +408,7 @@ class Bus:
         pipes = select.poll()
         for pipe in self._connecting:
             pipes.register(pipe)
+
         for pipe, _ in pipes.poll(0):
             del self._connecting[pipe]
             os.close(pipe)
@@ -424,6 +432,7 @@ class Bus:
         stored. Leaves it running."""
         assert self.stop() == 0, self.busd.tail()
         self.start()
+
         checks = [problem["check"] for problem in self.json("status")[0]["problems"]]
         assert not any(NOT_LOADED.search(check) for check in checks), checks
         assert "to rebuild the snapshot" not in self.busd.err(), self.busd.tail()
@@ -450,6 +459,7 @@ class Bus:
             timeout=seconds,
             preexec_fn=preexec,
         )
+
         for report in sanitizer_reports(done.stderr):
             raise AssertionError(report)
         return done
@@ -475,6 +485,7 @@ class Bus:
     def worker(self, kind, topic, number, count, *settings, env=None, stdin=None, preexec=None):
         arguments = [BUILD / "tests/system/lib/worker", kind, self.socket, topic, number, count]
         env = without_leak_check(env or self.environment())
+
         self._count_connecting()  # closes the pipes of earlier workers
         pipe, other_end = os.pipe()
         arguments += [*settings, f"worker.opened_fd={other_end}"]
@@ -513,8 +524,10 @@ class Bus:
         calls = ["strace", "-f", "-o", strace_path, "-e", "trace=desc,network", "-p", self.busd.pid]
         tracer = self.spawn(calls, "strace")
         tracer.wait_for_line("attached")
+
         result = action()
         tracer.stop()
+
         # strace splits a call that another thread interrupts into two lines; the second says
         # "resumed".
         line = rf"^{self.busd.pid} +(?:<\.\.\. )?(\w+)(?:\(| resumed>).* = (\d+)$"

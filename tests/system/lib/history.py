@@ -28,6 +28,7 @@ def check(producers, late, readers=(), **options):
     history.add_consumer("late", late)
     for worker in readers:
         history.add_consumer(worker.name, _lines(worker))
+
     violations = checker.check(history, complete=["late"], **options)
     violations += [
         f"a consumer could not continue: {line}" for line in late if line.startswith("error")
@@ -44,6 +45,7 @@ def expect_valid(producers, late, readers=(), min_acked=1, **options):
     acknowledged."""
     violations = check(producers, late, readers, **options)
     assert not violations, violations[:20]
+
     acked = sum(worker.count("ack") for worker in producers)
     assert acked >= min_acked, f"only {acked} records were acknowledged"
     failed = [line for worker in producers for line in worker.lines() if line.startswith("fail")]

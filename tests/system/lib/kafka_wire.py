@@ -60,6 +60,7 @@ def batch(values, producer=(-1, -1, -1)):
     for i, value in enumerate(values):
         record = b"\0\0" + varint(i) + varint(-1) + varint(len(value)) + value + varint(0)
         records += varint(len(record)) + record
+
     n = len(values)
     tail = struct.pack(">hiqqqhii", 0, n - 1, 1000, 1000, *producer, n) + records
     return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, crc32c(tail)) + tail
@@ -110,6 +111,7 @@ class Client:
             self.socket = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
         else:
             self.socket, address = socket.socket(socket.AF_UNIX), str(address)
+
         self.socket.settimeout(harness.TIMEOUT_S)
         if receive_bytes:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)
@@ -117,6 +119,7 @@ class Client:
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, segment_bytes)
         if source:
             self.socket.bind(source)
+
         self.socket.connect(address)
 
     def __enter__(self):
@@ -214,6 +217,7 @@ class Client:
         response.compact_text()  # error
         response.compact_text()  # cluster
         response.number("i")  # controller
+
         brokers = []
         for _ in range(response.number("B") - 1):
             brokers.append((response.number("i"), response.compact_text(), response.number("i")))

@@ -57,10 +57,12 @@ class Checker:
         self.submitted, self.committed = {}, set()
         self.takes, self.letters = collections.defaultdict(list), collections.defaultdict(list)
         self.log = {record.job: record for record in log}
+
         for letter in letters:
             self.letters[letter.job].append(letter)
         for client, lines in histories.items():
             self._read(client, lines)
+
         for job in {*self.committed, *self.takes, *self.letters, *self.log}:
             self._check_job(job)
         for records in self._loads():
@@ -107,6 +109,7 @@ class Checker:
         places = {take.place for take in takes}
         places |= {(each.partition, each.offset) for each in [record, *letters] if each}
         is_exhausted = all(letter.deliveries == self.limits.deliveries for letter in letters)
+
         self._expect(record or job not in self.committed, "completeness: lost from the log", job)
         self._expect(not record or letters or ACCEPT in answers, "completeness: skipped", job)
         self._expect(is_exhausted or REJECT in answers, "completeness: dead without a cause", job)
@@ -147,6 +150,7 @@ class Checker:
                 due = earlier.confirmed + self.limits.backoff_s - CLOCK_STEP_S
                 self._expect(earlier.answer == RELEASE, "finality: delivered after its end", job)
                 self._expect(later.time >= due, "exclusivity: delivered while held or delayed", job)
+
         # A delivery has no line if its worker has lost its session or the lock before reading it.
         if end - start < self.limits.lock_s and all(end < fault.start for fault in self.faults):
             self._expect(takes[-1].count <= len(takes), "exclusivity: a skipped count", job)
@@ -158,6 +162,7 @@ class Checker:
             takes = self.takes[record.job]
             if end := max(take.confirmed for take in takes):
                 steps += [(min(take.time for take in takes), 1, record.job), (end, -1, record.job)]
+
         unfinished = 0
         for _, step, job in sorted(steps):
             unfinished += step

@@ -48,11 +48,13 @@ class Route:
         self.cleanup = cleanup
         host, port = random.choice(SERVERS.split(",")).split(":")
         first = self.connect({"Host": host, "Port": int(port)})
+
         metadata = first.call("Metadata", 12, Topics=[{"Name": TOPIC}])
         nodes = {node["NodeId"]: node for node in metadata["Brokers"]}
         topic = checked(metadata["Topics"][0])
         if any(row["LeaderId"] not in nodes for row in topic["Partitions"]):
             raise Failed(metadata)
+
         self.coordinator = self.connect(checked(first.call("FindCoordinator", 3, Key=TOPIC)))
         self.topic_id = topic["TopicId"]
         self.leaders = [self.connect(nodes[row["LeaderId"]]) for row in topic["Partitions"]]
@@ -72,10 +74,12 @@ def submit(route):
     for partition, leader in itertools.cycle(enumerate(route.leaders)):
         # Without this limit, a slow machine would not drain the queue in time.
         wait_until(lambda: backlog(route, partition) <= BACKLOG_MAX, math.inf, interval=RETRY_S)
+
         kinds = random.choices("aorp", (12, 3, 1, 1), k=random.choice((1, 1, 3, 10)))
         jobs = [f"{kind}{next(numbers)}" for kind in kinds]
         records = [(int(time.time() * 1000), None, job.encode(), []) for job in jobs]
         batch = batches.build(records, random.choice((batches.NONE, batches.GZIP)))
+
         acks = random.choice((1, 1, -1))
         report("submit", *jobs)
         checked(fixture.produce(leader, TOPIC, batch, partition=partition, acks=acks))
@@ -86,14 +90,17 @@ def submit(route):
 def take_and_answer(session, partition):
     options = {"MaxWaitMs": WAIT_MS, "ShareAcquireMode": random.randrange(2)}
     rows = share.rows(checked(session.fetch(random.randint(1, 5), **options)))
+
     acks = []
     for offset, value, count in (d for row in rows for d in share.deliveries(checked(row))):
         report("take", value.decode(), partition, offset, count)
         acks.append(share.batch(offset, offset, queue_checker.answer(value.decode(), count)))
     if not acks:
         return
+
     if signal.sigtimedwait([signal.SIGUSR1], 0):
         os.kill(os.getpid(), signal.SIGSTOP)
+
     answered, event = time.monotonic(), "failed"
     try:
         checked(share.rows(checked(session.acknowledge(*acks, partition=partition)))[0])
@@ -107,6 +114,7 @@ def work(route):
         share.Worker(leader, TOPIC, route.topic_id, [partition], version=random.choice((1, 2)))
         for partition, leader in enumerate(route.leaders)
     ]
+
     epoch, heartbeat_due = share.OPEN, 0.0
     for partition, session in itertools.cycle(enumerate(sessions)):
         if time.monotonic() >= heartbeat_due:

@@ -88,6 +88,7 @@ def produce(producer, topic, number, sequence, pending):
         say("send", number, seq)
         pending[seq] = None
         producer.produce(topic, value_of(number, seq), f"{seq % 17}", on_delivery=on_delivery)
+
         due = time.monotonic() + PAUSE_S
         while (left := due - time.monotonic()) > 0:
             producer.poll(left + 0.001)  # it rounds down to milliseconds
@@ -118,6 +119,7 @@ def print_message(message):
     if message.error():
         say("error", message.error().name(), message.error().str())
         return False
+
     number, seq, size, _ = message.value().split(b" ", 3)
     if int(size) == len(message.value()):
         say("read", message.partition(), message.offset(), int(number), int(seq))
@@ -143,6 +145,7 @@ def consume(settings, topic, _):
     while not (partitions := consumer.list_topics(topic).topics[topic].partitions):
         consumer.poll(PAUSE_S)
     consumer.assign([confluent_kafka.TopicPartition(topic, p, 0) for p in partitions])
+
     while not stopping:
         if (message := consumer.poll(0.1)) is not None:
             print_message(message)
@@ -156,11 +159,13 @@ def group(settings, topic, _):
 
     consumer = open_consumer(settings)
     consumer.subscribe([topic], on_assign=on_assign)
+
     due = 0
     while not stopping:
         message = consumer.poll(0.1)
         if message is None:
             continue
+
         if message.error() and "Failed to fetch committed offset" in message.error().str():
             # librdkafka 2.0 does not ask the next coordinator, and leaves the partitions idle.
             consumer.unsubscribe()

@@ -34,11 +34,13 @@ class Login:
         assert (
             fields["r"].startswith(self.nonce) and len(fields["r"]) >= len(self.nonce) + 20
         ), fields
+
         self.key = salted(
             self.password, base64.b64decode(fields["s"]), int(fields["i"]), self.digest
         )
         plain = f"c=biws,r={fields['r']}"
         self.auth_message = f"{self.bare},{challenge.decode()},{plain}".encode()
+
         client = self.sign(self.key, b"Client Key")
         signature = self.sign(hashlib.new(self.digest, client).digest(), self.auth_message)
         proof = bytes(a ^ b for a, b in zip(client, signature))

@@ -73,6 +73,7 @@ class Disk:
         fd = os.open(self.path, os.O_RDONLY)
         fcntl.ioctl(fd, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
         os.close(fd)
+
         self._run("umount", self.path)
         self._run("mount", "-o", "loop", self.path.with_name("image"), self.path)
 
@@ -87,6 +88,7 @@ def skip_reason(kind):
     can_format = shutil.which(f"mkfs.{kind}") and os.path.exists("/dev/loop-control")
     if kind in FORMATS and not can_format:
         return f"no mkfs.{kind} or no loop devices"
+
     probe = pathlib.Path(tempfile.mkdtemp(prefix="shmbus-mount-probe-"))
     result = subprocess.run(
         ["mount", "-t", "tmpfs", "shmbus-test", str(probe)], check=False, capture_output=True

@@ -41,10 +41,12 @@ def run(name, function, *arguments, needs=()):
     Skip. `needs` lists the third-party programs that it requires."""
     if len(sys.argv) > 1 and not re.search(sys.argv[1], name):
         return
+
     missing = [program for program in needs if not shutil.which(program)]
     if missing:
         missing_dependency(name, " and ".join(missing))
         return
+
     try:
         function(*arguments)
     except Skip as why:

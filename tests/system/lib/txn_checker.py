@@ -46,6 +46,7 @@ class History:
             if event == FENCED:
                 is_fenced = True
                 continue
+
             self.last_events[event["txn"]] = event["event"]
             if event["event"] == "committing":
                 self.counts[event["txn"]] = event["count"]
@@ -86,10 +87,12 @@ def _transactions(history):
     visible = collections.Counter(_txn(r) for log in history.logs.values() for r in committed(log))
     for txn in sorted({*visible, *history.last_events}):
         event, count = history.last_events.get(txn, "open"), history.counts.get(txn)
+        # A commit without a result may have taken effect or not, but never in part.
         if visible[txn] not in {"committed": [count], "committing": [0, count]}.get(event, [0]):
             yield f"atomicity: {txn} was last {event}, and shows {visible[txn]} of {count} records"
         if visible[txn] and txn in history.fenced:
             yield f"ordering: a fenced producer has committed {txn}"
+
     for partition, offset in history.offsets.items():
         if any(record.offset >= offset for record in committed(history.logs[partition])):
             yield f"atomicity: the committed offset {offset} of {partition} is not past its records"
@@ -101,14 +104,18 @@ def _log(partition, log, bounds):
         if entry.epoch < epochs.get(entry.producer, 0):
             yield f"ordering: {entry} of {partition} follows epoch {epochs[entry.producer]}"
         epochs[entry.producer] = entry.epoch
+
     for record, marker in _with_markers(log):
         starts.setdefault(marker.offset, record.offset)
         if markers.setdefault(_txn(record), marker) != marker:
             yield f"ordering: {record} of {partition} follows its marker {markers[_txn(record)]}"
+
+    # The LSO is the first offset of the oldest transaction whose marker is not yet visible.
     for stable, end in sorted(bounds):
         expected = min([end] + [start for marker, start in starts.items() if marker >= end])
         if stable != expected:
             yield f"ordering: at high watermark {end}, {partition} had LSO {stable}, not {expected}"
+
     if NO_MARKER.offset in starts:
         start = starts[NO_MARKER.offset]
         yield f"termination: a transaction is open at offset {start} of {partition}"
@@ -119,6 +126,7 @@ def _outputs(history):
     outputs = collections.defaultdict(collections.Counter)
     for (topic, _), log in history.logs.items():
         outputs[topic].update(record.value.split("/")[0] for record in committed(log))
+
     for topic, found in outputs.items():
         for value in (inputs - found) + (found - inputs):
             yield f"exactly once: {topic} has {value} {found[value]} times, not {inputs[value]}"

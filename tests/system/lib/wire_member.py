@@ -105,6 +105,7 @@ class Member:
         response.text()  # protocol
         response.text()  # leader
         self.id = response.text() or self.id
+
         members = []
         for _ in range(response.number("i")):
             members.append(response.text())

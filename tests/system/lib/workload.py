@@ -40,6 +40,7 @@ def check(bus, workload, rows=None):
     assert [r[0] for r in rows] == sorted({r[0] for r in rows}), "offsets are not increasing"
     assert [r[2] for r in rows] == sorted(r[2] for r in rows), "records were reordered"
     assert all(offset == number for offset, _, number in rows), "a record is at the wrong offset"
+
     last = {key: number for _, key, number in rows}
     assert (
         last == workload.last

@@ -50,6 +50,7 @@ class Codec:
                 return b"\xff"
             marker = b"\1" if is_nullable_struct(field) else b""
             return marker + self.put_struct(field.fields, value)
+
         fmt = ">h" if field.type == "str" and not is_array else ">i"
         if value is None or isinstance(value, Length):
             return self.put_length(value.n if value else -1, fmt)
@@ -71,6 +72,7 @@ class Codec:
                     raw += encoded
                 else:
                     tags.append(uvarint(field.tag) + uvarint(len(encoded)) + encoded)
+
         return raw + uvarint(len(tags)) + b"".join(tags) if self.flexible else raw
 
     def get_fixed(self, fmt):
@@ -88,6 +90,7 @@ class Codec:
         if not is_array and field.type == "struct":
             is_null = is_nullable_struct(field) and self.get_fixed("b") < 0
             return None if is_null else self.get_struct(field.fields)
+
         fmt = "h" if field.type == "str" and not is_array else "i"
         n = self.get_uvarint() - 1 if self.flexible else self.get_fixed(fmt)
         if n < 0:
@@ -116,6 +119,7 @@ def send(client, api, version, request, client_id="test"):
 def receive(client, api, version):
     codec = Codec(api, version)
     codec.raw = client.receive().raw
+    # Skip the correlation id and the tagged fields, which the header of ApiVersions never has.
     codec.at = 5 if codec.flexible and api.name != "ApiVersions" else 4
     response = codec.get_struct(api.response.fields)
     assert codec.at == len(codec.raw), "the response has trailing bytes"

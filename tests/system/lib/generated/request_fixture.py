@@ -55,12 +55,16 @@ class Fixture:
         self.admin = wire.Client(self.broker.socket)
         self.names = (f"name{n}" for n in itertools.count())
         self.state = {}
+
+        # All further requests go to the coordinator.
         found = self.brokers.until(lambda: self.try_call("FindCoordinator", 0), "a coordinator")
         self.broker = brokers.node(found["node_id"])
         self.admin = wire.Client(self.broker.socket)
+
         self.state = self.create_topic()
         self.call("AlterUserScramCredentials", deletions=[])
         self.call("CreateAcls")
+
         self.state.update(self.brokers.until(self.try_join, "the coordinator to load"))
         self.call("SyncGroup")
         self.call("OffsetCommit")
@@ -223,6 +227,7 @@ class Fixture:
             values = {"group_id": next(self.names), "subscribed_topic_names": [self.state["topic"]]}
             epoch = self.call("ShareGroupHeartbeat", **values)["member_epoch"]
             return {**values, "member_epoch": epoch, "group_ids": [values["group_id"]]}
+
         self.append()
         offsets = ["start_offset", "first_offset", "last_offset"]
         values = dict.fromkeys(offsets, self.state["offset"])
@@ -230,6 +235,7 @@ class Fixture:
         self.call("AlterShareGroupOffsets", **values)
         if name not in ("ShareFetch", "ShareAcknowledge"):
             return values
+
         listing = {"acknowledgement_batches": [], "forgotten_topics_data": []}
         for epoch in itertools.count():
             response = self.call("ShareFetch", **values, **listing, share_session_epoch=epoch)

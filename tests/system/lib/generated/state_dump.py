@@ -41,17 +41,21 @@ def metadata(broker):
     with wire.Client(broker.socket) as client:
         if call(client, "ListPartitionReassignments", topics=None, timeout_ms=60000)["topics"]:
             raise Rejected("a reassignment", IN_PROGRESS)
+
         state = settings(client, BROKER, "")
         for topic in call(client, "DescribeTopicPartitions", topics=[], cursor=None)["topics"]:
             state["topic", topic["name"]] = topic["topic_id"], len(topic["partitions"])
             state["replicas", topic["name"]] = [p["replica_nodes"] for p in topic["partitions"]]
+
         listed = call(client, "ListConfigResources", resource_types=[TOPIC, GROUP])
         for row in listed["config_resources"]:
             state |= settings(client, row["resource_type"], row["resource_name"])
+
         enums = ["resource_type_filter", "pattern_type_filter", "operation", "permission_type"]
         names = ["resource_name_filter", "principal_filter", "host_filter"]
         acls = call(client, "DescribeAcls", **dict.fromkeys(enums, 1), **dict.fromkeys(names))
         state |= {("acl", repr(row)): True for row in normalized(acls["resources"])}
+
         users = call(client, "DescribeUserScramCredentials", users=None)["results"]
         state["quotas", ""] = normalized(call(client, "DescribeClientQuotas", components=[]))
         state |= by_name("token", call(client, "ListTokens")["tokens"], "id")
@@ -69,6 +73,7 @@ def groups(client):
         for row in rows:
             is_moving = row["group_state"] in (b"Assigning", b"Reconciling")
             state["group", row["group_id"]] = normalized(row, *(TARGET if is_moving else ()))
+
         asked = [dict(group_id=i, member_id=None, member_epoch=-1, topics=None) for i in ids]
         request = "DescribeShareGroupOffsets" if group_type == b"share" else "OffsetFetch"
         rows = [row for row in call(client, request, groups=asked)["groups"] if row["topics"]]
@@ -85,6 +90,7 @@ def transactions(client):
     listed = call(client, "ListTransactions", **filters)["transaction_states"]
     ids = [row["transactional_id"] for row in listed]
     rows = call(client, "DescribeTransactions", transactional_ids=ids)["transaction_states"]
+
     if any(row["transaction_state"].startswith(b"Prepare") for row in rows):
         raise Rejected("a marker", IN_PROGRESS)
     return by_name("transaction", rows, "transactional_id")
@@ -97,6 +103,7 @@ def partition(client, topic):
 
     producers = only_partition("DescribeProducers")["active_producers"]
     state = by_name("producer", producers, "producer_id", "last_timestamp", "coordinator_epoch")
+
     offset = state["start", topic] = only_partition("ListOffsets", timestamp=-2)["offset"]
     end = only_partition("ListOffsets", timestamp=-1)["offset"]
     kind = "transactional record" if topic == "transactions" else "record"
@@ -106,6 +113,7 @@ def partition(client, topic):
             if not header["Attributes"] & 0x20:  # a new coordinator may repeat a marker
                 state |= {(kind, (topic, r[0])): r for r in records if r[0] >= offset}
             offset = header["BaseOffset"] + header["LastDelta"] + 1
+
     if kind != "record":
         values = {"fetch_offset": 0, "partition_max_bytes": 1 << 20, "isolation_level": 1}
         aborted = only_partition("Fetch", 4, **values)["aborted_transactions"]
@@ -119,6 +127,7 @@ def everything(leader_of):
     with wire.Client(coordinator.socket) as client:
         call(client, "OffsetFetch", topics=None, member_id=None)  # fails until it has loaded
         state = transactions(client) | groups(client)
+
     for topic in DATA_TOPICS:
         with wire.Client(leader_of(topic).socket) as client:
             state |= partition(client, topic)

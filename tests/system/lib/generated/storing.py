@@ -56,6 +56,8 @@ def until_accepted(function):
             return [function()]
         except Rejected as rejection:
             rejections.append(rejection)
+            # These errors mean that a topic, its leader, its replicas or the coordinator is not
+            # ready yet.
             if rejection.args[1] <= {3, 5, 6, 14, 15, 16, 19, 78, 100}:
                 return None
             raise
@@ -168,6 +170,7 @@ def join_consumer(run):
     """Also confirms the assignment, because busd does not store that it waits for that."""
     member = {"member_id": "m", "server_assignor": None}
     joined = run.call("ConsumerGroupHeartbeat", **member, topic_partitions=[])
+
     owned = (joined["assignment"] or {}).get("topic_partitions")
     if owned:
         report = {"member_epoch": joined["member_epoch"], "topic_partitions": owned}
@@ -217,10 +220,12 @@ def acquire(run):
     odd, run.odd = run.odd, {key: run.odd[key] for key in run.odd if key == "group_id"}
     run.values.update(member_id="m", max_wait_ms=1, max_records=3, forgotten_topics_data=[])
     reset_share(run)
+
     for epoch in itertools.count():
         response = run.call("ShareFetch", acknowledgement_batches=[], share_session_epoch=epoch)
         if any(p["acquired_records"] for t in response["responses"] for p in t["partitions"]):
             break
+
     run.values.update(share_session_epoch=epoch + 1, last_offset=1, acknowledge_types=[1, 2])
     run.odd = odd
 
