@@ -33,8 +33,10 @@ test_wall_is_time(void)
     int64_t before = (int64_t)time(NULL) * 1000;
     int64_t between = clock_wall_ms();
     int64_t after = ((int64_t)time(NULL) + 1) * 1000;
+
     /* time() reads the coarse clock, so it may lag by one tick. */
     CU_ASSERT(before <= between && between <= after + 1000);
+
     int64_t coarse = clock_wall_coarse_ms();
     CU_ASSERT(before <= coarse && coarse <= clock_wall_ms());
 }
@@ -48,6 +50,7 @@ test_backoff(void)
         backoff_fail(&backoff, 100, 3, 10);
         CU_ASSERT_EQUAL(backoff.due_ns, due[i]);
     }
+
     CU_ASSERT_TRUE(backoff_wait(&backoff, 3, 10, INT64_MAX));
     CU_ASSERT_FALSE(backoff_sleep(INT64_MAX, clock_mono_ns() + NS_PER_MS));
     CU_ASSERT_FALSE(backoff_sleep(INT64_MAX, 0));

@@ -13,6 +13,7 @@ test_array_growth(void)
 {
     int *items = NULL, reallocations = 0;
     size_t capacity = 0;
+
     for (int i = 0; i < 1000; i++) {
         size_t before = capacity;
         CU_ASSERT_FATAL(ARRAY_RESERVE(items, capacity, (size_t)i + 1));
@@ -20,6 +21,7 @@ test_array_growth(void)
         items[i] = i;
     }
     CU_ASSERT(reallocations <= 10);
+
     size_t before = capacity;
     CU_ASSERT_FALSE(ARRAY_RESERVE(items, capacity, SIZE_MAX / sizeof *items + 2));
     CU_ASSERT_EQUAL(capacity, before);
@@ -54,6 +56,7 @@ test_heap(void)
     struct heap_node nodes[NODES] = {0};
     bool queued[NODES] = {0};
     CU_ASSERT_FATAL(heap_reserve(&heap, NODES));
+
     unsigned seed = 1;
     for (int step = 0; step < 20000; step++) {
         int chosen = rand_r(&seed) % NODES;
@@ -63,6 +66,8 @@ test_heap(void)
             heap_set(&heap, &nodes[chosen], rand_r(&seed) % 20 - 10);
         else
             heap_remove(&heap, &nodes[chosen]);
+
+        /* Ties go to the lower order, which is the index here. */
         const struct heap_node *lowest = NULL;
         for (int i = 0; i < NODES; i++)
             if (queued[i] && (!lowest || nodes[i].key < lowest->key))
@@ -79,6 +84,7 @@ test_hash_is_keyed(void)
     unsigned used_by_tables;
     HASH_VALUE("orders", 6, used_by_tables);
     CU_ASSERT_EQUAL(used_by_tables, (unsigned)hash_bytes("orders", 6));
+
     uint64_t unkeyed[2];
     siphash128((uint64_t[]){0, 0}, "orders", 6, unkeyed);
     CU_ASSERT_NOT_EQUAL(hash_bytes("orders", 6), unkeyed[0]);

@@ -45,6 +45,7 @@ capture_close(struct capture *capture, char text[CAPTURE_BYTES_MAX])
 {
     dup2(capture->saved_stderr, STDERR_FILENO);
     close(capture->saved_stderr);
+
     ssize_t length = pread(capture->memory, text, CAPTURE_BYTES_MAX - 1, 0);
     close(capture->memory);
     CU_ASSERT_FATAL(length >= 0);
@@ -70,12 +71,14 @@ test_levels(void)
     char text[CAPTURE_BYTES_MAX];
     capture_open(&capture);
     set_journal_stream();
+
     trace_open(TRACE_WARNING);
     trace(TRACE_ERROR, "one %d", 1);
     trace(TRACE_WARNING, "two");
     trace(TRACE_NOTICE, "three");
     trace_open((enum trace_level) - 1);
     trace(TRACE_ERROR, "four");
+
     capture_close(&capture, text);
     CU_ASSERT_STRING_EQUAL(text, "<3>one 1\n<4>two\n");
 }
@@ -87,11 +90,13 @@ test_long_lines(void)
     char text[CAPTURE_BYTES_MAX];
     char words[2000];
     memset(words, 'w', sizeof words);
+
     for (int length = 1015; length <= 1030; length++) {
         capture_open(&capture);
         trace_open(TRACE_INFO);
         trace(TRACE_INFO, "%.*s", length, words);
         trace_open((enum trace_level) - 1);
+
         size_t used = capture_close(&capture, text);
         CU_ASSERT_EQUAL(text[used - 1], '\n');
         CU_ASSERT(used <= 1024);
@@ -108,9 +113,11 @@ test_one_line(void)
     char text[CAPTURE_BYTES_MAX];
     capture_open(&capture);
     set_journal_stream();
+
     trace_open(TRACE_INFO);
     trace(TRACE_INFO, "group %s", "g\n<3>\x1b[2Jmade up\x7f \xc3\xa4\xc2\x9b\xc2\xb0");
     trace_open((enum trace_level) - 1);
+
     capture_close(&capture, text);
     CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4??\xc2\xb0\n");
 }
@@ -124,14 +131,17 @@ test_terminal(void)
     CU_ASSERT_EQUAL_FATAL(openpty(&reader, &terminal, NULL, NULL, NULL), 0);
     setenv("JOURNAL_STREAM", "1:1", 1);
     int saved_stderr = redirect_stderr(terminal);
+
     trace_open(TRACE_INFO);
     trace(TRACE_INFO, "one");
     trace_open((enum trace_level) - 1);
     dup2(saved_stderr, STDERR_FILENO);
+
     ssize_t n = read(reader, text, sizeof text - 1);
     text[n > 0 ? n : 0] = '\0';
     sscanf(text, "%*4d-%*2d-%*2dT%*2d:%*2d:%*2d.%*3d%*1[+-]%*2d:%*2d INFO one%n", &length);
     CU_ASSERT_EQUAL(length, (int)strlen("2026-01-02T12:34:56.789+01:00 INFO one"));
+
     close(saved_stderr);
     close(terminal);
     close(reader);
@@ -150,6 +160,7 @@ admit(int64_t now_ms, const char *user, const char *format, ...)
     va_start(args, format);
     vsnprintf(line.text, sizeof line.text, format, args);
     va_end(args);
+
     bool is_admitted = repeats_admit(&repeats, now_ms, &repeats, user, &line);
     counted += is_admitted ? 1 + line.omitted : 0;
     return is_admitted;
@@ -162,6 +173,7 @@ expect_total(int64_t now_ms, int64_t total)
     while (repeats_take_overdue(&repeats, now_ms, &line))
         counted += 1 + line.omitted;
     CU_ASSERT_EQUAL(counted, total);
+
     memset(&repeats, 0, sizeof repeats);
     counted = 0;
 }
@@ -169,18 +181,23 @@ expect_total(int64_t now_ms, int64_t total)
 static void
 test_backoff(void)
 {
+    /* The pause between two lines doubles from a minute up to an hour. */
     static const int minutes[] = {0, 1, 3, 7, 15, 31, 63, 123, 183, -1};
     int lines = 0, port_lines = 0, now_ms = 0;
+
     for (; now_ms < 4 * HOUR_MS; now_ms += 1000) {
         if (admit(now_ms, "", "t-0: broker 2 is full"))
             CU_ASSERT_EQUAL_FATAL(now_ms, minutes[lines++] * MINUTE_MS);
         port_lines += admit(now_ms, "", "10.0.0.1:%d: no TLS", now_ms / 1000);
     }
     CU_ASSERT(lines == 9 && port_lines == 8 + REPEATS_VARIANTS);
+
+    /* Another cause, broker, partition or address is not a repetition. */
     CU_ASSERT(admit(now_ms, "", "t-0: broker 2 is down"));
     CU_ASSERT(admit(now_ms, "", "t-0: broker 3 is full"));
     CU_ASSERT(admit(now_ms, "", "t-1: broker 2 is full"));
     CU_ASSERT(admit(now_ms, "", "10.0.0.2:1: no TLS"));
+
     expect_total(now_ms + HOUR_MS, 2 * 4 * 3600 + 4);
 }
 
@@ -191,9 +208,12 @@ test_flood(void)
     for (int i = 0; i < 10000; i++)
         lines += admit(0, "eve", "no topic t%d", i);
     CU_ASSERT_EQUAL(lines, REPEATS_USER_KINDS);
+
     CU_ASSERT(admit(0, "anna", "no topic orders"));
+
     CU_ASSERT(admit(MINUTE_MS, "eve", "no topic a"));
     CU_ASSERT_FALSE(admit(MINUTE_MS, "eve", "no topic b"));
+
     expect_total(INT64_MAX, 10003);
 }
 
