@@ -15,8 +15,10 @@ test_reads(void)
     CU_ASSERT_EQUAL(cleaner_checkpoint_parse("0\nclean 17\nrewritten 12\n", &file), 0);
     CU_ASSERT_EQUAL(file.rewritten, 12);
     CU_ASSERT_EQUAL(file.swap_base, -1);
+
     CU_ASSERT_EQUAL(cleaner_checkpoint_parse("0\nclean 17\nrewritten 12\nleft 5\n", &file), 0);
     CU_ASSERT_EQUAL(file.rewritten, 12);
+
     CU_ASSERT_EQUAL(
         cleaner_checkpoint_parse(
             "0\nclean 17\nrewritten 9223372036854775807\nleft 0\nswap 3 17 4096\n", &file),
@@ -50,6 +52,7 @@ test_rejects(void)
         "0\nclean 17\nrewritten 12\nswap 3 17 4096 1\n",
         "0\nclean 17\nrewritten 12\nmore\n",
     };
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         struct cleaner_checkpoint file;
         CU_ASSERT_EQUAL(cleaner_checkpoint_parse(bad[i], &file), -BUS_ERR_INVALID_FORMAT);
@@ -64,8 +67,10 @@ test_path(void)
     char path[PATH_MAX], longer[PATH_MAX + 10];
     CU_ASSERT(cleaner_checkpoint_path("/a/t-0/00000000000000000000.log", path));
     CU_ASSERT_STRING_EQUAL(path, "/a/t-0/cleaner-checkpoint");
+
     CU_ASSERT(cleaner_checkpoint_path("x.log", path));
     CU_ASSERT_STRING_EQUAL(path, "cleaner-checkpoint");
+
     memset(longer, 'a', sizeof longer);
     memcpy(longer + PATH_MAX, "/x", 3);
     CU_ASSERT_FALSE(cleaner_checkpoint_path(longer, path));

@@ -34,6 +34,7 @@ formatted(const char *text, const struct bus_record *record, size_t *size)
     char *bytes = NULL;
     FILE *to = open_memstream(&bytes, size);
     CU_ASSERT_PTR_NOT_NULL_FATAL(to);
+
     CU_ASSERT_EQUAL_FATAL(format_init(&format, text), 0);
     format_write(&format, record, to);
     format_fini(&format);
@@ -76,7 +77,9 @@ test_for_a_terminal(void)
     struct bus_record record = plain;
     record.value = wild;
     record.value_size = sizeof wild - 1;
+
     assert_format("%s", &record, wild, sizeof wild - 1);
+
     struct format format;
     size_t size;
     char *bytes = NULL;
@@ -86,6 +89,7 @@ test_for_a_terminal(void)
     format_write(&format, &record, to);
     format_fini(&format);
     fclose(to);
+
     CU_ASSERT_EQUAL(size, sizeof tame - 1);
     CU_ASSERT_STRING_EQUAL(bytes, tame);
     free(bytes);
@@ -96,9 +100,11 @@ test_null_and_empty(void)
 {
     assert_format("[%k][%s]", &empty, "[][]", 4);
     assert_format("%K %S %T", &empty, "-1 0 -1", 7);
+
     struct bus_record tombstone = empty;
     tombstone.value = NULL;
     assert_format("[%s] %S", &tombstone, "[] -1", 5);
+
     struct bus_record smallest = plain;
     smallest.offset = INT64_MIN;
     assert_format("%o", &smallest, "-9223372036854775808", 20);
@@ -117,6 +123,7 @@ test_rejects_formats(void)
         "a\\", "\\%s", "%{", "%{hex", "%{hex}", "%{}s", "%{hex}T", "%{date}s", "%{utc}T",
         "%{hex}p"};
     struct format format;
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         CU_ASSERT_EQUAL(format_init(&format, bad[i]), -BUS_ERR_INVALID_FORMAT);
         CU_ASSERT_PTR_NULL(format.text);
@@ -131,6 +138,7 @@ test_parts_are_limited(void)
     for (size_t i = 0; i <= FORMAT_PARTS_MAX; i++)
         memcpy(text + 2 * i, "%p", 3);
     CU_ASSERT_EQUAL(format_init(&format, text), -BUS_ERR_INVALID_FORMAT);
+
     text[2 * FORMAT_PARTS_MAX] = '\0';
     CU_ASSERT_EQUAL(format_init(&format, text), 0);
     CU_ASSERT_EQUAL(format.count, FORMAT_PARTS_MAX);
@@ -147,11 +155,13 @@ test_numbers(void)
     CU_ASSERT_EQUAL(number, 65536);
     CU_ASSERT_EQUAL(number_parse("-1", -1, 0, &number), 0);
     CU_ASSERT_EQUAL(number, -1);
+
     static const char *const bad[] = {"", "-", "k", "1kk", "1.5", "0x10", " 1", "+1", "1 ", "101",
         "-1", "9223372036854775808", "9007199254740992k"};
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(number_parse(bad[i], 0, 100, &number), -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_EQUAL(number, -1);
+
     CU_ASSERT_EQUAL(number_parse("99", 0, 100, &number), 0);
     CU_ASSERT_EQUAL(number_parse("100", 0, 100, &number), 0);
 }
@@ -165,9 +175,11 @@ test_suggestions(void)
     CU_ASSERT_PTR_NULL(suggest.best);
     suggest_try(&suggest, "consume");
     CU_ASSERT_STRING_EQUAL(suggest.best, "consume");
+
     CU_ASSERT_EQUAL(suggest_distance("", "abc"), 3);
     CU_ASSERT_EQUAL(suggest_distance("abc", "abc"), 0);
     CU_ASSERT_EQUAL(suggest_distance("ab", "ba"), 1);
+
     char longest[SUGGEST_BYTES_MAX + 2] = {0};
     memset(longest, 'a', SUGGEST_BYTES_MAX);
     CU_ASSERT_EQUAL(suggest_distance(longest, "a"), SUGGEST_BYTES_MAX - 1);
@@ -186,16 +198,18 @@ test_visible_text(void)
         {"\0\x7f", 2, "\\x00\\x7f"}, {"\xc3\xa4", 2, "\xc3\xa4"}, {"\xc3", 1, "\\xc3"},
         {"\xc0\x80", 2, "\\xc0\\x80"}, {"\xed\xa0\x80", 3, "\\xed\\xa0\\x80"},
         {"\xf0\x9f\x9a\x8c", 4, "\xf0\x9f\x9a\x8c"}, {"\xc2\x9b", 2, "\\xc2\\x9b"}, {"", 0, ""}};
+
     for (size_t i = 0; i < sizeof samples / sizeof samples[0]; i++) {
         char *text = text_visible(samples[i].bytes, samples[i].size);
         CU_ASSERT_PTR_NOT_NULL_FATAL(text);
         CU_ASSERT_STRING_EQUAL(text, samples[i].text);
         free(text);
     }
+
     CU_ASSERT_EQUAL(text_columns("a\xc3\xa4z"), 3);
 }
 
-/** Splits input from a pipe. Each of the NULL-terminated `pieces` arrives in a separate read. */
+/** Splits input from a pipe. Each of the NULL-terminated `chunks` arrives in a separate read. */
 static void
 assert_input(const char *separator, const char *const *chunks, const char *const *expected)
 {
@@ -205,6 +219,7 @@ assert_input(const char *separator, const char *const *chunks, const char *const
     size_t size, seen = 0;
     CU_ASSERT_EQUAL_FATAL(pipe(fds), 0);
     CU_ASSERT_EQUAL_FATAL(input_init(&input, fds[0], separator, strlen(separator)), 0);
+
     for (int status; (status = input_next(&input, &record, &size)) != INPUT_END;) {
         if (status == INPUT_RECORD) {
             CU_ASSERT_PTR_NOT_NULL_FATAL(expected[seen]);
@@ -213,6 +228,7 @@ assert_input(const char *separator, const char *const *chunks, const char *const
             seen++;
             continue;
         }
+
         if (*chunks) {
             size_t length = strlen(*chunks);
             CU_ASSERT_EQUAL_FATAL(write(fds[1], *chunks++, length), (ssize_t)length);
@@ -222,6 +238,7 @@ assert_input(const char *separator, const char *const *chunks, const char *const
         }
         CU_ASSERT_EQUAL_FATAL(input_fill(&input), 0);
     }
+
     CU_ASSERT_PTR_NULL(expected[seen]);
     input_fini(&input);
     close(fds[0]);
@@ -248,6 +265,7 @@ test_input_grows(void)
     for (int i = 0; i < BYTES; i++)
         fputc(i == 10 || i == BYTES - 1 ? '\n' : 'a', file);
     rewind(file);
+
     struct input input;
     char *record;
     size_t size, largest = 0;
@@ -258,6 +276,7 @@ test_input_grows(void)
         if (status == INPUT_RECORD && size > largest)
             largest = size;
     }
+
     CU_ASSERT_EQUAL(largest, BYTES - 12);
     CU_ASSERT_EQUAL(input.consumed, BYTES);
     input_fini(&input);

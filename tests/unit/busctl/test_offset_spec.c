@@ -35,15 +35,18 @@ test_parses_specs(void)
     expect("offset", "17", OFFSET_SPEC_OFFSET, 17);
     expect("offset 17", NULL, OFFSET_SPEC_OFFSET, 17);
     expect("2k", NULL, OFFSET_SPEC_OFFSET, 2048);
+
     expect("shift", "-5", OFFSET_SPEC_SHIFT, -5);
     expect("shift", "+5", OFFSET_SPEC_SHIFT, 5);
     expect("shift  5", NULL, OFFSET_SPEC_SHIFT, 5);
+
     expect("time", "-1h", OFFSET_SPEC_TIME, NOW_MS - 3600000);
     expect("time", "@-1h", OFFSET_SPEC_TIME, NOW_MS - 3600000);
     expect("@-1h", NULL, OFFSET_SPEC_TIME, NOW_MS - 3600000);
     expect("time 2026-08-01T12:00:00Z", NULL, OFFSET_SPEC_TIME, NOW_MS);
     /* Times before 1970 are clamped, because busd treats -1 to -3 as special offsets. */
     expect("time", "-9999w", OFFSET_SPEC_TIME, 0);
+
     CU_ASSERT(offset_spec_needs_value("offset") && offset_spec_needs_value("time"));
     CU_ASSERT(offset_spec_needs_value("shift") && !offset_spec_needs_value("offset 1"));
     CU_ASSERT(!offset_spec_needs_value("end") && !offset_spec_needs_value("5"));
@@ -72,6 +75,7 @@ test_rejects(void)
         {"@soon", NULL, "invalid time 'soon'"},
     };
     struct offset_spec spec;
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         CU_ASSERT_EQUAL(offset_spec_parse(bad[i].word, bad[i].next_word, NOW_MS, &spec),
             -BUS_ERR_INVALID_FORMAT);
@@ -94,14 +98,18 @@ test_resolves(void)
 {
     const struct partition_offsets offsets = {
         .committed = 30, .log_start = 20, .log_end = 100, .at_time = 42};
+
     resolves("beginning", offsets, OFFSET_SPEC_FOUND, 20);
     resolves("end", offsets, OFFSET_SPEC_FOUND, 100);
+
     resolves("offset 20", offsets, OFFSET_SPEC_FOUND, 20);
     resolves("offset 100", offsets, OFFSET_SPEC_FOUND, 100);
     resolves("offset 19", offsets, OFFSET_SPEC_BEFORE_START, 20);
     resolves("offset 101", offsets, OFFSET_SPEC_PAST_END, 100);
     resolves("offset 9223372036854775807", offsets, OFFSET_SPEC_PAST_END, 100);
+
     resolves("time now", offsets, OFFSET_SPEC_FOUND, 42);
+
     resolves("shift -10", offsets, OFFSET_SPEC_FOUND, 20);
     resolves("shift -11", offsets, OFFSET_SPEC_BEFORE_START, 20);
     resolves("shift 70", offsets, OFFSET_SPEC_FOUND, 100);
@@ -117,6 +125,7 @@ test_missing_offsets(void)
         .committed = -1, .log_start = 20, .log_end = 100, .at_time = -1};
     resolves("time now", bare, OFFSET_SPEC_NO_RECORD, 100);
     resolves("shift 0", bare, OFFSET_SPEC_NO_COMMIT, -1);
+
     /* The record at the committed offset has been deleted. */
     const struct partition_offsets old = {.committed = 5, .log_start = 20, .log_end = 100};
     resolves("shift 0", old, OFFSET_SPEC_BEFORE_START, 20);

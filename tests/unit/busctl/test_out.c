@@ -20,10 +20,12 @@ assert_out(void (*emit)(struct out *), const char *text, const char *json)
         CU_ASSERT_PTR_NOT_NULL_FATAL(to);
         struct out *out = i == 0 ? out_text_open(to) : out_json_open(to);
         CU_ASSERT_PTR_NOT_NULL_FATAL(out);
+
         emit(out);
         CU_ASSERT_TRUE(out_close(&out));
         CU_ASSERT_PTR_NULL(out);
         fclose(to);
+
         CU_ASSERT_STRING_EQUAL(bytes, i == 0 ? text : json);
         free(bytes);
     }
@@ -151,11 +153,13 @@ test_times(void)
 {
     setenv("TZ", "EAST-02:00", 1);
     tzset();
+
     assert_out(emit_times,
         "at:     2026-08-01T14:00:00.250+0200\n"
         "before: 1970-01-01T01:59:58.500+0200\n"
         "none:   -\n",
         "{\"at\":1785585600250,\"before\":-1500,\"none\":-1}\n");
+
     unsetenv("TZ");
     tzset();
 }
@@ -181,9 +185,11 @@ test_long_table_has_one_header(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(to);
     struct out *out = out_text_open(to);
     CU_ASSERT_PTR_NOT_NULL_FATAL(out);
+
     emit_long_table(out);
     CU_ASSERT_TRUE(out_close(&out));
     fclose(to);
+
     for (size_t i = 0; i < size; i++) {
         lines += bytes[i] == '\n';
         heads += bytes[i] == 'N';

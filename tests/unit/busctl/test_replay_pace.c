@@ -33,6 +33,7 @@ parsed(const char *text)
     int rc = pace_parse(text, &speed);
     if (rc == 0)
         return speed;
+
     CU_ASSERT_EQUAL(rc, -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_EQUAL(speed, -1);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "max"));
@@ -49,6 +50,7 @@ test_speeds(void)
     CU_ASSERT_EQUAL(parsed(".25x"), 0.25);
     CU_ASSERT_EQUAL(parsed("0.000001"), 1e-6);
     CU_ASSERT_EQUAL(parsed("1000000"), 1e6);
+
     const char *const bad[] = {"", "0", "0.0", "-1", "+1", "x", ".", "1.2.3", "inf", "nan", "0x10",
         "1e3", " 1", "1 ", "1xx", "0.0000001", "1000001", "fast", "1,5", "maximum"};
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
@@ -66,6 +68,7 @@ test_waits(void)
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 2000, NOW_NS + 2 * second_ns - 1), 1);
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 2000, NOW_NS + 2 * second_ns), 0);
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 2000, NOW_NS + 9 * second_ns), 0);
+
     /* Long gaps are not shortened. */
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 86400000, NOW_NS), 86400 * second_ns);
 }
@@ -90,6 +93,7 @@ test_going_back(void)
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS - 5000, NOW_NS - second_ns), 0);
     CU_ASSERT_EQUAL(pace_stamp_ms(&pace, OLD_MS - 5000), WALL_MS - 5000);
     CU_ASSERT_EQUAL(pace_length_ms(&pace, OLD_MS - 5000), 0);
+
     /* An out-of-order record does not delay the records after it. */
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 1000, NOW_NS + second_ns), 0);
 }
@@ -100,6 +104,8 @@ test_without_timestamp(void)
     struct pace pace = begun(1);
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, -1, NOW_NS), 0);
     CU_ASSERT_EQUAL(pace_stamp_ms(&pace, -1), -1);
+
+    /* The replay has not begun yet. */
     pace_init(&pace, 1);
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS, NOW_NS), 0);
     CU_ASSERT_EQUAL(pace_stamp_ms(&pace, OLD_MS), -1);
@@ -124,6 +130,7 @@ test_extremes(void)
     CU_ASSERT(pace_wait_ns(&fast, INT64_MAX, NOW_NS) > 0);
     CU_ASSERT_EQUAL(pace_wait_ns(&slow, 0, NOW_NS), 0);
     CU_ASSERT_EQUAL(pace_stamp_ms(&slow, 0), 0);
+
     pace_init(&slow, PACE_SPEED_MIN);
     pace_begin(&slow, INT64_MAX, INT64_MAX / 4, WALL_MS);
     CU_ASSERT_EQUAL(pace_wait_ns(&slow, 0, INT64_MAX / 4), 0);

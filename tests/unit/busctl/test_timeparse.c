@@ -37,6 +37,7 @@ parsed(const char *text)
     int rc = time_parse(text, NOON_MS, &time_ms);
     if (rc == 0)
         return time_ms;
+
     CU_ASSERT_EQUAL(rc, -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_EQUAL(time_ms, INT64_MIN);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), text));
@@ -62,6 +63,8 @@ test_epochs(void)
     CU_ASSERT_EQUAL(parsed("1785585600"), NOON_MS);
     CU_ASSERT_EQUAL(parsed("1785585600.5"), NOON_MS + 500);
     CU_ASSERT_EQUAL(parsed("1785585600.1239"), NOON_MS + 123);
+
+    /* A number with twelve or more digits is in milliseconds. */
     CU_ASSERT_EQUAL(parsed("1785585600000"), NOON_MS);
     CU_ASSERT_EQUAL(parsed("99999999999"), INT64_C(99999999999000));
     CU_ASSERT_EQUAL(parsed("100000000000"), INT64_C(100000000000));
@@ -111,10 +114,12 @@ test_clocks_go_back(void)
     struct range_spec spec;
     setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3", 1);
     tzset();
+
     CU_ASSERT_EQUAL(time_parse("02:30", midnight_ms + hour_ms * 3 / 4, &time_ms), 0);
     CU_ASSERT_EQUAL(time_ms, midnight_ms + hour_ms / 2); /* it is the first 02:45 */
     CU_ASSERT_EQUAL(time_parse("02:50", midnight_ms + hour_ms * 3 / 4, &time_ms), 0);
     CU_ASSERT_EQUAL(time_ms, midnight_ms - hour_ms * 23 - hour_ms / 6);
+
     int64_t afternoon_ms = midnight_ms + 13 * hour_ms; /* 14:00 */
     CU_ASSERT_EQUAL(range_parse("@14:00:@14:30", afternoon_ms + hour_ms / 6, &spec), 0);
     CU_ASSERT_EQUAL(spec.from.value, afternoon_ms);
@@ -128,11 +133,13 @@ test_over_midnight(void)
     int64_t midnight_ms = NOON_MS + 10 * hour_ms;
     struct range_spec spec;
     zone_east();
+
     for (int64_t half = -1; half < 4; half++) {
         CU_ASSERT_EQUAL(range_parse("@23:00:@01:00", midnight_ms + half * hour_ms / 2, &spec), 0);
         CU_ASSERT_EQUAL(spec.from.value, midnight_ms - hour_ms);
         CU_ASSERT_EQUAL(spec.to.value, midnight_ms + hour_ms);
     }
+
     CU_ASSERT_EQUAL(range_parse("@15:00:@14:00", midnight_ms, &spec), -BUS_ERR_INVALID_FORMAT);
     zone_back();
 }
@@ -146,6 +153,7 @@ test_rejects(void)
         "2026-08-01T12:00:00+2", "2026-08-01T12:00:00+24:00", "2026-08-01T12:00:00Zx",
         "2026-08-01T12:00:00.", "1.5.2", "1785585600.", "1785585600000.5", "9999999999999999",
         "12 ", " 12", "-9999999999999999s", "-999999999999999w", "-1M", "-1M2d"};
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(parsed(bad[i]), INT64_MIN);
 }
@@ -207,17 +215,20 @@ test_ranges(void)
     assert_range("-9:-3", START_TAIL, 9, START_TAIL, 3);
     assert_range("beginning:5", START_BEGINNING, 0, START_OFFSET, 5);
     assert_range("5:end", START_OFFSET, 5, START_END, 0);
+
     assert_range("@-1h:end", START_TIME, NOON_MS - hour_ms, START_END, 0);
     assert_range("5:@-1h", START_OFFSET, 5, START_TIME, NOON_MS - hour_ms);
     assert_range("@-2h:@-1h", START_TIME, NOON_MS - 2 * hour_ms, START_TIME, NOON_MS - hour_ms);
     assert_range("@13:00:@13:59:30", START_TIME, NOON_MS - hour_ms, START_TIME, NOON_MS - 30000);
     assert_range("@2026-08-01T10:00:00Z:@2026-08-01T14:00:00+02:00", START_TIME,
         NOON_MS - 2 * hour_ms, START_TIME, NOON_MS);
+
     /* It is 14:00, so a half hour that is in progress ends in the future. */
     assert_range(
         "@13:45:@14:15", START_TIME, NOON_MS - hour_ms / 4, START_TIME, NOON_MS + hour_ms / 4);
     assert_range("@23:00:@01:30", START_TIME, NOON_MS - 15 * hour_ms, START_TIME,
         NOON_MS - 25 * hour_ms / 2);
+
     struct range_spec spec;
     CU_ASSERT_EQUAL(range_parse("@13:00", NOON_MS, &spec), 0);
     CU_ASSERT_FALSE(spec.has_end);
@@ -232,8 +243,10 @@ test_rejects_ranges(void)
         "@-1h:@x", "20:10", "-3:-9", "@-1h:@-2h", "end:5", "end:beginning", "@-1h:@-1h:@-1h",
         "5:beginning"};
     struct range_spec spec;
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(range_parse(bad[i], NOON_MS, &spec), -BUS_ERR_INVALID_FORMAT);
+
     CU_ASSERT_EQUAL(range_parse("@-1h:500", NOON_MS, &spec), -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "ends with :@TIME or :end"));
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "invalid time"));

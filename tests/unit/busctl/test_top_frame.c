@@ -28,6 +28,7 @@ make_input(size_t topic_count, size_t group_count, int width, int height)
         snprintf(names[TOPICS + i], sizeof names[0], "group-%02zu", i);
         groups[i] = (struct top_group_row){names[TOPICS + i], "Stable", 2, 3, 987, 0.25};
     }
+
     view = (struct top_view){topics, topic_count, groups, group_count, 3 << 20, 4000, 2048, 987};
     status = (struct bus_status){.version = "1.2.3",
         .data_dir = "/data",
@@ -69,6 +70,7 @@ test_whole(void)
 {
     struct top_frame_input s = make_input(2, 1, 80, 20);
     struct top_frame frame;
+
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.count, 20);
     CU_ASSERT(all_words(frame.lines[0].text,
@@ -78,10 +80,12 @@ test_whole(void)
                                  "groups 1", "connections 4", "disk 5.0 GiB free", NULL}));
     CU_ASSERT(all_words(frame.lines[2].text,
         (const char *const[]){"4000 records/s", "2.0 KiB/s", "3.0 MiB", "lag 987", NULL}));
+
     CU_ASSERT(all_words(line_with(&frame, "topic-01"),
         (const char *const[]){" 3 ", "1234567", "5.0 MiB", " 12 ", "1.5 KiB", NULL}));
     CU_ASSERT(all_words(line_with(&frame, "group-00"),
         (const char *const[]){"Stable", " 2 ", " 3 ", " 987 ", "0.2", NULL}));
+
     CU_ASSERT_EQUAL(frame.lines[4].style, TOP_TITLE);
     CU_ASSERT_STRING_EQUAL(frame.lines[19].text, "the help");
     CU_ASSERT_PTR_NULL(line_with(&frame, "more"));
@@ -101,6 +105,7 @@ test_cluster(void)
     s.cluster = &cluster;
     topics[0].replicas = &few;
     topics[1].replicas = &many;
+
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT(all_words(frame.lines[2].text, (const char *const[]){"brokers 3", "controller none",
                                                  "under-replicated partitions 5", NULL}));
@@ -130,6 +135,7 @@ test_narrow(void)
 {
     struct top_frame_input s = make_input(1, 0, 40, 10);
     struct top_frame frame;
+
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     const char *title = line_with(&frame, "TOPIC");
     /* The most important columns remain. */
@@ -158,12 +164,14 @@ test_scrolls(void)
     struct top_frame_input s = make_input(TOPICS, GROUPS, 100, 12);
     struct top_frame frame;
     s.show = TOP_SHOW_TOPICS;
+
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "topic-04"));
     CU_ASSERT_PTR_NULL(line_with(&frame, "topic-05"));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "... 25 more topics"));
     CU_ASSERT_PTR_NULL(line_with(&frame, "group-00"));
     top_frame_fini(&frame);
+
     s.scroll = 1000;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.scroll, TOPICS - 6);
@@ -172,6 +180,7 @@ test_scrolls(void)
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "topic-29"));
     CU_ASSERT_PTR_NULL(line_with(&frame, "more"));
     top_frame_fini(&frame);
+
     s.show = TOP_SHOW_GROUPS;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.scroll, GROUPS - 6);
@@ -189,6 +198,7 @@ test_groups_get_space(void)
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "more groups"));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "more topics"));
     top_frame_fini(&frame);
+
     /* The groups get the lines that the topics do not need. */
     s = make_input(1, GROUPS, 100, 24);
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
@@ -205,6 +215,7 @@ test_unavailable(void)
     s.error = "connection lost";
     view.records_per_s = TOP_UNKNOWN;
     topics[0].records_per_s = topics[0].bytes_per_s = TOP_UNKNOWN;
+
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.lines[0].style, TOP_ALERT);
     CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "no update since"));
@@ -222,6 +233,7 @@ test_strange_names(void)
     snprintf(names[TOPICS], sizeof names[0],
         "\x1b[2Jm\xc3\xbc"
         "de\n");
+
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     const char *line = line_with(&frame, "m\xc3\xbc"
                                          "de");

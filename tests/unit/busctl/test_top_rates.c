@@ -54,6 +54,7 @@ test_sums(void)
     struct fixture now;
     struct top_view v;
     init_fixture(&now, SECOND_NS);
+
     view(&v, &now, NULL);
     CU_ASSERT_EQUAL(v.topic_count, 2);
     CU_ASSERT_EQUAL(topic(&v, "a")->partitions, 2);
@@ -61,6 +62,7 @@ test_sums(void)
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes, 3000);
     CU_ASSERT_EQUAL(v.bytes, 3500);
     CU_ASSERT_EQUAL(v.lag, 60);
+
     /* Without a previous snapshot there are no rates. */
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, TOP_UNKNOWN);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, TOP_UNKNOWN);
@@ -82,6 +84,7 @@ test_real_time(void)
     now.parts[1].end += 50;
     now.parts[1].bytes += 1000;
     now.groups[0].committed += 25;
+
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 100);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 2000);
@@ -91,6 +94,7 @@ test_real_time(void)
     CU_ASSERT_EQUAL(v.groups[0].records_per_s, 10);
     CU_ASSERT_EQUAL(v.groups[1].records_per_s, 0);
     top_view_fini(&v);
+
     /* If no time has passed, the rates are unknown; nothing is divided by zero. */
     now.snapshot.at_ns = before.snapshot.at_ns;
     view(&v, &now, &before);
@@ -105,6 +109,7 @@ test_retention(void)
     struct top_view v;
     init_fixture(&before, 0);
     init_fixture(&now, SECOND_NS);
+
     /* 100 records were deleted and 100 appended, estimated at the average of 10 bytes each. */
     now.parts[0] = (struct top_partition){100, 200, 1000};
     view(&v, &now, &before);
@@ -112,11 +117,13 @@ test_retention(void)
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 100);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 1000);
     top_view_fini(&v);
+
     /* Compaction shrank the log without moving its start. No records were appended. */
     now.parts[0] = (struct top_partition){0, 100, 200};
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 0);
     top_view_fini(&v);
+
     /* Everything deleted. */
     now.parts[0] = (struct top_partition){100, 100, 0};
     view(&v, &now, &before);
@@ -132,15 +139,18 @@ test_new_topics(void)
     struct top_view v;
     init_fixture(&before, 0);
     init_fixture(&now, SECOND_NS);
+
     /* Deleted and recreated: a different topic, which started out empty. */
     now.topics[1].id[0] = 'x';
     /* A partition was added. */
     before.topics[0].partitions = 1;
+
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "b")->records_per_s, 10);
     CU_ASSERT_EQUAL(topic(&v, "b")->bytes_per_s, 500);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 150);
     top_view_fini(&v);
+
     before.snapshot.topic_count = before.snapshot.group_count = 0;
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "b")->records_per_s, 10);
@@ -155,11 +165,13 @@ test_unknown(void)
     struct top_view v;
     init_fixture(&before, 0);
     init_fixture(&now, SECOND_NS);
+
     now.parts[0] = (struct top_partition){-1, -1, -1};
     before.parts[1] = (struct top_partition){-1, -1, -1};
     /* One group was reset to earlier offsets, and the other now reads different partitions. */
     now.groups[0].committed = 5;
     now.groups[1].partitions = 2;
+
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->records, 100);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes, 2000);
@@ -182,12 +194,14 @@ test_order(void)
         {TOP_BY_LAG, "a", "h"}};
     struct fixture before, now;
     struct top_view v;
+
     init_fixture(&before, 0);
     init_fixture(&now, SECOND_NS);
     now.parts[2].end += 10;
     now.parts[0].bytes += 1;
     now.groups[1].committed += 1;
     now.groups[1].lag = 100;
+
     for (size_t i = 0; i < 2 * sizeof samples / sizeof samples[0]; i++) {
         bool reversed = i % 2;
         CU_ASSERT_TRUE_FATAL(
