@@ -39,6 +39,7 @@ test_good_file(void)
                               "log.segment.bytes=1g",
                         &settings),
         0);
+
     CU_ASSERT_EQUAL(settings_int(&settings, BROKER_NUM_PARTITIONS), 4);
     CU_ASSERT_EQUAL(settings_int(&settings, BROKER_TOPIC_RETENTION_MS), 604800000);
     CU_ASSERT_EQUAL(settings_int(&settings, BROKER_TOPIC_SEGMENT_BYTES), 1 << 30);
@@ -65,6 +66,7 @@ test_bad_files(void)
         {"[busd\n", "busd.conf:1:"},
         {"= 4\n", "busd.conf:1:"},
     };
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         struct settings settings;
         CU_ASSERT_EQUAL(read_text(bad[i].text, &settings), -BUS_ERR_INVALID_CONFIG);
@@ -81,6 +83,7 @@ test_long_line(void)
     memset(text, 'x', sizeof text);
     memcpy(text, "data.dir = ", 11);
     text[sizeof text - 1] = '\0';
+
     CU_ASSERT_EQUAL(read_text(text, &settings), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "busd.conf:1: line is longer than"));
     settings_fini(&settings);
@@ -93,6 +96,7 @@ parse(struct config_flags *flags, int argc, const char *const *args)
     CU_ASSERT_FATAL(argc < 16);
     for (int i = 0; i < argc; i++)
         argv[i] = (char *)(uintptr_t)args[i];
+
     optind = 0; /* reset getopt_long() */
     opterr = 0;
     return config_parse_flags(argc, argv, flags);
@@ -106,6 +110,7 @@ test_flags(void)
     struct config_flags flags;
     struct config config;
     char path[CONFIG_PATH_BYTES_MAX];
+
     CU_ASSERT_EQUAL(parse(&flags, 11, args), CONFIG_CHECK);
     CU_ASSERT_EQUAL_FATAL(config_load(&flags, &config), 0);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 5);
@@ -114,6 +119,7 @@ test_flags(void)
     CU_ASSERT_EQUAL(config_socket_path(&config.settings, path), 0);
     CU_ASSERT_STRING_EQUAL(path, "/s");
     config_fini(&config);
+
     static const char *const version[] = {"busd", "--version"};
     CU_ASSERT_EQUAL(parse(&flags, 2, version), CONFIG_VERSION);
     static const char *const help[] = {"busd", "--help"};
@@ -122,10 +128,12 @@ test_flags(void)
     CU_ASSERT_EQUAL(parse(&flags, 3, unknown), CONFIG_USAGE);
     static const char *const none[] = {"busd"};
     CU_ASSERT_EQUAL(parse(&flags, 1, none), CONFIG_RUN);
+
     flags.sets[0] = "nonsense=1";
     flags.set_count = 1;
     flags.file = "/dev/null";
     CU_ASSERT_EQUAL(config_load(&flags, &config), -BUS_ERR_INVALID_CONFIG);
+
     flags.set_count = 0;
     flags.file = "/nowhere/busd.conf";
     CU_ASSERT(config_load(&flags, &config) < 0);
@@ -148,19 +156,25 @@ test_reload(void)
     int fd = mkstemp(path);
     CU_ASSERT_FATAL(fd >= 0);
     close(fd);
+
     write_text(path, "num.partitions = 2\nlog.retention.ms = 1h\nsocket.mode = 0600\n");
     struct config_flags flags = {.file = path, .sets = {"flush.interval.ms=50ms"}, .set_count = 1};
     struct config config;
     CU_ASSERT_EQUAL_FATAL(config_load(&flags, &config), 0);
+
     write_text(path, "num.partitions = 3\nsocket.mode = 0660\nflush.interval.ms = 70\n");
     struct config loaded;
     CU_ASSERT_EQUAL_FATAL(config_load(&flags, &loaded), 0);
     CU_ASSERT_EQUAL(config_apply(&config, &loaded), 0);
     config_fini(&loaded);
+
+    /* A removed setting returns to its default, socket.mode needs a restart, and the command line
+     * still overrides the file. */
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 3);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_TOPIC_RETENTION_MS), 604800000);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_SOCKET_MODE), 0600);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_FLUSH_INTERVAL_MS), 50);
+
     write_text(path, "num.partitions = 4\nnonsense = 1\n");
     CU_ASSERT_EQUAL(config_load(&flags, &loaded), -BUS_ERR_INVALID_CONFIG);
     unlink(path);
@@ -179,10 +193,12 @@ test_long_paths(void)
     memset(dir, 'd', sizeof dir - 1);
     dir[0] = '/';
     dir[sizeof dir - 1] = '\0';
+
     settings_init(&settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     setenv("XDG_RUNTIME_DIR", dir, 1);
     int rc = config_socket_path(&settings, path);
     CU_ASSERT_EQUAL(rc, geteuid() == 0 ? 0 : -BUS_ERR_INVALID_CONFIG);
+
     if (saved)
         setenv("XDG_RUNTIME_DIR", saved, 1);
     else
@@ -205,6 +221,7 @@ test_maintenance_settings(void)
                               "log.cleaner.threads = 0\n",
                         &settings),
         0);
+
     struct maintenance_config config = maintenance_config_from_settings(&settings);
     CU_ASSERT_EQUAL(config.retention_check_ms, 1001);
     CU_ASSERT_EQUAL(config.backoff_ms, 1002);

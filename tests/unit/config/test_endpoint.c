@@ -26,6 +26,7 @@ test_accepts(void)
         {"SASL_SSL://[fe80::1%eth0]:4", "fe80::1%eth0", "SASL_SSL://[fe80::1%eth0]:4", 4, true,
             true},
     };
+
     for (size_t i = 0; i < sizeof examples / sizeof examples[0]; i++) {
         struct endpoint spec;
         char text[ENDPOINT_TEXT_BYTES];
@@ -34,6 +35,7 @@ test_accepts(void)
         CU_ASSERT_EQUAL(spec.port, examples[i].port);
         CU_ASSERT_EQUAL(spec.sasl, examples[i].sasl);
         CU_ASSERT_EQUAL(spec.tls, examples[i].tls);
+
         endpoint_format(&spec, text);
         CU_ASSERT_STRING_EQUAL(text, examples[i].text);
     }
@@ -47,10 +49,12 @@ test_rejects(void)
         "192.0.2.300:1", "0:1", "0x0:1", "127.1:1", "[::g]:1", "224.0.0.1:1", "255.255.255.255:1",
         "[ff02::1]:1", "[fe80::1]:1", "[fe80::1%]:1"};
     struct endpoint spec;
+
     for (size_t i = 0; i < sizeof args / sizeof args[0]; i++) {
         CU_ASSERT_EQUAL(endpoint_parse(args[i], strlen(args[i]), &spec), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "expected [PROTOCOL://]HOST:PORT"));
     }
+
     char host[ENDPOINT_HOST_BYTES_MAX + 4];
     memset(host, 'a', sizeof host);
     memcpy(host + ENDPOINT_HOST_BYTES_MAX, ":1", 2);
@@ -64,11 +68,13 @@ test_lists(void)
 {
     struct endpoint specs[LISTENERS_MAX];
     char many[LISTENERS_MAX * 4 + 4] = "";
+
     CU_ASSERT_EQUAL(endpoint_parse_list("", specs), 0);
     CU_ASSERT_EQUAL(endpoint_parse_list("a:1,SSL://b:2", specs), 2);
     CU_ASSERT_STRING_EQUAL(specs[1].host, "b");
     CU_ASSERT_TRUE(specs[1].tls);
     CU_ASSERT_EQUAL(endpoint_parse_list("a:1,b", specs), -BUS_ERR_INVALID_CONFIG);
+
     for (int i = 0; i < LISTENERS_MAX; i++)
         memcpy(many + 4 * i, "a:1,", 4);
     many[4 * LISTENERS_MAX - 1] = '\0';
@@ -88,6 +94,7 @@ test_kinds(void)
         {"LocalHost:1", HOST_LOOPBACK}, {"127.0.1.1:1", HOST_LOOPBACK}, {"[0::1]:1", HOST_LOOPBACK},
         {"192.0.2.1:1", HOST_UNICAST}, {"[2001:db8::1]:1", HOST_UNICAST},
         {"[fe80::1%eth0]:1", HOST_UNICAST}, {"127.example:1", HOST_NAME}, {"0a:1", HOST_NAME}};
+
     for (size_t i = 0; i < sizeof examples / sizeof examples[0]; i++) {
         struct endpoint spec;
         enum host_kind kind = examples[i].kind;

@@ -17,6 +17,7 @@ test_defaults_are_canonical(void)
     for (size_t t = 0; t < 2; t++) {
         struct settings layer;
         settings_init(&layer, tables[t], SETTING_FROM_STATIC, NULL);
+
         for (unsigned i = 0; i < tables[t]->count; i++) {
             const struct setting_def *def = &tables[t]->defs[i];
             char buffer[SETTING_FORMAT_BYTES];
@@ -66,6 +67,7 @@ test_documented_defaults(void)
         {"leader.replication.throttled.replicas", ""},
         {"follower.replication.throttled.replicas", ""},
     };
+
     struct settings layer;
     char buffer[SETTING_FORMAT_BYTES];
     settings_init(&layer, &setting_table_broker, SETTING_FROM_STATIC, NULL);
@@ -88,6 +90,7 @@ test_tables_agree(void)
         CU_ASSERT_EQUAL(topic_def->type, broker_def->type);
     }
     CU_ASSERT_EQUAL(setting_table_topic.parent_first, BROKER_TOPIC_CLEANUP_POLICY);
+
     for (unsigned i = 0; i < BROKER_SETTINGS; i++)
         for (unsigned j = 0; j < i; j++)
             CU_ASSERT_STRING_NOT_EQUAL(
@@ -101,12 +104,14 @@ try_limits(struct settings *layer, unsigned i)
     const struct setting_def *def = &layer->table->defs[i];
     const char *format = strcmp(def->unit, "octal") == 0 ? "%llo" : "%lld";
     char text[SETTING_FORMAT_BYTES];
+
     snprintf(text, sizeof text, format, (long long)def->min);
     CU_ASSERT_EQUAL(settings_set(layer, i, text), 0);
     CU_ASSERT_EQUAL(settings_int(layer, i), def->min);
     snprintf(text, sizeof text, format, (long long)def->max);
     CU_ASSERT_EQUAL(settings_set(layer, i, text), 0);
     CU_ASSERT_EQUAL(settings_int(layer, i), def->max);
+
     if (def->min > INT64_MIN) {
         snprintf(text, sizeof text, format, (long long)def->min - 1);
         CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
@@ -117,6 +122,8 @@ try_limits(struct settings *layer, unsigned i)
         CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), text));
     }
+
+    /* The rejected values have changed nothing. */
     CU_ASSERT_EQUAL(settings_int(layer, i), def->max);
 }
 
@@ -161,6 +168,7 @@ test_units(void)
         {TOPIC_RETENTION_MS, "unlimited", -1},
         {TOPIC_FLUSH_MESSAGES, "unlimited", INT64_MAX},
     };
+
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
@@ -214,6 +222,7 @@ test_invalid_values(void)
         {TOPIC_LEADER_REPLICATION_THROTTLED_REPLICAS, "0:1:2"},
         {TOPIC_LEADER_REPLICATION_THROTTLED_REPLICAS, "0:1,**"},
     };
+
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
@@ -228,18 +237,23 @@ test_words_and_reals(void)
     char buffer[SETTING_FORMAT_BYTES];
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
+
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE, "logappendtime"), 0);
     CU_ASSERT_EQUAL(settings_int(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE), TOPIC_LOG_APPEND_TIME);
     CU_ASSERT_STRING_EQUAL(
         settings_format(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE, buffer), "LogAppendTime");
+
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_FLUSH_ON_ACK, "FALSE"), 0);
     CU_ASSERT_FALSE(settings_bool(&layer, TOPIC_FLUSH_ON_ACK));
+
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, "0.10"), 0);
     CU_ASSERT_DOUBLE_EQUAL(settings_real(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO), 0.1, 1e-12);
     CU_ASSERT_STRING_EQUAL(settings_format(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, buffer), "0.1");
+
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_COMPRESSION_TYPE, "zstd"), 0);
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_COMPRESSION_TYPE, "xz"), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "stored as received"));
+
     settings_unset(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO);
     CU_ASSERT_DOUBLE_EQUAL(settings_real(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO), 0.5, 1e-12);
     settings_fini(&layer);
@@ -250,27 +264,34 @@ test_lists(void)
 {
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
+
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_CLEANUP_POLICY, " compact , delete,compact,"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "compact,delete");
     CU_ASSERT(settings_list_has(&layer, TOPIC_CLEANUP_POLICY, "delete"));
     CU_ASSERT_FALSE(settings_list_has(&layer, TOPIC_CLEANUP_POLICY, "del"));
+
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_SUBTRACT, "delete"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "compact");
     CU_ASSERT_EQUAL(
         settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_SUBTRACT, "compact"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "");
+
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_APPEND, "COMPACT"), 0);
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_APPEND, "delete"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "compact,delete");
+
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_DELETE, NULL), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "delete");
     CU_ASSERT_FALSE(settings_is_set(&layer, TOPIC_CLEANUP_POLICY));
+
     CU_ASSERT_EQUAL(
         settings_alter(&layer, TOPIC_SEGMENT_MS, SETTING_OP_APPEND, "1"), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_SEGMENT_MS, (enum setting_op)9, "1"),
         -BUS_ERR_INVALID_REQUEST);
+
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_ACCESS_DIRECT, ""), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_ACCESS_DIRECT), "");
+
     unsigned throttled = TOPIC_FOLLOWER_REPLICATION_THROTTLED_REPLICAS;
     CU_ASSERT_EQUAL(settings_set(&layer, throttled, "*"), 0);
     CU_ASSERT_EQUAL(settings_set(&layer, throttled, "0:1, 12:101"), 0);
@@ -285,14 +306,18 @@ test_long_values(void)
     struct settings layer;
     settings_init(&layer, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     memset(text, 'x', sizeof text);
+
     text[200] = '\0';
     CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), 0);
+
     text[200] = 'x';
     text[201] = '\0';
     CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), -BUS_ERR_INVALID_CONFIG);
+
     text[201] = 'x';
     text[SETTING_TEXT_BYTES_MAX] = '\0';
     CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), -BUS_ERR_INVALID_CONFIG);
+
     CU_ASSERT_EQUAL(strlen(settings_text(&layer, BROKER_DATA_DIR)), 200);
     settings_fini(&layer);
 }
@@ -305,17 +330,22 @@ test_layers(void)
     settings_init(&dynamic, &setting_table_broker, SETTING_FROM_DYNAMIC, &static_layer);
     settings_init(&topic, &setting_table_topic, SETTING_FROM_TOPIC, &dynamic);
     CU_ASSERT_EQUAL(settings_int(&topic, TOPIC_SEGMENT_BYTES), 1073741824);
+
     CU_ASSERT_EQUAL(settings_set_named(&static_layer, "log.segment.bytes", "2m"), 0);
     CU_ASSERT_EQUAL(settings_int(&topic, TOPIC_SEGMENT_BYTES), 2 << 20);
     CU_ASSERT_EQUAL(settings_source(&topic, TOPIC_SEGMENT_BYTES), SETTING_FROM_STATIC);
+
     CU_ASSERT_EQUAL(settings_set(&dynamic, BROKER_TOPIC_SEGMENT_BYTES, "3m"), 0);
     CU_ASSERT_EQUAL(settings_int(&topic, TOPIC_SEGMENT_BYTES), 3 << 20);
     CU_ASSERT_EQUAL(settings_source(&topic, TOPIC_SEGMENT_BYTES), SETTING_FROM_DYNAMIC);
+
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_SEGMENT_BYTES, "4m"), 0);
     CU_ASSERT_EQUAL(settings_int(&topic, TOPIC_SEGMENT_BYTES), 4 << 20);
     CU_ASSERT_EQUAL(settings_source(&topic, TOPIC_SEGMENT_BYTES), SETTING_FROM_TOPIC);
+
     CU_ASSERT_EQUAL(settings_set(&dynamic, BROKER_TOPIC_ACCESS_READ, "self"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&topic, TOPIC_ACCESS_READ), "self");
+
     settings_fini(&topic);
     settings_fini(&dynamic);
     settings_fini(&static_layer);
@@ -328,12 +358,15 @@ test_copy_and_swap(void)
     settings_init(&a, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     settings_init(&b, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     CU_ASSERT_EQUAL(settings_set(&a, TOPIC_ACCESS_READ, "user:anna"), 0);
+
     CU_ASSERT_EQUAL(settings_copy(&b, &a), 0);
     CU_ASSERT_EQUAL(settings_set(&a, TOPIC_ACCESS_READ, "*"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&b, TOPIC_ACCESS_READ), "user:anna");
+
     settings_swap(&a, &b);
     CU_ASSERT_STRING_EQUAL(settings_text(&a, TOPIC_ACCESS_READ), "user:anna");
     CU_ASSERT_STRING_EQUAL(settings_text(&b, TOPIC_ACCESS_READ), "*");
+
     settings_fini(&b);
     CU_ASSERT_EQUAL(settings_copy(&a, &b), 0);
     CU_ASSERT_FALSE(settings_is_set(&a, TOPIC_ACCESS_READ));
@@ -347,9 +380,11 @@ test_unknown_names(void)
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "did you mean retention.ms?"));
     CU_ASSERT_EQUAL(settings_find(&setting_table_broker, "numpartitions"), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "did you mean num.partitions?"));
+
     CU_ASSERT_EQUAL(settings_find(&setting_table_topic, "zzzzzzzz"), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "busctl config list"));
     CU_ASSERT_EQUAL(settings_find(&setting_table_topic, ""), -BUS_ERR_INVALID_CONFIG);
+
     char name[300];
     memset(name, 'a', sizeof name - 1);
     name[sizeof name - 1] = '\0';
@@ -362,9 +397,11 @@ test_topic_consistency(void)
     struct settings topic;
     settings_init(&topic, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     CU_ASSERT_EQUAL(settings_check_topic(&topic), 0);
+
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_MIN_COMPACTION_LAG_MS, "10"), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_MAX_COMPACTION_LAG_MS, "10"), 0);
     CU_ASSERT_EQUAL(settings_check_topic(&topic), 0);
+
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_MAX_COMPACTION_LAG_MS, "9"), 0);
     CU_ASSERT_EQUAL(settings_check_topic(&topic), -BUS_ERR_INVALID_CONFIG);
     settings_fini(&topic);
