@@ -53,6 +53,7 @@ set_up(void)
         .open_entry = open_entry,
         .close_entry = close_entry,
         .reserve_entry = reserve_entry};
+
     memset(partition_counts, 0, sizeof partition_counts);
     groups_init(&groups, &ops, &(struct group_config){.bytes_max = INT32_MAX});
     struct group *base = groups_add(&groups, "g", NULL);
@@ -78,6 +79,7 @@ add_member(unsigned topics, enum consumer_assignor assignor)
     for (int i = 0; i < TOPICS; i++)
         if (topics >> i & 1)
             items[interest.named.count++] = names[i];
+
     snprintf(id, sizeof id, "%d", ++last_id);
     struct consumer_member *member =
         consumer_add(group, &(struct member_identity){.id = id}, &interest, NULL);
@@ -91,12 +93,14 @@ rebalance(void)
 {
     int moves = 0;
     CU_ASSERT_FATAL(assignor_run(group));
+
     for (struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next)
         for (struct consumer_partition *p = topic->partitions;
              p < topic->partitions + topic->partition_count; p++) {
             moves += p->owner && p->owner != p->target;
             p->owner = p->target;
         }
+
     consumer_link_partitions(group);
     return moves;
 }
@@ -128,6 +132,7 @@ expect_balanced(void)
         for (int i = 0; i < TOPICS; i++) {
             if (!subscribes(m, names[i]) || partition_counts[i] == 0)
                 continue;
+
             const struct consumer_topic *topic =
                 consumer_find_topic(group, &(struct uuid){{(uint8_t)names[i][0]}});
             CU_ASSERT_FATAL(topic && topic->partition_count == partition_counts[i]);
@@ -158,10 +163,12 @@ test_range(void)
     add_member(0x7, CONSUMER_ASSIGNOR_RANGE);
     add_member(0x7, CONSUMER_ASSIGNOR_ANY);
     add_member(0x7, CONSUMER_ASSIGNOR_ANY);
+
     rebalance();
     expect_owners("a", "00112");
     expect_owners("b", "00112");
     expect_owners("c", "01");
+
     add_member(0x1, CONSUMER_ASSIGNOR_UNIFORM);
     rebalance();
     CU_ASSERT_EQUAL(group->assignor, CONSUMER_ASSIGNOR_UNIFORM);
@@ -176,11 +183,13 @@ test_fewest_moves(void)
     partition_counts[1] = 53;
     add_member(0x3, CONSUMER_ASSIGNOR_ANY);
     rebalance();
+
     for (int members = 2; members < 70; members++) {
         add_member(0x3, CONSUMER_ASSIGNOR_ANY);
         CU_ASSERT_EQUAL(rebalance(), 60 / members);
         expect_balanced();
     }
+
     while (group->member_count > 1) {
         consumer_drop(group->first, BUS_ERR_UNKNOWN_MEMBER_ID);
         CU_ASSERT_EQUAL(rebalance(), 0);
@@ -209,11 +218,13 @@ test_random(void)
         set_up();
         for (int i = 0; i < TOPICS; i++)
             partition_counts[i] = rand_r(&seed) % PARTITIONS_MAX;
+
         for (int step = 0; step < RANDOM_STEPS; step++) {
             change_randomly(&seed);
             rebalance();
             expect_balanced();
-            /* This is what a new coordinator does. */
+
+            /* A new coordinator computes the target again, which must move nothing. */
             CU_ASSERT_EQUAL_FATAL(rebalance(), 0);
         }
         tear_down();

@@ -29,6 +29,7 @@ try_join(const char *group, const char *id, const char *type, int32_t session_ms
         .rebalance_timeout_ms = -1,
         .needs_known_id = true,
     };
+
     group_join(&fx.groups, fx.now_ms, &join, &fx.clients[11].join);
     return fx.clients[11].error;
 }
@@ -46,6 +47,7 @@ test_join_validation(void)
     CU_ASSERT_EQUAL(try_join("g", "", "consumer", 6000, GROUP_PROTOCOLS_MAX + 1),
         BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
     CU_ASSERT_EQUAL(fx.groups.count, 0);
+
     CU_ASSERT_EQUAL(
         try_join("g", "", "consumer", 6000, GROUP_PROTOCOLS_MAX), BUS_ERR_MEMBER_ID_REQUIRED);
     CU_ASSERT_EQUAL(try_join("h", "", "consumer", 1800000, 1), BUS_ERR_MEMBER_ID_REQUIRED);
@@ -61,12 +63,15 @@ test_handshake(void)
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_MEMBER_ID_REQUIRED);
     CU_ASSERT_STRING_EQUAL(fx.clients[0].id, "c0-1");
     CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 0);
+
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].joins, 1);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
     CU_ASSERT_PTR_NULL(group_fx_group(&fx)->pending);
+
     group_fx_advance(&fx, 2999);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 1);
+
     group_fx_advance(&fx, 1);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
     CU_ASSERT_EQUAL(fx.clients[0].error, 0);
@@ -84,6 +89,7 @@ test_old_version(void)
     fx.clients[0].version = 3;
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].joins, 0);
+
     group_fx_advance(&fx, 3000);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 1);
     CU_ASSERT_EQUAL(fx.clients[0].error, 0);
@@ -97,6 +103,8 @@ test_initial_wait_grows(void)
     group_fx_init(&fx);
     for (int i = 0; i < 4; i++)
         fx.clients[i].rebalance_timeout_ms = 8000;
+
+    /* The delay is extended to 6000 ms, and then only to the rebalance timeout. */
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_advance(&fx, 2000);
     group_fx_join_with_id(&fx, 1, "range");
@@ -106,10 +114,12 @@ test_initial_wait_grows(void)
     CU_ASSERT_EQUAL(fx.clients[0].joins, 1);
     group_fx_advance(&fx, 1);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 1);
+
     group_fx_join_with_id(&fx, 3, "range");
     group_fx_advance(&fx, 1999);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 1);
     group_fx_advance(&fx, 1);
+
     for (int i = 0; i < 4; i++)
         CU_ASSERT_EQUAL(fx.clients[i].generation, 1);
     CU_ASSERT_STRING_EQUAL(fx.clients[0].members, "c0-1=m c1-3=m c2-5=m c3-7=m ");
@@ -128,11 +138,13 @@ test_initial_wait_grows_again(void)
     CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref), BUS_ERR_NONE);
     CU_ASSERT_EQUAL_FATAL(group_fx_group(&fx)->state, GROUP_EMPTY);
     int32_t generation = group_fx_group(&fx)->generation;
+
     for (int i = 1; i < 4; i++) {
         group_fx_join_with_id(&fx, i, "range");
         group_fx_advance(&fx, 2000);
     }
     group_fx_advance(&fx, 3000);
+
     for (int i = 1; i < 4; i++)
         CU_ASSERT_EQUAL(fx.clients[i].generation, generation + 1);
     group_fx_fini(&fx);
@@ -156,6 +168,7 @@ test_vote(void)
     group_fx_join_with_id(&fx, 0, "range,roundrobin,sticky");
     group_fx_join_with_id(&fx, 1, "sticky,roundrobin");
     group_fx_join_with_id(&fx, 2, "roundrobin,x,sticky");
+
     group_fx_advance(&fx, 9000);
     CU_ASSERT_STRING_EQUAL(fx.clients[0].protocol, "roundrobin");
     group_fx_fini(&fx);
@@ -167,9 +180,11 @@ test_protocols_disagree(void)
     group_fx_init(&fx);
     group_fx_join_with_id(&fx, 0, "range,roundrobin");
     group_fx_join_with_id(&fx, 1, "roundrobin");
+
     group_fx_join(&fx, 2, "range");
     CU_ASSERT_EQUAL(fx.clients[2].error, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
     CU_ASSERT_EQUAL(try_join("g", "", "connect", 6000, 1), BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
+
     group_fx_advance(&fx, 9000);
     group_fx_join(&fx, 1, "sticky");
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
@@ -186,7 +201,9 @@ test_empty_group_takes_another_type(void)
     CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref), 0);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
     CU_ASSERT_STRING_EQUAL(group_fx_group(&fx)->protocol_type, "consumer");
+
     CU_ASSERT_EQUAL(try_join("g", "", "connect", 6000, 1), BUS_ERR_MEMBER_ID_REQUIRED);
+    /* This join is parked, so try_join() returns the previous error again. */
     CU_ASSERT_EQUAL(try_join("g", "fresh", "connect", 6000, 1), BUS_ERR_MEMBER_ID_REQUIRED);
     CU_ASSERT_STRING_EQUAL(group_fx_group(&fx)->protocol_type, "connect");
     group_fx_fini(&fx);
@@ -199,8 +216,10 @@ test_size(void)
     fx.groups.config.size_max = 2;
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_join_with_id(&fx, 1, "range");
+
     group_fx_join(&fx, 2, "range");
     CU_ASSERT_EQUAL(fx.clients[2].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
+
     group_fx_advance(&fx, 9000);
     group_fx_join(&fx, 3, "range");
     CU_ASSERT_EQUAL(fx.clients[3].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
@@ -208,10 +227,12 @@ test_size(void)
     CU_ASSERT_EQUAL(fx.clients[0].error, 0);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
     group_fx_fini(&fx);
+
     group_fx_init(&fx);
     fx.groups.config.size_max = 1;
     fx.clients[0].instance_id = "i";
     group_fx_stable(&fx, 1);
+
     fx.clients[0].id[0] = '\0'; /* a static member replaces itself */
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].error, 0);
@@ -223,11 +244,13 @@ test_size_shrinks(void)
 {
     group_fx_init(&fx);
     group_fx_stable(&fx, 3);
+
     fx.groups.config.size_max = 2;
     for (int i = 0; i < 3; i++) {
         fx.clients[i].metadata = "new";
         group_fx_join(&fx, i, "range");
     }
+
     CU_ASSERT_EQUAL(fx.clients[2].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
     CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
@@ -242,8 +265,10 @@ test_rejected_is_not_waited_for(void)
     fx.groups.config.size_max = 1;
     group_fx_join(&fx, 1, "range");
     group_fx_join_with_id(&fx, 0, "range");
+
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
+
     group_fx_advance(&fx, 3000);
     CU_ASSERT_EQUAL(fx.clients[0].generation, 1);
     CU_ASSERT_PTR_NULL(group_fx_group(&fx)->pending);
@@ -277,6 +302,7 @@ test_timers_of_many(void)
     enum { COUNT = 23, STEP_MS = 1000 };
     struct group_pending_id *pending_ids[COUNT] = {0};
     const struct group_protocol range = {"range", {NULL, 0}};
+
     group_fx_init(&fx);
     for (int i = 0; i < COUNT; i++) {
         const char name[] = {(char)('a' + i), '\0'};
@@ -293,6 +319,7 @@ test_timers_of_many(void)
             .needs_known_id = true};
         group_join(&fx.groups, fx.now_ms, &join, &fx.clients[11].join);
     }
+
     group_fx_advance(&fx, 6000);
     for (size_t remaining = COUNT; remaining > 0; remaining--) {
         CU_ASSERT_EQUAL(fx.groups.count, remaining);
@@ -310,6 +337,7 @@ test_other_limits(void)
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_MEMBER_ID_REQUIRED);
     CU_ASSERT_EQUAL(try_join("b", "", "consumer", 6000, 1), BUS_ERR_GROUP_MAX_SIZE_REACHED);
+
     fx.groups.config.groups_max = 100;
     fx.groups.config.bytes_max = fx.groups.memory.total;
     CU_ASSERT_EQUAL(try_join("b", "", "consumer", 6000, 1), BUS_ERR_GROUP_MAX_SIZE_REACHED);
@@ -323,11 +351,14 @@ test_full_memory_keeps_members(void)
     fx.clients[2].instance_id = "i2";
     group_fx_stable(&fx, 3);
     fx.groups.config.bytes_max = fx.groups.memory.total;
+
     group_fx_join(&fx, 3, "range");
     CU_ASSERT_EQUAL(fx.clients[3].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
+
     fx.clients[2].id[0] = '\0';
     group_fx_join(&fx, 2, "range");
     CU_ASSERT_EQUAL(fx.clients[2].error, 0);
+
     group_fx_join(&fx, 0, "range");
     group_fx_join(&fx, 1, "range");
     group_fx_join(&fx, 2, "range");
@@ -344,6 +375,7 @@ test_names_take_memory(void)
     group_fx_init(&fx);
     fx.clients[0].metadata = "";
     group_fx_stable(&fx, 1);
+
     fx.groups.config.bytes_max = fx.groups.memory.total;
     group_fx_join(&fx, 0, "range,a-name-that-takes-more-than-is-left");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
@@ -366,12 +398,15 @@ test_type_takes_memory(void)
         .protocols = &range,
         .protocol_count = 1,
         .session_timeout_ms = 10000};
+
     memset(type, 'x', sizeof type - 1);
     type[sizeof type - 1] = '\0';
     group_fx_init(&fx);
+
     group_join(&fx.groups, fx.now_ms, &join, &waiter);
     group_cancel(&fx.groups, fx.now_ms, &waiter);
     group_fx_advance(&fx, 60000);
+
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
     CU_ASSERT(fx.groups.memory.total > (int64_t)sizeof type);
     group_fx_fini(&fx);
@@ -385,6 +420,7 @@ test_many_members(void)
     char ids[1000][16];
     struct group_waiter waiters[1000] = {0};
     struct group_protocol range = {"range", {NULL, 0}};
+
     for (int i = 0; i < 1000; i++) {
         char instance[16];
         snprintf(ids[i], sizeof ids[i], "m%d", i);
@@ -402,17 +438,18 @@ test_many_members(void)
             .session_timeout_ms = 6000};
         group_join(&fx.groups, fx.now_ms, &join, &waiters[i]);
     }
+
     for (int i = 0; i < 1000; i++) {
         const struct group_member *m = group_member_find(group_fx_group(&fx), ids[i]);
         CU_ASSERT_PTR_NOT_NULL_FATAL(m);
         CU_ASSERT_STRING_EQUAL(m->id, ids[i]);
         CU_ASSERT(m->join == &waiters[i]);
+
         group_cancel(&fx.groups, fx.now_ms, &waiters[i]);
         struct group_member_ref ref = {"g", ids[i], i % 2 ? m->instance_id : NULL, 0};
+        /* The cancellation has removed a dynamic member, which never learned its id. */
         CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref),
-            i % 2 ? BUS_ERR_NONE
-                  : BUS_ERR_UNKNOWN_MEMBER_ID); /* a dynamic member that never learned its id was
-                                                   already removed */
+            i % 2 ? BUS_ERR_NONE : BUS_ERR_UNKNOWN_MEMBER_ID);
     }
     CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 0);
     group_fx_fini(&fx);
@@ -423,14 +460,17 @@ test_rejoin_stable(void)
 {
     group_fx_init(&fx);
     group_fx_stable(&fx, 2);
+
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(fx.clients[1].joins, 3);
     CU_ASSERT_EQUAL(fx.clients[1].generation, 1);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+
     fx.clients[1].metadata = "other";
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
     CU_ASSERT_EQUAL(fx.clients[1].joins, 3);
+
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[1].joins, 4);
     CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
@@ -443,9 +483,11 @@ test_leader_rejoins(void)
 {
     group_fx_init(&fx);
     group_fx_stable(&fx, 2);
+
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
     CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), BUS_ERR_REBALANCE_IN_PROGRESS);
+
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
     group_fx_fini(&fx);
@@ -459,14 +501,17 @@ test_rejoin_completing(void)
     group_fx_join_with_id(&fx, 1, "range");
     group_fx_advance(&fx, 9000);
     group_fx_sync(&fx, 1, "");
+
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].generation, 1);
     CU_ASSERT_STRING_EQUAL(fx.clients[0].members, "c0-1=m c1-3=m ");
     CU_ASSERT_EQUAL(fx.clients[1].syncs, 0);
+
     fx.clients[0].metadata = "new";
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[1].syncs, 1);
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_REBALANCE_IN_PROGRESS);
+
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(fx.clients[1].generation, 2);
     group_fx_fini(&fx);
@@ -479,14 +524,17 @@ test_join_twice(void)
     struct group_waiter first = {0};
     group_fx_join_with_id(&fx, 0, "range");
     struct group_member *member = fx.clients[0].join.member;
+
     /* The client rejoins on another connection while its first request is still parked. */
     first.member = member;
     fx.clients[0].join.member = NULL;
     member->join = &fx.clients[1].join;
     fx.clients[1].join = first;
+
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[1].joins, 1);
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_REBALANCE_IN_PROGRESS);
+
     group_fx_advance(&fx, 3000);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
     CU_ASSERT_EQUAL(fx.clients[0].error, 0);
@@ -498,12 +546,14 @@ test_new_leader(void)
 {
     group_fx_init(&fx);
     group_fx_stable(&fx, 3);
+
     struct group_member_ref ref = group_fx_member_ref(&fx, 0);
     CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref), 0);
     group_fx_join(&fx, 2, "range");
     group_fx_advance(&fx, 5000);
     CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), BUS_ERR_REBALANCE_IN_PROGRESS);
     group_fx_join(&fx, 1, "range");
+
     CU_ASSERT_EQUAL(fx.clients[2].generation, 2);
     CU_ASSERT_STRING_EQUAL(fx.clients[2].leader, fx.clients[1].id);
     CU_ASSERT_STRING_NOT_EQUAL(fx.clients[1].members, "");
@@ -516,12 +566,15 @@ test_saved_when_empty(void)
     group_fx_init(&fx);
     group_fx_stable(&fx, 1);
     fx.save_result = 0;
+
     struct group_member_ref ref = group_fx_member_ref(&fx, 0);
     CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref), 0);
     CU_ASSERT_EQUAL(fx.save_count, 1);
     CU_ASSERT_EQUAL(fx.saves[0].members, 0);
     CU_ASSERT_EQUAL(fx.saves[0].generation, 2);
     CU_ASSERT_PTR_NULL(group_fx_group(&fx)->protocol);
+
+    /* The save completes only after the group was deleted. */
     CU_ASSERT_EQUAL(groups_delete(&fx.groups, "g"), 0);
     group_fx_saved(&fx, 0);
     CU_ASSERT_EQUAL(groups_delete(&fx.groups, "g"), BUS_ERR_GROUP_ID_NOT_FOUND);

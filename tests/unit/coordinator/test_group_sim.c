@@ -47,6 +47,7 @@ check_member(const struct group *group, const struct group_member *m)
         CU_ASSERT(!m->join || (m->save != 0 && group->state == GROUP_STABLE));
     if (group->state != GROUP_COMPLETING)
         CU_ASSERT(!m->sync);
+
     for (const struct group_member *other = m->next; other; other = other->next) {
         CU_ASSERT_STRING_NOT_EQUAL(other->id, m->id);
         if (m->instance_id && other->instance_id)
@@ -74,6 +75,7 @@ check_group(const struct sim *s, const struct group *group)
     int64_t bytes = (int64_t)sizeof *group + text_bytes(group->id) +
                     text_bytes(group->protocol_type) + text_bytes(group->protocol);
     bool leads = false;
+
     bytes += group->released_memory.amount;
     for (const struct group_member *m = group->first; m; m = m->next) {
         check_member(group, m);
@@ -88,6 +90,7 @@ check_group(const struct sim *s, const struct group *group)
         bytes += table_bytes(group->by_id->id_hh.tbl);
     if (group->by_instance)
         bytes += table_bytes(group->by_instance->instance_hh.tbl);
+
     CU_ASSERT_EQUAL(members, group->member_count);
     CU_ASSERT_EQUAL(joined, group->joined_count);
     CU_ASSERT_EQUAL(bytes, s->fx.groups.memory.total);
@@ -115,6 +118,7 @@ check_owner(struct sim *s, const struct group_fx_client *c)
     int slot = c->assignment[0] == 's' ? (int)strtol(c->assignment + 1, NULL, 10) : -1;
     if (slot < 0 || c->generation >= SLOTS)
         return;
+
     char *owner = s->owners[c->generation][slot];
     /* A static member keeps its assignment under a new id. */
     if (owner[0] == '\0' || c->instance_id)
@@ -127,6 +131,7 @@ check_leader(struct sim *s, const struct group_fx_client *c)
 {
     if (c->generation >= SLOTS || c->members[0] == '\0')
         return;
+
     char *leader = s->leaders[c->generation];
     if (leader[0] == '\0' || c->skips_assignment)
         memcpy(leader, c->id, GROUP_FX_TEXT);
@@ -140,6 +145,7 @@ check_all(struct sim *s)
     const struct group *group = group_fx_group(&s->fx);
     for (int i = 0; i < GROUP_FX_CLIENTS; i++)
         check_responses(s, i);
+
     if (group) {
         check_group(s, group);
         s->top = group->generation;
@@ -149,6 +155,7 @@ check_all(struct sim *s)
         memset(s->leaders, 0, sizeof s->leaders);
         memset(s->owners, 0, sizeof s->owners);
     }
+
     CU_ASSERT(groups_deadline_ms(&s->fx.groups) > s->fx.now_ms);
 }
 
@@ -173,6 +180,7 @@ do_join(struct sim *s, int client)
     struct group_fx_client *c = &s->fx.clients[client];
     if (c->join.member || c->sync.member)
         return;
+
     c->metadata = metadata[pick(s, 3)];
     s->sent_joins[client]++;
     group_fx_join(&s->fx, client, protocols[pick(s, 4)]);
@@ -187,6 +195,8 @@ do_sync(struct sim *s, int client)
     char assignments[256] = "";
     if (c->join.member || c->sync.member)
         return;
+
+    /* Assign the slot with its own number to each member that the client knows of. */
     for (int i = 0; i < GROUP_FX_CLIENTS; i++) {
         char own[GROUP_FX_TEXT + 2];
         snprintf(own, sizeof own, "%s=", s->fx.clients[i].id);
@@ -194,6 +204,7 @@ do_sync(struct sim *s, int client)
         if (s->fx.clients[i].id[0] && strstr(c->members, own))
             snprintf(assignments + n, sizeof assignments - n, "%s%d=s%d", n ? " " : "", i, i);
     }
+
     s->sent_syncs[client]++;
     c->assignment[0] = '\0';
     group_fx_sync(&s->fx, client, assignments);
@@ -283,6 +294,7 @@ run_seed(uint64_t seed)
     memset(s, 0, sizeof *s);
     s->random = seed * UINT64_C(0x9e3779b97f4a7c15) + 1;
     group_fx_init(&s->fx);
+
     static const char *const instances[] = {"i0", "i1", "i1", "i2"};
     for (int i = 0; i < GROUP_FX_CLIENTS; i++) {
         struct group_fx_client *c = &s->fx.clients[i];
@@ -293,6 +305,7 @@ run_seed(uint64_t seed)
     }
     s->fx.groups.config.size_max = 3 + pick(s, 10);
     s->fx.groups.config.initial_delay_ms = pick(s, 2) ? 0 : 3000;
+
     for (int i = 0; i < STEPS; i++) {
         int joins[GROUP_FX_CLIENTS], syncs[GROUP_FX_CLIENTS];
         for (int j = 0; j < GROUP_FX_CLIENTS; j++) {
@@ -300,6 +313,7 @@ run_seed(uint64_t seed)
             syncs[j] = s->fx.clients[j].syncs;
         }
         unsigned failures = CU_get_number_of_failures();
+
         step(s);
         check_new_responses(s, joins, syncs);
         check_all(s);
@@ -330,6 +344,7 @@ test_many_groups(void)
     many.groups.config.groups_max = 1000;
     struct group_protocol range = {"range", {NULL, 0}};
     struct sim rng = {.random = 7};
+
     for (int i = 0; i < 1000; i++) {
         char name[GROUP_FX_TEXT];
         snprintf(name, sizeof name, "group-%d", i);
@@ -346,11 +361,13 @@ test_many_groups(void)
             .needs_known_id = true};
         group_join(&many.groups, many.now_ms, &join, &many.clients[0].join);
     }
+
     CU_ASSERT_EQUAL(many.groups.count, 1000);
     size_t seen = 0;
     for (struct group *g = groups_next(&many.groups, NULL); g; g = groups_next(&many.groups, g))
         seen++;
     CU_ASSERT_EQUAL(seen, 1000);
+
     int64_t last_ms = 0;
     while (many.groups.count > 0) {
         int64_t next_ms = groups_deadline_ms(&many.groups);

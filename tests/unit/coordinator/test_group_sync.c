@@ -16,6 +16,7 @@ test_assignments(void)
     group_fx_join_with_id(&fx, 2, "range");
     group_fx_advance(&fx, 9000);
     fx.save_result = 0;
+
     group_fx_sync(&fx, 1, "");
     CU_ASSERT_EQUAL(fx.clients[1].syncs, 0);
     group_fx_sync(&fx, 0, "0=zero 1=one");
@@ -23,10 +24,12 @@ test_assignments(void)
     CU_ASSERT_EQUAL_FATAL(fx.save_count, 1);
     CU_ASSERT_EQUAL(fx.saves[0].members, 3);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_COMPLETING);
+
     group_fx_saved(&fx, 0);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
     CU_ASSERT_STRING_EQUAL(fx.clients[0].assignment, "zero");
     CU_ASSERT_STRING_EQUAL(fx.clients[1].assignment, "one");
+
     group_fx_sync(&fx, 2, "");
     CU_ASSERT_EQUAL(fx.clients[2].syncs, 1);
     CU_ASSERT_STRING_EQUAL(fx.clients[2].assignment, "");
@@ -44,15 +47,19 @@ test_save_fails(void)
     group_fx_join_with_id(&fx, 1, "range");
     group_fx_advance(&fx, 9000);
     fx.save_result = 0;
+
     group_fx_sync(&fx, 1, "");
     group_fx_sync(&fx, 0, "0=zero 1=one");
     group_fx_saved(&fx, -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
+
     group_fx_join(&fx, 1, "range");
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+
+    /* This time the save fails at once. */
     fx.save_result = -BUS_ERR_NO_MEMORY;
     group_fx_sync(&fx, 0, "0=zero");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
@@ -69,9 +76,11 @@ test_save_overtaken(void)
     group_fx_advance(&fx, 9000);
     fx.save_result = 0;
     group_fx_sync(&fx, 0, "0=zero 1=one");
+
     fx.clients[1].metadata = "new";
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_REBALANCE_IN_PROGRESS);
+
     group_fx_saved(&fx, 0);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->first->assignment.len, 0);
@@ -85,10 +94,12 @@ test_leader_syncs_twice(void)
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_advance(&fx, 9000);
     fx.save_result = 0;
+
     group_fx_sync(&fx, 0, "0=first");
     group_cancel(&fx.groups, fx.now_ms, &fx.clients[0].sync);
     group_fx_sync(&fx, 0, "0=second");
     CU_ASSERT_EQUAL(fx.save_count, 1);
+
     group_fx_saved(&fx, 0);
     CU_ASSERT_EQUAL(fx.clients[0].syncs, 1);
     CU_ASSERT_STRING_EQUAL(fx.clients[0].assignment, "first");
@@ -110,6 +121,7 @@ test_sync_rejected(void)
 {
     group_fx_init(&fx);
     CU_ASSERT_EQUAL(sync_as("x", 1, NULL, NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     group_fx_stable(&fx, 1);
     const char *id = fx.clients[0].id;
     CU_ASSERT_EQUAL(sync_as("x", 1, NULL, NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -117,8 +129,10 @@ test_sync_rejected(void)
     CU_ASSERT_EQUAL(sync_as(id, 2, NULL, NULL), BUS_ERR_ILLEGAL_GENERATION);
     CU_ASSERT_EQUAL(sync_as(id, 1, "connect", NULL), BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
     CU_ASSERT_EQUAL(sync_as(id, 1, "consumer", "sticky"), BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
+
     CU_ASSERT_EQUAL(sync_as(id, 1, "consumer", "range"), BUS_ERR_NONE);
     CU_ASSERT_STRING_EQUAL(fx.clients[11].assignment, "a0");
+
     group_fx_join_with_id(&fx, 1, "range");
     CU_ASSERT_EQUAL(sync_as(id, 1, NULL, NULL), BUS_ERR_REBALANCE_IN_PROGRESS);
     group_fx_fini(&fx);
@@ -130,13 +144,17 @@ test_assignment_too_large(void)
     group_fx_init(&fx);
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_advance(&fx, 9000);
+
     fx.groups.config.bytes_max = fx.groups.memory.total + 3;
     group_fx_sync(&fx, 0, "0=four");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
     group_fx_fini(&fx);
 }
 
-/** A user could otherwise save any amount, which a restart or a failover loads again. */
+/**
+ * Memory that members release stays charged until the next save. A user could otherwise save any
+ * amount, which a restart or a failover loads again.
+ */
 static void
 test_saved_state_stays_charged(void)
 {
@@ -144,12 +162,15 @@ test_saved_state_stays_charged(void)
     fx.clients[0].metadata = "a subscription that takes some memory";
     group_fx_stable(&fx, 2);
     int64_t saved = fx.groups.memory.total;
+
     fx.clients[0].metadata = "";
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.groups.memory.total, saved);
+
     struct group_member_ref other = group_fx_member_ref(&fx, 1);
     CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &other), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(fx.groups.memory.total, saved);
+
     fx.groups.config.bytes_max = saved;
     group_fx_sync(&fx, 0, "0=a0");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_NONE);
@@ -163,15 +184,18 @@ test_heartbeat(void)
     group_fx_init(&fx);
     struct group_member_ref ref = {"g", "x", NULL, 1};
     CU_ASSERT_EQUAL(group_heartbeat(&fx.groups, fx.now_ms, &ref), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_advance(&fx, 9000);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_COMPLETING);
     CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_NONE);
+
     group_fx_sync(&fx, 0, "0=a");
     CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(group_heartbeat(&fx.groups, fx.now_ms, &ref), BUS_ERR_UNKNOWN_MEMBER_ID);
     fx.clients[0].generation = 0;
     CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_ILLEGAL_GENERATION);
+
     fx.clients[0].generation = 1;
     group_fx_join_with_id(&fx, 1, "range");
     CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
@@ -190,16 +214,21 @@ test_leave(void)
 {
     group_fx_init(&fx);
     CU_ASSERT_EQUAL(leave("x", NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     group_fx_stable(&fx, 3);
     CU_ASSERT_EQUAL(leave("x", NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
     CU_ASSERT_EQUAL(leave("", NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
+
     CU_ASSERT_EQUAL(leave(fx.clients[2].id, NULL), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
+
     CU_ASSERT_EQUAL(leave(fx.clients[1].id, NULL), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(fx.clients[0].joins, 3);
     CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+
+    /* A client with only a pending id can leave too. */
     group_fx_join(&fx, 4, "range");
     CU_ASSERT_EQUAL(leave(fx.clients[4].id, NULL), BUS_ERR_NONE);
     CU_ASSERT_PTR_NULL(group_fx_group(&fx)->pending);
@@ -212,13 +241,16 @@ test_leave_while_parked(void)
     group_fx_init(&fx);
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_join_with_id(&fx, 1, "range");
+
     CU_ASSERT_EQUAL(leave(fx.clients[1].id, NULL), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
+
     group_fx_advance(&fx, 9000);
     fx.clients[1].id[0] = '\0';
     group_fx_join_with_id(&fx, 1, "range");
     group_fx_join(&fx, 0, "range");
     group_fx_sync(&fx, 1, "");
+
     CU_ASSERT_EQUAL(leave(fx.clients[1].id, NULL), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(fx.clients[1].syncs, 1);
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -238,19 +270,23 @@ test_commit(void)
     group_fx_init(&fx);
     CU_ASSERT_EQUAL(commit("", -1), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(commit("x", 1), BUS_ERR_GROUP_ID_NOT_FOUND);
+
     group_fx_join_with_id(&fx, 0, "range");
     const char *id = fx.clients[0].id;
     group_fx_advance(&fx, 9000);
     CU_ASSERT_EQUAL(commit(id, 1), BUS_ERR_REBALANCE_IN_PROGRESS);
+
     group_fx_sync(&fx, 0, "0=a");
     CU_ASSERT_EQUAL(commit(id, 1), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(commit(id, 0), BUS_ERR_ILLEGAL_GENERATION);
     CU_ASSERT_EQUAL(commit("x", 1), BUS_ERR_UNKNOWN_MEMBER_ID);
     CU_ASSERT_EQUAL(commit("", -1), BUS_ERR_UNKNOWN_MEMBER_ID);
     CU_ASSERT_EQUAL(commit(id, -1), BUS_ERR_ILLEGAL_GENERATION);
+
     group_fx_join_with_id(&fx, 1, "range");
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
     CU_ASSERT_EQUAL(commit(id, 1), BUS_ERR_NONE);
+
     CU_ASSERT_EQUAL(leave(fx.clients[1].id, NULL), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(leave(id, NULL), BUS_ERR_NONE);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
@@ -264,6 +300,7 @@ test_commit_keeps_alive(void)
 {
     group_fx_init(&fx);
     group_fx_stable(&fx, 1);
+
     for (int i = 0; i < 5; i++) {
         group_fx_advance(&fx, 9000);
         CU_ASSERT_EQUAL(commit(fx.clients[0].id, 1), BUS_ERR_NONE);
@@ -294,11 +331,14 @@ test_restore(void)
 {
     group_fx_init(&fx);
     CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &saved), 0);
+
     struct group *group = group_fx_group(&fx);
     CU_ASSERT_EQUAL(group->state, GROUP_STABLE);
     CU_ASSERT_EQUAL(sync_as("one", 7, "consumer", "range"), BUS_ERR_NONE);
     CU_ASSERT_STRING_EQUAL(fx.clients[11].assignment, "a1");
     CU_ASSERT_STRING_EQUAL(group->leader->id, "two");
+
+    /* The sessions start at the restore. Member "one" stays silent, and expires. */
     struct group_member_ref ref = {"g", "two", "i2", 7};
     group_fx_advance(&fx, 9999);
     CU_ASSERT_EQUAL(group_heartbeat(&fx.groups, fx.now_ms, &ref), BUS_ERR_NONE);
@@ -315,6 +355,7 @@ test_restore_empty(void)
     struct group_image empty = {.id = "g", .protocol_type = "consumer", .generation = 3};
     CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &empty), 0);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
+
     group_fx_join_with_id(&fx, 0, "range");
     group_fx_advance(&fx, 3000);
     CU_ASSERT_EQUAL(fx.clients[0].generation, 4);
@@ -327,6 +368,7 @@ test_restore_empty_protocol(void)
     group_fx_init(&fx);
     struct group_image image = saved;
     image.protocol = "";
+
     CU_ASSERT_EQUAL(groups_restore(&fx.groups, fx.now_ms, &image), 0);
     CU_ASSERT_EQUAL(sync_as("one", 7, "consumer", ""), BUS_ERR_NONE);
     CU_ASSERT_STRING_EQUAL(fx.clients[11].assignment, "a1");

@@ -26,8 +26,10 @@ test_commit(void)
     offsets_fx_set_up();
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 7, "note"), 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 7);
@@ -35,6 +37,7 @@ test_commit(void)
     CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
     CU_ASSERT_STRING_EQUAL(position.metadata, "note");
     CU_ASSERT_EQUAL(position.commit_ms, offsets_fx.wall_ms);
+
     offsets_fx_commit("g", "t", 0, 6);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 6);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
@@ -51,9 +54,11 @@ test_cancel_wait(void)
     struct offsets_commit one = {"g", &item, 1, -1, NULL};
     struct state_log_job *job;
     offsets_fx_calls = 0;
+
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &one, &offsets_fx_waiter, &job), 0);
     state_log_job_cancel_callback(job);
     state_log_run(offsets_fx_state_log());
+
     CU_ASSERT_EQUAL(offsets_fx_calls, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
     offsets_fx_tear_down();
@@ -77,6 +82,7 @@ test_each(void)
     offsets_fx_commit("g", "t", 3, 2);
     offsets_fx_commit("g", "t", 1, 3);
     offsets_fx_commit("h", "t", 1, 4);
+
     CU_ASSERT_EQUAL(offsets_each(offsets_fx_offsets(), "g", list, text), 0);
     CU_ASSERT_STRING_EQUAL(text, "t-1=3 t-3=2 u-0=1 ");
     CU_ASSERT_EQUAL(offsets_each(offsets_fx_offsets(), "nobody", list, text), 0);
@@ -91,8 +97,10 @@ test_one_batch(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     int64_t before = offsets_fx_end_of("g");
+
     for (int i = 0; i < 50; i++)
         CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", i % 4, i, NULL), 0);
+
     offsets_fx_result = 99;
     offsets_fx_calls = 0;
     struct state_log_job *job =
@@ -101,15 +109,18 @@ test_one_batch(void)
             .jobs;
     for (; job->next; job = job->next)
         job->callback.done = NULL;
+
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_calls, 1);
     CU_ASSERT_EQUAL(offsets_fx_end_of("g"), before + 50);
+
     buf_init(&bytes);
     offsets_fx_read_log("g", before, &bytes);
     CU_ASSERT_EQUAL(batch_header_read(bytes.data, bytes.length, &header), BATCH_OK);
     CU_ASSERT_EQUAL(header.count, 50);
     CU_ASSERT_EQUAL(batch_bytes(&header), bytes.length);
     buf_fini(&bytes);
+
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 49);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 48);
     offsets_fx_tear_down();
@@ -123,6 +134,7 @@ one_record(const char *group, int64_t offset, struct buf *bytes, struct record *
     struct batch_iter it;
     struct buf scratch;
     buf_init(&scratch);
+
     offsets_fx_read_log(group, offset, bytes);
     CU_ASSERT_EQUAL_FATAL(batch_header_read(bytes->data, bytes->length, &header), BATCH_OK);
     CU_ASSERT_EQUAL(header.count, 1);
@@ -140,8 +152,10 @@ test_kafka_records(void)
     static const uint8_t group_key[] = {0, 2, 0, 2, 'g', 'g'};
     struct buf bytes;
     struct record record;
+
     offsets_fx_set_up();
     buf_init(&bytes);
+
     CU_ASSERT_EQUAL(offsets_fx_submit("gg", "t", 3, 258, "x"), 0);
     state_log_run(offsets_fx_state_log());
     one_record("gg", 0, &bytes, &record);
@@ -150,6 +164,7 @@ test_kafka_records(void)
     CU_ASSERT_EQUAL(record.value_bytes, sizeof value + 8);
     CU_ASSERT_EQUAL(memcmp(record.value, value, sizeof value), 0);
     CU_ASSERT_EQUAL(bytes_get_i64(record.value + sizeof value), offsets_fx.wall_ms);
+
     buf_clear(&bytes);
     offsets_fx_store_group("gg", 1);
     one_record("gg", 1, &bytes, &record);
@@ -165,12 +180,14 @@ test_partition(void)
 {
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1); /* creates the topic */
+
     static const struct {
         const char *group;
         int64_t hash; /* as computed by Java */
     } known[] = {{"", 0}, {"hello", 99162322}, {"group-1", 506361743},
         {"polygenelubricants", 0 /* |MIN_VALUE| */}, {"\xc3\xa9", 233}, {"\xe2\x82\xac", 8364},
         {"\xf0\x9f\x98\x80", 1772899}, {"a\xff", 97 * 31 + 0xfffd}};
+
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++)
         if (strcmp(known[i].group, "group-1") != 0)
             CU_ASSERT_EQUAL(
@@ -196,6 +213,7 @@ fill_up(bool at_once)
     static char text[4000];
     memset(text, 'x', sizeof text - 1);
     const struct offsets_item item = {"t", 0, 5, 5, text};
+
     int added = 0, rc = 0;
     while (added < 26 * 26) {
         const struct offsets_commit commit = {unused_group_name(added), &item, 1, -1, NULL};
@@ -206,6 +224,7 @@ fill_up(bool at_once)
         if (!at_once)
             state_log_run(offsets_fx_state_log());
     }
+
     CU_ASSERT_EQUAL(rc, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     state_log_run(offsets_fx_state_log());
     return added;
@@ -219,10 +238,13 @@ test_no_space(void)
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "1048576"), 0);
     offsets_fx_commit("old", "t", 0, 5);
+
     int count = fill_up(false);
     CU_ASSERT(count > 80 && count < 128);
+
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(fill_up(false), count); /* all were loaded, and no more fit */
+
     /* Existing offsets can still be updated, and deletions free space. */
     offsets_fx_commit("old", "t", 0, 6);
     for (int i = 0; i < count; i++) {
@@ -230,6 +252,7 @@ test_no_space(void)
             offsets_delete_group(offsets_fx_offsets(), unused_group_name(i), NULL, NULL), 0);
         state_log_run(offsets_fx_state_log());
     }
+
     /* Pending commits count too. */
     CU_ASSERT_EQUAL(fill_up(true), count);
     offsets_fx_tear_down();
@@ -247,28 +270,33 @@ test_too_large(void)
     text[2999] = '\0';
     for (int i = 0; i < MANY; i++)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
+
     offsets_fx_set_up();
     struct offsets_commit large = {"g", items, MANY, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL),
         -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+
     large.count = 348; /* too large only once the record overhead is included */
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+
     large.count = 300;
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 296);
+
     large.count = 0;
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
     CU_ASSERT_EQUAL(offsets_fx_result, 99);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
+
     offsets_fx_tear_down();
     free(items);
     free(text);
@@ -283,6 +311,7 @@ test_nul_is_one_byte(void)
         at = mempcpy(at, WIRE_NUL, sizeof WIRE_NUL - 1);
     for (int i = 0; i < 200; i++)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
+
     offsets_fx_set_up();
     struct offsets_commit large = {"g", items, 200, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
@@ -299,14 +328,17 @@ test_delete(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("g", "t", 1, 2);
+
     struct offsets_item items[] = {{.topic = "t", .partition = 1}, {.topic = "u", .partition = 7}};
     struct offsets_commit request = {"g", items, 2, -1, NULL};
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &request, &offsets_fx_waiter, NULL), 0);
     state_log_run(offsets_fx_state_log());
+
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
@@ -338,8 +370,11 @@ test_long_name_takes_space(void)
     const char *name = commit_under_a_long_name(items);
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "2097152"), 0);
+
+    /* The space is used up: an existing offset can be replaced, but none can be added. */
     struct offsets_commit commit = {name, items, 1, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &commit, NULL, NULL), 0);
+
     commit.items = &(struct offsets_item){"t", 0, 5, 1, NULL};
     CU_ASSERT(offsets_commit(offsets_fx_offsets(), &commit, NULL, NULL) < 0);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "metadata.map.bytes"));
@@ -353,9 +388,11 @@ test_long_name(void)
     for (int expires = 0; expires < 2; expires++) {
         offsets_fx_set_up();
         const char *name = commit_under_a_long_name(items);
+
         struct offsets_commit all = {name, items, LONG_NAME_OFFSETS, -1, NULL};
         CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &all, NULL, NULL),
             -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+
         if (expires)
             offsets_fx_advance(INT64_C(8) * 86400000);
         else
@@ -382,12 +419,14 @@ test_delete_group_fails_early(void)
     struct offsets_item items[LONG_NAME_OFFSETS];
     offsets_fx_set_up();
     const char *name = commit_under_a_long_name(items);
+
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, &offsets_fx_waiter, NULL), 0);
     limit_batches("400000");
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), name), LONG_NAME_OFFSETS);
+
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, &offsets_fx_waiter, NULL), 0);
     state_log_run(offsets_fx_state_log());
@@ -404,12 +443,14 @@ test_delete_group(void)
     for (int i = 0; i < 4; i++)
         offsets_fx_commit("g", "t", i, i);
     offsets_fx_commit("h", "t", 0, 5);
+
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", &offsets_fx_waiter, NULL), 0);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
     CU_ASSERT_TRUE(offsets_has_group(offsets_fx_offsets(), "h"));
+
     offsets_fx_lose_lmdb();
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
@@ -423,9 +464,11 @@ test_delete_group_with_commits(void)
 {
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 2, NULL), 0);
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", NULL, NULL), 0);
     state_log_run(offsets_fx_state_log());
+
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
     offsets_fx_tear_down();
@@ -438,13 +481,16 @@ test_topic_deleted(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("g", "u", 0, 2);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 3, NULL), 0); /* still pending */
+
     offsets_fx_delete_topic("t");
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+
     api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "u", 0), 2);
+
     offsets_fx_commit("g", "t", 0, 9);
     offsets_fx_lose_lmdb();
     api_fixture_restart(&offsets_fx);
@@ -463,13 +509,16 @@ test_topic_deleted_unseen(void)
     offsets_fx_commit("g", "u", 0, 2);
     offsets_fx_freeze_lmdb();
     offsets_fx_commit("g", "t", 1, 3);
+
     offsets_fx_state_log()->started = false;
     offsets_fx_delete_topic("t");
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), "g"), 1);
+
     api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+
     offsets_fx_lose_lmdb();
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
@@ -484,9 +533,11 @@ test_own_topic_deleted(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 1, NULL), 0);
+
     offsets_fx_delete_topic(OFFSETS_TOPIC);
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+
     offsets_fx_commit("g", "t", 1, 4);
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
@@ -514,6 +565,7 @@ test_lock_held(void)
     api_fixture_lock_timeout_ms = 60000;
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     int32_t index;
     struct log_attachment attachment;
     CU_ASSERT_EQUAL_FATAL(
@@ -522,19 +574,23 @@ test_lock_held(void)
         mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, attachment.control, 0);
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(control, MAP_FAILED);
     lock_holder_start(&holder, control);
+
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 2, NULL), 0);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 99);
     CU_ASSERT_TRUE(
         state_log_deadline_ms(offsets_fx_state_log()) <= offsets_fx.mono_ms + LOG_RETRY_MS);
+
     offsets_fx_advance(5000);
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 3, NULL), 0);
     state_log_run(offsets_fx_state_log());
     lock_holder_release(&holder);
     offsets_fx_advance(LOG_RETRY_MS);
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 3);
+
     munmap(control, 4096);
     log_attachment_close(&attachment);
     offsets_fx_tear_down();
@@ -558,19 +614,23 @@ test_offline(void)
     static char text[2500];
     memset(text, 'x', sizeof text - 1);
     struct offsets_commit large = {"g", items, fill_items(items, 300, text), -1, NULL};
+
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     int32_t index;
     struct log *log = offsets_fx_log_of("g", &index);
+
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
+
     pthread_mutex_lock(&log->maintenance_lock); /* as the maintenance thread does at times */
     fixture_disk.flush_fails = true;
     state_log_run(offsets_fx_state_log());
     fixture_disk.flush_fails = false;
     pthread_mutex_unlock(&log->maintenance_lock);
     CU_ASSERT_TRUE(offsets_fx_state_log()->partitions[index].failed);
+
     offsets_fx_advance(5001);
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     CU_ASSERT_TRUE(state_log_deadline_ms(offsets_fx_state_log()) > offsets_fx.mono_ms);
@@ -586,11 +646,13 @@ test_small_batches(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     limit_batches("1000");
+
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 2, text), 0);
     struct offsets_item item = {"t", 2, 5, 3, text};
     struct offsets_commit other = {"g", &item, 1, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &other, NULL, NULL), 0);
     state_log_run(offsets_fx_state_log());
+
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 2), 3);
@@ -604,6 +666,8 @@ test_invalid_records(void)
     offsets_fx_commit("g", "t", 0, 1);
     uint8_t key[] = {0, 1, 0, 1, 'g', 0, 1, 't', 0, 0, 0, 0};
     uint8_t value[] = {0, 3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7};
+
+    /* Truncated keys, and keys of other versions. */
     for (int version = -1; version < 20; version++)
         for (int32_t n = 0; n <= (int32_t)sizeof key; n++) {
             bytes_put_i16(key, (int16_t)version);
@@ -611,12 +675,16 @@ test_invalid_records(void)
             if (n < (int32_t)sizeof key || version > 1 || version < 0)
                 CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
         }
+
+    /* Truncated values. */
     bytes_put_i16(key, 1);
     for (int32_t n = 0; n < (int32_t)sizeof value; n++) {
         struct state_log_record raw = {{key, sizeof key}, {value, n}};
         CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
     }
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+
+    /* The whole record is valid. */
     struct state_log_record raw = {{key, sizeof key}, {value, sizeof value}};
     CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
@@ -628,11 +696,13 @@ test_topic_is_protected(void)
 {
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     struct attach_partition_request attach = {
         .topic_name = OFFSETS_TOPIC, .access = 2, .layout_version = SHM_LAYOUT_VERSION};
     const struct attach_partition_response *attached =
         api_fixture_call(&offsets_fx, 0, API_ATTACH_PARTITION, 0, &attach);
     CU_ASSERT_EQUAL(attached->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
+
     struct create_partitions_request_topic more = {
         .name = OFFSETS_TOPIC, .count = 9, .assignments_count = -1};
     struct create_partitions_request grow = {&more, 1, 1000, false};

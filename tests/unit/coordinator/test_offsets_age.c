@@ -16,16 +16,19 @@ test_expires(void)
 {
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     offsets_fx_advance(WEEK_MS - CHECK_MS - 1);
     offsets_fx_commit("g", "t", 1, 2);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
+
     offsets_fx_lose_lmdb();
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
@@ -38,21 +41,26 @@ test_repeated_commit(void)
     enum { HOUR_MS = 3600000 };
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     const struct offsets_item item = {.topic = "t", .offset = 2};
     const struct offsets_commit other = {
         .group = "g", .items = &item, .count = 1, .retention_ms = -1};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &other, NULL, NULL), 0);
     offsets_fx_commit("g", "t", 0, 1); /* it equals the cache, but not the pending commit */
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+
+    /* Of three equal commits an hour apart, only the second is written. */
     int64_t end_offset = offsets_fx_end_of("g");
     for (int hours = 1; hours <= 3; hours++) {
         offsets_fx_advance(HOUR_MS);
         offsets_fx_commit("g", "t", 0, 1);
         CU_ASSERT_EQUAL(offsets_fx_end_of("g"), end_offset + hours / 2);
     }
+
     offsets_fx_advance(WEEK_MS - CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+
     offsets_fx_advance(2 * CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
@@ -64,6 +72,7 @@ test_snapshot_interval(void)
 {
     int saves = 0;
     offsets_fx_set_up();
+
     for (int second = 0; second < 120; second++) {
         offsets_fx_commit("g", "t", 0, second);
         offsets_fx_advance(1000);
@@ -89,10 +98,12 @@ test_check_yields(void)
     offsets_fx_set_up();
     for (const char *const *group = groups; *group; group++)
         offsets_fx_commit(*group, "t", 0, 1);
+
     offsets_fx.mono_step_ms = 20;
     offsets_fx_advance(WEEK_MS);
     offsets_fx_advance(0);
     CU_ASSERT(count_committed(groups) >= 2);
+
     for (int i = 0; i < 4; i++)
         offsets_fx_advance(0);
     offsets_fx.mono_step_ms = 0;
@@ -110,20 +121,24 @@ test_commit_at_the_last_moment(void)
     api_fixture_lock_timeout_ms = 60000;
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     CU_ASSERT_EQUAL_FATAL(
         log_attach(offsets_fx_log_of("g", &index), LOG_ACCESS_WRITE, &attachment), 0);
     struct shm_control *control =
         mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, attachment.control, 0);
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(control, MAP_FAILED);
     lock_holder_start(&holder, control);
+
     offsets_fx.mono_ms += WEEK_MS;
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 2, NULL), 0);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 99);
+
     lock_holder_release(&holder);
     offsets_fx_advance(LOG_RETRY_MS);
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
+
     munmap(control, SHM_PAGE_BYTES);
     log_attachment_close(&attachment);
     offsets_fx_tear_down();
@@ -137,10 +152,12 @@ test_ages_over_restarts(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_advance(WEEK_MS / 2);
     api_fixture_restart(&offsets_fx);
+
     offsets_fx.wall_ms += INT64_C(100) * WEEK_MS; /* the wall clock jumps */
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+
     offsets_fx_advance(WEEK_MS / 2);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
@@ -153,18 +170,22 @@ test_group_ages(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_store_group("g", 1);
+
     offsets_fx_advance(WEEK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1); /* it has members */
+
     offsets_fx_store_group("g", 0);
     offsets_fx_advance(WEEK_MS - 1);
     offsets_fx_advance(1);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+
     offsets_fx_store_group("empty", 0);
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
@@ -179,11 +200,14 @@ test_requested_retention(void)
     struct offsets_position position;
     struct offsets_item item = {"t", 0, 5, 3, NULL};
     struct offsets_commit brief = {"g", &item, 1, 5000, NULL};
+
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &brief, NULL, NULL), 0);
     state_log_run(offsets_fx_state_log());
     CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
+
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
+
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
@@ -215,14 +239,17 @@ test_subscriptions_are_read_once(void)
     struct offsets_ops ops = *offsets_fx_offsets()->options.ops;
     ops.usage = report_usage;
     offsets_fx_offsets()->options.ops = &ops;
+
     for (int32_t i = 0; i < 4; i++) {
         offsets_fx_commit("g", "t", i, 1);
         offsets_fx_commit("g", "u", i, 1);
         offsets_fx_commit("h", "t", i, 1);
     }
+
     usage_calls = 0;
     offsets_fx_advance(WEEK_MS);
     offsets_fx_advance(0);
+
     CU_ASSERT_EQUAL(usage_calls, 2);
     CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), "g"), 4);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 3), 1);

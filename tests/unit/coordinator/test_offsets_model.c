@@ -52,6 +52,7 @@ model_commit(struct model *model, int64_t offset)
         items[i] = (struct offsets_item){topic_names[t], p, 5, offset + i, pick(2) ? "x" : NULL};
         model->offset[g][t][p] = offset + i;
     }
+
     struct offsets_commit one = {group_names[g], items, (size_t)count, -1, NULL};
     CU_ASSERT_EQUAL_FATAL(offsets_commit(offsets_fx_offsets(), &one, NULL, NULL), 0);
 }
@@ -72,6 +73,7 @@ model_delete_topic(struct model *model)
     int t = pick(TOPICS);
     offsets_fx_delete_topic(topic_names[t]);
     api_fixture_create_topic(&offsets_fx, topic_names[t], 4, NULL);
+
     for (int g = 0; g < GROUPS; g++)
         for (int p = 0; p < PARTITIONS; p++)
             model->offset[g][t][p] = -1;
@@ -87,6 +89,7 @@ model_group(struct model *model)
         model->metadata[g] = true;
         return;
     }
+
     CU_ASSERT_EQUAL_FATAL(
         offsets_delete_group(offsets_fx_offsets(), group_names[g], NULL, NULL), 0);
     model->metadata[g] = false;
@@ -103,6 +106,7 @@ model_restart(void)
         offsets_fx_lose_lmdb();
     if (how == 3)
         offsets_fx_state_log()->snapshot.broken = true;
+
     api_fixture_restart(&offsets_fx);
 }
 
@@ -115,6 +119,7 @@ test_model(void)
         memset(&model, -1, sizeof model);
         memset(model.metadata, 0, sizeof model.metadata);
         offsets_fx_set_up();
+
         for (int step = 0; step < 150; step++) {
             int what = pick(20);
             if (what < 10)
@@ -129,11 +134,13 @@ test_model(void)
                 model_restart();
             else
                 offsets_fx_advance(pick(3) * 600);
+
             if (pick(3) == 0) {
                 state_log_run(offsets_fx_state_log());
                 compare(&model);
             }
         }
+
         offsets_fx_lose_lmdb();
         api_fixture_restart(&offsets_fx);
         compare(&model);

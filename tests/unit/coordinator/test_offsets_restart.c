@@ -23,12 +23,14 @@ test_restart(void)
     offsets_fx_set_up();
     offsets_fx_store_group("g", 1);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 7, "note"), 0);
+
     api_fixture_restart(&offsets_fx); /* shutdown completes pending commits */
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     struct offsets_position position;
     CU_ASSERT_TRUE_FATAL(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
     CU_ASSERT_EQUAL(position.offset, 7);
     CU_ASSERT_STRING_EQUAL(position.metadata, "note");
+
     offsets_fx_commit("g", "t", 1, 8);
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 7);
@@ -43,9 +45,11 @@ test_snapshot_lags(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("h", "t", 0, 2);
     offsets_fx_freeze_lmdb();
+
     offsets_fx_commit("g", "t", 0, 3);
     offsets_fx_commit("g", "t", 2, 4);
     offsets_fx_commit("i", "u", 0, 5);
+
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 3);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 2), 4);
@@ -89,13 +93,16 @@ test_topic_is_not_read_again(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_freeze_lmdb();
+
     entry = (struct metastore_entry){0};
     CU_ASSERT_EQUAL(
         metastore_table_each(offsets_fx.metastore, METASTORE_OFFSETS, find_entry, NULL), 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(entry.key);
     CU_ASSERT_EQUAL(metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &entry, 1), 0);
+
     offsets_fx_commit("g", "t", 1, 2); /* only this one is replayed */
     api_fixture_restart(&offsets_fx);
+
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
     offsets_fx_tear_down();
@@ -113,6 +120,7 @@ commit_many(int64_t offset)
         snprintf(name, sizeof name, "g%d", g);
         for (int32_t i = 0; i < WIDE; i++)
             items[i] = (struct offsets_item){"wide", i, 5, offset, NULL};
+
         struct offsets_commit commit = {name, items, WIDE, -1, NULL};
         offsets_fx_result = 99;
         CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &commit, &offsets_fx_waiter, NULL), 0);
@@ -137,14 +145,17 @@ test_commits_never_end(void)
     int64_t applied = 0;
     offsets_fx_set_up();
     api_fixture_create_topic(&offsets_fx, "wide", WIDE, NULL);
+
     for (int64_t round = 1; round <= rounds; round++) {
         commit_many(round);
         offsets_fx_advance(1000);
     }
+
     offsets_fx_state_log()->snapshot.broken = true;
     CU_ASSERT_EQUAL(
         metastore_table_each(offsets_fx.metastore, METASTORE_OFFSETS, add_applied, &applied), 0);
     CU_ASSERT(applied >= (rounds - 1) * each);
+
     api_fixture_restart(&offsets_fx);
     for (int g = 0; g < MANY_GROUPS; g++) {
         char name[16];
@@ -163,6 +174,7 @@ test_on_disk(void)
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&offsets_fx.static_settings, "log.storage.type", "memory"), 0);
     api_fixture_restart(&offsets_fx);
+
     offsets_fx_commit("g", "t", 0, 1);
     int32_t index;
     CU_ASSERT_FALSE(offsets_fx_log_of("g", &index)->in_memory);
@@ -176,8 +188,10 @@ test_lmdb_lost(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("g", "t", 0, 2);
     offsets_fx_store_group("h", 1);
+
     offsets_fx_lose_lmdb();
     api_fixture_restart(&offsets_fx);
+
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
     int counts[2] = {0};
     CU_ASSERT_EQUAL(offsets_each_group(offsets_fx_offsets(), count_groups, counts), 0);
@@ -204,6 +218,7 @@ test_commit_corrupt(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("g", "t", 1, 2);
     api_fixture_restart(&offsets_fx);
+
     struct log *log = offsets_fx_log_of("g", &index);
     pthread_mutex_lock(&log->mutex);
     char *path = segment_path(log, log->segments[0]);
@@ -212,6 +227,7 @@ test_commit_corrupt(void)
     CU_ASSERT_FATAL(file && fseek(file, BATCH_HEADER_BYTES, SEEK_SET) == 0);
     CU_ASSERT(fputs("corrupt", file) >= 0 && fclose(file) == 0);
     free(path);
+
     offsets_fx_lose_lmdb();
     for (int restart = 0; restart < 2; restart++) {
         int32_t lost = -1;
@@ -230,12 +246,14 @@ test_lmdb_corrupt(void)
     static const struct metastore_entry bad[] = {{"x1234", "value", 5, 5}, {"1234", "v", 4, 1},
         {"4123456789012", "short", 13, 5}, {"3\0\0\0\1", "\0\0\0\0\0\0\0\0\xff\0\0\0x", 5, 13},
         {"2\0\0\0\1", "id", 5, 2}, {"0\0\0\0\0", "x", 5, 1}};
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         offsets_fx_set_up();
         offsets_fx_commit("g", "t", 0, 2);
         offsets_fx_freeze_lmdb();
         CU_ASSERT_EQUAL(
             metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &bad[i], 1), 0);
+
         api_fixture_restart(&offsets_fx);
         CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
         offsets_fx_tear_down();
@@ -248,16 +266,19 @@ test_snapshot_ahead(void)
 {
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
+
     int32_t index = state_log_partition_for(offsets_fx_state_log(), "g");
     uint8_t key[5] = {'1', 0, 0, 0, (uint8_t)index};
     uint8_t value[2 + 16 + 8 + 1] = {0}; /* a StoredProgress */
     struct uuid id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC);
     memcpy(value + 2, id.b, sizeof id.b);
     bytes_put_i64(value + 2 + 16, 1000);
+
     offsets_fx_freeze_lmdb();
     offsets_fx_commit("g", "t", 0, 2);
     struct metastore_entry stored = {key, value, sizeof key, sizeof value};
     CU_ASSERT_EQUAL(metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &stored, 1), 0);
+
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
     CU_ASSERT_EQUAL(offsets_fx_state_log()->partitions[index].applied, 2);

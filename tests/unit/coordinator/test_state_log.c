@@ -44,6 +44,7 @@ load(void *context, const struct state_log_key *key, struct bytes value)
     (void)context;
     CU_ASSERT_STRING_EQUAL(key->name, "g");
     CU_ASSERT_FATAL(key->suffix.len == 1 && key->suffix.data[0] < THINGS && value.len < TEXT_BYTES);
+
     memcpy(things[key->suffix.data[0]].text, value.data, (size_t)value.len);
     int rc = open_thing(key->suffix.data[0]);
     return rc < 0 ? rc : load_error;
@@ -67,6 +68,7 @@ encode(void *context, void *state, struct buf *value, struct state_log_job *job)
     thing->encoded++;
     if (thing->with_group_removal)
         CU_ASSERT_EQUAL(offsets_put_group(offsets_fx_offsets(), job, "g", NULL), 0);
+
     if (!thing->text[0])
         return STATE_LOG_TOMBSTONE;
     buf_put(value, thing->text, strlen(thing->text));
@@ -152,6 +154,7 @@ is_reported_unwritable(void)
     struct arena arena;
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL(health_check(offsets_fx.api, NULL, &arena, &report), 0);
+
     const struct health_problem *problem = health_find_problem(&report, "coordinator_stalled");
     bool is_found = problem && strstr(problem->message, "cannot store a change of a group");
     arena_fini(&arena);
@@ -165,6 +168,7 @@ test_change_during_write(void)
 {
     set_up();
     delay_appends(10);
+
     change(0, "a");
     change(0, "b");
     offsets_fx_advance(0);
@@ -172,12 +176,15 @@ test_change_during_write(void)
     offsets_fx_advance(0);
     change(0, "d");
     CU_ASSERT(things[0].encoded == 1 && things[0].stored == 0);
+
     offsets_fx_advance(10);
     CU_ASSERT(things[0].stored == 1 && !state_log_is_stored(things[0].object));
     CU_ASSERT(state_log_deadline_ms(the_log()) <= offsets_fx.mono_ms);
+
     offsets_fx_advance(0);
     CU_ASSERT(things[0].stored == 2 && state_log_is_stored(things[0].object));
     CU_ASSERT_EQUAL(offsets_fx_end_of("g"), 2);
+
     restart();
     CU_ASSERT_STRING_EQUAL(things[0].text, "d");
     offsets_fx_tear_down();
@@ -191,14 +198,18 @@ test_retry(void)
     change(0, "a");
     offsets_fx_advance(0);
     CU_ASSERT_FALSE(is_reported_unwritable());
+
     offsets_fx_advance(5000); /* offsets.commit.timeout.ms */
     CU_ASSERT(is_reported_unwritable() && !state_log_is_stored(things[0].object));
+
     change(0, "b");
     offsets_fx_advance(0);
     CU_ASSERT(things[0].encoded == 1 && things[0].stored == 0); /* in its backoff */
     CU_ASSERT_EQUAL(state_log_deadline_ms(the_log()), offsets_fx.mono_ms + 50);
+
     offsets_fx_advance(1000);
     CU_ASSERT(things[0].stored == 1 && !is_reported_unwritable());
+
     restart();
     CU_ASSERT_STRING_EQUAL(things[0].text, "b");
     offsets_fx_tear_down();
@@ -211,9 +222,12 @@ test_atomic_job(void)
     offsets_fx_store_group("g", 1);
     limit_batches("1000");
     things[0].with_group_removal = true;
+
+    /* The value does not fit into a batch, so the group is not removed either. */
     change(0, text_of(1000));
     offsets_fx_advance(0);
     CU_ASSERT(offsets_has_group(offsets_fx_offsets(), "g") && is_reported_unwritable());
+
     change(0, text_of(state_log_value_bytes_max(things[0].object)));
     offsets_fx_advance(50);
     CU_ASSERT_EQUAL(things[0].stored, 1);
@@ -228,10 +242,12 @@ test_close(void)
     delay_appends(10);
     change(0, "in flight");
     offsets_fx_advance(0);
+
     change(0, "dropped");
     state_log_close(&things[0].object);
     offsets_fx_advance(10);
     CU_ASSERT_EQUAL(things[0].stored, 0);
+
     restart();
     CU_ASSERT_STRING_EQUAL(things[0].text, "in flight");
     offsets_fx_tear_down();
@@ -245,21 +261,25 @@ test_tombstones(void)
     store(0, "a");
     store(0, "");
     CU_ASSERT_PTR_NULL(the_partition()->entries);
+
     store(0, "b");
     state_log_delete(&things[0].object);
     offsets_fx_advance(0);
     CU_ASSERT(!the_partition()->entries && !the_partition()->objects && things[0].stored == 3);
+
     CU_ASSERT_EQUAL_FATAL(open_thing(0), 0);
     store(0, "c");
     delay_appends(6000);
     state_log_delete(&things[0].object);
     offsets_fx_advance(0);
     offsets_fx_advance(5000);
+
     CU_ASSERT_EQUAL_FATAL(open_thing(0), 0);
     change(0, "d");
     offsets_fx_advance(1000);
     offsets_fx_advance(1000);
     CU_ASSERT(state_log_is_stored(things[0].object));
+
     restart();
     CU_ASSERT_STRING_EQUAL(things[0].text, "d");
     offsets_fx_tear_down();
@@ -274,21 +294,27 @@ test_space(void)
         settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "1048576"), 0);
     struct fair_quota *space = state_log_space(the_log());
     struct state_log_object *object = things[0].object;
+
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", LIMIT), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(space->total, 0);
+
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1000), 0);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1000), 0);
     int64_t reserved = space->total;
     CU_ASSERT(reserved > 1000 && reserved < 2000);
+
     store(0, text_of(1000));
     store(0, text_of(1000));
     CU_ASSERT_EQUAL(space->total, reserved);
     CU_ASSERT_STRING_EQUAL(fair_quota_user(&the_partition()->entries->space), "ann");
+
+    /* Above the limit, an entry may keep its size but not grow. */
     struct quota_charge others = {0};
     fair_quota_charge(space, &others, "ann", LIMIT);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1001), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(state_log_reserve(object, "ann", 1000), 0);
     fair_quota_release(space, &others);
+
     state_log_delete(&things[0].object);
     offsets_fx_advance(0);
     CU_ASSERT_EQUAL(space->total, 0);
@@ -309,14 +335,17 @@ test_restart(void)
         offsets_fx_advance(1000);
         if (snapshot == STALE)
             offsets_fx_freeze_lmdb();
+
         store(0, "new");
         store(1, "");
         if (snapshot == LOST)
             offsets_fx_lose_lmdb();
+
         restart();
         CU_ASSERT_STRING_EQUAL(things[0].text, "new");
         CU_ASSERT_PTR_NULL_FATAL(things[1].object);
         CU_ASSERT_EQUAL(the_partition()->entries->node.dirty, snapshot != CURRENT);
+
         /* A new entry must not take the number of a loaded one. */
         CU_ASSERT_EQUAL_FATAL(open_thing(1), 0);
         change(1, "written by the stop");
@@ -333,12 +362,15 @@ test_takeover(void)
     set_up();
     store(0, "stored");
     change(0, "lost with the role");
+
     state_log_partition_unload(the_partition());
     CU_ASSERT_PTR_NULL(things[0].object);
+
     load_error = -BUS_ERR_NO_MEMORY;
     offsets_fx_advance(0);
     CU_ASSERT_PTR_NULL(things[0].object);
     CU_ASSERT_EQUAL(open_thing(1), -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+
     load_error = 0;
     offsets_fx_advance(1000);
     CU_ASSERT_EQUAL(state_log_ready(the_log(), "g"), 0);
@@ -352,8 +384,10 @@ test_topic_deleted(void)
     set_up();
     store(0, "a");
     offsets_fx_advance(1000);
+
     offsets_fx_delete_topic(OFFSETS_TOPIC);
     CU_ASSERT(!things[0].object && state_log_space(the_log())->total == 0);
+
     offsets_fx_commit("g", "t", 0, 1);
     restart();
     CU_ASSERT_PTR_NULL(things[0].object);
@@ -370,6 +404,7 @@ test_invalid_keys(void)
         {(const uint8_t *)"\7\317\377\377g", 5},
         {(const uint8_t *)"\7\317\0\2g\0", 6},
     };
+
     set_up();
     for (size_t i = 0; i < sizeof keys / sizeof keys[0]; i++) {
         const struct state_log_record record = {keys[i], {(const uint8_t *)"v", 1}};
@@ -379,7 +414,7 @@ test_invalid_keys(void)
     offsets_fx_tear_down();
 }
 
-/* A StoredEntry with an uptime of 0. A length in `fields` is one too high. */
+/* A StoredEntry with an uptime of 0. The compact encoding stores each length plus one. */
 #define NODE(key_length, fields)                                                                   \
     {                                                                                              \
         key, "\0\0\0\0\0\0\0\0\0\0" fields, key_length, 10 + sizeof fields                         \
@@ -398,12 +433,14 @@ test_invalid_snapshot(void)
         /* A second node for the key of things[0]. */
         NODE(9, "\7\7\317\0\1g\0\2z"),
     };
+
     for (size_t i = 0; i < sizeof nodes / sizeof nodes[0]; i++) {
         set_up();
         store(0, "a");
         offsets_fx_freeze_lmdb();
         CU_ASSERT_EQUAL(
             metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &nodes[i], 1), 0);
+
         restart();
         CU_ASSERT_STRING_EQUAL(things[0].text, "a");
         CU_ASSERT_PTR_NULL(things[1].object);
@@ -420,6 +457,7 @@ test_lossy_version(void)
     struct group_metadata_value_member member = {.member_id = "m", .group_instance_id = ""};
     const struct group_metadata_value value = {.members = &member, .members_count = 1};
     struct buf out = {0};
+
     CU_ASSERT_EQUAL(state_log_encode(&(struct state_log_message){&format, 3, &value}, &out), 0);
     CU_ASSERT_EQUAL(state_log_encode(&(struct state_log_message){&format, 2, &value}, &out),
         -BUS_ERR_INVALID_REQUEST);
@@ -437,6 +475,7 @@ test_invalid_group(void)
         {.protocol = "", .members = &members[1], .members_count = 1},
         {.protocol = "", .members = &members[2], .members_count = 1},
     };
+
     set_up();
     for (size_t i = 0; i < sizeof values / sizeof values[0]; i++)
         CU_ASSERT_EQUAL(offsets_store_group(offsets_fx_offsets(), "g", &values[i], NULL, NULL),
@@ -452,8 +491,10 @@ test_too_large_for_snapshot(void)
         .member_id = "m", .assignment = {assignment, sizeof assignment}};
     const struct group_metadata_value value = {
         .protocol = "", .members = &member, .members_count = 1};
+
     set_up();
     limit_batches("20000000");
+
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(
         offsets_store_group(offsets_fx_offsets(), "g", &value, &offsets_fx_waiter, NULL), 0);
@@ -472,14 +513,17 @@ test_harmful_settings(void)
         &image_find_topic(&offsets_fx.controller.image, OFFSETS_TOPIC)->settings;
     CU_ASSERT_EQUAL(settings_set(settings, TOPIC_MAX_MESSAGE_BYTES, "0"), 0);
     CU_ASSERT_EQUAL(settings_set(settings, TOPIC_CLEANUP_POLICY, "delete"), 0);
+
     struct buf encoded = {0};
     struct metadata_image loaded;
     image_init(&loaded, &offsets_fx.static_settings);
     CU_ASSERT_EQUAL(snapshot_encode(&offsets_fx.controller.image, &encoded), 0);
     CU_ASSERT_EQUAL_FATAL(snapshot_decode(encoded.data, encoded.length, &loaded), 0);
+
     settings = &image_find_topic(&loaded, OFFSETS_TOPIC)->settings;
     CU_ASSERT_FALSE(settings_is_set(settings, TOPIC_MAX_MESSAGE_BYTES));
     CU_ASSERT_STRING_EQUAL(settings_text(settings, TOPIC_CLEANUP_POLICY), "compact");
+
     image_fini(&loaded);
     buf_fini(&encoded);
     offsets_fx_tear_down();
