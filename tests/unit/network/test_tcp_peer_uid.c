@@ -31,6 +31,7 @@ listen_at(int family, bool both, struct sockaddr_storage *name, socklen_t *bytes
     else if (!both)
         ((struct sockaddr_in6 *)name)->sin6_addr = in6addr_loopback;
     *bytes = family == AF_INET ? sizeof(struct sockaddr_in) : sizeof(struct sockaddr_in6);
+
     int fd = socket(family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (family == AF_INET6)
         setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &only, sizeof only);
@@ -53,6 +54,7 @@ connect_pair(int family, bool both, struct pair *pair)
             .sin_family = AF_INET, .sin_port = port, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
         bytes = sizeof(struct sockaddr_in);
     }
+
     pair->client = socket(name.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     CU_ASSERT_EQUAL_FATAL(connect(pair->client, (struct sockaddr *)&name, bytes), 0);
     pair->accepted = accept(listener, NULL, NULL);
@@ -85,11 +87,13 @@ knows_own_user(void)
         int family;
         bool both;
     } kinds[] = {{AF_INET, false}, {AF_INET6, false}, {AF_INET6, true}};
+
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         struct pair pair;
         uid_t uid = (uid_t)-1;
         if (kinds[i].family == AF_INET6 && !has_v6())
             continue;
+
         connect_pair(kinds[i].family, kinds[i].both, &pair);
         CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_KNOWN);
         CU_ASSERT_EQUAL(uid, geteuid());
@@ -104,6 +108,7 @@ connect_as(uid_t uid, const struct sockaddr_storage *name, socklen_t bytes, int 
     pid_t child = fork();
     if (child != 0)
         return child;
+
     char byte;
     int fd = -1;
     if (setuid(uid) == 0)
@@ -121,13 +126,16 @@ knows_another_user(void)
     int stay[2];
     if (geteuid() != 0)
         return;
+
     int listener = listen_at(AF_INET, false, &name, &bytes);
     CU_ASSERT_EQUAL_FATAL(pipe(stay), 0);
     pid_t child = connect_as(OTHER_UID, &name, bytes, stay[0]);
     int accepted = accept(listener, NULL, NULL);
+
     uid_t uid = 0;
     CU_ASSERT_EQUAL(tcp_peer_uid_read(accepted, &uid), TCP_PEER_UID_KNOWN);
     CU_ASSERT_EQUAL(uid, OTHER_UID);
+
     close(stay[1]);
     close(stay[0]);
     kill(child, SIGTERM);
@@ -142,11 +150,14 @@ trusts_no_closed_socket(void)
 {
     struct pair pair;
     uid_t uid = 4711;
+
     connect_pair(AF_INET, false, &pair);
     close(pair.client);
     CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_CLOSED);
     CU_ASSERT_EQUAL(uid, 4711);
     close(pair.accepted);
+
+    /* A close with a zero linger time resets the connection. */
     const struct linger at_once = {.l_onoff = 1};
     connect_pair(AF_INET, false, &pair);
     setsockopt(pair.client, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
@@ -164,6 +175,7 @@ knows_half_closed(void)
     uid_t uid = (uid_t)-1;
     connect_pair(AF_INET, false, &pair);
     shutdown(pair.client, SHUT_WR);
+
     CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_KNOWN);
     CU_ASSERT_EQUAL(uid, geteuid());
     close_pair(&pair);
@@ -175,13 +187,17 @@ rejects_other_sockets(void)
     int ends[2];
     uid_t uid;
     CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
+
     CU_ASSERT_EQUAL(tcp_peer_uid_read(ends[0], &uid), TCP_PEER_UID_REMOTE);
     CU_ASSERT_EQUAL(tcp_peer_uid_read(-1, &uid), TCP_PEER_UID_CLOSED);
     close(ends[0]);
     close(ends[1]);
 }
 
-/** The kernel can also fail to find a local TCP socket, while that one enters TIME_WAIT. */
+/**
+ * The kernel can fail to find a local TCP socket that is entering TIME_WAIT. A Unix socket stands
+ * in for such a peer here.
+ */
 static void
 unknown_peer_has_closed(void)
 {
@@ -189,6 +205,7 @@ unknown_peer_has_closed(void)
     uid_t uid;
     CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
     shutdown(ends[1], SHUT_WR);
+
     CU_ASSERT_EQUAL(tcp_peer_uid_read(ends[0], &uid), TCP_PEER_UID_CLOSED);
     close(ends[0]);
     close(ends[1]);

@@ -49,12 +49,14 @@ make_certificate(void)
     EVP_PKEY *key = EVP_EC_gen("P-256");
     X509 *certificate = X509_new();
     CU_ASSERT_FATAL(file && key && certificate);
+
     X509_set_version(certificate, 2);
     ASN1_INTEGER_set(X509_get_serialNumber(certificate), 1);
     X509_gmtime_adj(X509_getm_notBefore(certificate), -3600);
     X509_gmtime_adj(X509_getm_notAfter(certificate), 3600);
     X509_set_pubkey(certificate, key);
     CU_ASSERT(X509_sign(certificate, key, EVP_sha256()) > 0);
+
     CU_ASSERT_EQUAL(PEM_write_X509(file, certificate), 1);
     CU_ASSERT_EQUAL(PEM_write_PrivateKey(file, key, NULL, NULL, 0, NULL, NULL), 1);
     fclose(file);
@@ -116,13 +118,16 @@ set_up(void)
     struct task_queue_options options = {
         .clock = &clock_source_system, .arm = ignore_deadline, .time_slice_ms = DEADLINE_MS};
     memset(&t, 0, sizeof t);
+
     make_certificate();
     settings_init(&t.settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     CU_ASSERT_EQUAL(settings_set_named(&t.settings, "ssl.certificate.location", t.path), 0);
     CU_ASSERT_EQUAL_FATAL(tls_open(&t.settings, &t.tls), 0);
+
     CU_ASSERT_EQUAL_FATAL(task_queue_new(&options, &t.tasks), 0);
     CU_ASSERT_EQUAL_FATAL(task_init(&t.resume, t.tasks, TASK_REQUEST, resume, NULL), 0);
     t.events = (struct tls_events){established, failed, NULL, &t.resume};
+
     open_stream();
 }
 
@@ -162,6 +167,7 @@ expect_nothing(void)
     receive_nothing();
     if (t.stream.wait != STREAM_AWAITS_HANDSHAKE)
         return;
+
     for (t.was_resumed = false; !t.was_resumed; sched_yield()) {
         MUST(clock_mono_ms() < deadline_ms);
         task_queue_run(t.tasks);
@@ -179,9 +185,11 @@ make_hello(uint8_t *hello, int size)
     BIO *in = BIO_new(BIO_s_mem()), *out = BIO_new(BIO_s_mem());
     SSL_set_bio(client, in, out);
     SSL_set_connect_state(client);
+
     (void)SSL_do_handshake(client);
     int n = BIO_read(out, hello, size);
     CU_ASSERT_FATAL(n > 100 && n < size);
+
     SSL_free(client);
     SSL_CTX_free(context);
     return n;
@@ -194,6 +202,7 @@ test_key_updates(void)
     enum { KEYS = 100 };
     char text[6] = "";
     set_up();
+
     SSL_CTX *context = SSL_CTX_new(TLS_client_method());
     SSL *client = SSL_new(context);
     SSL_set_fd(client, t.client);
@@ -203,29 +212,34 @@ test_key_updates(void)
         expect_nothing();
     }
     CU_ASSERT_EQUAL(t.failed, 0);
+
     for (int i = 0; i < KEYS; i++) {
         CU_ASSERT_EQUAL(SSL_key_update(client, SSL_KEY_UPDATE_NOT_REQUESTED), 1);
         CU_ASSERT_EQUAL(SSL_do_handshake(client), 1);
     }
     CU_ASSERT_EQUAL(SSL_write(client, "hello", 5), 5);
+
     expect_nothing();
     CU_ASSERT(waiting() > 0);
+
     int calls = 0;
     while (t.stream.ops->receive(&t.stream, text, 5) < 0 && errno == EAGAIN && calls <= KEYS)
         calls++;
     CU_ASSERT(calls > 0 && calls <= KEYS);
     CU_ASSERT_STRING_EQUAL(text, "hello");
+
     SSL_free(client);
     SSL_CTX_free(context);
     tear_down();
 }
 
-/** Neither is a ClientHello that is sent as one record per byte. */
+/** A ClientHello that is sent as one record per byte is not processed in a single call. */
 static void
 test_fragmented_handshake(void)
 {
     uint8_t hello[HELLO_MAX], fragments[6 * HELLO_MAX];
     set_up();
+
     int n = make_hello(hello, sizeof hello);
     size_t bytes = 0;
     for (int i = 5; i < n; i++) {
@@ -234,8 +248,10 @@ test_fragmented_handshake(void)
         bytes += sizeof record;
     }
     CU_ASSERT_EQUAL_FATAL(write(t.client, fragments, bytes), (ssize_t)bytes);
+
     expect_nothing();
     CU_ASSERT(waiting() > 0);
+
     while (waiting() > 0 && !t.failed)
         expect_nothing();
     CU_ASSERT_EQUAL(t.failed, 0);
@@ -244,7 +260,10 @@ test_fragmented_handshake(void)
     tear_down();
 }
 
-/** The step is queued, running or done. The next stream is likely to get the same descriptor. */
+/**
+ * A stream is closed while its step of the handshake is queued, running or done. The next stream is
+ * likely to get the same descriptor, and must not get the output of that step.
+ */
 static void
 test_finish_during_step(void)
 {
@@ -252,17 +271,21 @@ test_finish_during_step(void)
     uint8_t hello[HELLO_MAX];
     set_up();
     int n = make_hello(hello, sizeof hello);
+
     for (int i = 0; i < ROUNDS; i++) {
         struct pollfd old = {.fd = t.client};
         int64_t deadline_ms = clock_mono_ms() + DEADLINE_MS;
+
         CU_ASSERT_EQUAL(write(t.client, hello, (size_t)n), n);
         receive_nothing();
         while ((i % 3 == 1 && waiting() > 0) || (i % 3 == 2 && !t.stream.ops->pending(&t.stream))) {
             MUST(clock_mono_ms() < deadline_ms);
             sched_yield();
         }
+
         close_stream();
         open_stream();
+
         CU_ASSERT(poll(&old, 1, DEADLINE_MS) == 1 && (old.revents & POLLHUP));
         close(old.fd);
         CU_ASSERT_EQUAL(poll(&(struct pollfd){.fd = t.client, .events = POLLIN}, 1, 0), 0);
