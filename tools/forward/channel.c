@@ -4,7 +4,7 @@
  * The main channel carries the batches of many partitions at once, up to a window of bytes. When
  * that channel fails, the error often does not say which partition was at fault. The partitions in
  * question become suspect, and are retried on the isolated channel, which has one batch at a time.
- * A partition that fails there gets a hold: it waits and is reported, while the others continue.
+ * A partition that fails there is stuck: it waits and is reported, while the others continue.
  *
  *     from            to        when
  *     closed          OPENING   the channel is needed, and its backoff has ended
@@ -26,7 +26,7 @@
 #include "forward/channel.h"
 
 #include "base/list.h"
-#include "forward/receipts.h"
+#include "forward/bookmarks.h"
 #include "forward/remote.h"
 #include "forward/store.h"
 
@@ -56,7 +56,7 @@ struct channel {
         CHANNEL_STALLED, /* a batch is overdue */
         CHANNEL_FAILING,
     } state;
-    struct hold hold;
+    struct failure failure;
     int64_t opened_ms, needed_until_ms, next_round_ms;
     int batches;
     int64_t bytes;       /* of those batches */
@@ -110,18 +110,18 @@ close_channel(struct link *link, struct channel *c)
 
 /* ---- results --------------------------------------------------------------------------------- */
 
-/* Advances the position past a batch that the target has, and ends the holds on writing. */
+/* Advances the position past a batch that the target has, and clears the failures of writing. */
 static void
 complete_batch(struct link *link, struct partition *p)
 {
-    if (p->write_hold.failures > 0 || p->topic->write_hold.failures > 0)
+    if (p->write_failure.count > 0 || p->topic->write_failure.count > 0)
         trace(TRACE_INFO, "%s-%d continues", p->topic->name, p->index);
 
     release_batch(p);
     partition_advance(p, p->batch.count);
     p->is_dirty = !link->is_inbound; /* a local transaction includes the position */
 
-    p->topic->write_hold = (struct hold){0};
+    p->topic->write_failure = (struct failure){0};
     p->topic->is_suspect = false;
 }
 
@@ -187,7 +187,7 @@ fail_batch(struct link *link, struct partition *p, enum batch_status status)
 
     /* After a timeout or a lost connection, the batch may have been too large for the link or the
      * broker. It may also have suffered from another batch on the same producer, so the partition
-     * gets a hold only if it has failed alone. */
+     * counts as stuck only if it has failed alone. */
     if (p->batch.bytes > 2 * SMALL_BYTES)
         halve_batches(p);
     p->suspect_records = 1;
@@ -223,7 +223,7 @@ handle_answer(struct link *link, struct channel *c, struct partition *p)
         if (!link->is_inbound) {
             adapt_window(link, &p->batch);
             remote_record_contact(link);
-            receipts_check_batch(link, p);
+            bookmarks_check_batch(link, p);
         }
 
         /* In a transaction, the batch is complete only after the commit in finish_batches(). */
@@ -284,7 +284,7 @@ static bool
 is_overdue(const struct link *link, const struct partition *p, int64_t now_ms)
 {
     int64_t base_ms = remote_response_ms(link);
-    int64_t timeout_ms = base_ms << min_i64(2 * (int64_t)p->write_hold.failures, 6);
+    int64_t timeout_ms = base_ms << min_i64(2 * (int64_t)p->write_failure.count, 6);
     return !p->batch.is_answered &&
            now_ms - p->batch.progress_ms >= min_i64(timeout_ms, 2 * base_ms + p->batch.bytes);
 }
@@ -326,7 +326,7 @@ fail_channel(struct link *link, struct channel *c, int64_t now_ms)
             p->topic->is_suspect = true;
 
     /* If a broker has failed, each of its other partitions would stall the channel in turn. Look
-     * all targets up again, which holds back the partitions that have no leader. */
+     * all targets up again, which delays the partitions that have no leader. */
     for (struct topic *t = link->topics; t && c->kind == CHANNEL_MAIN; t = t->hh.next)
         t->target_partitions = 0;
     close_channel(link, c);
@@ -457,8 +457,8 @@ is_waiting_for(
 static void
 send_batch(struct link *link, struct channel *c, struct partition *p, int64_t max, int64_t now_ms)
 {
-    /* An attempt after a hold will probably fail again, so it costs only one record. */
-    if (p->write_hold.failures > 0 || p->topic->write_hold.failures > 0)
+    /* An attempt after a failure will probably fail again, so it costs only one record. */
+    if (p->write_failure.count > 0 || p->topic->write_failure.count > 0)
         max = 1;
     else if (now_ms < p->limit_until_ms)
         max = min_i64(max, p->limit_bytes);
@@ -536,7 +536,7 @@ fill_window(struct link *link, struct channel *c, int waiting, int64_t now_ms)
 static bool
 is_urgent(const struct partition *p)
 {
-    return p->write_hold.failures == 0 && p->topic->write_hold.failures == 0 &&
+    return p->write_failure.count == 0 && p->topic->write_failure.count == 0 &&
            p->first->bytes <= SMALL_BYTES;
 }
 
@@ -580,11 +580,11 @@ serve_sink(struct link *link, struct channel *c)
     int64_t now_ms = clock_mono_ms();
     if (c->kind == CHANNEL_ISOLATED && c->batches == 0 && now_ms >= c->needed_until_ms) {
         close_channel(link, c);
-        c->hold = (struct hold){0};
+        c->failure = (struct failure){0};
         return;
     }
 
-    if (now_ms < c->hold.retry_ms)
+    if (now_ms < c->failure.retry_ms)
         return;
 
     /* Another forwarder may have taken the link over while a producer was opened. A successful open
@@ -602,11 +602,11 @@ serve_sink(struct link *link, struct channel *c)
             c->state = CHANNEL_FAILING;
         }
     } else if (rc < 0) {
-        hold_set(&c->hold, 0, "cannot start a producer: %s", err_text());
+        failure_record(&c->failure, 0, "cannot start a producer: %s", err_text());
         close_channel(link, c);
     } else if (rc > 0) {
         c->state = CHANNEL_READY;
-        c->hold = (struct hold){0};
+        c->failure = (struct failure){0};
     }
 }
 
@@ -624,7 +624,7 @@ channels_serve(struct link *link)
         if (rc < 0)
             return rc;
 
-        is_busy |= !link_is_stopping() && send_batches(link, c) > 0 && c->hold.failures == 0;
+        is_busy |= !link_is_stopping() && send_batches(link, c) > 0 && c->failure.count == 0;
         is_busy |= c->batches > 0;
     }
     return is_busy;
@@ -663,8 +663,8 @@ channels_close(struct link *link)
     link->channels = NULL;
 }
 
-const struct hold *
-channels_hold(const struct link *link, enum channel_kind kind)
+const struct failure *
+channels_failure(const struct link *link, enum channel_kind kind)
 {
-    return &link->channels->all[kind].hold;
+    return &link->channels->all[kind].failure;
 }

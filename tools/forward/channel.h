@@ -22,7 +22,7 @@ void channels_close(struct link *link);
  */
 int channels_serve(struct link *link);
 
-/** Returns the hold that keeps a channel from opening. */
-const struct hold *channels_hold(const struct link *link, enum channel_kind kind);
+/** Returns the failure that keeps a channel from opening. */
+const struct failure *channels_failure(const struct link *link, enum channel_kind kind);
 
 #endif

@@ -48,7 +48,7 @@ struct cluster_ops {
     bool (*probe)(struct link *link);
 };
 
-/** Reads records into the queues. An error ends the session; that of a partition is a hold. */
+/** Reads records into the queues. An error ends the session; that of a partition delays it. */
 struct source_ops {
     /** Sets link->reader. close() follows, also after an error. */
     int (*open)(struct link *link);

@@ -26,8 +26,8 @@ enum {
 };
 
 /** A failure, and the time of the next attempt. There is none when it is zeroed. */
-struct hold {
-    int failures; /* in a row */
+struct failure {
+    int count; /* in a row */
     int64_t retry_ms, backoff_ms;
     char problem[PROBLEM_BYTES];
 };
@@ -68,10 +68,10 @@ struct link {
     struct remote *remote;
     struct channels *channels;
     struct verifier *verifier;
-    struct receipts *receipts;
+    struct bookmarks *bookmarks;
     void *reader; /* the state of `source` */
 
-    struct hold hold;                  /* a failure of the whole link, other than an outage */
+    struct failure failure;            /* a failure of the whole link, other than an outage */
     char brokers[1024];                /* the remote cluster's, each after a comma */
     int64_t allowed_bytes, allowed_ms; /* the traffic that --rate allows until that time */
     int64_t contact_ms; /* the last response of the remote cluster, on the monotonic clock; or 0 */

@@ -15,6 +15,8 @@ endif
 tools_forward_shmbus_forward_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools $(RDKAFKA_CFLAGS)
 tools_forward_shmbus_forward_LDADD = $(LIBBUS_LAYERS) $(RDKAFKA_LIBS)
 tools_forward_shmbus_forward_SOURCES = \
+	tools/forward/bookmarks.c \
+	tools/forward/bookmarks.h \
 	tools/forward/channel.c \
 	tools/forward/channel.h \
 	tools/forward/ends.h \
@@ -29,8 +31,6 @@ tools_forward_shmbus_forward_SOURCES = \
 	tools/forward/main.c \
 	tools/forward/partition.c \
 	tools/forward/partition.h \
-	tools/forward/receipts.c \
-	tools/forward/receipts.h \
 	tools/forward/remote.c \
 	tools/forward/remote.h \
 	tools/forward/remote_log.c \

@@ -464,7 +464,7 @@ refresh_cursor(struct link *link, struct partition *p)
     struct reader *r = link->reader;
     int64_t offset;
 
-    if (partition_is_held(p) && is_recreated(link, p)) {
+    if (partition_is_stuck(p) && is_recreated(link, p)) {
         close_cursor(r, p);
         return;
     }
@@ -477,18 +477,18 @@ refresh_cursor(struct link *link, struct partition *p)
     /* A cursor that is being polled and has nothing left is at the end, which saves a query. It is
      * not polled before the remote id is known, and proves nothing after a failed read. */
     bool has_caught_up = !p->first && p->read.offset >= max_i64(p->end_offset, p->listed_end);
-    if (has_caught_up && *link->remote_id && p->read_hold.failures == 0)
+    if (has_caught_up && *link->remote_id && p->read_failure.count == 0)
         p->end_offset = p->read.offset;
     else if (bus_end_offset(r->consumer, p->topic->name, p->index, &offset) == 0)
         partition_set_end(p, offset);
 
-    /* The next record would end a hold, but an idle partition has none. */
+    /* The next record would clear a failure, but an idle partition has none. */
     if (p->read.offset >= p->end_offset)
-        p->read_hold = (struct hold){0};
+        p->read_failure = (struct failure){0};
 
     /* If retention has deleted the record that cannot be written, give it up. Reopening the cursor
      * counts the loss. */
-    if (partition_is_held(p) &&
+    if (partition_is_stuck(p) &&
         bus_offset_find(link->bus, p->topic->name, p->index, BUS_OFFSET_BEGINNING, &offset, NULL) ==
             0 &&
         offset >= p->first->after.offset) {

@@ -20,9 +20,9 @@
 
 enum {
     PARTITIONS_MAX = 100000, /* of a topic */
-    HOLD_MS_MIN = 1000,
-    HOLD_MS_MAX = 60000, /* plus 1 ms for each byte that an attempt costs */
-    HOLD_BYTES_MAX = 3600000 - HOLD_MS_MAX,
+    BACKOFF_MS_MIN = 1000,
+    BACKOFF_MS_MAX = 60000, /* plus 1 ms for each byte that an attempt costs */
+    BACKOFF_BYTES_MAX = 3600000 - BACKOFF_MS_MAX,
     RECORD_FRAMING_BYTES = 32,
     HEADER_FRAMING_BYTES = 10,
 };
@@ -144,18 +144,18 @@ partitions_free(struct link *link)
 /* ---- failures -------------------------------------------------------------------------------- */
 
 void
-hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
+failure_record(struct failure *failure, int64_t bytes, const char *format, ...)
 {
     va_list arguments;
     va_start(arguments, format);
-    vsnprintf(hold->problem, sizeof hold->problem, format, arguments);
+    vsnprintf(failure->problem, sizeof failure->problem, format, arguments);
     va_end(arguments);
-    trace(TRACE_ERROR, "%s", hold->problem);
+    trace(TRACE_ERROR, "%s", failure->problem);
 
-    hold->failures++;
-    hold->backoff_ms =
-        backoff_next(hold->backoff_ms, HOLD_MS_MIN, HOLD_MS_MAX + min_i64(bytes, HOLD_BYTES_MAX));
-    hold->retry_ms = clock_mono_ms() + hold->backoff_ms;
+    failure->count++;
+    failure->backoff_ms = backoff_next(
+        failure->backoff_ms, BACKOFF_MS_MIN, BACKOFF_MS_MAX + min_i64(bytes, BACKOFF_BYTES_MAX));
+    failure->retry_ms = clock_mono_ms() + failure->backoff_ms;
 }
 
 void
@@ -163,23 +163,23 @@ topic_fail_write(struct topic *t)
 {
     /* Several batches of the topic may fail together. They count as one attempt, or each would
      * lengthen the backoff. */
-    if (clock_mono_ms() >= t->write_hold.retry_ms)
-        hold_set(
-            &t->write_hold, 0, "%s waits: cannot write to %s: %s", t->name, t->target, err_text());
+    if (clock_mono_ms() >= t->write_failure.retry_ms)
+        failure_record(&t->write_failure, 0, "%s waits: cannot write to %s: %s", t->name, t->target,
+            err_text());
     t->target_partitions = 0;
 }
 
 void
 partition_fail_read(struct partition *p)
 {
-    hold_set(&p->read_hold, 0, "%s-%d waits at offset %" PRId64 ": cannot read: %s", p->topic->name,
-        p->index, p->read.offset, err_text());
+    failure_record(&p->read_failure, 0, "%s-%d waits at offset %" PRId64 ": cannot read: %s",
+        p->topic->name, p->index, p->read.offset, err_text());
 }
 
 void
 partition_fail_write(struct partition *p)
 {
-    hold_set(&p->write_hold, p->first->bytes,
+    failure_record(&p->write_failure, p->first->bytes,
         "%s-%d waits at offset %" PRId64 ": cannot write to %s: %s", p->topic->name, p->index,
         p->first->after.last_offset, p->topic->target, err_text());
     p->needs_lookup = true;
@@ -201,28 +201,28 @@ bool
 partition_may_read(const struct partition *p, int64_t now_ms)
 {
     return partition_exists(p) && p->leader >= 0 && p->read.offset >= 0 && !p->is_outdated &&
-           p->doubt.target_offset < 0 && now_ms >= p->read_hold.retry_ms;
+           p->doubt.target_offset < 0 && now_ms >= p->read_failure.retry_ms;
 }
 
 bool
 partition_may_write(const struct partition *p, int64_t now_ms)
 {
-    return p->first && !p->batch.channel && now_ms >= p->write_hold.retry_ms &&
-           now_ms >= p->topic->write_hold.retry_ms;
+    return p->first && !p->batch.channel && now_ms >= p->write_failure.retry_ms &&
+           now_ms >= p->topic->write_failure.retry_ms;
 }
 
 bool
 partition_is_suspect(const struct partition *p)
 {
-    return p->suspect_records > 0 || p->write_hold.failures > 0 || p->topic->is_suspect ||
-           p->topic->write_hold.failures > 0;
+    return p->suspect_records > 0 || p->write_failure.count > 0 || p->topic->is_suspect ||
+           p->topic->write_failure.count > 0;
 }
 
 bool
-partition_is_held(const struct partition *p)
+partition_is_stuck(const struct partition *p)
 {
     return p->first && !p->batch.channel &&
-           (p->write_hold.failures > 0 || p->topic->write_hold.failures > 0);
+           (p->write_failure.count > 0 || p->topic->write_failure.count > 0);
 }
 
 bool
@@ -382,8 +382,8 @@ partition_append(const struct link *link, struct partition *p, const struct bus_
     p->read.last_offset = record->offset;
     p->read.offset = record->offset + 1;
     p->read.newest_ms = max_i64(p->read.newest_ms, record->timestamp_ms);
-    if (p->read_hold.failures > 0)
-        p->read_hold = (struct hold){0};
+    if (p->read_failure.count > 0)
+        p->read_failure = (struct failure){0};
 
     if (origin_includes(headers, (size_t)record->header_count, p->topic->name, target_id)) {
         p->read.looped++;
@@ -434,7 +434,7 @@ partition_advance(struct partition *p, int count)
         p->last = NULL;
 
     p->suspect_records = p->suspect_records > count ? p->suspect_records - count : 0;
-    p->write_hold = (struct hold){0};
+    p->write_failure = (struct failure){0};
     p->is_dirty = true;
 }
 
@@ -455,7 +455,7 @@ skip_deleted_records(struct partition *p)
 }
 
 /*
- * Gives up the queue of a held partition whose topic was deleted at the source. Otherwise a
+ * Gives up the queue of a stuck partition whose topic was deleted at the source. Otherwise a
  * rejected record that no longer exists would keep the link stuck for ever.
  */
 static void
@@ -466,23 +466,23 @@ drop_queue_of_deleted(struct partition *p)
     struct position read = p->position;
     read.skipped = p->read.skipped;
     partition_truncate(p, NULL, read);
-    p->write_hold = (struct hold){0};
+    p->write_failure = (struct failure){0};
 }
 
 void
 partition_catch_up(struct partition *p)
 {
-    if (partition_is_held(p) && p->is_deleted)
+    if (partition_is_stuck(p) && p->is_deleted)
         drop_queue_of_deleted(p);
-    if (partition_is_held(p) && p->first->is_deleted)
+    if (partition_is_stuck(p) && p->first->is_deleted)
         skip_deleted_records(p);
 
     /* `read` also moves without queuing a record: past loops, markers and deleted records. No batch
-     * will carry the position there. A hold concerned the record at the old position. */
+     * will carry the position there. A failure concerned the record at the old position. */
     if (p->first || memcmp(&p->position, &p->read, sizeof p->read) == 0)
         return;
     if (p->read.offset != p->position.offset)
-        p->write_hold = (struct hold){0};
+        p->write_failure = (struct failure){0};
     p->position = p->read;
     p->is_dirty = true;
 }
@@ -583,7 +583,7 @@ partition_rewind(struct partition *p, int64_t offset, int64_t old_end)
     for (struct queued_record *r = p->first; r; r = r->next)
         r->is_deleted |= r->after.last_offset >= offset;
     if (!p->first)
-        p->write_hold = (struct hold){0};
+        p->write_failure = (struct failure){0};
 
     p->read.offset = offset;
     p->published_offset = p->sample.offset = -1;
@@ -625,7 +625,7 @@ partition_reset(struct partition *p, int64_t offset)
         offset, -1, -1, -1, add_skipped(at, skipped), at->looped, "-", offset, at->records};
     partition_truncate(p, NULL, *at);
 
-    p->read_hold = p->write_hold = (struct hold){0};
+    p->read_failure = p->write_failure = (struct failure){0};
     p->doubt.target_offset = p->published_offset = -1;
     p->is_new = false;
     p->is_dirty = true;

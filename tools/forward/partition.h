@@ -11,7 +11,7 @@
  * A partition that cannot simply proceed is in one or more of these states:
  *
  *     suspect   its next batch may fail, and is sent alone; ends when the records have arrived
- *     held      a write has failed; it is reported, and repeated with a backoff
+ *     stuck     a write has failed; it is reported, and repeated with a backoff
  *     in doubt  a remote commit has an unknown result; it is not read until the verifier knows
  *     outdated  its position was restored or deleted; --from waits for a reset, --to reports it
  *     deleted   the source no longer has it; its position stays, in case the topic returns
@@ -125,7 +125,7 @@ struct partition {
         struct position after;
     } doubt;
     int64_t target_end;   /* follows our last record in the target partition of this index; or 0 */
-    int64_t receipt;      /* the last `target_end` that may have been committed; see receipts.h */
+    int64_t bookmark;     /* the last `target_end` that may have been committed; see bookmarks.h */
     int64_t backlog_end;  /* the source's end when the link was last known to lag; or 0 */
     struct sample sample; /* remote: for the next audit; see verifier.h */
     enum incident incident; /* the last one */
@@ -147,14 +147,14 @@ struct partition {
     int64_t published_offset;  /* in the group that shows the lag, or -1 */
     int64_t published_records; /* remote: the most that a known commit in that group can have */
     struct position read;      /* after the queue */
-    struct hold read_hold;
+    struct failure read_failure;
     void *cursor; /* the state of the source; freed at the end of a session */
     struct queued_record *first, *last;
     int64_t queued_bytes;
 
     /* Writing. */
     struct sent_batch batch;
-    struct hold write_hold;
+    struct failure write_failure;
     int64_t linger_until_ms; /* new records wait until then, to travel together */
     uint32_t socket_changes; /* kafka_socket_changes() when `target_end` was set */
     bool needs_lookup;       /* of its target, before the next batch */
@@ -169,7 +169,7 @@ struct topic {
     int32_t capacity;
     int32_t source_partitions; /* 0 while it is missing or not selected */
     int32_t target_partitions; /* 0 until the next lookup */
-    struct hold read_hold, write_hold;
+    struct failure read_failure, write_failure;
     bool is_suspect; /* one batch must arrive before it may use the main channel again */
 
     /* Private to topics.c. */
@@ -203,7 +203,7 @@ void partitions_retire(struct link *link);
 void partitions_free(struct link *link);
 
 /** Logs a problem, and schedules the next attempt, which will transfer `bytes`. */
-void hold_set(struct hold *hold, int64_t bytes, const char *format, ...)
+void failure_record(struct failure *failure, int64_t bytes, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
 /** Logs err_text(), and delays reading. The queue is still sent. */
@@ -228,7 +228,7 @@ bool partition_may_write(const struct partition *p, int64_t now_ms);
 bool partition_is_suspect(const struct partition *p);
 
 /** Returns true if the first record of the queue waits after a failure, and is not on its way. */
-bool partition_is_held(const struct partition *p);
+bool partition_is_stuck(const struct partition *p);
 
 /** Returns true if the group that shows the lag lacks the partition's position. */
 bool partition_needs_publishing(const struct partition *p);
@@ -247,7 +247,7 @@ void partition_truncate(struct partition *p, struct queued_record *last, struct 
 /** Removes the first `count` records, which have arrived, and advances the position. */
 void partition_advance(struct partition *p, int count);
 
-/** Gives up held records that are deleted. Advances the position to `read` if none is queued. */
+/** Gives up stuck records that are deleted. Advances the position to `read` if none is queued. */
 void partition_catch_up(struct partition *p);
 
 /** Counts and logs that the offsets in [from, to) are not forwarded. `why` follows "which". */

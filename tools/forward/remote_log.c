@@ -200,7 +200,7 @@ handle_end(struct partition *p, int64_t offset)
         finish_search(p, offset);
 
     p->read.offset = max_i64(p->read.offset, offset); /* past markers and aborted records */
-    p->read_hold = (struct hold){0};
+    p->read_failure = (struct failure){0};
     p->is_new = false;
 }
 
@@ -322,7 +322,7 @@ remote_log_locate(struct link *link)
         struct remote_cursor *c = remote_cursor(p);
         c->is_queried = c->state == LOG_LOCATING;
         c->query = RD_KAFKA_OFFSET_BEGINNING;
-        if (c->is_queried && p->read_hold.failures == 0)
+        if (c->is_queried && p->read_failure.count == 0)
             timeout_ms = remote_response_ms(link);
     }
     if (next_leader(link, -1) < 0)
@@ -487,8 +487,8 @@ remote_log_check_idle(struct link *link)
     /* Each `query` still has the end offset that the caller has requested. */
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = p->cursor;
-        bool is_idle = c->query == p->read.offset || p->write_hold.failures > 0 ||
-                       p->topic->write_hold.failures > 0;
+        bool is_idle = c->query == p->read.offset || p->write_failure.count > 0 ||
+                       p->topic->write_failure.count > 0;
         c->is_queried &= c->state == LOG_READING && is_idle && p->read.offset > 0;
         c->query = position_next_time(&p->read);
     }

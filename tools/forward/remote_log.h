@@ -90,8 +90,8 @@ void remote_log_check(struct link *link);
 
 /**
  * Closes the cursors whose log may have been replaced although no fetch shows it: the partition is
- * held, or the new log ends at its position. Call it after a query for the end offsets. Blocks: for
- * one query.
+ * stuck, or the new log ends at its position. Call it after a query for the end offsets. Blocks:
+ * for one query.
  */
 void remote_log_check_idle(struct link *link);
 

@@ -477,7 +477,7 @@ renew_commits(struct link *link)
         return;
 
     for (struct partition *p = link->partitions; p; p = p->next)
-        if (!p->first && p->read_hold.failures == 0)
+        if (!p->first && p->read_failure.count == 0)
             p->published_offset = -1;
 
     /* The first intervals are short, so that check_commits() soon finds a new commit. */
@@ -544,7 +544,7 @@ accept_position(struct partition *p)
 {
     partition_record_incident(p, INCIDENT_POSITION_LOST);
     p->is_outdated = false;
-    p->read_hold = (struct hold){0};
+    p->read_failure = (struct failure){0};
     p->published_offset = -1;
 }
 
@@ -553,7 +553,7 @@ accept_position(struct partition *p)
  * records since the backup. A position at the end of its log has nothing to repeat, and continues.
  */
 static void
-hold_outdated(struct link *link)
+pause_outdated(struct link *link)
 {
     for (struct partition *p = link->partitions; p; p = p->next) {
         remote_cursor(p)->is_queried = p->is_outdated && partition_exists(p);
@@ -576,7 +576,7 @@ hold_outdated(struct link *link)
         if (c->is_queried && c->query == p->position.offset)
             accept_position(p);
         else
-            hold_set(&p->read_hold, 0,
+            failure_record(&p->read_failure, 0,
                 "%s-%d waits at offset %" PRId64
                 ": its position was restored or deleted, so records "
                 "could arrive again: reset the remote group %s to the offset at which to continue",
@@ -596,8 +596,8 @@ apply_resets(struct link *link)
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next)
         if (partition_exists(p) && !p->batch.channel &&
-            (!r->has_read_group || p->published_offset < 0 || partition_is_held(p) ||
-                p->read_hold.failures > 0))
+            (!r->has_read_group || p->published_offset < 0 || partition_is_stuck(p) ||
+                p->read_failure.count > 0))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
     int timeout_ms = r->has_read_group ? remote_query_ms(link) : remote_response_ms(link);
     rd_kafka_resp_err_t code =
@@ -633,14 +633,14 @@ apply_resets(struct link *link)
 /* ---- refreshing ------------------------------------------------------------------------------ */
 
 /*
- * Gives up the record at which a partition is held, once the source has deleted it. Reopening the
+ * Gives up the record at which a partition is stuck, once the source has deleted it. Reopening the
  * cursor counts the loss.
  */
 static void
 release_deleted(struct link *link)
 {
     for (struct partition *p = link->partitions; p; p = p->next) {
-        remote_cursor(p)->is_queried = partition_is_held(p) && partition_exists(p);
+        remote_cursor(p)->is_queried = partition_is_stuck(p) && partition_exists(p);
         remote_cursor(p)->query = RD_KAFKA_OFFSET_BEGINNING;
     }
     remote_log_query(link, remote_query_ms(link));
@@ -689,9 +689,9 @@ check_progress(struct link *link)
         c->has_unordered_time = false;
         if (c->is_queried)
             partition_set_end(p, c->query);
-        /* The next record would end a hold, but a partition that has caught up has none. */
+        /* The next record would clear a failure, but a partition that has caught up has none. */
         if (c->is_queried && c->query == p->read.offset && c->is_heard)
-            p->read_hold = (struct hold){0};
+            p->read_failure = (struct failure){0};
 
         /* A partition is silent if its leader does not respond, or if it has unread records on an
          * idle link. Those may only just have been written, so it takes two checks in a row. */
@@ -704,7 +704,7 @@ check_progress(struct link *link)
         err_set(BUS_ERR_TIMED_OUT,
             "no records arrive from broker %d: check it, and the speed of the link", p->leader);
         partition_fail_read(p);
-        p->read_hold.retry_ms = 0; /* a transfer may be under way */
+        p->read_failure.retry_ms = 0; /* a transfer may be under way */
         c->silent_refreshes = 0;
 
         /* If the leader has responded to the query, the fault must be with the fetchers. */
@@ -719,7 +719,7 @@ static int
 refresh_source(struct link *link)
 {
     apply_resets(link);
-    hold_outdated(link);
+    pause_outdated(link);
     release_deleted(link);
     check_progress(link);
 

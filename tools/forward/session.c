@@ -11,8 +11,8 @@
 #include "forward/session.h"
 
 #include "base/backoff.h"
+#include "forward/bookmarks.h"
 #include "forward/channel.h"
-#include "forward/receipts.h"
 #include "forward/remote.h"
 #include "forward/status.h"
 #include "forward/store.h"
@@ -42,7 +42,7 @@ static bool
 is_source_incomplete(const struct link *link)
 {
     for (const struct topic *t = link->topics; t; t = t->hh.next)
-        if (t->read_hold.failures > 0)
+        if (t->read_failure.count > 0)
             return true;
     for (const struct partition *p = link->partitions; p; p = p->next)
         if (partition_exists(p) && p->leader < 0)
@@ -87,24 +87,24 @@ save_state(struct session *s)
 
     bool is_waiting = *link->outage || !*link->remote_id || link_is_stopping();
     for (struct partition *p = link->partitions; p; p = p->next)
-        partition_record_backlog(p, is_waiting || partition_is_held(p));
+        partition_record_backlog(p, is_waiting || partition_is_stuck(p));
 
     int rc = store_save(link);
     if (rc == 0 && !link->is_inbound)
-        rc = receipts_exchange(link);
+        rc = bookmarks_exchange(link);
     if (rc < 0 && link->is_exactly_once)
         return rc;
 
     /* Without transactions, an unsaved position can only cause duplicates. Report the failure, but
      * continue: if the disk is full, forwarding may be what saves its records. */
     if (rc < 0)
-        hold_set(&link->hold, 0, "%s", err_text());
+        failure_record(&link->failure, 0, "%s", err_text());
     else if (clock_mono_ms() - s->started_ms >= STABLE_MS)
-        link->hold = (struct hold){0};
+        link->failure = (struct failure){0};
 
     link->source->publish(link);
     status_report(s->reporter, link);
-    s->save_ms = rc < 0 ? link->hold.retry_ms : clock_mono_ms() + SAVE_MS;
+    s->save_ms = rc < 0 ? link->failure.retry_ms : clock_mono_ms() + SAVE_MS;
     return 0;
 }
 
@@ -195,7 +195,7 @@ close_session(struct link *link)
 {
     channels_close(link);
     verifier_close(link);
-    receipts_close(link);
+    bookmarks_close(link);
     if (link->reader)
         link->source->close(link);
     link->reader = NULL;
@@ -230,12 +230,12 @@ run_owner(struct link *link, char *error)
 
         err_save(error, ERR_TEXT_BYTES_MAX);
         if (rc < 0 && rc != -BUS_ERR_INVALID_ARGUMENT) {
-            /* If an outage has interrupted a call, the link is not stuck and gets no hold. The
+            /* If an outage has interrupted a call, the link is not stuck. The
              * outage itself is reported once it exceeds --max-outage. */
             if (rc == -BUS_ERR_NETWORK_EXCEPTION && link->remote && !remote_cluster.probe(link))
                 trace(TRACE_WARNING, "starting again: %s", error);
             else
-                hold_set(&link->hold, 0, "%s", error);
+                failure_record(&link->failure, 0, "%s", error);
             status_report(&reporter, link);
         }
 

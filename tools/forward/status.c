@@ -32,12 +32,12 @@ status_init(struct reporter *reporter, const struct link *link)
     bus_commits_free(&commits);
 }
 
-/* Counts a hold if it is active. The status has room only for the text of the first one. */
+/* Counts a failure if it is active. The status has room only for the text of the first one. */
 static void
-add_hold(struct link_status *s, const struct hold *hold)
+add_failure(struct link_status *s, const struct failure *failure)
 {
-    if (hold->failures > 0 && s->waiting++ == 0)
-        snprintf(s->problems[LINK_STUCK], LINK_PROBLEM_BYTES, "%s", hold->problem);
+    if (failure->count > 0 && s->waiting++ == 0)
+        snprintf(s->problems[LINK_STUCK], LINK_PROBLEM_BYTES, "%s", failure->problem);
 }
 
 /*
@@ -47,14 +47,14 @@ add_hold(struct link_status *s, const struct hold *hold)
 static void
 add_other_forwarders(struct link_status *s, const struct link *link)
 {
-    static const struct hold conflict = {.failures = 1,
+    static const struct failure conflict = {.count = 1,
         .problem = "a forwarder with other arguments waits for this link: give it its own --name"};
     struct bus_groups *groups = NULL;
     struct bus_member_state member;
     int rc = bus_groups_fetch(link->bus, link->name, &groups);
     for (size_t i = 0; rc == 0 && bus_groups_member(groups, 0, i, &member) == 0; i++)
         if (strcmp(member.client_id, link->client_id) != 0)
-            add_hold(s, &conflict);
+            add_failure(s, &conflict);
     bus_groups_free(&groups);
 }
 
@@ -64,7 +64,7 @@ is_recent(int64_t wall_ms)
     return llabs(clock_wall_ms() - wall_ms) < LOSS_SHOWN_MS;
 }
 
-/* Adds the counters, the lag and the holds of all partitions, and names the latest loss. */
+/* Adds the counters, the lag and the failures of all partitions, and names the latest loss. */
 static void
 add_topics(struct link_status *s, const struct link *link)
 {
@@ -91,12 +91,14 @@ add_topics(struct link_status *s, const struct link *link)
             has_records |= lag > 0;
 
             /* A failure of the whole topic explains an earlier one of its partition. */
-            const struct hold *cause = t->write_hold.failures > 0 ? &t->write_hold : &p->write_hold;
-            add_hold(s, p->write_hold.failures > 0 ? cause : &p->read_hold);
+            const struct failure *cause =
+                t->write_failure.count > 0 ? &t->write_failure : &p->write_failure;
+            add_failure(s, p->write_failure.count > 0 ? cause : &p->read_failure);
         }
 
         /* A target that cannot be written is a problem only while records wait for it. */
-        add_hold(s, has_records && t->write_hold.failures > 0 ? &t->write_hold : &t->read_hold);
+        add_failure(
+            s, has_records && t->write_failure.count > 0 ? &t->write_failure : &t->read_failure);
     }
 
     if (lossy && is_recent(lossy->loss_ms))
@@ -140,9 +142,9 @@ build_status(const struct reporter *reporter, const struct link *link, struct li
     if (*link->outage && (link->needs_operator || outage_ms >= link->max_outage_ms))
         snprintf(s->problems[LINK_DOWN], LINK_PROBLEM_BYTES, "%s", link->outage);
 
-    add_hold(s, &link->hold);
+    add_failure(s, &link->failure);
     for (enum channel_kind kind = 0; link->channels && kind < CHANNELS; kind++)
-        add_hold(s, channels_hold(link, kind));
+        add_failure(s, channels_failure(link, kind));
     add_topics(s, link);
     add_last_incident(s, link);
 }

@@ -187,7 +187,7 @@ load_value(struct link *link, const struct stored_link *value, struct partition 
     p->dead_letters = value->dead_letters;
     p->loss_ms = value->loss_ms;
     p->target_end = value->target_end;
-    p->receipt = value->receipt;
+    p->bookmark = value->receipt;
     p->backlog_end = value->backlog_end;
     p->sample.offset = value->sample_offset;
     p->sample.checksum = value->sample_checksum;
@@ -329,7 +329,7 @@ store_load(struct link *link)
 
     for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
         if (p->position.offset < 0)
-            hold_set(&p->read_hold, 0,
+            failure_record(&p->read_failure, 0,
                 "%s-%d waits: its position in topic %s is invalid: choose one with '" BUSCTL
                 " group reset'",
                 p->topic->name, p->index, link->name);
@@ -369,7 +369,7 @@ encode_value(const struct link *link, const struct partition *p, const struct po
         .dead_letters = p->dead_letters,
         .loss_ms = p->loss_ms,
         .target_end = p->target_end,
-        .receipt = p->receipt,
+        .receipt = p->bookmark,
         .backlog_end = p->backlog_end,
         .sample_offset = p->sample.offset,
         .sample_checksum = p->sample.checksum,

@@ -135,7 +135,7 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
     for (int32_t i = 0; i < count; i++) {
         struct partition *p = partition_get(link, t, i);
         if (!p) {
-            hold_set(&t->read_hold, 0, "%s: only %d partitions are forwarded", t->name, i);
+            failure_record(&t->read_failure, 0, "%s: only %d partitions are forwarded", t->name, i);
             return;
         }
 
@@ -144,7 +144,7 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
             partition_fail_read(p);
         } else if (p->leader < 0) {
             /* The partition has a leader again, so it need not wait for the end of its backoff. */
-            p->read_hold.retry_ms = 0;
+            p->read_failure.retry_ms = 0;
         }
 
         p->leader = leaders[i].id;
@@ -182,16 +182,16 @@ visit_source(struct link *link, const char *name, int32_t partitions, const stru
     t->lookup = LOOKUP_DONE;
     if (partitions < 0) {
         t->source_partitions = 0;
-        hold_set(&t->read_hold, 0, "%s waits: cannot read it: %s", name, err_text());
+        failure_record(&t->read_failure, 0, "%s waits: cannot read it: %s", name, err_text());
         return;
     }
 
     /* A name that has never existed may be misspelled. A topic that was deleted is no problem. */
     if (partitions == 0 && t->capacity == 0 && is_named(link, name))
-        hold_set(&t->read_hold, 0,
+        failure_record(&t->read_failure, 0,
             "%s does not exist at the source: create it, or correct the name", name);
     else
-        t->read_hold = (struct hold){0};
+        t->read_failure = (struct failure){0};
     update_partitions(link, t, partitions, leaders);
 }
 
@@ -211,7 +211,7 @@ topics_refresh(struct link *link)
      * deleted. Only a lookup by name distinguishes the two, so each known topic gets one unless the
      * list has it. That ends once a pattern's topic is known to be deleted. */
     for (struct topic *t = link->topics; t; t = t->hh.next) {
-        bool is_deleted = t->is_listed && t->source_partitions == 0 && t->read_hold.failures == 0;
+        bool is_deleted = t->is_listed && t->source_partitions == 0 && t->read_failure.count == 0;
         bool is_expected = !is_deleted || is_named(link, t->name);
         t->lookup = is_expected && is_selected(link, t->name) ? LOOKUP_PENDING : LOOKUP_DONE;
     }
@@ -360,8 +360,8 @@ visit_target(struct link *link, const char *name, int32_t partitions, const stru
     if (partitions < 0)
         topic_fail_write(t);
 
-    /* A batch for a partition without a leader would stall its channel until the timeout, so hold
-     * it back. That is reported only if the partition has records to send. */
+    /* A batch for a partition without a leader would stall its channel until the timeout, so
+     * delay it. That is reported only if the partition has records to send. */
     for (int32_t i = 0; partitions > 0 && i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
         if (!p || p->batch.channel)
@@ -410,8 +410,8 @@ create_targets(struct link *link, size_t max)
         struct topic *t = targets[i].topic;
         if (rc < 0)
             topic_fail_write(t);
-        /* A topic that could not be created has just got a hold. */
-        if (clock_mono_ms() >= t->write_hold.retry_ms)
+        /* A topic that could not be created has just begun a backoff. */
+        if (clock_mono_ms() >= t->write_failure.retry_ms)
             t->lookup = LOOKUP_CREATED;
     }
     free(targets);
@@ -453,8 +453,8 @@ topics_prepare_targets(struct link *link)
     }
     free(names.sources);
 
-    /* An unfinished topic gets a hold only if both clusters respond. During an outage, or while a
-     * new target is not visible yet, it is just tried again soon. */
+    /* An unfinished topic counts as failed only if both clusters respond. During an outage, or
+     * while a new target is not visible yet, it is just tried again soon. */
     char cause[ERR_TEXT_BYTES_MAX];
     err_save(cause, sizeof cause);
     bool is_fault =
@@ -464,8 +464,8 @@ topics_prepare_targets(struct link *link)
             err_set(BUS_ERR_INVALID_REQUEST, "%s", cause);
             topic_fail_write(t);
         } else if (t->lookup != LOOKUP_DONE) {
-            t->write_hold.retry_ms =
-                max_i64(t->write_hold.retry_ms, clock_mono_ms() + RETRY_MS_MIN);
+            t->write_failure.retry_ms =
+                max_i64(t->write_failure.retry_ms, clock_mono_ms() + RETRY_MS_MIN);
         }
         t->is_compared |= t->target_partitions > 0;
         t->lookup = LOOKUP_DONE;

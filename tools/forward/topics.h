@@ -14,7 +14,7 @@ int topics_check_selectors(struct link *link);
 int topics_refresh(struct link *link);
 
 /**
- * Looks up or creates the targets that waiting records need, and holds what cannot be written.
+ * Looks up or creates the targets that waiting records need, and delays what cannot be written.
  * Blocks: for a fixed number of round trips, if there is such a target.
  */
 void topics_prepare_targets(struct link *link);

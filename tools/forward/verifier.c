@@ -79,7 +79,7 @@ is_due(const struct link *link, const struct partition *p, int64_t now_ms)
 {
     if (link->is_inbound)
         return partition_may_read(p, now_ms) && p->sample.offset >= 0 && p->read.last_offset >= 0;
-    return partition_is_in_doubt(p) && now_ms >= p->read_hold.retry_ms;
+    return partition_is_in_doubt(p) && now_ms >= p->read_failure.retry_ms;
 }
 
 static int
@@ -161,7 +161,7 @@ resolve(struct query *q, bool has_committed)
     if (has_committed)
         p->position = p->read = p->doubt.after;
     p->doubt.target_offset = -1;
-    p->read_hold = (struct hold){0};
+    p->read_failure = (struct failure){0};
     p->is_dirty = true;
     link_wake();
 }
@@ -174,7 +174,7 @@ fail_query(const struct link *link, struct query *q)
         trace(TRACE_WARNING, "cannot check whether %s-%d was recreated: %s", p->topic->name,
             p->index, err_text());
     else
-        hold_set(&p->read_hold, 0,
+        failure_record(&p->read_failure, 0,
             "%s-%d waits: cannot find the result of its last transaction in %s: %s", p->topic->name,
             p->index, p->topic->target, err_text());
     end_query(q);

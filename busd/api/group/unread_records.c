@@ -69,8 +69,8 @@ check_position(
     if (!topic || position->offset < 0)
         return 0;
 
-    /* A link reports its own losses, and its receipts are not the positions of a reader. */
-    if (link_is_name(check->group) || strstr(check->group, "receipts." LINK_NAME_PREFIX))
+    /* A link reports its own losses, and its bookmarks are not the positions of a reader. */
+    if (link_is_name(check->group) || strstr(check->group, "bookmarks." LINK_NAME_PREFIX))
         return 0;
 
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;

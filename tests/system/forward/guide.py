@@ -49,16 +49,16 @@ def run_sections(link, *numbers, site="site7"):
             assert program == "install" and arguments[-1] == str(link.directory), command
 
 
-def wait_receipt(link, value):
+def wait_bookmark(link, value):
     harness.until(lambda: values(link.center, READINGS)[-1] == value, "the reading")
     end = forwarding.records(link.center, READINGS)[-1]["offset"] + 1
-    group = f"site7.receipts.shmbus-forward.up.{link.edge.json('status')[0]['cluster_id']}"
+    group = f"site7.bookmarks.shmbus-forward.up.{link.edge.json('status')[0]['cluster_id']}"
 
     def is_committed():
         found = link.center.json("group", "describe", group, check=False)
         return found and [row["committed"] for row in found[0]["partitions"]] == [end]
 
-    harness.until(is_committed, "a receipt")
+    harness.until(is_committed, "a bookmark")
 
 
 def forwarders(link):
@@ -88,13 +88,13 @@ def fleet():
         link.wait_remote_offset(1)
         run_sections(link, 4)
 
-        # Another producer makes the link commit receipts, for which the guide's rights suffice.
+        # Another producer makes the link commit bookmarks, for which the guide's rights suffice.
         send(center, READINGS, "XX")
         send(edge, "sensors.temperature", ["22"])
-        wait_receipt(link, "22")
+        wait_bookmark(link, "22")
         send(center, READINGS, "XX")
         reboot(link)
-        wait_receipt(link, "21.5")
+        wait_bookmark(link, "21.5")
         harness.until(lambda: len(values(edge, "commands.site7")) == 3, "the commands")
         expect(edge, "commands.site7", ["calibrate", "missed", "calibrate"])
         for forwarder in forwarders(link):

@@ -52,7 +52,7 @@ def expect_new_log(forwarder, direction):
         forwarder.wait_for_line(f"{CAUGHT_UP}|{LOST}")
 
 
-def recreated_while_held(new, direction, *mode):
+def recreated_while_stuck(new, direction, *mode):
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
@@ -270,7 +270,7 @@ def shared_target():
             assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
 
 
-def wait_receipt(link):
+def wait_bookmark(link):
     link.wait_remote_offset(records(link.center, "t")[-1]["offset"] + 1)
 
 
@@ -289,7 +289,7 @@ def restarts_with_shared_target(has_group, *mode):
             link.wait_lag(t=0)
             harness.until(lambda: values(center, "t") == list(expected), expected)
             if has_group:
-                wait_receipt(link)
+                wait_bookmark(link)
             else:
                 forwarder.wait_for_line("health would not report a restore")
             assert forwarder.stop() == 0
@@ -320,7 +320,7 @@ def resumed_snapshot(direction):
         def pass_record(via, expected):
             send(via.ends(direction)[0], "t", expected[-1])
             expect(via.ends(direction)[1], "t", expected, repeats=True)
-            wait_receipt(via)
+            wait_bookmark(via)
 
         forwarder = link.forward(direction, "t", properties=REFRESH)
         pass_record(link, "Xa")
@@ -573,10 +573,10 @@ def aborted_doubt():
 
 
 for way in forwarding.MODES:
-    forwarding.run(f"{' '.join(way)}: a held log is recreated", recreated_while_held, "abc", *way)
+    forwarding.run(f"{' '.join(way)}: a stuck log is recreated", recreated_while_stuck, "abc", *way)
     forwarding.run(f"{' '.join(way)}: a restore without a group", restored_without_group, *way)
 for way in "--to", "--from":
-    forwarding.run(f"{way}: a held log is recreated empty", recreated_while_held, "", way)
+    forwarding.run(f"{way}: a stuck log is recreated empty", recreated_while_stuck, "", way)
     forwarding.run(f"{way}: a new log has older timestamps", recreated_with_old_times, way)
     forwarding.run(f"{way}: a new log has the same timestamps", recreated_with_same_times, way)
     forwarding.run(f"{way}: a new log ends with a marker", recreated_with_marker_at_position, way)

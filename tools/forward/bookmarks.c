@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Finds out whether the positions of --to were restored; see receipts.h.
+ * Finds out whether the positions of --to were restored; see bookmarks.h.
  */
-#include "forward/receipts.h"
+#include "forward/bookmarks.h"
 
 #include "base/backoff.h"
 #include "forward/remote.h"
@@ -13,14 +13,14 @@
 /* On a slow link, the connection to the coordinator takes longer than one query. */
 enum { QUERIES_MAX = 5 };
 
-struct receipts {
+struct bookmarks {
     struct kafka consumer; /* closed after a failure, or it would keep asking for its coordinator */
     int64_t next_ms, backoff_ms;
     int failures; /* of its queries, in a row */
 };
 
 void
-receipts_check_batch(struct link *link, const struct partition *p)
+bookmarks_check_batch(struct link *link, const struct partition *p)
 {
     const struct sent_batch *b = &p->batch;
     if (b->target_offset < 0 || b->target_offset == INT64_MAX)
@@ -51,20 +51,20 @@ receipts_check_batch(struct link *link, const struct partition *p)
 }
 
 static bool
-needs_receipt(const struct partition *p)
+needs_bookmark(const struct partition *p)
 {
-    return p->has_gaps && !p->is_new && p->target_end != p->receipt;
+    return p->has_gaps && !p->is_new && p->target_end != p->bookmark;
 }
 
 /*
- * Writes the name of the remote group that has the receipts. The group.id of the link's file will
+ * Writes the name of the remote group that has the bookmarks. The group.id of the link's file will
  * not do, since --from or a whole fleet may use it. Nor may the name start like that of a link, or
  * a remote busd would warn of the group's lag.
  */
 static const char *
 format_group(const struct link *link, char *id)
 {
-    snprintf(id, NAME_BYTES, "%sreceipts.%s.%s", link->prefix, link->name, link->local_id);
+    snprintf(id, NAME_BYTES, "%sbookmarks.%s.%s", link->prefix, link->name, link->local_id);
     return id;
 }
 
@@ -77,14 +77,14 @@ open_consumer(struct link *link)
         "group.id", format_group(link, id), "session.timeout.ms", "1000", NULL};
     rd_kafka_conf_t *conf;
     int rc = kafka_configure(link, NULL, fixed, &conf);
-    return rc < 0 ? rc : kafka_open(&link->receipts->consumer, link, RD_KAFKA_CONSUMER, conf);
+    return rc < 0 ? rc : kafka_open(&link->bookmarks->consumer, link, RD_KAFKA_CONSUMER, conf);
 }
 
 /* Logs err_text(), closes the client, and delays the next exchange. */
 static void
 postpone(struct link *link)
 {
-    struct receipts *r = link->receipts;
+    struct bookmarks *r = link->bookmarks;
     char id[NAME_BYTES];
     trace(TRACE_WARNING,
         "cannot read the remote group %s, so health would not report a restore: %s: check that the "
@@ -98,22 +98,22 @@ postpone(struct link *link)
     r->next_ms = clock_mono_ms() + r->backoff_ms;
 }
 
-/* `list` has the commits of the partitions that need a receipt. */
+/* `list` has the commits of the partitions that need a bookmark. */
 static int
 replace_commits(struct link *link, rd_kafka_topic_partition_list_t *list)
 {
-    struct receipts *r = link->receipts;
+    struct bookmarks *r = link->bookmarks;
     for (struct partition *p = link->partitions; p; p = p->next) {
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_find(list, p->topic->target, p->index);
         if (!e)
             continue;
 
-        /* Each receipt is stored before it is committed. A later commit than our receipt thus means
-         * that the store has gone back in time. */
-        if (!e->err && e->offset > p->receipt)
+        /* Each bookmark is stored before it is committed. A later commit than our bookmark thus
+         * means that the store has gone back in time. */
+        if (!e->err && e->offset > p->bookmark)
             partition_record_incident(p, INCIDENT_POSITION_LOST);
-        e->offset = p->receipt = p->target_end;
+        e->offset = p->bookmark = p->target_end;
         p->is_dirty = true;
     }
 
@@ -128,15 +128,15 @@ replace_commits(struct link *link, rd_kafka_topic_partition_list_t *list)
 }
 
 int
-receipts_exchange(struct link *link)
+bookmarks_exchange(struct link *link)
 {
     const struct partition *p = link->partitions;
-    while (p && !needs_receipt(p))
+    while (p && !needs_bookmark(p))
         p = p->next;
 
-    if (!link->receipts)
-        link->receipts = link_alloc(1, sizeof *link->receipts);
-    struct receipts *r = link->receipts;
+    if (!link->bookmarks)
+        link->bookmarks = link_alloc(1, sizeof *link->bookmarks);
+    struct bookmarks *r = link->bookmarks;
     if (r->consumer.client)
         rd_kafka_poll(r->consumer.client, 0);
 
@@ -157,7 +157,7 @@ receipts_exchange(struct link *link)
 
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (; p; p = p->next)
-        if (needs_receipt(p))
+        if (needs_bookmark(p))
             rd_kafka_topic_partition_list_add(list, p->topic->target, p->index);
 
     int rc = 0;
@@ -170,10 +170,10 @@ receipts_exchange(struct link *link)
 }
 
 void
-receipts_close(struct link *link)
+bookmarks_close(struct link *link)
 {
-    if (link->receipts)
-        kafka_close(&link->receipts->consumer);
-    free(link->receipts);
-    link->receipts = NULL;
+    if (link->bookmarks)
+        kafka_close(&link->bookmarks->consumer);
+    free(link->bookmarks);
+    link->bookmarks = NULL;
 }
