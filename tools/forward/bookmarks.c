@@ -84,25 +84,25 @@ open_consumer(struct link *link)
 static void
 postpone(struct link *link)
 {
-    struct bookmarks *r = link->bookmarks;
+    struct bookmarks *state = link->bookmarks;
     char id[NAME_BYTES];
     trace(TRACE_WARNING,
         "cannot read the remote group %s, so health would not report a restore: %s: check that the "
         "link has Read on it",
         format_group(link, id), err_text());
 
-    kafka_close(&r->consumer);
-    r->failures = 0;
-    r->backoff_ms = backoff_next(
-        r->backoff_ms, min_i64(remote_refresh_ms(link), RENEWAL_MS_MAX), RENEWAL_MS_MAX);
-    r->next_ms = clock_mono_ms() + r->backoff_ms;
+    kafka_close(&state->consumer);
+    state->failures = 0;
+    state->backoff_ms = backoff_next(
+        state->backoff_ms, min_i64(remote_refresh_ms(link), RENEWAL_MS_MAX), RENEWAL_MS_MAX);
+    state->next_ms = clock_mono_ms() + state->backoff_ms;
 }
 
 /* `list` has the commits of the partitions that need a bookmark. */
 static int
 replace_commits(struct link *link, rd_kafka_topic_partition_list_t *list)
 {
-    struct bookmarks *r = link->bookmarks;
+    struct bookmarks *state = link->bookmarks;
     for (struct partition *p = link->partitions; p; p = p->next) {
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_find(list, p->topic->target, p->index);
@@ -117,34 +117,64 @@ replace_commits(struct link *link, rd_kafka_topic_partition_list_t *list)
         p->is_dirty = true;
     }
 
-    r->backoff_ms = r->failures = 0;
-    r->next_ms = clock_mono_ms() + remote_refresh_ms(link);
+    state->backoff_ms = state->failures = 0;
+    state->next_ms = clock_mono_ms() + remote_refresh_ms(link);
 
     /* In the other order, a crash between the two steps would look like a restore. */
     int rc = store_save(link);
     if (rc == 0)
-        kafka_commit(r->consumer.client, list);
+        kafka_commit(state->consumer.client, list);
     return rc;
+}
+
+/* Reads the commits of the partitions that need a bookmark, and replaces them. */
+static int
+exchange_commits(struct link *link)
+{
+    struct bookmarks *state = link->bookmarks;
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        if (needs_bookmark(p))
+            rd_kafka_topic_partition_list_add(list, p->topic->target, p->index);
+
+    int rc = 0;
+    if (kafka_read_commits(state->consumer.client, list, remote_query_ms(link)) == 0)
+        rc = replace_commits(link, list);
+    else if (++state->failures == QUERIES_MAX)
+        postpone(link);
+
+    rd_kafka_topic_partition_list_destroy(list);
+    return rc;
+}
+
+static bool
+is_exchange_due(const struct link *link)
+{
+    bool is_connected = *link->remote_id && !*link->outage;
+    if (!is_connected)
+        return false;
+    if (!link_is_stopping() && clock_mono_ms() < link->bookmarks->next_ms)
+        return false;
+
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        if (needs_bookmark(p))
+            return true;
+    return false;
 }
 
 int
 bookmarks_exchange(struct link *link)
 {
-    const struct partition *p = link->partitions;
-    while (p && !needs_bookmark(p))
-        p = p->next;
-
     if (!link->bookmarks)
         link->bookmarks = link_alloc(1, sizeof *link->bookmarks);
-    struct bookmarks *r = link->bookmarks;
-    if (r->consumer.client)
-        rd_kafka_poll(r->consumer.client, 0);
+    struct bookmarks *state = link->bookmarks;
+    if (state->consumer.client)
+        rd_kafka_poll(state->consumer.client, 0);
 
-    bool is_due = link_is_stopping() || clock_mono_ms() >= r->next_ms;
-    if (!p || !is_due || !*link->remote_id || *link->outage)
+    if (!is_exchange_due(link))
         return 0;
 
-    if (!r->consumer.client && open_consumer(link) < 0) {
+    if (!state->consumer.client && open_consumer(link) < 0) {
         postpone(link);
         return 0;
     }
@@ -152,21 +182,10 @@ bookmarks_exchange(struct link *link)
     /* The query blocks the loop, so records would wait while the client connects. Try again at the
      * next save instead, unless this is the last one. */
     char id[sizeof link->remote_id];
-    if (!link_is_stopping() && !kafka_find_cluster(&r->consumer, id, sizeof id))
+    if (!link_is_stopping() && !kafka_find_cluster(&state->consumer, id, sizeof id))
         return 0;
 
-    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
-    for (; p; p = p->next)
-        if (needs_bookmark(p))
-            rd_kafka_topic_partition_list_add(list, p->topic->target, p->index);
-
-    int rc = 0;
-    if (kafka_read_commits(r->consumer.client, list, remote_query_ms(link)) == 0)
-        rc = replace_commits(link, list);
-    else if (++r->failures == QUERIES_MAX)
-        postpone(link);
-    rd_kafka_topic_partition_list_destroy(list);
-    return rc;
+    return exchange_commits(link);
 }
 
 void

@@ -340,50 +340,85 @@ fail_channel(struct link *link, struct channel *c, int64_t now_ms)
     return rc;
 }
 
+/** The numbers of a channel's batches. A batch may count in several. */
+struct batch_counts {
+    int unanswered;
+    int overdue;
+    int moving; /* unanswered, but with recent progress */
+    int failed; /* unanswered, or failed in a way that an outage would explain */
+};
+
+static struct batch_counts
+count_batches(const struct link *link, const struct channel *c, int64_t now_ms)
+{
+    struct batch_counts counts = {0};
+
+    for (const struct partition *p = link->partitions; p; p = p->next) {
+        if (p->batch.channel != c)
+            continue;
+
+        counts.unanswered += !p->batch.is_answered;
+        counts.overdue += is_overdue(link, p, now_ms);
+        counts.moving += !p->batch.is_answered && now_ms - p->batch.progress_ms < DRAIN_MS;
+        counts.failed += status_of(p) == BATCH_FAILED;
+    }
+    return counts;
+}
+
+/* Handles a channel that has failed or timed out, and on which no batch makes progress. */
+static int
+handle_standstill(struct link *link, struct channel *c, struct batch_counts counts, int64_t now_ms)
+{
+    if (counts.failed == 0)
+        return fail_channel(link, c, now_ms);
+
+    /* A missing answer or a lost connection may be due to an outage. Blame a partition for it only
+     * if the cluster responds to a probe in good time. */
+    if (link->target_cluster->probe(link) && clock_mono_ms() - now_ms < remote_response_ms(link))
+        return fail_channel(link, c, now_ms);
+
+    /* An outage is no partition's fault, and a transfer may continue after it. Restart the
+     * timeouts, and keep the producer unless it has given up all its batches. */
+    for (struct partition *p = link->partitions; p; p = p->next)
+        p->batch.progress_ms = clock_mono_ms();
+    if (counts.unanswered == 0)
+        close_channel(link, c);
+    return 0;
+}
+
+static int
+commit_round(struct link *link, struct channel *c)
+{
+    int rc = link->sink->commit(c->sink, c);
+    for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
+        if (p->batch.channel == c)
+            complete_batch(link, p);
+
+    link_wake();
+    return err_prefix(rc, "cannot commit");
+}
+
 /* Ends the batches of a channel that has failed, or commits them once all have arrived. */
 static int
 finish_batches(struct link *link, struct channel *c)
 {
     int64_t now_ms = clock_mono_ms();
-    int unanswered = 0, overdue = 0, moving = 0, failed = 0;
-    for (const struct partition *p = link->partitions; p; p = p->next)
-        if (p->batch.channel == c) {
-            unanswered += !p->batch.is_answered;
-            overdue += is_overdue(link, p, now_ms);
-            moving += !p->batch.is_answered && now_ms - p->batch.progress_ms < DRAIN_MS;
-            failed += status_of(p) == BATCH_FAILED;
-        }
+    struct batch_counts counts = count_batches(link, c, now_ms);
 
     if (c->state == CHANNEL_READY || c->state == CHANNEL_STALLED)
-        c->state = overdue > 0 ? CHANNEL_STALLED : CHANNEL_READY;
+        c->state = counts.overdue > 0 ? CHANNEL_STALLED : CHANNEL_READY;
 
     /* Closing the channel abandons all its batches, so wait for those that still make progress. */
-    if ((c->state == CHANNEL_FAILING && unanswered == 0) || (overdue > 0 && moving == 0)) {
-        /* A missing answer or a lost connection may be due to an outage. Blame a partition for it
-         * only if the cluster responds to a probe in good time. */
-        if (failed == 0 || (link->target_cluster->probe(link) &&
-                               clock_mono_ms() - now_ms < remote_response_ms(link)))
-            return fail_channel(link, c, now_ms);
+    bool has_failed = c->state == CHANNEL_FAILING && counts.unanswered == 0;
+    bool has_timed_out = counts.overdue > 0 && counts.moving == 0;
+    if (has_failed || has_timed_out)
+        return handle_standstill(link, c, counts, now_ms);
 
-        /* An outage is no partition's fault, and a transfer may continue after it. Restart the
-         * timeouts, and keep the producer unless it has given up all its batches. */
-        for (struct partition *p = link->partitions; p; p = p->next)
-            p->batch.progress_ms = clock_mono_ms();
-        if (unanswered == 0)
-            close_channel(link, c);
-        return 0;
-    }
-
-    if (unanswered > 0 || c->batches == 0)
+    if (counts.unanswered > 0 || c->batches == 0)
         return 0;
 
     /* Only the batches of a transaction remain on their channel after a successful answer. */
-    int rc = link->sink->commit(c->sink, c);
-    for (struct partition *p = link->partitions; p && rc == 0; p = p->next)
-        if (p->batch.channel == c)
-            complete_batch(link, p);
-    link_wake();
-    return err_prefix(rc, "cannot commit");
+    return commit_round(link, c);
 }
 
 /* ---- sending --------------------------------------------------------------------------------- */
@@ -540,6 +575,21 @@ is_urgent(const struct partition *p)
            p->first->bytes <= SMALL_BYTES;
 }
 
+static bool
+takes_batches(struct link *link, const struct channel *c, int64_t now_ms)
+{
+    if (!c->sink || c->state != CHANNEL_READY || now_ms < c->next_round_ms)
+        return false;
+
+    /* A transaction must commit before the next one begins, and the isolated channel has one batch
+     * at a time. */
+    if (c->batches > 0 && (link->is_exactly_once || c->kind == CHANNEL_ISOLATED))
+        return false;
+
+    /* With --from, it is the source that uses the network and observes --rate. */
+    return link->is_inbound || !remote_exceeds_rate(link);
+}
+
 /* Sends what the channel can take. Returns the number of partitions that were waiting for it. */
 static int
 send_batches(struct link *link, struct channel *c)
@@ -557,11 +607,7 @@ send_batches(struct link *link, struct channel *c)
     if (waiting > 0 || c->batches > 0)
         c->needed_until_ms = now_ms + IDLE_MS;
 
-    /* A transaction must commit before the next one begins, and the isolated channel has one batch
-     * at a time. With --from, it is the source that uses the network and observes --rate. */
-    bool is_busy = c->batches > 0 && (link->is_exactly_once || c->kind == CHANNEL_ISOLATED);
-    if (!first || !c->sink || c->state != CHANNEL_READY || is_busy || now_ms < c->next_round_ms ||
-        (!link->is_inbound && remote_exceeds_rate(link)))
+    if (!first || !takes_batches(link, c, now_ms))
         return waiting;
 
     if (c->kind == CHANNEL_MAIN)

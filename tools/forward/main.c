@@ -179,5 +179,8 @@ main(int argc, char **argv)
 
     bus_close(&a.link.bus);
     trace_flush_repeats(true);
-    return rc == 0 ? EXIT_SUCCESS : rc == -BUS_ERR_INVALID_ARGUMENT ? EXIT_USAGE : EXIT_FAILURE;
+
+    if (rc == -BUS_ERR_INVALID_ARGUMENT)
+        return EXIT_USAGE;
+    return rc == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
 }

@@ -200,8 +200,10 @@ partition_is_in_doubt(const struct partition *p)
 bool
 partition_may_read(const struct partition *p, int64_t now_ms)
 {
-    return partition_exists(p) && p->leader >= 0 && p->read.offset >= 0 && !p->is_outdated &&
-           p->doubt.target_offset < 0 && now_ms >= p->read_failure.retry_ms;
+    bool is_available = partition_exists(p) && p->leader >= 0;
+    bool knows_position = p->read.offset >= 0 && !p->is_outdated && !partition_is_in_doubt(p);
+
+    return is_available && knows_position && now_ms >= p->read_failure.retry_ms;
 }
 
 bool

@@ -268,9 +268,12 @@ probe(struct link *link)
     for (const struct topic *t = link->topics; t; t = t->hh.next)
         if (may_probe(link, t) && (!smallest || t->capacity < smallest->capacity))
             smallest = t;
-    rd_kafka_topic_t *only = smallest ? kafka_topic(link->remote->control,
-                                            link->is_inbound ? smallest->name : smallest->target)
-                                      : NULL;
+
+    rd_kafka_topic_t *only = NULL;
+    if (smallest) {
+        const char *name = link->is_inbound ? smallest->name : smallest->target;
+        only = kafka_topic(link->remote->control, name);
+    }
 
     if (request_metadata(link, !only, only, &metadata) < 0)
         return false;
@@ -463,6 +466,22 @@ has_lost_contact(const struct link *link, int64_t now_ms)
                                 now_ms - link->contact_ms >= TRANSFER_MS_MAX);
 }
 
+/* Returns the time without any call after which the cluster is probed. */
+static int64_t
+probe_interval_ms(const struct link *link)
+{
+    const struct remote *r = link->remote;
+
+    if (*link->outage)
+        return RETRY_MS_MIN;
+    if (r->needs_probe || *r->control->error)
+        return PROBE_MS_MIN;
+
+    /* Nothing has failed, so wait a little longer than a refresh. With --from, the refresh then
+     * comes first, and serves as the probe. */
+    return r->refresh_ms + PROBE_MS_MIN;
+}
+
 int
 remote_serve(struct link *link)
 {
@@ -486,12 +505,7 @@ remote_serve(struct link *link)
     if (r->must_reconnect || has_lost_contact(link, now_ms))
         return REMOTE_RECONNECT;
 
-    /* Probe often during an outage, and soon after a client's error. Otherwise wait a little longer
-     * than a refresh: with --from, the refresh then comes first, and serves as the probe. */
-    int64_t interval_ms = *link->outage                          ? RETRY_MS_MIN
-                          : r->needs_probe || *r->control->error ? PROBE_MS_MIN
-                                                                 : r->refresh_ms + PROBE_MS_MIN;
-    if (now_ms - r->called_ms >= interval_ms)
+    if (now_ms - r->called_ms >= probe_interval_ms(link))
         probe(link);
     return 0;
 }

@@ -50,9 +50,15 @@ remote_log_open(struct partition *p)
     c->is_different = false;
     c->lost_leaders = kafka_lost_leaders();
     c->fetch_offset = p->read.last_offset;
-    c->state = p->read.last_offset >= 0 ? LOG_VERIFYING
-               : p->read.offset > 0     ? LOG_LOCATING
-                                        : LOG_READING;
+
+    /* The last record shows whether this is still the same log. Without such a record, only the
+     * log's offsets can. At offset 0, nothing has been passed, so any log will do. */
+    if (p->read.last_offset >= 0)
+        c->state = LOG_VERIFYING;
+    else if (p->read.offset > 0)
+        c->state = LOG_LOCATING;
+    else
+        c->state = LOG_READING;
 }
 
 int64_t
@@ -312,6 +318,37 @@ remote_log_query(struct link *link, int timeout_ms)
         query_leader(link, leader, timeout_ms);
 }
 
+/*
+ * Decides where a locating cursor continues. The bounds of its log are known, and `query` has the
+ * first offset that is newer than all forwarded records.
+ */
+static void
+start_search(struct link *link, struct partition *p)
+{
+    struct remote_cursor *c = p->cursor;
+
+    /* The first newer offset may have a marker, which can be followed by older records. So it
+     * is only the start of a search, which ends at the position or at the end of the log. */
+    c->search_end = min_i64(p->read.offset, p->end_offset);
+    bool is_replaced = c->is_different || p->end_offset < p->read.offset;
+
+    /* The last record is missing although the log covers its offset. Only compaction does that
+     * to the same log. */
+    if (!is_replaced && p->read.last_offset >= c->start_offset &&
+        !topics_is_compacted(link, p->topic))
+        partition_record_incident(p, INCIDENT_LOG_LOST);
+
+    /* A record that an operator has skipped may be newer than all forwarded ones, and must not
+     * be delivered after all. So the search starts after the last reset, unless even the first
+     * record of a replaced log is newer. */
+    bool is_recreated = is_replaced && c->query == c->start_offset;
+    c->fetch_offset = is_recreated ? c->query : max_i64(c->query, p->read.reset_offset);
+    c->state = LOG_SEARCHING;
+    /* There is nothing to search if no newer offset precedes the position. */
+    if (c->query < 0 || c->fetch_offset >= c->search_end)
+        finish_search(p, c->search_end);
+}
+
 void
 remote_log_locate(struct link *link)
 {
@@ -358,26 +395,7 @@ remote_log_locate(struct link *link)
             continue;
         }
 
-        /* The first newer offset may have a marker, which can be followed by older records. So it
-         * is only the start of a search, which ends at the position or at the end of the log. */
-        c->search_end = min_i64(p->read.offset, p->end_offset);
-        bool is_replaced = c->is_different || p->end_offset < p->read.offset;
-
-        /* The last record is missing although the log covers its offset. Only compaction does that
-         * to the same log. */
-        if (!is_replaced && p->read.last_offset >= c->start_offset &&
-            !topics_is_compacted(link, p->topic))
-            partition_record_incident(p, INCIDENT_LOG_LOST);
-
-        /* A record that an operator has skipped may be newer than all forwarded ones, and must not
-         * be delivered after all. So the search starts after the last reset, unless even the first
-         * record of a replaced log is newer. */
-        bool is_recreated = is_replaced && c->query == c->start_offset;
-        c->fetch_offset = is_recreated ? c->query : max_i64(c->query, p->read.reset_offset);
-        c->state = LOG_SEARCHING;
-        /* There is nothing to search if no newer offset precedes the position. */
-        if (c->query < 0 || c->fetch_offset >= c->search_end)
-            finish_search(p, c->search_end);
+        start_search(link, p);
     }
 }
 

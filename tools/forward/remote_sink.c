@@ -230,8 +230,13 @@ poll_sink(void *sink)
     remote_poll(s->link, s->producer);
 
     rd_kafka_resp_err_t code = rd_kafka_fatal_error(s->producer->client, text, sizeof text);
-    int rc = code ? kafka_code(code, text) : s->is_ready ? 1 : poll_start(s);
-    s->is_ready |= rc > 0;
+    if (code)
+        return kafka_code(code, text);
+    if (s->is_ready)
+        return 1;
+
+    int rc = poll_start(s);
+    s->is_ready = rc > 0;
     return rc;
 }
 

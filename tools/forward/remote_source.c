@@ -584,21 +584,47 @@ pause_outdated(struct link *link)
     }
 }
 
+static bool
+needs_reset_check(const struct reader *r, const struct partition *p)
+{
+    /* A reset empties the queue, so it cannot be applied while a batch is on its way. */
+    if (!partition_exists(p) || p->batch.channel)
+        return false;
+
+    if (!r->has_read_group || p->published_offset < 0)
+        return true;
+
+    /* Later, check only a partition that waits, which is when an operator would reset it. */
+    return partition_is_stuck(p) || p->read_failure.count > 0;
+}
+
+static void
+apply_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
+{
+    if (e->metadata_size > 0) {
+        compare_commit(link, p, e);
+        return;
+    }
+
+    /* Without metadata, this is an operator's reset, or there is no commit. Any reset releases an
+     * outdated position. */
+    p->published_offset = -1;
+    if (p->is_outdated && e->offset >= 0)
+        accept_position(p);
+    follow_reset(p, e);
+}
+
 /* Reads the remote group, for resets by an operator and for signs of a restore. */
 static void
 apply_resets(struct link *link)
 {
     struct reader *r = link->reader;
 
-    /* At first, read all partitions. Later, read only those that have not been published, or that
-     * wait, which is when an operator would reset them. A reset empties the queue, so it cannot be
-     * applied while a batch is on its way. */
     rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(1);
     for (struct partition *p = link->partitions; p; p = p->next)
-        if (partition_exists(p) && !p->batch.channel &&
-            (!r->has_read_group || p->published_offset < 0 || partition_is_stuck(p) ||
-                p->read_failure.count > 0))
+        if (needs_reset_check(r, p))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
+
     int timeout_ms = r->has_read_group ? remote_query_ms(link) : remote_response_ms(link);
     rd_kafka_resp_err_t code =
         list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, timeout_ms) : 0;
@@ -612,20 +638,8 @@ apply_resets(struct link *link)
     for (int i = 0; !code && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
         struct partition *p = partition_find(link, e->topic, e->partition);
-        if (!p || e->err || p->batch.channel)
-            continue;
-
-        if (e->metadata_size > 0) {
-            compare_commit(link, p, e);
-            continue;
-        }
-
-        /* Without metadata, this is an operator's reset, or there is no commit. Any reset releases
-         * an outdated position. */
-        p->published_offset = -1;
-        if (p->is_outdated && e->offset >= 0)
-            accept_position(p);
-        follow_reset(p, e);
+        if (p && !e->err && !p->batch.channel)
+            apply_commit(link, p, e);
     }
     rd_kafka_topic_partition_list_destroy(list);
 }
@@ -655,6 +669,51 @@ release_deleted(struct link *link)
 }
 
 /*
+ * Returns true if a silent partition may only be waiting for its turn, because the link is busy or
+ * fetched records wait to be taken. `bytes` is the traffic so far.
+ */
+static bool
+check_traffic(struct link *link, int64_t bytes, int64_t now_ms)
+{
+    struct reader *r = link->reader;
+
+    /* Traffic that yields no record for longer than any transfer can take explains nothing. */
+    bool is_busy = (bytes - r->checked_bytes) * 1000 / (now_ms - r->checked_ms) >= BUSY_BYTES_PER_S;
+    if (!is_busy)
+        r->arrival_ms = now_ms;
+    is_busy &= now_ms - r->arrival_ms < TRANSFER_MS_MAX + remote_refresh_ms(link);
+
+    for (const struct fetcher *f = r->fetchers; f < r->fetchers + FETCHERS; f++)
+        is_busy |= f->queue && !f->is_drained;
+    return is_busy;
+}
+
+/* Reports a partition that has stayed silent. Follows a query for its end offset. */
+static void
+check_silence(struct link *link, struct partition *p, bool is_busy)
+{
+    struct remote_cursor *c = p->cursor;
+
+    /* A partition is silent if its leader does not respond, or if it has unread records on an
+     * idle link. Those may only just have been written, so it takes two checks in a row. */
+    bool is_silent = remote_log_fetch_offset(p) >= 0 && !is_blocked(p) &&
+                     (!c->is_queried || (c->query != p->read.offset && !is_busy));
+    c->silent_refreshes = is_silent ? c->silent_refreshes + 1 : 0;
+    if (c->silent_refreshes < 2)
+        return;
+
+    err_set(BUS_ERR_TIMED_OUT,
+        "no records arrive from broker %d: check it, and the speed of the link", p->leader);
+    partition_fail_read(p);
+    p->read_failure.retry_ms = 0; /* a transfer may be under way */
+    c->silent_refreshes = 0;
+
+    /* If the leader has responded to the query, the fault must be with the fetchers. */
+    for (enum fetcher_kind kind = 0; c->is_queried && kind < FETCHERS; kind++)
+        close_broken_fetcher(link, kind);
+}
+
+/*
  * Updates the end offsets, and reports the partitions from which no records arrive although they
  * should. librdkafka itself reports nothing about a leader that it cannot find or reach.
  */
@@ -666,15 +725,7 @@ check_progress(struct link *link)
     if (now_ms - r->checked_ms < remote_response_ms(link))
         return;
 
-    /* While the link is busy, or fetched records wait to be taken, a silent partition may only be
-     * waiting for its turn. Traffic that yields no record for longer than any transfer can take is
-     * no such excuse. */
-    bool is_busy = (bytes - r->checked_bytes) * 1000 / (now_ms - r->checked_ms) >= BUSY_BYTES_PER_S;
-    if (!is_busy)
-        r->arrival_ms = now_ms;
-    is_busy &= now_ms - r->arrival_ms < TRANSFER_MS_MAX + remote_refresh_ms(link);
-    for (const struct fetcher *f = r->fetchers; f < r->fetchers + FETCHERS; f++)
-        is_busy |= f->queue && !f->is_drained;
+    bool is_busy = check_traffic(link, bytes, now_ms);
     r->checked_ms = now_ms;
     r->checked_bytes = bytes;
 
@@ -693,23 +744,7 @@ check_progress(struct link *link)
         if (c->is_queried && c->query == p->read.offset && c->is_heard)
             p->read_failure = (struct failure){0};
 
-        /* A partition is silent if its leader does not respond, or if it has unread records on an
-         * idle link. Those may only just have been written, so it takes two checks in a row. */
-        bool is_silent = remote_log_fetch_offset(p) >= 0 && !is_blocked(p) &&
-                         (!c->is_queried || (c->query != p->read.offset && !is_busy));
-        c->silent_refreshes = is_silent ? c->silent_refreshes + 1 : 0;
-        if (c->silent_refreshes < 2)
-            continue;
-
-        err_set(BUS_ERR_TIMED_OUT,
-            "no records arrive from broker %d: check it, and the speed of the link", p->leader);
-        partition_fail_read(p);
-        p->read_failure.retry_ms = 0; /* a transfer may be under way */
-        c->silent_refreshes = 0;
-
-        /* If the leader has responded to the query, the fault must be with the fetchers. */
-        for (enum fetcher_kind kind = 0; c->is_queried && kind < FETCHERS; kind++)
-            close_broken_fetcher(link, kind);
+        check_silence(link, p, is_busy);
     }
 
     remote_log_check_idle(link);

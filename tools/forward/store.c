@@ -179,23 +179,28 @@ load_value(struct link *link, const struct stored_link *value, struct partition 
     if (value->positions_count == 2 && !load_position(&value->positions[1], &p->doubt.after))
         return false;
 
+    /* What the target has. */
     p->doubt.target_offset = value->doubt_target_offset;
     p->doubt.target_index = value->doubt_target_index;
-    p->is_deleted = value->is_deleted;
-    p->has_commit = value->has_commit;
-    p->has_gaps = value->has_gaps;
-    p->dead_letters = value->dead_letters;
-    p->loss_ms = value->loss_ms;
     p->target_end = value->target_end;
+    p->has_gaps = value->has_gaps;
     p->bookmark = value->receipt;
-    p->backlog_end = value->backlog_end;
-    p->sample.offset = value->sample_offset;
-    p->sample.checksum = value->sample_checksum;
-    p->incident = (enum incident)value->incident;
-    p->incident_ms = value->incident_ms;
+
+    /* What shows that a cluster or a log was replaced, and whether records were unread then. */
     p->remote_hash = (uint32_t)value->remote_hash;
     p->topic_hash = (uint32_t)value->topic_hash;
     p->checked_epoch = value->checked_epoch;
+    p->sample.offset = value->sample_offset;
+    p->sample.checksum = value->sample_checksum;
+    p->has_commit = value->has_commit;
+    p->backlog_end = value->backlog_end;
+
+    /* What has been reported. */
+    p->is_deleted = value->is_deleted;
+    p->dead_letters = value->dead_letters;
+    p->loss_ms = value->loss_ms;
+    p->incident = (enum incident)value->incident;
+    p->incident_ms = value->incident_ms;
 
     /* Another identity means that the position was restored into a new cluster, or copied from
      * another link. Partitions without a position may then have lost theirs. 0 marks a position
@@ -213,6 +218,8 @@ load_partition(struct link *link, const struct bus_record *record, const struct 
     char key[NAME_BYTES] = "";
     if (record->key && record->key_size < sizeof key)
         memcpy(key, record->key, record->key_size);
+
+    /* The name of a topic may have dashes too, so the index follows the last one. */
     char *dash = strrchr(key, '-');
     int32_t index = -1;
     if (dash && sscanf(dash + 1, "%9" SCNd32, &index) == 1)
@@ -359,27 +366,31 @@ encode_value(const struct link *link, const struct partition *p, const struct po
     struct buf *out)
 {
     struct stored_link_position positions[] = {to_stored(position), to_stored(&p->doubt.after)};
+
     const struct stored_link value = {
         .link_identity = p->is_outdated ? 0 : (int32_t)link_identity(link),
+        .positions = positions,
+        .positions_count = p->doubt.target_offset < 0 ? 1 : 2,
+
         .doubt_target_offset = p->doubt.target_offset,
         .doubt_target_index = p->doubt.target_index,
-        .is_deleted = p->is_deleted,
-        .has_commit = p->has_commit,
-        .has_gaps = p->has_gaps,
-        .dead_letters = p->dead_letters,
-        .loss_ms = p->loss_ms,
         .target_end = p->target_end,
+        .has_gaps = p->has_gaps,
         .receipt = p->bookmark,
-        .backlog_end = p->backlog_end,
-        .sample_offset = p->sample.offset,
-        .sample_checksum = p->sample.checksum,
-        .incident = (int8_t)p->incident,
-        .incident_ms = p->incident_ms,
+
         .remote_hash = (int32_t)p->remote_hash,
         .topic_hash = (int32_t)p->topic_hash,
         .checked_epoch = p->checked_epoch,
-        .positions = positions,
-        .positions_count = p->doubt.target_offset < 0 ? 1 : 2,
+        .sample_offset = p->sample.offset,
+        .sample_checksum = p->sample.checksum,
+        .has_commit = p->has_commit,
+        .backlog_end = p->backlog_end,
+
+        .is_deleted = p->is_deleted,
+        .dead_letters = p->dead_letters,
+        .loss_ms = p->loss_ms,
+        .incident = (int8_t)p->incident,
+        .incident_ms = p->incident_ms,
     };
     return stored_encode(&stored_link_schema, 0, &value, out);
 }
@@ -442,8 +453,11 @@ store_save(struct link *link)
     while (p && !needs_saving(p))
         p = p->next;
 
-    int rc = p ? begin_save(link) : 0;
-    return !p || rc < 0 ? rc : finish_save(link);
+    if (!p)
+        return 0;
+
+    int rc = begin_save(link);
+    return rc < 0 ? rc : finish_save(link);
 }
 
 static int

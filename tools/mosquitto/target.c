@@ -157,6 +157,14 @@ target_is_ready(struct target *t)
     return get_state(t) == TARGET_READY;
 }
 
+static enum target_result
+classify_result(int rc)
+{
+    if (rc == 0)
+        return TARGET_STORED;
+    return is_fault_of_record(rc) ? TARGET_REJECTED : TARGET_UNAVAILABLE;
+}
+
 enum target_result
 target_send(struct target *t, const struct bus_message *record)
 {
@@ -171,9 +179,7 @@ target_send(struct target *t, const struct bus_message *record)
     if (rc == 0)
         rc = bus_flush(t->producer, (int)max_i64(remaining_ms, 0));
 
-    enum target_result result = rc == 0                  ? TARGET_STORED
-                                : is_fault_of_record(rc) ? TARGET_REJECTED
-                                                         : TARGET_UNAVAILABLE;
+    enum target_result result = classify_result(rc);
     if (result == TARGET_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT)
         set_state(t, TARGET_FAILED, bus_error());
     /* A send can also wait for a hung busd, and then succeed with the metadata that it has. Treat
