@@ -67,6 +67,8 @@ libbase_la_SOURCES += \
 	libbus/text/retry_header.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \
+	libbus/text/stored_text.c \
+	libbus/text/stored_text.h \
 	libbus/text/topic_name.c \
 	libbus/text/topic_name.h \
 	libbus/text/topic_pattern.c \

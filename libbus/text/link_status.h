@@ -34,7 +34,10 @@ bool link_is_name(const char *name);
 /** Writes a status to `text`, which has LINK_STATUS_BYTES. */
 void link_status_format(const struct link_status *status, char *text);
 
-/** Parses untrusted text. The problems become printable ASCII. Returns false if it is invalid. */
-bool link_status_parse(const char *text, struct link_status *status);
+/**
+ * Parses untrusted text. The problems become printable ASCII. Fails like stored_text_check(), and
+ * then leaves a zeroed status.
+ */
+int link_status_parse(const char *text, struct link_status *status);
 
 #endif

@@ -16,6 +16,7 @@
 
 #include "base/backoff.h"
 #include "forward/store.h"
+#include "text/stored_text.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -32,7 +33,8 @@ enum {
     CALM_MS = 10000, /* without a backlog, before a partition returns to the tail */
     BUSY_BYTES_PER_S = 500,
     MEASURE_MS = 500,
-    METADATA_BYTES = 64, /* of a commit */
+    METADATA_BYTES = 4097, /* of a commit: Kafka's default limit, and a NUL */
+    COMMIT_VERSION = 0,
     RENEWAL_MS_MIN = 2000,
 };
 
@@ -52,6 +54,7 @@ struct reader {
     int64_t renewal_ms, renewal_interval_ms;      /* of the commits */
     int64_t commits_retry_ms, commits_backoff_ms; /* after check_commits() has failed */
     bool has_read_group;
+    struct saved_error error; /* of check_versions(); ends the session */
 };
 
 /* ---- fetchers -------------------------------------------------------------------------------- */
@@ -359,6 +362,9 @@ static int
 poll_source(struct link *link, int *fd)
 {
     (void)fd;
+    int rc = saved_error_take(&((struct reader *)link->reader)->error);
+    if (rc < 0)
+        return rc;
     if (!((struct reader *)link->reader)->has_read_group || link_is_stopping())
         return 0;
 
@@ -375,13 +381,16 @@ poll_source(struct link *link, int *fd)
 
     int64_t now_ms = clock_mono_ms();
     update_cursors(link, now_ms);
-    int rc = update_fetcher(link, FETCHER_TAIL, now_ms);
+    rc = update_fetcher(link, FETCHER_TAIL, now_ms);
     return rc < 0 ? rc : update_fetcher(link, FETCHER_BACKLOG, now_ms);
 }
 
 /* ---- the group ------------------------------------------------------------------------------- */
 
-/* Returns the number of records in a commit of this link, or -1 for any other. */
+/*
+ * Returns the number of records in a commit of this link. Fails with DATA_VERSION if that commit
+ * has a newer format, and with CORRUPT_MESSAGE for any other commit.
+ */
 static int64_t
 parse_commit(const struct link *link, const rd_kafka_topic_partition_t *e)
 {
@@ -389,11 +398,36 @@ parse_commit(const struct link *link, const rd_kafka_topic_partition_t *e)
     if (!e->err && e->metadata_size > 0)
         memcpy(text, e->metadata, min_size(e->metadata_size, sizeof text - 1));
 
-    uint32_t identity;
-    int64_t records;
-    bool is_own = sscanf(text, OWN_COMMIT " %8" SCNx32 " %18" SCNd64, &identity, &records) == 2 &&
-                  identity == link_identity(link);
-    return is_own ? records : -1;
+    /* Gateways that share a group replace each other's commits. The upgrade of one must not stop
+     * the others, so the identity is compared before the version. */
+    int64_t identity = link_identity(link);
+    bool is_forwarder = strncmp(text, OWN_COMMIT " ", strlen(OWN_COMMIT " ")) == 0;
+    if (!is_forwarder || stored_text_get(text, "link", identity) != identity)
+        return -BUS_ERR_CORRUPT_MESSAGE;
+
+    int rc = stored_text_check(text, "its commit in the remote group", COMMIT_VERSION);
+    return rc < 0 ? rc : max_i64(stored_text_get(text, "records", 0), 0);
+}
+
+/*
+ * Fails if a commit has a newer format. It might show that the positions were restored, so the link
+ * may neither replace it nor continue. The next poll ends the session, but not the program: the
+ * remote cluster must not be able to do that.
+ */
+static int
+check_versions(struct link *link, const rd_kafka_topic_partition_list_t *list)
+{
+    struct reader *r = link->reader;
+
+    for (int i = 0; i < list->cnt; i++) {
+        const rd_kafka_topic_partition_t *e = &list->elems[i];
+        if (parse_commit(link, e) != -BUS_ERR_DATA_VERSION)
+            continue;
+
+        int rc = err_prefix(-BUS_ERR_DATA_VERSION, "%s-%d", e->topic, e->partition);
+        return saved_error_set(&r->error, rc);
+    }
+    return 0;
 }
 
 /*
@@ -429,6 +463,8 @@ check_commits(struct link *link)
         if (partition_needs_publishing(p))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
     int rc = kafka_read_commits(remote_client(link), list, remote_query_ms(link));
+    if (rc == 0)
+        rc = check_versions(link, list);
 
     for (int i = 0; rc == 0 && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
@@ -507,9 +543,13 @@ publish(struct link *link)
         rd_kafka_topic_partition_t *e =
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
         e->offset = p->published_offset = p->position.offset;
-        e->metadata = rd_kafka_mem_malloc(client, METADATA_BYTES);
-        e->metadata_size = (size_t)snprintf(e->metadata, METADATA_BYTES,
-            OWN_COMMIT " %" PRIx32 " %" PRId64, link_identity(link), p->position.records);
+
+        char text[METADATA_BYTES];
+        e->metadata_size = (size_t)snprintf(text, sizeof text,
+            OWN_COMMIT " version=%d link=%" PRIu32 " records=%" PRId64, COMMIT_VERSION,
+            link_identity(link), p->position.records);
+        e->metadata = rd_kafka_mem_malloc(client, e->metadata_size + 1);
+        memcpy(e->metadata, text, e->metadata_size + 1);
     }
 
     kafka_commit(client, list);
@@ -635,7 +675,8 @@ apply_resets(struct link *link)
         trace(TRACE_WARNING, "cannot read the group that shows the lag: %s", err_text());
     r->has_read_group = r->has_read_group || !code || remote_cluster.probe(link);
 
-    for (int i = 0; !code && i < list->cnt; i++) {
+    bool is_readable = !code && check_versions(link, list) == 0;
+    for (int i = 0; is_readable && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
         struct partition *p = partition_find(link, e->topic, e->partition);
         if (p && !e->err && !p->batch.channel)

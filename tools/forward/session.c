@@ -217,14 +217,15 @@ close_session(struct link *link)
 static int
 run_owner(struct link *link, char *error)
 {
-    struct reporter reporter;
-    status_init(&reporter, link);
+    struct reporter reporter = {.started_ms = clock_mono_ms()};
 
     for (int64_t backoff_ms = 0; !link_is_stopping() && store_is_owner(link);) {
         int64_t now_ms = clock_mono_ms();
         struct session s = {
             link, &reporter, .started_ms = now_ms, .save_ms = now_ms + RETRY_MS_MIN};
-        int rc = open_session(link);
+        int rc = status_load(&reporter, link);
+        if (rc == 0)
+            rc = open_session(link);
         if (rc == 0)
             rc = run_session(&s);
 

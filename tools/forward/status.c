@@ -17,19 +17,35 @@ enum {
     LOSS_SHOWN_MS = 86400000,
 };
 
-void
-status_init(struct reporter *reporter, const struct link *link)
+static int
+adopt_stored(struct reporter *reporter, const struct link *link, const char *text)
 {
+    struct link_status stored;
+
+    /* No retry can read what a newer forwarder has stored. This error ends the program. */
+    if (link_status_parse(text, &stored) == -BUS_ERR_DATA_VERSION)
+        return err_prefix(-BUS_ERR_INVALID_ARGUMENT, "group %s", link->name);
+
+    reporter->last.contact_ms = stored.contact_ms;
+    return 0;
+}
+
+int
+status_load(struct reporter *reporter, const struct link *link)
+{
+    if (reporter->is_loaded)
+        return 0;
+
     struct bus_commits *commits = NULL;
     struct bus_commit_state commit;
-    struct link_status stored;
-    *reporter = (struct reporter){.started_ms = clock_mono_ms()};
-
     int rc = bus_commits_fetch(link->bus, (const char *[]){link->name}, 1, &commits);
     for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++)
-        if (strcmp(commit.topic, link->name) == 0 && link_status_parse(commit.metadata, &stored))
-            reporter->last.contact_ms = stored.contact_ms;
+        if (strcmp(commit.topic, link->name) == 0 && commit.partition == 0)
+            rc = adopt_stored(reporter, link, commit.metadata);
     bus_commits_free(&commits);
+
+    reporter->is_loaded = rc == 0;
+    return err_prefix(rc, "cannot load the status");
 }
 
 /* Counts a failure if it is active. The status has room only for the text of the first one. */
@@ -173,6 +189,10 @@ is_due(const struct reporter *reporter, const struct link_status *s, int64_t off
 void
 status_report(struct reporter *reporter, const struct link *link)
 {
+    /* The status that this one would replace may have a newer format. */
+    if (!reporter->is_loaded)
+        return;
+
     struct link_status status;
     build_status(reporter, link, &status);
 

@@ -11,12 +11,17 @@ struct reporter {
     struct link_status last;
     int64_t offset;                  /* with which it was committed */
     int64_t started_ms, reported_ms; /* on the monotonic clock; the latter is 0 at first */
+    bool is_loaded;
 };
 
-/** Starts with the time of the last contact that an earlier process has reported. Blocks. */
-void status_init(struct reporter *reporter, const struct link *link);
+/**
+ * Adopts the time of the last contact that an earlier process has reported. Does nothing once it
+ * has succeeded. Fails as libbus does, or with INVALID_ARGUMENT for a newer format. Blocks: for
+ * busd.
+ */
+int status_load(struct reporter *reporter, const struct link *link);
 
-/** Reports the status if it has changed. A failure is logged. Blocks: for busd. */
+/** Reports the status if it is loaded and has changed. A failure is logged. Blocks: for busd. */
 void status_report(struct reporter *reporter, const struct link *link);
 
 #endif

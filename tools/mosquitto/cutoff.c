@@ -3,21 +3,21 @@
  */
 #include "mosquitto/cutoff.h"
 
+#include "base/array.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/math.h"
+#include "text/stored_text.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { CLOCK_STEP_MIN_MS = 1000, CLOCK_SKEW_MAX_MS = 60000 };
+enum { CUTOFF_VERSION = 0, CLOCK_STEP_MIN_MS = 1000, CLOCK_SKEW_MAX_MS = 60000 };
 
 /* Only the metadata of the commit matters. An offset within the log would show a growing lag. */
 #define OFFSET_PAST_END INT64_C(999999999999)
-
-/* The largest number that cutoff_load() parses. */
-#define TIMESTAMP_MAX_MS INT64_C(999999999999999999)
 
 /* Unlike the monotonic clock, this one also runs while the host is suspended. */
 static int64_t
@@ -47,23 +47,68 @@ cutoff_init(struct cutoff *c, const char *topic)
 {
     *c = (struct cutoff){.topic = topic,
         .first_start_ms = clock_wall_ms(),
-        .newest_ms = -1,
         .start_uptime_ms = uptime_ms(),
         .is_first_start = true,
         .needs_save = true};
 }
 
-static void
-adopt_stored(struct cutoff *c, const char *metadata)
+void
+cutoff_fini(struct cutoff *c)
 {
-    int64_t start_ms, newest_ms;
+    free(c->partitions);
+}
 
-    if (sscanf(metadata, "start=%18" SCNd64 " newest=%18" SCNd64, &start_ms, &newest_ms) != 2)
-        return;
+/* Makes room for a partition. Those that this adds have no offset. */
+static int
+add_partition(struct cutoff *c, int32_t partition)
+{
+    if (partition < 0)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd has returned partition %d", partition);
+    if (!ARRAY_RESERVE(c->partitions, c->capacity, (size_t)partition + 1))
+        return -BUS_ERR_NO_MEMORY;
 
-    c->first_start_ms = start_ms;
-    c->newest_ms = newest_ms;
-    c->is_first_start = c->needs_save = false;
+    while (c->count <= (size_t)partition)
+        c->partitions[c->count++] = (struct cutoff_partition){.next_offset = -1};
+    return 0;
+}
+
+int
+cutoff_set_offset(struct cutoff *c, int32_t partition, int64_t offset)
+{
+    int rc = add_partition(c, partition);
+
+    if (rc == 0 && c->partitions[partition].next_offset != offset)
+        c->partitions[partition] = (struct cutoff_partition){offset, .needs_save = true};
+    return rc;
+}
+
+int64_t
+cutoff_get_offset(const struct cutoff *c, int32_t partition)
+{
+    return (size_t)partition < c->count ? c->partitions[partition].next_offset : -1;
+}
+
+static int
+adopt_stored(struct cutoff *c, const struct bus_commit_state *commit)
+{
+    /* An operator's reset of this group leaves commits without any text. */
+    int rc = stored_text_check(commit->metadata, "its stored cutoff", CUTOFF_VERSION);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        return 0;
+    if (rc == 0)
+        rc = add_partition(c, commit->partition);
+    if (rc < 0)
+        return rc;
+
+    c->partitions[commit->partition].next_offset =
+        max_i64(stored_text_get(commit->metadata, "next", -1), -1);
+
+    /* A later load may find the cutoff of this process, which must still follow the clock. */
+    if (!*c->group) {
+        c->first_start_ms = stored_text_get(commit->metadata, "start", c->first_start_ms);
+        c->is_first_start = c->needs_save = false;
+    }
+    return 0;
 }
 
 int
@@ -73,39 +118,74 @@ cutoff_load(struct cutoff *c, struct bus *bus, const char *name)
     struct bus_commit_state commit;
     char group[sizeof c->group] = "";
 
-    if (*c->group)
-        return 0;
-
     snprintf(group, sizeof group, LINK_MOSQUITTO_PREFIX "%s", name);
     int rc = bus_commits_fetch(bus, (const char *[]){group}, 1, &commits);
     if (rc < 0)
         return rc;
 
-    for (size_t i = 0; bus_commits_get(commits, i, &commit) == 0; i++)
+    /* Partition 0 stores the cutoff even before any offset is known. */
+    c->count = 0;
+    rc = add_partition(c, 0);
+    for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++)
         if (strcmp(commit.topic, c->topic) == 0)
-            adopt_stored(c, commit.metadata);
+            rc = adopt_stored(c, &commit);
     bus_commits_free(&commits);
 
-    memcpy(c->group, group, sizeof group);
-    return 0;
+    if (rc == 0)
+        memcpy(c->group, group, sizeof group);
+    return rc;
+}
+
+/* Commits the partitions that have changed in one request, since each request costs a flush. */
+static int
+save_partitions(const struct cutoff *c, struct bus *bus)
+{
+    struct bus_commit_change *changes = calloc(c->count, sizeof *changes);
+    char(*texts)[80] = calloc(c->count, sizeof *texts);
+    if (!changes || !texts) {
+        free(changes);
+        free(texts);
+        return err_no_memory();
+    }
+
+    size_t count = 0;
+    for (size_t i = 0; i < c->count; i++) {
+        if (!c->needs_save && !c->partitions[i].needs_save)
+            continue;
+
+        snprintf(texts[i], sizeof *texts, "version=%d start=%" PRId64 " next=%" PRId64,
+            CUTOFF_VERSION, c->first_start_ms, c->partitions[i].next_offset);
+        changes[count++] = (struct bus_commit_change){.topic = c->topic,
+            .partition = (int32_t)i,
+            .offset = OFFSET_PAST_END,
+            .metadata = texts[i]};
+    }
+
+    int rc = bus_commits_set(bus, c->group, changes, count);
+    free(changes);
+    free(texts);
+    return rc;
 }
 
 int
 cutoff_save(struct cutoff *c, struct bus *bus)
 {
-    char text[64];
-    struct bus_commit_change change = {
-        .topic = c->topic, .offset = OFFSET_PAST_END, .metadata = text};
-
     follow_clock(c);
-    if (!c->needs_save)
+
+    bool has_changed = false;
+    for (size_t i = 0; i < c->count; i++)
+        has_changed |= c->needs_save || c->partitions[i].needs_save;
+    if (!has_changed)
         return 0;
 
-    snprintf(
-        text, sizeof text, "start=%" PRId64 " newest=%" PRId64, c->first_start_ms, c->newest_ms);
-    int rc = bus_commits_set(bus, c->group, &change, 1);
-    c->needs_save = rc < 0;
-    return rc;
+    int rc = save_partitions(c, bus);
+    if (rc < 0)
+        return rc;
+
+    c->needs_save = false;
+    for (size_t i = 0; i < c->count; i++)
+        c->partitions[i].needs_save = false;
+    return 0;
 }
 
 const char *
@@ -117,23 +197,16 @@ cutoff_check(struct cutoff *c, int64_t timestamp_ms)
 
     /* If the clock has not been set yet, the cutoff is too early, and old commands seem to be in
      * the future. A clock that is slow after a later boot does not affect the cutoff. */
-    bool is_unconfirmed = c->is_first_start && c->newest_ms < 0;
+    bool is_unconfirmed = c->is_first_start && !c->has_published;
     if (is_unconfirmed && timestamp_ms > clock_wall_ms() + CLOCK_SKEW_MAX_MS)
         return "its timestamp is in the future, so its age is unknown";
 
     return NULL;
 }
 
-void
-cutoff_record_published(struct cutoff *c, int64_t timestamp_ms)
-{
-    c->newest_ms = max_i64(c->newest_ms, min_i64(timestamp_ms, TIMESTAMP_MAX_MS));
-    c->needs_save = true;
-}
-
 int64_t
-cutoff_unpublished_ms(struct cutoff *c)
+cutoff_time_ms(struct cutoff *c)
 {
     follow_clock(c);
-    return max_i64(max_i64(c->first_start_ms, c->newest_ms + 1), 0);
+    return max_i64(c->first_start_ms, 0);
 }

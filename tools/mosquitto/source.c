@@ -11,6 +11,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -39,7 +40,7 @@ static int
 skip_old_commands(
     struct source *s, int32_t partition, struct bus_assignment *start, int64_t *skipped)
 {
-    int64_t since_ms = cutoff_unpublished_ms(&s->cutoff);
+    int64_t since_ms = cutoff_time_ms(&s->cutoff);
 
     /* The end comes first, so that a record that arrives between the queries is not skipped. */
     struct bus_offset_query queries[] = {
@@ -56,11 +57,40 @@ skip_old_commands(
     if (rc != 0)
         return err_set((enum bus_err) - rc, "partition %d: %s", partition, bus_err_text(rc));
 
-    bool is_new = first->offset >= 0 && !cutoff_check(&s->cutoff, first->found_ms);
-    *start = (struct bus_assignment){
-        .topic = s->topic, .partition = partition, .offset = is_new ? first->offset : end->offset};
-    *skipped += start->offset - oldest->offset;
-    return bus_seek(s->consumer, s->topic, partition, start->offset);
+    /* An expired group continues where it was. If the log has since lost its end, that offset
+     * means nothing, and only the cutoff applies. */
+    int64_t offset = cutoff_get_offset(&s->cutoff, partition);
+    if (offset < 0 || offset > end->offset) {
+        bool is_new = first->offset >= 0 && !cutoff_check(&s->cutoff, first->found_ms);
+        offset = is_new ? first->offset : end->offset;
+    }
+
+    *start = (struct bus_assignment){.topic = s->topic, .partition = partition, .offset = offset};
+    *skipped += max_i64(offset - oldest->offset, 0);
+    rc = cutoff_set_offset(&s->cutoff, partition, offset);
+    return rc < 0 ? rc : bus_seek(s->consumer, s->topic, partition, offset);
+}
+
+/*
+ * Copies the group's offsets to the cutoff, since an operator may have reset them. Returns the
+ * number of partitions that have one, or an error.
+ */
+static int
+copy_committed(struct source *s, const struct bus_assignment *list, size_t count)
+{
+    int found = 0;
+
+    for (size_t i = 0; i < count; i++) {
+        int64_t offset;
+        int rc = bus_committed(s->consumer, s->topic, list[i].partition, &offset);
+        if (rc == 0 && offset >= 0) {
+            rc = cutoff_set_offset(&s->cutoff, list[i].partition, offset);
+            found++;
+        }
+        if (rc < 0)
+            return rc;
+    }
+    return found;
 }
 
 /*
@@ -71,13 +101,16 @@ skip_old_commands(
 static int
 start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
 {
-    int rc = 0;
-    for (size_t i = 0; i < count; i++) {
-        int64_t offset;
-        rc = bus_committed(s->consumer, s->topic, list[i].partition, &offset);
-        if (rc < 0 || offset >= 0)
-            return rc;
-    }
+    int rc = copy_committed(s, list, count);
+    if (rc != 0)
+        return rc < 0 ? rc : 0;
+
+    /* If the topic was created again, the offsets in memory would skip its first commands. busd
+     * has deleted the stored ones with the old topic, so go by those. */
+    rc = cutoff_load(&s->cutoff, s->task.bus, s->name);
+    if (rc < 0)
+        return rc;
+    bool has_expired = cutoff_get_offset(&s->cutoff, list[0].partition) >= 0;
 
     int64_t skipped = 0;
     struct bus_assignment *starts = calloc(count, sizeof *starts);
@@ -98,7 +131,7 @@ start_if_new(struct source *s, const struct bus_assignment *list, size_t count)
     s->cutoff.needs_save = true;
     report_set(&s->task.all->report, &s->started, NOTICE_OK,
         "group %s has no offsets: skipping %" PRId64 " offsets up to %s", s->group, skipped,
-        s->cutoff.newest_ms < 0 ? "the plug-in's first start" : "the last publication");
+        has_expired ? "the last publication" : "the plug-in's first start");
     return 0;
 }
 
@@ -132,6 +165,9 @@ on_reset(void *context, const char *topic, int32_t partition, int64_t from, int6
 {
     struct source *s = context;
     s->needs_commit = true;
+
+    /* Out of memory, the copy keeps its old offset until the next record. */
+    (void)cutoff_set_offset(&s->cutoff, partition, to);
     if (to <= from)
         return;
 
@@ -205,6 +241,13 @@ read_batch(struct source *s, struct command **batch)
             return READ_FAILED;
         }
 
+        /* This offset is saved only after the batch is published. Otherwise join_group() follows,
+         * and loads the old one again. */
+        if (cutoff_set_offset(&s->cutoff, record.partition, record.offset + 1) < 0) {
+            report_problem(s);
+            return READ_INVALID;
+        }
+
         s->needs_commit = true;
         if (skip_if_too_old(s, &record))
             continue;
@@ -241,8 +284,7 @@ run_round(struct source *s)
     enum read_result result = read_batch(s, &batch);
     bool is_published = result != READ_INVALID && offer_batch(s, batch);
 
-    for (const struct command *c = batch; c && is_published; c = c->next)
-        cutoff_record_published(&s->cutoff, c->timestamp_ms);
+    s->cutoff.has_published |= batch && is_published;
     for (struct command *command; (command = batch); free(command))
         batch = command->next;
     if (!is_published)
@@ -275,18 +317,17 @@ run_round(struct source *s)
 static int
 join_group(struct source *s)
 {
-    char name[OPTIONS_NAME_MAX + 1];
     int rc = task_find_topic(&s->task, s->topic);
     if (rc == 0)
-        rc = task_get_name(&s->task, name);
+        rc = task_get_name(&s->task, s->name);
     if (rc == 0)
-        rc = cutoff_load(&s->cutoff, s->task.bus, name);
+        rc = cutoff_load(&s->cutoff, s->task.bus, s->name);
     if (rc == 0)
         rc = cutoff_save(&s->cutoff, s->task.bus);
     if (rc < 0)
         return rc;
 
-    snprintf(s->group, sizeof s->group, "mosquitto.%s.%s", name, s->topic);
+    snprintf(s->group, sizeof s->group, "mosquitto.%s.%s", s->name, s->topic);
     s->partitions = 0;
     s->assigned_ms = clock_mono_ms();
     s->lacks_start = s->needs_commit = false;
@@ -324,6 +365,8 @@ run_source(void *context)
         tasks_pause(all, backoff_ms);
         backoff_ms = backoff_next(backoff_ms, TASK_RETRY_MS, REJOIN_MAX_MS);
     }
+
+    cutoff_fini(&s->cutoff);
 }
 
 /* ---- Mosquitto's thread ---------------------------------------------------------------------- */

@@ -23,6 +23,7 @@ struct command {
 struct source {
     struct task task;
     const char *topic;
+    char name[OPTIONS_NAME_MAX + 1]; /* of this instance */
     char group[TASK_GROUP_BYTES];
     struct bus_consumer *consumer;
     struct cutoff cutoff;

@@ -70,7 +70,8 @@ check_conflict(struct status *s)
 
 /*
  * Gets the status that busd has, or zeroes. The first result becomes the current status, so that
- * the losses of earlier processes stay counted.
+ * the losses of earlier processes stay counted. Fails for a newer format, which must not be
+ * replaced.
  */
 static int
 fetch_stored(struct status *s, struct link_status *stored)
@@ -84,11 +85,12 @@ fetch_stored(struct status *s, struct link_status *stored)
     for (size_t i = 0; rc == 0 && !is_found && bus_commits_get(commits, i, &commit) == 0; i++)
         is_found = strcmp(commit.topic, s->link) == 0;
 
-    if (!is_found || !link_status_parse(commit.metadata, stored)) {
-        *stored = (struct link_status){0};
-    } else if (!s->is_loaded) {
+    *stored = (struct link_status){0};
+    if (is_found && link_status_parse(commit.metadata, stored) == -BUS_ERR_DATA_VERSION)
+        rc = -BUS_ERR_DATA_VERSION;
+
+    if (!s->is_loaded)
         s->current = *stored;
-    }
     s->is_loaded |= rc == 0;
     bus_commits_free(&commits);
     return rc;

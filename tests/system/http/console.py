@@ -135,7 +135,7 @@ def queues(page, brokers):
 def links(page, brokers):
     name, first = "shmbus-forward.up", brokers.node(1)
     first.busctl("topic", "create", name)
-    status = f"connected=1 contact=0 lag=7 waiting=1 skipped=2 dead=3 looped=0\n\n{HOSTILE}\n"
+    status = f"version=0 connected=1 lag=7 waiting=1 skipped=2 dead=3\nstuck={HOSTILE}"
     offset = {"PartitionIndex": 0, "CommittedOffset": 0, "CommittedMetadata": status}
 
     def commit(broker):

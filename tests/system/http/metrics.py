@@ -299,7 +299,7 @@ def matches_the_definitions(bus):
     """Every metric has samples, with the labels that the manual lists."""
     create_unusable(bus, "unusable")
     bus.busctl("topic", "create", "shmbus-forward.up")
-    status = "connected=0 contact=1 lag=2 waiting=0 skipped=0 dead=0 looped=0\n\n\n"
+    status = "version=0 connected=0 contact=1 lag=2"
     assert commit(bus, b"shmbus-forward.up", "shmbus-forward.up", 0, status)
     bus.busctl("queue", "create", "jobs")
     harness.until(lambda: Scrape(bus).values("share_records"), "the counts of the queue")

@@ -11,6 +11,7 @@ import re
 import shutil
 import socket
 import struct
+import sys
 import threading
 import time
 
@@ -19,6 +20,9 @@ import checker
 import cluster
 import harness
 import tap
+
+sys.path.append(str(harness.SOURCE / "tests/interop"))
+from wire_client import connection  # noqa: E402
 
 TOPIC_RIGHTS = "create,write,read,describe-configs"
 PROGRAM = harness.BUILD / "tools/forward/shmbus-forward"
@@ -293,6 +297,36 @@ def store_position(bus, key, value):
 def restore_doubt(bus, key):
     """Stores the first position with a transaction in doubt again."""
     store_position(bus, key, next(s.value for s in stored_positions(bus) if s.doubt_offset >= 0))
+
+
+def _call(bus, name, version, **request):
+    """Returns the response for the only partition of a request."""
+    with connection.Client(bus.socket) as client:
+        partition = client.call(name, version, **request)["Topics"][0]["Partitions"][0]
+    assert partition["ErrorCode"] == 0, partition
+    return partition
+
+
+def _fetch_commit(bus, group, topic):
+    topics = [{"Name": topic, "PartitionIndexes": [0]}]
+    return _call(bus, "OffsetFetch", 7, GroupId=group, Topics=topics)
+
+
+def commit_metadata(bus, group, topic):
+    """Returns the metadata of a group's commit for partition 0, in which links store text."""
+    return _fetch_commit(bus, group, topic)["Metadata"]
+
+
+def edit_commit(bus, group, topic, old, new):
+    """Replaces a part of commit_metadata(), and returns the result. The offset stays."""
+    commit = _fetch_commit(bus, group, topic)
+    assert old in commit["Metadata"], commit
+    offset, text = commit["CommittedOffset"], commit["Metadata"].replace(old, new)
+
+    partition = {"PartitionIndex": 0, "CommittedOffset": offset, "CommittedMetadata": text}
+    topics = [{"Name": topic, "Partitions": [partition]}]
+    _call(bus, "OffsetCommit", 8, GroupId=group, GenerationIdOrMemberEpoch=-1, Topics=topics)
+    return text
 
 
 def expect(bus, topic, expected, repeats=False):

@@ -10,10 +10,12 @@ import time
 import harness
 import mqtt
 import tap
+from forwarding import commit_metadata, edit_commit
 from mqtt import PATIENT, Mosquitto, started_bus, values, wait_health
 
 PUBLISH = PATIENT, "plugin_opt_name gw", "plugin_opt_publish c d/"
 GROUP = "mosquitto.gw.c"
+LINK = "shmbus-mosquitto.gw"
 READY = f"publishing topic c as group {GROUP}"
 
 
@@ -136,6 +138,50 @@ def late_arrivals():
             broker.stop()
 
 
+def expiry_after_wrong_clock():
+    with started_bus() as bus:
+        mqtt.create(bus, "c", "-p", 2)
+        with Mosquitto(bus, *PUBLISH) as broker:
+            broker.wait_log(READY)
+            device = broker.subscribe("d/#")
+            for value, days in ("done", 0), ("done, by a fast clock", 365):
+                send(bus, value, partition=1, timestamp=now_ms() + days * 86400000)
+                assert device.receive() == ("d/k", value)
+            wait_committed(bus, 0, 2)
+
+        bus.busctl("group", "delete", "-y", GROUP)
+        for partition in 0, 1:
+            send(bus, "waiting", partition=partition)
+
+        device = restart_and_subscribe(broker)
+        assert [device.receive()[1] for _ in range(2)] == ["waiting", "waiting"]
+        wait_committed(bus, 1, 3)
+        broker.stop()
+
+
+def formats():
+    with started_bus("c") as bus:
+        with Mosquitto(bus, *PUBLISH) as broker:
+            broker.wait_log(READY)
+            broker.wait_log("reporting the status")
+        send(bus, "waiting")
+
+        cutoff = edit_commit(bus, LINK, "c", "version=0", "version=1")
+        with broker:
+            wait_health(bus, link_stuck="cannot publish topic c: .*format version 1")
+        assert commit_metadata(bus, LINK, "c") == cutoff
+
+        # Without its stored cutoff, the plug-in would take the waiting command for an old one.
+        edit_commit(bus, LINK, "c", "version=1", "version=0 more=x")
+        status = edit_commit(bus, LINK, LINK, "version=0", "version=1")
+        assert restart_and_subscribe(broker).receive() == ("d/k", "waiting")
+
+        broker.wait_log("cannot report the status .*format version 1")
+        wait_health(bus, link_stuck="its status has a newer format")
+        broker.stop()
+        assert commit_metadata(bus, LINK, LINK) == status
+
+
 def clocks():
     """Mosquitto first starts with a clock that is a week slow."""
     if os.environ["SANITIZED"] == "yes":
@@ -253,6 +299,8 @@ mqtt.run("a new group skips old commands, and a known one continues", positions)
 mqtt.run("the loss of its group repeats no command of a running Mosquitto", lost_group)
 mqtt.run("a running Mosquitto reads an added partition from its beginning", added_partition)
 mqtt.run("old commands that arrive later are skipped, but not those of an outage", late_arrivals)
+mqtt.run("an expired group loses no command after a future timestamp", expiry_after_wrong_clock)
+mqtt.run("what the plug-in stores may have more fields, but no newer format", formats)
 mqtt.run("wrong clocks and the maximum age", clocks)
 mqtt.run("a connected device gets a whole backlog", backlog)
 mqtt.run("invalid keys are skipped, ACLs apply, and nothing loops", keys_and_acls)
