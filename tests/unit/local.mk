@@ -226,6 +226,28 @@ tests_unit_unit_SOURCES += \
 	tests/unit/storage/test_truncate.c \
 	tests/unit/storage/test_zero_fill.c
 
+# The forwarder and the plug-in are never linked with busd, and may use the same names. Their suites
+# are therefore a program of their own. Only the filters need Mosquitto, and none needs librdkafka.
+check_PROGRAMS += tests/unit/links/links
+TESTS += tests/unit/links/links
+tests_unit_links_links_CPPFLAGS = $(tests_unit_unit_CPPFLAGS) -DUNIT_SUITES='"unit/links/suites.def"'
+tests_unit_links_links_CFLAGS = $(AM_CFLAGS) $(CUNIT_CFLAGS)
+tests_unit_links_links_LDADD = $(LIBBUS_LAYERS) $(CUNIT_LIBS) $(OPENSSL_LIBS)
+tests_unit_links_links_SOURCES = \
+	tests/unit/links/suites.def \
+	tests/unit/links/test_cutoff.c \
+	tests/unit/links/test_forward_partition.c \
+	tests/unit/links/test_link_status.c \
+	tests/unit/main.c \
+	tools/forward/link.c \
+	tools/forward/partition.c \
+	tools/mosquitto/cutoff.c
+if WITH_MOSQUITTO
+tests_unit_links_links_CPPFLAGS += -DWITH_MOSQUITTO $(MOSQUITTO_CPPFLAGS) $(LIBMOSQUITTO_CFLAGS)
+tests_unit_links_links_LDADD += $(LIBMOSQUITTO_LIBS)
+tests_unit_links_links_SOURCES += tests/unit/links/test_mqtt_filters.c tools/mosquitto/options.c
+endif
+
 TESTS += tests/unit/cxx_headers.sh
 EXTRA_DIST += tests/unit/cxx_headers.cc tests/unit/cxx_headers.sh
 EXTRA_DIST += tests/unit/long.sh tests/unit/long_suites tests/unit/short.sh

@@ -15,7 +15,7 @@ static const struct {
     void (*register_suite)(void);
 } suites[] = {
 #define X(module) {#module, register_##module},
-#include "unit/suites.def"
+#include UNIT_SUITES
 #undef X
 };
 
@@ -79,7 +79,7 @@ main(int argc, char **argv)
     if (CU_initialize_registry() != CUE_SUCCESS)
         die("registry");
     if (register_selected(argc, argv) == 0) {
-        fprintf(stderr, "unit: no such suite; see tests/unit/suites.def for the names\n");
+        fprintf(stderr, "unit: no such suite; see tests/" UNIT_SUITES " for the names\n");
         return 2;
     }
     CU_set_test_complete_handler(report_case);

@@ -14,6 +14,11 @@
 
 #include <CUnit/CUnit.h>
 
+/* Another program with the same main() names its own list. */
+#ifndef UNIT_SUITES
+#define UNIT_SUITES "unit/suites.def"
+#endif
+
 struct unit_case {
     const char *name;  /* a sentence that states what holds */
     void (*run)(void); /* NULL in the terminating entry */
@@ -27,7 +32,7 @@ void unit_register(const char *suite, const struct unit_case *cases);
 
 /** Registers a module's suite. There is one such function for each line of suites.def. */
 #define X(module) void register_##module(void);
-#include "unit/suites.def"
+#include UNIT_SUITES
 #undef X
 
 #endif

@@ -25,6 +25,7 @@
  */
 #include "forward/channel.h"
 
+#include "base/check.h"
 #include "base/list.h"
 #include "forward/bookmarks.h"
 #include "forward/remote.h"
@@ -106,6 +107,7 @@ close_channel(struct link *link, struct channel *c)
     for (struct partition *p = link->partitions; p; p = p->next)
         if (p->batch.channel == c)
             release_batch(p);
+    MUST(c->batches == 0 && c->bytes == 0);
 }
 
 /* ---- results --------------------------------------------------------------------------------- */
@@ -418,6 +420,7 @@ finish_batches(struct link *link, struct channel *c)
         return 0;
 
     /* Only the batches of a transaction remain on their channel after a successful answer. */
+    MUST(link->is_exactly_once);
     return commit_round(link, c);
 }
 
@@ -492,6 +495,9 @@ is_waiting_for(
 static void
 send_batch(struct link *link, struct channel *c, struct partition *p, int64_t max, int64_t now_ms)
 {
+    MUST(c->state == CHANNEL_READY && !p->batch.channel);
+    MUST(c->kind == CHANNEL_MAIN || c->batches == 0);
+
     /* An attempt after a failure will probably fail again, so it costs only one record. */
     if (p->write_failure.count > 0 || p->topic->write_failure.count > 0)
         max = 1;

@@ -4,6 +4,7 @@
 #include "forward/partition.h"
 
 #include "base/backoff.h"
+#include "base/check.h"
 #include "base/list.h"
 #include "record/crc32c.h"
 
@@ -141,6 +142,64 @@ partitions_free(struct link *link)
     link->partitions = NULL;
 }
 
+/* ---- invariants ------------------------------------------------------------------------------ */
+
+static void
+check_queue(const struct partition *p)
+{
+    const struct queued_record *last = NULL;
+    const struct position *before = &p->position;
+    int64_t bytes = 0;
+
+    /* Offsets start again in a new log, but a loop that was counted stays counted. */
+    for (const struct queued_record *r = p->first; r; r = r->next) {
+        MUST(r->after.offset == r->after.last_offset + 1);
+        MUST(r->after.looped >= before->looped);
+        MUST(
+            r->header_count > 0 && strcmp(r->headers[r->header_count - 1].key, ORIGIN_HEADER) == 0);
+        bytes += r->bytes;
+        before = &r->after;
+        last = r;
+    }
+
+    MUST(p->read.looped >= before->looped && p->read.skipped >= before->skipped);
+    MUST(p->last == last && p->queued_bytes == bytes);
+}
+
+/* The batch is the start of the queue. */
+static void
+check_batch(const struct partition *p)
+{
+    const struct queued_record *last = NULL;
+    int64_t bytes = 0;
+
+    for (int i = 0; i < p->batch.count; i++) {
+        last = last ? last->next : p->first;
+        MUST(last);
+        bytes += last->bytes;
+    }
+    MUST(last && p->batch.after.offset == last->after.offset && p->batch.bytes == bytes);
+
+    /* Relaxed: nothing else that partition_report() writes is read here. */
+    int pending = atomic_load_explicit(&p->batch.pending, memory_order_relaxed);
+    MUST(pending >= 0 && pending <= p->batch.count);
+}
+
+void
+partition_check_invariants(const struct partition *p)
+{
+    MUST(p->index < p->topic->capacity && p->topic->partitions[p->index] == p);
+    MUST(p->suspect_records >= 0);
+
+    /* The status counts each failure, and shows its text. */
+    MUST((p->read_failure.count > 0) == (*p->read_failure.problem != '\0'));
+    MUST((p->write_failure.count > 0) == (*p->write_failure.problem != '\0'));
+
+    check_queue(p);
+    if (p->batch.channel)
+        check_batch(p);
+}
+
 /* ---- failures -------------------------------------------------------------------------------- */
 
 void
@@ -179,6 +238,7 @@ partition_fail_read(struct partition *p)
 void
 partition_fail_write(struct partition *p)
 {
+    MUST(p->first);
     failure_record(&p->write_failure, p->first->bytes,
         "%s-%d waits at offset %" PRId64 ": cannot write to %s: %s", p->topic->name, p->index,
         p->first->after.last_offset, p->topic->target, err_text());
@@ -419,6 +479,9 @@ remove_record(struct partition *p, struct queued_record **at)
 void
 partition_truncate(struct partition *p, struct queued_record *last, struct position read)
 {
+    /* The sink points to the records of a batch that is on its way. */
+    MUST(last || !p->batch.channel);
+
     for (struct queued_record **at = last ? &last->next : &p->first; *at;)
         remove_record(p, at);
     p->last = last;
@@ -428,7 +491,10 @@ partition_truncate(struct partition *p, struct queued_record *last, struct posit
 void
 partition_advance(struct partition *p, int count)
 {
+    MUST(!p->batch.channel);
+
     for (int i = 0; i < count; i++) {
+        MUST(p->first);
         p->position = p->first->after;
         remove_record(p, &p->first);
     }

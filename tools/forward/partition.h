@@ -196,6 +196,9 @@ struct partition *partition_find(const struct link *link, const char *topic, int
 /** Finds a partition, or adds it at offset 0. Returns NULL if the index is out of range. */
 struct partition *partition_get(struct link *link, struct topic *t, int32_t index);
 
+/** Aborts unless the queue, the batch and the counts agree. For tests: it reads the whole queue. */
+void partition_check_invariants(const struct partition *p);
+
 /** Forgets all partitions, except for their `listed_end`, which the store does not keep. */
 void partitions_retire(struct link *link);
 

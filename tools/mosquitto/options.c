@@ -179,6 +179,15 @@ options_parse(struct options *options, const struct mosquitto_opt *lines, int co
     return 0;
 }
 
+bool
+rule_matches(const struct rule *rule, const char *topic)
+{
+    bool matches = false;
+    for (const struct pattern *filter = rule->patterns; filter && !matches; filter = filter->next)
+        mosquitto_topic_matches_sub(filter->text, topic, &matches);
+    return matches;
+}
+
 static void
 free_rules(struct rule *rules)
 {

@@ -5,6 +5,7 @@
 #ifndef MOSQUITTO_OPTIONS_H
 #define MOSQUITTO_OPTIONS_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -42,6 +43,9 @@ struct options {
  * options_fini() in any case. Thread: Mosquitto's.
  */
 int options_parse(struct options *options, const struct mosquitto_opt *lines, int count);
+
+/** Returns true if a filter of the rule matches an MQTT topic. Thread: Mosquitto's. */
+bool rule_matches(const struct rule *rule, const char *topic);
 
 /** Frees the rules. */
 void options_fini(struct options *options);

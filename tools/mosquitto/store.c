@@ -48,15 +48,6 @@ store_fini(struct store *store)
         store->routes = route->next;
 }
 
-static bool
-rule_matches(const struct rule *rule, const char *topic)
-{
-    bool matches = false;
-    for (const struct pattern *filter = rule->patterns; filter && !matches; filter = filter->next)
-        mosquitto_topic_matches_sub(filter->text, topic, &matches);
-    return matches;
-}
-
 /*
  * Returns the routes that match an MQTT topic, with the failing ones first. A sender repeats its
  * message until all targets have it, and each attempt would add a copy to the targets that come
