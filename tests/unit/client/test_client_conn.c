@@ -74,13 +74,16 @@ static void
 test_call(void)
 {
     set_up();
+
     struct conn_response *response;
     CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
     const struct metadata_response *body = response->message;
     CU_ASSERT_EQUAL(body->topics_count, 1);
     CU_ASSERT_STRING_EQUAL(body->topics[0].name, "t");
+
     conn_response_free(&response);
     CU_ASSERT_PTR_NULL(response);
+
     CU_ASSERT(conn_is_connected(conn));
     CU_ASSERT_EQUAL(conn_epoch(conn), 1);
     tear_down();
@@ -93,6 +96,8 @@ test_no_listener(void)
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "/tmp/shmbus-nobody/bus.sock"));
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "BUS_SOCKET or socket.path"));
+
+    /* This path exists, but is not a socket. */
     settings = settings_for("/dev/null");
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
 }
@@ -101,6 +106,7 @@ static void
 test_reconnect(void)
 {
     set_up();
+
     fake_busd_stop(&fake);
     struct conn_response *response = NULL;
     /* Until the thread notices the disconnect, a request may still be sent and then lost. */
@@ -109,6 +115,7 @@ test_reconnect(void)
     CU_ASSERT_EQUAL(
         conn_await(conn, clock_mono_ns() + INT64_C(20000000)), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_FALSE(conn_is_connected(conn));
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
     conn_response_free(&response);
@@ -123,6 +130,7 @@ half_response(struct fake_busd *busd, const struct fake_request *request)
     (void)busd;
     if (fake.connections > 1)
         return false;
+
     uint8_t half[8];
     bytes_put_i32(half, 1000);
     bytes_put_i32(half + 4, request->header.correlation_id);
@@ -136,9 +144,11 @@ test_closed_in_the_middle(void)
 {
     set_up();
     fake.hook = half_response;
+
     struct conn_response *response;
     CU_ASSERT_EQUAL(call_metadata(0, &response), -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "Metadata"));
+
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT | CONN_RETRY, &response), 0);
     conn_response_free(&response);
     tear_down();
@@ -149,6 +159,7 @@ test_retry(void)
 {
     set_up();
     fake.hook = half_response;
+
     struct conn_response *response;
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT | CONN_RETRY, &response), 0);
     conn_response_free(&response);
@@ -162,11 +173,13 @@ test_in_doubt(void)
 {
     set_up();
     fake.hook = half_response;
+
     struct conn_response *response;
     CU_ASSERT_EQUAL(call_metadata(CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, &response),
         -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "Metadata; the request may have taken effect"));
     CU_ASSERT_EQUAL(fake.requests, 1);
+
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, &response), 0);
     conn_response_free(&response);
     tear_down();
@@ -188,11 +201,13 @@ test_restart(void)
     set_up();
     struct metadata_request request = {.topics_count = -1};
     struct conn_response *response;
+
     fake.hook = die;
     CU_ASSERT_EQUAL(conn_call(conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
                         clock_mono_ns() + INT64_C(900000000000), &response),
         -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "BUS_SOCKET or socket.path"));
+
     fake_busd_stop(&fake);
     fake.hook = NULL;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
@@ -219,8 +234,10 @@ test_wrong_correlation(void)
 {
     set_up();
     fake.hook = wrong_correlation;
+
     struct conn_response *response;
     CU_ASSERT_EQUAL(call_metadata(0, &response), -BUS_ERR_NETWORK_EXCEPTION);
+
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
     conn_response_free(&response);
     tear_down();
@@ -232,6 +249,7 @@ garbage(struct fake_busd *busd, const struct fake_request *request)
     (void)busd;
     if (fake.connections > 1)
         return false;
+
     uint8_t frame[12] = {0};
     bytes_put_i32(frame, 8);
     bytes_put_i32(frame + 4, request->header.correlation_id);
@@ -245,8 +263,10 @@ test_garbage(void)
 {
     set_up();
     fake.hook = garbage;
+
     struct conn_response *response;
     CU_ASSERT_EQUAL(call_metadata(0, &response), -BUS_ERR_NETWORK_EXCEPTION);
+
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
     conn_response_free(&response);
     tear_down();
@@ -260,6 +280,7 @@ unwanted_fds(struct fake_busd *busd, const struct fake_request *request)
     int fds[3];
     for (int i = 0; i < 3; i++)
         fds[i] = open("/dev/null", O_RDONLY | O_CLOEXEC);
+
     struct metadata_response response = {.cluster_id = "x"};
     fake_respond(request, &response, fds, 3);
     for (int i = 0; i < 3; i++)
@@ -273,12 +294,14 @@ test_unwanted_fds(void)
     set_up();
     int before = open_fds();
     fake.hook = unwanted_fds;
+
     struct conn_response *response;
     for (int i = 0; i < 5; i++) {
         CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
         CU_ASSERT_EQUAL(response->fd_count, 0);
         conn_response_free(&response);
     }
+
     fake.hook = NULL;
     /* The thread closes leftover descriptors before it reads the next response. */
     CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
@@ -312,23 +335,29 @@ test_fds(void)
 {
     set_up();
     int before = open_fds();
+
     struct conn_response *response;
     CU_ASSERT_EQUAL_FATAL(call_attach(&response), 0);
     CU_ASSERT_EQUAL(response->fd_count, 3);
+
+    /* A descriptor can be taken only once. */
     int fd = conn_response_take_fd(response, 0);
     CU_ASSERT(fd >= 0 && (fcntl(fd, F_GETFD) & FD_CLOEXEC));
     CU_ASSERT_EQUAL(conn_response_take_fd(response, 0), -1);
     CU_ASSERT_EQUAL(conn_response_take_fd(response, 3), -1);
     conn_response_free(&response);
     fd_close(fd);
+
     fake.hook = missing_fds;
     int connections = fake.connections;
     CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_NETWORK_EXCEPTION);
-    /* That closes the connection, so retries are subject to the reconnect backoff. */
+
+    /* Missing descriptors close the connection, so retries are subject to the reconnect backoff. */
     struct attach_partition_request request = {
         .topic_name = "t", .access = 1, .layout_version = SHM_LAYOUT_VERSION};
     CU_ASSERT(conn_call(conn, API_ATTACH_PARTITION, &request, CONN_WAIT | CONN_RETRY,
                   clock_mono_ns() + INT64_C(50000000), &response) < 0);
+
     fake.hook = NULL;
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT | CONN_RETRY, &response), 0);
     CU_ASSERT(fake.connections > connections);
@@ -349,6 +378,7 @@ test_no_response(void)
 {
     set_up();
     fake.hook = silent;
+
     struct daemon_status_request request = {0};
     struct conn_response *response;
     CU_ASSERT_EQUAL(conn_call(conn, API_DAEMON_STATUS, &request, 0,
@@ -386,14 +416,17 @@ test_pipelined(void)
     uint64_t ids[32];
     struct metadata_request_topic topic = {.name = "t"};
     struct metadata_request request = {.topics = &topic, .topics_count = 1};
+
     for (int i = 0; i < 32; i++) {
         calls[i] = (struct pending_call){&done, i};
         CU_ASSERT_EQUAL_FATAL(
             conn_start(conn, API_METADATA, &request, on_done, &calls[i], &ids[i]), 0);
     }
+
     struct conn_response *response;
     CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0); /* completes after all of them */
     conn_response_free(&response);
+
     CU_ASSERT_EQUAL_FATAL(done.count, 32);
     for (int i = 0; i < 32; i++)
         CU_ASSERT_EQUAL(done.order[i], i);
@@ -409,6 +442,7 @@ test_close_with_calls(void)
     struct pending_call call = {&done, 0};
     struct daemon_status_request request = {0};
     CU_ASSERT_EQUAL(conn_start(conn, API_DAEMON_STATUS, &request, on_done, &call, NULL), 0);
+
     tear_down();
     CU_ASSERT_EQUAL(done.count, 0);
 }
@@ -446,19 +480,21 @@ await_receipt(struct receipt *receipt)
     int64_t deadline_ns = test_deadline();
     wait_init(&set);
     wait_add_seen(&set, &receipt->is_done, 0);
+
     while (!atomic_load(&receipt->is_done) && clock_mono_ns() < deadline_ns)
         wait_sleep(&set, deadline_ns);
     CU_ASSERT_FATAL(atomic_load(&receipt->is_done) != 0);
     return receipt->rc;
 }
 
-/* The connection's thread may read once more before it sees the change. */
+/* The connection's thread may read one more response before it sees that the caller reads. */
 static void
 test_caller_reads(void)
 {
     struct receipt receipt;
     int passed_on = 0;
     set_up();
+
     for (int i = 0; i < 50; i++) {
         start_as_reader(&receipt);
         conn_receive(conn, test_deadline());
@@ -466,6 +502,8 @@ test_caller_reads(void)
         passed_on += !pthread_equal(receipt.thread, pthread_self());
     }
     CU_ASSERT(passed_on <= 1);
+
+    /* The caller does not wait, and leaves the response to the connection's thread. */
     for (int i = 0; i < 50; i++) {
         start_as_reader(&receipt);
         conn_receive(conn, 0);
@@ -481,10 +519,12 @@ test_caller_loses_connection(void)
     for (int receives = 0; receives < 2; receives++) {
         set_up();
         fake.hook = half_response;
+
         start_as_reader(&receipt);
         if (receives)
             conn_receive(conn, test_deadline());
         CU_ASSERT_EQUAL(await_receipt(&receipt), -BUS_ERR_NETWORK_EXCEPTION);
+
         CU_ASSERT_EQUAL(conn_await(conn, test_deadline()), 0);
         start_as_reader(&receipt);
         conn_receive(conn, test_deadline());

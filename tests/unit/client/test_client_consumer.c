@@ -68,6 +68,7 @@ append(int count, int number, int codec)
     options.codec = codec;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 16), 0);
     builder_reset(&builder, &options);
+
     for (int i = 0; i < count; i++) {
         char value[32];
         int size = snprintf(value, sizeof value, "%d and some more", number + i);
@@ -81,6 +82,7 @@ append(int count, int number, int codec)
             .header_count = i % 3 == 0};
         CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
     }
+
     struct append_batch batch = {.offset_count = (uint32_t)count};
     struct append_result result;
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
@@ -109,6 +111,7 @@ expect(int64_t first, int count, int max)
             CU_ASSERT_EQUAL(records[i].key == NULL, records[i].key_size == 0);
         }
     }
+
     int64_t position;
     CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &position), 0);
     CU_ASSERT_EQUAL(position, first + count);
@@ -120,9 +123,11 @@ test_read(void)
     set_up(NULL);
     append(10, 0, CODEC_NONE);
     append(7, 10, CODEC_ZSTD);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(BUS_OFFSET_BEGINNING), 0);
     expect(0, 17, 1000);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+
     append(3, 17, CODEC_NONE);
     expect(17, 3, 1);
     tear_down();
@@ -139,12 +144,16 @@ test_many_batches(void)
     append(1, 33, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 3, 3);
+
+    /* A poll adds further batches only if they fit whole, and the compressed batch is returned by a
+     * poll of its own. */
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 9);
     CU_ASSERT_EQUAL(records[8].offset, 11);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1000, 0), 18);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1000, 0), 2);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1000, 0), 2);
     CU_ASSERT_EQUAL(records[1].timestamp_ms, 1033);
+
     struct bus_consumer_counters counters;
     bus_consumer_get_counters(consumer, &counters);
     CU_ASSERT_EQUAL(counters.direct_records, 34);
@@ -157,6 +166,7 @@ test_max_poll_records(void)
     set_up((const char *const[]){"max.poll.records", "3", NULL});
     append(10, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 3);
     expect(3, 7, 10);
     tear_down();
@@ -247,16 +257,22 @@ test_middle_of_a_batch(void)
     set_up(NULL);
     append(10, 0, CODEC_NONE);
     append(10, 10, CODEC_ZSTD);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(5), 0);
     expect(5, 11, 3);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 13), 0);
     expect(13, 7, 1000);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_BEGINNING), 0);
     expect(0, 20, 7);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_END), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+
     CU_ASSERT_EQUAL(bus_seek_time(consumer, "t", 0, 1), 0);
     expect(0, 20, 7);
+
     int64_t end;
     CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &end), 0);
     CU_ASSERT_EQUAL(end, 20);
@@ -271,6 +287,7 @@ find_by_time(struct fake_busd *busd, const struct fake_request *request)
     const struct list_offsets_request *body = request->message;
     if (request->api->key != API_LIST_OFFSETS || body->topics[0].partitions[0].timestamp < 0)
         return false;
+
     int64_t offset = body->topics[0].partitions[0].timestamp - 1000;
     struct list_offsets_response_topic_partition partition = {.offset = offset < 20 ? offset : -1};
     struct list_offsets_response_topic topic = {
@@ -287,8 +304,11 @@ test_seek_time(void)
     fake.hook = find_by_time;
     append(20, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     CU_ASSERT_EQUAL(bus_seek_time(consumer, "t", 0, 1013), 0);
     expect(13, 2, 2);
+
+    /* No record is that recent, so the seek goes to the end. */
     CU_ASSERT_EQUAL(bus_seek_time(consumer, "t", 0, 5000), 0);
     append(3, 20, CODEC_NONE);
     expect(20, 3, 1000);
@@ -318,8 +338,10 @@ test_seek_after_rebuild(void)
     fake.hook = report_end_of_log;
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     atomic_store(&fake.mapping.control->state, 0);
+
     CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &offset), 0);
     CU_ASSERT_EQUAL(offset, 7);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_END), 0);
     CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &offset), 0);
     CU_ASSERT_EQUAL(offset, 7);
@@ -333,12 +355,14 @@ test_headers(void)
     append(2, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, records, 10, 10000), 2);
+
     struct bus_record_header header;
     CU_ASSERT_EQUAL(records[0].header_count, 1);
     CU_ASSERT_EQUAL(bus_record_get_header(&records[0], 0, &header), 0);
     CU_ASSERT_EQUAL(header.key_size, 1);
     CU_ASSERT_EQUAL(memcmp(header.key, "h", 1), 0);
     CU_ASSERT_EQUAL(memcmp(header.value, "0 and", 5), 0);
+
     CU_ASSERT_EQUAL(bus_record_get_header(&records[0], 1, &header), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_record_get_header(&records[1], 0, &header), -BUS_ERR_INVALID_ARGUMENT);
     tear_down();
@@ -349,9 +373,11 @@ test_bad_calls(void)
 {
     int64_t offset;
     set_up(NULL);
+
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 0, 0), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 100001, 0), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
+
     struct bus_assignment duplicates[2] = {
         {.topic = "t", .partition = 0, .offset = 0}, {.topic = "t", .partition = 0, .offset = 1}};
     CU_ASSERT_EQUAL(bus_assign(consumer, duplicates, 2), -BUS_ERR_INVALID_ARGUMENT);
@@ -359,9 +385,11 @@ test_bad_calls(void)
     CU_ASSERT_EQUAL(bus_assign(consumer, &unknown, 1), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(assign_at(-3), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &offset), -BUS_ERR_WRONG_STATE);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, -3), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_seek_time(consumer, "t", 0, -1), -BUS_ERR_INVALID_ARGUMENT);
+
     CU_ASSERT_EQUAL(bus_assign(consumer, NULL, 0), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
     tear_down();
@@ -374,11 +402,13 @@ test_aligned_values(void)
     append(100, 0, CODEC_NONE);
     append(100, 100, CODEC_ZSTD);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     for (int first = 0; first < 200; first += 50) {
         expect(first, 50, 50);
         for (int i = 0; i < 50; i++)
             CU_ASSERT_EQUAL((uintptr_t)records[i].value % 16, 0);
     }
+
     struct bus_consumer_counters counters;
     bus_consumer_get_counters(consumer, &counters);
     CU_ASSERT_EQUAL(counters.records, 200);
@@ -395,6 +425,7 @@ test_out_of_range(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(100), 0);
     expect(0, 5, 10);
     tear_down();
+
     set_up((const char *const[]){"auto.offset.reset", "latest", NULL});
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(100), 0);
@@ -402,10 +433,12 @@ test_out_of_range(void)
     append(2, 5, CODEC_NONE);
     expect(5, 2, 10);
     tear_down();
+
     set_up((const char *const[]){"auto.offset.reset", "none", NULL});
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL(assign_at(6), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL_FATAL(assign_at(5), 0);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 6), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_STRING_EQUAL(bus_error(), "t-0: offset 6 is out of range: the log spans 0 to 5");
@@ -428,11 +461,15 @@ test_start_moves_on(void)
         append(1, i, 0);
     CU_ASSERT_EQUAL(assign_at(0), 0);
     expect(0, 2, 1);
+
     start_at(8);
     expect(8, 2, 1);
+
+    /* An impossible log start does not move the position. */
     append(2, 10, 0);
     start_at(INT64_MAX);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 50), 0);
+
     start_at(8);
     expect(10, 2, 1);
     tear_down();
@@ -444,8 +481,10 @@ test_pause(void)
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     CU_ASSERT_EQUAL(bus_pause(consumer, "t", 0), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 5), 0);
+
     CU_ASSERT_EQUAL(bus_resume(consumer, "t", 0), 0);
     expect(0, 5, 10);
     tear_down();
@@ -457,10 +496,12 @@ test_durable(void)
     set_up((const char *const[]){"isolation.level", "read_durable", NULL});
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     int64_t end;
     CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &end), 0);
     CU_ASSERT_EQUAL(end, 0);
+
     CU_ASSERT_EQUAL(
         shm_flush(&fake.mapping, 5, clock_mono_ns() + INT64_C(10000000000)), FLUSH_DONE);
     expect(0, 5, 10);
@@ -485,8 +526,10 @@ test_corruption(void)
     append(5, 5, CODEC_NONE);
     append(5, 10, CODEC_NONE);
     flip(tail.position + BATCH_HEADER_BYTES + 20);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
+
     int64_t position;
     for (int i = 0; i < 2; i++) {
         int rc = 0;
@@ -499,6 +542,7 @@ test_corruption(void)
         CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &position), 0);
         CU_ASSERT_EQUAL(position, 5);
     }
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 10), 0);
     expect(10, 5, 10);
     tear_down();
@@ -511,13 +555,16 @@ test_corruption_of_a_backlog(void)
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+
     append(5, 0, CODEC_NONE);
     flip(BATCH_HEADER_BYTES + 10); /* in the first value */
+
     int rc = 0;
     int64_t deadline_ns = clock_mono_ns() + INT64_C(20000000000);
     while (rc >= 0 && clock_mono_ns() < deadline_ns)
         if ((rc = bus_poll(consumer, records, 10, 10)) == 0)
             CU_ASSERT_EQUAL_FATAL(bus_seek(consumer, "t", 0, 0), 0);
+
     CU_ASSERT_EQUAL(rc, -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "CRC mismatch"));
     tear_down();
@@ -533,11 +580,14 @@ test_unchecked_offset_after_gap(void)
     append(2, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &tail), 0);
     append(2, 2, CODEC_NONE);
+
     /* The end of the log moves by one offset, as if the next batch followed a gap. */
     atomic_fetch_add(&fake.mapping.control->slots[0].published, SHM_PUBLISHED(0, 1));
     flip(tail.position + BATCH_AT_LENGTH - 1);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 10000), 2);
+
     int rc = 0;
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
     while (rc == 0 && clock_mono_ns() < deadline_ns)
@@ -576,10 +626,13 @@ test_paths_agree(void)
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &after), 0);
     append(2, 4, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     struct shm_segment *segment;
     CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.mapping, after.seq, &segment), 0);
     uint64_t intact = hash_of_log(1);
     int differing = 0;
+
+    /* Flip each bit of the middle batch in turn. */
     for (uint32_t bit = before.position * 8; bit < after.position * 8; bit++) {
         segment->bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
         (void)hash_of_log(1); /* only the first error at an offset makes the reader query busd */
@@ -588,6 +641,8 @@ test_paths_agree(void)
         differing += expected != intact;
         segment->bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
     }
+
+    /* The comparison means something only if many flips change what the polls return. */
     CU_ASSERT(differing > 200);
     tear_down();
 }
@@ -605,8 +660,11 @@ test_wakeup(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
+    /* A wakeup that comes before the poll is not lost. */
     bus_consumer_wakeup(consumer);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, -1), 0);
+
     pthread_t thread;
     CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, wake_soon, consumer), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, -1), 0);
@@ -672,6 +730,7 @@ test_own_timeout(void)
     set_up((const char *const[]){
         "group.id", "g", "request.timeout.ms", "1", "default.api.timeout.ms", "600000", NULL});
     fake.hook = respond_after_20_ms;
+
     CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &three, 1, -1), 0);
     tear_down();
 }
@@ -695,6 +754,7 @@ test_close_waits_for_commits(void)
     set_up((const char *const[]){"group.id", "g", NULL});
     closing = gettid();
     fake.hook = respond_late;
+
     CU_ASSERT_EQUAL(bus_commit_async(consumer, &three, 1, count_stored, &stored), 0);
     bus_consumer_close(&consumer, -1);
     CU_ASSERT_EQUAL(stored, 1);
@@ -716,6 +776,7 @@ test_event_fd(void)
     int fd = bus_consumer_fd(consumer);
     CU_ASSERT_FATAL(fd >= 0);
     CU_ASSERT_EQUAL(bus_consumer_fd(consumer), fd);
+
     for (int i = 0; i < 20; i++) {
         append(5, 5 * i, CODEC_NONE);
         CU_ASSERT_FATAL(readable(fd, 10000));
@@ -733,10 +794,12 @@ test_busd_down(void)
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
+
     fake_busd_stop(&fake);
     append(5, 5, CODEC_NONE);
     expect(5, 5, 10);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 5), 0);
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     append(5, 10, CODEC_NONE);
     expect(10, 5, 10);
@@ -753,10 +816,13 @@ test_seek_while_busd_is_down(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(BUS_OFFSET_END), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     fake_busd_stop(&fake);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 42), 0);
     expect(42, 58, 10);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 99), 0);
     expect(99, 1, 10);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_BEGINNING), 0);
     expect(0, 100, 1000);
     tear_down();
@@ -770,18 +836,22 @@ test_roll_while_busd_is_down(void)
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
+
     int before = fake.requests;
     CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.mapping), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+
     /* This response arrives after the spare's, so the next poll maps the spare. */
     struct bus_status status;
     CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0);
     CU_ASSERT_EQUAL(fake.requests - before, 2);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+
     fake_busd_stop(&fake);
     CU_ASSERT_EQUAL_FATAL(
         shm_roll(&fake.mapping, clock_mono_ns() + INT64_C(10000000000)), APPEND_DONE);
     append(5, 5, CODEC_NONE);
+
     int got = 0;
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
     while (got == 0 && clock_mono_ns() < deadline_ns)
@@ -798,6 +868,7 @@ test_event_fd_after_changes(void)
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
     int fd = bus_consumer_fd(consumer);
     CU_ASSERT_FATAL(readable(fd, 10000));
     CU_ASSERT(readable(fd, 10000)); /* stays readable until a poll is empty */
@@ -805,17 +876,21 @@ test_event_fd_after_changes(void)
     CU_ASSERT(readable(fd, 0));
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     CU_ASSERT_FALSE(readable(fd, 0));
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 2), 0);
     CU_ASSERT_FATAL(readable(fd, 10000));
     expect(2, 3, 10);
+
     CU_ASSERT_EQUAL(bus_pause(consumer, "t", 0), 0);
     append(5, 5, CODEC_NONE);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     CU_ASSERT_FALSE(readable(fd, 0));
+
     CU_ASSERT_EQUAL(bus_resume(consumer, "t", 0), 0);
     CU_ASSERT_FATAL(readable(fd, 10000));
     expect(5, 5, 10);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
+
     CU_ASSERT_EQUAL(assign_at(0), 0);
     CU_ASSERT(readable(fd, 10000));
     expect(0, 10, 10);
@@ -830,6 +905,7 @@ test_roll(void)
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
+
     CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.mapping), 0);
     CU_ASSERT_EQUAL_FATAL(
         shm_roll(&fake.mapping, clock_mono_ns() + INT64_C(10000000000)), APPEND_DONE);
@@ -847,10 +923,12 @@ test_invalid_active_seq(void)
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
+
     for (size_t i = 0; i < sizeof invalid / sizeof invalid[0]; i++) {
         atomic_store(&fake.mapping.control->active_seq, invalid[i]);
         int rc = bus_poll(consumer, records, 10, 1);
         CU_ASSERT(rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE);
+
         atomic_store(&fake.mapping.control->active_seq, 0);
         append(5, 5 * (int)i + 5, CODEC_NONE);
         expect(5 * (int64_t)i + 5, 5, 10);
@@ -879,9 +957,11 @@ test_page_replaced(void)
     append(5, 0, CODEC_NONE);
     fake.context = &rejected;
     fake.hook = reject_twice;
+
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
     CU_ASSERT_EQUAL(rejected, 2);
+
     /* A poll that has to attach again does not report the replacement either. */
     rejected = 0;
     atomic_store(&fake.mapping.control->state, SHM_STATE_FENCED);
@@ -899,8 +979,11 @@ test_deleted(void)
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
+    /* The remaining records are returned before the error. */
     shm_fence(&fake.mapping, SHM_STATE_DELETED);
     expect(0, 5, 10);
+
     int rc = 0;
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
     while (rc == 0 && clock_mono_ns() < deadline_ns)
@@ -935,10 +1018,13 @@ test_hold(void)
         append(3, 3, CODEC_NONE);
         append(3, 6, CODEC_ZSTD);
         CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
         hold_records(holds, copies);
         CU_ASSERT_EQUAL(bus_poll(consumer, &records[HELD_RECORDS], 1, 0), 0);
         CU_ASSERT_EQUAL(bus_record_hold(consumer, &records[0], &late), -BUS_ERR_INVALID_ARGUMENT);
         CU_ASSERT_PTR_NULL(late);
+
+        /* The held records outlive the consumer and the bus. */
         tear_down();
         for (int i = 0; i < HELD_RECORDS; i++) {
             uint32_t size = records[i].value_size;

@@ -43,10 +43,12 @@ handle_commit(const struct fake_request *request, int16_t error)
         state.failing_offset = -1;
         error = (int16_t)state.failure;
     }
+
     if (error == DISCONNECT)
         shutdown(request->fd, SHUT_RDWR);
     if (error == 0)
         state.committed = offset;
+
     struct offset_commit_response_topic_partition entry = {.error_code = error};
     struct offset_commit_response_topic topic = {
         .name = "t", .partitions = &entry, .partitions_count = 1};
@@ -129,6 +131,7 @@ set_up(const char *session_ms)
     fake.is_cluster = true;
     fake.coordinator = 1;
     fake.hook = coordinate;
+
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "socket.path", fake.path);
     bus_config_set(config, "group.id", "g");
@@ -137,6 +140,7 @@ set_up(const char *session_ms)
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
+
     bus_consumer_on_rebalance(consumer, on_rebalance, NULL);
     CU_ASSERT_EQUAL_FATAL(bus_subscribe(consumer, topics, 1), 0);
     POLL_UNTIL(state.events[BUS_ASSIGNED] > 0);
@@ -162,20 +166,25 @@ static void
 test_coordinator_moves(void)
 {
     set_up("600000");
+
     for (int32_t node = 2; node >= 0; node--) {
+        /* The commit starts while the group has no coordinator. */
         fake.coordinator = -1;
         commit_async(10 - node, 10 - node);
         int requests = fake.requests;
         POLL_UNTIL(fake.requests > requests + 4);
+
         int heartbeats = state.heartbeats;
         fake.coordinator = node;
         POLL_UNTIL(state.heartbeats > heartbeats + 1 && state.acknowledged == 10 - node);
     }
+
     int64_t offset;
     fake.coordinator = 2;
     CU_ASSERT_EQUAL(bus_committed(consumer, "t", 0, &offset), 0);
     CU_ASSERT_EQUAL(offset, 10);
     CU_ASSERT(state.joins == 1 && state.events[BUS_LOST] == 0 && state.events[BUS_REVOKED] == 0);
+
     tear_down();
     CU_ASSERT_EQUAL(state.leaves, 1);
 }
@@ -187,6 +196,7 @@ test_commits_keep_their_order(void)
     static const int failures[] = {BUS_ERR_NOT_COORDINATOR, BUS_ERR_COORDINATOR_NOT_AVAILABLE,
         BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, DISCONNECT};
     set_up("600000");
+
     for (size_t i = 0; i < sizeof failures / sizeof failures[0]; i++) {
         int64_t base = 10 * ((int64_t)i + 1);
         state.failure = failures[i];
@@ -195,6 +205,7 @@ test_commits_keep_their_order(void)
         POLL_UNTIL(state.acknowledged == base + 2);
         CU_ASSERT_EQUAL(state.committed, base + 2);
 
+        /* A synchronous commit must not overtake the retry of an earlier one either. */
         struct bus_assignment last = {.topic = "t", .partition = 0, .offset = base + 4};
         state.failing_offset = base + 3;
         commit_async(base + 3, base + 3);
@@ -203,6 +214,8 @@ test_commits_keep_their_order(void)
         POLL_UNTIL(state.acknowledged == base + 3);
         CU_ASSERT_EQUAL(state.committed, base + 4);
     }
+
+    /* The close sends pending commits to the new coordinator. */
     fake.coordinator = 2;
     commit_async(100, 101);
     tear_down();
@@ -214,8 +227,10 @@ static void
 test_session_ends_without_busd(void)
 {
     set_up("300");
+
     fake_busd_stop(&fake);
     POLL_UNTIL(state.events[BUS_LOST] == state.events[BUS_ASSIGNED]);
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     POLL_UNTIL(state.events[BUS_LOST] < state.events[BUS_ASSIGNED]);
     tear_down();

@@ -65,6 +65,7 @@ respond_to_produce(const struct fake_request *request)
     struct batch_header header;
     int error = request->node == fake.leader ? state.produce_error : BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     int64_t offset = REMOTE_OFFSET + state.accepted;
+
     if (error == 0 && batch_header_read(records->data, (size_t)records->len, &header) == 0) {
         if (state.accepted == 0)
             state.first_sequence = state.next_sequence = header.base_sequence;
@@ -73,6 +74,7 @@ respond_to_produce(const struct fake_request *request)
         state.next_sequence += header.count;
         state.accepted += header.count;
     }
+
     fake_respond_produce(request, error, offset);
 }
 
@@ -146,9 +148,11 @@ start_cluster(int32_t leader, bool is_replicated)
     const struct shm_fixture_options options = page_options(is_replicated);
     memset(&state, 0, sizeof state);
     state.silent_node = NONE;
+
     page_fd = shm_broker_page_create(&page);
     CU_ASSERT_FATAL(page_fd >= 0);
     page->lease_ms = INT64_MAX;
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
     fake.mapping.control->leader_epoch = fake.leader_epoch = 3;
     fake.leader = leader;
@@ -163,6 +167,7 @@ open_producer(const char *const *pairs)
     CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "socket.path", fake.path), 0);
     for (; *pairs; pairs += 2)
         CU_ASSERT_EQUAL_FATAL(bus_config_set(config, pairs[0], pairs[1]), 0);
+
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
     bus_producer_on_delivery(producer, on_delivery, NULL);
@@ -265,9 +270,11 @@ test_follows_leader(void)
 {
     set_up(1, SETTINGS("acks", "1", "retries", "0"));
     CU_ASSERT_EQUAL(send_one(NULL), 0);
+
     fake.leader = 2; /* the local broker learns of it later */
     send_async(1);
     AWAIT(state.produces >= 3);
+
     page->metadata_index++;
     expect_offsets(0, 1, REMOTE_OFFSET + 1);
     CU_ASSERT_EQUAL(local_end(), 0);
@@ -279,9 +286,12 @@ test_silent_leader(void)
 {
     set_up(1, DEFAULTS);
     CU_ASSERT_EQUAL(send_one(NULL), 0);
+
+    /* Five requests may be in flight; the other records wait in the producer. */
     state.silent_node = 1;
     send_async(RECORDS_MAX);
     AWAIT(state.produces == 1 + 5);
+
     elect(2);
     expect_offsets(0, RECORDS_MAX, REMOTE_OFFSET + 1);
     CU_ASSERT_FALSE(state.is_out_of_sequence);
@@ -294,6 +304,7 @@ test_names_cause(void)
 {
     set_up(-1, SETTINGS("delivery.timeout.ms", "50"));
     expect_timeout("has no leader");
+
     state.produce_error = BUS_ERR_NOT_ENOUGH_REPLICAS;
     elect(2);
     expect_timeout("min.insync.replicas");
@@ -305,9 +316,12 @@ test_becomes_direct(void)
 {
     set_up(1, SETTINGS("acks", "1"));
     CU_ASSERT_EQUAL(send_one(NULL), 0);
+
     elect(0);
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL(send_one(NULL), 0);
+
+    /* One more record goes via the broker after the election, and nine are appended in place. */
     CU_ASSERT_EQUAL(state.accepted, 2);
     CU_ASSERT_EQUAL(local_end(), 9);
     tear_down();
@@ -319,6 +333,7 @@ test_other_clock(void)
     start_cluster(0, true);
     state.clock_offset_ms = 86400000;
     open_producer(SETTINGS("acks", "1"));
+
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL(send_one(NULL), 0);
     CU_ASSERT_EQUAL(local_end(), 0);
@@ -336,10 +351,13 @@ test_lease(void)
     send_async(1);
     CU_ASSERT_EQUAL(local_end(), 1);
     CU_ASSERT_EQUAL(fake.mapping.control->armed, 0);
+
+    /* A lease that ended long ago holds the records back until it is renewed. */
     page->lease_ms = 1;
     send_async(3);
     CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(local_end(), 1);
+
     page->lease_ms = INT64_MAX;
     expect_offsets(0, 4, 0);
     tear_down();
@@ -349,14 +367,17 @@ static void
 test_waits_for_replicas(void)
 {
     set_up(0, DEFAULTS);
+
     send_async(10);
     CU_ASSERT_EQUAL(fake.mapping.control->flush_wanted, 10);
     AWAIT(shm_durable_offset(&fake.mapping) == 10);
     CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(state.delivered, 0);
+
     replicate(4);
     expect_offsets(0, 4, 0);
     CU_ASSERT_EQUAL(state.delivered, 4);
+
     replicate(INT64_MAX);
     CU_ASSERT_EQUAL(bus_flush(producer, WAIT_MS), 0);
 
@@ -376,9 +397,11 @@ test_direct_errors(void)
 {
     set_up(0, SETTINGS("delivery.timeout.ms", "50"));
     expect_timeout("may be in the log");
+
     int64_t end = local_end();
     page->lease_ms = 1;
     expect_timeout("lease has ended");
+
     page->lease_ms = INT64_MAX;
     fake.mapping.control->flags |= SHM_FLAG_BELOW_MIN_ISR;
     expect_timeout("min.insync.replicas");
@@ -397,10 +420,12 @@ start_generation(void)
 {
     const struct shm_fixture_options options = page_options(true);
     int64_t end = local_end();
+
     fake_busd_stop(&fake);
     shm_fence(&fake.mapping, SHM_STATE_FENCED);
     shm_partition_fini(&fake.mapping);
     shm_fixture_fini(&fake.fixture);
+
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fake.fixture, true, &fake.mapping), 0);
     shm_slot_prepare(fake.mapping.control, 0, end, 0, 0, fake.fixture.limit);
@@ -418,12 +443,14 @@ test_becomes_replicated(void)
     open_producer(DEFAULTS);
     send_async(5);
     expect_offsets(0, 5, 0);
+
     page->lease_ms = INT64_MAX;
     start_generation();
     send_async(5);
     AWAIT(shm_durable_offset(&fake.mapping) == 10);
     CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(state.delivered, 5);
+
     replicate(10);
     expect_offsets(5, 10, 5);
     tear_down();
@@ -440,19 +467,26 @@ test_two_failovers(void)
         CU_ASSERT_EQUAL(bus_flush(producer, 0), -BUS_ERR_TIMED_OUT); /* one batch each */
     }
     CU_ASSERT_EQUAL(local_end(), 500);
+
+    /* The first new leader never responds to ResolveAppends. */
     state.silent_node = 1;
     state.resolve_error = BUS_ERR_OFFSET_NOT_AVAILABLE;
     depose_local_leader(1);
     AWAIT(state.resolves == 1);
     send_async(100);
+
+    /* The second cannot answer yet. Until it does, nothing is resent or acknowledged. */
     elect(2);
     AWAIT(state.resolves >= 3);
     CU_ASSERT_EQUAL(state.produces + state.delivered, 0);
+
+    /* The first 200 records have survived. The others are resent, before the 100 newer ones. */
     state.epoch_end = 200;
     state.last_epoch = 3;
     state.resolve_error = 0;
     expect_offsets(0, 200, 0);
     expect_offsets(200, 600, REMOTE_OFFSET);
+
     CU_ASSERT_EQUAL(state.asked_epoch, 3);
     CU_ASSERT_EQUAL(state.first_sequence, 200);
     CU_ASSERT_FALSE(state.is_out_of_sequence);
@@ -468,11 +502,15 @@ test_later_epoch(void)
     state.epoch_end = 6;
     state.last_epoch = 3;
     state.resolve_error = BUS_ERR_OFFSET_NOT_AVAILABLE;
+
     fake.mapping.control->leader_epoch = 4;
     elect(0);
     replicate(INT64_MAX);
     AWAIT(state.resolves >= 1);
     CU_ASSERT_EQUAL(state.delivered, 0);
+
+    /* Six records have survived. The fake does not truncate its log, so the other four are appended
+     * again at offset 10. */
     state.resolve_error = 0;
     expect_offsets(0, 6, 0);
     expect_offsets(6, 10, 10);
@@ -486,9 +524,11 @@ test_same_epoch(void)
     send_async(10);
     state.epoch_end = 10;
     state.last_epoch = 3;
+
     start_generation();
     replicate(INT64_MAX);
     send_async(10);
+
     expect_offsets(0, 20, 0);
     CU_ASSERT(state.resolves >= 1);
     CU_ASSERT_EQUAL(local_end(), 20);
@@ -502,6 +542,9 @@ test_unknown_outcome(void)
     send_async(3);
     state.epoch_end = 2;
     state.last_epoch = -1;
+
+    /* The new leader does not know the epoch of the offsets 0 and 1. Only the third record is
+     * certainly lost, and may be resent. */
     depose_local_leader(1);
     expect_offsets(2, 3, REMOTE_OFFSET);
     CU_ASSERT_EQUAL(state.deliveries[1].error, -BUS_ERR_REQUEST_TIMED_OUT);
@@ -518,6 +561,7 @@ test_corrupt_batch(void)
     state.epoch_end = 3;
     state.last_epoch = 3;
     state.lost_offset = 1;
+
     depose_local_leader(1);
     expect_offsets(3, 4, REMOTE_OFFSET);
     expect_offsets(0, 1, 0);
@@ -534,6 +578,7 @@ test_close_in_doubt(void)
     state.silent_node = 1;
     depose_local_leader(1);
     AWAIT(state.resolves == 1);
+
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 0), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(state.delivered, 3);
     CU_ASSERT_EQUAL(state.deliveries[2].error, -BUS_ERR_TIMED_OUT);
@@ -553,6 +598,7 @@ test_outcomes(void)
         {{99, -1, -1, 0}, OUTCOME_UNKNOWN}, {{99, 6, -1, 0}, OUTCOME_UNKNOWN},
         {{15, 5, -1, 0}, OUTCOME_UNKNOWN}, {{99, 5, 20, 10}, OUTCOME_CORRUPT},
         {{99, 5, 30, 10}, OUTCOME_COMMITTED}, {{99, 5, 10, 5}, OUTCOME_UNCHECKED}};
+
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
         CU_ASSERT_EQUAL(append_outcome(&rows[i].resolution, 5, 10, 20), rows[i].outcome);
 }

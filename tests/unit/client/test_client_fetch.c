@@ -99,6 +99,7 @@ respond_to_fetch(const struct fake_request *request,
             .last_stable_offset = end};
         diverging[i].epoch = epoch;
         diverging[i].end_offset = epoch_end(log, epoch);
+
         if (entry->error_code == 0 && epoch >= 0 && diverging[i].end_offset < offset)
             entry->diverging_epoch = &diverging[i];
         else if (entry->error_code == 0 && (offset < log->start || offset > end))
@@ -108,6 +109,7 @@ respond_to_fetch(const struct fake_request *request,
                 (int32_t)log->batches[offset / BATCH_RECORDS].size};
         has_news |= entry->error_code != 0 || entry->diverging_epoch || entry->records.len > 0;
     }
+
     struct fetch_response_topic topic = {.partitions = entries, .partitions_count = count};
     struct fetch_response response = {.responses = &topic, .responses_count = 1};
     if (has_news || !may_wait)
@@ -123,9 +125,11 @@ handle_fetch(const struct fake_request *request)
     state.isolation = body->isolation_level;
     state.fetch_offset = topic->partitions[0].fetch_offset;
     state.fetches++;
+
     if (respond_to_fetch(
             request, topic->partitions, topic->partitions_count, body->max_wait_ms >= LONG_POLL_MS))
         return;
+
     state.parked = *request;
     state.parked_count = topic->partitions_count;
     memcpy(state.parked_partitions, topic->partitions,
@@ -158,6 +162,7 @@ play_cluster(struct fake_busd *busd, const struct fake_request *request)
     pthread_mutex_lock(&lock);
     if (request->api->key == API_OFFSET_COMMIT)
         state.committed_epoch = commit->topics[0].partitions[0].committed_leader_epoch;
+
     if (request->api->key == API_ATTACH_BROKER)
         fake_respond(request, &attached, &page_fd, 1);
     else if (request->api->key == API_FETCH)
@@ -183,6 +188,7 @@ append(int32_t partition, int codec)
     options.codec = codec;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 16), 0);
     builder_reset(&builder, &options);
+
     for (int i = 0; i < BATCH_RECORDS; i++) {
         char value[32];
         struct builder_record record = {.key_bytes = -1, .value = value};
@@ -190,6 +196,7 @@ append(int32_t partition, int codec)
             value, sizeof value, "%d %d", (int)fake.leader_epoch, log->count * BATCH_RECORDS + i);
         CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
     }
+
     struct append_batch batch = {0};
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
     pthread_mutex_lock(&lock);
@@ -197,6 +204,7 @@ append(int32_t partition, int codec)
     batch_patch(log->batches[log->count].bytes, log->count * BATCH_RECORDS, fake.leader_epoch);
     log->batches[log->count].size = batch.size_bytes;
     log->batches[log->count++].epoch = fake.leader_epoch;
+
     if (state.parked_count > 0 &&
         respond_to_fetch(&state.parked, state.parked_partitions, state.parked_count, true))
         state.parked_count = 0;
@@ -250,6 +258,7 @@ set_up(const char *const *pairs, int batches, bool is_local_in_sync)
     const struct shm_fixture_options options = {
         .flags = SHM_FLAG_REPLICATED, .segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     memset(&state, 0, sizeof state);
+
     page_fd = shm_broker_page_create(&page);
     CU_ASSERT_FATAL(page_fd >= 0);
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
@@ -259,6 +268,7 @@ set_up(const char *const *pairs, int batches, bool is_local_in_sync)
     set_leader(1, is_local_in_sync);
     for (int i = 0; i < batches; i++)
         append(0, i % 2 ? CODEC_ZSTD : CODEC_NONE);
+
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "socket.path", fake.path);
     bus_config_set(config, "enable.auto.commit", "false");
@@ -341,16 +351,20 @@ test_fetch_and_seek(void)
 {
     set_up(SETTINGS("isolation.level", "read_durable"), 3, false);
     set_log(0, 0, 2, 3);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(BUS_OFFSET_BEGINNING), 0);
     CU_ASSERT_EQUAL(get(bus_position), 2);
     CU_ASSERT_EQUAL(get(bus_end_offset), 15);
     expect(0, 1, 2, 15);
     CU_ASSERT_EQUAL(state.isolation, 2);
+
     await_long_poll(1);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 7), 0);
     expect(0, 1, 7, 9);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_BEGINNING), 0);
     expect(0, 1, 2, 3);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_END), 0);
     CU_ASSERT_EQUAL(get(bus_position), 15);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, -3), -BUS_ERR_INVALID_ARGUMENT);
@@ -363,13 +377,16 @@ test_prefetch_is_bounded(void)
     set_up(DEFAULTS, 10, false);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 1, 0, 1);
+
     for (int64_t until_ms = clock_mono_ms() + WAIT_MS;
          state.fetches < 2 && clock_mono_ms() < until_ms;)
         poll(NULL, 0, 1);
     CU_ASSERT_EQUAL(state.fetch_offset, BATCH_RECORDS);
+
     CU_ASSERT_EQUAL(get(bus_end_offset), 50); /* the fake has now answered the prefetch */
     expect(0, 1, 1, BATCH_RECORDS);
     CU_ASSERT_EQUAL(state.fetches, 2);
+
     expect(0, 1, BATCH_RECORDS, 50);
     tear_down();
 }
@@ -380,10 +397,12 @@ test_pause(void)
     set_up(DEFAULTS, 3, false);
     assign_both();
     expect(0, 1, 0, 1);
+
     CU_ASSERT_EQUAL(bus_pause(consumer, "t", 0), 0);
     append(1, CODEC_NONE);
     expect(1, 1, 0, 5);
     await_long_poll(1);
+
     CU_ASSERT_EQUAL(bus_resume(consumer, "t", 0), 0);
     expect(0, 1, 1, 15);
     tear_down();
@@ -416,13 +435,17 @@ test_fd_with_local_and_remote(void)
     append(1, CODEC_NONE);
     assign_both();
     int fd = bus_consumer_fd(consumer);
+
     CU_ASSERT_EQUAL(read_with_fd(fd), 1);
     POLL_UNTIL(state.long_polls == 1);
+
     replicate(0);
     CU_ASSERT_EQUAL(read_with_fd(fd), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
+
     append(1, CODEC_NONE);
     CU_ASSERT_EQUAL(read_with_fd(fd), 1);
+
     bus_consumer_wakeup(consumer);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, -1), 0);
     tear_down();
@@ -435,13 +458,16 @@ test_leader_changes(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 1, 0, 5);
     await_long_poll(1);
+
     set_leader(-1, false);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 1), 0);
     CU_ASSERT_EQUAL(get(bus_end_offset), 5); /* the last that a leader has reported */
+
     set_leader(2, false);
     append(0, CODEC_NONE);
     expect(0, 3, 5, 10);
     await_long_poll(2);
+
     fake_busd_stop(&fake);
     append(0, CODEC_NONE);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 1), 0);
@@ -455,18 +481,23 @@ test_errors(void)
 {
     set_up(DEFAULTS, 3, false);
     state.logs[0].batches[0].bytes[BATCH_HEADER_BYTES + 8] ^= 1;
+
     assign_both();
     expect_error(BUS_ERR_CORRUPT_MESSAGE, "t-0: corrupt batch at offset 0 (seek to 5");
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 5), 0);
     expect(0, 1, 5, 15);
+
     set_log(0, BUS_ERR_TOPIC_AUTHORIZATION_FAILED, 0, 3);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 10), 0);
     expect_error(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "t-0");
+
+    /* The error of partition 0 keeps recurring, but must not starve partition 1. */
     append(1, CODEC_NONE);
     int rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     for (int i = 0; i < 1000 && rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED; i++)
         rc = bus_poll(consumer, records, BATCH_RECORDS, WAIT_MS);
     CU_ASSERT(rc == BATCH_RECORDS && records[0].partition == 1);
+
     set_log(0, BUS_ERR_UNKNOWN_TOPIC_ID, 0, 3);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 10), 0);
     expect_error(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "t-0: the topic was deleted");
@@ -481,9 +512,11 @@ test_out_of_range(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(100), 0);
     expect(0, 1, 5, 10);
     tear_down();
+
     set_up(SETTINGS("auto.offset.reset", "none"), 2, false);
     CU_ASSERT_EQUAL(assign_at(11), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL_FATAL(assign_at(10), 0);
+
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 11), 0);
     expect_error(BUS_ERR_OFFSET_OUT_OF_RANGE, "offset 11");
     tear_down();
@@ -494,19 +527,26 @@ test_follower_leaves_and_joins(void)
 {
     set_up(DEFAULTS, 2, true);
     replicate(0);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 1, 0, 5);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 10), 0);
     CU_ASSERT_EQUAL(get(bus_end_offset), 10);
     CU_ASSERT_EQUAL(state.fetches, 0);
+
+    /* The follower leaves the ISR, so the consumer fetches from the leader. */
     set_leader(1, false);
     expect(0, 1, 5, 10);
     await_long_poll(1);
+
+    /* The follower catches up and rejoins. */
     append(0, CODEC_NONE);
     replicate(1);
     replicate(2);
     set_leader(1, true);
     expect(0, 1, 10, 15); /* not by Fetch, since the long poll is never answered */
+
+    /* Reading in place needs no busd. */
     append(0, CODEC_NONE);
     fake_busd_stop(&fake);
     replicate(3);
@@ -519,11 +559,14 @@ test_lagging_follower(void)
 {
     set_up(SETTINGS("auto.offset.reset", "none"), 3, true);
     replicate(0);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(10), 0);
     expect(0, 1, 10, 15);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 7), 0);
     expect(0, 1, 7, 15);
+
     CU_ASSERT_EQUAL_FATAL(assign_at(BUS_OFFSET_END), 0);
     CU_ASSERT_EQUAL(get(bus_position), 15);
     tear_down();
@@ -546,12 +589,17 @@ test_truncation_rewinds(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 1, 0, 10);
     await_long_poll(1);
+
     elect_uncleanly(false);
     CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     CU_ASSERT_EQUAL(state.committed_epoch, 1);
+
+    /* The logs diverge at offset 5, so the consumer reads again from there. */
     expect(0, 2, 5, 15);
     CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     CU_ASSERT_EQUAL(state.committed_epoch, 2);
+
+    /* After a seek, the epoch of the position is unknown. */
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 3), 0);
     CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     CU_ASSERT_EQUAL(state.committed_epoch, -1);
@@ -567,6 +615,7 @@ test_truncation_is_reported(void)
     replicate(1);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 1, 0, 10);
+
     elect_uncleanly(true);
     replicate(2);
     fake_busd_stop(&fake);
@@ -576,9 +625,11 @@ test_truncation_is_reported(void)
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     while (fake.connections == connections || !bus_connected(bus))
         poll(NULL, 0, 1);
+
     for (int i = 0; i < 2; i++)
         expect_error(BUS_ERR_OFFSET_OUT_OF_RANGE, "t-0: the log was truncated at offset 5");
     CU_ASSERT_EQUAL(get(bus_position), 10);
+
     set_leader(2, false);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 5), 0);
     expect(0, 2, 5, 15);

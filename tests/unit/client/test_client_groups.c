@@ -54,6 +54,7 @@ describe_consumer_group(const struct fake_request *request)
     struct consumer_group_describe_response_group_member members[] = {
         {.member_id = "m0", .member_epoch = 4, .member_type = 0},
         {.member_id = "m1", .member_epoch = 5, .member_type = 1, .assignment = &assignment}};
+
     CU_ASSERT_EQUAL(body->group_ids_count, 1);
     struct consumer_group_describe_response_group item = {.group_id = body->group_ids[0],
         .group_state = "Reconciling",
@@ -63,6 +64,7 @@ describe_consumer_group(const struct fake_request *request)
         .members_count = 2};
     if (strcmp(item.group_id, consumer_group) != 0)
         item.error_code = BUS_ERR_GROUP_ID_NOT_FOUND;
+
     struct consumer_group_describe_response response = {.groups = &item, .groups_count = 1};
     fake_respond(request, &response, NULL, 0);
     return true;
@@ -80,10 +82,12 @@ handle_groups(struct fake_busd *busd, const struct fake_request *request)
         fake_respond(request, &response, NULL, 0);
         return true;
     }
+
     if (request->api->key == API_CONSUMER_GROUP_DESCRIBE)
         return describe_consumer_group(request);
     if (request->api->key != API_DESCRIBE_GROUPS)
         return false;
+
     const struct describe_groups_request *body = request->message;
     struct describe_groups_response_group_member members[8];
     struct describe_groups_response_group items[4];
@@ -93,6 +97,7 @@ handle_groups(struct fake_busd *busd, const struct fake_request *request)
             .client_host = "h",
             .member_metadata = {(const uint8_t *)"", 0},
             .member_assignment = assignments[i]};
+
     for (int32_t i = 0; i < body->groups_count; i++)
         items[i] = (struct describe_groups_response_group){.group_id = body->groups[i],
             .error_code = strcmp(body->groups[i], consumer_group) ? 0 : BUS_ERR_GROUP_ID_NOT_FOUND,
@@ -101,6 +106,7 @@ handle_groups(struct fake_busd *busd, const struct fake_request *request)
             .protocol_data = "range",
             .members = members,
             .members_count = assignment_count};
+
     struct describe_groups_response response = {
         .groups = items, .groups_count = body->groups_count};
     if (loading > 0 && loading--)
@@ -134,9 +140,11 @@ test_members(void)
     set_up(handle_groups);
     set_assignment(0, good_assignment, sizeof good_assignment);
     set_assignment(1, "", 0);
+
     struct bus_groups *groups;
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, NULL, &groups), 0);
     CU_ASSERT_EQUAL(bus_groups_count(groups), 2);
+
     struct bus_group_state state;
     CU_ASSERT_EQUAL_FATAL(bus_groups_get(groups, 0, &state), 0);
     CU_ASSERT_STRING_EQUAL(state.group, "a");
@@ -144,6 +152,7 @@ test_members(void)
     CU_ASSERT_EQUAL(state.members, 2);
     CU_ASSERT_EQUAL(partitions_of(groups, 0), 3);
     CU_ASSERT_EQUAL(partitions_of(groups, 1), 0);
+
     struct bus_topic_partition assigned;
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 0, 1, &assigned), 0);
     CU_ASSERT_STRING_EQUAL(assigned.topic, "u");
@@ -151,12 +160,14 @@ test_members(void)
     CU_ASSERT_EQUAL(bus_groups_owner(groups, 0, "u", 7), 0);
     CU_ASSERT_EQUAL(bus_groups_owner(groups, 0, "u", 5), -1);
     CU_ASSERT_EQUAL(bus_groups_owner(groups, 9, "u", 7), -1);
+
     CU_ASSERT_EQUAL(bus_groups_get(groups, 2, &state), -BUS_ERR_INVALID_ARGUMENT);
     struct bus_member_state member;
     CU_ASSERT_EQUAL(bus_groups_member(groups, 0, 2, &member), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_groups_member(groups, 2, 0, &member), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 0, 3, &assigned), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 7, 0, &assigned), -BUS_ERR_INVALID_ARGUMENT);
+
     bus_groups_free(&groups);
     tear_down();
 }
@@ -170,9 +181,11 @@ test_both_types(void)
     struct bus_groups *groups;
     struct bus_group_state state;
     struct bus_member_state member;
+
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, NULL, &groups), 0);
     CU_ASSERT_EQUAL_FATAL(bus_groups_get(groups, 0, &state), 0);
     CU_ASSERT(strcmp(state.type, "classic") == 0 && state.epoch == -1 && state.members == 1);
+
     CU_ASSERT_EQUAL_FATAL(bus_groups_get(groups, 1, &state), 0);
     CU_ASSERT(strcmp(state.type, "consumer") == 0 && state.epoch == 5 && state.error == 0);
     CU_ASSERT(strcmp(state.state, "Reconciling") == 0 && strcmp(state.protocol, "uniform") == 0);
@@ -182,6 +195,7 @@ test_both_types(void)
     CU_ASSERT(strcmp(member.type, "consumer") == 0 && member.epoch == 5 && member.partitions == 3);
     CU_ASSERT_EQUAL(bus_groups_owner(groups, 1, "t", 1), 1);
     CU_ASSERT_EQUAL(bus_groups_owner(groups, 1, "u", 7), 1);
+
     bus_groups_free(&groups);
     consumer_group = "";
     tear_down();
@@ -198,6 +212,7 @@ test_bad_assignments(void)
     static const uint8_t negative_version[] = {0xff, 0xff, 0, 0, 0, 0, 255, 255, 255, 255};
     static const uint8_t nul_in_name[] = {
         0, 0, 0, 0, 0, 1, 0, 2, 't', 0, 0, 0, 0, 0, 255, 255, 255, 255};
+
     set_up(handle_groups);
     set_assignment(0, huge_count, sizeof huge_count);
     set_assignment(1, negative_count, sizeof negative_count);
@@ -205,6 +220,7 @@ test_bad_assignments(void)
     set_assignment(3, negative_version, sizeof negative_version);
     set_assignment(4, nul_in_name, sizeof nul_in_name);
     set_assignment(5, "\0", 1);
+
     struct bus_groups *groups;
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
     for (size_t i = 0; i < 6; i++)
@@ -213,12 +229,16 @@ test_bad_assignments(void)
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 0, 0, &assigned), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_groups_owner(groups, 0, "t", 1), -1);
     bus_groups_free(&groups);
+
+    /* Every truncation of a valid assignment is unreadable. */
     for (size_t length = 1; length < sizeof good_assignment; length++) {
         set_assignment(0, good_assignment, length);
         CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
         CU_ASSERT_EQUAL(partitions_of(groups, 0), -1);
         bus_groups_free(&groups);
     }
+
+    /* Only the protocol type "consumer" has a known format. */
     protocol_type = "connect";
     set_assignment(0, good_assignment, sizeof good_assignment);
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
@@ -235,10 +255,12 @@ test_loading(void)
     set_up(handle_groups);
     set_assignment(0, good_assignment, sizeof good_assignment);
     struct bus_groups *groups;
+
     loading = 3;
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, NULL, &groups), 0);
     CU_ASSERT_EQUAL(loading, 0);
     bus_groups_free(&groups);
+
     loading = 2;
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
     CU_ASSERT_EQUAL(loading, 0);
@@ -373,6 +395,7 @@ deny_share_group(const struct fake_request *request)
     struct describe_share_group_offsets_response listed = {.groups = &offsets, .groups_count = 1};
     struct alter_share_group_offsets_response altered = {.error_code = ERROR};
     struct delete_share_group_offsets_response deleted = {.error_code = ERROR};
+
     int16_t key = request->api->key;
     const void *response = key == API_SHARE_GROUP_DESCRIBE           ? (const void *)&described
                            : key == API_DESCRIBE_SHARE_GROUP_OFFSETS ? (const void *)&listed
@@ -418,6 +441,7 @@ test_mismatched_responses(void)
         struct bus_commits *commits;
         struct bus_commit_change change = {.topic = "t"};
         struct bus_offset_query query = {.topic = "t"};
+
         CU_ASSERT_EQUAL(bus_groups_fetch(bus, "a", &groups), -BUS_ERR_UNKNOWN_SERVER_ERROR);
         CU_ASSERT_PTR_NULL(groups);
         CU_ASSERT_EQUAL(bus_commits_fetch(bus, &name, 1, &commits), -BUS_ERR_UNKNOWN_SERVER_ERROR);
@@ -442,13 +466,16 @@ test_extra_results(void)
     struct bus_groups *groups;
     struct bus_commit_change change = {.topic = "t"};
     struct bus_offset_query query = {.topic = "t"};
+
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
     CU_ASSERT_EQUAL(bus_commits_delete(bus, "a", &change, 1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
     CU_ASSERT_EQUAL(bus_offsets_find(bus, &query, 1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
     CU_ASSERT_EQUAL(bus_group_delete(bus, "a"), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
     CU_ASSERT_EQUAL(bus_groups_count(groups), 1);
     bus_groups_free(&groups);
+
     /* ListOffsets now echoes the requested partition, the -5 that OffsetFetch returned. */
     fault = FAULT_COUNT;
     CU_ASSERT_EQUAL_FATAL(bus_commits_fetch(bus, &name, 1, &commits), 0);
@@ -471,8 +498,10 @@ expect_rejected(int16_t code, int expected, const char *text)
     struct bus_commit_change change = {.topic = "t"};
     fault = FAULT_ERROR;
     fault_code = code;
+
     CU_ASSERT_EQUAL(bus_groups_fetch(bus, "a", &groups), -expected);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), text));
+
     CU_ASSERT_EQUAL(bus_commits_fetch(bus, &name, 1, &commits), -expected);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), text));
     CU_ASSERT_PTR_NOT_NULL_FATAL(commits);
@@ -483,6 +512,7 @@ expect_rejected(int16_t code, int expected, const char *text)
     CU_ASSERT_STRING_EQUAL(state.topic, "");
     CU_ASSERT_EQUAL(state.error, -expected);
     bus_commits_free(&commits);
+
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -expected);
     CU_ASSERT_EQUAL(change.error, -expected);
     CU_ASSERT_EQUAL(bus_commits_delete(bus, "a", &change, 1), -expected);
@@ -495,6 +525,7 @@ static void
 test_rejected(void)
 {
     set_up(faulty_busd);
+
     expect_rejected(BUS_ERR_GROUP_ID_NOT_FOUND, BUS_ERR_GROUP_ID_NOT_FOUND,
         "group a does not exist: see " BUSCTL " group list");
     expect_rejected(
@@ -503,14 +534,17 @@ test_rejected(void)
     expect_rejected(
         BUS_ERR_GROUP_AUTHORIZATION_FAILED, BUS_ERR_GROUP_AUTHORIZATION_FAILED, "access.read");
     expect_rejected(-1, BUS_ERR_UNKNOWN_SERVER_ERROR, "group a");
+
     /* Undefined error codes. */
     expect_rejected(-77, BUS_ERR_UNKNOWN_SERVER_ERROR, "group a");
     expect_rejected(999, 999, "group a");
+
     /* A non-member's commit gets UNKNOWN_MEMBER_ID if the group has members. */
     struct bus_commit_change change = {.topic = "t"};
     fault_code = BUS_ERR_UNKNOWN_MEMBER_ID;
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -BUS_ERR_NON_EMPTY_GROUP);
     CU_ASSERT_EQUAL(change.error, -BUS_ERR_NON_EMPTY_GROUP);
+
     struct bus_offset_query query = {.topic = "t"};
     fault_code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     CU_ASSERT_EQUAL(bus_offsets_find(bus, &query, 1), 0);
@@ -532,12 +566,14 @@ handle_list_offsets(struct fake_busd *busd, const struct fake_request *request)
     (void)busd;
     if (request->api->key != API_LIST_OFFSETS)
         return false;
+
     const struct list_offsets_request *body = request->message;
     struct list_offsets_response_topic topics[3] = {0};
     static struct list_offsets_response_topic_partition items[2000];
     int32_t used = 0;
     rounds++;
     CU_ASSERT_FATAL(body->topics_count <= 3);
+
     for (int32_t i = 0; i < body->topics_count; i++) {
         topics[i] = (struct list_offsets_response_topic){.name = body->topics[i].name,
             .partitions = &items[used],
@@ -551,6 +587,7 @@ handle_list_offsets(struct fake_busd *busd, const struct fake_request *request)
                 .offset = 1000 * one->partition_index + one->timestamp};
         }
     }
+
     named += used;
     struct list_offsets_response response = {.topics = topics, .topics_count = body->topics_count};
     fake_respond(request, &response, NULL, 0);
@@ -564,11 +601,13 @@ test_many_partitions(void)
     static struct bus_offset_query queries[COUNT];
     set_up(handle_list_offsets);
     rounds = named = 0;
+
     /* Alternating topics and descending partitions, with two timestamps for each partition. */
     for (int32_t i = 0; i < COUNT; i++)
         queries[i] = (struct bus_offset_query){.topic = i % 2 ? "t" : "u",
             .partition = (COUNT - i) / 4,
             .timestamp_ms = i % 4 < 2 ? 100 : 200};
+
     CU_ASSERT_EQUAL_FATAL(bus_offsets_find(bus, queries, COUNT), 0);
     CU_ASSERT_EQUAL(named, COUNT);
     CU_ASSERT(rounds < 12);
@@ -576,9 +615,11 @@ test_many_partitions(void)
         int64_t expected = 1000 * queries[i].partition + queries[i].timestamp_ms;
         CU_ASSERT_EQUAL(queries[i].offset, expected);
     }
+
     CU_ASSERT_EQUAL(bus_offsets_find(bus, NULL, 0), 0);
     queries[0].timestamp_ms = -4;
     CU_ASSERT_EQUAL(bus_offsets_find(bus, queries, 1), -BUS_ERR_INVALID_ARGUMENT);
+
     int64_t offset;
     CU_ASSERT_EQUAL(bus_offset_find(bus, "t", 1, BUS_OFFSET_MAX_TIMESTAMP, &offset, NULL), 0);
     CU_ASSERT_EQUAL(offset, 1000 + BUS_OFFSET_MAX_TIMESTAMP);

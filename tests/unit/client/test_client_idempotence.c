@@ -50,11 +50,13 @@ check_sequence(const struct fake_request *request, struct batch_metadata *batch)
         fake_respond_produce(request, -rc, -1);
         return;
     }
+
     batch->base_offset = end_offset;
     end_offset += batch->last_delta + 1;
     last_epoch = batch->epoch;
     appended++;
     CU_ASSERT_EQUAL(producer_state_update(&state, batch, 0), 0);
+
     bool late = appended == (fault == FAULT_FIRST ? 1 : 3) &&
                 (fault == FAULT_FIRST || fault == FAULT_RESPONSE || fault == FAULT_REPAIR);
     fake_respond_produce(request, late ? BUS_ERR_REQUEST_TIMED_OUT : 0, batch->base_offset);
@@ -66,18 +68,22 @@ on_produce(struct fake_busd *busd, const struct fake_request *request)
     (void)busd;
     if (request->api->key != API_PRODUCE)
         return false;
+
     const struct produce_request *message = request->message;
     const struct bytes *records = &message->topic_data[0].partition_data[0].records;
     struct batch_header header;
     CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &header), BATCH_OK);
     CU_ASSERT_TRUE(batch_crc_ok(records->data, (size_t)records->len));
+
     pthread_mutex_lock(&queueing);
     pthread_mutex_unlock(&queueing);
+
     producer_id = header.producer_id;
     struct batch_metadata batch = {.producer_id = header.producer_id,
         .epoch = header.producer_epoch,
         .first_sequence = header.base_sequence,
         .last_delta = header.last_offset_delta};
+
     if (++batches == 1 && fault == FAULT_FIRST) {
         fake_respond_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
         return true;
@@ -92,6 +98,7 @@ on_produce(struct fake_busd *busd, const struct fake_request *request)
         unexpected.base_offset = end_offset++;
         CU_ASSERT_EQUAL(producer_state_update(&state, &unexpected, 0), 0);
     }
+
     check_sequence(request, &batch);
     return true;
 }
@@ -123,9 +130,11 @@ set_up(enum fault selected)
     end_offset = 0;
     last_delivered = -1;
     producer_state_init(&state);
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
     fake.via_broker = true;
     fake.hook = on_produce;
+
     config = bus_config_new();
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "retry.backoff.ms", "1"), 0);
@@ -157,12 +166,14 @@ static void
 run(enum fault selected)
 {
     set_up(selected);
+
     pthread_mutex_lock(&queueing);
     for (int i = 0; i < RECORDS; i++) {
         struct bus_message message = small();
         CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     }
     pthread_mutex_unlock(&queueing);
+
     tear_down();
     CU_ASSERT_EQUAL(delivered, RECORDS);
 }
@@ -223,6 +234,7 @@ static void
 test_forgotten(void)
 {
     run(FAULT_FORGET);
+    /* The batch that on_produce() has invented takes one more offset. */
     CU_ASSERT_EQUAL(failed, 0);
     CU_ASSERT_EQUAL(end_offset, RECORDS + 1);
     CU_ASSERT_EQUAL(last_epoch, 1);
@@ -233,6 +245,7 @@ static void
 test_loans(void)
 {
     set_up(FAULT_RESPONSE);
+
     for (int i = 0; i < 5; i++) {
         struct bus_message message = small();
         struct bus_delivery delivery;
@@ -241,9 +254,11 @@ test_loans(void)
         memcpy(loan.value, "v", 1);
         CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
         CU_ASSERT_EQUAL(delivery.offset, 2 * i);
+
         CU_ASSERT_EQUAL(bus_send(topic, &message, &delivery), 0);
         CU_ASSERT_EQUAL(delivery.offset, 2 * i + 1);
     }
+
     tear_down();
     CU_ASSERT_EQUAL(duplicates, 1);
     CU_ASSERT_EQUAL(rejected, 0);
@@ -258,6 +273,7 @@ test_not_sent(void)
     struct bus_message message = small();
     set_up(FAULT_NONE);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+
     struct partition_writer *writer = writer_get(topic, 0);
     writer_lock(writer);
     writer->limits.max_request = 65536;
@@ -265,6 +281,7 @@ test_not_sent(void)
     message.value = large;
     message.value_size = sizeof large;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
+
     message = small();
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     tear_down();
@@ -280,6 +297,7 @@ test_epochs_exhausted(void)
     set_up(FAULT_REJECT);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     int64_t first_id = producer_id;
+
     struct partition_writer *writer = writer_get(topic, 0);
     writer_lock(writer);
     writer->idempotence.epoch = INT16_MAX;
@@ -287,11 +305,14 @@ test_epochs_exhausted(void)
     writer_unlock(writer);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     CU_ASSERT_EQUAL(last_epoch, INT16_MAX);
+
+    /* The third batch is rejected, which calls for an epoch beyond the last. */
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     CU_ASSERT_TRUE(producer_id > first_id);
     CU_ASSERT_EQUAL(last_epoch, 0);
+
     tear_down();
     CU_ASSERT_EQUAL(rejected, 0);
 }
@@ -339,21 +360,25 @@ test_log_full(void)
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
     fake.hook = full_at_first;
     batches = 0;
+
     config = bus_config_new();
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "retry.backoff.ms", "1"), 0);
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = {
         .has_partition = true, .timestamp_ms = 1, .value = value, .value_size = sizeof value};
     int rc = 0;
     for (int i = 0; i < 10 && rc == 0; i++)
         rc = bus_send(topic, &message, &delivery);
     CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
+
     CU_ASSERT_EQUAL(bus_send(topic, &message, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
     CU_ASSERT_EQUAL(batches, 2);
+
     bus_producer_close(&producer, 60000);
     bus_close(&bus);
     bus_config_free(&config);
@@ -371,11 +396,15 @@ test_settings(void)
         CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
         CU_ASSERT_EQUAL(bus_config_set(config, bad[i][0], bad[i][1]), 0);
         CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+
+        /* The setting is an error only if idempotence is requested explicitly. */
         CU_ASSERT_EQUAL(bus_producer_open(bus, config, &producer), 0);
         CU_ASSERT_EQUAL(bus_producer_close(&producer, 1000), 0);
+
         CU_ASSERT_EQUAL(bus_config_set(config, "enable.idempotence", "true"), 0);
         CU_ASSERT_EQUAL(bus_producer_open(bus, config, &producer), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_PTR_NULL(producer);
+
         bus_close(&bus);
         bus_config_free(&config);
     }

@@ -128,6 +128,7 @@ handle_fetch(const struct fake_request *request)
         .last_stable_offset = stable_end(),
         .aborted_transactions = aborted};
     int64_t end = body->isolation_level == 1 ? entry.last_stable_offset : copy.end;
+
     int first = 0;
     while (first < copy.count && copy.batches[first].next <= body->topics->partitions->fetch_offset)
         first++;
@@ -136,6 +137,7 @@ handle_fetch(const struct fake_request *request)
         entry.records.len += copy.batches[i].next <= end ? (int32_t)copy.batches[i].size : 0;
     entry.aborted_transactions_count =
         body->isolation_level == 1 ? list_aborted(first, aborted) : -1;
+
     struct fetch_response_topic topic = {.partitions = &entry, .partitions_count = 1};
     fake_respond(
         request, &(struct fetch_response){.responses = &topic, .responses_count = 1}, NULL, 0);
@@ -171,6 +173,7 @@ handle_open_segment(const struct fake_request *request)
     const struct shm_fixture_segment *known = fake.fixture.segments + max_i64(body->seq, 0);
     while (body->seq < 0 && known->next_offset >= 0 && known->next_offset <= body->offset)
         known++;
+
     struct open_segment_response response = {.seq = known - fake.fixture.segments,
         .base_offset = known->base_offset,
         .next_base_offset = known->next_offset,
@@ -213,6 +216,7 @@ build(uint8_t *to, enum kind kind, int64_t producer, int count)
             to, &(struct txn_marker){.producer_id = producer, .commits = kind == COMMIT}, 0);
         return BATCH_MARKER_BYTES;
     }
+
     struct batch_builder builder;
     struct builder_options options = {.producer_id = producer, .codec = count == 3 ? CODEC_LZ4 : 0};
     const void *bytes;
@@ -224,15 +228,17 @@ build(uint8_t *to, enum kind kind, int64_t producer, int count)
             .key_bytes = -1, .value = &offset, .value_bytes = sizeof offset};
         CU_ASSERT_EQUAL(builder_append(&builder, &one), BUILDER_OK);
     }
+
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &bytes, &size), 0);
     memcpy(to, bytes, size);
     builder_fini(&builder);
+
     to[BATCH_AT_ATTRIBUTES + 1] |= kind == DATA ? BATCH_ATTR_TRANSACTIONAL : 0;
     batch_seal(to, size);
     return size;
 }
 
-/* Appends `count` records, or a marker if `count` is 1. Returns the batch. */
+/* Appends `count` records, or a marker, for which `count` must be 1. Returns the batch. */
 static struct entry *
 append(enum kind kind, int64_t producer, int count)
 {
@@ -243,6 +249,7 @@ append(enum kind kind, int64_t producer, int count)
         .size_bytes = build(copy.bytes + copy.size, kind, producer, count),
         .offset_count = (uint32_t)count};
     batch_patch(copy.bytes + copy.size, copy.end, 0);
+
     pthread_mutex_lock(&lock);
     shm_partition_tail(&fake.mapping, &before);
     if (before.position + batch.size_bytes > SEGMENT_BYTES) /* too late for a prefetch */
@@ -251,6 +258,7 @@ append(enum kind kind, int64_t producer, int count)
     shm_partition_tail(&fake.mapping, &after);
     if (after.seq > before.seq)
         shm_fixture_close(&fake.fixture, before.seq, &before);
+
     struct entry *entry = &copy.batches[copy.count++];
     *entry = (struct entry){
         kind, producer, copy.end, copy.end + count, after.seq, copy.size, batch.size_bytes, false};
@@ -299,6 +307,7 @@ set_up(int new_mode)
         .max_message_bytes = 1024,
         .flags = (mode & FOLLOWER ? SHM_FLAG_REPLICATED : 0u) |
                  (mode & COMPACTED ? SHM_FLAG_OFFSET_GAPS : 0u)};
+
     memset(&copy, 0, sizeof copy);
     page_fd = shm_broker_page_create(&page);
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
@@ -306,6 +315,7 @@ set_up(int new_mode)
     fake.leader = fake.is_cluster;
     fake.is_local_in_sync = !(mode & FETCHED);
     fake.hook = play_broker;
+
     struct bus_config *config = bus_config_new();
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
     if (!(mode & COMMITTED))
@@ -315,6 +325,7 @@ set_up(int new_mode)
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
+
     assign_at(0);
 }
 
@@ -391,6 +402,7 @@ test_generated_logs(void)
             append_some(&seed);
             CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &end), 0);
             CU_ASSERT_EQUAL(end, visible_end());
+
             int choice = rand_r(&seed) % 5;
             if (choice == 0)
                 CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, rand_r(&seed) % (end + 1)), 0);
@@ -400,6 +412,7 @@ test_generated_logs(void)
             }
             expect_all();
         }
+
         assign_at(BUS_OFFSET_END);
         CU_ASSERT_EQUAL(position(), visible_end());
         tear_down();
@@ -416,6 +429,7 @@ test_latest(void)
             for (int64_t producer = 0; producer < 3; producer++)
                 append(ABORT, producer, 1);
             append(DATA, 0, 2);
+
             while (seen < last_returned()) {
                 CU_ASSERT_FATAL(next_offset() > seen && is_returned(record.offset));
                 seen = record.offset;
@@ -433,12 +447,16 @@ test_waiting(void)
 {
     set_up(COMMITTED);
     struct pollfd event = {.fd = bus_consumer_fd(consumer), .events = POLLIN};
+
+    /* An open transaction also holds back the plain record after it. */
     append(DATA, 1, 2);
     append(PLAIN, -1, 1);
     expect_idle_at(0);
+
     fake_busd_stop(&fake);
     expect_idle_at(0);
     CU_ASSERT_EQUAL(poll(&event, 1, 20), 0);
+
     append(COMMIT, 1, 1);
     CU_ASSERT_EQUAL(poll(&event, 1, WAIT_MS), 1);
     expect_all();
@@ -451,8 +469,11 @@ test_high_watermark(void)
     set_up(COMMITTED | FOLLOWER);
     append(DATA, 1, 2);
     append(COMMIT, 1, 1);
+
+    /* The marker is at offset 2. */
     fake.mapping.control->high_watermark = 2;
     expect_idle_at(0);
+
     fake.mapping.control->high_watermark = 3;
     expect_all();
     CU_ASSERT_EQUAL(bus_consumer_path(consumer, "t", 0, NULL), BUS_PATH_DIRECT);
@@ -465,10 +486,12 @@ test_retention(void)
     set_up(COMMITTED);
     append(DATA, 1, 2);
     expect_idle_at(0);
+
     append(ABORT, 1, 1);
     append(DATA, 2, 2);
     fake.mapping.control->log_start_offset = 2;
     expect_idle_at(3);
+
     append(COMMIT, 2, 1);
     expect_all();
     tear_down();
@@ -484,17 +507,23 @@ test_two_compactions(void)
         fill_until_segment(seq);
         struct entry *aborted = append(DATA, 1, 2);
         expect_idle_at(0);
+
         /* A wait releases deleted files at most once a second, which would hide the case. */
         CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 1), 0);
+
         fill_until_segment(seq + 1);
         struct entry *marker = append(ABORT, 1, 1);
         append(DATA, 1, 1);
         append(COMMIT, 1, 1);
         append(COMMIT, 2, 1);
         fill_until_segment(seq + 2);
+
+        /* Compaction removes the aborted batch and its marker. A reader that still has the old file
+         * must not apply the producer's later commit to that batch. */
         aborted->is_removed = marker->is_removed = true;
         rewrite(aborted, true);
         rewrite(marker, true);
+
         expect_all();
         tear_down();
     }
@@ -509,10 +538,12 @@ test_marker_with_low_offset(void)
     const struct entry *marker = append(ABORT, 1, 1);
     append(DATA, 1, 1);
     append(COMMIT, 1, 1);
+
     pthread_mutex_lock(&lock);
     batch_patch(copy.bytes + marker->at, 0, 0);
     pthread_mutex_unlock(&lock);
     rewrite(marker, false);
+
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), -BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
 }
@@ -527,6 +558,7 @@ test_corrupt_marker(void)
         const struct entry *marker = append(ABORT, 1, 1);
         append(DATA, 1, 1);
         append(COMMIT, 1, 1);
+
         size_t step = source == FETCHED ? 37 : 1;
         for (size_t bit = BATCH_AT_MAGIC * 8; bit < BATCH_MARKER_BYTES * 8; bit += step) {
             for (int is_intact = 0; is_intact < 2; is_intact++) {
@@ -534,6 +566,7 @@ test_corrupt_marker(void)
                 copy.bytes[marker->at + bit / 8] ^= (uint8_t)(1 << bit % 8);
                 pthread_mutex_unlock(&lock);
                 rewrite(marker, false);
+
                 /* After the error, the reader would go on fetching. */
                 CU_ASSERT_EQUAL(bus_assign(consumer, NULL, 0), 0);
                 assign_at(0);

@@ -60,8 +60,10 @@ handle_commit(const struct fake_request *request)
     struct offset_commit_response_topic topic = {
         .name = "t", .partitions = &item, .partitions_count = 1};
     struct offset_commit_response response = {.topics = &topic, .topics_count = 1};
+
     pthread_mutex_lock(&slow_disk);
     pthread_mutex_unlock(&slow_disk);
+
     CU_ASSERT(!left);
     commits++;
     if (rejections > 0 && rejections--)
@@ -125,6 +127,7 @@ subscribe(void)
     left = is_loading = false;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
     fake.hook = coordinate;
+
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "socket.path", fake.path);
     bus_config_set(config, "group.id", "g");
@@ -132,6 +135,7 @@ subscribe(void)
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
+
     write_records();
     CU_ASSERT_EQUAL_FATAL(bus_subscribe(consumer, topics, 1), 0);
 }
@@ -168,12 +172,15 @@ test_reads_on(void)
 {
     struct bus_record record;
     set_up();
+
     is_loading = true;
     for (int i = 0; retries < 3 && i < 6000; i++)
         CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &record, 1, 10), 0);
     CU_ASSERT_FATAL(retries >= 3);
+
     write_records();
     read_records();
+
     is_loading = false;
     bus_consumer_close(&consumer, -1);
     tear_down();
@@ -217,6 +224,7 @@ set_up_each_poll(void)
     left = false;
     commits = 0;
     committed = -1;
+
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "group.id", "g");
     bus_config_set(config, "auto.commit.interval.ms", "0");
@@ -234,6 +242,7 @@ test_rejected_with_each_poll(void)
     set_up_each_poll();
     rejection = BUS_ERR_UNKNOWN_MEMBER_ID;
     rejections = INT32_MAX;
+
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
     bus_consumer_close(&consumer, -1);
     CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* per retry.backoff.ms, plus the last */
@@ -246,15 +255,19 @@ test_in_flight_with_each_poll(void)
 {
     struct bus_record record;
     set_up_each_poll();
+
     pthread_mutex_lock(&slow_disk);
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
     pthread_mutex_unlock(&slow_disk);
+
     commit_queue_drain(consumer, INT64_MAX);
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
     commit_queue_drain(consumer, INT64_MAX);
+
     CU_ASSERT_EQUAL(commits, 1);
     CU_ASSERT_EQUAL(committed, RECORDS);
+
     bus_consumer_close(&consumer, -1);
     tear_down();
 }

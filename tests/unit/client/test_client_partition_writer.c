@@ -97,10 +97,12 @@ recreate_topic_with(uint32_t flags)
     struct shm_fixture_options options = flushed;
     options.flags |= flags;
     options.topic_id[0] = (uint8_t)(fake.topic_id[0] + 7);
+
     fake_busd_stop(&fake);
     shm_fence(&fake.mapping, SHM_STATE_DELETED);
     shm_partition_fini(&fake.mapping);
     shm_fixture_fini(&fake.fixture);
+
     memcpy(fake.topic_id, options.topic_id, sizeof fake.topic_id);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fake.fixture, true, &fake.mapping), 0);
@@ -120,14 +122,18 @@ test_recreated(void)
     set_up((const char *const[]){"acks", "all", NULL});
     for (int i = 0; i < 5; i++)
         CU_ASSERT_EQUAL(send_to(0, NULL), 0);
+
+    /* The first send may still fail because of the deletion. The second must succeed. */
     recreate_topic();
     int rc = send_to(0, &offset);
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     int64_t next = rc == 0 ? 1 : 0;
+
     CU_ASSERT_EQUAL_FATAL(send_to(0, &offset), 0);
     CU_ASSERT_EQUAL(offset, next);
     /* The old log's durable offset must not carry over to the new one. */
     CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), next + 1);
+
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), 0);
     tear_down();
@@ -141,11 +147,13 @@ test_recreated_for_loans(void)
     set_up((const char *const[]){"acks", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), 0);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, NULL), 0);
+
     recreate_topic();
     int rc = bus_loan_begin(topic, loan_message(NULL, 10), &loan);
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     if (rc == 0)
         bus_loan_abort(&loan);
+
     CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), 0);
     memset(loan.value, 'x', 10);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
@@ -182,11 +190,13 @@ check_key_policy(int (*without_key)(void))
 {
     set_up((const char *const[]){"acks", "1", NULL});
     CU_ASSERT_EQUAL(without_key(), 0);
+
     recreate_topic_with(SHM_FLAG_COMPACTED);
     await_busd();
     CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(fake.mapping.control->slots[0].published, 0);
+
     recreate_topic();
     await_busd();
     CU_ASSERT_EQUAL(without_key(), 0);
@@ -205,6 +215,7 @@ check_new_partition(const char *direct)
 {
     set_up((const char *const[]){"acks", "1", "metadata.max.age.ms", "1", "direct", direct, NULL});
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 1);
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     struct bus_status status;
     int64_t deadline_ns = test_deadline();
@@ -212,6 +223,7 @@ check_new_partition(const char *direct)
         CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
         CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0); /* lets the refresh complete */
     }
+
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 2);
     CU_ASSERT_EQUAL(send_to(1, NULL), 0);
     tear_down();
@@ -234,6 +246,7 @@ test_attached_early(void)
     CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     open_bus((const char *const[]){"acks", "all", "max.block.ms", "0", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     fake_busd_stop(&fake);
     for (int32_t partition = 0; partition < 3; partition++)
         CU_ASSERT_EQUAL(send_to(partition, NULL), 0);
@@ -261,6 +274,7 @@ test_does_not_block(void)
     open_bus((const char *const[]){"max.block.ms", "0", "request.timeout.ms", "900000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL(send_to(0, NULL), -BUS_ERR_LIMIT_REACHED);
+
     fake_busd_stop(&fake);
     struct bus_message message = message_to(0);
     int rc = bus_send_async(topic, &message);
@@ -290,6 +304,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
         seen->last_error = delivery->error;
         memcpy(seen->text, bus_error(), strlen(bus_error()) + 1);
     }
+
     if (seen->resend) {
         struct bus_message message = message_to(0);
         seen->resend = false;
@@ -309,6 +324,7 @@ lose_first(struct fake_busd *busd, const struct fake_request *request)
         fake_respond(request, &response, NULL, 0);
         return true;
     }
+
     if (request->api->key != API_PRODUCE || busd->context)
         return false;
     busd->context = busd;
@@ -326,12 +342,15 @@ test_flush_goes_on(void)
     open_bus((const char *const[]){"acks", "all", "linger.ms", "900000", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     message.partition = 1;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     shm_fence(&fake.mapping, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_PARTITION_OFFLINE);
+
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
     CU_ASSERT_EQUAL(seen.callbacks, 2);
     CU_ASSERT_EQUAL(seen.failed, 1);
@@ -348,11 +367,13 @@ test_flush_of_one_fails(void)
     fake.hook = lose_first;
     open_bus((const char *const[]){"acks", "all", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
     shm_fence(&fake.mapping, SHM_STATE_OFFLINE);
     message.partition = 1;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_KAFKA_STORAGE_ERROR);
     struct shm_tail tail;
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.others[0].mapping, &tail), 0);
@@ -387,6 +408,7 @@ test_in_flight_is_bounded(void)
     open_bus(
         (const char *const[]){"acks", "0", "max.block.ms", "0", "buffer.memory", "256k", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_to(0);
     message.value = value;
     message.value_size = sizeof value;
@@ -394,6 +416,7 @@ test_in_flight_is_bounded(void)
     for (int sent = 0; rc == 0 && sent < 100; sent++)
         rc = bus_send_async(topic, &message);
     CU_ASSERT_EQUAL(rc, -BUS_ERR_QUEUE_FULL);
+
     close(stall_pipe[1]);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     tear_down();
@@ -426,21 +449,26 @@ test_unflushed_is_bounded(void)
         (const char *const[]){"acks", "all", "max.block.ms", "0", "buffer.memory", "64k", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
+    /* No flush can complete while another thread holds the lock. */
     pthread_t holder;
     char byte;
     CU_ASSERT_EQUAL_FATAL(pipe(held_pipe) | pipe(release_pipe), 0);
     CU_ASSERT_EQUAL_FATAL(pthread_create(&holder, NULL, hold_flush_lock, &fake.mapping), 0);
     CU_ASSERT_EQUAL(read(held_pipe[0], &byte, 1), 1);
+
     struct bus_message message = message_to(0);
     int rc = 0, taken = 0;
     while (rc == 0 && taken < 5000)
         taken += (rc = bus_send_async(topic, &message)) == 0;
     CU_ASSERT_EQUAL(rc, -BUS_ERR_QUEUE_FULL);
+
     close(release_pipe[1]);
     pthread_join(holder, NULL);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(seen.callbacks, taken);
     CU_ASSERT_EQUAL(seen.failed, 0);
+
     tear_down();
     close(release_pipe[0]);
     close(held_pipe[0]);
@@ -472,12 +500,14 @@ test_log_full_without_acks(void)
     fake.hook = preallocate;
     open_bus((const char *const[]){"acks", "0", "batch.size", "1000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_to(0);
     message.value = value;
     message.value_size = sizeof value;
     for (int i = 0; i < 20; i++)
         CU_ASSERT_EQUAL_FATAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+
     struct shm_tail tail;
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &tail), 0);
     CU_ASSERT_EQUAL(tail.end_offset, 20);
@@ -492,6 +522,7 @@ test_loan_of_deleted(void)
     struct bus_loan loan;
     set_up((const char *const[]){"max.block.ms", "900000", NULL});
     shm_fence(&fake.mapping, SHM_STATE_DELETED);
+
     CU_ASSERT_EQUAL(
         bus_loan_begin(topic, loan_message(NULL, 10), &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
@@ -505,6 +536,7 @@ test_loan_of_fenced(void)
     struct bus_loan loan;
     set_up((const char *const[]){"max.block.ms", "100", NULL});
     shm_fence(&fake.mapping, SHM_STATE_FENCED);
+
     int before = fake.requests;
     CU_ASSERT_EQUAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), -BUS_ERR_QUEUE_FULL);
     CU_ASSERT(fake.requests - before < 100);
@@ -523,9 +555,11 @@ test_resends_at_close(void)
     open_bus((const char *const[]){"acks", "1", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_to(0);
     fake_busd_stop(&fake);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 5), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(seen.callbacks, 1);
     CU_ASSERT_EQUAL(seen.last_error, -BUS_ERR_TIMED_OUT);
@@ -542,8 +576,10 @@ test_sends_during_close(void)
     open_bus((const char *const[]){"acks", "1", "linger.ms", "900000", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(seen.resent_rc, 0);
     CU_ASSERT_EQUAL(seen.callbacks, 2);
@@ -559,9 +595,11 @@ test_text_is_kept(void)
     struct seen seen = {0};
     set_up((const char *const[]){"acks", "1", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
+
     struct bus_message messages[2] = {message_to(0), message_to(0)};
     messages[0].partition = 5;
     CU_ASSERT_EQUAL(bus_send_many(topic, messages, 2), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     messages[0] = message_to(0);
     messages[1].value = large;
     messages[1].value_size = sizeof large;
@@ -593,12 +631,15 @@ test_limit_changes(void)
     set_up((const char *const[]){"acks", "1", NULL});
     struct shm_control *control = fake.mapping.control;
     CU_ASSERT_EQUAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
+
     atomic_store_explicit(&control->max_message_bytes, 1 << 19, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_sized(LARGE), 0);
+
     atomic_fetch_or_explicit(&control->flags, SHM_FLAG_COMPACTED, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_to(0, NULL), -BUS_ERR_INVALID_RECORD);
     atomic_fetch_and_explicit(&control->flags, ~SHM_FLAG_COMPACTED, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_to(0, NULL), 0);
+
     /* A recreated topic has its own limits, which the old control page does not show. */
     atomic_store_explicit(&control->max_message_bytes, 200, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_sized(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -641,6 +682,7 @@ enforce_limits(struct fake_busd *busd, const struct fake_request *request)
         report_limits(request);
     if (request->api->key != API_PRODUCE)
         return request->api->key == API_DESCRIBE_CONFIGS;
+
     const struct produce_request *message = request->message;
     int32_t size = message->topic_data[0].partition_data[0].records.len;
     if (size > largest_request) {
@@ -648,6 +690,7 @@ enforce_limits(struct fake_busd *busd, const struct fake_request *request)
         shutdown(request->fd, SHUT_RDWR);
         return true;
     }
+
     struct produce_response_topic_partition partition = {
         .error_code = size > largest ? BUS_ERR_MESSAGE_TOO_LARGE : 0, .log_append_time_ms = -1};
     struct produce_response_topic item = {
@@ -682,9 +725,12 @@ test_limit_changes_via_broker(void)
     fake.hook = enforce_limits;
     open_bus(NULL);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     CU_ASSERT_EQUAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
     largest = 1 << 19;
     CU_ASSERT_EQUAL(send_sized(LARGE), 0);
+
+    /* The producer learns of a lower limit only from a rejected batch. */
     largest = 3000;
     CU_ASSERT_EQUAL(send_batched(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_batched(1000), 0);
@@ -703,11 +749,13 @@ test_fetches_limit_on_fallback(void)
     closed = 0;
     set_up((const char *const[]){"batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), 0);
+
     fake_busd_stop(&fake);
     fake.via_broker = true;
     fake.hook = enforce_limits;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0); /* waits for the reconnect */
+
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_batched(30000), 0);
     CU_ASSERT_EQUAL(closed, 0);
@@ -726,18 +774,22 @@ keep_limit(const char *acks)
     open_bus((const char *const[]){
         "acks", acks, "batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), 0);
+
     /* The lower limit shows only as a disconnect, which looks like a lost response. */
     largest_request = SMALL_REQUEST;
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_REQUEST_TIMED_OUT);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "socket.request.max.bytes"));
     CU_ASSERT_EQUAL(closed, 1);
     CU_ASSERT_EQUAL(send_batched(30000), 0);
+
     /* The known limit still applies if busd stops reporting it. */
     reports_limits = false;
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(closed, 1);
+
     reports_limits = true;
     tear_down();
 }
@@ -782,10 +834,12 @@ test_stays_with_busd(void)
     fake.hook = reject_third;
     open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     int64_t until_ns = test_deadline();
     while (attached < 3 && clock_mono_ns() < until_ns)
         CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
     CU_ASSERT(attached >= 3);
+
     CU_ASSERT_EQUAL(send_to(0, NULL), 0);
     tear_down();
 }
@@ -800,7 +854,10 @@ test_flushes_after_fallback(void)
     recreate_topic(); /* so that the topic id is not zero */
     open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
+
+    /* After the restart, the writer falls back to the broker. */
     fake_busd_stop(&fake);
     attached = 0;
     fake.hook = deny_first_attach;
@@ -808,9 +865,12 @@ test_flushes_after_fallback(void)
     CU_ASSERT_EQUAL(bus_status_fetch(bus, &status), 0); /* waits for the reconnect */
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(attached, 1);
+
+    /* The second and third attach requests are for the writer and for its flush mapping. */
     int64_t until_ns = test_deadline();
     while (attached < 3 && clock_mono_ns() < until_ns)
         CU_ASSERT_EQUAL_FATAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
+
     CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), 0);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), 2);

@@ -102,13 +102,16 @@ send_three_ways(bool via_broker)
     static const char *const acks[] = {"0", "1", "all"};
     for (int i = 0; i < 3; i++) {
         set_up(via_broker, (const char *const[]){"acks", acks[i], NULL});
+
         send_one("a", 0);
         send_one("b", 1);
+
         struct bus_message messages[3] = {message_of("c"), message_of("d"), message_of("e")};
         CU_ASSERT_EQUAL(bus_send_async(topic, &messages[0]), 0);
         CU_ASSERT_EQUAL(bus_send_many(topic, messages, 3), 3);
         CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
         CU_ASSERT_EQUAL(end_offset(), 6);
+
         send_one("f", 6);
         tear_down();
     }
@@ -142,6 +145,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     seen->in_order = seen->in_order && delivery->offset == seen->next_offset &&
                      (intptr_t)opaque == seen->next_offset && delivery->timestamp_ms == 1234;
     seen->next_offset++;
+
     if (seen->again) {
         struct bus_message message = message_of("again");
         message.opaque = (void *)(intptr_t)(seen->next_offset);
@@ -159,15 +163,19 @@ call_back(bool via_broker, const char *acks, const char *linger_ms)
     set_up(via_broker,
         (const char *const[]){"acks", acks, "linger.ms", linger_ms, "batch.size", "512", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
+
     for (intptr_t i = 0; i < 1000; i++) {
         struct bus_message message = message_of("some value of a few bytes");
         message.opaque = (void *)i;
         CU_ASSERT_EQUAL_FATAL(bus_send_async(topic, &message), 0);
     }
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+
     CU_ASSERT_EQUAL(seen.count, 1000);
     CU_ASSERT_EQUAL(seen.failed, 0);
     CU_ASSERT(seen.in_order);
+
+    /* The callback of the next record sends another one. */
     seen.again = topic;
     struct bus_message message = message_of("one");
     message.opaque = (void *)(intptr_t)1000;
@@ -216,17 +224,21 @@ test_chain(void)
     struct chain chain = {.caller = pthread_self(), .left = 2000};
     set_up(false, (const char *const[]){"acks", "1", NULL});
     bus_producer_on_delivery(producer, send_next, &chain);
+
     struct bus_message message = message_of("first");
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(chain.caller_callbacks, 1);
+
     while (atomic_load(&chain.left) > 0)
         CU_ASSERT_EQUAL_FATAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(end_offset(), 2000);
+
     /* The chain must not block a close either. */
     atomic_store(&chain.left, INT_MAX);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     bus_producer_close(&producer, 10000);
     CU_ASSERT(atomic_load(&chain.left) > 0);
+
     bus_close(&bus);
     fake_busd_fini(&fake);
 }
@@ -239,10 +251,12 @@ test_rejected_without_acks(void)
     struct seen seen = {.in_order = true};
     set_up(true, (const char *const[]){"acks", "0", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
+
     struct bus_message message = message_of("");
     message.value = large;
     message.value_size = sizeof large;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(seen.failed, 1);
     tear_down();
@@ -254,9 +268,11 @@ test_linger_alone(void)
     struct seen seen = {.in_order = true};
     set_up(false, (const char *const[]){"acks", "1", "linger.ms", "1", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
+
     struct bus_message message = message_of("a");
     message.opaque = (void *)0;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     /* There is no flush: the sender sends the batch when linger.ms expires. */
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
     while (end_offset() == 0 && clock_mono_ns() < deadline_ns) {
@@ -271,21 +287,26 @@ test_partitions(void)
     set_up(false, NULL);
     struct bus_message message = message_of("a");
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 1);
+
     message.partition = 1;
     message.has_partition = true;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "partition 1"));
+
     message.partition = -2;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), -BUS_ERR_INVALID_ARGUMENT);
+
     message.partition = 0;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     message.key = "k";
     message.key_size = 1;
     message.partition = BUS_PARTITION_ANY;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+
     struct bus_topic *other;
     CU_ASSERT_EQUAL(bus_producer_topic(producer, "t", &other), 0);
     CU_ASSERT_PTR_EQUAL(other, topic);
+
     CU_ASSERT_EQUAL(
         bus_producer_topic(producer, "nix", &other), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "shmbusctl topic create nix"));
@@ -324,6 +345,7 @@ test_keys(void)
         {"", 0},                           /* 275646681 */
     };
     set_up_partitions(NULL, false, NULL);
+
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
         struct bus_message message = message_of("a");
         struct bus_delivery delivery;
@@ -343,6 +365,7 @@ test_sticky(void)
     for (int i = 0; i < BATCH; i++)
         messages[i] = message_of("a");
     set_up_partitions(NULL, false, NULL);
+
     for (int batches = 1; batches <= PARTITIONS; batches++) {
         CU_ASSERT_EQUAL(bus_send_many(topic, messages, BATCH), BATCH);
         int with_one = 0;
@@ -395,8 +418,10 @@ read_all_writings(void)
         for (int writer = 0; writer < WRITERS; writer++)
             next[writer][i] = i;
     }
+
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, assignments, PARTITIONS), 0);
+
     int read = 0, wrong = 0;
     for (int n; read < WRITERS * WRITES && (n = bus_poll(consumer, records, 100, 5000)) > 0;
          read += n)
@@ -406,6 +431,7 @@ read_all_writings(void)
             wrong += writing.number != next[writing.writer][records[i].partition];
             next[writing.writer][records[i].partition] = writing.number + PARTITIONS;
         }
+
     CU_ASSERT_EQUAL(read, WRITERS * WRITES);
     CU_ASSERT_EQUAL(wrong, 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 100, 0), 0);
@@ -429,6 +455,7 @@ write_together(bool via_broker, bool with_callback, const char *linger_ms)
     set_up_partitions(&flushed, via_broker, (const char *const[]){"linger.ms", linger_ms, NULL});
     if (with_callback)
         bus_producer_on_delivery(producer, count_delivered, &delivered);
+
     for (intptr_t i = 0; i < WRITERS; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, write_many, (void *)i), 0);
     for (int i = 0; i < WRITERS; i++) {
@@ -437,6 +464,8 @@ write_together(bool via_broker, bool with_callback, const char *linger_ms)
         CU_ASSERT_PTR_NULL(failed);
     }
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+
+    /* The records of bus_send() get no callback. */
     int waited = (WRITES + WAIT_EVERY - 1) / WAIT_EVERY;
     CU_ASSERT_EQUAL(delivered, with_callback ? WRITERS * (WRITES - waited) : 0);
     read_all_writings();
@@ -468,8 +497,11 @@ test_partitioner(void)
     int32_t add = -1;
     set_up(false, NULL);
     bus_producer_set_partitioner(producer, outside, &add);
+
+    /* The partitioner returns the last partition, and then one that does not exist. */
     struct bus_message message = message_of("a");
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+
     add = 0;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "partitioner"));
@@ -492,6 +524,7 @@ test_partitioner_decides(void)
     struct bus_delivery delivery;
     set_up_partitions(NULL, false, NULL);
     bus_producer_set_partitioner(producer, by_digit, NULL);
+
     for (int32_t i = 0; i < PARTITIONS; i++) {
         char digit = (char)('0' + i);
         message.key = &digit;
@@ -508,9 +541,11 @@ test_bad_records(void)
 {
     static char large[1 << 19];
     set_up(false, NULL);
+
     struct bus_message message = message_of("a");
     message.timestamp_ms = -2;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_INVALID_TIMESTAMP);
+
     message = message_of("");
     message.value = large;
     message.value_size = sizeof large;
@@ -518,11 +553,13 @@ test_bad_records(void)
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), -BUS_ERR_MESSAGE_TOO_LARGE);
     struct bus_message messages[2] = {message_of("fits"), message};
     CU_ASSERT_EQUAL(bus_send_many(topic, messages, 2), 1);
+
     message = message_of("a");
     struct bus_header header = {0};
     message.headers = &header;
     message.header_count = 1;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_INVALID_ARGUMENT);
+
     CU_ASSERT_EQUAL(end_offset(), 1);
     tear_down();
 }
@@ -534,8 +571,10 @@ test_keys_of_compacted(void)
         .flags = SHM_FLAG_COMPACTED, .segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     set_up_with(&options, false, NULL);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+
     struct bus_message message = message_of("a");
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_INVALID_RECORD);
+
     message.key = "k";
     message.key_size = 1;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
@@ -548,6 +587,7 @@ check_loans(bool via_broker)
     set_up(via_broker, (const char *const[]){"acks", "1", NULL});
     struct bus_loan loan;
     struct bus_delivery delivery;
+
     CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message("key", 100), &loan), 0);
     CU_ASSERT_EQUAL(loan.value_size, 100);
     memset(loan.value, 'v', 100);
@@ -555,6 +595,8 @@ check_loans(bool via_broker)
     CU_ASSERT_EQUAL(delivery.offset, 0);
     CU_ASSERT_PTR_NULL(loan.value);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), -BUS_ERR_WRONG_STATE);
+
+    /* An aborted loan takes no offset, and a second abort is harmless. */
     CU_ASSERT_EQUAL_FATAL(bus_loan_begin(topic, loan_message(NULL, 10), &loan), 0);
     bus_loan_abort(&loan);
     bus_loan_abort(&loan);
@@ -574,10 +616,12 @@ test_busd_down(void)
 {
     set_up(false, (const char *const[]){"acks", "all", NULL});
     send_one("a", 0);
+
     fake_busd_stop(&fake);
     for (int i = 1; i < 100; i++)
         send_one("b", i);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     for (int i = 100; i < 200; i++)
         send_one("c", i);
@@ -589,10 +633,12 @@ test_via_broker_busd_down(void)
 {
     set_up(true, (const char *const[]){"acks", "1", "linger.ms", "1", NULL});
     send_one("a", 0);
+
     fake_busd_stop(&fake);
     struct bus_message message = message_of("b");
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(bus_flush(producer, 5), -BUS_ERR_TIMED_OUT);
+
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(end_offset(), 2);
@@ -610,6 +656,7 @@ test_log_full(void)
             "acks", "1", "max.block.ms", "0", "buffer.memory", "64k", "batch.size", "1000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     bus_producer_on_delivery(producer, on_delivery, &seen);
+
     static char value[900];
     struct bus_message message = message_of("");
     message.value = value;
@@ -619,6 +666,7 @@ test_log_full(void)
         rc = bus_send_async(topic, &message);
     /* With max.block.ms=0, each batch fails on the sender's first attempt, or the buffer fills. */
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_QUEUE_FULL);
+
     int flushed = bus_flush(producer, 10000);
     CU_ASSERT_EQUAL(flushed, -BUS_ERR_DISK_FULL);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "no preallocated log space"));
@@ -633,6 +681,7 @@ next_generation(struct fake_busd *busd, const struct fake_request *request)
 {
     if (request->api->key != API_ATTACH_PARTITION || busd->context == NULL)
         return false;
+
     struct shm_fixture *next = busd->context;
     struct shm_tail tail;
     shm_partition_tail(&busd->mapping, &tail);
@@ -654,10 +703,12 @@ test_fenced(void)
     struct shm_fixture_options options = {.segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     set_up(false, (const char *const[]){"acks", "all", NULL});
     send_one("a", 0);
+
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&next, &options), 0);
     fake.context = &next;
     fake.hook = next_generation;
     shm_fence(&fake.mapping, SHM_STATE_FENCED);
+
     send_one("b", 1);
     send_one("c", 2);
     CU_ASSERT_EQUAL(fake.generation, 2);
@@ -698,6 +749,8 @@ test_evicts(void)
     char byte;
     set_up(false, (const char *const[]){"acks", "all", NULL});
     send_one("a", 0);
+
+    /* Another writer stalls while it holds the append lock. */
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fake.fixture, true, &zombie_mapping), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&next, &options), 0);
     CU_ASSERT_EQUAL_FATAL(pipe(locked_pipe), 0);
@@ -707,11 +760,13 @@ test_evicts(void)
     zombie_pipe[1] = locked_pipe[1];
     CU_ASSERT_EQUAL_FATAL(pthread_create(&zombie, NULL, hold_lock, &zombie_mapping), 0);
     CU_ASSERT_EQUAL_FATAL(read(locked_pipe[0], &byte, 1), 1);
+
     fake.context = &next;
     fake.hook = evict_on_report;
     send_one("b", 1);
     send_one("c", 2);
     CU_ASSERT_EQUAL(fake.generation, 2);
+
     CU_ASSERT_EQUAL(write(release_pipe[1], "", 1), 1);
     pthread_join(zombie, NULL);
     for (int i = 0; i < 2; i++) {
@@ -727,6 +782,7 @@ test_deleted(void)
 {
     set_up(false, (const char *const[]){"acks", "1", NULL});
     send_one("a", 0);
+
     shm_fence(&fake.mapping, SHM_STATE_DELETED);
     struct bus_message message = message_of("b");
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -740,12 +796,15 @@ test_close_late(void)
     set_up(true, (const char *const[]){"acks", "1", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
     send_one("a", 0); /* so that the writer is open */
+
     fake_busd_stop(&fake);
     struct bus_message message = message_of("b");
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 5), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(seen.count, 1);
     CU_ASSERT_EQUAL(seen.failed, 1);
+
     bus_close(&bus);
     fake_busd_fini(&fake);
 }

@@ -47,6 +47,7 @@ set_up(bool via_broker, fake_hook *hook, const char *const *pairs)
     fake.via_broker = via_broker;
     fake.hook = hook;
     batches = 0;
+
     struct bus_config *config = bus_config_new();
     CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "socket.path", fake.path), 0);
     for (; *pairs; pairs += 2)
@@ -101,6 +102,7 @@ test_delivery_timeout(void)
     set_up(true, keep_silent, SETTINGS("delivery.timeout.ms", "50"));
     expect_timeout();
     tear_down();
+
     set_up(true, NULL, SETTINGS("delivery.timeout.ms", "1000", "acks", "1"));
     fake_busd_stop(&fake);
     expect_timeout();
@@ -130,11 +132,13 @@ static void
 test_in_flight(void)
 {
     set_up(true, keep_silent, SETTINGS("acks", "1", "max.in.flight.requests.per.connection", "2"));
+
     CU_ASSERT_EQUAL(queue_batches(10), 0);
     int64_t until_ns = clock_mono_ns() + INT64_C(10000000000);
     do {
         CU_ASSERT_EQUAL(bus_flush(producer, 50), -BUS_ERR_TIMED_OUT);
     } while (batches < 2 && clock_mono_ns() < until_ns);
+
     tear_down();
     CU_ASSERT_EQUAL(batches, 2);
 }
@@ -147,6 +151,7 @@ test_blocks(void)
         SETTINGS("acks", "1", "buffer.memory", "256k", "delivery.timeout.ms", "100"));
     CU_ASSERT_EQUAL(queue_batches(12), 0);
     tear_down();
+
     set_up(true, keep_silent, SETTINGS("acks", "1", "buffer.memory", "256k", "max.block.ms", "20"));
     CU_ASSERT_EQUAL(queue_batches(12), -BUS_ERR_QUEUE_FULL);
     tear_down();
@@ -170,6 +175,7 @@ report_duplicate(struct fake_busd *busd, const struct fake_request *request)
 {
     if (!keep_silent(busd, request))
         return false;
+
     const struct produce_request *message = request->message;
     const struct bytes *records = &message->topic_data[0].partition_data[0].records;
     CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &resent), BATCH_OK);
@@ -184,14 +190,19 @@ test_append_in_doubt(void)
     set_up(false, report_duplicate, SETTINGS("acks", "all", "delivery.timeout.ms", "10000"));
     CU_ASSERT_EQUAL(send_one(NULL), 0);
     CU_ASSERT_EQUAL(batches, 0);
+
+    /* The page is fenced just after the write, so the producer cannot know whether the batch is in
+     * the log. */
     write_spy = (struct write_spy){.after_write = fence};
     CU_ASSERT_EQUAL(send_one(&delivery), 0);
+
     CU_ASSERT_EQUAL(delivery.offset, FOUND_AT);
     CU_ASSERT_EQUAL(write_spy.count, 1);
     CU_ASSERT_EQUAL(batches, 1);
     CU_ASSERT(resent.producer_id >= 0);
     CU_ASSERT_EQUAL(resent.producer_epoch, 0);
     CU_ASSERT_EQUAL(resent.base_sequence, 1);
+
     tear_down();
     write_spy.after_write = NULL;
 }
@@ -218,6 +229,7 @@ test_rejected_after_doubt(void)
         {"true", BUS_ERR_DISK_FULL, BUS_ERR_DISK_FULL},
         {"false", BUS_ERR_DISK_FULL, BUS_ERR_REQUEST_TIMED_OUT},
     };
+
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
         final_error = rows[i].error;
         set_up(true, time_out_then_reject,

@@ -28,12 +28,14 @@ serve_if_leader(struct fake_busd *busd, const struct fake_request *request)
 {
     if (request->api->key != API_LIST_OFFSETS && request->api->key != API_DELETE_RECORDS)
         return false;
+
     if (request->node == dying) {
         busd->unreachable = dying;
         busd->leader = 2;
         shutdown(request->fd, SHUT_RDWR);
         return true;
     }
+
     if (request->api->key != API_LIST_OFFSETS)
         return false;
     struct list_offsets_response_topic_partition partition = {.offset = request->node,
@@ -57,6 +59,7 @@ set_up(bool is_cluster)
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
     fake.is_cluster = is_cluster;
     fake.hook = serve_if_leader;
+
     CU_ASSERT_PTR_NOT_NULL_FATAL(config);
     CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "socket.path", fake.path), 0);
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
@@ -95,14 +98,19 @@ test_follows_leader(void)
     set_up(true);
     fake.leader = 1;
     CU_ASSERT_EQUAL(serving_broker(), 1);
+
+    /* The route is cached, so the second call needs no lookup. */
     int requests = fake.requests;
     CU_ASSERT_EQUAL(serving_broker(), 1);
     CU_ASSERT_EQUAL(fake.requests, requests + 1);
+
+    /* The connection to broker 1 is reused when that broker leads again. */
     fake.leader = 0;
     CU_ASSERT_EQUAL(serving_broker(), 0);
     fake.leader = 1;
     CU_ASSERT_EQUAL(serving_broker(), 1);
     CU_ASSERT_EQUAL(fake.connections, 2);
+
     dying = 1;
     CU_ASSERT_EQUAL(serving_broker(), 2);
     tear_down();
@@ -115,6 +123,7 @@ test_briefly_offline(void)
         set_up(leader > 0);
         fake.leader = leader;
         offline_responses = 2;
+
         CU_ASSERT_EQUAL(serving_broker(), leader);
         CU_ASSERT_EQUAL(offline_responses, 0);
         tear_down();
@@ -126,6 +135,7 @@ test_not_idempotent(void)
 {
     set_up(true);
     fake.leader = dying = 1;
+
     CU_ASSERT_EQUAL(
         bus_records_delete(bus, "t", 0, BUS_OFFSET_END, NULL), -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "broker 1"));
@@ -139,16 +149,19 @@ test_lookups(void)
     struct partition_route route;
     int32_t nodes[ROUTER_NODES_MAX], node;
     set_up(true);
+
     fake.leader = fake.coordinator = -1;
     CU_ASSERT_EQUAL(router_find_leader(bus, "t", 0, false, test_deadline(), &route), 0);
     CU_ASSERT_EQUAL(route.leader, -1);
     CU_ASSERT_EQUAL(router_find_coordinator(bus, "g", test_deadline(), &node),
         -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+
     fake.leader = fake.coordinator = 2;
     CU_ASSERT_EQUAL(router_find_leader(bus, "t", 0, false, test_deadline(), &route), 0);
     CU_ASSERT(route.leader == 2 && !route.is_local_in_sync);
     CU_ASSERT_EQUAL(router_find_coordinator(bus, "g", test_deadline(), &node), 0);
     CU_ASSERT_EQUAL(node, 2);
+
     CU_ASSERT_EQUAL(router_find_leader(bus, "t", 1, false, test_deadline(), &route),
         -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(router_find_leader(bus, "u", 0, false, test_deadline(), &route),
@@ -163,13 +176,16 @@ test_unreachable(void)
     struct conn *conn;
     set_up(true);
     fake.unreachable = 1;
+
     CU_ASSERT_EQUAL_FATAL(router_conn(bus, 1, &conn), 0);
     CU_ASSERT_EQUAL(conn_await_attempt(conn, test_deadline()), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_STRING_EQUAL(err_text(), "the broker is down");
+
     fake_busd_stop(&fake);
     for (int i = 0; i < 2; i++)
         CU_ASSERT_EQUAL(conn_await_attempt(conn, test_deadline()), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_EQUAL(conn_absent_ms(conn), 0);
+
     fake.unreachable = 0;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     CU_ASSERT_EQUAL(conn_await(conn, test_deadline()), 0);

@@ -27,6 +27,7 @@ expect_rejected(const char *name, const char *value)
     char copy[SETTINGS_STRING_BYTES_MAX] = "";
     if (before)
         memcpy(copy, before, strlen(before) + 1);
+
     CU_ASSERT_EQUAL(bus_config_set(config, name, value), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), name));
     if (before)
@@ -43,6 +44,7 @@ test_numbers(void)
     expect("buffer.memory", "1g", "1073741824");
     expect("buffer.memory", "1GiB", "1073741824");
     expect("buffer.memory", "1GB", "1000000000");
+
     expect("delivery.timeout.ms", "1w", "604800000");
     expect("spin.us", "1s", "1000000");
     expect("linger.ms", "5", "5");
@@ -60,6 +62,7 @@ test_number_limits(void)
     expect_rejected("linger.ms", "-2");
     expect("batch.size", "128", "128");
     expect_rejected("batch.size", "127");
+
     expect_rejected("batch.size", "");
     expect_rejected("batch.size", "x");
     expect_rejected("batch.size", "10q");
@@ -79,11 +82,14 @@ test_choices(void)
     expect("acks", "-1", "all");
     expect("compression.type", "ZSTD", "zstd");
     expect("auto.offset.reset", "earliest", "earliest");
+
     expect_rejected("acks", "2");
     expect_rejected("acks", "al");
     expect_rejected("compression.type", "brotli");
+
     expect("isolation.level", "read_committed", "read_committed");
     expect_rejected("isolation.level", "serializable");
+
     expect("allow.auto.create.topics", "FALSE", "false");
     expect_rejected("allow.auto.create.topics", "1");
 }
@@ -93,12 +99,15 @@ test_strings(void)
 {
     char path[200];
     memset(path, 'p', sizeof path);
+    /* The path of a Unix socket has at most 107 bytes. */
     path[107] = '\0';
     expect("socket.path", path, path);
+
     path[107] = 'p';
     path[108] = '\0';
     expect_rejected("socket.path", path);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "use a shorter one"));
+
     expect_rejected("no.such.thing", "1");
 }
 
@@ -108,6 +117,7 @@ test_definitions(void)
     struct bus_config *config = bus_config_new();
     struct bus_config_info def;
     size_t count = 0;
+
     for (; bus_config_info_get(count, &def) == 0; count++) {
         CU_ASSERT(strlen(def.description) > 10);
         CU_ASSERT_STRING_EQUAL(bus_config_get(config, def.name), def.default_value);
@@ -115,13 +125,15 @@ test_definitions(void)
         CU_ASSERT(strcmp(def.type, "string") == 0 || *def.range);
     }
     CU_ASSERT(count > 20);
+
     CU_ASSERT_EQUAL(bus_config_info_get(count, &def), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_PTR_NULL(bus_config_get(config, "no.such.thing"));
+
     bus_config_free(&config);
     bus_config_free(&config);
 }
 
-/** The defaults in Kafka's documentation. */
+/** The defaults in Kafka's documentation, except that Kafka's auto.offset.reset is "latest". */
 static void
 test_promised_defaults(void)
 {
@@ -139,6 +151,7 @@ test_promised_defaults(void)
         {"fetch.max.bytes", "52428800"},
         {"max.partition.fetch.bytes", "1048576"},
     };
+
     struct bus_config *config = bus_config_new();
     for (size_t i = 0; i < sizeof promised / sizeof promised[0]; i++) {
         const char *value = bus_config_get(config, promised[i][0]);
@@ -153,13 +166,16 @@ test_parsed(void)
 {
     struct bus_config *config = bus_config_new();
     struct settings settings;
+
     settings_from_config(NULL, &settings);
     CU_ASSERT_EQUAL(settings.acks, SETTING_ACKS_ALL);
     CU_ASSERT_EQUAL(settings.linger_ms, -1);
+
     CU_ASSERT_EQUAL(bus_config_set(config, "acks", "1"), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "isolation.level", "read_durable"), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", "/a/b"), 0);
     settings_from_config(config, &settings);
+
     CU_ASSERT_EQUAL(settings.acks, SETTING_ACKS_LEADER);
     CU_ASSERT_EQUAL(settings.isolation_level, SETTING_READ_DURABLE);
     CU_ASSERT_STRING_EQUAL(settings.socket_path, "/a/b");

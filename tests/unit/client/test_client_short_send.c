@@ -67,6 +67,7 @@ sends_short(struct client client, const struct bus_message *message, struct bus_
 {
     struct partition_writer *writer = topic_writer(client.topic, 0);
     CU_ASSERT_EQUAL_FATAL(bus_send(client.topic, message, delivery), 0);
+
     pthread_mutex_lock(&writer->lock.mutex);
     bool is_open = writer->tick.tv_nsec != WINDOW_CLOSED;
     pthread_mutex_unlock(&writer->lock.mutex);
@@ -91,6 +92,7 @@ send_and_read(struct client client, const struct bus_message *message, int64_t *
     struct shm_segment *segment;
     struct batch_header header;
     CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.mapping, 0, &segment), 0);
+
     const uint8_t *at = segment->bytes;
     for (int64_t offset = 0; offset <= delivery.offset; offset++, at += batch_bytes(&header)) {
         CU_ASSERT_EQUAL_FATAL(batch_header_read(at, 4096, &header), BATCH_OK);
@@ -98,6 +100,7 @@ send_and_read(struct client client, const struct bus_message *message, int64_t *
         CU_ASSERT(batch_crc_ok(at, batch_bytes(&header)));
     }
     CU_ASSERT_EQUAL(at - segment->bytes, tail().position);
+
     *timestamp_ms = delivery.timestamp_ms;
     return header;
 }
@@ -110,21 +113,26 @@ test_fields(void)
     int64_t timestamp_ms;
     set_up();
     struct client client = open_client(false);
+
     fake.mapping.control->leader_epoch = 7;
     dated.has_timestamp = true;
     struct batch_header header = send_and_read(client, &dated, &timestamp_ms);
     CU_ASSERT(header.max_timestamp == 0 && timestamp_ms == 0 && header.leader_epoch == 7);
+
     int64_t before_ms = clock_wall_coarse_ms();
     header = send_and_read(client, &small, &timestamp_ms);
     CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
     CU_ASSERT_EQUAL(header.producer_id, topic_writer(client.topic, 0)->idempotence.producer_id);
     CU_ASSERT_EQUAL(header.base_sequence, header.producer_id < 0 ? -1 : header.base_offset);
+
     fake.mapping.control->flags |= SHM_FLAG_LOG_APPEND_TIME;
     header = send_and_read(client, &dated, &timestamp_ms);
     CU_ASSERT(header.attributes & BATCH_ATTR_LOG_APPEND);
     CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
+
     bus_producer_get_counters(client.producer, &counters);
     CU_ASSERT(counters.records == (uint64_t)tail().end_offset && counters.bytes == tail().position);
+
     bus_producer_close(&client.producer, 0);
     tear_down();
 }
@@ -135,6 +143,7 @@ test_rules(void)
     static const char large[200];
     set_up();
     struct client client = open_client(true);
+
     send_until_short(client, &small);
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &(struct bus_message){.value_size = 1}),
         -BUS_ERR_INVALID_ARGUMENT);
@@ -142,16 +151,19 @@ test_rules(void)
         -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &(struct bus_message){.timestamp_ms = -2}),
         -BUS_ERR_INVALID_TIMESTAMP);
+
     send_until_short(client, &small);
     fake.mapping.control->max_message_bytes = sizeof large;
     CU_ASSERT_EQUAL(
         bus_send_async(client.topic, &(struct bus_message){.value = large, .value_size = 200}),
         -BUS_ERR_MESSAGE_TOO_LARGE);
+
     send_until_short(client, &small);
     fake.mapping.control->flags |= SHM_FLAG_COMPACTED;
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), -BUS_ERR_INVALID_RECORD);
     send_until_short(client, &(struct bus_message){.key = "k", .key_size = 1});
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), -BUS_ERR_INVALID_RECORD);
+
     bus_producer_close(&client.producer, 0);
     tear_down();
 }
@@ -173,16 +185,23 @@ test_hand_over(void)
     set_up();
     struct client first = open_client(true), second = open_client(true);
     struct client shared = open_client(false);
+
     CU_ASSERT_FALSE(gets_bias(shared));
     CU_ASSERT_EQUAL(gets_bias(first), bias_is_supported());
+
+    /* Other producers take the bias away, but only its owner gets it back, until the owner
+     * closes. */
     CU_ASSERT_FALSE(gets_bias(shared));
     CU_ASSERT_FALSE(gets_bias(second));
     CU_ASSERT_EQUAL(gets_bias(first), bias_is_supported());
+
     bus_producer_close(&first.producer, 0);
     CU_ASSERT(fake.mapping.control->append_lock == 0 && fake.mapping.control->bias_owner == 0);
     CU_ASSERT_EQUAL(gets_bias(second), bias_is_supported());
+
     fake.mapping.control->flags &= ~(uint32_t)SHM_FLAG_BIAS; /* as after a downgrade of busd */
     CU_ASSERT_FALSE(gets_bias(second));
+
     bus_producer_close(&second.producer, 0);
     bus_producer_close(&shared.producer, 0);
     tear_down();
@@ -211,6 +230,7 @@ send_numbered(void *context)
             .opaque = sender};
         sender->failures += n % 97 == 0 ? bus_send_many(sender->client.topic, &message, 1) != 1
                                         : bus_send_async(sender->client.topic, &message) != 0;
+
         if (n % 501 == 0)
             sender->failures += bus_flush(sender->client.producer, -1) != 0;
         if (n % 50 == 0)
@@ -230,10 +250,12 @@ test_threads(void)
     struct client exclusive = open_client(true), shared = open_client(false);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &(struct bus_assignment){.topic = "t"}, 1), 0);
+
     for (int32_t i = 0; i <= THREADS; i++) {
         senders[i] = (struct sender){.client = i < THREADS ? exclusive : shared, .id = i};
         CU_ASSERT_FATAL(pthread_create(&senders[i].thread, NULL, send_numbered, &senders[i]) == 0);
     }
+
     bool is_ordered = true;
     for (int offset = 0; offset < (THREADS + 1) * RECORDS && is_ordered; offset++) {
         int32_t value[2] = {-1};
@@ -243,12 +265,14 @@ test_threads(void)
                      record.offset == offset;
     }
     CU_ASSERT(is_ordered);
+
     for (int i = 0; i <= THREADS; i++) {
         pthread_join(senders[i].thread, NULL);
         CU_ASSERT_EQUAL(senders[i].failures, 0);
     }
     CU_ASSERT_EQUAL(tail().end_offset, (THREADS + 1) * RECORDS);
     CU_ASSERT(fake.mapping.control->bias_count > 0 || !bias_is_supported());
+
     bus_consumer_close(&consumer, -1);
     bus_producer_close(&exclusive.producer, 0);
     bus_producer_close(&shared.producer, 0);
@@ -273,10 +297,12 @@ check_report(void *context, void *opaque, const struct bus_delivery *delivery)
     reported.faults += delivery->error != 0 || delivery->offset != reported.next_offset++;
     if (opaque)
         ((struct sender *)opaque)->reports++;
+
     if (reported.resends > 0) {
         reported.resends--;
         reported.faults += bus_send_async(reported.client.topic, &small) != 0;
     }
+
     if (delivery->offset % 41 == 0)
         sched_yield(); /* so that other threads send meanwhile on one CPU too */
     reported.depth--;
@@ -300,21 +326,26 @@ test_callback(void)
     set_up();
     struct client client = open_reporting_client();
     const struct partition_writer *writer = topic_writer(client.topic, 0);
+
     for (int i = 1; i <= RECORDS; i++) {
         CU_ASSERT_EQUAL_FATAL(bus_send_async(client.topic, &traced), 0);
         CU_ASSERT_EQUAL_FATAL(reported.next_offset, i);
     }
     CU_ASSERT(writer->batches_created < RECORDS / 10);
+
+    /* A record that the callback sends is reported too. */
     reported.resends = 1;
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &traced), 0);
     CU_ASSERT_EQUAL(bus_flush(client.producer, -1), 0);
     CU_ASSERT_EQUAL(reported.next_offset, RECORDS + 2);
+
     int64_t timestamp_ms;
     send_and_read(client, &traced, &timestamp_ms); /* bus_send() makes no report */
     traced.headers = &(struct bus_header){.key = NULL};
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &traced), -BUS_ERR_INVALID_ARGUMENT);
     traced.headers = NULL;
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &traced), -BUS_ERR_INVALID_ARGUMENT);
+
     bus_producer_close(&client.producer, 0);
     CU_ASSERT(reported.next_offset == RECORDS + 2 && reported.faults == 0);
     tear_down();
@@ -326,6 +357,7 @@ test_callback_threads(void)
     struct sender senders[THREADS];
     set_up();
     struct client client = open_reporting_client();
+
     for (int32_t i = 0; i < THREADS; i++) {
         senders[i] = (struct sender){.client = client, .id = i};
         CU_ASSERT_FATAL(pthread_create(&senders[i].thread, NULL, send_numbered, &senders[i]) == 0);
@@ -333,9 +365,11 @@ test_callback_threads(void)
     for (int i = 0; i < THREADS; i++)
         pthread_join(senders[i].thread, NULL);
     CU_ASSERT_EQUAL(bus_flush(client.producer, -1), 0);
+
     for (int i = 0; i < THREADS; i++)
         CU_ASSERT(senders[i].failures == 0 && senders[i].reports == RECORDS);
     CU_ASSERT_EQUAL(reported.faults, 0);
+
     bus_producer_close(&client.producer, 0);
     tear_down();
 }
@@ -362,14 +396,17 @@ test_similar(void)
     };
     static struct bus_message messages[COUNT];
     struct bus_consumer *consumer;
+
     set_up();
     struct client client = open_reporting_client();
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &(struct bus_assignment){.topic = "t"}, 1), 0);
+
     for (size_t k = 0; k < sizeof odd / sizeof odd[0]; k++) {
         for (int i = 0; i < COUNT; i++)
             messages[i] = i == ODD ? odd[k].message : small;
         CU_ASSERT_EQUAL_FATAL(bus_send_many(client.topic, messages, COUNT), odd[k].accepted);
+
         for (int i = 0; i < odd[k].accepted; i++) {
             const struct bus_message *sent = &messages[i];
             struct bus_record got;
@@ -381,6 +418,7 @@ test_similar(void)
         }
     }
     CU_ASSERT(reported.next_offset == tail().end_offset && reported.faults == 0);
+
     bus_consumer_close(&consumer, -1);
     bus_producer_close(&client.producer, 0);
     tear_down();
@@ -395,11 +433,13 @@ test_wakes(void)
     CU_ASSERT_EQUAL(gets_bias(client), bias_is_supported());
     wait_init(&set);
     wait_add(&set, &fake.mapping);
+
     for (int i = 0; i < WARM_UP_MAX; i++) {
         wait_begin(&set);
         CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), 0);
         CU_ASSERT_NOT_EQUAL(fake.mapping.control->wake_seq, set.entries[0].seen);
     }
+
     bus_producer_close(&client.producer, 0);
     tear_down();
 }

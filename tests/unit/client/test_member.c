@@ -29,6 +29,7 @@ expect_heartbeat(int32_t epoch, const char *owned)
     char digits[DIGITS + 1] = "";
     CU_ASSERT_EQUAL_FATAL(next(), MEMBER_SEND_HEARTBEAT);
     CU_ASSERT_EQUAL_FATAL(member_build_heartbeat(&member, &arena, &sent), 0);
+
     CU_ASSERT_EQUAL(sent.member_epoch, epoch);
     CU_ASSERT_EQUAL(sent.topic_partitions_count, epoch < 0 ? -1 : *owned != '\0');
     for (int32_t i = 0; *owned && i < sent.topic_partitions[0].partitions_count; i++)
@@ -70,6 +71,7 @@ expect_assignment(const char *expected)
     struct member_partition *partitions;
     size_t count;
     char digits[DIGITS + 1] = "";
+
     CU_ASSERT_EQUAL_FATAL(member_pending_action(&member), MEMBER_ACTION_ASSIGN);
     CU_ASSERT_EQUAL_FATAL(member_take_assignment(&member, &partitions, &count), 0);
     for (size_t i = 0; i < count; i++)
@@ -85,8 +87,10 @@ expect_lost(void)
 {
     CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_LOST);
     CU_ASSERT_EQUAL(member_lease_ms(&member), 0);
+
     now_ms += RETRY_MS;
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+
     member_on_poll(&member, now_ms, now_ms);
     member_on_lost(&member);
     CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
@@ -110,6 +114,7 @@ start(const char *instance_id)
                              .session_ms = SESSION_MS,
                              .poll_ms = POLL_MS,
                              .retry_ms = RETRY_MS});
+
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
     subscribe("t");
     expect_heartbeat(0, "");
@@ -140,11 +145,13 @@ test_heartbeats(void)
     CU_ASSERT(is_full() && sent.wait_ms == 0 && sent.leave_on_disconnect && !sent.replaces);
     CU_ASSERT_EQUAL(sent.session_timeout_ms, SESSION_MS);
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+
     respond(1, "0");
     expect_heartbeat(1, "0"); /* although the application has not seen the partition */
     CU_ASSERT(!is_full() && sent.wait_ms > 0 && sent.leave_on_disconnect);
     expect_assignment("0");
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+
     respond(1, NULL);
     expect_heartbeat(1, "0");
     respond(1, "0");
@@ -156,15 +163,21 @@ static void
 test_revocation(void)
 {
     join(NULL);
+
+    /* The heartbeats report partition 1 until the application has released it. */
     respond(1, "0");
     expect_heartbeat(1, "01");
     expect_assignment("0");
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+
+    /* The release ends the heartbeat that is waiting at the coordinator, so that the next one can
+     * report it. */
     member_on_revoked(&member);
     CU_ASSERT_EQUAL(next(), MEMBER_END_WAIT);
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
     respond(1, NULL);
     expect_heartbeat(1, "0");
+
     respond(2, "02");
     expect_assignment("02");
     CU_ASSERT_EQUAL(member_lease_ms(&member), SESSION_MS);
@@ -177,6 +190,7 @@ test_unseen_partition(void)
     join(NULL);
     respond(2, "012");
     expect_heartbeat(2, "012");
+
     respond(2, "01");
     expect_heartbeat(2, "01");
     finish();
@@ -190,9 +204,11 @@ test_assignment_during_revocation(void)
     respond(1, "0");
     expect_assignment("0");
     expect_heartbeat(1, "01");
+
     respond(2, "1");
     member_on_revoked(&member);
     expect_heartbeat(2, "01");
+
     expect_assignment("1");
     member_on_revoked(&member);
     respond(2, NULL);
@@ -205,6 +221,7 @@ test_subscription(void)
 {
     const char *const topics[] = {"^a", "t", "^b$"};
     join(NULL);
+
     CU_ASSERT_EQUAL(member_subscribe(&member, now_ms, topics, 3), 0);
     CU_ASSERT_EQUAL(next(), MEMBER_END_WAIT);
     respond(1, NULL);
@@ -212,6 +229,7 @@ test_subscription(void)
     CU_ASSERT_EQUAL_FATAL(sent.subscribed_topic_names_count, 1);
     CU_ASSERT_STRING_EQUAL(sent.subscribed_topic_names[0], "t");
     CU_ASSERT_STRING_EQUAL(sent.subscribed_topic_regex, "(?:^a).*|(?:^b$).*");
+
     respond(1, NULL);
     subscribe("u");
     expect_heartbeat(1, "01");
@@ -225,17 +243,21 @@ test_retries(void)
     static const int16_t errors[] = {BUS_ERR_NOT_COORDINATOR, BUS_ERR_COORDINATOR_NOT_AVAILABLE,
         BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, BUS_ERR_NONE};
     join(NULL);
+
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
         if (errors[i] == BUS_ERR_NONE)
             member_on_disconnect(&member, now_ms);
         else
             reject(errors[i]);
+
         CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
         CU_ASSERT_EQUAL(until_ms, now_ms + RETRY_MS);
+
         now_ms = until_ms;
         expect_heartbeat(1, "01");
         CU_ASSERT(is_full());
     }
+
     CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
     CU_ASSERT_EQUAL(member_lease_ms(&member), SESSION_MS);
     finish();
@@ -248,6 +270,7 @@ test_removed(void)
         BUS_ERR_UNKNOWN_MEMBER_ID, BUS_ERR_FENCED_MEMBER_EPOCH, BUS_ERR_GROUP_ID_NOT_FOUND};
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
         join(NULL);
+
         reject(errors[i]);
         expect_lost();
         expect_heartbeat(0, "");
@@ -263,12 +286,15 @@ test_rejected_join(void)
         BUS_ERR_GROUP_MAX_SIZE_REACHED, BUS_ERR_INVALID_REGULAR_EXPRESSION};
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
         start(NULL);
+
         reject(errors[i]);
         now_ms += SESSION_MS;
         member_on_poll(&member, now_ms, now_ms);
+
         CU_ASSERT(next() == MEMBER_WAIT && until_ms == INT64_MAX);
         CU_ASSERT_EQUAL(member.failure, -errors[i]);
         CU_ASSERT_FALSE(member_build_leave(&member, &sent));
+
         subscribe("t");
         expect_heartbeat(0, "");
         finish();
@@ -279,9 +305,11 @@ static void
 test_failure_leaves(void)
 {
     join(NULL);
+
     reject(BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     now_ms += RETRY_MS;
     expect_heartbeat(-1, "");
+
     respond(-1, NULL);
     expect_lost();
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
@@ -295,6 +323,7 @@ test_falling_epoch(void)
     start(NULL);
     respond(5, "");
     expect_heartbeat(5, "");
+
     respond(4, "0");
     CU_ASSERT_EQUAL(member.failure, -BUS_ERR_UNKNOWN_SERVER_ERROR);
     CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
@@ -305,17 +334,23 @@ static void
 test_session(void)
 {
     join(NULL);
+
+    /* This response is for the heartbeat that was sent at time 0. */
     now_ms = 900;
     respond(1, NULL);
     CU_ASSERT_EQUAL(member_lease_ms(&member), SESSION_MS);
     expect_heartbeat(1, "01");
+
     now_ms = 1800;
     respond(1, NULL);
     CU_ASSERT_EQUAL(member_lease_ms(&member), 900 + SESSION_MS);
     expect_heartbeat(1, "01");
+
+    /* The third heartbeat gets no response. */
     CU_ASSERT(next() == MEMBER_WAIT && until_ms == 900 + SESSION_MS);
     now_ms = until_ms;
     CU_ASSERT_EQUAL(next(), MEMBER_DISCONNECT);
+
     member_on_disconnect(&member, now_ms);
     expect_lost();
     expect_heartbeat(0, "");
@@ -327,9 +362,11 @@ static void
 test_session_in_poll(void)
 {
     join(NULL);
+
     now_ms = SESSION_MS;
     member_on_poll(&member, now_ms, INT64_MAX);
     respond(2, "012");
+
     expect_lost();
     expect_heartbeat(0, "");
     finish();
@@ -341,6 +378,7 @@ test_coordinator_down(void)
     join(NULL);
     member_on_coordinator_down(&member, SESSION_MS - 1);
     CU_ASSERT_EQUAL(member_lease_ms(&member), 2 * SESSION_MS - 1);
+
     member_on_coordinator_down(&member, 2 * SESSION_MS - 1); /* too late */
     CU_ASSERT_EQUAL(member_lease_ms(&member), 2 * SESSION_MS - 1);
     finish();
@@ -361,13 +399,16 @@ stay_until(int64_t end_ms)
 static void
 test_no_poll(void)
 {
+    /* A dynamic member leaves with epoch -1, and a static one with -2. */
     for (int32_t epoch = -1; epoch >= -2; epoch--) {
         join(epoch == -2 ? "instance" : NULL);
         stay_until(POLL_MS);
         CU_ASSERT_EQUAL(next(), MEMBER_END_WAIT);
+
         respond(1, NULL);
         expect_heartbeat(epoch, "");
         respond(epoch, NULL);
+
         expect_lost();
         expect_heartbeat(0, "");
         finish();
@@ -380,6 +421,7 @@ test_long_poll(void)
     join(NULL);
     member_on_poll(&member, now_ms, INT64_MAX);
     stay_until(2 * POLL_MS);
+
     CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
     CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
     finish();
@@ -390,13 +432,17 @@ test_static(void)
 {
     start("instance");
     CU_ASSERT(sent.replaces && !sent.leave_on_disconnect);
+
     respond(1, "");
     expect_heartbeat(1, "");
     CU_ASSERT(member_build_leave(&member, &sent) && sent.member_epoch == -2);
+
+    /* A member that was removed may have a successor by now, and must not replace it. */
     reject(BUS_ERR_UNKNOWN_MEMBER_ID);
     now_ms += RETRY_MS;
     expect_heartbeat(0, "");
     CU_ASSERT_FALSE(sent.replaces);
+
     reject(BUS_ERR_UNRELEASED_INSTANCE_ID);
     CU_ASSERT_EQUAL(member.failure, -BUS_ERR_FENCED_INSTANCE_ID);
     finish();
@@ -408,10 +454,13 @@ test_commits(void)
     join(NULL);
     respond(2, "01");
     expect_assignment("01");
+
+    /* Only UNKNOWN_MEMBER_ID for the current epoch shows that the member was removed. */
     member_on_commit_response(&member, 1, BUS_ERR_UNKNOWN_MEMBER_ID);
     member_on_commit_response(&member, 2, BUS_ERR_STALE_MEMBER_EPOCH);
     member_on_commit_response(&member, 2, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+
     member_on_commit_response(&member, 2, BUS_ERR_UNKNOWN_MEMBER_ID);
     expect_lost();
     finish();
