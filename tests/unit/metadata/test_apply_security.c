@@ -50,12 +50,14 @@ run(const struct metadata_record *record)
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
+
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(record, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
     for (size_t n = 0; n < bytes.length; n++) {
         struct metadata_record truncated;
         CU_ASSERT(metadata_record_decode(bytes.data, n, &truncated, &arena) < 0);
     }
+
     decoded.limit = metadata_record_limit(decoded.type, &image.settings);
     int rc = image_prepare(&image, &decoded, &delta);
     if (rc == 0) {
@@ -63,6 +65,7 @@ run(const struct metadata_record *record)
         image_commit(&image, &delta);
         metadata_delta_fini(&delta);
     }
+
     arena_fini(&arena);
     buf_fini(&bytes);
     return rc;
@@ -86,11 +89,13 @@ static void
 test_acls(void)
 {
     begin();
+
     CU_ASSERT_EQUAL(run(&add_acl), 0);
     CU_ASSERT_EQUAL_FATAL(copy.acls.count, 1);
     const struct acl *loaded = copy.acls.items[0];
     CU_ASSERT_EQUAL(loaded->id.b[0], 9);
     CU_ASSERT_PTR_EQUAL(acl_set_find(&copy.acls, &binding), loaded);
+
     /* The same ACL under a new id, then a different ACL under the same id. */
     struct metadata_record again = add_acl;
     again.id.b[0] = 10;
@@ -100,14 +105,17 @@ test_acls(void)
     again = add_acl;
     again.acl = &other;
     CU_ASSERT_EQUAL(run(&again), -BUS_ERR_INVALID_REQUEST);
+
     again.id = (struct uuid){{0}};
     CU_ASSERT_EQUAL(run(&again), -BUS_ERR_INVALID_REQUEST);
+
     /* A delta that is prepared but not committed has no effect. */
     struct metadata_delta delta;
     struct metadata_record removal = {.type = METADATA_ACL_REMOVE, .id = {{9}}};
     CU_ASSERT_EQUAL(image_prepare(&image, &removal, &delta), 0);
     metadata_delta_fini(&delta);
     CU_ASSERT_EQUAL(image.acls.count, 1);
+
     CU_ASSERT_EQUAL(run(&removal), 0);
     CU_ASSERT_EQUAL(image.acls.count, 0);
     CU_ASSERT_EQUAL(run(&removal), -BUS_ERR_RESOURCE_NOT_FOUND);
@@ -124,11 +132,13 @@ test_limits(void)
         .type = METADATA_BROKER_ALTER, .node = -1, .settings = none, .setting_count = 2};
     struct scram_credential credential = credential_of(SCRAM_SHA_256);
     CU_ASSERT_EQUAL(run(&limit), 0);
+
     CU_ASSERT_EQUAL(run(&add_acl), 0);
     struct acl_binding other = binding;
     other.name = "x";
     struct metadata_record more = {.type = METADATA_ACL_ADD, .id = {{1}}, .acl = &other};
     CU_ASSERT_EQUAL(run(&more), -BUS_ERR_POLICY_VIOLATION);
+
     struct metadata_record user = {
         .type = METADATA_USER_SET, .name = "anna", .credential = &credential};
     CU_ASSERT_EQUAL(run(&user), 0);
@@ -145,11 +155,13 @@ test_users(void)
     struct scram_credential credential = credential_of(SCRAM_SHA_512);
     struct metadata_record set = {
         .type = METADATA_USER_SET, .name = "anna", .credential = &credential};
+
     CU_ASSERT_EQUAL(run(&set), 0);
     const struct user_credential *entry = user_set_find(&copy.users, "anna", SCRAM_SHA_512);
     CU_ASSERT_PTR_NOT_NULL_FATAL(entry);
     CU_ASSERT_EQUAL(memcmp(&entry->credential, &credential, sizeof credential), 0);
     CU_ASSERT_PTR_NULL(user_set_find(&copy.users, "anna", SCRAM_SHA_256));
+
     /* A credential replaces one of the same mechanism, and coexists with one of another. */
     credential.iterations = 4096;
     CU_ASSERT_EQUAL(run(&set), 0);
@@ -159,11 +171,13 @@ test_users(void)
     CU_ASSERT_EQUAL(run(&set), 0);
     CU_ASSERT_EQUAL(image.users.count, 2);
     CU_ASSERT_EQUAL(copy.users.count, 2);
+
     struct metadata_record remove = {
         .type = METADATA_USER_REMOVE, .name = "anna", .user.mechanism = SCRAM_SHA_512};
     CU_ASSERT_EQUAL(run(&remove), 0);
     CU_ASSERT_EQUAL(run(&remove), -BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(image.users.count, 1);
+
     remove.name = NULL;
     CU_ASSERT_EQUAL(run(&remove), -BUS_ERR_RESOURCE_NOT_FOUND);
     end();
@@ -177,9 +191,11 @@ test_long_names(void)
     struct metadata_record set = {
         .type = METADATA_USER_SET, .name = name, .credential = &credential};
     begin();
+
     CU_ASSERT_EQUAL(run(&set), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     memset(name, 'n', USER_NAME_BYTES_MAX + 1);
     CU_ASSERT_EQUAL(run(&set), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
+
     name[USER_NAME_BYTES_MAX] = '\0';
     CU_ASSERT_EQUAL(run(&set), 0);
     CU_ASSERT_PTR_NOT_NULL(user_set_find(&copy.users, name, SCRAM_SHA_256));

@@ -137,6 +137,7 @@ test_state_persists(void)
     struct fixture fixture;
     struct uuid a, b;
     begin(&fixture);
+
     CU_ASSERT_EQUAL(create(&fixture, "a", &a), 0);
     CU_ASSERT_EQUAL(create(&fixture, "b", &b), 0);
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = a};
@@ -146,8 +147,10 @@ test_state_persists(void)
         .topic.partition_count = 9,
         .replicas = {{1}, 1}};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
+
     close_fixture(&fixture);
     open_fixture(&fixture);
+
     CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
     const struct topic_image *topic = image_find_topic(&fixture.controller.image, "b");
     CU_ASSERT_PTR_NOT_NULL_FATAL(topic);
@@ -167,13 +170,17 @@ test_listeners(void)
     fixture.second = (struct controller_listener){.changed = on_change_second, .context = &fixture};
     controller_listen(&fixture.controller, &fixture.first);
     controller_listen(&fixture.controller, &fixture.second);
+
     CU_ASSERT_EQUAL(create(&fixture, "a", &id), 0);
     CU_ASSERT_EQUAL(create(&fixture, "a", &id), -BUS_ERR_TOPIC_ALREADY_EXISTS);
+
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = image_find_topic(&fixture.controller.image, "a")->id};
     CU_ASSERT_EQUAL(controller_check(&fixture.controller, &record), 0);
     CU_ASSERT_PTR_NOT_NULL(image_find_topic(&fixture.controller.image, "a"));
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
+
+    /* Each event is LISTENER:TYPE, with the topic for the first listener. */
     CU_ASSERT_STRING_EQUAL(fixture.events, "1:1:a 2:1 1:2:a 2:2 ");
     end(&fixture);
 }
@@ -188,11 +195,13 @@ test_full_map(void)
     close_fixture(&fixture);
     fixture.map_bytes = 60 * 4096;
     open_fixture(&fixture);
+
     struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
         .name = "large",
         .id = {{9}},
         .topic.partition_count = 10000};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
+
     for (int i = 0; i < 2; i++) {
         CU_ASSERT_PTR_NOT_NULL(image_find_topic(&fixture.controller.image, "large"));
         CU_ASSERT_EQUAL(create(&fixture, "small", &id), -BUS_ERR_DISK_FULL);
@@ -201,8 +210,10 @@ test_full_map(void)
         close_fixture(&fixture);
         open_fixture(&fixture);
     }
+
     record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = record.id};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
+
     close_fixture(&fixture);
     fixture.map_bytes = 16 << 20;
     open_fixture(&fixture);
@@ -234,6 +245,7 @@ create_many(struct fixture *fixture, int count)
     struct task_queue_options options = {.clock = &clock_source_system, .arm = ignore_deadline};
     CU_ASSERT_EQUAL_FATAL(task_queue_new(&options, &tasks), 0);
     CU_ASSERT_EQUAL_FATAL(controller_start(&fixture->controller, tasks, &clock_source_system), 0);
+
     int done = 0;
     for (int i = 0; i < count; i++) {
         char name[16];
@@ -245,9 +257,11 @@ create_many(struct fixture *fixture, int count)
             controller_propose(&fixture->controller, &record, -1, count_outcome, &done, NULL) == 0);
     }
     CU_ASSERT_EQUAL(done, 0);
+
     for (int i = 0; i < 2 * count; i++)
         task_queue_run(tasks);
     CU_ASSERT_EQUAL(done, count);
+
     controller_stop(&fixture->controller);
     task_queue_free(&tasks);
 }
@@ -270,14 +284,17 @@ catch_up(int count)
     CU_ASSERT_EQUAL(create(&fixture, "gone", &deletion.id), 0);
     CU_ASSERT_EQUAL(metastore_backup(fixture.metastore), 0);
     CU_ASSERT_EQUAL(link(path_of(&fixture, "meta/backup"), path_of(&fixture, "old")), 0);
+
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &deletion), 0);
     create_many(&fixture, count);
     struct uuid id;
     CU_ASSERT_EQUAL(create(&fixture, "last", &id), 0);
     int64_t index = fixture.controller.applied_index;
     close_fixture(&fixture);
+
     CU_ASSERT_EQUAL(rename(path_of(&fixture, "old"), path_of(&fixture, "meta/backup")), 0);
     CU_ASSERT_EQUAL(unlink(path_of(&fixture, "meta/data.mdb")), 0);
+
     for (int i = 0; i < 2; i++) {
         int deletions = 0;
         open_fixture(&fixture);
@@ -310,12 +327,15 @@ test_lost_log(void)
     struct uuid id;
     begin(&fixture);
     CU_ASSERT_EQUAL(create(&fixture, "a", &id), 0);
+
     close_fixture(&fixture);
     remove_tree(path_of(&fixture, "raft"));
     open_fixture(&fixture);
+
     CU_ASSERT_EQUAL(create(&fixture, "b", &id), 0);
     CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 2);
 
+    /* With a second broker, the loss of the log prevents every start. */
     struct metadata_record other = {.type = METADATA_NODE_REGISTER, .node = 2};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &other), 0);
     close_fixture(&fixture);
@@ -325,6 +345,7 @@ test_lost_log(void)
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "forgotten its votes"));
         close_fixture(&fixture);
     }
+
     remove_tree(path_of(&fixture, "meta"));
     CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "belongs to other metadata"));
@@ -337,6 +358,7 @@ test_join(void)
     struct fixture fixture;
     begin(&fixture);
     CU_ASSERT(!controller_is_member(&fixture.controller));
+
     CU_ASSERT_EQUAL(controller_join(&fixture.controller, "AAAAAAAAAAAAAAAAAAAAAA", 7, 3), 0);
     for (int64_t i = 0; i < 2; i++) {
         CU_ASSERT(controller_is_member(&fixture.controller));

@@ -21,6 +21,7 @@ apply(struct metadata_record record)
     int rc = image_apply(&image, &record, &delta);
     if (rc < 0)
         return rc;
+
     for (size_t i = 0; i < delta.change_count; i++)
         unclean_count +=
             comparison_is_unclean(delta.changes[i].partitions, delta.changes[i].topic->partitions);
@@ -105,6 +106,7 @@ state(void)
 
 #define EXPECT(text) CU_ASSERT_STRING_EQUAL(state(), text)
 
+/* Applies a change twice. The repetition has an outdated epoch, and must have no effect. */
 static void
 change(int32_t leader, struct replica_assignment isr, int32_t node_epoch)
 {
@@ -129,14 +131,20 @@ static void
 test_join(void)
 {
     start_cluster(2);
+
+    /* The token admits two brokers until time 100, and broker 2 has used it. */
     CU_ASSERT_EQUAL(join(3, 101), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "expired"));
+
+    /* A broker that has joined may repeat its request, even after that time. */
     CU_ASSERT_EQUAL(join(3, 100), 0);
     CU_ASSERT_EQUAL(join(3, 500), 0);
     CU_ASSERT_EQUAL_FATAL(image.node_count, 3);
     CU_ASSERT(image.nodes[2].id == 3 && image.nodes[2].raft_id == 3 && image.nodes[2].is_fenced);
+
     CU_ASSERT_EQUAL(join(4, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "already been used"));
+
     CU_ASSERT_EQUAL(APPLY(NODE_REGISTER, .node = 4), -BUS_ERR_INVALID_REQUEST);
     stop_cluster();
 }
@@ -153,11 +161,14 @@ test_shared_settings(void)
     MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1);
     const struct settings *topic = &image_find_topic(&image, "t")->settings;
     CU_ASSERT_EQUAL(settings_int(topic, TOPIC_SEGMENT_MS), 6);
+
+    /* Only the first invitation copies shared settings into the metadata. */
     struct setting_change setting = {"log.retention.ms", "5", SETTING_OP_SET};
     MUST_APPLY(NODE_INVITE, .invite.uses = 1, .settings = &setting, .setting_count = 1);
     setting.name = "log.roll.ms";
     MUST_APPLY(
         NODE_INVITE, .invite.uses = 1, .invitation = {2}, .settings = &setting, .setting_count = 1);
+
     CU_ASSERT_EQUAL(settings_int(topic, TOPIC_RETENTION_MS), 5);
     CU_ASSERT_EQUAL(settings_source(topic, TOPIC_SEGMENT_MS), SETTING_FROM_DEFAULT);
     CU_ASSERT_EQUAL(settings_int(&image.settings, BROKER_NUM_PARTITIONS), 7);
@@ -175,6 +186,7 @@ expect_even(int32_t slack)
             for (int32_t j = 0; j < p->replica_count; j++)
                 replicas[p->replicas[j]]++;
         }
+
     for (size_t a = 0; a < image.node_count; a++)
         for (size_t b = 0; b < image.node_count; b++) {
             if (image.nodes[a].is_fenced || image.nodes[b].is_fenced)
@@ -196,6 +208,7 @@ test_placement(void)
                 TOPIC_CREATE, .name = name, .id = {{i}}, .topic.partition_count = 1 + i % 3 * 4);
             expect_even(1);
         }
+
         CU_ASSERT_EQUAL(image.by_name[0]->partitions->replica_count, 3);
         CU_ASSERT_EQUAL(image_min_isr(image.by_name[0], image.by_name[0]->partitions), 2);
         CU_ASSERT_EQUAL(APPLY(TOPIC_CREATE, .name = "u", .id = {{99}}, .topic.partition_count = 1,
@@ -203,6 +216,7 @@ test_placement(void)
             -BUS_ERR_INVALID_REPLICATION_FACTOR);
         stop_cluster();
     }
+
     start_cluster(3);
     MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 12);
     MUST_APPLY(NODE_FENCE, .node = 1);
@@ -216,19 +230,25 @@ test_fencing(void)
     start_with_topic();
     MUST_APPLY(NODE_FENCE, .node = 1);
     EXPECT("2@1 23/");
+
+    /* Once the ISR is below min.insync.replicas, a replica that leaves it stays eligible. */
     MUST_APPLY(NODE_FENCE, .node = 3);
     EXPECT("2@1 2/3");
     MUST_APPLY(NODE_FENCE, .node = 2);
     EXPECT("-1@2 2/3");
+
+    /* Broker 1 left before that, so it may lack committed records. */
     MUST_APPLY(NODE_UNFENCE, .node = 1);
     EXPECT("-1@2 2/3");
     MUST_APPLY(NODE_UNFENCE, .node = 3);
     EXPECT("3@3 3/2");
+
     change(3, (struct replica_assignment){{1, 3}, 2}, 0);
     EXPECT("3@3 13/");
     stop_cluster();
 }
 
+/* Records a broker's fault and deposes the broker. `changes` says whether that has an effect. */
 static void
 depose(int32_t node, enum broker_fault fault, bool changes)
 {
@@ -246,10 +266,12 @@ test_faults(void)
     depose(2, FAULT_DISK_FULL, false);
     depose(1, FAULT_BROKEN_LINK, true);
     EXPECT("3@1 123/");
+
     depose(3, FAULT_DISK_FULL, false);
     depose(2, FAULT_NONE, false);
     depose(3, FAULT_DISK_STALLED, true); /* one healthy replica is less than min.insync.replicas */
     EXPECT("2@2 123/");
+
     depose(1, FAULT_NONE, false);
     depose(3, FAULT_DISK_STALLED, true);
     EXPECT("2@2 12/");
@@ -272,6 +294,7 @@ test_unclean_election(void)
         MUST_APPLY(NODE_FENCE, .node = node);
     MUST_APPLY(NODE_UNFENCE, .node = 1);
     EXPECT("-1@3 3/2");
+
     set("unclean.leader.election.enable", "true");
     EXPECT("1@4 1/");
     EXPECT_UNCLEAN(1);
@@ -283,6 +306,7 @@ test_unclean_election(void)
     MUST_APPLY(NODE_FENCE, .node = 2);
     MUST_APPLY(NODE_FENCE, .node = 3);
     EXPECT("1@0 1/3");
+
     struct partition_change lost = {.topic_id = topic_id};
     MUST_APPLY(REPLICA_LOST, .node = 1, .partitions = &lost, .partition_count = 1);
     EXPECT("1@1 1/");
@@ -294,12 +318,15 @@ test_truncation_epoch(void)
 {
     start_with_topic();
     set("unclean.leader.election.enable", "true");
+
     MUST_APPLY(NODE_FENCE, .node = 1);
     reboot(1);
     MUST_APPLY(NODE_FENCE, .node = 2);
     CU_ASSERT(partition()->leader_epoch == 2 && partition()->truncation_epoch == 0);
+
     reboot(3);
     CU_ASSERT(partition()->truncation_epoch > 2);
+
     MUST_APPLY(NODE_FENCE, .node = 3);
     int32_t before = partition()->leader_epoch;
     MUST_APPLY(NODE_UNFENCE, .node = 1);
@@ -314,15 +341,19 @@ test_isr_changes(void)
     start_with_topic();
     change(1, (struct replica_assignment){{1}, 1}, 0);
     EXPECT("1@0 1/23");
+
     set("min.insync.replicas", "1");
     EXPECT("1@0 1/");
+
     change(2, (struct replica_assignment){{1, 2}, 2}, 0); /* the successor is not in sync */
     EXPECT("1@0 1/");
+
     reboot(2);
     change(1, (struct replica_assignment){{1, 2}, 2}, 0); /* its progress predates the reboot */
     MUST_APPLY(NODE_FENCE, .node = 3);
     change(1, (struct replica_assignment){{1, 3}, 2}, 0);
     EXPECT("1@0 1/");
+
     change(1, (struct replica_assignment){{2, 1}, 2}, 1);
     change(2, (struct replica_assignment){{1, 2}, 2}, 0);
     EXPECT("2@1 12/");
@@ -348,6 +379,7 @@ send_report(int32_t node, struct replica_report report)
     MUST_APPLY(REPLICA_REPORT, .node = node,
         .report.node_epoch = image_find_node(&image, node)->epoch, .reports = &report,
         .report_count = 1);
+
     const struct partition_info before = *partition();
     reload();
     CU_ASSERT_EQUAL(memcmp(partition(), &before, sizeof before), 0);
@@ -393,6 +425,7 @@ test_continuous_replica(void)
     EXPECT("2@1 23/1");
     change(2, (struct replica_assignment){{2, 3}, 2}, 0);
     EXPECT("2@1 23/");
+
     lose(3, REPLICA_WITHDRAWS);
     EXPECT("2@1 2/");
     stop_cluster();
@@ -418,6 +451,7 @@ test_comparison(void)
         {{{0, 0, 0, -1, 1}, {0, 0, 0, -1, 2}, {0, 0, 0, -1, 3}}, 1},
         {{{0, 0, 9, 1 << 20, 1}, {0, 0, 8, 0, 2}, {0, 0, 8, 0, 3}}, 2}, /* a corrupt epoch */
     };
+
     for (size_t row = 0; row < sizeof rows / sizeof rows[0]; row++)
         for (int order = 0; order < 6; order++) {
             start_after_power_loss();
@@ -426,6 +460,7 @@ test_comparison(void)
                 CU_ASSERT_EQUAL(partition()->leader, -1);
                 send_report(log.node, (struct replica_report){.log = log});
             }
+
             CU_ASSERT_EQUAL(partition()->leader, rows[row].leader);
             CU_ASSERT(partition()->isr_count == 1 && partition()->eligible_count == 2);
             stop_cluster();
@@ -441,6 +476,7 @@ test_two_reports(void)
         lose(1, REPLICA_HAS_LOST);
         REPORT(1, 0, 200, .log.start_offset = 50);
         REPORT(2, 0, 100, );
+
         if (is_down) {
             MUST_APPLY(NODE_FENCE, .node = 3);
         } else {
@@ -449,6 +485,7 @@ test_two_reports(void)
         EXPECT("2@5 2/13");
         stop_cluster();
     }
+
     /* A report that cannot win is not awaited. */
     start_after_power_loss();
     lose(3, REPLICA_HAS_LOST);
@@ -456,6 +493,7 @@ test_two_reports(void)
     REPORT(2, 0, 200, );
     EXPECT("2@5 2/13");
     stop_cluster();
+
     /* Without flushes, two replicas that have lost records wait for the third only briefly. */
     for (int flushes = 0; flushes < 2; flushes++) {
         start_after_power_loss();
@@ -466,11 +504,13 @@ test_two_reports(void)
             REPORT(node, 0, node, );
         }
         EXPECT("-1@4 3/12");
+
         time_out(1);
         EXPECT(flushes ? "-1@4 3/12" : "2@5 2/");
         EXPECT_UNCLEAN(!flushes);
         stop_cluster();
     }
+
     /* So do two that have only rebooted, because the third may have run all the time. */
     start_after_power_loss();
     set("flush.on.ack", "false");
@@ -478,6 +518,7 @@ test_two_reports(void)
     REPORT(1, 0, 1, );
     REPORT(2, 0, 2, );
     EXPECT("-1@4 3/12");
+
     time_out(1);
     EXPECT("2@5 2/13");
     stop_cluster();
@@ -489,11 +530,13 @@ test_outdated_reports(void)
     start_after_power_loss();
     REPORT(1, 0, 300, );
     REPORT(2, 0, 200, );
+
     reboot(1);
     REPORT(3, 0, 100, .leader_epoch = -1);
     struct replica_report report = {.topic_id = topic_id, .leader_epoch = 4};
     MUST_APPLY(
         REPLICA_REPORT, .node = 1, .report.node_epoch = 1, .reports = &report, .report_count = 1);
+
     for (int32_t node = 1; node <= 3; node++)
         CU_ASSERT_EQUAL(comparison_need(partition(), node), COMPARISON_NEEDS_REPORT);
 
@@ -516,12 +559,15 @@ test_single_report(void)
     REPORT(3, 0, 100, );
     REPORT(1, 1, 120, .log.high_watermark = 90); /* a later epoch that was never committed */
     EXPECT("-1@4 3/2");
+
     time_out(3);
     EXPECT("3@5 3/2");
+
     MUST_APPLY(NODE_UNFENCE, .node = 2);
     CU_ASSERT_EQUAL(comparison_need(partition(), 2), COMPARISON_NEEDS_REPORT);
     REPORT(2, 0, 101, );
     EXPECT("2@6 2/3");
+
     change(2, (struct replica_assignment){{1, 2}, 2}, 0);
     EXPECT("2@6 12/");
     CU_ASSERT(!partition()->comparison.reported && !partition()->comparison.recovering);
@@ -551,6 +597,7 @@ test_evidence(void)
         EXPECT("-1@4 3/2");
         CU_ASSERT(
             comparison_awaited_node(partition()) == 2 && partition_depends_on(partition(), 2));
+
         if (way == 0) {
             MUST_APPLY(NODE_LOST, .node = 2);
         } else if (way == 1) {
@@ -558,6 +605,7 @@ test_evidence(void)
         } else {
             set("unclean.leader.election.enable", "true");
         }
+
         EXPECT("1@5 1/");
         EXPECT_UNCLEAN(1);
         stop_cluster();
@@ -570,6 +618,7 @@ test_two_replicas(void)
     start_cluster(3);
     MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
         .replicas = {{1, 2}, 2});
+
     MUST_APPLY(NODE_FENCE, .node = 2);
     MUST_APPLY(NODE_UNFENCE, .node = 2);
     MUST_APPLY(NODE_FENCE, .node = 1);
@@ -580,10 +629,12 @@ test_two_replicas(void)
         start_cluster(3);
         MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
             .replicas = {{1, 2}, 2});
+
         MUST_APPLY(NODE_FENCE, .node = 2);
         lose(1, has_lost ? REPLICA_HAS_LOST : REPLICA_MAY_HAVE_LOST);
         REPORT(1, 0, 10, );
         EXPECT(has_lost ? "-1@1 1/" : "1@2 1/");
+
         MUST_APPLY(NODE_UNFENCE, .node = 2);
         REPORT(2, 0, 90, );
         EXPECT(has_lost ? "2@2 2/" : "1@2 1/");
@@ -600,13 +651,16 @@ test_add_replicas(void)
     MUST_APPLY(NODE_FENCE, .node = 1);
     EXPECT("1@0 1/");
     CU_ASSERT_EQUAL(image_leader(&image, partition()), -1);
+
     struct partition_change move = {.topic_id = topic_id, .isr = {{1, 2, 3}, 3}};
     MUST_APPLY(PARTITION_REASSIGN, .id = topic_id, .partitions = &move, .partition_count = 1);
     set("unclean.leader.election.enable", "true");
     EXPECT("-1@1 1/");
+
     MUST_APPLY(NODE_UNFENCE, .node = 1);
     const struct topic_image *topic = image_find_topic(&image, "t");
     CU_ASSERT(image_min_isr(topic, partition()) == 1 && image_has_min_isr(topic, partition()));
+
     change(1, (struct replica_assignment){{1, 2}, 2}, 0);
     CU_ASSERT(image_min_isr(topic, partition()) == 2 && partition()->adding_count == 1);
     stop_cluster();
@@ -642,8 +696,11 @@ test_snapshot(void)
     MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{2}}, .topic.partition_count = 5);
     const struct topic_image *topic = image_find_topic(&image, "t");
     image.local_boots = 9;
+
     image_install(&image, &snapshot, describe_delta, deltas);
     image_fini(&snapshot);
+
+    /* The old topic "u" has another id than that of the snapshot, so it counts as deleted. */
     CU_ASSERT_STRING_EQUAL(deltas, "u!");
     CU_ASSERT_PTR_EQUAL(image_find_topic(&image, "t"), topic);
     CU_ASSERT_PTR_EQUAL(topic->settings.parent, &image.settings);
@@ -666,21 +723,26 @@ test_replace(void)
 {
     start_with_topic();
     CU_ASSERT_EQUAL(replace(2, 10), -BUS_ERR_INVALID_REQUEST);
+
     for (int32_t node = 3; node >= 1; node--)
         MUST_APPLY(NODE_FENCE, .node = node);
     EXPECT("-1@1 1/2");
+
     CU_ASSERT_EQUAL(replace(1, 10), 0);
     EXPECT("-1@1 2/");
     CU_ASSERT_EQUAL(image_find_node(&image, 1)->raft_id, 4);
     CU_ASSERT_EQUAL(replace(2, 11), -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
+
     /* A replica that is behind is better than an empty one. */
     MUST_APPLY(NODE_UNFENCE, .node = 3);
     MUST_APPLY(NODE_LOST, .node = 2, .loss.raft_id = 2);
     EXPECT("3@2 3/");
     EXPECT_UNCLEAN(1);
+
     MUST_APPLY(NODE_UNFENCE, .node = 2);
     CU_ASSERT(image_find_node(&image, 2)->is_fenced);
     CU_ASSERT_EQUAL(replace(2, 11), 0);
+
     /* Records that were proposed before the replacement do not apply to the new broker. */
     CU_ASSERT_EQUAL(APPLY(NODE_LOST, .node = 2, .loss.raft_id = 2), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_FALSE(image_find_node(&image, 2)->is_lost);
@@ -701,17 +763,21 @@ test_remove(void)
     start_cluster(3);
     MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
         .replicas = {{3}, 1});
+
     CU_ASSERT_EQUAL(APPLY(NODE_REMOVE, .node = 3), -BUS_ERR_INVALID_REQUEST);
     MUST_APPLY(NODE_FENCE, .node = 3);
     CU_ASSERT_EQUAL(APPLY(NODE_DRAIN, .node = 3), -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
+
     MUST_APPLY(NODE_LOST, .node = 3);
     MUST_APPLY(NODE_DRAIN, .node = 3);
     EXPECT("1@2 1/");
     EXPECT_UNCLEAN(1);
+
     CU_ASSERT(APPLY(NODE_REMOVE, .node = 3, .removal.step = REMOVAL_FINISH) < 0);
     MUST_APPLY(NODE_REMOVE, .node = 3);
     CU_ASSERT(APPLY(NODE_DRAIN, .node = 3, .drain.mode = DRAIN_CANCEL) < 0);
     MUST_APPLY(NODE_REMOVE, .node = 3, .removal.step = REMOVAL_FINISH);
+
     MUST_APPLY(NODE_REMOVE, .node = 2);
     CU_ASSERT(APPLY(NODE_DRAIN, .node = 1, .drain.mode = DRAIN_START_REDUCING) < 0);
 
@@ -721,6 +787,7 @@ test_remove(void)
     CU_ASSERT(copy.node_count == 2 && copy.nodes[1].is_draining && copy.nodes[1].is_removing);
     CU_ASSERT(copy.admission.revocation_count == 1 && copy.admission.next_node_id == 4);
     image_fini(&copy);
+
     CU_ASSERT_EQUAL(join(3, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(join(9, 0), 0);
     CU_ASSERT(image_find_node(&image, 4) && !image_find_node(&image, 3));
@@ -757,18 +824,23 @@ test_revoked_tokens(void)
     MUST_APPLY(NODE_INVITE, .invite.uses = 1, .invitation = {5}, .name = "User:root", .node = 2);
     reload();
     const struct invitation *all = image.admission.invitations;
+
     MUST_APPLY(TOKEN_REVOKE, .revoke.invitation_id = invitation_id(&all[0]));
     CU_ASSERT_EQUAL(APPLY(TOKEN_REVOKE, .revoke.invitation_id = 7), -BUS_ERR_RESOURCE_NOT_FOUND);
     reload();
     CU_ASSERT_EQUAL(join(9, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "revoked"));
+
     set_broker("super.users", "User:bert");
     CU_ASSERT(all[1].uses_left == 0 && all[2].uses_left == 1 && all[3].uses_left == 1);
+
     MUST_APPLY(NODE_LOST, .node = 3);
     CU_ASSERT(all[3].uses_left == 0 && all[4].uses_left == 1);
+
     MUST_APPLY(NODE_REMOVE, .node = 2, .removal.step = REMOVAL_BEGIN);
     MUST_APPLY(NODE_REMOVE, .node = 2, .removal.step = REMOVAL_FINISH);
     CU_ASSERT(all[4].uses_left == 0 && all[2].uses_left == 1);
+
     MUST_APPLY(TOKEN_REVOKE, .revoke.invitation_id = -1);
     CU_ASSERT_EQUAL(all[2].uses_left, 0);
     stop_cluster();
@@ -781,10 +853,13 @@ test_rights_epoch(void)
     const struct acl_binding acl = {
         ACL_TOPIC, ACL_LITERAL, "t", "User:anna", "*", ACL_READ, ACL_ALLOW};
     start_with_topic();
+
     set("retention.ms", "5");
     MUST_APPLY(NODE_FENCE, .node = 3);
     MUST_APPLY(USER_SET, .name = "anna", .credential = &credential);
     CU_ASSERT_EQUAL(image.rights_epoch, 0);
+
+    /* Each of these eight records may take a right away, unlike the first password of a user. */
     MUST_APPLY(USER_SET, .name = "anna", .credential = &credential);
     MUST_APPLY(USER_REMOVE, .name = "anna", .user.mechanism = SCRAM_SHA_256);
     MUST_APPLY(ACL_ADD, .id = {{1}}, .acl = &acl);

@@ -65,12 +65,15 @@ test_names(void)
     CU_ASSERT_EQUAL(topic_check_name(name), 0);
     name[CLUSTER_TOPIC_NAME_MAX - 1] = '\0';
     CU_ASSERT_EQUAL(topic_check_name(name), 0);
+
     static const char *const bad[] = {
         NULL, "", ".", "..", "a b", "a/b", "a\n", "\xc3\xa4", "a:b", "a,b"};
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(topic_check_name(bad[i]), -BUS_ERR_INVALID_TOPIC_EXCEPTION);
+
     CU_ASSERT_EQUAL(topic_check_name("..."), 0);
     CU_ASSERT_EQUAL(topic_check_name("A-z_0.9"), 0);
+
     CU_ASSERT(topic_name_is_internal("__consumer_offsets"));
     CU_ASSERT_FALSE(topic_name_is_internal("consumer_offsets"));
 }
@@ -85,6 +88,7 @@ test_create_and_find(void)
         snprintf(name, sizeof name, "t%02u", (i * 61) % 100);
         CU_ASSERT_EQUAL_FATAL(create(&image, name, i, (int32_t)i + 1), 0);
     }
+
     for (unsigned i = 0; i < 100; i++) {
         struct uuid id = id_of(i);
         snprintf(name, sizeof name, "t%02u", (i * 61) % 100);
@@ -92,6 +96,7 @@ test_create_and_find(void)
         CU_ASSERT_PTR_NOT_NULL_FATAL(topic);
         CU_ASSERT_EQUAL(topic->partition_count, (int32_t)i + 1);
         CU_ASSERT_PTR_EQUAL(image_find_topic_by_id(&image, &id), topic);
+
         const struct partition_info *partition = image_find_partition(topic, (int32_t)i);
         CU_ASSERT_EQUAL(partition->leader, 1);
         CU_ASSERT_EQUAL(partition->leader_epoch, 0);
@@ -99,9 +104,11 @@ test_create_and_find(void)
         CU_ASSERT_EQUAL(partition->isr_count, 1);
         CU_ASSERT_PTR_NULL(image_find_partition(topic, (int32_t)i + 1));
         CU_ASSERT_PTR_NULL(image_find_partition(topic, -1));
+
         snprintf(name, sizeof name, "t%02u", i);
         CU_ASSERT_STRING_EQUAL(image_topic_at(&image, i)->name, name);
     }
+
     CU_ASSERT_PTR_NULL(image_topic_at(&image, 100));
     CU_ASSERT_PTR_NULL(image_find_topic(&image, "t"));
     CU_ASSERT_PTR_NULL(image_find_topic(&image, "zz"));
@@ -114,17 +121,23 @@ test_create_rejections(void)
 {
     struct metadata_image image;
     init_with_node(&image);
+
     CU_ASSERT_EQUAL(create(&image, "a.b", 1, 1), 0);
     CU_ASSERT_EQUAL(create(&image, "a.b", 2, 1), -BUS_ERR_TOPIC_ALREADY_EXISTS);
+    /* As in Kafka, '.' and '_' collide in topic names. */
     CU_ASSERT_EQUAL(create(&image, "a_b", 2, 1), -BUS_ERR_INVALID_TOPIC_EXCEPTION);
     CU_ASSERT_EQUAL(create(&image, "c", 1, 1), -BUS_ERR_INVALID_REQUEST);
+
     CU_ASSERT_EQUAL(create(&image, "c", 2, 0), -BUS_ERR_INVALID_PARTITIONS);
     CU_ASSERT_EQUAL(create(&image, "c", 2, -1), -BUS_ERR_INVALID_PARTITIONS);
     CU_ASSERT_EQUAL(create(&image, "c", 2, 10001), -BUS_ERR_INVALID_PARTITIONS);
+
+    /* These two topics reach the limit of 20000 partitions in all. */
     CU_ASSERT_EQUAL(create(&image, "c", 2, 10000), 0);
     CU_ASSERT_EQUAL(create(&image, "d", 3, 9999), 0);
     CU_ASSERT_EQUAL(create(&image, "e", 4, 1), -BUS_ERR_POLICY_VIOLATION);
     CU_ASSERT_EQUAL(image.topic_count, 3);
+
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = id_of(2)};
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     record = (struct metadata_record){.type = METADATA_TOPIC_CREATE,
@@ -150,15 +163,19 @@ test_delete(void)
     init_with_node(&image);
     CU_ASSERT_EQUAL(create(&image, "a", 1, 3), 0);
     CU_ASSERT_EQUAL(create(&image, "b", 2, 4), 0);
+
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = id_of(1)};
     CU_ASSERT_EQUAL_FATAL(image_prepare(&image, &record, &delta), 0);
     CU_ASSERT_PTR_NOT_NULL(image_find_topic(&image, "a"));
+
     image_commit(&image, &delta);
     CU_ASSERT_PTR_NULL(image_find_topic(&image, "a"));
     CU_ASSERT_STRING_EQUAL(delta.topic->name, "a");
     CU_ASSERT_EQUAL(delta.topic->partition_count, 3);
+
     metadata_delta_fini(&delta);
     CU_ASSERT_EQUAL(image.partition_total, 4);
+
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_UNKNOWN_TOPIC_ID);
     image_fini(&image);
 }
@@ -172,6 +189,7 @@ test_add_partitions(void)
     CU_ASSERT_EQUAL(create(&image, "a", 1, 3), 0);
     struct topic_image *topic = image_find_topic(&image, "a");
     topic->partitions[2].leader_epoch = 9;
+
     struct metadata_record record = {.type = METADATA_TOPIC_ADD_PARTITIONS,
         .id = id_of(1),
         .topic.partition_count = 5,
@@ -179,11 +197,13 @@ test_add_partitions(void)
     CU_ASSERT_EQUAL_FATAL(image_apply(&image, &record, &delta), 0);
     CU_ASSERT_EQUAL(delta.first_partition, 3);
     metadata_delta_fini(&delta);
+
     CU_ASSERT_PTR_EQUAL(image_find_topic(&image, "a"), topic);
     CU_ASSERT_EQUAL(topic->partition_count, 5);
     CU_ASSERT_EQUAL(topic->partitions[2].leader_epoch, 9);
     CU_ASSERT_EQUAL(topic->partitions[4].leader, 1);
     CU_ASSERT_EQUAL(image.partition_total, 5);
+
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_PARTITIONS);
     record.topic.partition_count = 4;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_PARTITIONS);
@@ -209,20 +229,27 @@ test_alter(void)
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     struct topic_image *topic = image_find_topic(&image, "a");
     CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_STORAGE_TYPE), TOPIC_STORAGE_MEMORY);
+
+    /* storage.type can be set only when the topic is created. */
     record.type = METADATA_TOPIC_ALTER;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_CONFIG);
+
+    /* The segment size is invalid, so the valid retention.ms is not applied either. */
     struct setting_change two[] = {
         {"retention.ms", "1h", SETTING_OP_SET}, {"segment.bytes", "12", SETTING_OP_SET}};
     record.settings = two;
     record.setting_count = 2;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_FALSE(settings_is_set(&topic->settings, TOPIC_RETENTION_MS));
+
     two[1].value = "1m";
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_RETENTION_MS), 3600000);
+
     two[0] = (struct setting_change){"retention.ms", NULL, SETTING_OP_DELETE};
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_RETENTION_MS), 604800000);
+
     two[0].name = "retention.msec";
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_CONFIG);
     image_fini(&image);
@@ -234,6 +261,7 @@ test_broker_and_nodes(void)
     struct metadata_image image;
     init_with_node(&image);
     CU_ASSERT_EQUAL(create(&image, "a", 1, 1), 0);
+
     struct setting_change setting = {"log.retention.ms", "1h", SETTING_OP_SET};
     struct metadata_record record = {
         .type = METADATA_BROKER_ALTER, .node = -1, .settings = &setting, .setting_count = 1};
@@ -241,10 +269,12 @@ test_broker_and_nodes(void)
     struct topic_image *topic = image_find_topic(&image, "a");
     CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_RETENTION_MS), 3600000);
     CU_ASSERT_EQUAL(settings_source(&topic->settings, TOPIC_RETENTION_MS), SETTING_FROM_DYNAMIC);
+
     setting.name = "socket.path";
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_CONFIG);
     record.node = 2;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REQUEST);
+
     static const struct node_addresses addresses = {.host = "h", .port = 9};
     record = (struct metadata_record){
         .type = METADATA_NODE_REGISTER, .node = 0, .addresses = &addresses};
@@ -252,6 +282,7 @@ test_broker_and_nodes(void)
     CU_ASSERT_EQUAL(image.nodes[0].id, 0);
     CU_ASSERT_EQUAL(image_find_node(&image, 0)->addresses.port, 9);
     CU_ASSERT_PTR_NULL(image_find_node(&image, 2));
+
     record.node = -1;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REQUEST);
     record.type = (enum metadata_record_type)99;
@@ -290,10 +321,12 @@ test_entries(void)
     struct setting_change setting = {"retention.ms", "1h", SETTING_OP_SET};
     image_init(&image, NULL);
     image_init(&copy, NULL);
+
     static const struct node_addresses addresses = {.host = "host", .port = 99};
     struct metadata_record node = {
         .type = METADATA_NODE_REGISTER, .node = 1, .addresses = &addresses};
     apply_and_load(&image, &copy, &node);
+
     struct metadata_record topic = {.type = METADATA_TOPIC_CREATE,
         .name = "orders",
         .id = id_of(5),
@@ -302,13 +335,16 @@ test_entries(void)
         .settings = &setting,
         .setting_count = 1};
     apply_and_load(&image, &copy, &topic);
+
     image.local_boots = 4;
     CU_ASSERT_EQUAL(image_encode_local(&image, load_entry, &copy), 0);
+
     setting.name = "log.segment.bytes";
     setting.value = "2m";
     struct metadata_record broker = {
         .type = METADATA_BROKER_ALTER, .node = -1, .settings = &setting, .setting_count = 1};
     apply_and_load(&image, &copy, &broker);
+
     const struct topic_image *loaded = image_find_topic(&copy, "orders");
     CU_ASSERT_PTR_NOT_NULL_FATAL(loaded);
     CU_ASSERT_EQUAL(loaded->partition_count, 7);
@@ -320,6 +356,7 @@ test_entries(void)
     CU_ASSERT_EQUAL(copy.local_boots, 4);
     CU_ASSERT_EQUAL(copy.partition_total, 7);
     CU_ASSERT_STRING_EQUAL(image_find_node(&copy, 1)->addresses.host, "host");
+
     image_fini(&image);
     image_fini(&copy);
 }
@@ -333,6 +370,7 @@ test_boots(void)
     image.local_node = 1;
     CU_ASSERT_EQUAL_FATAL(create(&image, "a", 1, 1), 0);
     const struct topic_image *topic = image_find_topic(&image, "a");
+
     for (int32_t boots = 0; boots <= 4; boots += 2) {
         struct metadata_record record = {.type = METADATA_NODE_REGISTER,
             .node = 1,
@@ -340,6 +378,7 @@ test_boots(void)
             .registration.boots = boots};
         image.local_boots = boots;
         CU_ASSERT_EQUAL(image_leader_epoch(&image, topic->partitions), boots);
+
         for (int repetition = 0; repetition < 2; repetition++) {
             CU_ASSERT_EQUAL(apply(&image, &record), 0);
             CU_ASSERT_EQUAL(topic->partitions->leader_epoch, boots);
@@ -364,18 +403,22 @@ test_deletion_entry(void)
     struct image_entry entry;
     init_with_node(&image);
     CU_ASSERT_EQUAL(create(&image, "a", 1, 1), 0);
+
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = id_of(1)};
     CU_ASSERT_EQUAL_FATAL(image_prepare(&image, &record, &delta), 0);
     CU_ASSERT_EQUAL_FATAL(image_encode_delta(&delta, keep_entry, &entry), 0);
     CU_ASSERT_EQUAL(entry.value_bytes, 0);
     CU_ASSERT_EQUAL(entry.key_bytes, 17);
+
     metadata_delta_fini(&delta);
     CU_ASSERT_PTR_NOT_NULL(image_find_topic(&image, "a"));
+
     uint8_t newer[] = {9, 0};
     entry = (struct image_entry){.key = {'t'}, .key_bytes = 17, .value = newer, .value_bytes = 2};
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);
     newer[0] = PACK_FORMAT_VERSION - 1;
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);
+
     newer[0] = PACK_FORMAT_VERSION;
     entry.key[0] = '?';
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);

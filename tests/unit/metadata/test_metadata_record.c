@@ -56,11 +56,13 @@ check_same(const struct metadata_record *a, const struct metadata_record *b)
     CU_ASSERT_EQUAL(a->replicas.count, b->replicas.count);
     CU_ASSERT_EQUAL(memcmp(a->replicas.nodes, b->replicas.nodes, sizeof a->replicas.nodes), 0);
     CU_ASSERT(a->limit == b->limit && a->factor == b->factor && a->time_ms == b->time_ms);
+
     CU_ASSERT_FATAL(b->assignment_count == 2 && b->partition_count == 1 && b->addresses);
     CU_ASSERT_EQUAL(memcmp(a->assignments, b->assignments, 2 * sizeof *a->assignments), 0);
     CU_ASSERT_EQUAL(memcmp(a->partitions, b->partitions, sizeof *a->partitions), 0);
     CU_ASSERT_EQUAL(memcmp(a->addresses, b->addresses, sizeof *a->addresses), 0);
     CU_ASSERT_EQUAL(memcmp(a->invitation, b->invitation, sizeof a->invitation), 0);
+
     CU_ASSERT_EQUAL_FATAL(a->setting_count, b->setting_count);
     for (size_t i = 0; i < a->setting_count; i++) {
         CU_ASSERT_EQUAL(a->settings[i].op, b->settings[i].op);
@@ -78,16 +80,19 @@ test_round_trip(void)
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
+
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
     check_same(&record, &decoded);
     CU_ASSERT_PTR_NULL(decoded.settings[1].value);
+
     buf_clear(&bytes);
     struct metadata_record bare = {.type = METADATA_NODE_FENCE, .node = 5};
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&bare, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
     CU_ASSERT_PTR_NULL(decoded.name);
     CU_ASSERT_EQUAL(decoded.setting_count, 0);
+
     arena_fini(&arena);
     buf_fini(&bytes);
 }
@@ -101,6 +106,7 @@ test_wrong_length(void)
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
+
     /* A record is complete without its tagged fields. */
     record.addresses = &(struct node_addresses){.host = "host", .listeners = "SSL://host:9093"};
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
@@ -109,9 +115,11 @@ test_wrong_length(void)
             metadata_record_decode(bytes.data, n, &decoded, &arena), -BUS_ERR_CORRUPT_MESSAGE);
         arena_reset(&arena);
     }
+
     buf_put(&bytes, "", 1);
     CU_ASSERT_EQUAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena),
         -BUS_ERR_CORRUPT_MESSAGE);
+
     arena_fini(&arena);
     buf_fini(&bytes);
 }
@@ -128,6 +136,7 @@ test_hostile_bytes(void)
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
+
     for (size_t i = 0; i < bytes.length; i++) {
         uint8_t original = bytes.data[i];
         for (size_t v = 0; v < sizeof values; v++) {
@@ -138,9 +147,12 @@ test_hostile_bytes(void)
         bytes.data[i] = original;
     }
     CU_ASSERT(rejected > bytes.length);
+
+    /* The first byte is the version of the format. */
     bytes.data[0] = 3;
     CU_ASSERT_EQUAL(
         metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), -BUS_ERR_DATA_VERSION);
+
     arena_fini(&arena);
     buf_fini(&bytes);
 }
@@ -154,12 +166,15 @@ test_limits(void)
     buf_init(&bytes);
     for (size_t i = 0; i <= METADATA_SETTINGS_MAX; i++)
         many[i] = three_settings[0];
+
     record.settings = many;
     record.setting_count = METADATA_SETTINGS_MAX;
     CU_ASSERT_EQUAL(metadata_record_encode(&record, &bytes), 0);
+
     size_t length = bytes.length;
     record.setting_count++;
     CU_ASSERT_EQUAL(metadata_record_encode(&record, &bytes), -BUS_ERR_INVALID_REQUEST);
+
     record.setting_count = 0;
     record.replicas.count = CLUSTER_REPLICAS_MAX + 1;
     CU_ASSERT_EQUAL(metadata_record_encode(&record, &bytes), -BUS_ERR_INVALID_REQUEST);

@@ -89,10 +89,12 @@ test_truncated_while_open(void)
         make_dir();
         CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
         CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
+
         CU_ASSERT_EQUAL(truncate(path_of("data.mdb"), pages * sysconf(_SC_PAGESIZE)), 0);
         CU_ASSERT_PTR_NOT_NULL(strstr(all_entries(metastore), "cannot read metadata"));
         CU_ASSERT(commit(metastore, "b", "2") < 0);
         CU_ASSERT(commit(metastore, "b", "2") < 0);
+
         metastore_close(&metastore);
         remove_dir();
     }
@@ -104,16 +106,21 @@ test_entries(void)
     struct metastore *metastore;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
+
     CU_ASSERT_EQUAL(commit(metastore, "b", "2"), 0);
     CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
     CU_ASSERT_EQUAL(commit(metastore, "b", "3"), 0);
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;b=3;");
+
     metastore_close(&metastore);
     CU_ASSERT_PTR_NULL(metastore);
+
+    /* An empty value deletes the key, which need not exist. */
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     CU_ASSERT_EQUAL(commit(metastore, "a", ""), 0);
     CU_ASSERT_EQUAL(commit(metastore, "gone", ""), 0);
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "b=3;");
+
     metastore_close(&metastore);
     metastore_close(&metastore);
     remove_dir();
@@ -129,9 +136,12 @@ test_identity(void)
     CU_ASSERT_EQUAL(strlen(original.cluster_id), METASTORE_CLUSTER_ID_BYTES);
     CU_ASSERT_EQUAL(original.node_id, 7);
     metastore_close(&metastore);
+
+    /* The stored node id wins over that of the options. */
     struct metastore_options options = {dir, 16 << 20, 8};
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
     CU_ASSERT_EQUAL(memcmp(&original, metastore_identity(metastore), sizeof original), 0);
+
     metastore_close(&metastore);
     remove_dir();
 }
@@ -145,17 +155,21 @@ test_checkpoints(void)
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, &bytes), METASTORE_CHECKPOINT_NONE);
+
     struct metastore_checkpoint two[2] = {{"12345678", 8, {0}, 3}, {"abcdefgh", 8, {0}, 4}};
     memcpy(two[0].topic_id, id, 16);
     memcpy(two[1].topic_id, id, 16);
     CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 2), 0);
     CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, &bytes), 0);
     CU_ASSERT(bytes.length == 8 && memcmp(bytes.data, "12345678", 8) == 0);
+
+    /* A checkpoint without bytes is deleted, and a second deletion is harmless. */
     two[0].bytes = NULL;
     CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 1), 0);
     CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 1), 0);
     CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, &bytes), METASTORE_CHECKPOINT_NONE);
     CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 4, &bytes), 0);
+
     buf_fini(&bytes);
     metastore_close(&metastore);
     remove_dir();
@@ -169,16 +183,19 @@ test_replace_all(void)
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     for (int i = 0; i < 100; i++)
         CU_ASSERT_EQUAL(commit(metastore, "k", "v"), 0);
+
     struct metastore_identity identity = *metastore_identity(metastore);
     identity.node_id++;
     struct metastore_entry entry = {"a", "1", 1, 1};
     struct metastore_change change = {
         .entries = &entry, .entry_count = 1, .replaces_all = true, .identity = &identity};
     CU_ASSERT_EQUAL(metastore_commit(metastore, &change), 0);
+
     metastore_close(&metastore);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0); /* also verifies the free-page lists */
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;");
     CU_ASSERT_EQUAL(metastore_identity(metastore)->node_id, identity.node_id);
+
     metastore_close(&metastore);
     remove_dir();
 }
@@ -192,6 +209,7 @@ test_full(void)
     int rc = 0;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
+
     memset(large, 'x', sizeof large - 1);
     char key[16];
     for (int i = 0; rc == 0 && i < 100; i++) {
@@ -200,11 +218,15 @@ test_full(void)
     }
     CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "metadata.map.bytes"));
+
+    /* A full map still allows entries to be deleted or to shrink. */
     CU_ASSERT_EQUAL(commit(metastore, "k1", ""), 0);
     CU_ASSERT_EQUAL(commit(metastore, "k2", "small"), 0);
+
     struct metastore_entry entry = {"", "v", 0, 1};
     struct metastore_change change = {.entries = &entry, .entry_count = 1};
     CU_ASSERT_EQUAL(metastore_commit(metastore, &change), -BUS_ERR_INVALID_ARGUMENT);
+
     metastore_close(&metastore);
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
     metastore_close(&metastore);
@@ -221,10 +243,12 @@ test_backup(void)
     CU_ASSERT_EQUAL(commit(metastore, "b", "2"), 0);
     struct metastore_identity original = *metastore_identity(metastore);
     metastore_close(&metastore);
+
     CU_ASSERT_EQUAL(unlink(path_of("data.mdb")), 0);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;b=2;");
     CU_ASSERT_EQUAL(memcmp(&original, metastore_identity(metastore), sizeof original), 0);
+
     metastore_close(&metastore);
     remove_dir();
 }
@@ -261,16 +285,20 @@ test_late_backup(void)
     CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
     metastore_close(&metastore);
     size_t n = read_file("backup", old, sizeof old);
+
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     CU_ASSERT_EQUAL(commit(metastore, "b", "2"), 0);
     metastore_close(&metastore);
     write_file("backup", old, n);
+
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     CU_ASSERT_EQUAL(metastore_backup(metastore), 0);
     metastore_close(&metastore);
+
     CU_ASSERT_EQUAL(unlink(path_of("data.mdb")), 0);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;b=2;");
+
     metastore_close(&metastore);
     remove_dir();
 }
@@ -285,6 +313,7 @@ test_corrupt_backup(void)
     CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
     metastore_close(&metastore);
     size_t n = read_file("backup", good, sizeof good);
+
     for (size_t i = 0; i < n; i++) {
         unlink(path_of("data.mdb"));
         memcpy(bad, good, n);
@@ -292,14 +321,17 @@ test_corrupt_backup(void)
         write_file("backup", bad, n);
         CU_ASSERT(open_metastore(&metastore) < 0);
         metastore_close(&metastore);
+
         write_file("backup", good, i);
         CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
         metastore_close(&metastore);
     }
+
     write_file("backup", good, n);
     CU_ASSERT_EQUAL_FATAL(
         open_metastore(&metastore), 0); /* the failed attempts left nothing behind */
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;");
+
     metastore_close(&metastore);
     remove_dir();
 }
@@ -321,6 +353,7 @@ make_large(uint8_t *bytes, size_t n)
     struct metastore *metastore;
     char key[16];
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
+
     for (int i = 0; i < 60; i++) {
         snprintf(key, sizeof key, "key-%d", i * 7 % 60);
         memset(value, 'v', sizeof value - 1);
@@ -329,6 +362,7 @@ make_large(uint8_t *bytes, size_t n)
         if (i % 3 == 0)
             CU_ASSERT_EQUAL(commit(metastore, key, ""), 0);
     }
+
     metastore_close(&metastore);
     return read_file("data.mdb", bytes, n);
 }
@@ -341,10 +375,12 @@ try_corrupt(unsigned *rejected)
     static char text[1024];
     uint8_t id[16] = {0};
     struct buf bytes = {0};
+
     if (open_metastore(&metastore) < 0) {
         ++*rejected;
         return;
     }
+
     text[0] = '\0';
     metastore_each_entry(metastore, join, text);
     metastore_checkpoint_load(metastore, id, 0, &bytes);
@@ -364,6 +400,7 @@ test_bit_flips(void)
     size_t n = make_large(good, sizeof good), page_bytes = lmdb_page_bytes();
     CU_ASSERT(n > 30 * page_bytes);
     unlink(path_of("backup"));
+
     unsigned state = 12345;
     for (int i = 0; i < 600; i++) {
         memcpy(bad, good, n);
@@ -373,10 +410,12 @@ test_bit_flips(void)
         /* Half of the flips target the start of a page, where most of the structure is. */
         size_t at = page * page_bytes + (state >> 8) % (i % 2 ? 160 : page_bytes);
         bad[at] = (uint8_t)(i % 3 == 0 ? 0xff : bad[at] ^ 1u << (i % 8));
+
         write_file("data.mdb", bad, n);
         try_corrupt(&rejected);
         unlink(path_of("backup"));
     }
+
     CU_ASSERT(rejected > 20);
     CU_ASSERT(rejected < 600);
     remove_dir();
@@ -390,6 +429,7 @@ test_truncated_file(void)
     make_dir();
     size_t n = make_large(good, sizeof good);
     unlink(path_of("backup"));
+
     for (size_t length = 1; length < n; length += lmdb_page_bytes() - (length == 1)) {
         write_file("data.mdb", good, length);
         CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
@@ -397,6 +437,7 @@ test_truncated_file(void)
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "restore an older copy of meta"));
         CU_ASSERT_PTR_NULL(metastore);
     }
+
     memset(good, 0, n);
     write_file("data.mdb", good, n);
     CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
@@ -410,9 +451,12 @@ test_newer_versions(void)
     struct metastore *metastore;
     make_dir();
     size_t n = make_large(bytes, sizeof bytes);
+
     bytes[16 + 4] = bytes[lmdb_page_bytes() + 16 + 4] = 9; /* the version in both meta pages */
     write_file("data.mdb", bytes, n);
     CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_DATA_VERSION);
+
+    /* Another version in the backup counts as corruption, unless the checksum matches. */
     unlink(path_of("data.mdb"));
     n = read_file("backup", bytes, sizeof bytes);
     bytes[strlen("shmbus-metadata ")] = '2';
@@ -446,8 +490,10 @@ test_large_pages(void)
         memset(page + 128, 0xff, 8);                        /* no root of the main tree */
         page[136] = 1;                                      /* last page */
     }
+
     make_dir();
     write_file("data.mdb", bytes, sizeof bytes);
+
     /* The first open fills the file, and the second verifies what LMDB wrote. */
     for (int i = 0; i < 2; i++) {
         struct metastore *metastore;
@@ -491,6 +537,7 @@ test_linked_dir(void)
     CU_ASSERT_EQUAL(mkdir(path_of("disk"), 0700), 0);
     CU_ASSERT_EQUAL(mkdir(path_of("disk/meta"), 0700), 0);
     CU_ASSERT_EQUAL(symlink("disk/meta", path_of("meta")), 0);
+
     expect_open_failure(dir, "found topic logs but no metadata");
     nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
@@ -505,14 +552,17 @@ test_long_dir(void)
     memcpy(data, path_of(""), strlen(path_of("")));
     data[sizeof data - 1] = '\0';
     CU_ASSERT_EQUAL(mkdir(data, 0700), 0);
+
     snprintf(path, sizeof path, "%s/meta", data);
     struct metastore_options options = {path, 1 << 20, 1};
     struct metastore *metastore;
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
     metastore_close(&metastore);
+
     snprintf(path, sizeof path, "%s/meta/data.mdb", data);
     CU_ASSERT_EQUAL(truncate(path, 5000), 0);
     expect_open_failure(data, "/meta && mv data.mdb data.mdb.corrupt, then restart busd");
+
     snprintf(path, sizeof path, "%s/meta/backup", data);
     CU_ASSERT_EQUAL(unlink(path), 0);
     expect_open_failure(data, "x/ && mkdir lost && mv meta raft topics lost, and start busd again");
@@ -560,6 +610,7 @@ test_unwritten_last_pages(void)
     mdb_env_info(env, &info);
     mdb_env_close(env);
 
+    /* The file ends before the last page that LMDB has allocated. */
     struct stat file;
     CU_ASSERT_EQUAL_FATAL(stat(path_of("data.mdb"), &file), 0);
     CU_ASSERT((size_t)file.st_size / stats.ms_psize <= info.me_last_pgno);

@@ -146,15 +146,19 @@ test_move(void)
 {
     struct metadata_image copy;
     start_with("123");
+
     CU_ASSERT_EQUAL(reassign("423"), 0);
     EXPECT("1@0 1234/123>423");
+
     image_init(&copy, NULL);
     CU_ASSERT_EQUAL_FATAL(image_encode(&image, load_entry, &copy), 0);
     CU_ASSERT(memcmp(copy.by_name[0]->partitions, partition(), sizeof *partition()) == 0);
     CU_ASSERT(copy.nodes[1].is_new && !copy.nodes[0].is_new);
     image_fini(&copy);
+
     change(2, "123"); /* a handover before the new replica is in sync */
     EXPECT("2@1 1234/123>423");
+
     change(2, "1234");
     EXPECT("2@1 1234/1234>423");
     change(4, "1234");
@@ -166,14 +170,17 @@ static void
 test_safety(void)
 {
     start_with("123");
+
     MUST_APPLY(NODE_FENCE, .node = 2);
     CU_ASSERT_EQUAL(reassign("12"), 0); /* would trade a live replica for a dead one */
     CU_ASSERT_EQUAL(reassignment_next_leader(partition(), 1), -1);
+
     CU_ASSERT_EQUAL(reassign("124"), 0);
     change(1, "134");
     CU_ASSERT_EQUAL(reassignment_next_leader(partition(), 2), 1);
     MUST_APPLY(NODE_FENCE, .node = 4);
     CU_ASSERT_EQUAL(reassignment_next_leader(partition(), 2), -1);
+
     CU_ASSERT_EQUAL(reassign("129"), -BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     CU_ASSERT_EQUAL(reassign("5678"), -BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     image_fini(&image);
@@ -183,16 +190,20 @@ static void
 test_cancel(void)
 {
     start_with("1");
+
     CU_ASSERT(reassign("234") == 0 && min_isr() == 2);
     EXPECT("1@1 1234/1>234");
+
     MUST_APPLY(NODE_FENCE, .node = 1);
     CU_ASSERT(reassign("") == 0 && min_isr() == 1);
     EXPECT("1@3 1/1>");
+
     MUST_APPLY(NODE_UNFENCE, .node = 1);
     CU_ASSERT_EQUAL(reassign("23"), 0);
     change(1, "12");
     CU_ASSERT_EQUAL(reassign(""), 0); /* broker 2 might have been elected, so it leaves later */
     EXPECT("1@5 12/12>1");
+
     change(1, "12");
     EXPECT("1@6 1/1>");
     image_fini(&image);
@@ -206,6 +217,7 @@ test_unclean_election(void)
     MUST_APPLY(NODE_FENCE, .node = 1);
     MUST_APPLY(NODE_UNFENCE, .node = 2);
     EXPECT("-1@1 12/1>");
+
     MUST_APPLY(PARTITION_ELECT, .id = {{1}},
         .partitions = &(struct partition_change){.partition = 0}, .partition_count = 1);
     EXPECT("2@2 12/2>");
@@ -252,6 +264,7 @@ run_plan(const struct plan_goal *goal)
     int copies = 0;
     CU_ASSERT_EQUAL_FATAL(
         goal ? planner_run(&image, goal, &plan) : planner_run_automatic(&image, &plan), 0);
+
     for (size_t at = 0; at < (size_t)plan.count; at++) {
         const struct partition_change *m = &plan.moves[at];
         const struct partition_info *p =
@@ -259,6 +272,7 @@ run_plan(const struct plan_goal *goal)
         for (int32_t i = 0; i < m->isr.count; i++)
             copies += !nodes_contain(p->replicas, p->replica_count, m->isr.nodes[i]);
     }
+
     for (size_t at = 0; at < plan.count;) {
         at = plan_record(&plan, at, &record);
         CU_ASSERT_EQUAL(apply(record), 0);
@@ -284,6 +298,7 @@ fewest_copies(const struct loads *loads)
     int brokers = (int)image.node_count, total = 0, surplus = 0, shortage = 0;
     for (int node = 1; node <= brokers; node++)
         total += loads->replicas[node];
+
     int low = total / brokers, high = (total + brokers - 1) / brokers;
     for (int node = 1; node <= brokers; node++) {
         surplus += loads->replicas[node] > high ? loads->replicas[node] - high : 0;
@@ -298,15 +313,18 @@ test_balance(void)
     static const struct plan_goal balance = {.balances = true, .moves_unreplicated = true};
     for (unsigned round = 0, seed = 1; round < 500; round++) {
         bool is_mixed = round % 2;
+        /* The random index shortens the string, and so chooses the number of brokers. */
         start(&"     "[rand_r(&seed) % 5]);
         int32_t factor = 1 + rand_r(&seed) % (int)image.node_count;
         for (char name[] = "a"; name[0] < 'e'; name[0]++)
             create(name, 1 + rand_r(&seed) % 12,
                 is_mixed ? 1 + rand_r(&seed) % (int)image.node_count : factor);
         add_brokers(&"  "[rand_r(&seed) % 2]);
+
         struct loads before = count_loads();
         int copies = run_plan(&balance);
         struct loads after = count_loads();
+
         CU_ASSERT(spread(after.replicas) <= 1 && spread(after.leaders) <= 1);
         /* With different factors, even leaders can take further copies. */
         CU_ASSERT(is_mixed || copies == fewest_copies(&before));
@@ -322,8 +340,10 @@ test_topics_are_spread(void)
     create("a", 12, 1);
     const struct topic_image *topic = create("b", 12, 1);
     add_brokers(" ");
+
     CU_ASSERT_EQUAL(
         run_plan(&(struct plan_goal){.balances = true, .moves_unreplicated = true}), 12);
+
     int moved = 0;
     for (int32_t i = 0; i < topic->partition_count; i++)
         moved += topic->partitions[i].target.count;
@@ -339,6 +359,7 @@ test_unreplicated_stay(void)
         const struct topic_image *own = create("own", 1 + rand_r(&seed) % 12, 1);
         create("shared", 6 + rand_r(&seed) % 12, 2);
         add_brokers(&"cb"[rand_r(&seed) % 2]);
+
         CU_ASSERT(run_plan(round % 2 ? NULL : &(struct plan_goal){.balances = true}) > 0);
         for (int32_t i = 0; i < own->partition_count; i++)
             CU_ASSERT_EQUAL(own->partitions[i].target.count, 0);
@@ -365,7 +386,9 @@ test_racks(void)
     start("aab");
     const struct topic_image *old = create("old", 12, 3);
     add_brokers("bcc");
+
     expect_three_racks(create("new", 12, 3));
+
     run_plan(NULL);
     expect_three_racks(old);
     struct loads loads = count_loads();
@@ -383,8 +406,12 @@ test_automatic(void)
     create("t", 6, 1);
     MUST_APPLY(BROKER_ALTER, .node = -1, .settings = &off, .setting_count = 1);
     add_brokers("  ");
+
+    /* Only the internal topic changes: each of its two partitions gains two replicas. */
     CU_ASSERT(run_plan(NULL) == 4 && offsets->partitions->target.count == 3);
     CU_ASSERT(run_plan(NULL) == 0 && count_loads().leaders[1] == 8);
+
+    /* The drain copies the six partitions of "t". */
     MUST_APPLY(NODE_DRAIN, .node = 1, .drain.mode = DRAIN_START_REDUCING);
     CU_ASSERT_EQUAL(run_plan(NULL), 6);
     struct loads loads = count_loads();
@@ -400,6 +427,7 @@ test_factor(void)
     start("    ");
     struct plan_goal goal = {.topic = create("t", 12, 3), .factor = 5};
     CU_ASSERT_EQUAL(planner_run(&image, &goal, &plan), -BUS_ERR_INVALID_REPLICATION_FACTOR);
+
     for (goal.factor = 2; goal.factor >= 1; goal.factor--) {
         CU_ASSERT_EQUAL(run_plan(&goal), 0);
         struct loads loads = count_loads();
@@ -415,8 +443,10 @@ test_factor_of_one(void)
     start("   ");
     MUST_APPLY(TOPIC_CREATE, .name = "t", .id = {{1}}, .topic.partition_count = 6,
         .replicas = nodes_of("213"));
+
     struct plan_goal goal = {.topic = image.by_name[0], .factor = 1};
     CU_ASSERT_EQUAL(run_plan(&goal), 0);
+
     for (int32_t i = 0; i < goal.topic->partition_count; i++) {
         struct replica_assignment result = reassignment_result(&goal.topic->partitions[i]);
         CU_ASSERT(result.count == 1 && result.nodes[0] == 2);
