@@ -61,6 +61,7 @@ check(const struct schema *schema, int16_t version, const void *message, const c
     buf_init(&want);
     buf_init(&got);
     put_notation(&want, notation);
+
     CU_ASSERT_EQUAL(wire_encode(schema, version, message, &got), 0);
     bool same = got.length == want.length &&
                 (want.length == 0 || memcmp(got.data, want.data, want.length) == 0);
@@ -69,6 +70,7 @@ check(const struct schema *schema, int16_t version, const void *message, const c
         show("wanted", &want);
         show("got", &got);
     }
+
     void *decoded = arena_alloc(&arena, schema->size);
     CU_ASSERT_PTR_NOT_NULL_FATAL(decoded);
     const char *wrong = NULL;
@@ -76,6 +78,7 @@ check(const struct schema *schema, int16_t version, const void *message, const c
     CU_ASSERT(message_matches(schema, version, message, decoded, &wrong));
     if (wrong)
         fprintf(stderr, "%s v%d: %s\n", schema->name, version, wrong);
+
     buf_fini(&got);
     buf_fini(&want);
     arena_fini(&arena);
@@ -91,10 +94,14 @@ test_metadata_request(void)
         .allow_auto_topic_creation = true,
         .include_topic_authorized_operations = true,
     };
+
     check(&metadata_request_schema, 1, &request, "00000001 0003'foo'");
     check(&metadata_request_schema, 9, &request, "02 04'foo' 00  01 00 01 00");
+
     foo = (struct metadata_request_topic){.topic_id = {"0123456789abcde"}};
     check(&metadata_request_schema, 12, &request, "02 '0123456789abcde'00 00 00  01 01 00");
+
+    /* Version 0 has no null array, and requests all topics with an empty one. */
     request = (struct metadata_request){.topics_count = -1};
     check(&metadata_request_schema, 0, &request, "00000000");
     check(&metadata_request_schema, 1, &request, "ffffffff");
@@ -129,6 +136,7 @@ test_metadata_response(void)
         .topics_count = 1,
         .cluster_authorized_operations = INT32_MIN,
     };
+
     check(&metadata_response_schema, 1, &response,
         "00000001 00000001 0001'h' 00002384 ffff  00000001"
         "00000001 0000 0003'foo' 00"
@@ -139,6 +147,7 @@ test_metadata_response(void)
         "  02 0000 00000000 00000001 00000005 02 00000001 02 00000001 01 00"
         "  80000000 00"
         "80000000 00");
+
     topic = (struct metadata_response_topic){
         .error_code = 100,
         .topic_id = {"0123456789abcde"},
@@ -161,6 +170,7 @@ test_api_versions(void)
     };
     check(&api_versions_request_schema, 0, &request, "");
     check(&api_versions_request_schema, 3, &request, "05'kcat' 06'1.7.1' 00");
+
     struct api_versions_response_api_key key = {.api_key = 18, .max_version = 4};
     struct api_versions_response response = {
         .api_keys = &key,
@@ -169,6 +179,7 @@ test_api_versions(void)
     };
     check(&api_versions_response_schema, 0, &response, "0000 00000001 0012 0000 0004");
     check(&api_versions_response_schema, 3, &response, "0000 02 0012 0000 0004 00 00000000 00");
+
     struct api_versions_response_supported_feature feature = {
         .name = "f", .min_version = 1, .max_version = 2};
     response.supported_features = &feature;
@@ -188,6 +199,7 @@ test_produce_request(void)
         .name = "foo", .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {
         .acks = -1, .timeout_ms = 30000, .topic_data = &topic, .topic_data_count = 1};
+
     check(&produce_request_schema, 7, &request,
         "ffff ffff 00007530 00000001 0003'foo' 00000001 00000002 00000004'data'");
     check(&produce_request_schema, 9, &request,
@@ -209,6 +221,7 @@ test_produce_response(void)
     struct produce_response_topic topic = {
         .name = "foo", .partition_responses = &partition, .partition_responses_count = 1};
     struct produce_response response = {.responses = &topic, .responses_count = 1};
+
     check(&produce_response_schema, 7, &response,
         "00000001 0003'foo' 00000001"
         "  00000002 0000 000000000000002a ffffffffffffffff 0000000000000001"
@@ -218,6 +231,7 @@ test_produce_response(void)
         "  00000002 0000 000000000000002a ffffffffffffffff 0000000000000001"
         "  02 00000000 02'x' 00  00  00"
         "00 00000000 00");
+
     struct produce_response_topic_partition_current_leader leader = {
         .leader_id = 1, .leader_epoch = 5};
     partition.current_leader = &leader;
@@ -252,6 +266,7 @@ test_fetch_request(void)
         .topics_count = 1,
         .rack_id = "",
     };
+
     check(&fetch_request_schema, 11, &request,
         "ffffffff 000001f4 00000001 00100000 01 00000000 ffffffff"
         "00000001 0003'foo' 00000001"
@@ -262,6 +277,7 @@ test_fetch_request(void)
         "02 04'foo' 02"
         "  00000000 ffffffff 000000000000000a ffffffff ffffffffffffffff 00010000 00"
         "00 01 01  01 00 02 02'c'");
+
     struct fetch_request_replica_state state = {.replica_id = 2, .replica_epoch = 7};
     request.cluster_id = NULL;
     request.replica_state = &state;
@@ -286,6 +302,7 @@ test_fetch_response(void)
     struct fetch_response_topic topic = {
         .topic = "foo", .partitions = &partition, .partitions_count = 1};
     struct fetch_response response = {.responses = &topic, .responses_count = 1};
+
     check(&fetch_response_schema, 11, &response,
         "00000000 0000 00000000 00000001 0003'foo' 00000001"
         "  00000000 0000 000000000000000b 000000000000000c 0000000000000000"
@@ -302,6 +319,7 @@ test_nullable_struct(void)
 {
     struct describe_topic_partitions_request request = {.response_partition_limit = 2000};
     check(&describe_topic_partitions_request_schema, 0, &request, "01 000007d0 ff 00");
+
     struct describe_topic_partitions_request_cursor cursor = {
         .topic_name = "a", .partition_index = 3};
     request.cursor = &cursor;
@@ -315,6 +333,7 @@ test_attach(void)
     struct attach_partition_request request = {
         .topic_name = "foo", .partition = 1, .access = 2, .layout_version = 1, .leader_epoch = -1};
     check(&attach_partition_request_schema, 0, &request, "04'foo' 00000001 02 00000001 00");
+
     struct attach_partition_response_segment segments[] = {
         {.seq = 4, .base_offset = 100, .reserved_bytes = 4096},
         {.seq = 5, .base_offset = -1, .reserved_bytes = 4096},
@@ -328,6 +347,7 @@ test_attach(void)
         .leader_epoch = -1,
         .epoch_end_offset = -1,
     };
+
     check(&attach_partition_response_schema, 0, &response,
         "0000 00 '0123456789abcde'00 00000003 02 00 03"
         "  0000000000000004 0000000000000064 0000000000001000 00"
@@ -348,6 +368,8 @@ test_defaults(void)
     CU_ASSERT_STRING_EQUAL(fetch.rack_id, "");
     CU_ASSERT_PTR_NULL(fetch.replica_state);
     CU_ASSERT_EQUAL(fetch.topics_count, 0);
+
+    /* A field that the decoded version lacks has its default too. */
     struct metadata_request metadata;
     struct arena arena;
     arena_init(&arena, 4096);
@@ -356,6 +378,7 @@ test_defaults(void)
         0);
     CU_ASSERT(metadata.allow_auto_topic_creation);
     CU_ASSERT_FALSE(metadata.include_cluster_authorized_operations);
+
     struct list_offsets_response_topic_partition *items =
         wire_array(&list_offsets_response_topic_partition_schema, &arena, 2);
     CU_ASSERT_PTR_NOT_NULL_FATAL(items);
@@ -468,16 +491,19 @@ test_api_table(void)
         CU_ASSERT_EQUAL(api->flexible_from, announced[i].flexible);
         CU_ASSERT_EQUAL(api->min, api->key == API_PRODUCE ? 3 : api->min_announced);
         CU_ASSERT_PTR_EQUAL(api_find(api->key), api);
+
         unsigned all = API_LISTENER_UNIX | API_LISTENER_TCP | API_LISTENER_PEER;
         if (api->key >= 1000) {
             CU_ASSERT_EQUAL(api->listeners & ~(unsigned)API_LISTENER_PEER, API_LISTENER_UNIX);
         } else {
             CU_ASSERT_EQUAL(api->listeners, all);
         }
+
         CU_ASSERT(api_supports_version(api, api->min) && api_supports_version(api, api->max));
         CU_ASSERT_FALSE(api_supports_version(api, (int16_t)(api->min - 1)));
         CU_ASSERT_FALSE(api_supports_version(api, (int16_t)(api->max + 1)));
     }
+
     CU_ASSERT_PTR_NULL(api_find(-1));
     CU_ASSERT_PTR_NULL(api_find(4));
     CU_ASSERT_PTR_NULL(api_find(1999));
