@@ -274,9 +274,13 @@ test_versions(void)
             advance(6000);
 
         const struct join_group_response *response = take_join(0);
-        CU_ASSERT_EQUAL(response->error_code, version < 4   ? 0
-                                              : version < 9 ? BUS_ERR_MEMBER_ID_REQUIRED
-                                                            : BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
+        if (version < 4) {
+            CU_ASSERT_EQUAL(response->error_code, 0);
+        } else if (version < 9) {
+            CU_ASSERT_EQUAL(response->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
+        } else {
+            CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
+        }
 
         struct leave_group_request leave = {.group_id = "v", .member_id = members[0].id};
         if (version < 9)

@@ -165,7 +165,9 @@ text_for(const struct field *field, int16_t version, const struct probe *probe)
         return probe->has_member_id ? member_id : "";
     if (strstr(field->name, "instance_id") || strstr(field->name, "transactional_id"))
         return field->array || !is_nullable(field, version) ? "" : NULL;
-    return probe->name ? probe->name : is_nullable(field, version) && !field->array ? NULL : "";
+    if (probe->name)
+        return probe->name;
+    return is_nullable(field, version) && !field->array ? NULL : "";
 }
 
 static void

@@ -827,9 +827,10 @@ find_original(struct cached_log *log, int64_t id, int32_t sequence)
     do
         rc = trackers_check_batch(f.broker.trackers, log, &batch, &original);
     while (rc == TRACKER_CATCHING_UP);
-    return rc == PRODUCER_STATE_DUPLICATE ? original.base_offset
-           : rc == PRODUCER_STATE_NEW     ? -1
-                                          : rc;
+
+    if (rc == PRODUCER_STATE_DUPLICATE)
+        return original.base_offset;
+    return rc == PRODUCER_STATE_NEW ? -1 : rc;
 }
 
 /** Returns the log of topic t as a follower. */
