@@ -184,7 +184,7 @@ load_value(struct link *link, const struct stored_link *value, struct partition 
     p->doubt.target_index = value->doubt_target_index;
     p->target_end = value->target_end;
     p->has_gaps = value->has_gaps;
-    p->bookmark = value->receipt;
+    p->bookmark = value->bookmark;
 
     /* What shows that a cluster or a log was replaced, and whether records were unread then. */
     p->remote_hash = (uint32_t)value->remote_hash;
@@ -376,7 +376,7 @@ encode_value(const struct link *link, const struct partition *p, const struct po
         .doubt_target_index = p->doubt.target_index,
         .target_end = p->target_end,
         .has_gaps = p->has_gaps,
-        .receipt = p->bookmark,
+        .bookmark = p->bookmark,
 
         .remote_hash = (int32_t)p->remote_hash,
         .topic_hash = (int32_t)p->topic_hash,
