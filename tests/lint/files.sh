@@ -44,12 +44,3 @@ public_functions() {
     done | "${compiler[@]}" -x c -std=c11 -Ilibbus -E -P - | tr '\n;' ' \n' |
         grep -v '^ *typedef' | grep -oE '\bbus_[a-z0-9_]+ *\(' | tr -d ' (' | sort -u
 }
-
-# check_exceptions RULE TEXT: reads the violations of a rule, one in each line, and fails unless they
-# are exactly those in tests/lint/exceptions. TEXT explains a new one.
-check_exceptions() {
-    ! sort | diff <(sed -n "s/^$1 //p" tests/lint/exceptions | sort) - |
-        awk -v text="$2" '
-            sub(/^> /, "") { print $0 ": " text }
-            sub(/^< /, "") { print $0 ": remove it from tests/lint/exceptions" }' | grep .
-}

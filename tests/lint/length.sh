@@ -11,6 +11,11 @@ booleans_max=8
 conditions_max=4
 bad=0
 
+# report PROBLEM: prints each place that it reads, with PROBLEM. Fails if there is one.
+report() {
+    ! awk -v problem="$1" '{ print $0 ": " problem }' | grep .
+}
+
 # An awk function. It stores in code[file, n] how many of the first n lines of a file have code, and
 # returns that number for the whole file.
 count_code='
@@ -64,7 +69,7 @@ awk -v limit="$conditions_max" '
         depth += gsub(/\(/, "&") - gsub(/\)/, "&")
         has_ended = depth == 0 && /[;{}),][ \\]*$/
     }' "${product[@]}" |
-    check_exceptions conditions "a statement has more than $conditions_max of &&, || and ?" || bad=1
+    report "a statement has more than $conditions_max of &&, || and ?" || bad=1
 
 if ! ctags --version 2>/dev/null | grep -q Universal; then
     echo "universal-ctags is missing, so functions were not measured"
@@ -102,5 +107,5 @@ ctags --languages=C,C++ --langmap=C:.c.h --kinds-C=f --kinds-C++=f --fields=ne -
 ctags --language-force=C --kinds-C=m --fields=st -o - "${product[@]}" |
     awk -F '\t' -v limit="$booleans_max" '
         $NF ~ /[: _]bool$/ && ++count[$2, $(NF - 1)] == limit + 1 { print $2, $(NF - 1) }' |
-    check_exceptions booleans "more than $booleans_max booleans" || bad=1
+    report "more than $booleans_max booleans" || bad=1
 exit "$bad"

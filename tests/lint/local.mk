@@ -39,4 +39,4 @@ analyze: $(BUILT_SOURCES)
 PHONY += analyze check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h tests/lint/analyze.sh \
-	tests/lint/exceptions tests/lint/files.sh
+	tests/lint/files.sh
