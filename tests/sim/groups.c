@@ -675,7 +675,10 @@ advance(struct gs *gs, int64_t end_ms)
 {
     struct sim *sim = gs->sim;
     int first = first_event(gs);
-    struct gs_event event = gs->events[first];
+    struct gs_event event = {.at_ms = INT64_MAX}; /* if all clients are dead, only timers remain */
+    if (first >= 0)
+        event = gs->events[first];
+
     int64_t tick_ms = gs->up ? groups_deadline_ms(&gs->groups) : INT64_MAX;
     if (tick_ms < gs->stalled_ms)
         tick_ms = gs->stalled_ms;

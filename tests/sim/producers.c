@@ -497,9 +497,11 @@ inject_fault(struct model *w)
     case 6:
         sim->now_ms += sim_between(sim, 0, EXPIRY_MS);
         return;
-    case 7: /* a producer restarts and abandons its batches in flight */
-        begin(w, &w->producers[sim_pick(sim, PRODUCERS)], sim_chance(sim, 50));
+    case 7: { /* a producer restarts and abandons its batches in flight */
+        bool new_id = sim_chance(sim, 50);
+        begin(w, &w->producers[sim_pick(sim, PRODUCERS)], new_id);
         return;
+    }
     default:
         append(w, &foreign);
         return;
