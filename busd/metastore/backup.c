@@ -80,7 +80,9 @@ read_all(const char *path, struct buf *content)
 
     struct stat st;
     int rc = 0;
-    if (fstat(fd, &st) < 0 || st.st_size > BACKUP_BYTES_MAX)
+    if (fstat(fd, &st) < 0)
+        rc = err_sys(errno, "stat %s", path);
+    else if (st.st_size > BACKUP_BYTES_MAX)
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "%s is too large", path);
     uint8_t *to = rc == 0 ? buf_extend(content, (size_t)st.st_size + 1) : NULL;
     if (rc == 0 && !to)
