@@ -190,6 +190,7 @@ SANITIZED_CLIENT_TESTS = \
 	tests/system/client/latest.py
 ASAN_TESTS = \
 	tests/unit/short.sh \
+	tests/unit/links/links \
 	tests/system/fault/hostile_fields.py \
 	tests/system/fault/hostile.py \
 	tests/system/cluster/replication.py \
@@ -226,7 +227,7 @@ SANITIZER_NEEDS = \
 	tests/system/lib/member \
 	tests/system/lib/worker \
 	tests/unit/unit
-ASAN_NEEDS = $(SANITIZER_NEEDS) tests/system/fault/hostile $(FUZZERS)
+ASAN_NEEDS = $(SANITIZER_NEEDS) tests/system/fault/hostile tests/unit/links/links $(FUZZERS)
 TSAN_NEEDS = $(SANITIZER_NEEDS) tests/system/client/host
 FUZZ_TESTS = tests/fuzz/run.sh
 FUZZ_NEEDS = $(FUZZERS)
