@@ -41,6 +41,7 @@ produce_to(int32_t partition)
     struct produce_request_topic topic = {
         .name = "t", .partition_data = &entry, .partition_data_count = 1};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
+
     const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 9, &request);
     return &response->responses[0].partition_responses[0];
 }
@@ -70,6 +71,7 @@ static void
 test_closes_the_oldest(void)
 {
     set_up();
+
     for (int round = 0; round < 3; round++)
         for (int32_t partition = 0; partition < 4; partition++) {
             const struct produce_response_topic_partition *p = produce_to(partition);
@@ -77,6 +79,7 @@ test_closes_the_oldest(void)
             CU_ASSERT_EQUAL(p->base_offset, 2 * round);
             CU_ASSERT(open_count() <= 2);
         }
+
     CU_ASSERT_EQUAL(open_count(), 2);
     tear_down();
 }
@@ -85,16 +88,21 @@ static void
 test_keeps_what_is_used(void)
 {
     set_up();
+
+    /* Two logs can be open. Attaching to partition 2 evicts 1, and then both are in use. */
     CU_ASSERT_EQUAL(attach_to(0), 0);
     CU_ASSERT_EQUAL(produce_to(1)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(2), 0);
+
     CU_ASSERT_EQUAL(attach_to(3), BUS_ERR_LIMIT_REACHED);
     const struct produce_response_topic_partition *p = produce_to(3);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_LIMIT_REACHED);
     CU_ASSERT_PTR_NOT_NULL(p->error_message);
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
+
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(produce_to(3)->error_code, 0);
+
     tear_down();
 }
 
@@ -105,6 +113,7 @@ test_retriable_error(void)
     set_up();
     CU_ASSERT_EQUAL(attach_to(0), 0);
     CU_ASSERT_EQUAL(attach_to(2), 0);
+
     struct fetch_request_topic_partition entry = {
         .partition = 3, .current_leader_epoch = -1, .partition_max_bytes = 1000};
     struct fetch_request_topic topic = {.topic = "t", .partitions = &entry, .partitions_count = 1};
@@ -117,9 +126,11 @@ test_retriable_error(void)
     f.clients[1].session.listener_kind = API_LISTENER_TCP;
     f.clients[1].session.uid = (uid_t)-1;
     f.clients[1].session.principal[0] = '\0';
+
     const struct fetch_response *response = api_fixture_call(&f, 1, API_FETCH, 11, &request);
     CU_ASSERT_EQUAL(
         response->responses[0].partitions[0].error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+
     tear_down();
 }
 
@@ -133,11 +144,16 @@ test_keeps_what_is_not_flushed(void)
     CU_ASSERT_EQUAL(produce_to(1)->error_code, 0);
     struct cached_log *newer = log_cache_find(&f.broker.cache, id.b, 1);
     CU_ASSERT_EQUAL(log_flush(newer->log, 2, clock_mono_ns() + INT64_C(60000000000)), 0);
+
+    /* Partition 0 is older, but only partition 1 is flushed. */
     CU_ASSERT_EQUAL(produce_to(2)->error_code, 0);
     CU_ASSERT_PTR_NOT_NULL(log_cache_find(&f.broker.cache, id.b, 0));
     CU_ASSERT_PTR_NULL(log_cache_find(&f.broker.cache, id.b, 1));
+
+    /* If no log is flushed, the oldest is evicted. */
     CU_ASSERT_EQUAL(produce_to(3)->error_code, 0);
     CU_ASSERT_PTR_NULL(log_cache_find(&f.broker.cache, id.b, 0));
+
     tear_down();
 }
 
@@ -146,12 +162,15 @@ test_survives_restart(void)
 {
     set_up();
     CU_ASSERT_EQUAL(produce_to(1)->base_offset, 0);
+
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(open_count(), 0);
     CU_ASSERT_EQUAL(produce_to(1)->base_offset, 2);
+
     tear_down();
 }
 
+/* Sets flush.ms of topic "t", and returns the flush timer of its first partition, or NULL. */
 static struct loop_timer *
 flush_timer(const char *flush_ms)
 {
@@ -161,6 +180,7 @@ flush_timer(const char *flush_ms)
     const struct alter_configs_response *response =
         api_fixture_call(&f, 0, API_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
+
     struct uuid id = api_fixture_topic_id(&f, "t");
     return log_cache_find(&f.broker.cache, id.b, 0)->flush.timer;
 }
@@ -174,6 +194,7 @@ test_flush_ms(void)
     api_fixture_init_threads(&f);
     api_fixture_create_topic(&f, "t", 1, soon);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
+
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 2, 1, 0), NULL), 0);
     struct uuid id = api_fixture_topic_id(&f, "t");
     const struct cached_log *log = log_cache_find(&f.broker.cache, id.b, 0);
@@ -181,9 +202,13 @@ test_flush_ms(void)
     while (log_bounds(log->log, &bounds) == 0 && bounds.durable_offset < 2 &&
            clock_mono_ms() < deadline_ms)
         loop_run_once(f.loop);
+
     CU_ASSERT_EQUAL(bounds.durable_offset, 2);
+
+    /* The log needs its own timer only if flush.ms is shorter than flush.interval.ms. */
     CU_ASSERT_PTR_NULL(flush_timer("1000"));
     CU_ASSERT_PTR_NOT_NULL(flush_timer("999"));
+
     tear_down();
 }
 
@@ -192,10 +217,13 @@ static void
 test_waits_for_deletion(void)
 {
     set_up();
+
     struct topic_deletion *deletion = api_fixture_begin_deletion(&f, "t");
     CU_ASSERT_EQUAL(produce_to(0)->error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+
     api_fixture_end_deletion(&f, deletion);
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
+
     tear_down();
 }
 
@@ -214,6 +242,7 @@ test_loss_needs_epoch(void)
     pthread_mutex_unlock(&log->log->mutex);
     pthread_mutex_unlock(&log->log->maintenance_lock);
 
+    /* With a file size limit of 0, the new epoch cannot be saved. */
     struct rlimit old;
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
     void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
@@ -225,15 +254,18 @@ test_loss_needs_epoch(void)
 
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
     CU_ASSERT_EQUAL(log_options(log->log)->leader_epoch, epoch + 1);
+
     tear_down();
 }
 
-/* A second reboot would otherwise get the same epoch. */
+/* If a log were served before the reboot is saved, a second reboot would get the same epoch. */
 static void
 test_reboot_needs_epoch(void)
 {
     set_up();
     controller_set_boot(&f.controller, &(struct uuid){{1}});
+
+    /* With a file size limit of 0, the new boot id cannot be saved. */
     struct rlimit old;
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
     void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
@@ -246,6 +278,7 @@ test_reboot_needs_epoch(void)
     f.mono_ms += 10000;
     task_queue_run(f.broker.tasks);
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
+
     tear_down();
 }
 
@@ -265,9 +298,11 @@ test_lost_shm_needs_epoch(void)
 {
     set_up();
     CU_ASSERT_EQUAL(epoch_after_restart(0), 0);
+
     shm_remove_dir(f.manager->shm.fd, f.manager->shm.name);
     CU_ASSERT_EQUAL(epoch_after_restart(1), 1);
     CU_ASSERT_EQUAL(epoch_after_restart(2), 1);
+
     tear_down();
 }
 

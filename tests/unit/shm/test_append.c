@@ -58,6 +58,7 @@ build(struct batch_builder *builder, int count, int number, int32_t size)
     static _Thread_local char value[2 * SEGMENT_BYTES];
     struct builder_options options = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
     builder_reset(builder, &options);
+
     for (int i = 0; i < count; i++) {
         memset(value, '.', (size_t)size);
         snprintf(value, sizeof value, "%d", number + i);
@@ -65,6 +66,7 @@ build(struct batch_builder *builder, int count, int number, int32_t size)
             .ts = 1000 + number + i, .key_bytes = -1, .value = value, .value_bytes = size};
         CU_ASSERT_EQUAL_FATAL(builder_append(builder, &record), BUILDER_OK);
     }
+
     struct append_batch batch = {.offset_count = (uint32_t)count};
     CU_ASSERT_EQUAL_FATAL(builder_finish(builder, &batch.bytes, &batch.size_bytes), 0);
     return batch;
@@ -76,9 +78,11 @@ append_to(struct shm_partition *mapping, int count, int number, int32_t size, in
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4 * SEGMENT_BYTES, 4 * SEGMENT_BYTES), 0);
     struct append_batch batch = build(&builder, count, number, size);
+
     struct append_result result = {.base_offset = -1};
     int rc = shm_append(mapping, &batch, long_deadline(), &result);
     *base = result.base_offset;
+
     builder_fini(&builder);
     return rc;
 }
@@ -100,6 +104,7 @@ expect_batch(int64_t number, int32_t count)
     CU_ASSERT_EQUAL(header.base_offset, number);
     CU_ASSERT_EQUAL(header.count, count);
     CU_ASSERT(batch_crc_ok(bytes, batch_bytes(&header)));
+
     struct batch_iter iter;
     struct record record = {0};
     CU_ASSERT_EQUAL_FATAL(batch_iter_init(&iter, bytes, batch_bytes(&header), &header, NULL, 0), 0);
@@ -126,13 +131,16 @@ test_append_then_read(void)
     set_up(0, 0);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
+
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(append(5, 1, 10), APPEND_DONE);
     CU_ASSERT(cursor_ready(&cursor));
+
     expect_batch(0, 1);
     expect_batch(1, 5);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
+
     tear_down();
 }
 
@@ -141,13 +149,18 @@ test_size_limits(void)
 {
     set_up(0, 0);
     int32_t overhead = BATCH_HEADER_BYTES + 9; /* for a record of this size without a key */
+
     CU_ASSERT_EQUAL(append(1, 0, MESSAGE_BYTES_MAX - overhead), APPEND_DONE);
     CU_ASSERT_EQUAL(append(1, 1, MESSAGE_BYTES_MAX), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "max.message.bytes"));
+
+    /* Whatever max.message.bytes allows, a batch must fit in one segment. */
     atomic_store(&writer.control->max_message_bytes, 4 * SEGMENT_BYTES);
     CU_ASSERT_EQUAL(append(1, 1, SEGMENT_BYTES), -BUS_ERR_RECORD_LIST_TOO_LARGE);
+
     expect_batch(0, 1);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+
     tear_down();
 }
 
@@ -155,17 +168,22 @@ static void
 test_limit_is_never_exceeded(void)
 {
     set_up(0, 8192);
+
     int number = 0;
     while (append(1, number, 500) == APPEND_DONE)
         number++;
     CU_ASSERT(number > 0);
+
     CU_ASSERT_EQUAL(append(1, number, 500), APPEND_NO_SPACE);
     CU_ASSERT(fixture.kicks > 0);
+    /* The request for more space includes the size of the batch that is waiting. */
     CU_ASSERT(atomic_load(&writer.control->prealloc_trigger) > SHM_PREALLOC_REQUESTED + 500);
+
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT(tail.position <= 8192);
     CU_ASSERT_EQUAL(tail.end_offset, number);
+
     tear_down();
 }
 
@@ -175,6 +193,7 @@ test_roll_to_the_spare(void)
     set_up(0, 0);
     int number = 0;
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
+
     struct shm_tail tail;
     do {
         CU_ASSERT_EQUAL_FATAL(append(1, number++, 1000), APPEND_DONE);
@@ -182,15 +201,19 @@ test_roll_to_the_spare(void)
     } while (tail.seq == 0);
     CU_ASSERT_EQUAL(tail.base_offset, number - 1);
     CU_ASSERT_FALSE(tail.has_spare);
+
     for (int i = 0; i < number; i++)
         expect_batch(i, 1);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+
     /* Without another spare, appends stop when the second segment is full. */
     while (append(1, number, 1000) == APPEND_DONE)
         number++;
     CU_ASSERT_EQUAL(append(1, number, 1000), APPEND_NO_SPACE);
+
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(append(1, number, 1000), APPEND_DONE);
+
     tear_down();
 }
 
@@ -199,18 +222,22 @@ test_roll_on_demand(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
+
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT_EQUAL(tail.seq, 0); /* an empty segment is not rolled */
+
     CU_ASSERT_EQUAL(append(3, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT_EQUAL(tail.seq, 1);
     CU_ASSERT_EQUAL(tail.base_offset, 3);
+
     CU_ASSERT_EQUAL(append(2, 3, 10), APPEND_DONE);
     expect_batch(0, 3);
     expect_batch(3, 2);
+
     tear_down();
 }
 
@@ -225,12 +252,16 @@ test_old_batch_keeps_its_offset(void)
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
     uint8_t *first = writer.segments[0]->bytes, *old = first + tail.position;
     memcpy(old, first, tail.position); /* as in a recycled file */
+
+    /* The old batch keeps its offset until the append that overwrites it is committed. */
     CU_ASSERT_FATAL(shm_window_open(&writer, false, &window));
     CU_ASSERT_FATAL(shm_window_enter(&writer, &window, &pending));
     CU_ASSERT_FATAL(shm_window_begin(&window, tail.position, &pending));
     CU_ASSERT_EQUAL(bytes_get_i64(old + BATCH_AT_BASE_OFFSET), 0);
+
     CU_ASSERT_EQUAL(shm_window_commit(&writer, &window, tail.position, &pending), APPEND_DONE);
     CU_ASSERT_EQUAL(bytes_get_i64(old + BATCH_AT_BASE_OFFSET), 1);
+
     tear_down();
 }
 
@@ -241,6 +272,7 @@ open_too_late(
 {
     if (seq > 0)
         return writer.source.open(context, seq, offset, segment, position);
+
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such segment");
 }
@@ -255,8 +287,10 @@ test_overtaken_writer(void)
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &slow), 0);
     slow.source.open = open_too_late;
+
     CU_ASSERT_EQUAL(append_to(&slow, 1, 1, 10, &base), APPEND_DONE);
     CU_ASSERT_EQUAL(base, 1);
+
     shm_partition_fini(&slow);
     tear_down();
 }
@@ -266,20 +300,26 @@ test_half_done_roll_is_finished(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(3, 0, 10), APPEND_DONE);
+
     /* Simulate a writer that died between sealing the segment and activating the spare. */
     atomic_fetch_or(&writer.control->slots[0].published, SHM_SEALED);
     CU_ASSERT_EQUAL(append(1, 3, 10), APPEND_NO_SPACE);
+
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(append(1, 3, 10), APPEND_DONE);
+
     expect_batch(0, 3);
     expect_batch(3, 1);
+
     tear_down();
 }
 
+/* There are more segments than slots, so the control page no longer describes the first ones. */
 static void
 test_late_reader_finds_segment_ends(void)
 {
     set_up(0, 0);
+
     struct shm_tail tail;
     for (int i = 0; i < SHM_SLOTS + 3; i++) {
         CU_ASSERT_EQUAL_FATAL(append(1, i, 10), APPEND_DONE);
@@ -288,8 +328,10 @@ test_late_reader_finds_segment_ends(void)
         CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fixture, &writer), 0);
         CU_ASSERT_EQUAL_FATAL(shm_roll(&writer, long_deadline()), 0);
     }
+
     for (int i = 0; i < SHM_SLOTS + 3; i++)
         expect_batch(i, 1);
+
     tear_down();
 }
 
@@ -299,11 +341,13 @@ test_fence_ends_the_generation(void)
     set_up(0, 0);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(append(2, 0, 10), APPEND_DONE);
+
     shm_fence(&writer, SHM_STATE_FENCED);
     CU_ASSERT_EQUAL(append(1, 2, 10), APPEND_FENCED);
     expect_batch(0, 2);
     CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
     CU_ASSERT(cursor_ready(&cursor));
+
     tear_down();
 }
 
@@ -312,14 +356,17 @@ test_offline_and_deleted(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(2, 0, 10), APPEND_DONE);
+
     shm_fence(&writer, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(append(1, 2, 10), -BUS_ERR_PARTITION_OFFLINE);
     expect_batch(0, 2); /* existing records are still readable */
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
+
     shm_fence(&writer, SHM_STATE_DELETED);
     CU_ASSERT_EQUAL(append(1, 2, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     tear_down();
 }
 
@@ -331,10 +378,13 @@ test_publish_after_fence_fails(void)
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     memset(loan.bytes, 'z', loan.size_bytes);
+
     shm_fence(&writer, SHM_STATE_FENCED); /* evict the writer while it holds the lock */
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_EVICTED);
+
     expect_batch(0, 1);
     CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
+
     tear_down();
 }
 
@@ -345,18 +395,22 @@ test_loan(void)
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     struct append_batch batch = build(&builder, 1, 0, 100);
+
     struct append_loan loan;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, batch.size_bytes, long_deadline(), &loan), APPEND_DONE);
     CU_ASSERT_EQUAL(append(1, 0, 10), -BUS_ERR_WRONG_STATE);
     shm_loan_abort(&writer, &loan);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, batch.size_bytes, long_deadline(), &loan), APPEND_DONE);
     CU_ASSERT_EQUAL(loan.base_offset, 0);
     memcpy(loan.bytes, batch.bytes, batch.size_bytes);
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), 0);
     CU_ASSERT_EQUAL(append(1, 1, 10), APPEND_DONE);
+
     expect_batch(0, 1);
     expect_batch(1, 1);
+
     builder_fini(&builder);
     tear_down();
 }
@@ -369,8 +423,10 @@ test_busy_lock(void)
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     struct append_batch batch = build(&builder, 1, 0, 10);
+
     struct append_result result;
     CU_ASSERT_EQUAL(shm_append(&writer, &batch, clock_mono_ns(), &result), APPEND_BUSY);
+
     builder_fini(&builder);
     tear_down();
 }
@@ -382,16 +438,19 @@ test_log_append_time(void)
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     struct append_batch batch = build(&builder, 2, 0, 10);
+
     struct append_result result;
     int64_t before_ms = clock_wall_ms();
     CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
     CU_ASSERT(result.log_append_time_ms >= before_ms);
+
     const uint8_t *bytes;
     struct batch_header header;
     CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &bytes, &header), CURSOR_BATCH);
     CU_ASSERT(header.attributes & BATCH_ATTR_LOG_APPEND);
     CU_ASSERT_EQUAL(header.max_timestamp, result.log_append_time_ms);
     CU_ASSERT(batch_crc_ok(bytes, batch_bytes(&header)));
+
     builder_fini(&builder);
     tear_down();
 }
@@ -402,21 +461,27 @@ test_seek(void)
     set_up(0, 0);
     for (int i = 0; i < 20; i += 4)
         CU_ASSERT_EQUAL(append(4, i, 10), APPEND_DONE);
+
     cursor_seek(&cursor, 10); /* inside the third batch */
     expect_batch(8, 4);
     expect_batch(12, 4);
+
+    /* The end offset is a valid position, but an offset beyond it is not. */
     cursor_seek(&cursor, 20);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(append(1, 20, 10), APPEND_DONE);
     expect_batch(20, 1);
+
     cursor_seek(&cursor, 22);
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "22"));
+
     atomic_store(&writer.control->log_start_offset, 4);
     cursor_seek(&cursor, 3);
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     cursor_seek(&cursor, 4);
     expect_batch(4, 4);
+
     tear_down();
 }
 
@@ -426,23 +491,28 @@ test_isolation(void)
     set_up(0, 0);
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_DURABLE);
+
     CU_ASSERT_EQUAL(append(2, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     atomic_store(&writer.control->durable_offset, 2);
     CU_ASSERT(cursor_ready(&cursor));
     expect_batch(0, 2);
+
+    /* In a replicated partition, even an uncommitted reader stops at the high watermark. */
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_UNCOMMITTED);
     atomic_fetch_or(&writer.control->flags, SHM_FLAG_REPLICATED);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     atomic_store(&writer.control->high_watermark, 2);
     expect_batch(0, 2);
+
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_DURABLE);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY); /* the followers have yet to flush */
     atomic_store(&writer.control->replicated_offset, 2);
     expect_batch(0, 2);
+
     tear_down();
 }
 
@@ -453,8 +523,10 @@ test_invisible_batch_in_invalidated_page(void)
     set_up(SHM_FLAG_REPLICATED, 0);
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+
     memset(writer.control, 0, SHM_PAGE_BYTES);
     CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
+
     tear_down();
 }
 
@@ -466,12 +538,15 @@ test_invisible_batch_in_ended_generation(void)
         cursor.isolation = replicated ? CURSOR_UNCOMMITTED : CURSOR_DURABLE;
         CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
         CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+
         shm_fence(&writer, SHM_STATE_FENCED);
         CU_ASSERT(cursor_ready(&cursor));
         CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
+
         shm_fence(&writer, SHM_STATE_DELETED);
         CU_ASSERT(cursor_ready(&cursor));
         CU_ASSERT_EQUAL(next_status(), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
         tear_down();
     }
 }
@@ -482,6 +557,7 @@ test_replicated_page(void)
     set_up(0, 0);
     CU_ASSERT_FALSE(writer.is_replicated);
     tear_down();
+
     set_up(SHM_FLAG_REPLICATED | SHM_FLAG_FLUSH_ON_ACK, 0);
     struct shm_control *control = writer.control;
     CU_ASSERT_TRUE(writer.is_replicated);
@@ -489,23 +565,31 @@ test_replicated_page(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, SEGMENT_BYTES, SEGMENT_BYTES), 0);
     struct append_batch batch = build(&builder, 2, 0, 10);
     struct append_result result;
+
+    /* Both busd and a reader are waiting. The append must notify only busd. */
     atomic_store(&control->leader_epoch, 7);
     atomic_store(&control->armed, 1);
     atomic_store(&reader.doorbell->sleeping, 1);
     CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
     CU_ASSERT(result.must_kick && result.leader_epoch == 7);
     CU_ASSERT_EQUAL(atomic_load(&control->flush_wanted), 0);
+
+    /* busd was notified already. The flush request covers both batches of two records. */
     batch.flush = true;
     CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
     CU_ASSERT_FALSE(result.must_kick);
     CU_ASSERT_EQUAL(atomic_load(&control->flush_wanted), 4);
     CU_ASSERT_EQUAL(atomic_load(&control->wake_seq), 0);
+
+    /* A follower's page accepts no writes. */
     atomic_fetch_or(&control->flags, SHM_FLAG_FOLLOWER);
     CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_FENCED);
     struct append_loan loan;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 100, long_deadline(), &loan), APPEND_FENCED);
+
     shm_fence(&writer, SHM_STATE_FENCED);
     CU_ASSERT_EQUAL(atomic_load(&control->replicated_seq), 1);
+
     builder_fini(&builder);
     tear_down();
 }
@@ -519,6 +603,7 @@ test_corrupt_batches_are_rejected(void)
     uint8_t *bytes = writer.segments[0]->bytes;
     uint8_t saved[BATCH_HEADER_BYTES];
     memcpy(saved, bytes, sizeof saved);
+
     static const struct {
         size_t at;
         uint8_t value;
@@ -532,17 +617,20 @@ test_corrupt_batches_are_rejected(void)
         CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(cursor.offset, 0);
     }
+
     /* Compaction leaves gaps, but no batch that overlaps the next one. */
     atomic_fetch_or(&writer.control->flags, SHM_FLAG_COMPACTED);
     memcpy(bytes, saved, sizeof saved);
     bytes[BATCH_AT_BASE_OFFSET + 7] = 1;
     cursor_seek(&cursor, 0);
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
-    /* Nor one that overlaps the previous one. */
+
+    /* Nor does compaction leave a batch that overlaps the previous one. */
     memcpy(bytes, saved, sizeof saved);
     CU_ASSERT_EQUAL(next_status(), CURSOR_BATCH);
     bytes[cursor.position + BATCH_AT_BASE_OFFSET + 7] = 0;
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
+
     tear_down();
 }
 
@@ -554,6 +642,7 @@ test_overwritten_control_page(void)
     struct shm_control saved = *writer.control;
     static uint8_t log[4096];
     memcpy(log, writer.segments[0]->bytes, sizeof log);
+
     /* Overwrite each word of the page with extreme values. Nothing may crash, hang or read outside
      * the mapping. The log's contents cannot be protected from a client with write access. */
     static const uint64_t values[] = {0, 1, UINT64_MAX, UINT64_C(0x7fffffff7fffffff),
@@ -564,19 +653,23 @@ test_overwritten_control_page(void)
             CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
             struct append_batch batch = build(&builder, 1, 1, 10);
             struct append_result result;
+
             memcpy((char *)writer.control + at, &values[i], 8);
             cursor_seek(&cursor, 0);
             next_status();
             next_status();
             cursor_ready(&cursor);
             shm_append(&writer, &batch, clock_mono_ns(), &result);
+
             memcpy((void *)writer.control, &saved, sizeof saved);
             memcpy(writer.segments[0]->bytes, log, sizeof log);
             builder_fini(&builder);
         }
     }
+
     cursor_seek(&cursor, 0);
     expect_batch(0, 1);
+
     tear_down();
 }
 
@@ -586,13 +679,16 @@ test_batch_into_a_missing_page(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(1, 0, 100), APPEND_DONE);
+
     CU_ASSERT_EQUAL(ftruncate(writer.segments[0]->fd, 0), 0);
     CU_ASSERT_EQUAL(append(1, 1, 100), -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(append(1, 1, 100), -BUS_ERR_CORRUPT_MESSAGE);
+
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&reader, &tail), 0);
     CU_ASSERT_EQUAL(tail.end_offset, 1);
     CU_ASSERT_EQUAL(atomic_load(&reader.control->append_lock), 0);
+
     tear_down();
 }
 
@@ -602,12 +698,15 @@ test_loan_of_a_missing_page(void)
     set_up(0, 0);
     struct append_loan loan;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
+
     CU_ASSERT_EQUAL(ftruncate(writer.segments[0]->fd, 0), 0);
     memset(loan.bytes, 'z', loan.size_bytes);
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_CORRUPT_MESSAGE);
+
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&reader, &tail), 0);
     CU_ASSERT_EQUAL(tail.end_offset, 0);
+
     tear_down();
 }
 
@@ -626,8 +725,10 @@ test_control_page_truncated_during_loan(void)
     set_up(0, 0);
     struct append_loan loan;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
+
     truncate_object(fixture.control_name);
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_IN_DOUBT);
+
     tear_down();
 }
 
@@ -639,8 +740,10 @@ test_generation_ended_during_loan(void)
     struct append_loan loan;
     _Atomic uint32_t ended = writer.control->generation;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
+
     writer.ended_generation = &ended;
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_IN_DOUBT);
+
     writer.ended_generation = NULL;
     tear_down();
 }
@@ -652,9 +755,11 @@ test_doorbell_tampering_is_harmless(void)
     set_up(0, 0);
     struct shm_partition late;
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
+
     memset((void *)reader.doorbell, 0, SHM_PAGE_BYTES);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     shm_partition_fini(&late);
+
     int punch = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
     CU_ASSERT_EQUAL(fallocate(fixture.doorbell_fd, punch, 0, SHM_PAGE_BYTES), 0);
     CU_ASSERT_EQUAL(append(1, 1, 10), APPEND_DONE);
@@ -663,8 +768,10 @@ test_doorbell_tampering_is_harmless(void)
     int64_t base;
     CU_ASSERT_EQUAL(append_to(&late, 1, 2, 10, &base), APPEND_DONE);
     shm_partition_fini(&late);
+
     for (int i = 0; i < 3; i++)
         expect_batch(i, 1);
+
     tear_down();
 }
 
@@ -674,14 +781,16 @@ test_spare_after_fence(void)
 {
     set_up(0, 0);
     shm_fence(&writer, SHM_STATE_OFFLINE);
+
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     struct shm_tail spare = {0};
     CU_ASSERT_FATAL(shm_slot_read(writer.control, 1, &spare));
     CU_ASSERT(spare.sealed);
+
     tear_down();
 }
 
-/* Otherwise a reader that is waiting for the batch would spin. */
+/* If the cursor were ready before the batch is visible, a waiting reader would spin. */
 static void
 test_not_ready_before_it_is_visible(void)
 {
@@ -690,9 +799,11 @@ test_not_ready_before_it_is_visible(void)
     CU_ASSERT_EQUAL(append(4, 0, 10), APPEND_DONE);
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_DURABLE);
+
     atomic_store(&writer.control->durable_offset, 2); /* within the batch */
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
+
     /* Repeat with a segment that is known to be closed. */
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
@@ -703,9 +814,11 @@ test_not_ready_before_it_is_visible(void)
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(cursor.segment->next_offset, 4);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
+
     atomic_store(&writer.control->durable_offset, 4);
     CU_ASSERT(cursor_ready(&cursor));
     expect_batch(0, 4);
+
     tear_down();
 }
 
@@ -714,8 +827,10 @@ test_truncated_segment(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(1, 0, 100), APPEND_DONE);
+
     CU_ASSERT_EQUAL(ftruncate(writer.segments[0]->fd, 0), 0);
     CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
+
     tear_down();
 }
 
@@ -729,9 +844,11 @@ append_many(void *unused)
     int64_t base;
     if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
+
     for (int i = 0; i < BATCHES; i++)
         if (append_to(&mapping, 2, i, 10, &base) != APPEND_DONE)
             break;
+
     shm_partition_fini(&mapping);
     return NULL;
 }
@@ -745,9 +862,11 @@ test_concurrent_writers(void)
     for (int i = 0; i < SHM_SLOTS - 2; i++)
         CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fixture, &writer), 0);
     atomic_store(&writer.control->segment_bytes, SEGMENT_BYTES);
+
     pthread_t threads[WRITERS];
     for (int i = 0; i < WRITERS; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, append_many, NULL), 0);
+
     int64_t next = 0;
     while (next < WRITERS * BATCHES * 2) {
         const uint8_t *bytes;
@@ -760,9 +879,11 @@ test_concurrent_writers(void)
         CU_ASSERT(batch_crc_ok(bytes, batch_bytes(&header)));
         next = batch_next_offset(&header);
     }
+
     for (int i = 0; i < WRITERS; i++)
         pthread_join(threads[i], NULL);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+
     tear_down();
 }
 

@@ -61,11 +61,13 @@ append(char letter, size_t size, bool flush, struct append_result *result)
     struct builder_record record = {
         .ts = 7, .key_bytes = -1, .value = value, .value_bytes = (int32_t)size};
     struct append_batch batch = {.offset_count = 1, .flush = flush};
+
     memset(value, letter, size);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, SEGMENT_BYTES, SEGMENT_BYTES), 0);
     builder_reset(&builder, &options);
     CU_ASSERT_EQUAL(builder_append(&builder, &record), 0);
     CU_ASSERT_EQUAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
+
     int rc = shm_append(&writer, &batch, in_ms(10000), result);
     builder_fini(&builder);
     return rc;
@@ -82,6 +84,7 @@ expect(int64_t offset, char letter, size_t size)
     CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &bytes, &header), CURSOR_BATCH);
     CU_ASSERT_EQUAL(header.base_offset, offset);
     CU_ASSERT(batch_crc_ok(bytes, batch_bytes(&header)));
+
     CU_ASSERT_EQUAL_FATAL(batch_iter_init(&iter, bytes, batch_bytes(&header), &header, NULL, 0), 0);
     CU_ASSERT_EQUAL_FATAL(batch_iter_next(&iter, &record), 1);
     CU_ASSERT_EQUAL_FATAL(record.value_bytes, (int32_t)size);
@@ -95,6 +98,7 @@ test_write_paths(void)
 {
     struct append_result result;
     set_up(SHM_FLAG_FLUSH_ON_ACK);
+
     CU_ASSERT_EQUAL(append('a', 10, false, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(write_spy.count, 0);
     CU_ASSERT_EQUAL(append('b', 10, true, &result), APPEND_DONE);
@@ -104,10 +108,12 @@ test_write_paths(void)
     CU_ASSERT_EQUAL(append('d', 10, false, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(write_spy.count, 2);
     CU_ASSERT_EQUAL(result.base_offset, 3);
+
     expect(0, 'a', 10);
     expect(1, 'b', 10);
     expect(2, 'c', LARGE_BYTES);
     expect(3, 'd', 10);
+
     tear_down();
 }
 
@@ -119,6 +125,7 @@ test_no_flush_no_write(void)
     CU_ASSERT_EQUAL(append('a', 10, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(write_spy.count, 0);
     tear_down();
+
     set_up(SHM_FLAG_FLUSH_ON_ACK | SHM_FLAG_MEMORY);
     CU_ASSERT_EQUAL(append('a', 10, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(write_spy.count, 0);
@@ -132,16 +139,19 @@ test_log_append_time(void)
     struct batch_header header;
     struct append_result result;
     set_up(SHM_FLAG_FLUSH_ON_ACK | SHM_FLAG_LOG_APPEND_TIME);
+
     for (int i = 0; i < 2; i++) {
         int64_t before_ms = clock_wall_ms();
         CU_ASSERT_EQUAL(append('a', i == 0 ? 10 : LARGE_BYTES, true, &result), APPEND_DONE);
         CU_ASSERT_EQUAL(write_spy.count, i + 1);
         CU_ASSERT(result.log_append_time_ms >= before_ms);
+
         CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &bytes, &header), CURSOR_BATCH);
         CU_ASSERT_EQUAL(header.max_timestamp, result.log_append_time_ms);
         CU_ASSERT(header.attributes & BATCH_ATTR_LOG_APPEND);
         CU_ASSERT(batch_crc_ok(bytes, batch_bytes(&header)));
     }
+
     tear_down();
 }
 
@@ -152,18 +162,22 @@ test_failed_write(void)
     const uint8_t *bytes;
     struct batch_header header;
     set_up(SHM_FLAG_FLUSH_ON_ACK);
+
     write_spy.errnum = EIO;
     CU_ASSERT(append('a', 10, true, &result) < 0);
     write_spy.errnum = ENOSPC;
     CU_ASSERT_EQUAL(append('a', 10, true, &result), -BUS_ERR_DISK_FULL);
+
     write_spy.errnum = 0;
     write_spy.short_by = 1;
     CU_ASSERT_EQUAL(append('a', 10, true, &result), -BUS_ERR_DISK_FULL);
     write_spy.short_by = 0;
+
     CU_ASSERT_EQUAL(cursor_next(&cursor, &bytes, &header), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(append('b', 10, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 0);
     expect(0, 'b', 10);
+
     tear_down();
 }
 
@@ -174,15 +188,19 @@ test_limit_on_file_sizes(void)
     struct append_result result;
     struct rlimit old, small = {.rlim_cur = PAGE_BYTES};
     set_up(SHM_FLAG_FLUSH_ON_ACK);
+
     shm_partition_fini(&writer);
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
     small.rlim_max = old.rlim_max;
     CU_ASSERT_EQUAL_FATAL(setrlimit(RLIMIT_FSIZE, &small), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &writer), 0);
+
     CU_ASSERT_EQUAL(append('a', LARGE_BYTES, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
+
     CU_ASSERT_EQUAL(write_spy.count, 0);
     expect(0, 'a', LARGE_BYTES);
+
     tear_down();
 }
 
@@ -196,16 +214,19 @@ test_zero_fill_preserves_records(void)
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
     uint8_t *bytes = writer.segments[0]->bytes;
     memset(bytes + PAGE_BYTES, 'x', 3 * PAGE_BYTES);
+
     struct zero_fill_range range = {.until = 3 * PAGE_BYTES, .fd = writer.segments[0]->fd};
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
     for (size_t i = tail.position; i < range.until; i++)
         CU_ASSERT_EQUAL_FATAL(bytes[i], 0);
     CU_ASSERT_EQUAL(bytes[range.until], 'x');
+
     range.from = range.until + PAGE_BYTES / 2; /* a separate range, after a gap */
     range.until = 4 * PAGE_BYTES;
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
     CU_ASSERT_EQUAL(bytes[range.from - 1], 'x');
     CU_ASSERT_EQUAL(bytes[range.from], 0);
+
     expect(0, 'a', 10);
     tear_down();
 }
@@ -220,15 +241,19 @@ test_zero_fill_skipped(void)
     struct zero_fill_range other = range, beyond = range;
     other.seq = 1;
     beyond.until = SEGMENT_BYTES + 1;
+
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &other, in_ms(10000)), ZERO_FILL_SKIPPED);
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &beyond, in_ms(10000)), ZERO_FILL_SKIPPED);
+
     CU_ASSERT_EQUAL(shm_lock(&writer.control->append_lock, in_ms(10000)), SHM_LOCK_TAKEN);
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(1)), ZERO_FILL_SKIPPED);
     shm_unlock(&writer.control->append_lock);
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
+
     range.fd = -1;
     CU_ASSERT(shm_zero_fill(&writer, &range, in_ms(10000)) < 0);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->append_lock), 0);
+
     tear_down();
 }
 

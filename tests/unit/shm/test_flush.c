@@ -60,10 +60,12 @@ append_one(struct shm_partition *mapping)
     struct builder_record record = {.key_bytes = -1, .value = "v", .value_bytes = 1};
     struct append_batch batch = {.offset_count = 1};
     struct append_result result;
+
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     builder_reset(&builder, &options);
     CU_ASSERT_EQUAL(builder_append(&builder, &record), 0);
     CU_ASSERT_EQUAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
+
     CU_ASSERT_EQUAL(shm_append(mapping, &batch, in_ms(10000), &result), APPEND_DONE);
     builder_fini(&builder);
 }
@@ -75,10 +77,12 @@ test_flush_raises_the_durable_offset(void)
     append_one(&writer);
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 0);
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_DONE);
-    /* The whole log, not just the requested offset. */
+    /* The flush covers the whole log, not just the requested offset. */
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 2);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 0);
+
     tear_down();
 }
 
@@ -90,8 +94,10 @@ test_flush_covers_rolled_segments(void)
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(shm_roll(&writer, in_ms(10000)), 0);
     append_one(&writer);
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 2, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 2);
+
     tear_down();
 }
 
@@ -104,14 +110,18 @@ test_mapping_releases_flushed_segments(void)
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(shm_roll(&writer, in_ms(10000)), 0);
     append_one(&writer);
+
     CU_ASSERT_FALSE(shm_partition_release_segments(&writer, INT64_MAX));
     CU_ASSERT_PTR_NOT_NULL(writer.segments[0]); /* a flush would need it */
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 2, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_FALSE(shm_partition_release_segments(&writer, 0)); /* a reader is still in it */
     CU_ASSERT_PTR_NOT_NULL(writer.segments[0]);
+
     CU_ASSERT(shm_partition_release_segments(&writer, INT64_MAX));
     CU_ASSERT_PTR_NULL(writer.segments[0]);
     CU_ASSERT_PTR_NOT_NULL(writer.segments[1]);
+
     append_one(&writer);
     tear_down();
 }
@@ -126,12 +136,15 @@ test_flush_covers_segments_without_a_slot(void)
         CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
         CU_ASSERT_EQUAL(shm_roll(&writer, in_ms(10000)), 0);
     }
+
     syncfs_calls = 0;
     CU_ASSERT_EQUAL(shm_flush(&writer, SHM_SLOTS, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(syncfs_calls, 1);
+
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_flush(&writer, SHM_SLOTS + 3, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(syncfs_calls, 1);
+
     tear_down();
 }
 
@@ -141,20 +154,23 @@ test_flush_waits_for_a_new_directory(void)
     set_up(0);
     append_one(&writer);
     syncfs_calls = 0;
+
     atomic_store(&writer.control->new_directory, 1);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_TIMED_OUT);
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 0);
+
     shm_set_directory_durable(&writer);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_DONE);
     CU_ASSERT_EQUAL(syncfs_calls, 0);
 
-    /* Without busd, the wait ends too. */
+    /* If busd does not flush the directory in time, the writer flushes the file system. */
     append_one(&writer);
     atomic_store(&writer.control->new_directory, 1);
     writer.directory_deadline_ns = clock_mono_ns();
     CU_ASSERT_EQUAL(shm_flush(&writer, 2, 0), FLUSH_DONE);
     CU_ASSERT_EQUAL(syncfs_calls, 1);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->new_directory), 0);
+
     tear_down();
 }
 
@@ -164,8 +180,10 @@ test_flush_beyond_the_end(void)
 {
     set_up(0);
     append_one(&writer);
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 2, in_ms(10000)), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 0);
+
     tear_down();
 }
 
@@ -175,6 +193,7 @@ test_flush_ignores_bad_estimate(void)
 {
     static const int64_t estimates[] = {INT64_MAX, INT64_MIN, 5};
     set_up(0);
+
     for (int i = 0; i < 3; i++) {
         append_one(&writer);
         atomic_store(&writer.control->flush_expected, estimates[i]);
@@ -183,6 +202,7 @@ test_flush_ignores_bad_estimate(void)
         CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_seq), (uint32_t)i + 1);
         CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_expected), 0); /* no waiter was woken */
     }
+
     tear_down();
 }
 
@@ -208,8 +228,10 @@ flush_during_fence(enum shm_state state, int expected)
     real_source = late.source;
     fence_state = state;
     late.source.open = open_after_fence;
+
     CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), expected);
     CU_ASSERT_EQUAL(shm_durable_offset(&late), 0);
+
     shm_partition_fini(&late);
     tear_down();
 }
@@ -236,6 +258,7 @@ open_deleted_segment(
     pthread_t other; /* this thread holds the flush lock and cannot take a second lock */
     if (seq > 0)
         return real_source.open(context, seq, offset, segment, position);
+
     CU_ASSERT_EQUAL(pthread_create(&other, NULL, roll_thread, NULL), 0);
     CU_ASSERT_EQUAL(pthread_join(other, NULL), 0);
     return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "there is no segment %lld", (long long)seq);
@@ -251,8 +274,10 @@ test_tail_deleted_during_flush(void)
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     real_source = late.source;
     late.source.open = open_deleted_segment;
+
     CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(shm_durable_offset(&late), 1);
+
     shm_partition_fini(&late);
     tear_down();
 }
@@ -286,6 +311,7 @@ test_woken_when_the_lock_is_free(void)
     atomic_store(&watched, 0);
     append_one(&writer);
     CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, watch_the_lock, (void *)&taken), 0);
+
     for (uint32_t flush = 1; flush <= FLUSHES; flush++) {
         atomic_store(&writer.control->durable_offset, 0);
         CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_DONE);
@@ -293,6 +319,7 @@ test_woken_when_the_lock_is_free(void)
             sched_yield();
     }
     pthread_join(thread, NULL);
+
     CU_ASSERT_EQUAL(taken, 0);
     tear_down();
 }
@@ -304,9 +331,11 @@ test_flush_wakes_readers(void)
     set_up(0);
     append_one(&writer);
     atomic_store(&writer.doorbell->sleeping, 1);
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
     CU_ASSERT_EQUAL(atomic_load(&writer.doorbell->sleeping), 0);
+
     tear_down();
 }
 
@@ -326,9 +355,12 @@ test_flush_waits_for_lock_holder(void)
     append_one(&writer);
     atomic_store(&writer.control->flush_lock, 1); /* another thread holds the lock forever */
     atomic_store(&writer.control->flush_timeout_ms, FLUSH_TIMEOUT_MS_MAX);
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(30)), FLUSH_TIMED_OUT);
+
     atomic_store(&writer.control->durable_offset, 1);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_DONE);
+
     tear_down();
 }
 
@@ -336,20 +368,25 @@ test_flush_waits_for_lock_holder(void)
 static void
 test_stalled_holder_loses_the_lock(void)
 {
+    /* Both timeouts are out of range. */
     static const uint32_t timeouts[] = {0, UINT32_MAX};
     set_up(0);
+
     for (int i = 0; i < 2; i++) {
         append_one(&writer);
         atomic_store(&writer.control->flush_lock, 1);
         atomic_store(&writer.control->flush_timeout_ms, timeouts[i]);
+
         int rc = shm_flush(&writer, i + 1, 0);
         CU_ASSERT_EQUAL(rc, FLUSH_TIMED_OUT);
         for (int64_t end_ns = in_ms(10000); rc == FLUSH_TIMED_OUT && clock_mono_ns() < end_ns;)
             rc = shm_flush(&writer, i + 1, in_ms(5));
+
         CU_ASSERT_EQUAL(rc, FLUSH_DONE);
         CU_ASSERT_EQUAL(shm_durable_offset(&writer), i + 1);
         CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 0);
     }
+
     tear_down();
 }
 
@@ -375,11 +412,14 @@ test_repeated_takeover(void)
     CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     real_source = late.source;
     late.source.open = open_during_takeover;
+    /* This flush takes the lock from the stalled thread 1, and then loses it to thread 2. */
     atomic_store(&writer.control->flush_lock, 1);
+
     CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(timeout_during_flush_ms, 2 * FLUSH_TIMEOUT_MS_MIN);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_timeout_ms), 2 * FLUSH_TIMEOUT_MS_MIN);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 2);
+
     shm_partition_fini(&late);
     tear_down();
 }
@@ -389,6 +429,7 @@ test_failed_flush_is_final(void)
 {
     set_up(0);
     append_one(&writer);
+
     /* Simulate a disk failure: fdatasync() on a pipe fails with EINVAL. */
     int ends[2];
     CU_ASSERT_EQUAL_FATAL(pipe2(ends, O_CLOEXEC), 0);
@@ -396,10 +437,12 @@ test_failed_flush_is_final(void)
     writer.segments[0]->fd = ends[0];
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), -BUS_ERR_KAFKA_STORAGE_ERROR);
     writer.segments[0]->fd = file;
+
     /* The disk works again, but the kernel may have dropped the pages, so there is no retry. */
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 0);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->state), SHM_STATE_OFFLINE);
+
     close(ends[0]);
     close(ends[1]);
     tear_down();
@@ -411,6 +454,7 @@ test_flush_of_an_ended_generation(void)
     set_up(0);
     append_one(&writer);
     shm_fence(&writer, SHM_STATE_FENCED);
+
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_FENCED);
     tear_down();
 }
@@ -424,6 +468,7 @@ append_and_flush(void *unused)
     struct shm_partition mapping;
     if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
+
     for (int i = 0; i < ROUNDS; i++) {
         struct shm_tail tail;
         append_one(&mapping);
@@ -431,6 +476,7 @@ append_and_flush(void *unused)
         CU_ASSERT_EQUAL(shm_flush(&mapping, tail.end_offset, in_ms(10000)), FLUSH_DONE);
         CU_ASSERT(shm_durable_offset(&mapping) >= tail.end_offset);
     }
+
     shm_partition_fini(&mapping);
     return NULL;
 }
@@ -439,11 +485,13 @@ static void
 test_group_commit(void)
 {
     set_up(0);
+
     pthread_t threads[WRITERS];
     for (int i = 0; i < WRITERS; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, append_and_flush, NULL), 0);
     for (int i = 0; i < WRITERS; i++)
         pthread_join(threads[i], NULL);
+
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), WRITERS * ROUNDS);
     tear_down();
 }
@@ -454,9 +502,11 @@ append_later(void *go)
     struct shm_partition mapping;
     if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
+
     /* Wait until the reader has set the doorbell flag. */
     while (atomic_load(&mapping.doorbell->sleeping) == 0) {
     }
+
     append_one(&mapping);
     atomic_store((_Atomic int *)go, 1);
     shm_partition_fini(&mapping);
@@ -471,10 +521,12 @@ wait_for_append(int partitions)
     struct shm_tail tail = {0};
     _Atomic int done = 0;
     pthread_t thread;
+
     wait_init(&set);
     for (int i = 0; i < partitions; i++)
         CU_ASSERT(wait_add(&set, &writer));
     CU_ASSERT(wait_add_word(&set, &own));
+
     CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, append_later, (void *)&done), 0);
     for (;;) {
         wait_begin(&set);
@@ -484,6 +536,7 @@ wait_for_append(int partitions)
         wait_sleep(&set, in_ms(10000));
     }
     pthread_join(thread, NULL);
+
     CU_ASSERT_EQUAL(tail.end_offset, 1);
 }
 
@@ -501,11 +554,13 @@ test_sleep_on_many(void)
 {
     set_up(0);
     wait_for_append(WAIT_WORDS_MAX);
+
     struct wait_set set;
     wait_init(&set);
     for (int i = 0; i < WAIT_WORDS_MAX; i++)
         CU_ASSERT(wait_add(&set, &writer));
     CU_ASSERT_FALSE(wait_add(&set, &writer));
+
     tear_down();
 }
 
@@ -515,10 +570,12 @@ test_no_sleeper_no_call(void)
     set_up(0);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 0);
+
     atomic_store(&writer.doorbell->sleeping, 1);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
     CU_ASSERT_EQUAL(atomic_load(&writer.doorbell->sleeping), 0);
+
     tear_down();
 }
 
@@ -533,16 +590,20 @@ test_new_doorbell(void)
     wait_init(&set);
     CU_ASSERT(wait_add(&set, &reader));
     wait_begin(&set);
+
+    /* The reader has set its flag in the old doorbell, and must still be woken, once. */
     CU_ASSERT_EQUAL(shm_partition_replace_doorbell(&reader, dup(fd)), 0);
     CU_ASSERT_EQUAL(shm_partition_replace_doorbell(&writer, fd), 0);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
+
     wait_begin(&set);
     CU_ASSERT_FALSE(set.must_poll);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 2);
+
     shm_partition_fini(&reader);
     tear_down();
 }
@@ -552,9 +613,11 @@ test_empty_doorbell(void)
 {
     set_up(0);
     CU_ASSERT_EQUAL(shm_partition_replace_doorbell(&writer, memfd_create("", MFD_CLOEXEC)), 0);
+
     append_one(&writer);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 2);
+
     tear_down();
 }
 

@@ -35,11 +35,13 @@ test_truncated_file_reads_as_zeros(void)
     CU_ASSERT_EQUAL(guard_add((void *)bytes, 2 * PAGE, &corrupt), 0);
     CU_ASSERT_EQUAL(bytes[PAGE], 'x');
     CU_ASSERT_FALSE(corrupt);
+
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
     CU_ASSERT_EQUAL(bytes[PAGE + 7], 0);
     CU_ASSERT(corrupt);
     bytes[0] = 'y'; /* writes go to private pages and are harmless */
     CU_ASSERT_EQUAL(bytes[0], 'y');
+
     guard_remove((void *)bytes);
     munmap((void *)bytes, 2 * PAGE);
     close(fd);
@@ -54,15 +56,18 @@ test_unguarded_fault_kills(void)
     CU_ASSERT_EQUAL(guard_add((void *)bytes, PAGE, &corrupt), 0);
     guard_remove((void *)bytes);
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
+
     pid_t child = fork();
     if (child == 0) {
         /* A sanitizer's own handler would turn the signal into an exit. */
         signal(SIGBUS, SIG_DFL);
         _exit(bytes[0]);
     }
+
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFSIGNALED(status) && WTERMSIG(status) == SIGBUS);
     CU_ASSERT_FALSE(corrupt);
+
     munmap((void *)bytes, PAGE);
     close(fd);
 }
@@ -77,6 +82,7 @@ test_sent_signal_is_no_fault(void)
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(corrupt, MAP_FAILED);
     void *bytes = map_file(&fd, PAGE);
     CU_ASSERT_EQUAL(guard_add(bytes, PAGE, corrupt), 0);
+
     pid_t child = fork();
     if (child == 0) {
         close(STDERR_FILENO); /* a sanitizer would report the signal */
@@ -85,9 +91,11 @@ test_sent_signal_is_no_fault(void)
         syscall(SYS_rt_sigqueueinfo, getpid(), SIGBUS, &info);
         _exit(0);
     }
+
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT_FALSE(WIFEXITED(status) && WEXITSTATUS(status) == 0);
     CU_ASSERT_FALSE(*corrupt);
+
     guard_remove(bytes);
     munmap(bytes, PAGE);
     munmap(corrupt, PAGE);
@@ -100,10 +108,12 @@ test_many_regions(void)
     enum { REGIONS = 1000 };
     static char regions[REGIONS][16];
     static _Atomic bool corrupt;
+
     for (int i = 0; i < REGIONS; i++)
         CU_ASSERT_EQUAL(guard_add(regions[i], sizeof regions[i], &corrupt), 0);
     for (int i = 0; i < REGIONS; i++)
         guard_remove(regions[i]);
+
     /* The registry entries can be reused. */
     for (int i = 0; i < REGIONS; i++)
         CU_ASSERT_EQUAL(guard_add(regions[i], sizeof regions[i], &corrupt), 0);

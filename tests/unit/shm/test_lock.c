@@ -34,6 +34,7 @@ test_take_and_release(void)
     CU_ASSERT_EQUAL(shm_lock_owner(&word), (uint32_t)gettid());
     shm_unlock(&word);
     CU_ASSERT_EQUAL(word, 0);
+
     CU_ASSERT_EQUAL(shm_lock_try(&word), SHM_LOCK_TAKEN);
     shm_unlock(&word);
 }
@@ -43,9 +44,11 @@ test_one_at_a_time(void)
 {
     _Atomic uint32_t first = 0, second = 0;
     CU_ASSERT_EQUAL(shm_lock(&first, in_ms(1000)), SHM_LOCK_TAKEN);
+
     CU_ASSERT_EQUAL(shm_lock(&second, in_ms(1000)), SHM_LOCK_NESTED);
     CU_ASSERT_EQUAL(shm_lock_try(&second), SHM_LOCK_NESTED);
     CU_ASSERT_EQUAL(second, 0);
+
     shm_unlock(&first);
     CU_ASSERT_EQUAL(shm_lock(&second, in_ms(1000)), SHM_LOCK_TAKEN);
     shm_unlock(&second);
@@ -60,6 +63,7 @@ test_any_value_times_out(void)
         _Atomic uint32_t word = values[i];
         CU_ASSERT_EQUAL(shm_lock_try(&word), SHM_LOCK_TIMED_OUT);
         CU_ASSERT_EQUAL(shm_lock(&word, in_ms(1)), SHM_LOCK_TIMED_OUT);
+
         /* Unlocking a lock that this thread does not hold has no effect. */
         shm_unlock(&word);
         CU_ASSERT_EQUAL(word & FUTEX_TID_MASK, values[i] & FUTEX_TID_MASK);
@@ -71,9 +75,11 @@ test_lock_stolen(void)
 {
     _Atomic uint32_t word = 0;
     CU_ASSERT_EQUAL(shm_lock(&word, in_ms(1000)), SHM_LOCK_TAKEN);
+
     word = 4711;
     shm_unlock(&word);
     CU_ASSERT_EQUAL(word, 4711);
+
     /* The thread can take a lock again. */
     word = 0;
     CU_ASSERT_EQUAL(shm_lock(&word, in_ms(1000)), SHM_LOCK_TAKEN);
@@ -103,10 +109,12 @@ test_excludes(void)
 {
     pthread_t threads[THREADS];
     shared.counter = 0;
+
     for (int i = 0; i < THREADS; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, add_often, NULL), 0);
     for (int i = 0; i < THREADS; i++)
         pthread_join(threads[i], NULL);
+
     CU_ASSERT_EQUAL(shared.counter, THREADS * ROUNDS);
     CU_ASSERT_EQUAL(shared.word, 0);
 }
@@ -125,8 +133,10 @@ test_owner_thread_ends(void)
     pthread_t thread;
     CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, die_with_lock, (void *)&word), 0);
     pthread_join(thread, NULL);
+
     CU_ASSERT_EQUAL(shm_lock(&word, in_ms(10000)), SHM_LOCK_OWNER_DIED);
     shm_unlock(&word);
+
     CU_ASSERT_EQUAL(shm_lock_try(&word), SHM_LOCK_TAKEN);
     shm_unlock(&word);
 }
@@ -137,14 +147,17 @@ test_owner_process_is_killed(void)
     _Atomic uint32_t *word =
         mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(word, MAP_FAILED);
+
     pid_t child = fork();
     if (child == 0) {
         shm_lock(word, INT64_MAX);
         raise(SIGKILL);
     }
     CU_ASSERT_EQUAL(waitpid(child, NULL, 0), child);
+
     CU_ASSERT_EQUAL(shm_lock(word, in_ms(10000)), SHM_LOCK_OWNER_DIED);
     shm_unlock(word);
+
     munmap((void *)word, 4096);
 }
 
@@ -154,8 +167,11 @@ test_forked_child_uses_own_tid(void)
     _Atomic uint32_t *words =
         mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(words, MAP_FAILED);
+
+    /* The parent locks first, so that the child inherits a cached thread id. */
     shm_lock(&words[0], INT64_MAX);
     shm_unlock(&words[0]);
+
     pid_t child = fork();
     if (child == 0) {
         shm_lock(&words[0], INT64_MAX);
@@ -163,8 +179,10 @@ test_forked_child_uses_own_tid(void)
         shm_unlock(&words[0]);
         _exit(0);
     }
+
     CU_ASSERT_EQUAL(waitpid(child, NULL, 0), child);
     CU_ASSERT_EQUAL(words[1], (uint32_t)child);
+
     munmap((void *)words, 4096);
 }
 
@@ -174,6 +192,7 @@ test_forked_child_holds_no_locks(void)
     int status = -1;
     _Atomic uint32_t held = 0, other = 0;
     shm_lock(&held, INT64_MAX);
+
     pid_t child = fork();
     if (child == 0) {
         bool taken = shm_lock(&other, in_ms(1000)) == SHM_LOCK_TAKEN;
@@ -181,8 +200,10 @@ test_forked_child_holds_no_locks(void)
         shm_unlock(&held); /* not held by the child, so this has no effect */
         _exit(taken && held != 0 ? 0 : 1);
     }
+
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+
     shm_unlock(&held);
     CU_ASSERT_EQUAL(held, 0);
 }
@@ -198,6 +219,7 @@ block_get_robust_list(void)
         BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
     };
     struct sock_fprog program = {.len = sizeof filter / sizeof filter[0], .filter = filter};
+
     prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
     if (prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) < 0)
         _exit(0); /* seccomp is unavailable: nothing to test */
@@ -216,6 +238,7 @@ test_kernel_without_robust_lists(void)
         shm_unlock(&word);
         _exit(taken && nested && word == 0 ? 0 : 1);
     }
+
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFEXITED(status) && WEXITSTATUS(status) == 0);
 }

@@ -35,8 +35,10 @@ test_prefault_follows_use(void)
 {
     struct shm_segment *segment = open_segment();
     size_t page = (size_t)getpagesize();
+
     CU_ASSERT(shm_segment_prefault(segment, RECORD, CAPACITY));
     CU_ASSERT(allocated_bytes(segment) <= 2 * page);
+
     int calls = 0;
     for (size_t end = RECORD; end < 4 * MIB; end += RECORD) {
         calls += shm_segment_prefault(segment, end, CAPACITY);
@@ -45,6 +47,7 @@ test_prefault_follows_use(void)
             CU_FAIL_FATAL("too few or too many pages are allocated");
     }
     CU_ASSERT(calls < 30);
+
     shm_segment_unref(&segment);
 }
 
