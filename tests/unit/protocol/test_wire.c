@@ -60,13 +60,16 @@ check_round_trip(const struct schema *schema, int16_t version, enum fill_mode ho
     const void *put = message_fill(schema, how, &arena);
     void *got = arena_alloc(&arena, schema->size);
     CU_ASSERT_FATAL(put && got);
+
     int rc = wire_encode(schema, version, put, &buf);
     holds_for(rc == 0, schema, version, "is encoded");
     rc = wire_decode(schema, version, buf.data, buf.length, got, &arena);
     holds_for(rc == 0, schema, version, rc < 0 ? err_text() : "is decoded");
+
     const char *wrong = NULL;
     holds_for(rc < 0 || message_matches(schema, version, put, got, &wrong), schema, version,
         wrong ? wrong : "");
+
     buf_fini(&buf);
     arena_fini(&arena);
 }
@@ -108,16 +111,19 @@ check_zeroed(const struct schema *schema, int16_t version)
     void *initial = wire_array(schema, &arena, 1);
     void *got = arena_alloc(&arena, schema->size);
     CU_ASSERT_FATAL(zeroed && initial && got);
+
     const char *wrong = "cannot be encoded or decoded";
     bool good = wire_encode(schema, version, zeroed, &buf) == 0 &&
                 wire_decode(schema, version, buf.data, buf.length, got, &arena) == 0 &&
                 message_matches(schema, version, zeroed, got, &wrong);
     holds_for(good, schema, version, wrong);
+
     buf_clear(&buf);
     good = wire_encode(schema, version, initial, &buf) == 0 &&
            wire_decode(schema, version, buf.data, buf.length, got, &arena) == 0 &&
            message_matches(schema, version, initial, got, &wrong);
     holds_for(good, schema, version, wrong);
+
     buf_fini(&buf);
     arena_fini(&arena);
 }
@@ -148,14 +154,17 @@ check_truncated(const struct schema *schema, int16_t version)
     CU_ASSERT_PTR_NOT_NULL_FATAL(got);
     struct arena scratch;
     arena_init(&scratch, ARENA_BYTES);
+
     for (size_t n = 0; n < buf.length; n++) {
         int rc = decode_copy(schema, version, buf.data, n, got, &scratch);
         holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "is rejected when truncated");
         arena_reset(&scratch);
     }
+
     buf_put(&buf, "", 1);
     int rc = decode_copy(schema, version, buf.data, buf.length, got, &scratch);
     holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "is rejected with a trailing byte");
+
     arena_fini(&scratch);
     buf_fini(&buf);
     arena_fini(&arena);
@@ -178,6 +187,7 @@ check_corrupt(const struct schema *schema, int16_t version)
     arena_init(&scratch, ARENA_BYTES);
     void *got = arena_alloc(&arena, schema->size);
     CU_ASSERT_PTR_NOT_NULL_FATAL(got);
+
     for (size_t i = 0; i < buf.length; i++) {
         buf.data[i] ^= 0xff;
         int rc = wire_decode(schema, version, buf.data, buf.length, got, &scratch);
@@ -192,6 +202,7 @@ check_corrupt(const struct schema *schema, int16_t version)
         arena_reset(&scratch);
         buf.data[i] ^= 0xff;
     }
+
     arena_fini(&scratch);
     buf_fini(&again);
     buf_fini(&buf);
@@ -214,6 +225,7 @@ test_huge_counts(void)
     struct arena arena;
     struct metadata_request request;
     arena_init(&arena, ARENA_BYTES);
+
     CU_ASSERT_EQUAL(DECODE(metadata_request_schema, 1, "\x7f\xff\xff\xff", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(DECODE(metadata_request_schema, 1, "\xff\xff\xff\xfe", &request, &arena),
@@ -225,6 +237,7 @@ test_huge_counts(void)
         DECODE(metadata_request_schema, 9, "\xff\xff\xff\xff\xff\1\1\0", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(arena.used, 0);
+
     /* Two strings need at least four bytes. */
     CU_ASSERT_EQUAL(DECODE(metadata_request_schema, 1, "\0\0\0\2\0\1", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
@@ -236,14 +249,17 @@ test_arena_limit(void)
 {
     static const uint8_t names[4 + 1000 * 2] = {0, 0, 1000 >> 8, 1000 & 0xff};
     struct metadata_request request;
+    /* Each of the 1000 empty names takes one aligned allocation of 16 bytes. */
     size_t needed = 1000 * (sizeof *request.topics + 16);
     struct arena arena;
+
     arena_init(&arena, needed + 16 - 1);
     CU_ASSERT_EQUAL(
         wire_decode(&metadata_request_schema, 1, names, sizeof names, &request, &arena), 0);
     CU_ASSERT_EQUAL(request.topics_count, 1000);
     CU_ASSERT_EQUAL(arena.used, needed);
     arena_fini(&arena);
+
     arena_init(&arena, needed - 1);
     CU_ASSERT_EQUAL(wire_decode(&metadata_request_schema, 1, names, sizeof names, &request, &arena),
         -BUS_ERR_NO_MEMORY);
@@ -258,12 +274,14 @@ test_unknown_tags(void)
     struct heartbeat_response heartbeat;
     struct api_versions_response versions;
     arena_init(&arena, ARENA_BYTES);
+
     /* Two unknown tags, 5 with three bytes and 300 with none. */
     CU_ASSERT_EQUAL(
         DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\2\5\3abc\xac\2\0", &heartbeat, &arena),
         0);
     CU_ASSERT_EQUAL(heartbeat.throttle_time_ms, 7);
     CU_ASSERT_EQUAL(heartbeat.error_code, 27);
+
     /* A known tag (1, the epoch) followed by an unknown one. */
     CU_ASSERT_EQUAL(DECODE(api_versions_response_schema, 3,
                         "\0\0\1\0\0\0\0\2\1\10\0\0\0\0\0\0\0\x2a\x09\1x", &versions, &arena),
@@ -280,16 +298,20 @@ test_malformed_tags(void)
     struct heartbeat_response heartbeat;
     struct api_versions_response versions;
     arena_init(&arena, ARENA_BYTES);
+
     CU_ASSERT_EQUAL(
         DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\2\5\0\5\0", &heartbeat, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "tag is not in ascending order"));
+
+    /* A field's size, and then the count of fields, exceeds the message. */
     CU_ASSERT_EQUAL(
         DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\1\5\2x", &heartbeat, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\xff\xff\xff\xff\x0f",
                         &heartbeat, &arena),
         -BUS_ERR_INVALID_REQUEST);
+
     /* The epoch has eight bytes, but its size is given as nine and then as seven. */
     CU_ASSERT_EQUAL(DECODE(api_versions_response_schema, 3,
                         "\0\0\1\0\0\0\0\1\1\11\0\0\0\0\0\0\0\x2a\0", &versions, &arena),
@@ -307,15 +329,19 @@ test_rejected_strings(void)
     struct arena arena;
     struct find_coordinator_request request;
     arena_init(&arena, ARENA_BYTES);
+
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 0, "\0\3abc", &request, &arena), 0);
     CU_ASSERT_STRING_EQUAL(request.key, "abc");
+
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 0, "\0\3a\0c", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(
         strstr(err_text(), "FindCoordinatorRequest v0: key contains a NUL byte"));
+
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 0, "\xff\xff", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "key is null"));
+
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 0, "\xff\xfe", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 3, "\0\0\0", &request, &arena),
@@ -332,6 +358,7 @@ test_null_elements(void)
     const struct schema *schema = &describe_configs_request_schema;
     arena_init(&arena, ARENA_BYTES);
     buf_init(&buf);
+
     CU_ASSERT_EQUAL_FATAL(
         DECODE(*schema, 0, "\0\0\0\1\2\0\1t\xff\xff\xff\xff", &request, &arena), 0);
     CU_ASSERT_EQUAL(request.resources[0].configuration_keys_count, -1);
@@ -364,6 +391,7 @@ test_longest_string(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(key);
     memset(key, 'k', WIRE_STRING_BYTES_MAX);
     struct find_coordinator_request request = {.key = key}, got;
+
     for (int16_t v = 2; v <= 3; v++) {
         buf_clear(&buf);
         CU_ASSERT_EQUAL(wire_encode(&find_coordinator_request_schema, v, &request, &buf), 0);
@@ -372,6 +400,7 @@ test_longest_string(void)
             0);
         CU_ASSERT_STRING_EQUAL(got.key, key);
     }
+
     /* Add one byte by hand. The string is preceded by a three-byte varint length. */
     uint8_t *longer = buf_extend(&buf, 1);
     CU_ASSERT_PTR_NOT_NULL_FATAL(longer);
@@ -381,12 +410,15 @@ test_longest_string(void)
         wire_decode(&find_coordinator_request_schema, 3, buf.data, buf.length, &got, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "longer than 32767"));
+
+    /* The encoder rejects such a string too, and leaves the buffer as it was. */
     key[WIRE_STRING_BYTES_MAX] = 'k';
     buf_clear(&buf);
     buf_put(&buf, "kept", 4);
     CU_ASSERT_EQUAL(
         wire_encode(&find_coordinator_request_schema, 3, &request, &buf), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(buf.length, 4);
+
     buf_fini(&buf);
     arena_fini(&arena);
 }
@@ -399,6 +431,8 @@ test_unknown_versions(void)
     struct produce_request request = {0};
     arena_init(&arena, ARENA_BYTES);
     buf_init(&buf);
+
+    /* The versions just below and just above the supported range. */
     for (int16_t v = 2; v <= 14; v += 12) {
         CU_ASSERT_EQUAL(
             wire_encode(&produce_request_schema, v, &request, &buf), -BUS_ERR_UNSUPPORTED_VERSION);
@@ -406,6 +440,7 @@ test_unknown_versions(void)
             -BUS_ERR_UNSUPPORTED_VERSION);
     }
     CU_ASSERT_EQUAL(buf.length, 0);
+
     buf_fini(&buf);
     arena_fini(&arena);
 }
@@ -422,8 +457,10 @@ check_gaps(const struct schema *schema, int16_t version)
     struct wire_gaps gaps = {0};
     const void *put = message_fill(schema, FILL_FULL, &arena);
     CU_ASSERT_PTR_NOT_NULL_FATAL(put);
+
     buf_put(&with_gaps, "before", 6);
     CU_ASSERT_EQUAL(wire_encode_gaps(schema, version, put, &with_gaps, &gaps), 0);
+
     size_t at = 6;
     for (size_t i = 0; i < gaps.count; i++) {
         buf_put(&joined, with_gaps.data + at, gaps.items[i].at - at);
@@ -431,6 +468,7 @@ check_gaps(const struct schema *schema, int16_t version)
         at = gaps.items[i].at;
     }
     buf_put(&joined, with_gaps.data + at, with_gaps.length - at);
+
     bool same = joined.length == whole.length &&
                 (whole.length == 0 || memcmp(joined.data, whole.data, whole.length) == 0);
     holds_for(same, schema, version, "is the same with gaps");
@@ -438,6 +476,7 @@ check_gaps(const struct schema *schema, int16_t version)
     bool has_records = schema == &produce_request_schema || schema == &fetch_response_schema ||
                        schema == &share_fetch_response_schema;
     holds_for(gaps.count == (has_records ? 4 : 0), schema, version, "has a gap for each RECORDS");
+
     wire_gaps_fini(&gaps);
     buf_fini(&joined);
     buf_fini(&with_gaps);
@@ -467,15 +506,18 @@ test_gaps_after_failure(void)
     };
     struct fetch_response response = {.responses = topics, .responses_count = 2};
     struct wire_gaps gaps = {0};
+
     CU_ASSERT_EQUAL(wire_encode_gaps(&fetch_response_schema, 11, &response, &buf, &gaps), 0);
     CU_ASSERT_EQUAL(gaps.count, 1);
     size_t length = buf.length;
+
     memset(name, 'x', WIRE_STRING_BYTES_MAX + 1);
     CU_ASSERT_EQUAL(wire_encode_gaps(&fetch_response_schema, 11, &response, &buf, &gaps),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(buf.length, length);
     CU_ASSERT_EQUAL(gaps.count, 1);
     CU_ASSERT_EQUAL(gaps.bytes, 3);
+
     wire_gaps_fini(&gaps);
     buf_fini(&buf);
     arena_fini(&arena);
@@ -488,14 +530,17 @@ test_uvarints(void)
         268435456, UINT32_MAX - 1, UINT32_MAX};
     uint8_t bytes[UVARINT_BYTES_MAX];
     uint32_t got;
+
     for (size_t i = 0; i < sizeof values / sizeof values[0]; i++) {
         size_t n = uvarint_put(bytes, values[i]);
         CU_ASSERT_EQUAL(uvarint_get(bytes, n, &got), n);
         CU_ASSERT_EQUAL(got, values[i]);
         CU_ASSERT_EQUAL(uvarint_get(bytes, n - 1, &got), 0);
     }
+
     CU_ASSERT_EQUAL(uvarint_put(bytes, 300), 2);
     CU_ASSERT_EQUAL(memcmp(bytes, "\xac\x02", 2), 0);
+
     CU_ASSERT_EQUAL(uvarint_get((const uint8_t *)"\xff\xff\xff\xff\x10", 5, &got), 0);
     CU_ASSERT_EQUAL(uvarint_get((const uint8_t *)"\x80\x80\x80\x80\x80\0", 6, &got), 0);
 }
