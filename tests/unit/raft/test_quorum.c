@@ -84,6 +84,7 @@ write_disk(void *context, const struct log_store_change *changes, size_t count)
     struct broker *b = context;
     if (b->has_full_disk)
         return err_set(BUS_ERR_DISK_FULL, "full");
+
     b->writes++;
     for (size_t i = 0; i < count; i++) {
         MUST(changes[i].key - FIRST_KEY < KEYS);
@@ -101,6 +102,7 @@ send_packet(void *context, int32_t node, enum peer_message_type type, const void
     const struct broker *b = context;
     if (w.is_disconnected[b->node][node] || draw(100) < w.loss_percent)
         return;
+
     struct packet *packet = calloc(1, sizeof *packet);
     MUST(packet && peer_message_encode(type, message, &packet->frame) == 0);
     packet->from = b->node;
@@ -123,6 +125,7 @@ request_snapshot(void *context)
 static int
 encode_decision(int32_t node, enum quorum_decision decision, struct buf *out)
 {
+    /* The letters are in the order of enum quorum_decision; 'x' records a fault. */
     char type = decision < DECISION_FAULT ? "furld"[decision] : 'x';
     buf_put(
         out, &(struct record){type, node, (int)decision - DECISION_FAULT}, sizeof(struct record));
@@ -156,6 +159,7 @@ apply(struct broker *b, const struct quorum_item *item)
     struct record record = {0};
     CU_ASSERT_EQUAL_FATAL(item->index, b->applied_index + 1);
     memcpy(&record, item->data, item->size);
+
     if (record.type == 'j')
         state->is_fenced[state->node_count++] = true;
     if (record.type == 'f' || record.type == 'u')
@@ -167,6 +171,7 @@ apply(struct broker *b, const struct quorum_item *item)
         state->last_number[record.node] = record.number;
         state->proposals++;
     }
+
     state->fences += record.type == 'f';
     state->hash = state->hash * 31 + (uint64_t)(record.type + record.node * 7 + record.number) + 1;
     b->succeeded += item->sequence > 0;
@@ -181,20 +186,24 @@ apply_all(struct broker *b)
         b->snapshots += item->type == QUORUM_SNAPSHOT;
         if (item->type == QUORUM_FAILURE)
             continue;
+
         if (item->type == QUORUM_SNAPSHOT)
             memcpy(&b->state, item->data, sizeof b->state);
         else
             apply(b, item);
         b->applied_index = item->index;
+        /* Every broker must have the same state at the same index. */
         CU_ASSERT_FATAL(!w.hashes[item->index] || w.hashes[item->index] == b->state.hash);
         w.hashes[item->index] = b->state.hash;
     }
+
     struct quorum_view view = view_of(b);
     quorum_set_view(b->quorum, w.now_ms, &view);
     if (b->wants_snapshot)
         quorum_save_snapshot(b->quorum, w.now_ms, b->applied_index,
             (struct bytes){(const uint8_t *)&b->state, sizeof b->state});
     b->wants_snapshot = false;
+
     b->view_ms = w.now_ms;
     b->due_ms = 0;
 }
@@ -206,11 +215,13 @@ start(int32_t node)
     b->node = node;
     b->is_leaving = false;
     b->due_ms = 0;
+
     struct quorum_view view = view_of(b);
     const struct quorum_options options = {node, node + 1, ++w.incarnations * 7919 + w.random,
         b->applied_index, 40, 10, {read_disk, write_disk, b}, send_packet, deliver,
         request_snapshot, encode_decision, b};
     CU_ASSERT_EQUAL_FATAL(quorum_new(&options, &view, w.now_ms, &b->quorum), 0);
+
     for (struct broker *other = w.brokers; other < w.brokers + NODES; other++) {
         if (other == b || !other->quorum)
             continue;
@@ -235,11 +246,13 @@ crash(struct broker *b)
     quorum_free(&b->quorum);
     for (struct quorum_item *item; (item = b->items); free(item))
         DL_DELETE(b->items, item);
+
     for (struct packet *packet = w.packets, *next; packet; packet = next) {
         next = packet->next;
         if (packet->from == b->node || packet->to == b->node)
             drop_packet(packet);
     }
+
     for (struct broker *other = w.brokers; other < w.brokers + NODES; other++) {
         other->due_ms = 0;
         if (other->quorum)
@@ -278,6 +291,7 @@ receive(struct packet *packet)
     MUST(peer_header_decode(packet->frame.data, PEER_CONTROL, &header) == 0);
     MUST(peer_message_decode(&header, packet->frame.data + PEER_HEADER_BYTES, &arena, &message) ==
          0);
+
     if (b->quorum && !b->is_paused)
         quorum_on_message(b->quorum, w.now_ms, packet->from, header.type, message);
     b->due_ms = 0;
@@ -297,6 +311,7 @@ run(int64_t duration_ms)
             if (draw(100) >= 2 * w.loss_percent) /* otherwise later ones overtake it */
                 receive(packet);
         }
+
         for (struct broker *b = w.brokers; b < w.brokers + NODES; b++) {
             if (!b->quorum || b->is_paused)
                 continue;
@@ -347,17 +362,20 @@ begin(int32_t count, unsigned seed)
     memset(&w, 0, sizeof w);
     w.now_ms = 1000;
     w.random = seed;
+
     struct broker *first = w.brokers;
     first->state.node_count = 1;
     first->applied_index = 1;
     struct metadata_log log = {.store = {read_disk, write_disk, first}, .state.first_index = 1};
     struct bytes data = {(const uint8_t *)&first->state, sizeof first->state};
     MUST(metadata_log_bootstrap(&log, &(struct raft_member){1, 0, true}, 1, data) == 0);
+
     start(0);
     for (int32_t node = 1; node < count; node++) {
         propose(first, 'j');
         start(node);
     }
+
     run(1500);
     expect_healthy(count);
 }
@@ -397,11 +415,14 @@ test_single(void)
     begin(1, 1);
     struct broker *b = w.brokers;
     int64_t writes = b->writes;
+
     for (int i = 0; i < 30; i++)
         propose(b, 'p');
     run(10);
     CU_ASSERT_EQUAL(b->succeeded, 30);
     CU_ASSERT_EQUAL(b->writes, writes + 1);
+
+    /* A restart writes nothing, and an idle broker needs no timer. */
     crash(b);
     start(0);
     run(10);
@@ -425,14 +446,18 @@ test_killed_controller(void)
         begin(3, seed);
         struct broker *old = controller_of(w.brokers), *other = next_to(old, 1);
         CU_ASSERT_EQUAL(other->snapshots, 1); /* which includes its own joining */
+
+        /* Each seed kills the controller at another stage of the proposal. */
         propose(other, 'p');
         run((int64_t)seed * STEP_MS);
         crash(old);
+
         run(GRACE_MS - 10);
         CU_ASSERT(!other->state.is_fenced[old->node]);
         run(150);
         CU_ASSERT(other->state.is_fenced[old->node]);
         CU_ASSERT(other->succeeded == 1 && other->state.proposals == 1);
+
         start(old->node);
         run(300);
         expect_healthy(3);
@@ -444,6 +469,7 @@ static void
 test_restart_and_pause(void)
 {
     begin(3, 1);
+
     for (int32_t node = 0; node < 3; node++) {
         crash(&w.brokers[node]);
         run(node == 0 ? 0 : GRACE_MS / 2);
@@ -451,6 +477,8 @@ test_restart_and_pause(void)
         run(300);
         expect_healthy(3);
     }
+
+    /* All brokers are paused at once. */
     w.now_ms += 10 * SESSION_MS;
     run(300);
     expect_healthy(3);
@@ -461,14 +489,19 @@ test_restart_and_pause(void)
 static void
 test_partitions(void)
 {
+    /* The victim is the controller or a follower. It is paused, or cannot send, or cannot receive,
+     * or neither sends nor receives. */
     for (int i = 0; i < 8; i++) {
         begin(3, (unsigned)i);
         struct broker *victim = next_to(controller_of(w.brokers), i / 4);
         struct broker *other = next_to(victim, 1);
+
         victim->is_paused = i % 4 == 0;
         isolate(victim, i & 1, i & 2);
         run(SESSION_MS + 250);
         CU_ASSERT(other->state.is_fenced[victim->node]);
+
+        /* The victim runs, but stays cut off. It must lose its lease and cause no election. */
         int64_t term = status_of(other).term;
         isolate(victim, victim->is_paused || i & 1, victim->is_paused || i & 2);
         victim->is_paused = false;
@@ -476,6 +509,7 @@ test_partitions(void)
         CU_ASSERT(status_of(victim).lease_ms < w.now_ms && status_of(other).lease_ms > w.now_ms);
         run(5 * SESSION_MS);
         CU_ASSERT(status_of(other).term == term && other->state.fences == 1);
+
         isolate(victim, false, false);
         run(1000);
         expect_healthy(3);
@@ -483,14 +517,19 @@ test_partitions(void)
     }
 }
 
-/** A snapshot on a slow link has this effect, and a new controller would send it again. */
+/**
+ * The controller's messages do not reach one broker. A snapshot on a slow link has this effect, and
+ * a new controller would only send the snapshot again.
+ */
 static void
 test_partial_partition(void)
 {
     begin(3, 1);
     struct broker *controller = controller_of(w.brokers), *victim = next_to(controller, 1);
+
     w.is_disconnected[controller->node][victim->node] = true;
     run(10 * SESSION_MS);
+
     CU_ASSERT_PTR_EQUAL(controller_of(next_to(controller, 2)), controller);
     CU_ASSERT(controller->state.is_fenced[victim->node] && controller->state.fences == 1);
     CU_ASSERT(status_of(victim).lease_ms < w.now_ms);
@@ -504,11 +543,13 @@ test_controller_misses_heartbeats(void)
         begin(3, 1);
         struct broker *first = controller_of(w.brokers), *victim = next_to(first, 1);
         struct broker *third = next_to(first, 2);
+
         w.is_disconnected[victim->node][first->node] = true;
         w.is_disconnected[first->node][victim->node] = is_mutual;
         run(5 * SESSION_MS);
         expect_healthy(3);
         CU_ASSERT_PTR_EQUAL(controller_of(third), third);
+
         int64_t term = status_of(third).term;
         run(10 * SESSION_MS);
         CU_ASSERT(status_of(third).term == term && third->state.fences == 1);
@@ -533,14 +574,19 @@ test_blocked_listener(void)
     begin(3, 1);
     struct fault_report *a = &w.brokers[0].report, *b = &w.brokers[1].report;
     struct fault_report *c = &w.brokers[2].report;
+
     a->blocked = (struct blocked_brokers){2, {1, 2}}; /* its own firewall is the cause */
     expect_faults(FAULT_NONE, FAULT_NONE, FAULT_NONE);
+
     a->blocked = b->blocked = (struct blocked_brokers){1, {2}};
     expect_faults(FAULT_NONE, FAULT_NONE, FAULT_BLOCKED);
+
     b->fault = FAULT_DISK_FULL;
     expect_faults(FAULT_NONE, FAULT_DISK_FULL, FAULT_NONE);
     b->fault = FAULT_NONE;
     expect_faults(FAULT_NONE, FAULT_NONE, FAULT_BLOCKED);
+
+    /* Brokers 0 and 2 are both reported by the two others, so neither is blamed. */
     b->blocked = (struct blocked_brokers){2, {0, 2}};
     c->blocked = (struct blocked_brokers){1, {0}};
     expect_faults(FAULT_NONE, FAULT_NONE, FAULT_NONE);
@@ -559,6 +605,8 @@ test_lease_ends_first(void)
                 if (draw(2))
                     w.is_disconnected[i / NODES][i % NODES] = draw(4) == 0;
             run(10);
+
+            /* A broker that is fenced, but has not learned of it yet, must have no lease. */
             for (int i = 0; i < NODES * NODES; i++) {
                 const struct broker *holder = &w.brokers[i / NODES], *other = &w.brokers[i % NODES];
                 if (other->state.is_fenced[holder->node] &&
@@ -567,6 +615,7 @@ test_lease_ends_first(void)
                     CU_ASSERT_FATAL(status_of(holder).lease_ms <= w.now_ms);
             }
         }
+
         fences += w.brokers->state.fences;
         end();
     }
@@ -580,6 +629,7 @@ test_lease_outlasts_election(void)
         begin(3, seed);
         run(seed * 20);
         struct broker *controller = controller_of(w.brokers);
+
         controller->is_paused = true;
         for (int step = 0; step < 2 * SESSION_MS / 10; step++) {
             run(10);
@@ -597,10 +647,12 @@ test_unavailable(void)
         begin(3, 1);
         struct broker *victim = next_to(controller_of(w.brokers), i / 2);
         struct broker *other = next_to(victim, 1);
+
         *(i % 2 ? &victim->is_stuck : &victim->has_full_disk) = true;
         propose(other, 'p');
         run(8000);
         CU_ASSERT(other->state.is_fenced[victim->node] && other->succeeded == 1);
+
         victim->is_stuck = victim->has_full_disk = false;
         run(7000);
         expect_healthy(3);
@@ -615,16 +667,19 @@ test_two_leave_in_turn(void)
     for (int i = 0; i < 4; i++) {
         struct broker *leaver = next_to(controller_of(w.brokers), i / 2);
         struct broker *other = next_to(leaver, 1);
+
         leaver->is_leaving = true;
         apply_all(leaver);
         for (int64_t end_ms = w.now_ms + 100; !status_of(leaver).has_left; run(STEP_MS))
             CU_ASSERT_FATAL(w.now_ms < end_ms);
         crash(leaver);
+
         crash(other);
         start(other->node);
         propose(other, 'p');
         run(3 * SESSION_MS);
         CU_ASSERT(other->state.proposals == i + 1 && status_of(other).lease_ms > w.now_ms);
+
         start(leaver->node);
         run(1000);
         expect_healthy(2);
@@ -641,8 +696,10 @@ test_crash_during_promotion(void)
     struct broker *second = start(1);
     while (voters_of(w.brokers) != 3)
         run(STEP_MS);
+
     crash(w.brokers);
     CU_ASSERT_EQUAL(voters_of(second), 1);
+
     start(0);
     run(1000);
     expect_healthy(2);
@@ -654,17 +711,21 @@ test_voter_is_replaced(void)
 {
     begin(4, 1);
     CU_ASSERT_EQUAL(voters_of(w.brokers), 7);
+
+    /* After a minute, the voters change from the brokers 0 to 2 to the brokers 1 to 3. */
     crash(&w.brokers[0]);
     run(59000);
     CU_ASSERT_EQUAL(voters_of(&w.brokers[1]), 7);
     run(2000);
     CU_ASSERT_EQUAL(voters_of(&w.brokers[1]), 14);
+
     start(0);
     run(1000);
     expect_healthy(4);
     end();
 }
 
+/* Requests a recovery of the quorum without the brokers 0 and 1. */
 static void
 recover(struct broker *b)
 {
@@ -678,8 +739,12 @@ test_recover(void)
 {
     struct broker *voter = &w.brokers[2], *standby = &w.brokers[3];
     begin(4, 1);
+
+    /* A recovery has no effect while there is a quorum. */
     recover(voter);
     CU_ASSERT_EQUAL(voters_of(voter), 7);
+
+    /* The standby misses an entry, and then two of the three voters are lost. */
     crash(standby);
     propose(voter, 'p');
     run(1000);
@@ -688,8 +753,10 @@ test_recover(void)
     start(3);
     run(2 * SESSION_MS);
     CU_ASSERT(status_of(standby).members[2].has_newer_log);
+
     recover(standby);
     CU_ASSERT_EQUAL(status_of(standby).controller, -1);
+
     recover(voter);
     propose(standby, 'p');
     run(2000);
@@ -705,6 +772,7 @@ test_recover_during_promotion(void)
     begin(5, 1);
     CU_ASSERT_FATAL(controller_of(leader) == leader && voters_of(leader) == 7);
     crash(&w.brokers[1]);
+
     /* Broker 3 replaces broker 1 as a voter, but only broker 4 learns of the promotion. */
     for (int64_t end_ms = w.now_ms + 70000; voters_of(leader) != 13; run(STEP_MS))
         CU_ASSERT_FATAL(w.now_ms < end_ms);
@@ -713,11 +781,13 @@ test_recover_during_promotion(void)
     crash(leader);
     voter->is_paused = w.brokers[3].is_paused = false;
     CU_ASSERT_FATAL(voters_of(voter) == 5 && voters_of(standby) == 13);
+
     run(SESSION_MS / 2);
     CU_ASSERT(status_of(standby).has_quorum); /* an election could still be in progress */
     run(SESSION_MS);
     recover(voter);
     CU_ASSERT(status_of(voter).controller == -1 && !status_of(standby).has_quorum);
+
     recover(standby);
     run(2000);
     CU_ASSERT(status_of(voter).controller == 4 && voters_of(voter) == 28);
@@ -749,7 +819,10 @@ roll_back(struct broker *b)
         buf_fini(&copy.disk[i]);
 }
 
-/** The broker does not return after a restart either. */
+/**
+ * Expects that a broker stops because of `rollback`, also after a restart, and that `witness` knows
+ * the reason.
+ */
 static void
 expect_stopped(struct broker *b, enum rollback rollback, const struct broker *witness)
 {
@@ -760,6 +833,7 @@ expect_stopped(struct broker *b, enum rollback rollback, const struct broker *wi
         CU_ASSERT(status_of(b).rollback == rollback && status_of(b).lease_ms == 0);
         crash(b);
     }
+
     CU_ASSERT_EQUAL(status_of(witness).members[b->node].fault,
         rollback == ROLLBACK_OWN ? FAULT_ROLLED_BACK : FAULT_DIVERGED);
     CU_ASSERT_EQUAL(status_of(witness).rollback, ROLLBACK_NONE);
@@ -772,13 +846,16 @@ test_rolled_back_disk(void)
     begin(3, 1);
     struct broker *controller = controller_of(w.brokers), *victim = next_to(controller, 1);
     copy_broker(&copy, victim);
+
     next_to(controller, 2)->is_paused = true;
     propose(controller, 'p');
     while (controller->state.proposals == 0)
         run(STEP_MS);
+
     crash(victim);
     crash(controller);
     roll_back(victim);
+
     start(controller->node);
     start(victim->node);
     expect_stopped(victim, ROLLBACK_OWN, controller);
@@ -806,20 +883,24 @@ test_rollback_with_all_down(void)
         if (has_heard)
             propose(last, 'p');
         run(500);
+
         crash(third);
         propose(last, 'p');
         run(500);
+
         crash(last);
         crash(victim);
         roll_back(victim);
         if (!has_heard) /* the history that these indexes had is lost */
             memset(w.hashes, 0, sizeof w.hashes);
+
         start(victim->node);
         start(third->node);
         run(2 * SESSION_MS);
         CU_ASSERT_EQUAL(status_of(third).controller < 0, has_heard);
         for (int i = 0; !has_heard && i < 5; i++, run(100))
             propose(third, 'p');
+
         start(last->node);
         run(SESSION_MS);
         if (has_heard) {
@@ -832,7 +913,10 @@ test_rollback_with_all_down(void)
     }
 }
 
-/** Nothing was written since the snapshot, and the victim is cut off for longer than it lost. */
+/**
+ * The victim's memory returns to a snapshot, after which nothing was written to its disk. It is
+ * then cut off for longer than the time that it has lost.
+ */
 static void
 test_rolled_back_memory(void)
 {
@@ -841,10 +925,12 @@ test_rolled_back_memory(void)
         struct broker *victim = next_to(controller_of(w.brokers), distance);
         int64_t round = victim->quorum->round;
         run(300);
+
         isolate(victim, true, true);
         run(10);
         victim->quorum->round = round;
         run(600);
+
         isolate(victim, false, false);
         run(200);
         expect_stopped(victim, ROLLBACK_OWN, next_to(victim, 1));
@@ -860,8 +946,10 @@ test_current_copy(void)
     struct broker *victim = next_to(controller_of(w.brokers), 1);
     int64_t writes = victim->writes;
     copy_broker(&copy, victim);
+
     run(10 * SESSION_MS);
     CU_ASSERT_EQUAL(victim->writes, writes);
+
     crash(victim);
     roll_back(victim);
     start(victim->node);
@@ -891,6 +979,7 @@ test_random_faults(void)
         int32_t count = 2 + (int32_t)seed % 4;
         begin(count, seed);
         w.loss_percent = seed % 3 * 5;
+
         for (int round = 0; round < 1000; round++) {
             struct broker *b = &w.brokers[draw((unsigned)count)];
             if (draw(8) == 0)
@@ -899,6 +988,8 @@ test_random_faults(void)
                 propose(b, 'p');
             run(draw(4) == 0 ? draw(300) : STEP_MS);
         }
+
+        /* End all faults. */
         w.loss_percent = 0;
         memset(w.is_disconnected, 0, sizeof w.is_disconnected);
         for (struct broker *b = w.brokers; b < w.brokers + count; b++) {
@@ -907,9 +998,11 @@ test_random_faults(void)
                 start(b->node);
         }
         run(10000);
+
         for (struct broker *b = w.brokers; b < w.brokers + count; b++)
             propose(b, 'p');
         run(100);
+
         expect_healthy(count);
         for (struct broker *b = w.brokers; b < w.brokers + count; b++)
             CU_ASSERT_EQUAL(w.brokers->state.last_number[b->node], b->proposed);
