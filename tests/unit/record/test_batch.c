@@ -173,6 +173,7 @@ raw_verify(const struct raw *raw, unsigned flags)
     int rc = batch_header_read(raw->bytes, raw->n, &h);
     if (rc != BATCH_OK)
         return rc;
+
     struct buf scratch;
     buf_init(&scratch);
     rc = batch_verify(raw->bytes, raw->n, &h, &scratch, LIMIT_BYTES, flags);
@@ -213,9 +214,11 @@ test_header_fields(void)
     CU_ASSERT_EQUAL(h.producer_epoch, -1);
     CU_ASSERT_EQUAL(h.base_sequence, -1);
     CU_ASSERT_EQUAL(h.count, 3);
+
     CU_ASSERT_EQUAL(batch_bytes(&h), sizeof golden);
     CU_ASSERT_EQUAL(batch_next_offset(&h), 103);
     CU_ASSERT_EQUAL(batch_codec(&h), CODEC_NONE);
+
     uint8_t again[sizeof golden];
     memcpy(again, golden, sizeof golden);
     memset(again, 0xaa, BATCH_HEADER_BYTES);
@@ -264,22 +267,27 @@ static void
 test_header_rejects(void)
 {
     const int corrupt = -BUS_ERR_CORRUPT_MESSAGE;
+    /* The length excludes the first 12 bytes, so a bare header has 49. The batch has 87. */
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, 48), corrupt);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, 49), BATCH_OK);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, 88), BATCH_SHORT);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, INT32_MAX), BATCH_SHORT);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, -1), corrupt);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, INT32_MIN), corrupt);
+
     for (int magic = -128; magic < 128; magic++)
         CU_ASSERT_EQUAL(read_with(BATCH_AT_MAGIC, 1, magic), magic == 2 ? BATCH_OK : corrupt);
     for (int codec = 0; codec < 8; codec++)
         CU_ASSERT_EQUAL(read_with(BATCH_AT_ATTRIBUTES, 2, codec), codec < 5 ? BATCH_OK : corrupt);
+
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LAST_OFFSET_DELTA, 4, -1), corrupt);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LAST_OFFSET_DELTA, 4, 1), corrupt);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LAST_OFFSET_DELTA, 4, INT32_MAX), BATCH_OK);
+
     CU_ASSERT_EQUAL(read_with(BATCH_AT_COUNT, 4, -1), corrupt);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_COUNT, 4, 0), BATCH_OK);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_COUNT, 4, 4), corrupt);
+
     CU_ASSERT_EQUAL(read_with(BATCH_AT_BASE_OFFSET, 8, -1), corrupt);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_BASE_OFFSET, 8, INT64_MAX - 3), BATCH_OK);
     CU_ASSERT_EQUAL(read_with(BATCH_AT_BASE_OFFSET, 8, INT64_MAX - 2), corrupt);
@@ -291,9 +299,11 @@ test_crc(void)
 {
     struct raw raw;
     raw_golden(&raw);
+
     CU_ASSERT(batch_crc_ok(raw.bytes, raw.n));
     CU_ASSERT_FALSE(batch_crc_ok(raw.bytes, raw.n - 1));
     CU_ASSERT_FALSE(batch_crc_ok(raw.bytes, BATCH_HEADER_BYTES - 1));
+
     unsigned wrong = 0;
     for (size_t at = 0; at < raw.n; at++) {
         bool covered = at >= BATCH_AT_CRC;
@@ -309,6 +319,7 @@ test_patch(void)
 {
     struct raw raw;
     raw_golden(&raw);
+
     batch_patch(raw.bytes, 0x0102030405060708, 0x0a0b0c0d);
     CU_ASSERT_EQUAL(memcmp(raw.bytes, "\1\2\3\4\5\6\7\10", 8), 0);
     CU_ASSERT_EQUAL(memcmp(raw.bytes + 8, golden + 8, 4), 0);
@@ -322,13 +333,16 @@ test_log_append(void)
 {
     struct raw raw;
     raw_golden(&raw);
+
     batch_stamp_log_append(raw.bytes, raw.n, 1800000000000);
     CU_ASSERT(batch_crc_ok(raw.bytes, raw.n));
+
     struct batch_header h;
     CU_ASSERT_EQUAL(batch_header_read(raw.bytes, raw.n, &h), BATCH_OK);
     CU_ASSERT_EQUAL(h.attributes, BATCH_ATTR_LOG_APPEND);
     CU_ASSERT_EQUAL(h.max_timestamp, 1800000000000);
     CU_ASSERT_EQUAL(h.base_timestamp, 1700000000000);
+
     struct batch_iter it;
     struct record record;
     CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, NULL, 0), 0);
@@ -373,11 +387,13 @@ test_iterate(void)
         {1700000000005, NULL, NULL, 1, {"h", "v"}},
         {1699999999999, "", "x", 2, {"a", NULL, "b", ""}},
     };
+
     struct batch_header h;
     struct batch_iter it;
     struct record record;
     CU_ASSERT_EQUAL_FATAL(batch_header_read(golden, sizeof golden, &h), BATCH_OK);
     CU_ASSERT_EQUAL(batch_iter_init(&it, golden, sizeof golden, &h, NULL, 0), 0);
+
     for (int i = 0; i < 3; i++) {
         CU_ASSERT_EQUAL_FATAL(batch_iter_next(&it, &record), 1);
         CU_ASSERT_EQUAL(record.offset, 100 + i);
@@ -387,6 +403,7 @@ test_iterate(void)
         CU_ASSERT_EQUAL(record.header_count, expected[i].header_count);
         expect_headers(&record, expected[i].headers);
     }
+
     CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
     CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
 }
@@ -403,6 +420,7 @@ test_iterate_corrupt(void)
     memcpy(bytes, golden, sizeof golden);
     struct batch_header h;
     CU_ASSERT_EQUAL(batch_header_read(bytes, sizeof golden, &h), BATCH_OK);
+
     unsigned outside = 0;
     for (size_t at = BATCH_HEADER_BYTES; at < sizeof golden; at++)
         for (unsigned value = 0; value < 256; value++) {
@@ -411,6 +429,7 @@ test_iterate_corrupt(void)
             struct record record;
             int64_t previous = 99;
             CU_ASSERT_EQUAL(batch_iter_init(&it, bytes, sizeof golden, &h, NULL, 0), 0);
+
             while (batch_iter_next(&it, &record) > 0) {
                 struct record_header_cursor cursor = {0};
                 struct record_header header;
@@ -423,9 +442,11 @@ test_iterate_corrupt(void)
                                record.value + record.value_bytes > bytes + sizeof golden);
                 previous = record.offset;
             }
+
             CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
             bytes[at] = golden[at];
         }
+
     CU_ASSERT_EQUAL(outside, 0);
     free(bytes);
 }
@@ -440,6 +461,7 @@ test_iterate_truncated(void)
         raw_golden(&raw);
         raw.n = n;
         raw_seal(&raw);
+
         struct batch_header h;
         CU_ASSERT_EQUAL(batch_header_read(raw.bytes, raw.n, &h), BATCH_OK);
         CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, NULL, 0), 0);
@@ -449,6 +471,7 @@ test_iterate_truncated(void)
         CU_ASSERT_EQUAL(rc, -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(raw_verify(&raw, 0), -BUS_ERR_CORRUPT_MESSAGE);
     }
+
     struct batch_header h = {.count = 1};
     CU_ASSERT_EQUAL(batch_iter_init(&it, golden, BATCH_HEADER_BYTES - 1, &h, NULL, 0),
         -BUS_ERR_CORRUPT_MESSAGE);
@@ -464,8 +487,10 @@ test_verify_accepts(void)
     struct raw raw;
     raw_golden(&raw);
     CU_ASSERT_EQUAL(raw_verify(&raw, 0), 0);
+
     static const char two[] = RECORD("\0") RECORD("\2");
     CU_ASSERT_EQUAL(verify_records(two, 16, 2, 1, BATCH_VERIFY_PRODUCE | BATCH_VERIFY_KEYS), 0);
+
     /* Compaction can leave offset gaps, remove the last record, or remove all records. */
     static const char gaps[] = RECORD("\2") RECORD("\10");
     CU_ASSERT_EQUAL(verify_records(gaps, 16, 2, 9, 0), 0);
@@ -478,6 +503,8 @@ static void
 test_verify_structure(void)
 {
     const int corrupt = -BUS_ERR_CORRUPT_MESSAGE;
+
+    /* Offsets that repeat, fall, pass the last offset delta, or are negative. */
     static const char same[] = RECORD("\0") RECORD("\0");
     CU_ASSERT_EQUAL(verify_records(same, 16, 2, 1, 0), corrupt);
     CU_ASSERT(error_contains("record 1 of 2"));
@@ -488,6 +515,8 @@ test_verify_structure(void)
     static const char negative[] = RECORD("\1");
     CU_ASSERT_EQUAL(verify_records(negative, 8, 1, 0, 0), corrupt);
     CU_ASSERT(error_contains("record 0 of 1"));
+
+    /* The count of records does not match the bytes. */
     static const char two[] = RECORD("\0") RECORD("\2");
     CU_ASSERT_EQUAL(verify_records(two, 16, 1, 1, 0), corrupt);
     CU_ASSERT(error_contains("8 bytes follow"));
@@ -500,18 +529,22 @@ static void
 test_verify_lengths(void)
 {
     const int corrupt = -BUS_ERR_CORRUPT_MESSAGE;
+    /* The record has 7 bytes. Its length is then given as 8, 6, 0 and -1. */
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\2v\0", 8, 1, 0, 0), 0);
     CU_ASSERT_EQUAL(verify_records("\x10\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0c\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\0\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\1\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
+
     /* Key and value lengths below -1, and beyond the end of the record. */
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\3\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\x08\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\3v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\x06v\0", 8, 1, 0, 0), corrupt);
+
     /* A value that extends to the end and leaves no space for the header count. */
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\4vv", 8, 1, 0, 0), corrupt);
+
     /* A length of 2^31 - 1 and one of 33 bits. */
     CU_ASSERT_EQUAL(verify_records("\xfe\xff\xff\xff\x0f\0\0\0\0\0\0", 11, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\xfe\xff\xff\xff\x1f\0\0\0\0\0\0", 11, 1, 0, 0), corrupt);
@@ -530,12 +563,16 @@ static void
 test_verify_headers(void)
 {
     const int corrupt = -BUS_ERR_CORRUPT_MESSAGE;
+    /* These are zigzag varints: \1 is -1, which means null, and \2 is 1. */
     CU_ASSERT_EQUAL(verify_headers("\2\2h\2v", 5), 0);
     CU_ASSERT_EQUAL(verify_headers("\2\0\0", 3), 0);
     CU_ASSERT_EQUAL(verify_headers("\2\0\1", 3), 0);
+
     CU_ASSERT_EQUAL(verify_headers("\2\1\0", 3), corrupt);
     CU_ASSERT(error_contains("header 0 of 1"));
     CU_ASSERT(error_contains("record 0"));
+
+    /* Counts and lengths that do not match the bytes. */
     CU_ASSERT_EQUAL(verify_headers("\1", 1), corrupt);
     CU_ASSERT_EQUAL(verify_headers("\0\0", 2), corrupt);
     CU_ASSERT_EQUAL(verify_headers("\2", 1), corrupt);
@@ -553,16 +590,21 @@ test_verify_produce(void)
     const int invalid = -BUS_ERR_INVALID_RECORD;
     static const char one[] = RECORD("\0");
     struct raw raw;
+
+    /* A producer's batch must have base offset 0. */
     raw_make(&raw, one, 8, 1, 0);
     CU_ASSERT_EQUAL(raw_verify(&raw, BATCH_VERIFY_PRODUCE), 0);
     batch_patch(raw.bytes, 1, -1);
     CU_ASSERT_EQUAL(raw_verify(&raw, BATCH_VERIFY_PRODUCE), invalid);
     CU_ASSERT_EQUAL(raw_verify(&raw, 0), 0);
+
     raw_make(&raw, one, 8, 1, 0);
     bytes_put_i16(raw.bytes + BATCH_AT_ATTRIBUTES, BATCH_ATTR_CONTROL);
     raw_seal(&raw);
     CU_ASSERT_EQUAL(raw_verify(&raw, BATCH_VERIFY_PRODUCE), invalid);
     CU_ASSERT_EQUAL(raw_verify(&raw, 0), 0);
+
+    /* A producer id requires a sequence number. */
     raw_make(&raw, one, 8, 1, 0);
     bytes_put_i64(raw.bytes + BATCH_AT_PRODUCER_ID, 0);
     raw_seal(&raw);
@@ -570,6 +612,7 @@ test_verify_produce(void)
     bytes_put_i32(raw.bytes + BATCH_AT_BASE_SEQUENCE, 0);
     raw_seal(&raw);
     CU_ASSERT_EQUAL(raw_verify(&raw, BATCH_VERIFY_PRODUCE), 0);
+
     raw.bytes[BATCH_AT_COUNT] ^= 1;
     CU_ASSERT_EQUAL(raw_verify(&raw, BATCH_VERIFY_PRODUCE), -BUS_ERR_CORRUPT_MESSAGE);
 }
@@ -594,6 +637,8 @@ test_verify_timestamps(void)
     CU_ASSERT_EQUAL(
         verify_records(above, 9, 1, 0, BATCH_VERIFY_PRODUCE), -BUS_ERR_INVALID_TIMESTAMP);
     CU_ASSERT(error_contains("record 0"));
+
+    /* With LogAppendTime, the records' own timestamps do not count. */
     struct raw raw;
     raw_make(&raw, above, 9, 1, 0);
     batch_stamp_log_append(raw.bytes, raw.n, 5);
@@ -609,6 +654,7 @@ raw_compressed(struct raw *raw, int codec)
     size_t head = BATCH_HEADER_BYTES;
     CU_ASSERT_EQUAL_FATAL(
         codec_compress(codec, 0, golden + head, sizeof golden - head, &compressed), 0);
+
     memcpy(raw->bytes, golden, head);
     memcpy(raw->bytes + head, compressed.data, compressed.length);
     raw->n = head + compressed.length;
@@ -627,22 +673,28 @@ test_compressed(void)
     struct buf scratch;
     buf_init(&scratch);
     const size_t records_bytes = sizeof golden - BATCH_HEADER_BYTES;
+
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
+
         raw_compressed(&raw, codec);
         CU_ASSERT_EQUAL(raw_verify(&raw, 0), 0);
         CU_ASSERT_EQUAL(batch_header_read(raw.bytes, raw.n, &h), BATCH_OK);
         CU_ASSERT_EQUAL(batch_codec(&h), codec);
+
         CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, &scratch, records_bytes - 1),
             -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
+
         CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, &scratch, records_bytes), 0);
         CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 1);
         CU_ASSERT(equals(record.value, record.value_bytes, "hello"));
+
         CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, NULL, records_bytes),
             -BUS_ERR_UNSUPPORTED_CODEC);
         CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
+
         raw.bytes[BATCH_HEADER_BYTES] ^= 0xff;
         batch_seal(raw.bytes, raw.n);
         CU_ASSERT(raw_verify(&raw, 0) < 0);
@@ -662,6 +714,7 @@ test_skip_crc(void)
     raw.bytes[BATCH_AT_CRC] ^= 1;
     buf_init(&scratch);
     CU_ASSERT_EQUAL_FATAL(batch_header_read(raw.bytes, raw.n, &h), BATCH_OK);
+
     CU_ASSERT_EQUAL(
         batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES, 0, &max_timestamp),
         -BUS_ERR_CORRUPT_MESSAGE);
@@ -681,10 +734,12 @@ is_simple(const uint8_t *bytes, size_t size)
     const uint8_t *end = batch_read_simple(bytes, bytes + size, 0, 0, &simple);
     if (!end)
         return false;
+
     CU_ASSERT_EQUAL_FATAL(batch_header_read(bytes, size, &header), BATCH_OK);
     CU_ASSERT(end == bytes + batch_bytes(&header) && batch_next_offset(&header) == 1);
     CU_ASSERT_EQUAL_FATAL(batch_iter_init(&it, bytes, batch_bytes(&header), &header, NULL, 0), 0);
     CU_ASSERT_EQUAL_FATAL(batch_iter_next(&it, &general), 1);
+
     CU_ASSERT(simple.offset == general.offset && simple.timestamp == general.timestamp);
     CU_ASSERT(simple.key == general.key && simple.key_bytes == general.key_bytes);
     CU_ASSERT(simple.value == general.value && simple.value_bytes == general.value_bytes);
@@ -702,6 +757,7 @@ test_simple(void)
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1024, 1024), 0);
+
     for (size_t i = 0; i < 2 * (sizeof sizes / sizeof sizes[0]); i++) {
         struct builder_record record = {.ts = 1000,
             .headers = &(struct builder_header){"id", 2, zeros, 3},
@@ -716,6 +772,7 @@ test_simple(void)
         CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
         CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &built, &size), 0);
         uint8_t *bytes = memcpy(malloc(size), built, size); /* exact, for AddressSanitizer */
+
         CU_ASSERT(is_simple(bytes, size) && !is_simple(bytes, size - 1));
         for (size_t at = 0; at < size; at++)
             for (int n = 0; n < 256; n++) { /* every value of every byte */

@@ -41,6 +41,7 @@ finish(struct batch_builder *b, struct batch_header *h)
         return rc;
     if (batch_header_read(batch, bytes, h) != BATCH_OK || batch_bytes(h) != bytes)
         return -1;
+
     struct buf scratch;
     buf_init(&scratch);
     rc = batch_verify(batch, bytes, h, &scratch, LIMIT_BYTES, BATCH_VERIFY_PRODUCE);
@@ -60,14 +61,17 @@ test_golden(void)
     };
     struct batch_builder b;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
+
     for (size_t i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(builder_append(&b, &records[i]), BUILDER_OK);
     CU_ASSERT_EQUAL(builder_count(&b), 3);
     CU_ASSERT_EQUAL(builder_bytes(&b), 99);
+
     const void *batch;
     size_t bytes;
     CU_ASSERT_EQUAL(builder_finish(&b, &batch, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(bytes, 99);
+
     struct batch_header h;
     CU_ASSERT_EQUAL(batch_header_read(batch, bytes, &h), BATCH_OK);
     CU_ASSERT_EQUAL(h.crc, 0xb7e125a2);
@@ -85,10 +89,12 @@ test_init_limits(void)
     struct batch_builder b;
     const size_t min_capacity = BATCH_HEADER_BYTES + BUILDER_RECORD_OVERHEAD_MAX;
     const int invalid = -BUS_ERR_INVALID_ARGUMENT;
+
     CU_ASSERT_EQUAL(builder_init(&b, min_capacity - 1, BYTES_MAX), invalid);
     CU_ASSERT_EQUAL(builder_init(&b, 101, 100), invalid);
     CU_ASSERT_EQUAL(builder_init(&b, 100, (size_t)INT32_MAX + 1), invalid);
     builder_fini(&b);
+
     CU_ASSERT_EQUAL(builder_init(&b, min_capacity, min_capacity), 0);
     builder_fini(&b);
     CU_ASSERT_EQUAL(builder_init(&b, min_capacity, INT32_MAX), 0);
@@ -107,6 +113,7 @@ second_append(struct batch_builder *b, size_t first, size_t off, size_t *bytes)
     builder_reset(b, &options);
     struct builder_record r = value_of(value, first);
     CU_ASSERT_EQUAL(builder_append(b, &r), BUILDER_OK);
+
     /* length 2, attributes, two deltas, key length, value length 2, header count: 9 */
     r = value_of(value, CAPACITY - builder_bytes(b) - 9 - off);
     int rc = builder_append(b, &r);
@@ -121,14 +128,18 @@ test_capacity(void)
     struct batch_header h;
     size_t bytes;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
+
     CU_ASSERT_EQUAL(second_append(&b, 300, 1, &bytes), BUILDER_OK);
     CU_ASSERT_EQUAL(bytes, CAPACITY - 1);
+
     CU_ASSERT_EQUAL(second_append(&b, 300, 0, &bytes), BUILDER_OK);
     CU_ASSERT_EQUAL(bytes, CAPACITY);
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_FULL);
     CU_ASSERT_EQUAL(builder_count(&b), 2);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
     CU_ASSERT_EQUAL(h.count, 2);
+
+    /* The second record is one byte too large. */
     CU_ASSERT_EQUAL(second_append(&b, 300, (size_t)-1, &bytes), BUILDER_FULL);
     CU_ASSERT_EQUAL(builder_count(&b), 1);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
@@ -143,6 +154,7 @@ test_single_large(void)
     struct batch_builder b;
     struct batch_header h;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
+
     /* The overhead of a record of this size is 9. */
     const size_t max_value_bytes = BYTES_MAX - BATCH_HEADER_BYTES - 9;
     struct builder_record r = value_of(value, max_value_bytes);
@@ -150,31 +162,36 @@ test_single_large(void)
     CU_ASSERT_EQUAL(builder_bytes(&b), BYTES_MAX);
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_FULL);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
+
     const struct builder_options options = BUILDER_OPTIONS_PLAIN;
     builder_reset(&b, &options);
     r.value_bytes++;
     CU_ASSERT_EQUAL(builder_append(&b, &r), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(builder_count(&b), 0);
+
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
     CU_ASSERT_EQUAL(builder_append(&b, &r), -BUS_ERR_MESSAGE_TOO_LARGE);
     r.value_bytes--;
     CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_FULL);
+
     r.value_bytes = INT32_MAX;
     CU_ASSERT_EQUAL(builder_append(&b, &r), -BUS_ERR_MESSAGE_TOO_LARGE);
     r.key_bytes = INT32_MAX;
     CU_ASSERT_EQUAL(builder_append(&b, &r), -BUS_ERR_MESSAGE_TOO_LARGE);
+
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
     CU_ASSERT_EQUAL(h.count, 1);
     builder_fini(&b);
 }
 
-/* Tests key and value sizes around the points where a length needs another byte. */
+/* Returns the encoded size of a key or value with its length. -1 stands for null. */
 static size_t
 field_bytes(int32_t bytes)
 {
     return varint_size_i32(bytes) + (size_t)(bytes > 0 ? bytes : 0);
 }
 
+/* Tests key and value sizes around the points where a length needs another byte. */
 static void
 test_sizes(void)
 {
@@ -185,18 +202,22 @@ test_sizes(void)
     struct batch_builder b;
     struct batch_header h;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, 100000, 100000), 0);
+
     for (int i = 0; i < SIZES * SIZES; i++) {
         const struct builder_record r = {.ts = i,
             .key = bytes,
             .key_bytes = sizes[i % SIZES],
             .value = bytes,
             .value_bytes = sizes[i / SIZES]};
+
         const struct builder_options options = BUILDER_OPTIONS_PLAIN;
         builder_reset(&b, &options);
         for (int n = 0; n < 3; n++)
             CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_OK);
         CU_ASSERT_EQUAL(finish(&b, &h), 0);
         CU_ASSERT_EQUAL(h.count, 3);
+
+        /* The attributes, the two deltas and the header count take one byte each. */
         size_t length = 4 + field_bytes(r.key_bytes) + field_bytes(r.value_bytes);
         CU_ASSERT_EQUAL((builder_bytes(&b) - BATCH_HEADER_BYTES),
             3 * (varint_size_i32((int32_t)length) + length));
@@ -211,8 +232,10 @@ test_many_offsets(void)
     struct batch_header h;
     enum { RECORDS = 20000 };
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, LIMIT_BYTES, LIMIT_BYTES), 0);
+
     for (int i = 0; i < RECORDS; i++)
         CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
+
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
     CU_ASSERT_EQUAL(h.count, RECORDS);
     CU_ASSERT_EQUAL(h.last_offset_delta, RECORDS - 1);
@@ -226,11 +249,13 @@ test_timestamps(void)
     enum { TIMES = sizeof times / sizeof times[0] };
     struct batch_builder b;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
+
     struct builder_record r = plain;
     for (size_t i = 0; i < TIMES; i++) {
         r.ts = times[i];
         CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_OK);
     }
+
     const void *batch;
     size_t bytes;
     struct batch_header h;
@@ -240,6 +265,7 @@ test_timestamps(void)
     CU_ASSERT_EQUAL(batch_header_read(batch, bytes, &h), BATCH_OK);
     CU_ASSERT_EQUAL(h.base_timestamp, 0);
     CU_ASSERT_EQUAL(h.max_timestamp, INT64_MAX);
+
     CU_ASSERT_EQUAL(batch_iter_init(&it, batch, bytes, &h, NULL, 0), 0);
     for (size_t i = 0; i < TIMES; i++) {
         CU_ASSERT_EQUAL_FATAL(batch_iter_next(&it, &record), 1);
@@ -258,14 +284,17 @@ test_headers(void)
     struct builder_record r = {.ts = 5, .key_bytes = -1, .value_bytes = 0, .headers = headers};
     struct batch_header h;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, 100, BYTES_MAX), 0);
+
     for (r.header_count = 1; r.header_count <= 70; r.header_count++) {
         const struct builder_options options = BUILDER_OPTIONS_PLAIN;
         builder_reset(&b, &options);
         CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_OK);
         CU_ASSERT_EQUAL(finish(&b, &h), 0);
     }
+
     r.header_count = -1;
     CU_ASSERT_EQUAL(builder_append(&b, &r), -BUS_ERR_INVALID_ARGUMENT);
+
     r.header_count = 2;
     headers[1].key_bytes = -1;
     CU_ASSERT_EQUAL(builder_append(&b, &r), -BUS_ERR_INVALID_ARGUMENT);
@@ -284,6 +313,7 @@ test_options(void)
         .producer_epoch = 3,
         .base_sequence = 77};
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
+
     builder_reset(&b, &options);
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
@@ -291,6 +321,7 @@ test_options(void)
     CU_ASSERT_EQUAL(h.producer_id, 9);
     CU_ASSERT_EQUAL(h.producer_epoch, 3);
     CU_ASSERT_EQUAL(h.base_sequence, 77);
+
     builder_set_producer(&b, 10, 4, 78);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
     CU_ASSERT_EQUAL(h.producer_id, 10);
@@ -306,11 +337,14 @@ test_finish(void)
     struct batch_header h;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
     CU_ASSERT_EQUAL(finish(&b, &h), -BUS_ERR_WRONG_STATE);
+
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
+
     uint32_t crc = h.crc;
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
     CU_ASSERT_EQUAL(h.crc, crc);
+
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
     CU_ASSERT_EQUAL(finish(&b, &h), 0);
     CU_ASSERT_EQUAL(h.count, 2);
@@ -326,14 +360,17 @@ test_compression(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     struct builder_record r = value_of(value, sizeof value);
+
     for (options.codec = CODEC_GZIP; options.codec < CODEC_COUNT; options.codec++) {
         if (!codec_available(options.codec))
             continue;
+
         builder_reset(&b, &options);
         CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_OK);
         CU_ASSERT_EQUAL(finish(&b, &h), 0);
         CU_ASSERT_EQUAL(batch_codec(&h), options.codec);
         CU_ASSERT(batch_bytes(&h) < builder_bytes(&b));
+
         /* Records that do not shrink are left uncompressed. */
         builder_reset(&b, &options);
         CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
@@ -341,6 +378,7 @@ test_compression(void)
         CU_ASSERT_EQUAL(batch_codec(&h), CODEC_NONE);
         CU_ASSERT_EQUAL(batch_bytes(&h), builder_bytes(&b));
     }
+
     options.codec = CODEC_COUNT;
     builder_reset(&b, &options);
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
@@ -359,11 +397,13 @@ has_record(const uint8_t *batch, size_t bytes, const struct builder_record *r, c
         batch_verify(batch, bytes, &h, NULL, 0, BATCH_VERIFY_PRODUCE) != 0 ||
         batch_iter_init(&it, batch, bytes, &h, NULL, 0) != 0 || batch_iter_next(&it, &got) != 1)
         return false;
+
     const uint8_t *p = batch + BATCH_HEADER_BYTES;
     int32_t length;
     if (!varint_get_i32(&p, batch + bytes, &length) ||
         p != batch + BATCH_HEADER_BYTES + varint_size_i32(length))
         return false; /* sarama would reject it */
+
     return got.timestamp == r->ts && got.key_bytes == r->key_bytes &&
            (r->key_bytes <= 0 || memcmp(got.key, r->key, (size_t)r->key_bytes) == 0) &&
            (!value || got.value == value) && got.value_bytes == r->value_bytes &&
@@ -380,6 +420,7 @@ builds_in_place(int32_t key_bytes, int32_t capacity, int32_t value_bytes, bool m
     static uint8_t pattern[10000];
     for (size_t i = 0; !pattern[1] && i < sizeof pattern; i++)
         pattern[sizeof pattern - 1 - i] = (uint8_t)(i % 251 + 1);
+
     bool ok = true;
     for (size_t shift = 0; shift < 2 * BATCH_SINGLE_ALIGNMENT && ok; shift++) {
         struct builder_record r = {.ts = 123456,
@@ -391,11 +432,13 @@ builds_in_place(int32_t key_bytes, int32_t capacity, int32_t value_bytes, bool m
             .header_count = shift >= BATCH_SINGLE_ALIGNMENT};
         size_t space = batch_single_bytes_max(&r);
         uint8_t *memory = malloc(shift + space);
+
         struct batch_single single;
         uint8_t *value = batch_single_begin(&single, memory + shift, &r);
         memcpy(value, pattern, (size_t)value_bytes);
         size_t bytes = batch_single_end(&single, (size_t)value_bytes);
         batch_seal(memory + shift, bytes);
+
         r.value_bytes = value_bytes;
         ok = (uintptr_t)value % BATCH_SINGLE_ALIGNMENT == 0 && bytes <= space &&
              has_record(memory + shift, bytes, &r, may_move ? NULL : value);
@@ -414,10 +457,12 @@ test_single(void)
             CU_ASSERT(builds_in_place(keys[k], n, n, false));
             CU_ASSERT(builds_in_place(keys[k], 8130 + n, 8130 + n, false));
         }
+
         for (size_t c = 0; c < sizeof capacities / sizeof capacities[0]; c++)
             for (int32_t n = 0; n <= 63; n += 9)
                 CU_ASSERT(builds_in_place(keys[k], capacities[c], n, false));
     }
+
     CU_ASSERT(builds_in_place(-1, 1 << 27, 5, true));
 }
 
@@ -428,6 +473,7 @@ expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, ui
     static uint8_t data[10000], written[2 * sizeof data];
     for (size_t i = 0; i < 300; i++)
         data[i] = (uint8_t)(i * 7 + 1);
+
     bool has_id = value_bytes % 2;
     struct batch_template header;
     int64_t id = has_id ? INT64_C(0x1112131415161718) : -1;
@@ -441,6 +487,7 @@ expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, ui
         .headers = headers,
         .header_count = header_count};
     batch_plain_measure(&one);
+
     const void *expected;
     size_t bytes;
     builder_reset(b, &BUILDER_OPTIONS_PLAIN);
@@ -455,6 +502,7 @@ expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, ui
                                           .header_count = (int32_t)header_count}) == BUILDER_OK);
     CU_ASSERT_EQUAL_FATAL(builder_finish(b, &expected, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(one.size, bytes);
+
     memset(written, 0xee, bytes + 1);
     batch_plain_write(written, &header, 0x31323334, &one);
     batch_patch(written, 0, -1);

@@ -53,11 +53,13 @@ round_trips(int codec, int level, const uint8_t *bytes, size_t n)
     buf_init(&out);
     buf_put(&compressed, "head", 4);
     buf_put(&out, "top", 3);
+
     bool same = codec_compress(codec, level, bytes, n, &compressed) == 0 &&
                 memcmp(compressed.data, "head", 4) == 0 &&
                 codec_decompress(codec, compressed.data + 4, compressed.length - 4, n, &out) == 0 &&
                 out.length == n + 3 && memcmp(out.data, "top", 3) == 0 &&
                 (n == 0 || memcmp(out.data + 3, bytes, n) == 0);
+
     buf_fini(&compressed);
     buf_fini(&out);
     return same;
@@ -73,11 +75,13 @@ test_round_trip(void)
     CU_ASSERT_FATAL(text && noise);
     fill(text, BYTES_MAX);
     fill_noise(noise, BYTES_MAX);
+
     for (int codec = 0; codec < CODEC_COUNT; codec++)
         for (size_t i = 0; codec_available(codec) && i < sizeof sizes / sizeof sizes[0]; i++) {
             CU_ASSERT(round_trips(codec, 0, text, sizes[i]));
             CU_ASSERT(round_trips(codec, 0, noise, sizes[i]));
         }
+
     free(text);
     free(noise);
 }
@@ -103,6 +107,7 @@ test_level_check(void)
         int codec = ranges[i].codec;
         if (!codec_available(codec))
             continue;
+
         CU_ASSERT_EQUAL(codec_level_check(codec, 0), 0);
         CU_ASSERT_EQUAL(codec_level_check(codec, ranges[i].min), 0);
         CU_ASSERT_EQUAL(codec_level_check(codec, ranges[i].max), 0);
@@ -110,6 +115,7 @@ test_level_check(void)
         CU_ASSERT_EQUAL(codec_level_check(codec, ranges[i].max + 1), -BUS_ERR_INVALID_CONFIG);
     }
     CU_ASSERT_STRING_EQUAL(err_text(), "level 23 is out of range for zstd: expected -50 to 22");
+
     CU_ASSERT_EQUAL(codec_level_check(CODEC_NONE, 0), 0);
     CU_ASSERT_EQUAL(codec_level_check(CODEC_NONE, 1), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_EQUAL(codec_level_check(CODEC_COUNT, 0), -BUS_ERR_UNSUPPORTED_CODEC);
@@ -124,26 +130,31 @@ test_limit(void)
     struct buf out;
     buf_init(&compressed);
     buf_init(&out);
+
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
+
         buf_clear(&compressed);
         buf_clear(&out);
         buf_put(&out, "top", 3);
         CU_ASSERT_EQUAL(codec_compress(codec, 0, zeroes, BYTES_MAX, &compressed), 0);
         const uint8_t *p = compressed.data;
         size_t n = compressed.length;
+
         CU_ASSERT_EQUAL(
             codec_decompress(codec, p, n, BYTES_MAX - 1, &out), -BUS_ERR_MESSAGE_TOO_LARGE);
         CU_ASSERT_EQUAL(out.length, 3);
         CU_ASSERT_EQUAL(codec_decompress(codec, p, n, 0, &out), -BUS_ERR_MESSAGE_TOO_LARGE);
         CU_ASSERT_EQUAL(out.length, 3);
+
         CU_ASSERT_EQUAL(codec_decompress(codec, p, n, BYTES_MAX, &out), 0);
         CU_ASSERT_EQUAL(out.length, BYTES_MAX + 3);
         buf_clear(&out);
         CU_ASSERT_EQUAL(codec_decompress(codec, p, n, SIZE_MAX, &out), 0);
         CU_ASSERT_EQUAL(out.length, BYTES_MAX);
     }
+
     buf_fini(&compressed);
     buf_fini(&out);
     free(zeroes);
@@ -159,11 +170,13 @@ test_truncated(void)
     struct buf out;
     buf_init(&compressed);
     buf_init(&out);
+
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
         buf_clear(&compressed);
         CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &compressed), 0);
+
         unsigned whole = 0;
         for (size_t n = 0; n < compressed.length; n++) {
             uint8_t *truncated = malloc(n + 1);
@@ -179,6 +192,7 @@ test_truncated(void)
         }
         CU_ASSERT_EQUAL(whole, 0);
     }
+
     buf_fini(&compressed);
     buf_fini(&out);
 }
@@ -189,16 +203,20 @@ test_snappy_trailing_bytes(void)
 {
     if (!codec_available(CODEC_SNAPPY))
         return;
+
     struct buf compressed;
     struct buf out;
     buf_init(&compressed);
     buf_init(&out);
     CU_ASSERT_EQUAL_FATAL(codec_compress(CODEC_SNAPPY, 0, "some text", 9, &compressed), 0);
+
+    /* The input ends at an inaccessible page, so that any read past it crashes. */
     size_t page = (size_t)sysconf(_SC_PAGESIZE);
     uint8_t *pages =
         mmap(NULL, 2 * page, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     CU_ASSERT_FATAL(pages != MAP_FAILED);
     CU_ASSERT_EQUAL_FATAL(mprotect(pages + page, page, PROT_NONE), 0);
+
     for (size_t trailing = 0; trailing < 4; trailing++) {
         uint8_t *at = pages + page - compressed.length - trailing;
         memcpy(at, compressed.data, compressed.length);
@@ -207,6 +225,7 @@ test_snappy_trailing_bytes(void)
         int rc = codec_decompress(CODEC_SNAPPY, at, compressed.length + trailing, 100, &out);
         CU_ASSERT_EQUAL(rc, trailing == 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE);
     }
+
     munmap(pages, 2 * page);
     buf_fini(&compressed);
     buf_fini(&out);
@@ -221,11 +240,13 @@ test_corrupt(void)
     struct buf out;
     buf_init(&compressed);
     buf_init(&out);
+
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
         buf_clear(&compressed);
         CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &compressed), 0);
+
         unsigned unexpected = 0;
         for (size_t i = 0; i < compressed.length; i++) {
             compressed.data[i] ^= 0x55;
@@ -236,6 +257,7 @@ test_corrupt(void)
             compressed.data[i] ^= 0x55;
         }
         CU_ASSERT_EQUAL(unexpected, 0);
+
         CU_ASSERT_EQUAL(
             codec_decompress(codec, compressed.data, compressed.length, 100000, &out), 0);
         CU_ASSERT_EQUAL(
@@ -243,6 +265,7 @@ test_corrupt(void)
             -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(codec_decompress(codec, NULL, 0, 100, &out), -BUS_ERR_CORRUPT_MESSAGE);
     }
+
     buf_fini(&compressed);
     buf_fini(&out);
 }
@@ -256,10 +279,12 @@ test_names(void)
         int expected = codec_available(codec) ? codec : -BUS_ERR_UNSUPPORTED_CODEC;
         CU_ASSERT_EQUAL(codec_from_name(names[codec]), expected);
     }
+
     CU_ASSERT_STRING_EQUAL(codec_name(-1), "unknown");
     CU_ASSERT_STRING_EQUAL(codec_name(CODEC_COUNT), "unknown");
     CU_ASSERT_EQUAL(codec_from_name("ZSTD"), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_EQUAL(codec_from_name(""), -BUS_ERR_INVALID_CONFIG);
+
     CU_ASSERT(codec_available(CODEC_NONE));
     CU_ASSERT(codec_available(CODEC_ZSTD));
     CU_ASSERT_FALSE(codec_available(-1));
@@ -298,17 +323,21 @@ test_snappy_formats(void)
 {
     if (!codec_available(CODEC_SNAPPY))
         return;
+
     static const char raw[] = "\x05\x10hello";
     expect_text(CODEC_SNAPPY, raw, sizeof raw - 1, "hello");
+
     static const char framed[] =
         "\x82SNAPPY\0\0\0\0\1\0\0\0\1\0\0\0\7\x05\x10hello\0\0\0\7\x05\x10world";
     expect_text(CODEC_SNAPPY, framed, sizeof framed - 1, "helloworld");
+
     struct buf compressed;
     buf_init(&compressed);
     CU_ASSERT_EQUAL(codec_compress(CODEC_SNAPPY, 0, "hello", 5, &compressed), 0);
     CU_ASSERT_EQUAL(compressed.length, 27);
     CU_ASSERT(compressed.length == 27 && memcmp(compressed.data, framed, 27) == 0);
     buf_fini(&compressed);
+
     struct buf out;
     buf_init(&out);
     static const char too_long[] = "\x82SNAPPY\0\0\0\0\1\0\0\0\1\xff\xff\xff\xff\x05\x10hello";
@@ -331,12 +360,14 @@ test_zstd_frames(void)
     expect_text(CODEC_ZSTD, sized, sizeof sized - 1, "hello");
     expect_text(CODEC_ZSTD, unsized, sizeof unsized - 1, "hello");
     expect_text(CODEC_ZSTD, both, sizeof both - 1, "helloworld");
+
     struct buf out;
     buf_init(&out);
     CU_ASSERT_EQUAL(codec_decompress(CODEC_ZSTD, unsized, sizeof unsized - 2, 1000, &out),
         -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(codec_decompress(CODEC_ZSTD, unsized, sizeof unsized - 1, 4, &out),
         -BUS_ERR_MESSAGE_TOO_LARGE);
+
     /* The frame header claims a size of 2^63, and no data follows. */
     CU_ASSERT_EQUAL(codec_decompress(CODEC_ZSTD, "\x28\xb5\x2f\xfd\xe0\0\0\0\0\0\0\0\x80\x01\0\0",
                         16, SIZE_MAX, &out),
@@ -350,6 +381,7 @@ test_gzip_members(void)
 {
     if (!codec_available(CODEC_GZIP))
         return;
+
     struct buf compressed;
     buf_init(&compressed);
     CU_ASSERT_EQUAL(codec_compress(CODEC_GZIP, 0, "hello", 5, &compressed), 0);
@@ -363,9 +395,11 @@ test_lz4_frame(void)
 {
     if (!codec_available(CODEC_LZ4))
         return;
+
     struct buf compressed;
     buf_init(&compressed);
     CU_ASSERT_EQUAL(codec_compress(CODEC_LZ4, 0, "hello", 5, &compressed), 0);
+
     CU_ASSERT_FATAL(compressed.length > 7);
     CU_ASSERT_EQUAL(memcmp(compressed.data, "\x04\x22\x4d\x18", 4), 0);
     /* Version 1 and independent blocks, as Kafka's Java client requires. */
@@ -391,6 +425,7 @@ test_threads(void)
     bool failed[3] = {false};
     for (size_t i = 0; i < 3; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, use_all_codecs, &failed[i]), 0);
+
     for (size_t i = 0; i < 3; i++) {
         pthread_join(threads[i], NULL);
         CU_ASSERT_FALSE(failed[i]);
@@ -402,6 +437,7 @@ test_thread_fini(void)
 {
     bool failed = false;
     use_all_codecs(&failed);
+
     codec_thread_fini();
     codec_thread_fini();
     use_all_codecs(&failed);

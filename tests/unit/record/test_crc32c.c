@@ -25,6 +25,7 @@ test_known(void)
     uint8_t bytes[32];
     CU_ASSERT_EQUAL(crc32c("", 0), 0);
     CU_ASSERT_EQUAL(crc32c("123456789", 9), 0xe3069283);
+
     memset(bytes, 0, sizeof bytes);
     CU_ASSERT_EQUAL(crc32c(bytes, sizeof bytes), 0x8a9136aa);
     memset(bytes, 0xff, sizeof bytes);
@@ -39,6 +40,7 @@ test_table_agrees(void)
 {
     uint8_t bytes[BYTES_MAX];
     fill(bytes, sizeof bytes);
+
     unsigned wrong = 0;
     for (size_t n = 0; n <= BYTES_MAX; n++) {
         size_t start = n < BYTES_MAX ? n % 8 : 0;
@@ -54,6 +56,7 @@ test_extend(void)
     uint8_t bytes[BYTES_MAX];
     fill(bytes, sizeof bytes);
     uint32_t whole = crc32c(bytes, sizeof bytes);
+
     unsigned wrong = 0;
     for (size_t split = 0; split <= BYTES_MAX; split++) {
         uint32_t head = crc32c(bytes, split);
@@ -69,6 +72,7 @@ test_every_bit_counts(void)
     uint8_t bytes[64];
     fill(bytes, sizeof bytes);
     uint32_t right = crc32c(bytes, sizeof bytes);
+
     unsigned missed = 0;
     for (size_t bit = 0; bit < 8 * sizeof bytes; bit++) {
         bytes[bit / 8] ^= (uint8_t)(1u << (bit % 8));

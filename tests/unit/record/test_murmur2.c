@@ -47,6 +47,7 @@ test_range(void)
         if (partition >= 0 && partition < 7)
             used[partition]++;
     }
+
     CU_ASSERT_EQUAL(outside, 0);
     for (size_t i = 0; i < 7; i++)
         CU_ASSERT(used[i] > 0);

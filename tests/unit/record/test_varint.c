@@ -41,6 +41,7 @@ test_put(void)
         CU_ASSERT_EQUAL(n, known[i].n);
         CU_ASSERT_EQUAL(memcmp(bytes, known[i].bytes, known[i].n), 0);
         CU_ASSERT_EQUAL(varint_size_i64(known[i].value), known[i].n);
+
         if (known[i].value != (int32_t)known[i].value)
             continue;
         n = (size_t)(varint_put_i32(bytes, (int32_t)known[i].value) - bytes);
@@ -60,6 +61,7 @@ test_get(void)
         CU_ASSERT(varint_get_i64(&p, start + known[i].n, &wide));
         CU_ASSERT_EQUAL(wide, known[i].value);
         CU_ASSERT_PTR_EQUAL(p, start + known[i].n);
+
         p = start;
         int32_t narrow;
         bool fits = known[i].value == (int32_t)known[i].value;
@@ -105,6 +107,7 @@ test_too_long(void)
     CU_ASSERT(get_u32("\xff\xff\xff\xff\x0f", 5, &narrow));
     CU_ASSERT_EQUAL(narrow, UINT32_MAX);
     CU_ASSERT_FALSE(get_u32("\x80\x80\x80\x80\x10", 5, &narrow));
+
     uint64_t wide;
     CU_ASSERT(get_u64("\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", 10, &wide));
     CU_ASSERT_EQUAL(wide, UINT64_MAX);
@@ -136,6 +139,7 @@ test_round_trip(void)
             uint64_t out = 0;
             wrong += (size_t)(end - bytes) != varint_size_u64(value);
             wrong += !varint_get_u64(&p, end, &out) || out != value || p != end;
+
             uint32_t narrow = (uint32_t)value;
             end = varint_put_u32(bytes, narrow);
             p = bytes;
