@@ -31,6 +31,7 @@ converge(const char *leader, const char *follower)
         enum divergence result = divergence_check(&own, &other);
         if (result == DIVERGENCE_NONE)
             return end;
+
         CU_ASSERT_EQUAL_FATAL(result, DIVERGENCE_TRUNCATE);
         int64_t offset = divergence_offset(
             other.epoch_end, find_epoch_end(follower, end, other.epoch_end.epoch));
@@ -61,6 +62,7 @@ test_all_small_logs(void)
         for (int j = 0; make_log(i, a) && j < 1400; j++) {
             if (!make_log(j, b))
                 continue;
+
             size_t common = 0;
             while (a[common] && a[common] == b[common])
                 common++;
@@ -75,12 +77,14 @@ test_restarts(void)
 {
     struct leader_log leader = {
         .start_offset = 10, .high_watermark = 50, .end_offset = 60, .epoch_end = {3, 60}};
+
     CU_ASSERT_EQUAL(
         divergence_check(&(struct follower_log){9, 3, false, false}, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(
         divergence_check(&(struct follower_log){10, -1, true, false}, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(
         divergence_check(&(struct follower_log){50, 3, true, false}, &leader), DIVERGENCE_NONE);
+
     const struct follower_log stale = {49, 3, true, false}, empty = {20, -1, false, false},
                               old = {10, 3, false, false};
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_RESTART);
@@ -88,6 +92,7 @@ test_restarts(void)
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_RESTART);
     const struct follower_log corrupt = {60, 3, false, true};
     CU_ASSERT_EQUAL(divergence_check(&corrupt, &leader), DIVERGENCE_RESTART);
+
     leader.is_electable = true;
     CU_ASSERT_EQUAL(divergence_check(&corrupt, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_NONE);

@@ -34,6 +34,7 @@ begin(const char *members, int64_t high_watermark, int64_t end_offset, bool is_r
     partition = (struct partition_info){
         .leader = 1, .leader_epoch = 4, .replica_count = 3, .replicas = {1, 2, 3}};
     set_isr(members);
+
     input = (struct isr_input){.image = &image,
         .partition = &partition,
         .min_isr = 2,
@@ -63,6 +64,7 @@ step(int64_t ms)
     input.now_ms += ms;
     if (!isr_step(&state, &input))
         return text;
+
     CU_ASSERT_EQUAL(state.proposal.partition_epoch, partition.partition_epoch);
     text[0] = (char)('0' + state.proposal.leader);
     text[1] = ':';
@@ -86,17 +88,23 @@ static void
 test_watermarks(void)
 {
     begin("123", 0, 0, false);
+
+    /* Broker 3 has not reported yet, so nothing advances. */
     input.end_offset = input.flush_wanted = 10;
     report(2, 10, 10);
     step(1);
     ASSERT_OFFSETS(0, 0, 0);
     CU_ASSERT_EQUAL(state.flush_wanted, 10);
+
+    /* The commit also needs the leader's own flush. */
     report(3, 8, 5);
     step(1);
     ASSERT_OFFSETS(8, 5, 0);
+
     input.durable_offset = 10;
     step(1);
     ASSERT_OFFSETS(8, 5, 5);
+
     isr_forget(&state, isr_find_follower(&state, 3));
     step(1);
     ASSERT_OFFSETS(8, 5, 5);
@@ -113,6 +121,7 @@ test_flush_setting_changes(void)
     step(1);
     ASSERT_OFFSETS(10, 10, 10);
     CU_ASSERT_EQUAL(state.flush_wanted, 0);
+
     input.flushes = true;
     append_flushed(20);
     report(2, 20, 0);
@@ -128,16 +137,19 @@ test_below_min_isr(void)
     append_flushed(10);
     report(2, 10, 5);
     step(1);
+
     set_isr("1");
     nodes[1].is_fenced = true;
     append_flushed(20);
     step(1);
     ASSERT_OFFSETS(10, 5, 5);
+
     /* A proposed member does not count: the eligible replica stays so until that is applied. */
     report(3, 20, 20);
     ASSERT_STEP(1, "1:13");
     step(1);
     ASSERT_OFFSETS(10, 5, 5);
+
     set_isr("13");
     step(1);
     ASSERT_OFFSETS(20, 20, 20);
@@ -150,14 +162,19 @@ test_shrink(void)
     report(2, 0, 0);
     report(3, 0, 0);
     ASSERT_STEP(5 * LAG_MS, "");
+
+    /* The lag counts from the step that sees the append, not from the last report. */
     append_flushed(10);
     ASSERT_STEP(5 * LAG_MS, "");
     report(2, 10, 10);
     ASSERT_STEP(LAG_MS, "");
     ASSERT_STEP(1, "1:12");
+
+    /* The proposal is repeated, and broker 3 holds back the offsets until it is applied. */
     ASSERT_STEP(ISR_PROPOSAL_TIMEOUT_MS - 1, "");
     ASSERT_STEP(1, "1:12");
     ASSERT_OFFSETS(0, 0, 0);
+
     set_isr("12");
     ASSERT_STEP(1, "");
     ASSERT_OFFSETS(10, 10, 10);
@@ -184,14 +201,18 @@ test_expand(void)
     report(2, 5, 5);
     report(3, 5, 5);
     ASSERT_STEP(1, ""); /* the previous leader may have committed up to 10 */
+
     report(3, 10, 5);
     ASSERT_STEP(1, "");
+
+    /* A fenced broker does not join, nor does one whose report is from an earlier node epoch. */
     report(3, 10, 10);
     nodes[2].is_fenced = true;
     ASSERT_STEP(1, "");
     nodes[2].is_fenced = false;
     nodes[2].epoch++;
     ASSERT_STEP(1, "");
+
     nodes[2].epoch--;
     ASSERT_STEP(1, "1:123");
     CU_ASSERT_EQUAL(state.proposal.node_epochs[2], NODE_EPOCH);
@@ -202,6 +223,7 @@ test_expand(void)
     ASSERT_STEP(3 * LAG_MS, "1:123");
     ASSERT_OFFSETS(10, 10, 10);
     CU_ASSERT_TRUE(isr_is_electable(&state, &partition, 3));
+
     set_isr("12"); /* refused */
     step(ISR_JOIN_LAG_MS + 1);
     ASSERT_OFFSETS(20, 20, 20);
@@ -226,14 +248,19 @@ test_slow_follower_joins(void)
 static void
 test_restart(void)
 {
+    /* The last run may have proposed adding broker 3. The leader proposes the unchanged ISR, and
+     * advances only when the new partition epoch has made any older proposal stale. */
     begin("12", 10, 10, true);
     append_flushed(20);
     report(2, 20, 20);
     ASSERT_STEP(1, "1:12");
     ASSERT_OFFSETS(10, 10, 10);
+
     set_isr("12");
     step(1);
     ASSERT_OFFSETS(20, 20, 20);
+
+    /* With a full ISR, no such proposal can exist. */
     begin("123", 10, 10, true);
     ASSERT_STEP(1, "");
 }
@@ -245,12 +272,14 @@ test_epoch_committed(void)
     report(2, 10, 10);
     step(1);
     CU_ASSERT_FALSE(isr_is_epoch_committed(&state, &partition));
+
     begin("123", 5, 10, false);
     report(2, 10, 10);
     report(3, 10, 5);
     step(1);
     CU_ASSERT_EQUAL(state.flush_wanted, 10);
     CU_ASSERT_FALSE(isr_is_epoch_committed(&state, &partition));
+
     report(3, 10, 10);
     step(1);
     CU_ASSERT_TRUE(isr_is_epoch_committed(&state, &partition));
@@ -262,17 +291,21 @@ test_graceful_stop(void)
     begin("123", 10, 10, false);
     report(2, 10, 10);
     report(3, 10, 10);
+
     input.is_stopping = true;
     ASSERT_STEP(1, "");
     CU_ASSERT_TRUE(state.is_handing_over);
     ASSERT_STEP(1, "");
+
     input.end_offset = 11; /* appended just before the seal */
     input.is_sealed = true;
     ASSERT_STEP(2 * ISR_HANDOVER_TIMEOUT_MS, "");
     CU_ASSERT(state.is_handing_over && !state.may_stop);
+
     report(3, 11, 10);
     ASSERT_STEP(1, "3:123");
 
+    /* A leader without a follower in sync has no successor to wait for. */
     begin("1", 10, 10, false);
     input.is_stopping = input.is_sealed = true;
     step(1);
@@ -289,6 +322,7 @@ test_handover_awaits_store(void)
         report(3, 10, 10);
         isr_request_handover(&state, 2);
         step(1);
+
         input.is_sealed = input.is_storing = true;
         ASSERT_STEP(ISR_STORE_TIMEOUT_MS - 2, "");
         input.is_storing = times_out;
@@ -304,6 +338,7 @@ test_preferred_leader(void)
     partition.replicas[1] = 1;
     report(2, 10, 10);
     report(3, 10, 10);
+
     step(IMBALANCE_MS - 1);
     CU_ASSERT_FALSE(state.is_handing_over);
     step(1);
@@ -333,6 +368,7 @@ test_corrupt_replicas(void)
     struct follower_report corrupt = {
         .end_offset = 10, .durable_offset = 10, .node_epoch = NODE_EPOCH, .is_corrupt = true};
     isr_report(&state, isr_find_follower(&state, 2), &corrupt, input.now_ms);
+
     isr_request_handover(&state, 3); /* which is not in sync */
     step(IMBALANCE_MS);
     CU_ASSERT_FALSE(state.is_handing_over);
@@ -368,6 +404,7 @@ test_isolation(void)
     step(LAG_MS);
     report(2, 1, 1);
     ASSERT_STEP(1, "1:1");
+
     begin("123", 0, 0, false);
     nodes[2].fault = FAULT_DISK_FULL;
     append_flushed(100);
@@ -382,8 +419,10 @@ test_faulty_follower(void)
     report(2, 0, 0);
     report(3, 0, 0);
     ASSERT_STEP(1, "");
+
     nodes[2].fault = FAULT_NOT_REPLICATING;
     ASSERT_STEP(1, "");
+
     set_isr("1");
     ASSERT_STEP(1, "1:123");
 }
