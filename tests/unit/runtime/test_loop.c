@@ -65,9 +65,11 @@ test_timers(void)
     set_up(&fixture);
     CU_ASSERT_EQUAL_FATAL(
         loop_timer_new(fixture.loop, count_to_three, &fixture, &fixture.timer), 0);
+
     loop_timer_start(fixture.timer, 0, 1);
     loop_run(fixture.loop);
     CU_ASSERT_EQUAL(fixture.count, 3);
+
     loop_timer_stop(fixture.timer);
     loop_run_once(fixture.loop);
     CU_ASSERT_EQUAL(fixture.count, 3);
@@ -82,6 +84,7 @@ test_free_inside(void)
     set_up(&fixture);
     CU_ASSERT_EQUAL_FATAL(loop_timer_new(fixture.loop, free_both, &fixture, &fixture.timer), 0);
     CU_ASSERT_EQUAL_FATAL(loop_timer_new(fixture.loop, free_both, &fixture, &fixture.other), 0);
+
     loop_timer_start(fixture.timer, -5, 0);
     loop_timer_start(fixture.other, -5, 0);
     loop_run(fixture.loop);
@@ -107,24 +110,30 @@ test_file_descriptors(void)
     CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
     CU_ASSERT_EQUAL_FATAL(
         loop_fd_new(fixture.loop, pair[0], on_ready, &fixture, &fixture.watch), 0);
+
     loop_fd_set_events(fixture.watch, LOOP_WRITABLE);
     loop_run(fixture.loop);
     CU_ASSERT_EQUAL(fixture.what, LOOP_WRITABLE);
+
     CU_ASSERT_EQUAL(write(pair[1], "x", 1), 1);
     loop_fd_set_events(fixture.watch, LOOP_READABLE);
     loop_run(fixture.loop);
     CU_ASSERT_EQUAL(fixture.what, LOOP_READABLE);
+
     loop_fd_set_events(fixture.watch, LOOP_BROKEN);
     fixture.count = 0;
     loop_run_once(fixture.loop);
     CU_ASSERT_EQUAL(fixture.count, 0); /* still readable, but not polled for that */
+
     close(pair[1]);
     loop_run(fixture.loop);
     CU_ASSERT(fixture.what & LOOP_BROKEN);
+
     loop_fd_set_events(fixture.watch, 0);
     fixture.count = 0;
     loop_run_once(fixture.loop);
     CU_ASSERT_EQUAL(fixture.count, 0);
+
     tear_down(&fixture);
     close(pair[0]);
 }
@@ -151,6 +160,7 @@ test_async(void)
     pthread_t thread;
     set_up(&fixture);
     CU_ASSERT_EQUAL_FATAL(loop_async_new(fixture.loop, stop_loop, &fixture, &fixture.async), 0);
+
     CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, send_async, fixture.async), 0);
     loop_run(fixture.loop);
     pthread_join(thread, NULL);
@@ -165,10 +175,12 @@ test_signals(void)
     set_up(&fixture);
     CU_ASSERT_EQUAL_FATAL(
         loop_signal_new(fixture.loop, SIGUSR1, stop_loop, &fixture, &fixture.signal), 0);
+
     CU_ASSERT_EQUAL(raise(SIGUSR1), 0);
     loop_run(fixture.loop);
     CU_ASSERT_EQUAL(fixture.count, 1);
     CU_ASSERT_PTR_NOT_NULL(fixture.signal);
+
     struct loop_signal *none;
     CU_ASSERT(loop_signal_new(fixture.loop, SIGKILL, stop_loop, &fixture, &none) < 0);
     tear_down(&fixture);

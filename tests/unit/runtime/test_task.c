@@ -55,6 +55,7 @@ set_up(void)
     now_ms = 1000;
     armed_ms = -1;
     CU_ASSERT_EQUAL_FATAL(task_queue_new(&options, &queue), 0);
+
     for (int i = 0; i < TASKS; i++) {
         enum task_priority priority = i == TASKS - 1 ? TASK_SYSTEM : TASK_REQUEST;
         probes[i] = (struct probe){.name = (char)('a' + i)};
@@ -84,12 +85,14 @@ static void
 test_deadlines(void)
 {
     set_up();
+
     task_set_deadline(&probes[0].task, 1030);
     task_set_deadline(&probes[1].task, 1020);
     task_set_deadline(&probes[2].task, 1010);
     CU_ASSERT_EQUAL(armed_ms, 1010);
     task_set_deadline(&probes[2].task, -1);
     CU_ASSERT_EQUAL(armed_ms, 1020);
+
     now_ms = 1019;
     CU_ASSERT_STRING_EQUAL(run_once(), "");
     now_ms = 1030;
@@ -104,11 +107,13 @@ test_wake_while_running(void)
     set_up();
     probes[0].wakes = &probes[1];
     probes[1].wakes = &probes[1];
+
     task_wake(&probes[0].task);
     task_wake(&probes[0].task);
     CU_ASSERT_STRING_EQUAL(run_once(), "ab");
     CU_ASSERT_EQUAL(armed_ms, 0);
     CU_ASSERT_STRING_EQUAL(run_once(), "b");
+
     task_fini(&probes[1].task);
     CU_ASSERT_STRING_EQUAL(run_once(), "");
     tear_down();
@@ -122,6 +127,8 @@ test_time_slice(void)
     for (int i = 0; i < TASKS; i++)
         task_wake(&probes[i].task);
     CU_ASSERT_STRING_EQUAL(run_once(), "da");
+
+    /* Task 'a' has used up the time slice, so 'b' and 'c' now run before it. */
     task_wake(&probes[0].task);
     task_wake(&probes[3].task);
     CU_ASSERT_STRING_EQUAL(run_once(), "dbca");
@@ -136,10 +143,13 @@ test_wait_lists(void)
     set_up();
     for (int i = 0; i < 3; i++)
         wait_list_add(&first, &waiters[i], &probes[i].task);
+    /* This moves the waiter of 'a' to the second list. */
     wait_list_add(&second, &waiters[0], &probes[0].task);
     wait_list_remove(&waiters[1]);
+
     wait_list_wake(&first);
     CU_ASSERT_STRING_EQUAL(run_once(), "c");
+
     wait_list_wake(&first);
     wait_list_wake(&second);
     CU_ASSERT_STRING_EQUAL(run_once(), "a");

@@ -75,11 +75,13 @@ test_jobs(void)
 {
     struct worker_fixture fixture;
     set_up(&fixture, 0, 1000);
+
     for (int i = 0; i < 1000; i++)
         while (worker_post(fixture.worker, job, &fixture) < 0)
             worker_drain(fixture.worker);
     worker_drain(fixture.worker);
     CU_ASSERT_EQUAL(jobs(&fixture), 1000);
+
     tear_down(&fixture);
     CU_ASSERT_EQUAL(ticks(&fixture), 0);
 }
@@ -90,12 +92,14 @@ test_full_queue(void)
     struct worker_fixture fixture;
     set_up(&fixture, 0, 2);
     CU_ASSERT_EQUAL(worker_post(fixture.worker, wait_at_gate, &fixture), 0);
+
     int rc = 0, posted = 0;
     while (rc == 0 && posted < 10)
         if ((rc = worker_post(fixture.worker, job, &fixture)) == 0)
             posted++;
     CU_ASSERT_EQUAL(rc, -BUS_ERR_QUEUE_FULL);
     CU_ASSERT(posted <= 2);
+
     sem_post(&fixture.gate);
     worker_stop(&fixture.worker);
     CU_ASSERT_EQUAL(jobs(&fixture), posted); /* queued jobs run before the worker stops */
@@ -125,10 +129,12 @@ test_pool(void)
     set_up(&fixture, 0, 1);
     worker_stop(&fixture.worker);
     CU_ASSERT_EQUAL_FATAL(worker_start(&options, &fixture.worker), 0);
+
     /* Each of these jobs can end only after the next one has run. */
     CU_ASSERT_EQUAL(worker_post(fixture.worker, count_after_gate, &fixture), 0);
     CU_ASSERT_EQUAL(worker_post(fixture.worker, open_gate, &fixture), 0);
     CU_ASSERT_EQUAL(worker_post(fixture.worker, tick, &fixture), 0);
+
     worker_drain(fixture.worker);
     CU_ASSERT_EQUAL(jobs(&fixture), 1);
     tear_down(&fixture);
@@ -152,14 +158,18 @@ test_ticks(void)
     set_up(&fixture, 1, 10);
     sem_wait(&fixture.ticked);
     sem_wait(&fixture.ticked);
+
+    /* With an interval of an hour, further ticks need a wake-up. */
     worker_tick_every(fixture.worker, 3600000);
     worker_drain(fixture.worker);
     while (sem_trywait(&fixture.ticked) == 0)
         continue;
+
     worker_wake(fixture.worker);
     sem_wait(&fixture.ticked);
     worker_wake_in(fixture.worker, 1);
     sem_wait(&fixture.ticked);
+
     tear_down(&fixture);
     CU_ASSERT(ticks(&fixture) >= 4);
 }
@@ -172,6 +182,7 @@ test_late_wake(void)
     CU_ASSERT_EQUAL(worker_post(fixture.worker, job, &fixture), 0);
     worker_join(fixture.worker);
     CU_ASSERT_EQUAL(jobs(&fixture), 1);
+
     worker_wake(fixture.worker);
     tear_down(&fixture);
     CU_ASSERT_EQUAL(ticks(&fixture), 0);
