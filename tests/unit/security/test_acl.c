@@ -41,10 +41,12 @@ static void
 test_no_match(void)
 {
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "t"), ACL_NO_MATCH);
+
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_LITERAL, "t");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "t"), ACL_ALLOWED);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "t"), ACL_DENIED);
     CU_ASSERT_EQUAL(authorize("User:bert", ACL_READ, "t"), ACL_DENIED);
+
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "tt"), ACL_NO_MATCH);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, ""), ACL_NO_MATCH);
     struct acl_action group = {"User:anna", "::1", ACL_READ, ACL_GROUP, "t"};
@@ -57,13 +59,16 @@ test_deny_wins(void)
 {
     add_topic_acl(ACL_ALLOW, "User:*", ACL_ALL, ACL_LITERAL, "*");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_ALTER, "t"), ACL_ALLOWED);
+
     add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "orders"), ACL_DENIED);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "orders"), ACL_ALLOWED);
+
     /* Denying Write does not deny Describe. */
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE, "orders"), ACL_ALLOWED);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "o"), ACL_ALLOWED);
     CU_ASSERT_EQUAL(authorize("User:bert", ACL_WRITE, "orders"), ACL_ALLOWED);
+
     add_topic_acl(ACL_DENY, "User:bert", ACL_ALL, ACL_LITERAL, "*");
     CU_ASSERT_EQUAL(authorize("User:bert", ACL_DESCRIBE, "x"), ACL_DENIED);
     acl_set_fini(&set);
@@ -79,10 +84,12 @@ test_implied(void)
         CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE_CONFIGS, "t"), ACL_DENIED);
         acl_set_fini(&set);
     }
+
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_ALTER_CONFIGS, ACL_LITERAL, "t");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE_CONFIGS, "t"), ACL_ALLOWED);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE, "t"), ACL_DENIED);
     acl_set_fini(&set);
+
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_DESCRIBE, ACL_LITERAL, "t");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "t"), ACL_DENIED);
     acl_set_fini(&set);
@@ -97,12 +104,14 @@ test_prefixes(void)
     for (size_t i = 0; i < sizeof others / sizeof others[0]; i++)
         add_topic_acl(ACL_ALLOW, "User:x", ACL_READ, ACL_PREFIXED, others[i]);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_NO_MATCH);
+
     for (int length = 1; length <= 6; length++) {
         char prefix[8] = "";
         memcpy(prefix, "abcdef", (size_t)length);
         add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, prefix);
         CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_ALLOWED);
         CU_ASSERT_EQUAL(authorize("User:bert", ACL_READ, "abcdef"), ACL_DENIED);
+
         struct acl_binding same = {
             ACL_TOPIC, ACL_PREFIXED, prefix, "User:anna", "*", ACL_READ, ACL_ALLOW};
         struct acl *found = acl_set_find(&set, &same);
@@ -112,6 +121,7 @@ test_prefixes(void)
         CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_NO_MATCH);
     }
     acl_set_fini(&set);
+
     /* An asterisk in a prefix is not a wildcard. */
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, "*");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abc"), ACL_NO_MATCH);
@@ -126,6 +136,7 @@ test_hosts(void)
     add_binding(here);
     struct acl_action q = {"User:anna", "10.0.0.1", ACL_READ, ACL_TOPIC, "t"};
     CU_ASSERT_EQUAL(acl_authorize(&set, &q), ACL_ALLOWED);
+
     q.host = "10.0.0.11";
     CU_ASSERT_EQUAL(acl_authorize(&set, &q), ACL_DENIED);
     acl_set_fini(&set);
@@ -138,12 +149,16 @@ test_any(void)
     CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_LITERAL, "a");
     CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
+
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_WRITE, ACL_PREFIXED, "orders-");
     CU_ASSERT(acl_authorize_any(&set, &q));
     add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_LITERAL, "orders-1");
     CU_ASSERT(acl_authorize_any(&set, &q));
+
+    /* This prefix denies every name that the allowed prefix covers. */
     add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
     CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
+
     add_topic_acl(ACL_ALLOW, "User:*", ACL_ALL, ACL_LITERAL, "*");
     CU_ASSERT(acl_authorize_any(&set, &q));
     add_topic_acl(ACL_DENY, "User:*", ACL_WRITE, ACL_LITERAL, "*");
@@ -164,20 +179,25 @@ test_filters(void)
     prefix.name = "orders-";
     star.name = "*";
     CU_ASSERT(acl_matches(&filter, &literal));
+
     filter.name = "orders-1";
     CU_ASSERT(acl_matches(&filter, &literal));
     CU_ASSERT_FALSE(acl_matches(&filter, &prefix));
     CU_ASSERT_FALSE(acl_matches(&filter, &star));
+
     filter.pattern = ACL_PATTERN_MATCH;
     CU_ASSERT(acl_matches(&filter, &literal));
     CU_ASSERT(acl_matches(&filter, &prefix));
     CU_ASSERT(acl_matches(&filter, &star));
     filter.name = "order";
     CU_ASSERT_FALSE(acl_matches(&filter, &prefix));
+
     filter.pattern = ACL_PREFIXED;
     filter.name = NULL;
     CU_ASSERT(acl_matches(&filter, &prefix));
     CU_ASSERT_FALSE(acl_matches(&filter, &literal));
+
+    /* Each of the other fields can prevent a match by itself. */
     filter = everything;
     filter.principal = "User:bert";
     CU_ASSERT_FALSE(acl_matches(&filter, &literal));
@@ -213,12 +233,15 @@ test_checks(void)
     CU_ASSERT_EQUAL(acl_check(&r), 0);
     r.name = "other";
     CU_ASSERT_EQUAL(acl_check(&r), -BUS_ERR_INVALID_REQUEST);
+
     static const char *const principals[] = {"anna", ":anna", "User:", "", NULL};
     for (size_t i = 0; i < 5; i++) {
         r = good;
         r.principal = principals[i];
         CU_ASSERT_EQUAL(acl_check(&r), -BUS_ERR_INVALID_REQUEST);
     }
+
+    /* The valid ranges are those of Kafka's wire values. */
     for (int value = 0; value <= 20; value++) {
         r = good;
         r.operation = (enum acl_operation)value;
@@ -233,6 +256,7 @@ test_checks(void)
         r.resource = (enum acl_resource)value;
         CU_ASSERT_EQUAL(acl_check_filter(&r) == 0, value >= 1 && value <= 5);
     }
+
     CU_ASSERT_EQUAL(check_name(ACL_NAME_BYTES_MAX), 0);
     CU_ASSERT_EQUAL(check_name(ACL_NAME_BYTES_MAX + 1), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(check_name(0), -BUS_ERR_INVALID_REQUEST);
@@ -248,6 +272,7 @@ test_host_checks(void)
         CU_ASSERT_EQUAL(acl_check_host(good[i]), 0);
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++)
         CU_ASSERT_EQUAL(acl_check_host(bad[i]), -BUS_ERR_INVALID_REQUEST);
+
     (void)acl_check_host("FE80::1");
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "as fe80::1"));
 }

@@ -16,10 +16,13 @@ test_waits(void)
     for (int i = 0; i < FREE; i++)
         CU_ASSERT_EQUAL(login_limiter_record_failure(&limiter, 7, FREE, START_MS), 0);
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS), 0);
+
+    /* Twenty failures a minute are one every three seconds. */
     CU_ASSERT_EQUAL(login_limiter_record_failure(&limiter, 7, FREE, START_MS), 3000);
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS + 1000), 2000);
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 8, FREE, START_MS), 0);
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS + 3000), 0);
+
     /* After a minute without failures, the full allowance is available again. */
     for (int i = 0; i < FREE; i++)
         CU_ASSERT_EQUAL(login_limiter_record_failure(&limiter, 7, FREE, START_MS + 63000), 0);
@@ -42,8 +45,10 @@ test_bounded(void)
     limiter = (struct login_limiter){0};
     for (int i = 0; i < 2 * FREE; i++)
         login_limiter_record_failure(&limiter, 7, FREE, START_MS);
+
     for (uint64_t network = 100; network < 100 + 10 * LOGIN_SOURCES_MAX; network++)
         CU_ASSERT_EQUAL(login_limiter_record_failure(&limiter, network, FREE, START_MS), 0);
+
     /* The source with the longest delay was not evicted. */
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS), LOGIN_WAIT_MS_MAX);
 }

@@ -46,11 +46,13 @@ add_user(const char *name, enum scram_mechanism mechanism, const char *salt, con
     memcpy(credential.salt, bytes.data, bytes.length);
     credential.salt_bytes = bytes.length;
     buf_fini(&bytes);
+
     struct crypto_password salting = {
         password, strlen(password), credential.salt, credential.salt_bytes, 4096};
     CU_ASSERT_EQUAL_FATAL(crypto_pbkdf2(scram_hash(mechanism), &salting, salted), 0);
     CU_ASSERT_EQUAL_FATAL(scram_derive_keys(&credential, salted), 0);
     CU_ASSERT_EQUAL_FATAL(scram_check(&credential), 0);
+
     CU_ASSERT_EQUAL_FATAL(user_set_reserve(&t.users), 0);
     CU_ASSERT_PTR_NULL(user_set_put(&t.users, user_credential_new(name, &credential)));
 }
@@ -80,6 +82,7 @@ step_bytes(const char *token, size_t n)
     int rc = sasl_step(&t.sasl, &t.context, (const uint8_t *)token, n, &t.out);
     if (rc != SASL_VERIFY)
         return rc;
+
     rc = sasl_finish_verify(&t.sasl, t.sasl.password, sasl_verify_password(t.sasl.password));
     sasl_password_free(&t.sasl.password);
     return rc;
@@ -107,14 +110,17 @@ static void
 test_example(void)
 {
     begin();
+
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(step(first_256), SASL_MORE);
     CU_ASSERT(output_is(challenge_256));
     CU_ASSERT_FALSE(t.sasl.authenticated);
+
     CU_ASSERT_EQUAL(step(final_256), SASL_DONE);
     CU_ASSERT(output_is(signature_256));
     CU_ASSERT(t.sasl.authenticated);
     CU_ASSERT_STRING_EQUAL(t.sasl.user, "user");
+
     /* Reauthentication requires the same mechanism and the same user. */
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-512"), -BUS_ERR_ILLEGAL_SASL_STATE);
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
@@ -141,9 +147,11 @@ exchange(const char *first, const char *last)
 {
     begin();
     CU_ASSERT_EQUAL_FATAL(handshake("SCRAM-SHA-256"), 0);
+
     int rc = step(first);
     if (rc == SASL_MORE)
         rc = step(last);
+
     CU_ASSERT(rc == 0 || !t.sasl.authenticated);
     CU_ASSERT(rc == 0 || t.sasl.state == SASL_FAILED);
     if (rc < 0)
@@ -159,6 +167,7 @@ test_invalid_messages(void)
     static const char head[] = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     char text[300];
     CU_ASSERT_EQUAL(exchange(first_256, final_256), 0);
+
     /* Proofs that are wrong in the last bits, too short, too long, not Base64, or missing. */
     static const char *const proofs[] = {"p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVU=",
         "p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndQ==",
@@ -168,6 +177,7 @@ test_invalid_messages(void)
         snprintf(text, sizeof text, "%s,%s", head, proofs[i]);
         CU_ASSERT_EQUAL(exchange(first_256, text), wrong);
     }
+
     /* A wrong nonce, a wrong header, and a wrong attribute order. */
     static const char *const lasts[] = {
         "c=biws,r=rOprNGfwEbeRWgbNEkqO,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
@@ -178,6 +188,7 @@ test_invalid_messages(void)
         "p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", ",p=AA==", "", "c="};
     for (size_t i = 0; i < sizeof lasts / sizeof lasts[0]; i++)
         CU_ASSERT_EQUAL(exchange(first_256, lasts[i]), wrong);
+
     static const char *const firsts[] = {"", "n", "n,", "n,,", "n,,n=user",
         "n,,n=user,r=", "n,,r=abc,n=user", "p=tls-unique,,n=user,r=abc", "n,,m=x,n=user,r=abc",
         "n,,n=,r=abc", "n,,n=us=er,r=abc", "n,,n=us=2cer,r=abc", "n,,n=user=,r=abc",
@@ -196,10 +207,12 @@ test_corruption(void)
         memcpy(text, final_256, sizeof text);
         text[i] ^= 1;
         CU_ASSERT(exchange(first_256, text) < 0);
+
         memcpy(text, final_256, sizeof text);
         text[i] = '\0';
         CU_ASSERT(exchange(first_256, text) < 0);
     }
+
     for (size_t i = 0; i < sizeof first_256 - 1; i++) {
         memcpy(text, first_256, sizeof first_256);
         text[i] = '\0';
@@ -215,6 +228,7 @@ test_nonces(void)
                         "c=biws,r=rOprNGfwEbeRWgbNEkqOrOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)"
                         "hNlF$k0,p=1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec="),
         0);
+
     static const char *const others[] = {
         "c=biws,r=xxxxxxxxxxxxxxxxxxxxrOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=D5/"
         "yDWypKZZm5PtUX5Sp2liYskLPrXxTbd5REtAnAsQ=",
@@ -233,11 +247,13 @@ test_lengths(void)
     static char long_token[SASL_TOKEN_BYTES_MAX + 2];
     memset(long_token, 'x', sizeof long_token);
     memcpy(long_token, "n,,n=", 5);
+
     begin();
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(
         step_bytes(long_token, SASL_TOKEN_BYTES_MAX + 1), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
     end();
+
     /* A 255-byte name is merely unknown; a 256-byte name is malformed. */
     for (size_t n = USER_NAME_BYTES_MAX; n <= USER_NAME_BYTES_MAX + 1; n++) {
         memset(long_token + 5, 'x', n);
@@ -256,6 +272,7 @@ challenge(const char *mechanism, const char *first, char text[200])
 {
     sasl_fini(&t.sasl);
     t.sasl = (struct sasl){0};
+
     CU_ASSERT_EQUAL(handshake(mechanism), 0);
     CU_ASSERT_EQUAL(step(first), SASL_MORE);
     CU_ASSERT_FATAL(t.out.length < 200);
@@ -270,14 +287,18 @@ test_unknown(void)
 {
     char known[200], one[200], again[200], other[200];
     begin();
+
     challenge("SCRAM-SHA-256", "n,,n=user,r=abc", known);
     challenge("SCRAM-SHA-256", "n,,n=who,r=abc", one);
     challenge("SCRAM-SHA-256", "n,,n=who,r=abc", again);
     challenge("SCRAM-SHA-256", "n,,n=whose,r=abc", other);
+
     CU_ASSERT_STRING_EQUAL(one, again);
     CU_ASSERT_STRING_NOT_EQUAL(one, other);
     CU_ASSERT_EQUAL(strlen(one), strlen(known));
     CU_ASSERT_STRING_EQUAL(strstr(one, ",i="), strstr(known, ",i="));
+
+    /* Without any user to imitate, the challenge has the default number of iterations. */
     user_set_fini(&t.users);
     challenge("SCRAM-SHA-256", "n,,n=who,r=abc", one);
     CU_ASSERT_STRING_EQUAL(strstr(one, ",i="), ",i=8192");
@@ -291,6 +312,7 @@ text_salt(const char *first, char salt[40])
     char text[200];
     struct buf bytes;
     challenge("SCRAM-SHA-256", first, text);
+
     char *from = strstr(text, ",s=");
     CU_ASSERT_PTR_NOT_NULL_FATAL(from);
     from += 3;
@@ -300,6 +322,7 @@ text_salt(const char *first, char salt[40])
     memset(salt, 0, 40);
     memcpy(salt, bytes.data, bytes.length);
     buf_fini(&bytes);
+
     CU_ASSERT_EQUAL(strspn(salt, "0123456789abcdefghijklmnopqrstuvwxyz"), strlen(salt));
     return strlen(salt);
 }
@@ -312,6 +335,7 @@ test_unknown_with_text(void)
     begin();
     user_set_fini(&t.users);
     add_user("user", SCRAM_SHA_256, "MWFiY2RlZmdoaWprbG1ub3BxcnN0dXZ3eHk=", "pencil");
+
     for (char name = 'a'; name <= 'z'; name++) {
         char first[] = "n,,n=?,r=abc", salt[40];
         first[5] = name;
@@ -321,6 +345,7 @@ test_unknown_with_text(void)
         longest += n == 26;
         shorter += n == 25;
     }
+
     CU_ASSERT(longest > 2 && shorter > 2);
     end();
 }
@@ -358,6 +383,7 @@ test_plain(void)
     CU_ASSERT_EQUAL(PLAIN_OF("\0user\0pencil"), SASL_DONE);
     CU_ASSERT_STRING_EQUAL(t.sasl.user, "user");
     CU_ASSERT_EQUAL(PLAIN_OF("user\0user\0pencil"), SASL_DONE);
+
     CU_ASSERT_EQUAL(PLAIN_OF("other\0user\0pencil"), wrong);
     CU_ASSERT_EQUAL(PLAIN_OF("\0user\0pencils"), wrong);
     CU_ASSERT_EQUAL(PLAIN_OF("\0user\0penci"), wrong);
@@ -376,6 +402,7 @@ test_order(void)
     begin();
     CU_ASSERT_EQUAL(step(first_256), -BUS_ERR_ILLEGAL_SASL_STATE);
     end();
+
     begin();
     CU_ASSERT_EQUAL(handshake("GSSAPI"), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
     CU_ASSERT_EQUAL(handshake(NULL), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
@@ -384,6 +411,7 @@ test_order(void)
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), -BUS_ERR_ILLEGAL_SASL_STATE);
     end();
+
     /* Reauthentication cannot change the user. */
     begin();
     CU_ASSERT_EQUAL(handshake("PLAIN"), 0);
@@ -403,6 +431,7 @@ test_base64(void)
     struct buf bytes, text;
     buf_init(&bytes);
     buf_init(&text);
+
     for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
         buf_clear(&bytes);
         buf_clear(&text);
@@ -411,8 +440,10 @@ test_base64(void)
         CU_ASSERT_EQUAL_FATAL(text.length, strlen(good[i]));
         CU_ASSERT(text.length == 0 || memcmp(text.data, good[i], text.length) == 0);
     }
+
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(base64_decode(&bytes, bad[i], strlen(bad[i])), -BUS_ERR_INVALID_REQUEST);
+
     buf_fini(&bytes);
     buf_fini(&text);
 }
@@ -422,19 +453,23 @@ test_credentials(void)
 {
     struct scram_credential c = {.mechanism = SCRAM_SHA_256, .iterations = 4096, .salt_bytes = 1};
     CU_ASSERT_EQUAL(scram_check(&c), 0);
+
     c.iterations = SCRAM_ITERATIONS_MAX;
     CU_ASSERT_EQUAL(scram_check(&c), 0);
     c.iterations++;
     CU_ASSERT_EQUAL(scram_check(&c), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     c.iterations = 4095;
     CU_ASSERT_EQUAL(scram_check(&c), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
+
     c.iterations = 4096;
     c.salt_bytes = 0;
     CU_ASSERT_EQUAL(scram_check(&c), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     c.salt_bytes = 255;
     CU_ASSERT_EQUAL(scram_check(&c), 0);
+
     c.mechanism = (enum scram_mechanism)3;
     CU_ASSERT_EQUAL(scram_check(&c), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
+
     CU_ASSERT_EQUAL(user_check_name(""), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     CU_ASSERT_EQUAL(user_check_name(NULL), -BUS_ERR_UNACCEPTABLE_CREDENTIAL);
     CU_ASSERT_EQUAL(user_check_name("x"), 0);

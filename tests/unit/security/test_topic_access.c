@@ -67,12 +67,15 @@ test_lists(void)
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_DIRECT, "user:nobody,user:anna"), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_WRITE, "group:staff,group:none"), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_READ, "self"), 0);
+
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &anna), "rwd");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &staff), "-w-");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &self), "r--");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &other_user), "---");
+
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_DIRECT, "*"), 0);
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &other_user), "rwd");
+
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_DIRECT, ""), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_WRITE, ""), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_READ, ""), 0);
@@ -89,6 +92,7 @@ test_words(void)
     CU_ASSERT(topic_access_item_is_valid(name, 5 + 64));
     CU_ASSERT_FALSE(topic_access_item_is_valid(name, 5 + 65));
     CU_ASSERT_FALSE(topic_access_item_is_valid(name, 5));
+
     CU_ASSERT(topic_access_item_is_valid("*", 1));
     CU_ASSERT(topic_access_item_is_valid("self", 4));
     CU_ASSERT(topic_access_item_is_valid("group:x", 7));
