@@ -37,6 +37,7 @@ acquire_as(uint64_t holder, enum share_acquire_mode mode, int64_t max, int64_t f
     struct share_acquisition a = {
         .holder = holder, .now_ms = now_ms, .remaining = max, .mode = mode};
     int at = text[0] = 0;
+
     CU_ASSERT_EQUAL(share_partition_acquire(&p, &config, &a, first, end), 0);
     for (size_t i = 0; i < a.item_count; i++)
         at += snprintf(text + at, sizeof text - (size_t)at, "%" PRId64 "-%" PRId64 "x%d ",
@@ -69,6 +70,7 @@ test_modes(void)
     reset();
     CU_ASSERT_STRING_EQUAL(acquire_as(ANNA, SHARE_RECORD_LIMIT, 2, 0, 6), "0-1x1 ");
     CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_BATCH_OPTIMIZED, 2, 0, 6), "2-5x1 ");
+    /* acquired_max ends this acquisition in the middle of the batch. */
     CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_BATCH_OPTIMIZED, 2, 6, 50), "6-9x1 ");
     CU_ASSERT_EQUAL(share_partition_peek(&p, &config), INT64_MAX);
 }
@@ -80,10 +82,12 @@ test_fragments(void)
     ASSERT_ACQUIRES(ANNA, 8, "0-7x1 ");
     CU_ASSERT_EQUAL(ack(ANNA, 1, 4, SHARE_ACK_RELEASE), 0);
     CU_ASSERT_EQUAL(ack(ANNA, 6, 7, SHARE_ACK_RELEASE), 0);
+
     CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_RECORD_LIMIT, 9, 1, 2), "1-1x2 ");
     CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_RECORD_LIMIT, 9, 2, 3), "2-2x2 ");
     ASSERT_ACQUIRES(BEN, 9, "3-3x2 6-6x2 8-9x1 ");
     CU_ASSERT(p.counts[SHARE_ACQUIRED] == 10 && p.counts[SHARE_AVAILABLE] == 0);
+
     CU_ASSERT_EQUAL(ack(BEN, 1, 4, SHARE_ACK_ACCEPT), 0);
 }
 
@@ -93,9 +97,11 @@ test_slow_record(void)
     reset();
     ASSERT_ACQUIRES(ANNA, 1, "0-0x1 ");
     ASSERT_ACQUIRES(BEN, 50, "1-9x1 ");
+
     CU_ASSERT_EQUAL(ack(BEN, 1, 10, SHARE_ACK_ACCEPT), 0);
     ASSERT_ACQUIRES(BEN, 50, "10-18x1 ");
     CU_ASSERT_EQUAL(share_partition_start(&p), 0);
+
     CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_ACCEPT), 0);
     CU_ASSERT_EQUAL(share_partition_start(&p), 10);
 }
@@ -106,6 +112,8 @@ test_invalid_acks(void)
     reset();
     ASSERT_ACQUIRES(ANNA, 3, "0-2x1 ");
     ASSERT_ACQUIRES(BEN, 1, "3-3x1 ");
+
+    /* Offset 3 is Ben's, so Anna's valid acknowledgement of offset 0 is not applied either. */
     struct share_ack items[] = {{.first = 0, .end = 1, .type = SHARE_ACK_ACCEPT},
         {.first = 2, .end = 4, .type = SHARE_ACK_ACCEPT}};
     struct share_acks acks = {items, 2, ANNA, 0};
@@ -113,8 +121,10 @@ test_invalid_acks(void)
         share_partition_acknowledge(&p, &config, 0, &acks), -BUS_ERR_INVALID_RECORD_STATE);
     CU_ASSERT_EQUAL(ack(BEN, 3, 5, SHARE_ACK_ACCEPT), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_FALSE(p.has_changed);
+
     CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_ACCEPT), 0);
     CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_ACCEPT), -BUS_ERR_INVALID_RECORD_STATE);
+
     now_ms = LOCK_MS; /* before the tick */
     CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_RENEW), -BUS_ERR_INVALID_RECORD_STATE);
 }
@@ -124,10 +134,13 @@ test_poison_record(void)
 {
     reset();
     config.deliveries_max = 3;
+
     ASSERT_ACQUIRES(ANNA, 3, "0-2x1 ");
     share_partition_release(&p, &config, 0, ANNA);
     ASSERT_ACQUIRES(ANNA, 4, "0-2x2 3-3x1 ");
     share_partition_release(&p, &config, 0, ANNA);
+
+    /* The third delivery is alone, and is the last that deliveries_max allows. */
     ASSERT_ACQUIRES(ANNA, 4, "0-0x3 ");
     share_partition_release(&p, &config, 0, ANNA);
     CU_ASSERT_EQUAL(p.dropped, 1);
@@ -141,6 +154,7 @@ test_backoff(void)
     reset();
     config.backoff_ms = 100;
     config.backoff_max_ms = 250;
+
     for (size_t i = 0; i < sizeof delays_ms / sizeof *delays_ms; i++) {
         CU_ASSERT_STRING_NOT_EQUAL(acquire_as(ANNA, SHARE_RECORD_LIMIT, 1, 0, 1), "");
         CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_RELEASE), 0);
@@ -156,8 +170,10 @@ test_jitter(void)
     config.backoff_ms = 1000;
     config.jitter_percent = 25;
     ASSERT_ACQUIRES(ANNA, 10, "0-9x1 ");
+
     for (int64_t i = 0; i < 10; i++)
         CU_ASSERT_EQUAL(ack(ANNA, i, i + 1, SHARE_ACK_RELEASE), 0);
+
     CU_ASSERT_EQUAL(p.range_count, 10);
     for (size_t i = 0; i < p.range_count; i++)
         CU_ASSERT(p.ranges[i].deadline_ms >= 1000 && p.ranges[i].deadline_ms < 1250);
@@ -175,10 +191,13 @@ test_lost_session(void)
 {
     reset();
     ASSERT_ACQUIRES(ANNA, 2, "0-1x1 ");
+
     share_partition_await_claims(&p, ANNA, 1);
     share_partition_release(&p, &config, 0, ANNA);
     ASSERT_ACQUIRES(BEN, 1, "2-2x1 ");
     CU_ASSERT(claim(ANNA, 0, 1) && !claim(BEN, 0, 1));
+
+    /* Offset 1 was not claimed in time, and is delivered again. */
     share_partition_tick(&p, &config, 1);
     ASSERT_ACQUIRES(BEN, 1, "1-1x2 ");
 }
@@ -188,12 +207,17 @@ test_claims(void)
 {
     reset();
     config.keeps_dead = true;
+
+    /* Offsets and delivery counts out of range. */
     CU_ASSERT(
         !claim(ANNA, -1, 1) && !claim(ANNA, 10, 1) && !claim(ANNA, 0, 0) && !claim(ANNA, 0, 6));
+
     CU_ASSERT(claim(ANNA, 3, 2) && claim(ANNA, 3, 2) && !claim(BEN, 3, 2));
     ASSERT_ACQUIRES(BEN, 4, "0-2x1 4-4x1 ");
+
     CU_ASSERT(ack(BEN, 0, 1, SHARE_ACK_ACCEPT) == 0 && !claim(ANNA, 0, 1));
     CU_ASSERT(ack(BEN, 1, 2, SHARE_ACK_REJECT) == 0 && !claim(ANNA, 1, 1));
+
     share_partition_release(&p, &config, now_ms, ANNA);
     CU_ASSERT(!claim(BEN, 3, 1) && claim(ANNA, 3, 2));
 }
@@ -206,8 +230,11 @@ test_retention(void)
     ASSERT_ACQUIRES(ANNA, 4, "0-3x1 ");
     CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_REJECT), 0);
     CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_ACCEPT), 0);
+
+    /* The offsets 2 to 6 expire. The rejected record stays while dead records are kept. */
     share_partition_trim(&p, 7);
     CU_ASSERT(p.expired == 5 && p.next == 7 && p.counts[SHARE_REJECTED] == 1);
+
     config.keeps_dead = false;
     tick(0);
     CU_ASSERT(p.dropped == 1 && share_partition_start(&p) == 7);
@@ -222,6 +249,7 @@ store(struct share_time now)
 {
     struct buf layer = {0};
     CU_ASSERT_FATAL(share_layers_encode(&p, now, 7, &layer) == 0);
+
     layers.count = p.layer_count;
     buf_fini(&stored[layers.count - 1]);
     stored[layers.count - 1] = layer;
@@ -259,6 +287,9 @@ test_stored_state(void)
     ASSERT_ACQUIRES(ANNA, 2, "0-1x1 ");
     CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_RELEASE), 0);
     store(time_at(100, 1, 5000, 9000));
+
+    /* 400 ms of the delay were left. The time since then comes from the age clock if that has the
+     * same id, and otherwise from the wall clock. It is never negative. */
     CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 1, 5100, 5)), 307);
     CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 1, 5100, 99999)), 307);
     CU_ASSERT_EQUAL(deadline_after_load(time_at(7, 2, 99999, 9100)), 307);
@@ -301,6 +332,7 @@ test_layers(void)
     size_t bytes = 0;
     reset();
     config.unfinished_max = config.deliveries_max = STEPS;
+
     for (int step = 1; step <= STEPS; step++) {
         tick((int64_t)step * STEPS);
         int64_t offset = share_partition_peek(&p, &config);
@@ -308,12 +340,14 @@ test_layers(void)
         config.backoff_ms = (int64_t)(rand_r(&seed) % 2000) * STEPS + step;
         CU_ASSERT_FATAL(ack(ANNA, offset, offset + 1,
                             rand_r(&seed) % 3 ? SHARE_ACK_RELEASE : SHARE_ACK_ACCEPT) == 0);
+
         const struct share_time now = time_at(now_ms, 1, now_ms, 0);
         bytes += store(now);
         CU_ASSERT_FATAL(load(&loaded, now) == 0 && has_same_ranges(&loaded));
         if (step % 50 == 0)
             CU_ASSERT_EQUAL(load(&p, now), 0);
     }
+
     CU_ASSERT(p.range_count > 500 && bytes / STEPS < 500);
     share_partition_fini(&loaded);
 }
@@ -331,6 +365,7 @@ open_log(struct follower_fixture *f, const char *epochs)
     follower_fixture_set_role(f, LOG_ROLE_LEADER, 9);
 }
 
+/* Returns the next offset of the stored state under a new leader whose log has `epochs`. */
 static int64_t
 next_after_election(const char *epochs)
 {
@@ -353,6 +388,7 @@ test_diverged_log(void)
     share_epochs_update(&p, f.storage.log);
     follower_fixture_fini(&f);
     store((struct share_time){0});
+
     CU_ASSERT_EQUAL(next_after_election("1133558"), 6);
     CU_ASSERT_EQUAL(next_after_election("1133588"), 5);
     CU_ASSERT_EQUAL(next_after_election("1133338"), 4);
