@@ -35,11 +35,13 @@ step_sender(struct test_link *link, struct test_sender *sender)
 {
     struct send_window *window = &sender->window;
     probe_if_due(link, sender);
+
     while (window->echo_count < window->probe_count &&
            sender->echo_ms[window->echo_count % SEND_WINDOW_PROBES_MAX] <= link->now_ms) {
         MUST(send_window_on_echo(window, link->now_ms));
         probe_if_due(link, sender);
     }
+
     while (send_window_is_open(window)) {
         int64_t bytes = min_i64(send_window_bytes(window) / 2, 512 << 10);
         link->free_us += bytes * 1000 / link->bytes_per_ms;
@@ -84,6 +86,7 @@ test_slower_link(void)
     struct test_link link = {.bytes_per_ms = 120000, .round_trip_ms = 1, .sender_count = 1};
     run_link(&link);
     CU_ASSERT_EQUAL(send_window_bytes(&link.senders[0].window), SEND_WINDOW_BYTES_MAX);
+
     link.bytes_per_ms = 1000;
     run_link(&link);
     CU_ASSERT(link.delay_max_ms <= 3 * SEND_WINDOW_DELAY_MS);
@@ -93,9 +96,11 @@ static void
 test_shared_link(void)
 {
     struct test_link link = {.bytes_per_ms = 12000, .round_trip_ms = 2, .sender_count = 1};
+    /* The second sender has measured the round trip while the link was idle. */
     probe_if_due(&link, &link.senders[1]);
     MUST(send_window_on_echo(&link.senders[1].window, link.round_trip_ms));
     run_link(&link);
+
     link.sender_count = 2;
     run_link(&link);
     CU_ASSERT(link.senders[0].bytes < 2 * link.senders[1].bytes);
@@ -111,6 +116,7 @@ test_little_traffic(void)
             MUST(send_window_on_echo(&window, now_ms + 1));
         send_window_add(&window, 100);
     }
+
     CU_ASSERT(send_window_bytes(&window) < SEND_WINDOW_BYTES_MIN + 2000);
     CU_ASSERT(window.probe_count < 100);
     CU_ASSERT_FALSE(send_window_on_echo(&window, 100000));

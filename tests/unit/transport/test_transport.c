@@ -54,6 +54,7 @@ start_in(struct test_broker *broker, const char *cluster_id, int32_t node, uint8
         .silence_ms = NEVER_SILENT_MS};
     MUST(transport_new(&options, &broker->transport) == 0);
     MUST(transport_start(broker->transport) == 0);
+
     broker->self = *transport_self(broker->transport);
     broker->self.host = "127.0.0.1";
     sem_init(&broker->woken, 0, 0);
@@ -140,6 +141,7 @@ send_numbered(struct test_broker *broker, uint64_t connection, uint32_t number, 
     memset(bytes, (uint8_t)number, size);
     bytes_put_u32(bytes, number);
     bytes_put_u32(bytes + size - 4, number);
+
     struct peer_tunnel_data message = {.data = {bytes, (int32_t)size}};
     transport_send(broker->transport, connection, PEER_TUNNEL_DATA, &message);
     free(bytes);
@@ -165,10 +167,12 @@ test_order(void)
     enum { SIZES = sizeof sizes / sizeof sizes[0], COUNT = 500 };
     struct pair pair;
     connect_pair(&pair);
+
     for (uint32_t i = 0; i < COUNT; i++) {
         send_numbered(&pair.a, pair.from_a, i, i < SIZES ? sizes[i] : 8 + i);
         send_numbered(&pair.b, pair.to_a, i, i < SIZES ? sizes[i] : 8 + i);
     }
+
     for (uint32_t i = 0; i < COUNT; i++) {
         expect_numbered(&pair.a, i, i < SIZES ? sizes[i] : 8 + i);
         expect_numbered(&pair.b, i, i < SIZES ? sizes[i] : 8 + i);
@@ -189,6 +193,7 @@ test_flow_control(void)
     struct pair pair;
     uint32_t sent = 0;
     connect_pair(&pair);
+
     while (sent < TRANSPORT_WINDOW_BYTES / MIB) { /* the receiver holds this much */
         await_window(&pair);
         send_numbered(&pair.a, pair.from_a, sent++, MIB);
@@ -196,6 +201,7 @@ test_flow_control(void)
     while (transport_is_writable(pair.a.transport, pair.from_a) && sent < 200)
         send_numbered(&pair.a, pair.from_a, sent++, MIB);
     CU_ASSERT(sent <= (TRANSPORT_WINDOW_BYTES + SEND_WINDOW_BYTES_MAX) / MIB);
+
     for (uint32_t i = 0; i < sent; i++)
         expect_numbered(&pair.b, i, MIB);
     CU_ASSERT_EQUAL(await(&pair.a, PEER_TUNNEL, TRANSPORT_WRITABLE, 2, true), pair.from_a);
@@ -213,14 +219,18 @@ test_close(void)
 {
     struct pair pair;
     connect_pair(&pair);
+
     transport_close(pair.b.transport, pair.to_a, "test");
     send_numbered(&pair.b, pair.to_a, 1, 8);
     CU_ASSERT_FALSE(transport_is_writable(pair.b.transport, pair.to_a));
     CU_ASSERT_EQUAL(await(&pair.b, PEER_TUNNEL, TRANSPORT_CLOSED, 1, false), pair.to_a);
     CU_ASSERT_EQUAL(await(&pair.a, PEER_TUNNEL, TRANSPORT_CLOSED, 2, true), pair.from_a);
+
     uint64_t from_a = await(&pair.a, PEER_TUNNEL, TRANSPORT_CONNECTED, 2, true);
     uint64_t to_a = await(&pair.b, PEER_TUNNEL, TRANSPORT_CONNECTED, 1, false);
     CU_ASSERT(from_a != pair.from_a && to_a != pair.to_a);
+
+    /* A message for the old connection does not appear on the new one. */
     send_numbered(&pair.a, pair.from_a, 2, 8);
     send_numbered(&pair.a, from_a, 3, 8);
     expect_numbered(&pair.b, 3, 8);
@@ -239,6 +249,7 @@ test_silence(void)
 {
     struct pair pair;
     connect_pair(&pair);
+
     transport_set_silence(pair.a.transport, 40); /* b still sends keep-alives very rarely */
     struct transport_event event = next_event(&pair.a, PEER_TUNNEL);
     CU_ASSERT_EQUAL(event.type, TRANSPORT_CLOSED);
@@ -256,15 +267,20 @@ test_newer_members(void)
     start(&c, 3);
     struct transport_peer old_b = b.self;
     old_b.port = 1;
+
     /* a was down while c joined, and b has restarted at an address that it has yet to register. */
     SET_PEERS(&a, 5, a.self, old_b);
     SET_PEERS(&b, 9, a.self, old_b, c.self);
     SET_PEERS(&c, 9, a.self, old_b, c.self);
     await(&a, PEER_CONTROL, TRANSPORT_CONNECTED, 2, true);
+
+    /* a has learned the list with index 9, and keeps c until it has a newer one. */
     SET_PEERS(&a, 6, a.self, old_b);
     await(&a, PEER_TUNNEL, TRANSPORT_CONNECTED, 3, true);
+
     SET_PEERS(&a, 10, a.self, old_b);
     await(&a, PEER_TUNNEL, TRANSPORT_CLOSED, 3, true);
+
     stop(&a);
     stop(&b);
     stop(&c);
@@ -298,6 +314,7 @@ test_keys(void)
     MUST(key_derive((uint8_t[PEER_SEED_BYTES]){7}, &invitation) == 0);
     start(&a, 1);
     transport_set_invitations(a.transport, invitation.hash, 1);
+
     expect_refusal(8, a.self, "does not know the token");
     struct transport_peer expected = a.self;
     expected.key[0] ^= 1;
@@ -307,6 +324,7 @@ test_keys(void)
     CU_ASSERT_EQUAL(event.type, TRANSPORT_CONNECTED);
     send_numbered(&joiner, event.connection, 1, 8); /* not allowed with an invitation */
     transport_event_fini(joiner.transport, &event);
+
     event = next_event(&a, PEER_JOINING);
     CU_ASSERT(event.type == TRANSPORT_CONNECTED && event.node == -1);
     CU_ASSERT_EQUAL(memcmp(event.key, invitation.hash, PEER_KEY_BYTES), 0);
@@ -314,6 +332,7 @@ test_keys(void)
     event = next_event(&a, PEER_JOINING);
     CU_ASSERT_EQUAL(event.type, TRANSPORT_CLOSED);
     transport_event_fini(a.transport, &event);
+
     stop(&joiner);
     stop(&a);
 }
@@ -328,6 +347,7 @@ expect_hello_refusal(
     int ends[2], saved = dup(STDERR_FILENO);
     MUST(pipe(ends) == 0 && dup2(ends[1], STDERR_FILENO) >= 0);
     trace_open(TRACE_WARNING);
+
     struct test_broker other;
     start_in(&other, cluster_id, node, key);
     SET_PEERS(&other, 99, a->self, other.self);
@@ -337,11 +357,13 @@ expect_hello_refusal(
     struct transport_event event;
     CU_ASSERT_FALSE(transport_next(other.transport, PEER_TUNNEL, &event));
     stop(&other);
+
     trace_open((enum trace_level) - 1);
     dup2(saved, STDERR_FILENO);
     close(saved);
     close(ends[0]);
     close(ends[1]);
+
     CU_ASSERT_PTR_NOT_NULL(strstr(log, text));
 }
 
@@ -350,10 +372,13 @@ test_false_claims(void)
 {
     struct pair pair;
     connect_pair(&pair);
+
     expect_hello_refusal(&pair.a, "cluster", 3, 2, "claims to be broker 3");
     expect_hello_refusal(&pair.a, "another", 2, 2, "different clusters");
     expect_hello_refusal(&pair.a, "cluster", 2, 2, "a copy of the data directory");
     expect_hello_refusal(&pair.a, "cluster", 3, 3, "does not know this broker's key");
+
+    /* The real member's connection is unaffected. */
     send_numbered(&pair.b, pair.to_a, 1, 8);
     expect_numbered(&pair.a, 1, 8);
     stop_pair(&pair);
@@ -423,8 +448,10 @@ test_preface(void)
     transport_set_invitations(a.transport, invitation, 1);
     struct first_bytes first = make_first_bytes(&a, invitation, "X25519");
     size_t n = PREFACE_BYTES + first.hello_bytes;
+
     CU_ASSERT_EQUAL(get_answer(&a, &first, n), SSL3_RT_HANDSHAKE);
     CU_ASSERT_EQUAL(get_answer(&a, first.hello, first.hello_bytes), SSL3_RT_ALERT);
+
     for (size_t i = 0; i < PREFACE_BYTES; i++) {
         first.preface[i] ^= 1;
         CU_ASSERT_EQUAL(get_answer(&a, &first, n), SSL3_RT_ALERT);
@@ -438,6 +465,7 @@ test_preface(void)
     CU_ASSERT_EQUAL(read_record_type(fd), SSL3_RT_HANDSHAKE);
     close(fd);
 
+    /* A valid preface does not help a client that lacks X25519. */
     first = make_first_bytes(&a, invitation, "ffdhe2048:P-521");
     CU_ASSERT_EQUAL(get_answer(&a, &first, PREFACE_BYTES + first.hello_bytes), SSL3_RT_ALERT);
     stop(&a);
@@ -454,6 +482,7 @@ test_idle_clients(void)
     start(&a, 1);
     start(&b, 2);
     transport_set_invitations(a.transport, (const uint8_t *)invitations, 2);
+
     struct first_bytes first = make_first_bytes(&a, invitations[0], "X25519");
     int slow = dial_raw(&a, &first, PREFACE_BYTES + first.hello_bytes);
     CU_ASSERT_EQUAL(read_record_type(slow), SSL3_RT_HANDSHAKE);
@@ -464,10 +493,12 @@ test_idle_clients(void)
         clients[i] = dial_raw(&a, &first, i < CLIENTS ? (size_t)i % 2 : PREFACE_BYTES);
     CU_ASSERT_EQUAL(read_record_type(clients[0]), 0);
     CU_ASSERT_EQUAL(read_record_type(clients[CLIENTS]), 0);
+
     SET_PEERS(&a, 1, a.self, b.self);
     SET_PEERS(&b, 1, a.self, b.self);
     await(&b, PEER_CONTROL, TRANSPORT_CONNECTED, 1, true);
     CU_ASSERT_EQUAL(poll(&(struct pollfd){.fd = slow, .events = POLLRDHUP}, 1, 0), 0);
+
     stop(&a);
     stop(&b);
     close(slow);
