@@ -40,6 +40,7 @@ walk(const uint8_t *batch, size_t bytes, const struct batch_header *h, struct bu
     struct record record;
     if (batch_iter_init(&it, batch, bytes, h, scratch, LIMIT_BYTES) < 0)
         return -1;
+
     const uint8_t *start = it.at;
     int64_t previous = h->base_offset - 1;
     int32_t count = 0;
@@ -49,6 +50,7 @@ walk(const uint8_t *batch, size_t bytes, const struct batch_header *h, struct bu
         check_within(&it, start, record.key, record.key_bytes);
         check_within(&it, start, record.value, record.value_bytes);
         check_within(&it, start, record.headers, (int64_t)record.headers_bytes);
+
         struct record_header_cursor cursor = {0};
         struct record_header header;
         while (record_header_next(&record, &cursor, &header) > 0) {
@@ -58,6 +60,7 @@ walk(const uint8_t *batch, size_t bytes, const struct batch_header *h, struct bu
         MUST(cursor.index <= record.header_count);
         previous = record.offset;
     }
+
     MUST(rc < 0 || count == h->count);
     MUST(batch_iter_next(&it, &record) == 0);
     return rc < 0 ? -1 : count;
@@ -72,6 +75,7 @@ check_batch(const uint8_t *batch, size_t bytes, unsigned flags)
         return;
     MUST(batch_bytes(&h) <= bytes && h.count >= 0 && h.base_offset >= 0);
     MUST(batch_next_offset(&h) > h.base_offset);
+
     struct buf scratch;
     buf_init(&scratch);
     int32_t count = walk(batch, batch_bytes(&h), &h, &scratch);
@@ -79,6 +83,7 @@ check_batch(const uint8_t *batch, size_t bytes, unsigned flags)
     MUST(rc <= 0);
     if (rc == 0)
         MUST(count == h.count);
+
     buf_fini(&scratch);
 }
 
@@ -90,6 +95,7 @@ check_sealed(const uint8_t *data, size_t size, unsigned flags)
     if (!copy)
         return;
     memcpy(copy, data, size);
+
     struct batch_header h;
     if (batch_header_read(copy, size, &h) == BATCH_OK) {
         batch_seal(copy, batch_bytes(&h));
@@ -97,6 +103,7 @@ check_sealed(const uint8_t *data, size_t size, unsigned flags)
         batch_stamp_log_append(copy, batch_bytes(&h), 1);
         check_batch(copy, size, flags);
     }
+
     free(copy);
 }
 
@@ -121,6 +128,7 @@ input_bytes(struct input *input, size_t max, int32_t *n)
         *n = -1;
         return NULL;
     }
+
     size_t left = (size_t)(input->end - input->at);
     length = length > max ? max : length - 1;
     *n = (int32_t)(length < left ? length : left);
@@ -135,9 +143,11 @@ input_record(struct input *input, struct builder_record *r, struct builder_heade
     uint64_t ts = 0;
     for (unsigned n = input_byte(input) % 9; n > 0; n--)
         ts = ts << 8 | input_byte(input);
+
     *r = (struct builder_record){.ts = (int64_t)ts, .headers = headers};
     r->key = input_bytes(input, 200, &r->key_bytes);
     r->value = input_bytes(input, 1200, &r->value_bytes);
+
     r->header_count = (int32_t)(input_byte(input) % (HEADERS_MAX + 1));
     for (int32_t i = 0; i < r->header_count; i++) {
         headers[i].key = input_bytes(input, 20, &headers[i].key_bytes);
@@ -173,9 +183,11 @@ compare(struct input input, const void *batch, size_t bytes)
     struct builder_header headers[HEADERS_MAX];
     struct buf scratch;
     buf_init(&scratch);
+
     MUST(batch_header_read(batch, bytes, &h) == BATCH_OK && batch_bytes(&h) == bytes);
     MUST(batch_verify(batch, bytes, &h, &scratch, CAPACITY_BYTES, BATCH_VERIFY_PRODUCE) == 0);
     MUST(batch_iter_init(&it, batch, bytes, &h, &scratch, CAPACITY_BYTES) == 0);
+
     for (int32_t i = 0; i < h.count; i++) {
         input_record(&input, &r, headers);
         MUST(batch_iter_next(&it, &record) == 1);
@@ -184,6 +196,7 @@ compare(struct input input, const void *batch, size_t bytes)
         MUST(same(record.value, record.value_bytes, r.value, r.value_bytes));
         compare_headers(&record, &r);
     }
+
     buf_fini(&scratch);
 }
 
@@ -198,6 +211,7 @@ round_trip(struct input input)
     if (builder_init(&b, CAPACITY_BYTES, CAPACITY_BYTES) < 0)
         return;
     builder_reset(&b, &options);
+
     const struct input start = input;
     while (input.at < input.end) {
         struct builder_record r;
@@ -205,10 +219,12 @@ round_trip(struct input input)
         input_record(&input, &r, headers);
         MUST(builder_append(&b, &r) == BUILDER_OK);
     }
+
     const void *batch;
     size_t bytes;
     if (builder_count(&b) > 0 && builder_finish(&b, &batch, &bytes) == 0)
         compare(start, batch, bytes);
+
     builder_fini(&b);
 }
 
@@ -217,12 +233,14 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size == 0)
         return 0;
+
     /* The first byte selects the check; the rest is the batch. */
     unsigned choice = data[0];
     if (choice & 4) {
         round_trip((struct input){data + 1, data + size});
         return 0;
     }
+
     check_batch(data + 1, size - 1, choice & 3);
     check_sealed(data + 1, size - 1, choice & 3);
     return 0;

@@ -48,9 +48,11 @@ apply(
         MUST(err_text()[0] != '\0');
         return;
     }
+
     MUST(image_encode_delta(&delta, ignore, NULL) == 0);
     image_commit(image, &delta);
     metadata_delta_fini(&delta);
+
     MUST(image_encode(image, load, copy) == 0);
     MUST(image->topic_count <= 2);
 }
@@ -67,7 +69,7 @@ init(struct metadata_image *image)
     }
 }
 
-/** Treats the input as a metadata record, applied to an image with a topic and one without. */
+/** Treats the input as a metadata record, and applies it to an image with one topic. */
 static void
 try_record(const uint8_t *data, size_t size)
 {
@@ -78,16 +80,20 @@ try_record(const uint8_t *data, size_t size)
     struct metadata_record record;
     struct arena arena;
     arena_init(&arena, ARENA_BYTES);
+
     if (metadata_record_decode(data, size, &record, &arena) == 0) {
         check_bytes(&record, data, size);
+
         init(&image);
         image_init(&copy, NULL);
         MUST(image_apply(&image, &topic, &delta) == 0);
         metadata_delta_fini(&delta);
+
         apply(&image, &copy, &record);
         image_fini(&image);
         image_fini(&copy);
     }
+
     arena_fini(&arena);
 }
 
@@ -106,6 +112,7 @@ try_entry(const uint8_t *data, size_t size)
         entry.key_bytes = 1;
     entry.value = data + entry.key_bytes;
     entry.value_bytes = size - entry.key_bytes;
+
     init(&image);
     int rc = image_load_entry(&image, &entry);
     MUST(rc <= 0 && (rc == 0 || err_text()[0] != '\0'));

@@ -45,6 +45,7 @@ open_segment(
     int rc = shm_segment_open(dup(segment_fd), SEGMENT_BYTES, true, segment);
     if (rc < 0)
         return rc;
+
     (*segment)->seq = seq;
     if (seq < 0) {
         (*segment)->base_offset = offset;
@@ -63,6 +64,7 @@ fill_page(uint8_t *page)
     atomic_store(&control->state, SHM_STATE_OPEN);
     atomic_store(&control->max_message_bytes, SEGMENT_BYTES);
     atomic_store(&control->segment_bytes, SEGMENT_BYTES);
+
     for (int i = 0; i < SHM_SLOTS; i++)
         atomic_store(&control->slots[i].seq, -1);
     shm_slot_prepare(control, 0, 100, 4096, 10, SEGMENT_BYTES);
@@ -75,6 +77,7 @@ make_control(const uint8_t **data, size_t *size)
     int fd = new_file(SHM_PAGE_BYTES);
     uint8_t page[SHM_PAGE_BYTES] __attribute__((aligned(64))) = {0};
     fill_page(page);
+
     size_t patches = *size > 0 ? **data : 0;
     if (*size > 0) {
         (*data)++;
@@ -85,6 +88,7 @@ make_control(const uint8_t **data, size_t *size)
         *data += PATCH_BYTES;
         *size -= PATCH_BYTES;
     }
+
     MUST(pwrite(fd, page, sizeof page, 0) == (ssize_t)sizeof page);
     return fd;
 }
@@ -113,6 +117,7 @@ read_all(struct shm_partition *mapping, int64_t offset, enum cursor_isolation is
     const uint8_t *bytes;
     int64_t seen = offset;
     cursor_init(&cursor, mapping, offset, isolation);
+
     for (int n = 0; n < BATCHES_MAX; n++) {
         if (cursor_next(&cursor, &bytes, &header) != CURSOR_BATCH)
             break;
@@ -123,6 +128,7 @@ read_all(struct shm_partition *mapping, int64_t offset, enum cursor_isolation is
         MUST(cursor.offset > seen || cursor.offset > header.base_offset);
         seen = cursor.offset;
     }
+
     (void)cursor_ready(&cursor);
     cursor_fini(&cursor);
 }
@@ -137,15 +143,18 @@ append(struct shm_partition *mapping)
     memset(batch_single_begin(&single, bytes, &record), 'x', 10);
     size_t size = batch_single_end(&single, 10);
     batch_seal(bytes, size);
+
     struct append_batch batch = {.bytes = bytes, .size_bytes = size, .offset_count = 1};
     struct append_result result;
     for (int i = 0; i < 3; i++)
         (void)shm_append(mapping, &batch, deadline(), &result);
+
     struct append_loan loan;
     if (shm_loan_begin(mapping, size, deadline(), &loan) == APPEND_DONE) {
         memset(loan.bytes, 0, loan.size_bytes);
         shm_loan_abort(mapping, &loan);
     }
+
     (void)shm_roll(mapping, deadline());
 }
 
@@ -158,6 +167,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size > SEGMENT_BYTES)
         size = SEGMENT_BYTES;
     MUST(pwrite(segment_fd, data, size, 0) == (ssize_t)size);
+
     struct shm_partition mapping;
     struct shm_tail tail;
     struct shm_source source = {.open = open_segment};
@@ -165,14 +175,17 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         if (shm_partition_tail(&mapping, &tail) == 0)
             MUST(tail.base_offset >= 0 && tail.end_offset >= tail.base_offset &&
                  tail.position <= tail.limit);
+
         read_all(&mapping, 100, CURSOR_UNCOMMITTED);
         read_all(&mapping, 0, CURSOR_DURABLE);
         append(&mapping);
         (void)shm_flush(&mapping, INT64_MAX, deadline());
+
         shm_fence(&mapping, SHM_STATE_FENCED);
         read_all(&mapping, 100, CURSOR_UNCOMMITTED);
         shm_partition_fini(&mapping);
     }
+
     close(segment_fd);
     return 0;
 }

@@ -21,13 +21,17 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     size_t n = size < HTTP_HEAD_BYTES_MAX ? size : HTTP_HEAD_BYTES_MAX;
     if (n == 0)
         return 0;
+
     char *bytes = malloc(n);
     MUST(bytes);
     memcpy(bytes, data, n);
+
     struct http_head head;
     int status = http_head_parse(bytes, n, &head);
+
     /* The next request, or an incomplete one, is parsed later and must be unchanged. */
     MUST(head.bytes <= n && memcmp(bytes + head.bytes, data + head.bytes, n - head.bytes) == 0);
+
     if (status == HTTP_PENDING) {
         MUST(head.bytes == 0 && n < HTTP_HEAD_BYTES_MAX);
     } else if (status == HTTP_OK) {
@@ -39,12 +43,14 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             check_inside(head.parameters[i].name, bytes, head.bytes);
             check_inside(head.parameters[i].value, bytes, head.bytes);
         }
+
         /* The result does not depend on how the bytes arrive. */
         memcpy(bytes, data, n);
         MUST(http_head_parse(bytes, head.bytes - 1, &head) == HTTP_PENDING);
     } else {
         MUST(status >= HTTP_BAD_REQUEST && err_text()[0] != '\0');
     }
+
     free(bytes);
     return 0;
 }

@@ -30,6 +30,7 @@ set_up(void)
 {
     if (dir[0])
         return;
+
     snprintf(dir, sizeof dir, "/dev/shm/shmbus-fuzz-XXXXXX");
     MUST(mkdtemp(dir));
     snprintf(paths[0], sizeof paths[0], "%s/00000000000000001000.index", dir);
@@ -63,6 +64,7 @@ check_lookups(const struct index *index, const struct index_files *files, int64_
     MUST(entry.offset <= offset || entry.offset == -1);
     MUST(entry.position >= 0 && entry.position < END_POSITION);
     MUST(entry.offset == -1 || (entry.offset >= BASE_OFFSET && entry.offset < END_OFFSET));
+
     MUST(index_find_time(index, files, offset, &time) == 0);
     MUST(time.offset == -1 || time.timestamp < offset);
     MUST(time.offset == -1 || (time.offset >= BASE_OFFSET && time.offset < END_OFFSET));
@@ -83,6 +85,7 @@ append(const struct index *index, const struct index_files *files)
             (struct index_time_entry){.timestamp = index->indexed_timestamp + 1,
                 .offset = index->max_offset < BASE_OFFSET ? BASE_OFFSET : index->max_offset + 1};
     MUST(index_append(index, files, &batch) == 0);
+
     struct index again;
     MUST(index_load(&again, files, END_OFFSET, END_POSITION) == 0);
     MUST(again.entries == index->entries + batch.count);
@@ -93,20 +96,25 @@ int
 LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     set_up();
+    /* The first byte decides how the input is divided between the two files. */
     size_t half = size > 0 ? size * data[0] / 256 : 0;
     struct index_files files = {.dir = dir, .base_offset = BASE_OFFSET};
     struct index index;
     write_file(paths[0], data, half);
     write_file(paths[1], data + half, size - half);
+
     MUST(index_load(&index, &files, END_OFFSET, END_POSITION) == 0);
     MUST(index.position == index.last.position && index.position < END_POSITION);
+
     /* Invalid entries must have been truncated. */
     MUST(size_of(paths[0]) == (int64_t)index.entries * INDEX_ENTRY_BYTES);
     MUST(size_of(paths[1]) == (int64_t)index.time_entries * INDEX_TIME_ENTRY_BYTES);
+
     const int64_t offsets[] = {INT64_MIN, 0, BASE_OFFSET, index.last.offset, index.max_offset,
         index.indexed_timestamp, END_OFFSET / 2, END_OFFSET, INT64_MAX};
     for (size_t i = 0; i < sizeof offsets / sizeof offsets[0]; i++)
         check_lookups(&index, &files, offsets[i]);
+
     append(&index, &files);
     return 0;
 }

@@ -13,9 +13,10 @@ derive_schema(struct slice value)
     struct buf schema = {0};
     if (!json_schema_applies(value))
         return;
+
     json_schema_derive(value, &schema);
-    /* A schema has twice the depth of its value, so only that of a short one is within the limit.
-     */
+    /* A schema is nested twice as deeply as its value. Only for a short value is the schema sure to
+     * be within the limit on depth. */
     MUST(value.size > 100 || json_schema_applies(slice_of_buf(&schema)));
     buf_fini(&schema);
 }
@@ -26,13 +27,16 @@ check_record(const struct source_record *record)
     struct extras_writer writer = {0};
     struct extras_entry entry;
     MUST(record->partition >= 0 && record->partition < record->topic->partitions);
+
     extras_put_record(&writer, record);
     struct extras_reader reader = {.cursor.unread = slice_of_buf(&writer.bytes)};
     bool is_valid = extras_get(&reader, &entry);
+
     MUST(is_valid && reader.cursor.unread.size == 0);
     MUST(
         entry.record.timestamp_ms == record->timestamp_ms && entry.record.due_ms == record->due_ms);
     MUST(slice_equals(entry.record.key, record->key));
+
     buf_put(&writer.bytes, record->value.data, record->value.size); /* for AddressSanitizer */
     buf_fini(&writer.bytes);
 }

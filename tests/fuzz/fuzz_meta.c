@@ -69,8 +69,10 @@ use(struct metastore *metastore)
     unsigned sum = 0;
     struct metastore_checkpoint checkpoint = {.bytes = "12345678", .byte_count = 8};
     memset(large, 'x', sizeof large);
+
     metastore_each_entry(metastore, touch, &sum);
     metastore_checkpoints_save(metastore, &checkpoint, 1);
+
     for (int i = 0; i < 6; i++) {
         char key = (char)('a' + i);
         struct metastore_entry entry = {&key, large, 1, i % 2 ? sizeof large : 10};
@@ -78,6 +80,7 @@ use(struct metastore *metastore)
         if (metastore_commit(metastore, &change) < 0)
             break;
     }
+
     metastore_each_entry(metastore, touch, &sum);
 }
 
@@ -87,12 +90,14 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (!dir[0])
         make_dir();
     write_file(data, size);
+
     struct metastore *metastore;
     struct metastore_options options = {dir, 1 << 20, 1};
     int rc = metastore_open(&options, &metastore);
     MUST(rc == 0 || err_text()[0] != '\0');
     if (rc == 0)
         use(metastore);
+
     metastore_close(&metastore);
     return 0;
 }

@@ -19,8 +19,10 @@ check_round_trip(enum peer_message_type type, const void *message)
     void *again;
     buf_init(&frame);
     MUST(peer_message_encode(type, message, &frame) == 0);
+
     struct peer_header header = {type, frame.length - PEER_HEADER_BYTES};
     MUST(peer_message_decode(&header, frame.data + PEER_HEADER_BYTES, &arena, &again) == 0);
+
     arena_fini(&arena);
     buf_fini(&frame);
 }
@@ -57,10 +59,12 @@ parse_token(const uint8_t *data, size_t size)
     char formatted[TOKEN_TEXT_BYTES];
     char *text = strndup((const char *)data, size);
     MUST(text);
+
     if (token_parse(text, &token) == 0) {
         token_format(&token, formatted);
         MUST(token_parse(formatted, &again) == 0 && again.port == token.port);
     }
+
     free(text);
 }
 
@@ -70,8 +74,10 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size == 0)
         return 0;
+
     for (enum peer_channel channel = 0; channel <= PEER_CHANNELS; channel++)
         decode_frames(data, size, channel);
+
 #define X(number, name, channel, c_name)                                                           \
     decode_body(&(struct peer_header){PEER_##name, size}, data);
 #include "transport/peer_messages.def"

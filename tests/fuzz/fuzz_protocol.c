@@ -28,6 +28,7 @@ check_round_trip(
     buf_init(&first);
     buf_init(&second);
     buf_init(&thin);
+
     void *again = arena_alloc(arena, schema->size);
     MUST(wire_encode(schema, version, message, &first) == 0);
     if (again && wire_decode(schema, version, first.data, first.length, again, arena) == 0) {
@@ -37,8 +38,10 @@ check_round_trip(
     } else {
         MUST(arena->limit - arena->used < ARENA_BYTES_MAX / 2); /* the only acceptable cause */
     }
+
     MUST(wire_encode_gaps(schema, version, message, &thin, &gaps) == 0);
     MUST(thin.length + gaps.bytes == first.length);
+
     wire_gaps_fini(&gaps);
     buf_fini(&thin);
     buf_fini(&second);
@@ -62,11 +65,14 @@ decode_request(const uint8_t *frame, size_t n)
     struct request_header header;
     struct arena arena;
     arena_init(&arena, ARENA_BYTES_MAX);
+
     int at = request_header_decode(frame, n, &header, &arena);
     MUST(at <= (int)n);
+
     const struct api_info *api = at > 0 ? api_find(header.api_key) : NULL;
     if (api && api_supports_version(api, header.api_version))
         decode(api->request, header.api_version, frame + at, n - (size_t)at);
+
     arena_fini(&arena);
 }
 
@@ -79,6 +85,7 @@ read_stream(const uint8_t *p, size_t n)
     size_t frame_bytes;
     int rc = 0;
     frame_reader_init(&reader, STREAM_FRAME_BYTES_MAX);
+
     while (n > 0 && rc >= 0) {
         size_t chunk = (size_t)*p % 37 + 1;
         if (chunk > n)
@@ -87,9 +94,11 @@ read_stream(const uint8_t *p, size_t n)
             break;
         p += chunk;
         n -= chunk;
+
         while ((rc = frame_reader_next(&reader, &frame, &frame_bytes)) == FRAME_READY)
             decode_request(frame, frame_bytes);
     }
+
     frame_reader_fini(&reader);
 }
 
@@ -98,6 +107,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < CHOICE_BYTES)
         return 0;
+
     const struct api_info *api = &api_table[data[1] % api_table_count];
     int16_t version = (int16_t)(api->min + data[2] % (api->max - api->min + 1));
     switch (data[0] % 3) {

@@ -72,15 +72,18 @@ check_response(
     const uint8_t *bytes = fuzz_fixture_response(session, &n);
     if (!bytes)
         return NULL;
+
     /* Only an unsupported ApiVersions gets a version 0 response, and we send none. */
     int at = response_header_decode(api, version, bytes, n, &correlation);
     MUST(at > 0 && correlation == CORRELATION);
+
     void *response = arena_alloc(&f->arena, api->response->size);
     MUST(response);
     int rc = wire_decode(api->response, version, bytes + at, n - (size_t)at, response, &f->arena);
     MUST(rc == 0 || rc == -BUS_ERR_NO_MEMORY);
     if (rc < 0)
         return NULL;
+
     learn(f, api->key, response);
     return response;
 }
@@ -109,6 +112,7 @@ mangle(struct request_maker *maker, struct buf *frame)
         size_t at = ((size_t)maker_byte(maker) << 8 | maker_byte(maker)) % frame->length;
         frame->data[at] = maker_byte(maker);
     }
+
     if (maker_below(maker, 4) == 0)
         frame->length -= maker_byte(maker) % (frame->length + 1);
     else if (maker_below(maker, 4) == 0)
@@ -171,12 +175,14 @@ send_one(struct fuzzer *f, struct buf *frame)
     struct request_maker *maker = &f->maker;
     uint8_t how = maker_byte(maker);
     struct fuzz_session *session = choose_sender(f, how);
+
     if (sasl_expects_raw_token(
             &session->session)) { /* after SaslHandshake v0, frames are raw tokens */
         struct bytes token = maker_token(maker);
         dispatch(f, session, token.data, (size_t)token.len);
         return;
     }
+
     const struct api_info *api = choose_api(maker, &session->session);
     int16_t version =
         (int16_t)(api->min + (int16_t)maker_below(maker, (unsigned)(api->max - api->min + 1)));
@@ -186,9 +192,11 @@ send_one(struct fuzzer *f, struct buf *frame)
     maker->version = version;
     maker_fill(maker, api->request, request);
     encode(f, api, version, request, frame);
+
     bool mangled = how >= 256 - MANGLED;
     if (mangled)
         mangle(maker, frame);
+
     int rc = dispatch(f, session, frame->data, frame->length);
     /* A transactional producer gets its id only after a write. */
     bool awaits = rc == API_PARKED && api->key == API_INIT_PRODUCER_ID;
@@ -196,6 +204,7 @@ send_one(struct fuzzer *f, struct buf *frame)
         await_response(f, session);
     if ((rc == API_RESPONDED || (awaits && session->responses == 1)) && !mangled)
         check_response(f, session, api, version);
+
     if (how & 64)
         fuzz_fixture_advance(&f->fixture, STEP_MS);
 }
@@ -210,12 +219,14 @@ send_valid(struct fuzzer *f, int index, int16_t key, int16_t version, const void
     buf_init(&frame);
     if (session->session.requests)
         await_response(f, session);
+
     session->responses = 0;
     encode(f, api, version, request, &frame);
     MUST(api_dispatch(f->fixture.api, &session->session, frame.data, frame.length) >= 0);
     if (session->responses == 0)
         await_response(f, session);
     buf_fini(&frame);
+
     return check_response(f, session, api, version);
 }
 
@@ -231,6 +242,7 @@ create_topics(struct fuzzer *f)
             .configs = &compact,
             .configs_count = 1},
     };
+
     const struct create_topics_request request = {.topics = topics, .topics_count = 2};
     const struct create_topics_response *response =
         send_valid(f, 0, API_CREATE_TOPICS, 7, &request);
@@ -246,6 +258,7 @@ create_user(struct fuzzer *f)
     const struct crypto_password password = {"pencil", 6, salt, sizeof salt, SCRAM_ITERATIONS_MIN};
     if (salted[0] == 0)
         MUST(crypto_pbkdf2(CRYPTO_SHA256, &password, salted) == 0);
+
     struct alter_user_scram_credentials_request_upsertion user = {
         "anna", SCRAM_SHA_256, SCRAM_ITERATIONS_MIN, {salt, sizeof salt}, {salted, 32}};
     const struct alter_user_scram_credentials_request request = {
@@ -273,14 +286,18 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     fuzz_fixture_init(&f.fixture);
     arena_init(&f.arena, ARENA_BYTES_MAX);
     buf_init(&frame);
+
     f.maker = (struct request_maker){.arena = &f.arena};
     create_topics(&f);
     create_user(&f);
+
     f.maker.at = data;
     f.maker.end = data + size;
     for (int i = 0; i < REQUESTS_MAX && f.maker.at < f.maker.end; i++)
         send_one(&f, &frame);
+
     check_still_serving(&f);
+
     fuzz_fixture_fini(&f.fixture);
     buf_fini(&frame);
     arena_fini(&f.arena);

@@ -30,6 +30,7 @@ try_tokens(struct sasl *sasl, const struct sasl_context *context, const uint8_t 
 {
     struct buf out;
     buf_init(&out);
+
     while (left > 0) {
         size_t n = at[0] < left - 1 ? at[0] : left - 1;
         enum sasl_state before = sasl->state;
@@ -40,6 +41,7 @@ try_tokens(struct sasl *sasl, const struct sasl_context *context, const uint8_t 
         at += 1 + n;
         left -= 1 + n;
     }
+
     buf_fini(&out);
 }
 
@@ -49,12 +51,15 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     static const char *const names[] = {"SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "NONE"};
     if (size == 0)
         return 0;
+
     struct user_set users = {0};
     struct sasl sasl = {0};
     struct sasl_context context = {&users, secret, "nonce"};
     init(&users);
+
     sasl_handshake(&sasl, SASL_ALL, names[data[0] % 4], false);
     try_tokens(&sasl, &context, data + 1, size - 1);
+
     sasl_fini(&sasl);
     user_set_fini(&users);
     return 0;

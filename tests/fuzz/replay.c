@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Passes each file on the command line, and each file in a directory on it, to the target once. */
+/* Passes the contents of a file to the target. Returns -1 if the file cannot be read. */
 static int
 replay_file(const char *path)
 {
@@ -18,6 +18,7 @@ replay_file(const char *path)
         fprintf(stderr, "%s: %s\n", path, strerror(errno));
         return -1;
     }
+
     /* Allocate exactly the input's size, so that a sanitizer catches any overread. */
     uint8_t *bytes = NULL;
     size_t used = 0;
@@ -32,6 +33,7 @@ replay_file(const char *path)
     }
     int rc = feof(file) ? 0 : -1;
     fclose(file);
+
     if (rc == 0)
         LLVMFuzzerTestOneInput(bytes ? bytes : part, used);
     free(bytes);
@@ -53,6 +55,7 @@ replay_dir(const char *path, DIR *dir, unsigned *count)
     return rc;
 }
 
+/* Passes each file on the command line, and each file in a directory on it, to the target once. */
 int
 main(int argc, char **argv)
 {
@@ -68,6 +71,7 @@ main(int argc, char **argv)
         if (rc < 0)
             return 1;
     }
+
     printf("# replayed %u inputs\n", count);
     return count > 0 ? 0 : 1;
 }

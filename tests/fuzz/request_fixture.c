@@ -66,6 +66,7 @@ inline_file_regions(struct encoded_response *response)
     struct buf whole;
     size_t at = 0;
     buf_init(&whole);
+
     for (size_t i = 0; i < response->region_count; i++) {
         const struct file_region *region = &response->regions[i];
         MUST(region->at >= at && region->at <= response->frame.length && region->slice.bytes > 0);
@@ -74,6 +75,7 @@ inline_file_regions(struct encoded_response *response)
         at = region->at;
     }
     buf_put(&whole, response->frame.data + at, response->frame.length - at);
+
     buf_fini(&response->frame);
     response->frame = whole;
 }
@@ -152,6 +154,7 @@ init_session(struct fuzz_fixture *w, int index, uid_t uid, const char *name)
     *p = (struct fuzz_session){.kick_fd = -1, .gid = uid};
     buf_init(&p->response.frame);
     resource_limit_init(&p->limits, name, NULL);
+
     p->session = (struct session){
         .ops = local ? &unix_ops : &kafka_ops,
         .listener_kind = local ? API_LISTENER_UNIX : API_LISTENER_TCP,
@@ -219,11 +222,13 @@ start(struct fuzz_fixture *w)
         .version = "1",
         .data_dir = w->dir,
     };
+
     const struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = FUZZ_NODE};
     MUST(log_manager_open(&storage_options, &w->manager) == 0);
     MUST(metastore_open(&metastore_options, &w->metastore) == 0);
     MUST(controller_open(&w->controller, w->metastore, &w->fixed) == 0);
     MUST(controller_propose_and_wait(&w->controller, &node) == 0);
+
     deps.manager = w->manager;
     const struct broker_options options = {.api = deps,
         .arm = arm,
@@ -232,6 +237,7 @@ start(struct fuzz_fixture *w)
         .deleter = worker_inline()};
     MUST(broker_open(&w->broker, &options) == 0);
     w->api = w->broker.api;
+
     for (int i = 0; i < FUZZ_SESSIONS; i++)
         api_session_opened(w->api, &w->sessions[i].session);
 }
@@ -244,6 +250,7 @@ fuzz_fixture_init(struct fuzz_fixture *w)
     MUST(mkdtemp(w->dir));
     w->clock = (struct clock_source){mono_ms, wall_ms, w};
     w->names = (struct user_resolver){.uid_of = lookup_none, .gid_of = lookup_none};
+
     settings_init(&w->fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     set(w, "auto.create.topics.enable", "true");
     set(w, "log.segment.bytes", "1048576");
@@ -252,10 +259,12 @@ fuzz_fixture_init(struct fuzz_fixture *w)
     set(w, "offsets.topic.num.partitions", "2");
     set(w, "sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN");
     set(w, "connections.max.reauth.ms", "3000");
+
     init_session(w, 0, FUZZ_UID, "busd");
     init_session(w, 1, FUZZ_OTHER_UID, "other");
     init_session(w, 2, (uid_t)-1, "ANONYMOUS");
     init_guest(w);
+
     start(w);
 }
 
@@ -274,15 +283,18 @@ fuzz_fixture_fini(struct fuzz_fixture *w)
     struct metadata_image *image = &w->controller.image;
     for (int i = 0; i < FUZZ_SESSIONS; i++)
         api_session_closed(w->api, &w->sessions[i].session);
+
     while (image->topic_count > 0) {
         const struct metadata_record record = {
             .type = METADATA_TOPIC_DELETE, .id = image_topic_at(image, 0)->id};
         MUST(controller_propose_and_wait(&w->controller, &record) == 0);
     }
+
     broker_close(&w->broker);
     controller_close(&w->controller);
     metastore_close(&w->metastore);
     log_manager_close(&w->manager);
+
     for (int i = 0; i < FUZZ_SESSIONS; i++) {
         encoded_response_fini(&w->sessions[i].response);
         if (w->sessions[i].kick_fd >= 0)

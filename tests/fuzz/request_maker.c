@@ -53,6 +53,7 @@ number(struct request_maker *maker)
     unsigned choice = maker_below(maker, sizeof words / sizeof words[0] + 4);
     if (choice < sizeof words / sizeof words[0])
         return words[choice];
+
     switch (choice - sizeof words / sizeof words[0]) {
     case 0:
         return maker->generation;
@@ -91,6 +92,7 @@ text(struct request_maker *maker)
         return words[choice];
     if (choice == sizeof words / sizeof words[0])
         return maker->member_id;
+
     struct bytes raw = raw_bytes(maker);
     char *copy = arena_string(maker->arena, raw.data, raw.len > 0 ? (size_t)raw.len : 0);
     for (int32_t i = 0; copy && i < raw.len; i++)
@@ -123,6 +125,7 @@ build_batch(struct request_maker *maker, struct batch_builder *builder)
         options.base_sequence = (int32_t)maker_below(maker, 8);
     }
     builder_reset(builder, &options);
+
     unsigned count = 1 + maker_below(maker, RECORDS_MAX);
     for (unsigned i = 0; i < count; i++) {
         struct bytes value = raw_bytes(maker);
@@ -145,6 +148,7 @@ corrupt_batch(struct request_maker *maker, uint8_t *batch, size_t n)
         size_t at = (size_t)maker_byte(maker) % n;
         batch[at] = maker_byte(maker);
     }
+
     if (n > BATCH_HEADER_BYTES && maker_below(maker, 4) != 0)
         bytes_put_u32(
             batch + BATCH_AT_CRC, crc32c(batch + BATCH_AT_ATTRIBUTES, n - BATCH_AT_ATTRIBUTES));
@@ -160,10 +164,12 @@ records(struct request_maker *maker)
         return raw_bytes(maker);
     if (builder_init(&builder, 1 << 12, 1 << 16) < 0)
         return raw_bytes(maker);
+
     build_batch(maker, &builder);
     uint8_t *copy = NULL;
     if (builder_finish(&builder, &batch, &n) == 0)
         copy = arena_alloc(maker->arena, n);
+
     if (copy) {
         memcpy(copy, batch, n);
         if (maker_below(maker, 3) == 0)
@@ -171,6 +177,7 @@ records(struct request_maker *maker)
         if (maker_below(maker, 16) == 0)
             n -= maker_below(maker, 100) % n;
     }
+
     builder_fini(&builder);
     return (struct bytes){copy, copy ? (int32_t)n : 0};
 }
@@ -262,6 +269,7 @@ plausible_number(struct request_maker *maker, const struct field *field)
         return maker->producer_id;
     if (strcmp(field->name, "producer_epoch") == 0 && maker_below(maker, 4) != 0)
         return maker->producer_epoch;
+
     const struct field_hint *hint = find_hint(maker, field);
     if (!hint || hint->text)
         return number(maker);
@@ -291,6 +299,7 @@ maker_token(struct request_maker *maker)
         {"n,,n=nobody,r=abc", 17},
         {"c=biws,r=abc,p=AAAA", 19},
     };
+
     unsigned choice = maker_below(maker, sizeof tokens / sizeof tokens[0] + 2);
     if (choice >= sizeof tokens / sizeof tokens[0])
         return raw_bytes(maker);
@@ -347,6 +356,7 @@ fill_value(struct request_maker *maker, const struct field *field, void *out)
         n = plausible_number(maker, field);
         break;
     }
+
     switch (field_size(field)) {
     case sizeof(int8_t):
         *(int8_t *)out = (int8_t)n;
@@ -368,10 +378,12 @@ fill_array(struct request_maker *maker, const struct field *field, void *member,
     unsigned length = maker_below(maker, ELEMENTS_MAX + 1);
     if (length == ELEMENTS_MAX && maker_below(maker, 8) == 0)
         length = maker_byte(maker);
+
     size_t size = field_size(field);
     char *items = arena_array(maker->arena, length, size);
     if (!items)
         return;
+
     for (size_t i = 0; i < length; i++)
         fill_value(maker, field, items + i * size);
     member_set_pointer(member, items);
@@ -400,6 +412,7 @@ fill_field(struct request_maker *maker, const struct field *field, void *out)
             fill_null(field, member, count);
         return;
     }
+
     if (field->array) {
         fill_array(maker, field, member, count);
     } else if (field->type == FIELD_STRUCT) {
@@ -418,6 +431,7 @@ maker_fill(struct request_maker *maker, const struct schema *schema, void *out)
     wire_init(schema, out);
     if (maker->depth == DEPTH_MAX)
         return;
+
     maker->depth++;
     for (uint32_t i = 0; i < schema->field_count; i++)
         if (field_present(&schema->fields[i], maker->version))

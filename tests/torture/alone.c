@@ -26,6 +26,7 @@ scenario_alone(void *unused)
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = configure(config);
     if (rc == 0) {
         rc = bus_open(config, &bus);
@@ -36,6 +37,7 @@ scenario_alone(void *unused)
             rc = 0;
         }
     }
+
     bus_config_free(&config);
     return rc;
 }

@@ -18,8 +18,10 @@ scenario_buf(void *unused)
     int wrong = 0;
     buf_init(&buf);
     memset(bytes, 'x', sizeof bytes);
+
     for (int i = 0; i < 20; i++)
         buf_put(&buf, bytes, sizeof bytes);
+
     bool failed = buf_failed(&buf);
     if (!failed && buf.length != 2000)
         wrong = 1;
@@ -28,6 +30,7 @@ scenario_buf(void *unused)
     for (size_t i = 0; i < buf.length; i++)
         if (buf.data[i] != 'x')
             wrong = 3;
+
     buf_fini(&buf);
     if (wrong)
         return wrong;

@@ -36,6 +36,7 @@ handle_describe(const struct fake_request *request)
             .protocol_data = "range",
             .members = &member,
             .members_count = 1};
+
     struct describe_groups_response response = {
         .groups = groups, .groups_count = body->groups_count};
     fake_respond(request, &response, NULL, 0);
@@ -94,6 +95,7 @@ check_groups(struct bus *bus)
     int rc = bus_groups_fetch(bus, NULL, &groups);
     if (rc < 0)
         return rc;
+
     bool ok = bus_groups_count(groups) == 2 && bus_groups_owner(groups, 1, "t", 1) == 0;
     bus_groups_free(&groups);
     return ok ? 0 : 1;
@@ -110,6 +112,7 @@ check_commits(struct bus *bus)
         bus_commits_free(&commits);
         return rc;
     }
+
     bool ok = bus_commits_count(commits) == 1 && bus_commits_get(commits, 0, &state) == 0 &&
               state.lag == 0 && state.error == 0;
     bus_commits_free(&commits);
@@ -123,6 +126,7 @@ run_client(const char *path)
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
+
     int rc = bus_config_set(config, "socket.path", path);
     if (rc == 0)
         rc = bus_config_set(config, "request.timeout.ms", "2000");
@@ -131,6 +135,7 @@ run_client(const char *path)
     if (rc == 0)
         rc = bus_open(config, &bus);
     bus_config_free(&config);
+
     struct bus_commit_change change = {.topic = "t", .offset = 0};
     if (rc == 0)
         rc = bus_commits_set(bus, "a", &change, 1);
@@ -138,6 +143,7 @@ run_client(const char *path)
         rc = check_groups(bus);
     if (rc == 0)
         rc = check_commits(bus);
+
     bus_close(&bus);
     return rc;
 }
@@ -147,12 +153,15 @@ scenario_client_groups(void *unused)
 {
     static struct fake_busd fake;
     (void)unused;
+
     torture_pause();
     int rc = fake_busd_init_with(&fake, NULL, torture_pause);
     fake.hook = hook;
     torture_resume();
+
     if (rc == 0)
         rc = run_client(fake.path);
+
     torture_pause();
     fake_busd_fini(&fake);
     torture_resume();

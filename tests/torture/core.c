@@ -28,11 +28,13 @@ apply(
     int rc = image_prepare(image, record, &delta);
     if (rc < 0)
         return image->topic_count == topics ? rc : 1;
+
     rc = image_encode_delta(&delta, load, copy);
     if (rc < 0 && copy->topic_count != copies)
         rc = 2;
     if (rc == 0)
         image_commit(image, &delta);
+
     metadata_delta_fini(&delta);
     return rc;
 }
@@ -46,11 +48,13 @@ round_trip(const struct metadata_record *record)
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
+
     int rc = metadata_record_encode(record, &bytes);
     if (rc == 0)
         rc = metadata_record_decode(bytes.data, bytes.length, &decoded, &arena);
     if (rc == 0 && decoded.setting_count != record->setting_count)
         rc = 3;
+
     arena_fini(&arena);
     buf_fini(&bytes);
     return rc;
@@ -71,12 +75,14 @@ run_records(struct metadata_image *image, struct metadata_image *copy)
         {.type = METADATA_TOPIC_CREATE, .name = "b", .id = {{2}}, .topic.partition_count = 1},
         {.type = METADATA_NODE_INVITE, .invite.uses = 1},
     };
+
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < sizeof records / sizeof records[0]; i++) {
         rc = round_trip(&records[i]);
         if (rc == 0)
             rc = apply(image, copy, &records[i]);
     }
+
     if (rc == 0 && (!image_find_topic(copy, "a") || image->partition_total != 4))
         rc = 4;
     return rc;
@@ -93,10 +99,12 @@ alter_topic(struct metadata_image *image)
         .replicas = {{1}, 1}};
     struct metadata_record alter = {
         .type = METADATA_TOPIC_ALTER, .id = {{1}}, .settings = &setting, .setting_count = 1};
+
     int rc = image_apply(image, &add_partitions, &delta);
     if (rc < 0)
         return image->partition_total == 4 ? rc : 5;
     metadata_delta_fini(&delta);
+
     rc = image_apply(image, &alter, &delta);
     if (rc == 0)
         metadata_delta_fini(&delta);
@@ -124,11 +132,13 @@ scenario_metadata_image(void *unused)
     struct metadata_image image, copy;
     image_init(&image, NULL);
     image_init(&copy, NULL);
+
     int rc = run_records(&image, &copy);
     if (rc == 0)
         rc = alter_topic(&image);
     if (rc == 0)
         rc = alter_group(&image);
+
     if (rc == 0)
         rc = settings_alter(
             &image.cluster_settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_APPEND, "user:bert");
@@ -137,6 +147,7 @@ scenario_metadata_image(void *unused)
             &image.cluster_settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_SUBTRACT, "user:bert");
     if (rc == 0)
         rc = settings_copy(&copy.cluster_settings, &image.cluster_settings);
+
     image_fini(&image);
     image_fini(&copy);
     return rc;

@@ -58,6 +58,7 @@ join(struct groups *groups, struct client *a, const char *new_id, const char *in
         {"range", {(const uint8_t *)"metadata", 8}}, {"sticky", {NULL, 0}}};
     char own[32];
     snprintf(own, sizeof own, "%s", a->id);
+
     struct group_join request = {
         .group_id = "g",
         .member_id = own,
@@ -97,6 +98,8 @@ sync_all(struct groups *groups, struct client *clients)
     struct group_assignment assignments[MEMBERS];
     for (int i = 0; i < MEMBERS; i++)
         assignments[i] = (struct group_assignment){clients[i].id, {(const uint8_t *)"share", 5}};
+
+    /* The leader, member 0, syncs last, so the other members have to wait for it. */
     for (int i = MEMBERS - 1; i >= 0; i--) {
         struct group_sync request = {
             .ref = {"g", clients[i].id, NULL, clients[i].generation},
@@ -108,6 +111,7 @@ sync_all(struct groups *groups, struct client *clients)
         if (clients[i].syncs == before && !clients[i].sync.member)
             return 2;
     }
+
     for (int i = 0; i < MEMBERS; i++)
         if (clients[i].sync.member || clients[i].syncs != 1)
             return 3;
@@ -120,6 +124,7 @@ replace_static_member(struct groups *groups, struct client *clients)
 {
     clients[2].id[0] = '\0';
     join(groups, &clients[2], "replacement", "instance");
+
     const struct group *group = groups_find(groups, "g");
     if (HASH_CNT(id_hh, group->by_id) != (unsigned)group->member_count)
         return 8;
@@ -144,6 +149,7 @@ restore(struct groups *groups)
         .generation = 3,
         .members = members,
         .member_count = 2};
+
     int rc = groups_restore(groups, 7000, &image);
     const struct group *group = groups_find(groups, "saved");
     if (rc < 0)
@@ -157,12 +163,15 @@ run_group(struct groups *groups, struct client *clients)
     int rc = join_all(groups, clients);
     if (rc > 0)
         return rc;
+
     for (int64_t now_ms = groups_deadline_ms(groups); now_ms <= 6000;
          now_ms = groups_deadline_ms(groups))
         groups_tick(groups, now_ms);
+
     for (int i = 0; i < MEMBERS; i++)
         if (clients[i].join.member || clients[i].error || clients[i].generation != 1)
             return groups_find(groups, "g")->state == GROUP_PREPARING ? -BUS_ERR_NO_MEMORY : 6;
+
     rc = sync_all(groups, clients);
     return rc != 0 ? rc : replace_static_member(groups, clients);
 }
@@ -176,11 +185,13 @@ scenario_groups(void *unused)
     struct groups groups;
     (void)unused;
     groups_init(&groups, &ops, &config);
+
     int rc = run_group(&groups, clients);
     if (rc <= 0) {
         int restored = restore(&groups);
         rc = restored != 0 ? restored : rc;
     }
+
     for (int i = 0; i < MEMBERS; i++) {
         group_cancel(&groups, 7000, &clients[i].join);
         group_cancel(&groups, 7000, &clients[i].sync);

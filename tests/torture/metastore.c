@@ -53,8 +53,10 @@ reopen(const struct metastore_options *options, bool must_have)
     if (rc == 0)
         rc = has_entry(metastore);
     metastore_close(&metastore);
+
     if (rc != 0 || access(path_of(options->dir, "backup"), F_OK) < 0)
         return rc > 0 && !must_have ? 0 : rc;
+
     unlink(path_of(options->dir, "data.mdb"));
     rc = metastore_open(options, &metastore);
     if (rc == 0)
@@ -73,11 +75,13 @@ scenario_metastore(void *unused)
     (void)unused;
     static const char *const names[] = {"data.mdb", "lock.mdb", "backup", "backup.new"};
     char dir[] = "/dev/shm/shmbus-torture-XXXXXX";
+
     torture_pause();
     bool made = mkdtemp(dir) != NULL;
     torture_resume();
     if (!made)
         return 99;
+
     struct metastore_options options = {dir, 1 << 20, 1};
     struct metastore *metastore;
     int rc = metastore_open(&options, &metastore);
@@ -85,8 +89,10 @@ scenario_metastore(void *unused)
         rc = commit(metastore);
     bool committed = rc == 0;
     metastore_close(&metastore);
+
     if (rc == 0)
         rc = reopen(&options, committed);
+
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
         unlink(path_of(dir, names[i]));
     rmdir(dir);

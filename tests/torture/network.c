@@ -81,6 +81,7 @@ prepare(struct fixture *fixture, bool tcp)
     if (!mkdtemp(fixture->dir))
         return false;
     snprintf(fixture->path, sizeof fixture->path, "%s/bus.sock", fixture->dir);
+
     char meta[96];
     snprintf(meta, sizeof meta, "%s/meta", fixture->dir);
     struct metastore_options options = {meta, 1 << 20, 1};
@@ -90,6 +91,7 @@ prepare(struct fixture *fixture, bool tcp)
         controller_open(&fixture->controller, fixture->metastore, &fixture->fixed) < 0 ||
         loop_new(&fixture->loop) < 0)
         return false;
+
     fixture->client =
         socket(tcp ? AF_INET : AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     return fixture->client >= 0;
@@ -100,11 +102,13 @@ clean_up(struct fixture *fixture)
 {
     static const char *const names[] = {"meta/data.mdb", "meta/lock.mdb", "meta/backup", "meta",
         "raft/data.mdb", "raft/lock.mdb", "raft", "bus.sock"};
+
     close(fixture->client);
     loop_free(&fixture->loop);
     controller_close(&fixture->controller);
     settings_fini(&fixture->fixed);
     metastore_close(&fixture->metastore);
+
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         char path[96];
         snprintf(path, sizeof path, "%s/%s", fixture->dir, names[i]);
@@ -137,14 +141,17 @@ open_listener(struct fixture *fixture)
         .flusher = worker_inline(),
         .checkpointer = worker_inline(),
         .deleter = worker_inline()};
+
     int rc = broker_open(&fixture->broker, &broker);
     options.api = fixture->broker.api;
     if (rc == 0)
         rc = server_open(&options, &fixture->server);
     if (rc < 0)
         return rc;
+
     if (!fixture->tcp)
         return unix_listener_open(fixture->server, fixture->path, &fixture->unix_listener);
+
     rc = tcp_listener_open(fixture->server, &fixture->tcp_listener);
     /* A listener that fails to open is skipped, which leaves nothing to connect to. */
     if (rc == 0 && tcp_listener_addresses(fixture->tcp_listener)[0] == '\0')
@@ -161,6 +168,7 @@ connect_to_listener(struct fixture *fixture)
     snprintf(local.sun_path, sizeof local.sun_path, "%s", fixture->path);
     if (!fixture->tcp)
         return connect(fixture->client, (const struct sockaddr *)&local, sizeof local) == 0;
+
     const char *port = strrchr(tcp_listener_addresses(fixture->tcp_listener), ':') + 1;
     remote.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     remote.sin_port = htons((uint16_t)strtoul(port, NULL, 10));
@@ -174,6 +182,7 @@ connect_to_listener(struct fixture *fixture)
 static bool
 send_requests(struct fixture *fixture)
 {
+    /* API key 18, version 0, correlation id 7, and a null client id. */
     static const uint8_t body[] = {0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff};
     uint8_t requests[RESPONSES * (4 + sizeof body)];
     for (size_t i = 0; i < RESPONSES; i++) {
@@ -181,6 +190,7 @@ send_requests(struct fixture *fixture)
         bytes_put_u32(at, sizeof body);
         memcpy(at + 4, body, sizeof body);
     }
+
     return connect_to_listener(fixture) && send(fixture->client, requests, sizeof requests,
                                                MSG_NOSIGNAL) == (ssize_t)sizeof requests;
 }
@@ -207,12 +217,14 @@ wait_for_responses(struct fixture *fixture)
     size_t n = 0;
     for (int iteration = 0; iteration < ITERATIONS_MAX; iteration++) {
         loop_run_once(fixture->loop);
+
         ssize_t got = recv(fixture->client, bytes + n, sizeof bytes - n, MSG_DONTWAIT);
         if (got == 0)
             return -BUS_ERR_NETWORK_EXCEPTION;
         n += got > 0 ? (size_t)got : 0;
         if (count_responses(bytes, n) == RESPONSES)
             return 0;
+
         torture_pause();
         poll(&(struct pollfd){.fd = fixture->client, .events = POLLIN}, 1,
             got > 0 ? 0 : ITERATION_MS);
@@ -229,6 +241,7 @@ run_listener(bool tcp)
     torture_pause();
     bool ready = prepare(&fixture, tcp);
     torture_resume();
+
     int rc = ready ? open_listener(&fixture) : 99;
     if (rc == 0) {
         torture_pause();
@@ -238,16 +251,19 @@ run_listener(bool tcp)
     }
     if (rc == 0 && server_connection_count(fixture.server) != 1)
         rc = 97;
+
     if (fixture.unix_listener)
         unix_listener_quiesce(fixture.unix_listener);
     if (fixture.tcp_listener)
         tcp_listener_quiesce(fixture.tcp_listener);
     if (fixture.server)
         server_quiesce(fixture.server);
+
     unix_listener_close(&fixture.unix_listener);
     tcp_listener_close(&fixture.tcp_listener);
     server_close(&fixture.server);
     broker_close(&fixture.broker);
+
     torture_pause();
     clean_up(&fixture);
     torture_resume();

@@ -20,6 +20,7 @@ encode_fetch(struct arena *arena, struct buf *out, struct wire_gaps *gaps)
     response.responses = wire_array(&fetch_response_topic_schema, arena, TOPICS);
     if (!response.responses)
         return -BUS_ERR_NO_MEMORY;
+
     for (int i = 0; i < TOPICS; i++) {
         struct fetch_response_topic *topic = &response.responses[i];
         topic->topic = arena_format(arena, "topic-%d", i);
@@ -29,12 +30,15 @@ encode_fetch(struct arena *arena, struct buf *out, struct wire_gaps *gaps)
         topic->partitions_count = 1;
         topic->partitions->records = (struct bytes){records, RECORDS_BYTES};
     }
+
     size_t length = out->length;
     int rc = wire_encode_gaps(&fetch_response_schema, 12, &response, out, gaps);
     if (rc < 0)
         return out->length == length && gaps->count == 0 && gaps->bytes == 0 ? rc : 1;
     if (gaps->count != TOPICS || gaps->bytes != (size_t)TOPICS * RECORDS_BYTES)
         return 2;
+
+    /* Append the same response again, this time with its records. */
     return wire_encode(&fetch_response_schema, 12, &response, out);
 }
 
@@ -49,6 +53,7 @@ scenario_wire(void *unused)
     struct fetch_response got;
     arena_init(&arena, 1 << 24);
     buf_init(&buf);
+
     int rc = encode_fetch(&arena, &buf, &gaps);
     if (rc == 0) {
         size_t thin = (buf.length - gaps.bytes) / 2; /* the first message has gaps */
@@ -57,6 +62,7 @@ scenario_wire(void *unused)
         if (rc == 0 && (got.responses_count != TOPICS || strcmp(got.responses[7].topic, "topic-7")))
             rc = 3;
     }
+
     wire_gaps_fini(&gaps);
     buf_fini(&buf);
     arena_fini(&arena);
@@ -76,17 +82,20 @@ scenario_frames(void *unused)
     int rc = 0;
     frame_reader_init(&reader, FRAME_BYTES_MAX);
     buf_init(&stream);
+
     for (int i = 0; i < 3 && rc == 0; i++) {
         size_t start = frame_begin(&stream);
         buf_put(&stream, body, sizeof body);
         rc = frame_end(&stream, start, 0);
     }
+
     for (size_t at = 0; at < stream.length && rc == 0; at += 1000) {
         size_t chunk = stream.length - at < 1000 ? stream.length - at : 1000;
         rc = frame_reader_feed(&reader, stream.data + at, chunk);
         while (rc == 0 && frame_reader_next(&reader, &frame, &n) == FRAME_READY)
             rc = n == sizeof body && memcmp(frame, body, n) == 0 ? 0 : 1;
     }
+
     buf_fini(&stream);
     frame_reader_fini(&reader);
     return rc;

@@ -20,11 +20,13 @@ read_back(const void *batch, size_t n, int32_t bytes, struct buf *scratch)
     struct record record;
     if (batch_header_read(batch, n, &h) != BATCH_OK)
         return 1;
+
     int rc = batch_verify(batch, n, &h, scratch, BATCH_BYTES_MAX, BATCH_VERIFY_PRODUCE);
     if (rc == 0)
         rc = batch_iter_init(&it, batch, n, &h, scratch, BATCH_BYTES_MAX);
     if (rc < 0)
         return rc;
+
     while ((rc = batch_iter_next(&it, &record)) > 0)
         if (record.value_bytes != bytes || record.value[bytes - 1] != 'x')
             return 2;
@@ -40,9 +42,11 @@ one_batch(struct batch_builder *b, int codec, int32_t bytes, struct buf *scratch
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     options.codec = codec;
     builder_reset(b, &options);
+
     const struct builder_record r = {
         .ts = 1, .key_bytes = -1, .value = value, .value_bytes = bytes};
     int rc = builder_append(b, &r);
+
     const void *batch;
     size_t n;
     if (rc == 0)
@@ -58,6 +62,7 @@ scenario_record(void *unused)
     struct batch_builder b;
     struct buf scratch;
     buf_init(&scratch);
+
     int failed = 0;
     int rc = builder_init(&b, CAPACITY_BYTES, BATCH_BYTES_MAX);
     for (int codec = 0; rc == 0 && codec < CODEC_COUNT; codec++) {
@@ -68,6 +73,7 @@ scenario_record(void *unused)
         }
         rc = rc < 0 ? 0 : rc;
     }
+
     builder_fini(&b);
     buf_fini(&scratch);
     codec_thread_fini();

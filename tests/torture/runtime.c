@@ -32,6 +32,7 @@ scenario_loop(void *unused)
     torture_pause();
     int fd = eventfd(0, EFD_CLOEXEC);
     torture_resume();
+
     int rc = fd < 0 ? 99 : loop_new(&loop);
     if (rc == 0)
         rc = loop_timer_new(loop, stop, loop, &timer);
@@ -41,10 +42,12 @@ scenario_loop(void *unused)
         rc = loop_async_new(loop, stop, loop, &async);
     if (rc == 0)
         rc = loop_signal_new(loop, SIGUSR2, stop, loop, &usr);
+
     if (rc == 0) {
         loop_timer_start(timer, 0, 0);
         loop_run(loop);
     }
+
     loop_timer_free(&timer);
     loop_fd_free(&watch);
     loop_async_free(&async);
@@ -73,10 +76,12 @@ scenario_worker(void *unused)
     int posted = 0;
     struct worker_options options = {.name = "torture", .jobs_max = 10};
     int rc = worker_start(&options, &worker);
+
     for (int i = 0; rc == 0 && i < 5; i++)
         if ((rc = worker_post(worker, count, &jobs)) == 0)
             posted++;
     worker_stop(&worker);
+
     return atomic_load_explicit(&jobs, memory_order_relaxed) == posted ? rc : 1;
 }
 
@@ -91,10 +96,12 @@ scenario_config(void *unused)
     torture_pause();
     FILE *stream = fmemopen((void *)(uintptr_t)text, sizeof text - 1, "r");
     torture_resume();
+
     settings_init(&settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     int rc = stream ? config_read(stream, "text", &settings) : 99;
     if (rc == 0 && strcmp(settings_text(&settings, BROKER_TOPIC_ACCESS_READ), "self,*") != 0)
         rc = 1;
+
     settings_fini(&settings);
     torture_pause();
     if (stream)

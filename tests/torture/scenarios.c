@@ -97,6 +97,7 @@ leaks_an_object(void *unused)
     int fd = shm_open(name, O_CREAT | O_RDWR | O_CLOEXEC, 0600);
     if (fd < 0)
         return -1;
+
     int rc = ftruncate(fd, 4096);
     close(fd);
     if (rc == 0)
@@ -147,6 +148,7 @@ run_bad_scenarios(void)
             seen ? "" : ", but reported: ", seen ? "" : why);
         missed += !seen;
     }
+
     snprintf(object, sizeof object, "/shmbus-torture-%ld", (long)getpid());
     shm_unlink(object);
     return missed;

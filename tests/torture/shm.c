@@ -31,10 +31,12 @@ append(struct fixture *fixture)
         .ts = 1, .key_bytes = -1, .value = value, .value_bytes = VALUE_BYTES};
     struct append_batch batch = {.offset_count = 1};
     struct append_result result;
+
     builder_reset(&fixture->builder, &options);
     int rc = builder_append(&fixture->builder, &record);
     if (rc == 0)
         rc = builder_finish(&fixture->builder, &batch.bytes, &batch.size_bytes);
+
     if (rc == 0)
         rc = shm_append(&fixture->writer, &batch, clock_mono_ns() + TIMEOUT_NS, &result);
     if (rc != APPEND_DONE)
@@ -50,11 +52,13 @@ read_all(struct fixture *fixture)
     struct batch_header header;
     const uint8_t *bytes;
     int rc, seen = 0;
+
     cursor_init(&cursor, &fixture->reader, 0, CURSOR_UNCOMMITTED);
     while ((rc = cursor_next(&cursor, &bytes, &header)) == CURSOR_BATCH)
         if (header.base_offset != seen++ || !batch_crc_ok(bytes, batch_bytes(&header)))
             rc = 2;
     cursor_fini(&cursor);
+
     if (rc < 0)
         return rc;
     return rc == CURSOR_EMPTY && seen == fixture->appended ? 0 : 3;
@@ -68,10 +72,12 @@ write_and_read(struct fixture *fixture)
         rc = append(fixture);
     if (rc == 0)
         rc = shm_flush(&fixture->writer, fixture->appended, clock_mono_ns() + TIMEOUT_NS);
+
     if (rc == 0)
         rc = shm_fixture_map(&fixture->shm, false, &fixture->reader);
     if (rc != 0)
         return rc;
+
     rc = read_all(fixture);
     shm_partition_fini(&fixture->reader);
     return rc;
@@ -88,6 +94,7 @@ scenario_shm(void *unused)
     int rc = shm_fixture_init(&fixture.shm, &options);
     if (rc < 0)
         return rc;
+
     rc = builder_init(&fixture.builder, VALUE_BYTES + 1000, SEGMENT_BYTES);
     if (rc == 0) {
         rc = shm_fixture_map(&fixture.shm, true, &fixture.writer);
@@ -97,6 +104,7 @@ scenario_shm(void *unused)
         }
         builder_fini(&fixture.builder);
     }
+
     shm_fixture_fini(&fixture.shm);
     return rc;
 }

@@ -105,12 +105,14 @@ read_back(struct fixture *fixture)
         return rc;
     if (bounds.end_offset < fixture->acknowledged)
         return 1;
+
     struct log_read_options options = {.max_bytes = 20000, .at_least_one = true};
     for (options.offset = bounds.start_offset; options.offset < fixture->acknowledged;) {
         struct log_slice slice;
         rc = log_read(fixture->log, &options, &slice);
         if (rc < 0)
             return rc;
+
         bool ok = slice.bytes > 0 && slice.first_offset == options.offset;
         options.offset = slice.next_offset;
         log_slice_release(&slice);
@@ -126,10 +128,12 @@ run_lookups(struct fixture *fixture)
     struct log_attachment attachment;
     struct timestamp_offset found;
     struct log_epoch_end epoch_end;
+
     int rc = log_attach(fixture->log, LOG_ACCESS_WRITE, &attachment);
     if (rc < 0)
         return rc;
     log_attachment_close(&attachment);
+
     struct time_lookup *lookup = time_lookup_new(1);
     if (!lookup)
         return err_no_memory();
@@ -139,6 +143,7 @@ run_lookups(struct fixture *fixture)
     time_lookup_free(&lookup);
     if (rc == 0 && found.offset != 0)
         return 3;
+
     if (rc == 0)
         rc = log_find_epoch_end(fixture->log, 0, &epoch_end);
     return rc;
@@ -165,12 +170,15 @@ reboot(struct fixture *fixture)
 {
     char path[512];
     torture_pause();
+
+    /* The instance id in the format file is part of the name of the shared memory. */
     snprintf(path, sizeof path, "%s/format", fixture->dir);
     FILE *file = fopen(path, "r");
     if (file && fscanf(file, "%*s %*s instance %63s", fixture->instance) != 1)
         fixture->instance[0] = '\0';
     if (file)
         fclose(file);
+
     DIR *dir = opendir("/dev/shm");
     for (struct dirent *entry; dir && fixture->instance[0] && (entry = readdir(dir));)
         if (strstr(entry->d_name, fixture->instance)) {
@@ -179,6 +187,7 @@ reboot(struct fixture *fixture)
         }
     if (dir)
         closedir(dir);
+
     nftw(fixture->dir, remove_saved_page, 8, FTW_PHYS);
     torture_resume();
 }
@@ -192,6 +201,7 @@ fill(struct fixture *fixture)
         if (i % 3 == 2)
             (void)log_manager_maintain(fixture->manager, true);
     }
+
     if (rc == 0)
         rc = run_lookups(fixture);
     if (rc == 0)
@@ -208,12 +218,14 @@ run_lifecycle(struct fixture *fixture)
     close_all(fixture);
     if (rc != 0)
         return rc;
+
     rc = open_all(fixture);
     if (rc == 0)
         rc = append(fixture);
     close_all(fixture);
     if (rc != 0)
         return rc;
+
     reboot(fixture);
     rc = open_all(fixture);
     if (rc == 0)
@@ -231,6 +243,7 @@ set_up(struct fixture *fixture)
     snprintf(fixture->dir, sizeof fixture->dir, "/dev/shm/shmbus-torture-XXXXXX");
     if (!mkdtemp(fixture->dir))
         fixture->dir[0] = '\0';
+
     struct batch_single single;
     const struct builder_record record = {.ts = 5, .key_bytes = -1, .value_bytes = VALUE_BYTES};
     memset(batch_single_begin(&single, fixture->batch, &record), 'x', VALUE_BYTES);
@@ -259,8 +272,10 @@ scenario_storage(void *unused)
     (void)unused;
     struct fixture fixture;
     set_up(&fixture);
+
     int rc = run_lifecycle(&fixture);
     close_all(&fixture);
+
     torture_pause();
     int after = open_all(&fixture);
     if (after == 0)
@@ -268,6 +283,7 @@ scenario_storage(void *unused)
     if (after < 0)
         printf("# afterwards: %s\n", err_text());
     torture_resume();
+
     tear_down(&fixture);
     return after != 0 ? 10 + abs(after) : rc;
 }
@@ -284,14 +300,17 @@ scenario_storage_delete(void *unused)
     if (rc == 0)
         rc = append(&fixture);
     torture_resume();
+
     if (rc == 0)
         rc = log_delete(&fixture.log);
+
     torture_pause();
     int after = fixture.manager ? log_remove(fixture.manager, &log_settings) : 0;
     char *path = fixture.manager ? log_dir(fixture.manager, &log_settings) : NULL;
     bool left = path && access(path, F_OK) == 0;
     free(path);
     torture_resume();
+
     tear_down(&fixture);
     return after < 0 || left ? 1 : rc;
 }
