@@ -275,6 +275,15 @@ enum fault { FAULT_NOTHING, FAULT_OTHER, FAULT_ERROR, FAULT_MANY, FAULT_COUNT };
 static enum fault fault;
 static int16_t fault_code;
 
+/* Returns the number of results in the response to a request for one. */
+static int32_t
+result_count(void)
+{
+    if (fault == FAULT_NOTHING)
+        return 0;
+    return fault == FAULT_MANY ? 3 : 1;
+}
+
 static bool
 faulty_describe(const struct fake_request *request)
 {
@@ -286,10 +295,7 @@ faulty_describe(const struct fake_request *request)
                 .protocol_type = "",
                 .protocol_data = "",
                 .error_code = fault == FAULT_ERROR ? fault_code : 0};
-    struct describe_groups_response response = {.groups = items,
-        .groups_count = fault == FAULT_NOTHING ? 0
-                        : fault == FAULT_MANY  ? 3
-                                               : 1};
+    struct describe_groups_response response = {.groups = items, .groups_count = result_count()};
     fake_respond(request, &response, NULL, 0);
     return true;
 }
@@ -342,10 +348,7 @@ faulty_commit(const struct fake_request *request)
     for (int i = 0; i < 3; i++)
         topics[i] = (struct offset_commit_response_topic){
             .name = "t", .partitions = &item, .partitions_count = 1};
-    struct offset_commit_response response = {.topics = topics,
-        .topics_count = fault == FAULT_NOTHING ? 0
-                        : fault == FAULT_MANY  ? 3
-                                               : 1};
+    struct offset_commit_response response = {.topics = topics, .topics_count = result_count()};
     fake_respond(request, &response, NULL, 0);
     return true;
 }
@@ -361,9 +364,7 @@ faulty_offset_delete(const struct fake_request *request)
             .name = "t", .partitions = &item, .partitions_count = 1};
     struct offset_delete_response response = {.error_code = fault == FAULT_ERROR ? fault_code : 0,
         .topics = topics,
-        .topics_count = fault == FAULT_NOTHING ? 0
-                        : fault == FAULT_MANY  ? 3
-                                               : 1};
+        .topics_count = result_count()};
     fake_respond(request, &response, NULL, 0);
     return true;
 }
@@ -375,10 +376,10 @@ faulty_group_delete(const struct fake_request *request)
     for (int i = 0; i < 3; i++)
         items[i] = (struct delete_groups_response_result){
             .group_id = "a", .error_code = fault == FAULT_ERROR ? fault_code : 0};
-    struct delete_groups_response response = {.results = items,
-        .results_count = fault == FAULT_NOTHING ? 0
-                         : fault == FAULT_ERROR ? 1
-                                                : 3};
+
+    /* With FAULT_OTHER, this response has too many results instead of another name. */
+    struct delete_groups_response response = {
+        .results = items, .results_count = fault == FAULT_OTHER ? 3 : result_count()};
     fake_respond(request, &response, NULL, 0);
     return true;
 }
@@ -396,15 +397,22 @@ deny_share_group(const struct fake_request *request)
     struct alter_share_group_offsets_response altered = {.error_code = ERROR};
     struct delete_share_group_offsets_response deleted = {.error_code = ERROR};
 
-    int16_t key = request->api->key;
-    const void *response = key == API_SHARE_GROUP_DESCRIBE           ? (const void *)&described
-                           : key == API_DESCRIBE_SHARE_GROUP_OFFSETS ? (const void *)&listed
-                           : key == API_ALTER_SHARE_GROUP_OFFSETS    ? (const void *)&altered
-                           : key == API_DELETE_SHARE_GROUP_OFFSETS   ? &deleted
-                                                                     : NULL;
-    if (response)
-        fake_respond(request, response, NULL, 0);
-    return response != NULL;
+    switch (request->api->key) {
+    case API_SHARE_GROUP_DESCRIBE:
+        fake_respond(request, &described, NULL, 0);
+        return true;
+    case API_DESCRIBE_SHARE_GROUP_OFFSETS:
+        fake_respond(request, &listed, NULL, 0);
+        return true;
+    case API_ALTER_SHARE_GROUP_OFFSETS:
+        fake_respond(request, &altered, NULL, 0);
+        return true;
+    case API_DELETE_SHARE_GROUP_OFFSETS:
+        fake_respond(request, &deleted, NULL, 0);
+        return true;
+    default:
+        return false;
+    }
 }
 
 static bool
