@@ -6,8 +6,7 @@
  * must not abort a user's program. Other builds check the types, and generate no code.
  *
  * The checks use the owner that glibc stores in every mutex. So locking needs no wrapper, and
- * neither ThreadSanitizer nor the simulator, which intercept it, is affected. Everything is inline,
- * because the Python module and the Mosquitto plug-in cannot call private functions of libbus.
+ * neither ThreadSanitizer nor the simulator, which intercept it, is affected.
  */
 #ifndef BASE_LOCK_CHECK_H
 #define BASE_LOCK_CHECK_H

@@ -6,7 +6,6 @@
  * SIGTERM when its pool is terminated. A signal handler in Python would not run during a long call
  * of an extension, and the worker could then not be terminated. So nothing here needs the GIL.
  */
-#include "base/lock_check.h"
 #include "producer.h"
 
 #include <errno.h>
@@ -70,8 +69,6 @@ flush_main(void *argument)
 static void
 deliver_all(bool is_python_stopped)
 {
-    MUST_HOLD(&lock);
-
     int64_t until_ms = now_ms() + UNCLOSED_TIMEOUT_MS;
     for (struct producer *each = first_producer(); each; each = each->next) {
         /* A loan that no thread can end any more would block the flush. The earlier records are in
