@@ -35,6 +35,8 @@ def rust_type(text):
     base, *pointers = text.split("*")
     (name,) = [word for word in base.split() if word not in ("const", "enum", "struct")]
     result = name if name.startswith("bus") else SCALARS[name]
+
+    # In C, the `const` before a star applies to what that pointer points to.
     qualifiers = base
     if pointers and name.startswith("bus") and "struct" not in base and "enum" not in base:
         qualifiers = pointers.pop(0)  # a Rust function type is already a pointer
@@ -65,9 +67,11 @@ class Interface:
         self.aliases = {}  # enums and callbacks; name: type
         self.structs = {}  # name: fields, or None if it is opaque
         self.functions = {}  # name: signature
+
         table = (HEADERS / "errors.def").read_text()
         self.errors = re.findall(r'(?m)^BUS_DEF\((\d+), (\w+), \d,\s+"(.*)"\)', table)
         assert len(self.errors) == table.count("\nBUS_DEF(")
+
         for path in sorted(set(HEADERS.glob("*.h")) - {UNSTABLE}):
             self.read(re.sub(r"(?s)/\*.*?\*/|#ifdef __cplusplus.*?#endif", "", path.read_text()))
         for number, name, _ in self.errors:
@@ -79,6 +83,7 @@ class Interface:
                 self.constants[name] = "i64" if found[1] else "c_int", found[2]
             else:
                 self.constants[name] = "&[u8]", 'b"' + re.fullmatch(r'"(.*)" *', value)[1] + '\\0"'
+
         text = " ".join(re.sub(r"(?m)^#.*$", "", text).split())
         for statement in re.findall(r"((?:[^;{]|\{[^}]*\})+);", text):
             self.declare(statement.strip())
@@ -109,6 +114,7 @@ def declarations(interface):
         for name, (kind, value) in interface.constants.items()
     ]
     lines += ["", *(f"pub type {name} = {kind};" for name, kind in interface.aliases.items())]
+
     for name, fields in interface.structs.items():
         if fields is None:
             lines += ["", f"opaque!({name});"]
@@ -116,6 +122,7 @@ def declarations(interface):
         lines += ["", "#[repr(C)]", "#[derive(Clone, Copy, Debug)]", f"pub struct {name} {{"]
         lines += [f"    pub {field}: {kind}," for field, kind in fields]
         lines += ["}", f"zero_default!({name});"]
+
     lines += ["", 'extern "C" {']
     lines += [f"    pub fn {name}{rest};" for name, rest in interface.functions.items()]
     return lines + ["}"]

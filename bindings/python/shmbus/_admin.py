@@ -292,6 +292,7 @@ class AdminClient:
         connection = self._connection
         if connection is None:
             raise closed_error("admin client")
+
         try:
             return interruptible(function, connection, *arguments)
         finally:

@@ -79,6 +79,8 @@ class LoopResult(Generic[T]):
         try:
             result = await self._future
         except BaseException:
+            # The task may be cancelled after set() but before it continues. set() has then logged
+            # nothing, and the error would be lost.
             if self._future.done() and not self._future.cancelled():
                 self._log_failure(self._future.result())
             raise
@@ -124,6 +126,7 @@ class Worker:
         """Waits for the calls that were submitted so far. Returns False after the deadline."""
         if not (last := self._last()):
             return True
+
         import concurrent.futures
 
         # A signal that another thread receives does not end the wait, so it needs a timeout.
@@ -137,6 +140,7 @@ class Worker:
 
         if not (last := self._last()):
             return True
+
         timeout = None if deadline == math.inf else deadline - time.monotonic()
         with contextlib.suppress(Exception):  # a failure is for the task that made the call
             await asyncio.wait_for(asyncio.wrap_future(last), timeout)
@@ -150,6 +154,7 @@ class Worker:
         self._pid = os.getpid()
 
     def _add_call(self, future: Future[Any] | None, call: Callable[[], Any]) -> None:
+        # A forked child lacks the thread, and must not repeat the calls of its parent.
         if self._pid != os.getpid():
             self._reset()
 
@@ -169,6 +174,8 @@ class Worker:
         """Returns a future that is done after the calls so far, or None if there are none."""
         if not self:
             return None
+
+        # A call of post() has no future, so an empty call is queued after it.
         try:
             return self._calls[-1][0] or self.submit(lambda: None)
         except IndexError:  # it has just returned
@@ -179,6 +186,8 @@ class Worker:
             try:
                 self._arrivals.get(timeout=self._linger)
             except queue.Empty:
+                # A call may have arrived since the timeout. _add_call() has then started no thread,
+                # so this one must continue.
                 with self._lock:
                     if not self._calls:
                         self._has_thread = False
@@ -187,6 +196,8 @@ class Worker:
                 self._make_call()
 
     def _make_call(self) -> None:
+        # The call stays queued while it runs, so that len() counts it. It is removed before its
+        # future completes, so that a task that this wakes no longer counts it.
         future, call = self._calls[0]
         try:
             result = call()

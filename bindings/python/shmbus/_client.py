@@ -70,10 +70,12 @@ def to_tuples(partitions: Iterable[TopicPartition]) -> tuple[tuple[str, int, int
     """Converts a list of partitions for the native module."""
     if isinstance(partitions, TopicPartition):
         raise TypeError("expected a list of TopicPartition, not a single one")
+
     partitions = list(partitions)
     for partition in partitions:
         if not isinstance(partition, TopicPartition):
             raise TypeError(f"expected a TopicPartition, not {type(partition).__name__}")
+
     return tuple((each.topic, each.partition, each.offset) for each in partitions)
 
 
@@ -159,6 +161,7 @@ def interruptible(function: Callable[..., T], *arguments: Any) -> T:
     # While the interpreter destroys its objects, a new thread would start but never run.
     if threading.get_ident() != threading.main_thread().ident or sys.is_finalizing():
         return function(*arguments)
+
     results: list[T] = []
     errors: list[BaseException] = []
     running = threading.Lock()
@@ -177,9 +180,11 @@ def interruptible(function: Callable[..., T], *arguments: Any) -> T:
         _thread.start_new_thread(run, ())
     except RuntimeError:  # the interpreter is exiting, or the limit on threads is reached
         return function(*arguments)
+
     # A signal that another thread receives does not end the wait, so it needs a timeout.
     while not running.acquire(timeout=WAIT_SLICE_MS / 1000):
         pass
+
     if errors:
         raise errors.pop()
     return results.pop()

@@ -94,11 +94,14 @@ class Consumer:
         settings = dict(config or {})
         self._on_commit = check_callback("on_commit", settings.pop("on_commit", None))
         self._on_reset = check_callback("on_reset", settings.pop("on_reset", None))
+
         if not zero_copy:
             settings.setdefault("check.crcs", "true")
+
         connection = connect(settings)
         self._connection: _native.Connection | None = connection
         self._native = _native.Consumer(connection, zero_copy)
+
         self._on_rebalance: dict[str, Optional[RebalanceCallback]] = {}
         self._assignment: frozenset[tuple[str, int]] = frozenset()
         self._is_rebalancing = False
@@ -156,6 +159,7 @@ class Consumer:
         try:
             self._native.close(self._on_event, to_timeout_ms(timeout))
         finally:
+            # The native call may have raised with or without closing the consumer.
             if self.closed:
                 connection, self._connection = self._connection, None
                 for wake in list(self._async_waiters):
@@ -198,6 +202,7 @@ class Consumer:
                 # A signal handler runs when the poll returns, so its exception drops the messages.
                 self._native.abandon(NO_LOOP)
                 raise
+
             if messages or self.stopped or not (wait_ms := slice_ms(deadline)):
                 return messages or []
 
@@ -217,6 +222,7 @@ class Consumer:
                 elif self.stopped:
                     return
         except Error as error:
+            # close() ends the loop without an error.
             if not (self.closed and error.code == ErrorCode.WRONG_STATE):
                 raise
         finally:
@@ -242,6 +248,8 @@ class Consumer:
 
     async def _poll_async(self, count: int, deadline: float, loop_id: int) -> list[Message]:
         self._native.finish(loop_id)  # at once, because the task may be cancelled in any wait
+
+        # With a backlog, no poll has to wait, so other tasks would never run without this.
         has_yielded = time.monotonic() >= self._next_yield
         if has_yielded:
             await self._wait_readable(0)
@@ -259,6 +267,8 @@ class Consumer:
             if messages:
                 return messages
 
+            # None means that the poll would have to wait, which would block the event loop. An
+            # empty list means that there are no messages.
             has_yielded = True
             if messages is None and await self._poll_ahead(count, deadline):
                 continue
@@ -280,6 +290,7 @@ class Consumer:
             try:
                 return self._native.poll_ahead(listener, count)
             except BaseException as error:
+                # The task may be cancelled or time out, so the error is kept for the next poll.
                 self._poll_error = error
                 return False
 
@@ -289,7 +300,9 @@ class Consumer:
             await asyncio.wait([asyncio.wrap_future(future)], timeout=timeout)
             has_ended = future.done()
         finally:
-            # With more calls queued, the task has to wait again, and may be cancelled then.
+            # The native consumer keeps the messages for this task's next poll. That may never come
+            # if the task has stopped waiting, or is cancelled while it waits for further calls of
+            # the worker. In those cases, the messages must expire.
             if not has_ended or self._worker:
                 self._worker.submit(self._native.expire_kept)
 
@@ -331,6 +344,7 @@ class Consumer:
             self._async_waiters.add(wake)
             try:
                 loop.add_reader(fd, ready.set)
+                # A close() before `wake` was registered has not set the event.
                 if not self.closed:
                     await ready.wait()
             finally:
@@ -358,11 +372,14 @@ class Consumer:
         """
         if isinstance(topics, str):
             raise TypeError("topics must be a list of str, not a single str")
+
         callbacks = {
             "assign": check_callback("on_assign", on_assign),
             "revoke": check_callback("on_revoke", on_revoke),
             "lost": check_callback("on_lost", on_lost or on_revoke),
         }
+
+        # Within a callback, the request below fails, and the old callbacks must stay.
         if not self._native.in_callback():
             self._on_rebalance = callbacks  # first, because another thread may be polling
         self._request(self._native.subscribe, tuple(topics))
@@ -389,6 +406,7 @@ class Consumer:
                 if offset not in (OFFSET_INVALID, OFFSET_STORED):
                     self._native.seek(topic, partition, offset)
             return
+
         self._request(self._assign, wanted)
 
     def unassign(self) -> None:
@@ -398,6 +416,9 @@ class Consumer:
     def assignment(self) -> list[TopicPartition]:
         """Returns the partitions that the consumer reads."""
         connection = self._open_connection()
+
+        # A selector or PARTITION_ALL does not name its partitions. For those, fetch the candidates
+        # from busd, and keep the ones in which the consumer has a position.
         found = set()
         queries: set[str | None] = set()
         for topic, partition in self._assignment:
@@ -407,9 +428,11 @@ class Consumer:
                 queries.add(topic)
             else:
                 found.add((topic, partition))
+
         for query in queries:
             for topic, partitions in self._request(_native.fetch_topics, connection, query):
                 found |= {(topic, i) for i in range(len(partitions)) if self._is_assigned(topic, i)}
+
         return [TopicPartition(*each) for each in sorted(found)]
 
     def pause(self, partitions: Iterable[TopicPartition]) -> None:
@@ -489,6 +512,7 @@ class Consumer:
                 raise ValueError("pass either a message or offsets")
             wanted = ((message.topic(), message.partition(), message.offset() + 1),)
         elif wanted is not None:
+            # The results of position() and committed() may include partitions without an offset.
             wanted = tuple(each for each in wanted if each[2] != OFFSET_INVALID)
 
         arguments = self._on_commit is not None, to_timeout_ms(timeout)
@@ -583,10 +607,15 @@ class Consumer:
         connection = self._open_connection()
         reset = connection.setting("auto.offset.reset")
         group = connection.setting("group.id")
+
         explicit = [each for each in wanted if each[2] not in (OFFSET_INVALID, OFFSET_STORED)]
         missing = [each[:2] for each in wanted if each[2] in (OFFSET_INVALID, OFFSET_STORED)]
         commits = _native.fetch_commits(connection, group) if group and missing else []
         stored = {(topic, partition): offset for topic, partition, offset, *_ in commits}
+
+        # Each partition has its own committed offset, so PARTITION_ALL is expanded, except for the
+        # partitions that the caller has named. Its own entry stays, for future partitions. The
+        # topic of a selector may not exist, so there the commits supply the partitions.
         named = {each[:2] for each in wanted}
         for topic, partition in list(missing):
             is_selector = _is_selector(connection, topic)
@@ -597,10 +626,13 @@ class Consumer:
             elif partition == PARTITION_ALL:
                 count = len(_native.fetch_topics(connection, topic)[0][1])
                 missing += [(topic, i) for i in range(count) if (topic, i) not in named]
+
         if group and connection.setting("isolation.level") == "read_committed":
             for each in missing:  # this call waits for the offsets of an open transaction
                 if each[1] != PARTITION_ALL and (offset := self._native.committed(*each)) >= 0:
                     stored[each] = offset
+
+        # Without a committed offset, auto.offset.reset decides.
         for topic, partition in missing:
             if reset == "none" and partition != PARTITION_ALL and (topic, partition) not in stored:
                 raise ValueError(
@@ -615,6 +647,7 @@ class Consumer:
     ) -> None:
         partitions = [to_partition(*each) for each in offsets]
         changed = {each[:2] for each in offsets}
+
         if event == "commit":
             if self._on_commit:
                 self._on_commit(error, partitions)
@@ -622,6 +655,7 @@ class Consumer:
             if self._on_reset:
                 self._on_reset(*partitions)
         else:
+            # During the callback, assignment() includes the partitions that are gained or lost.
             self._assignment |= changed
             self._is_rebalancing = True
             try:
@@ -652,6 +686,7 @@ class _LoopListener:
         def run_once() -> None:
             if not claim.acquire(blocking=False):
                 return
+
             try:
                 native.call_as_owner(lambda: self._consumer._on_event(*event))
             except BaseException as error:
@@ -668,6 +703,7 @@ class _LoopListener:
             may_be_blocked = native.has_waiters() or threading.get_ident() == self._thread
             if may_be_blocked or not self._loop.is_running():
                 run_once()
+
         if errors:
             raise errors.pop()
 

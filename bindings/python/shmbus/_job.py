@@ -62,10 +62,12 @@ class Job:
         # Otherwise the job would stay locked, and count against the worker's limit, for 30 minutes.
         if not self._is_running:
             return
+
         try:
             self._finish(RELEASE)
         except Error:  # it belongs to a parent process, or libbus has reported the end of its lock
             return
+
         logger.warning(
             "%s was dropped without an answer, and will run again: use `with job:`, or call "
             "accept(), retry() or reject()",

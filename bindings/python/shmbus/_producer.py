@@ -86,6 +86,7 @@ def _repeat(timeout: float | None, function: Callable[..., None], *arguments: An
         try:
             return function(*arguments, wait_ms)
         except Error as error:
+            # A timeout before the deadline only ends one slice.
             if error.code != ErrorCode.TIMED_OUT or wait_ms == 0:
                 raise
 
@@ -118,9 +119,11 @@ class Producer:
         self._partitioner = check_callback("partitioner", partitioner)
         settings = dict(config or {})
         self._on_delivery = check_callback("on_delivery", settings.pop("on_delivery", None))
+
         connection = connect(settings)
         self._connection: _native.Connection | None = connection
         self._native = _native.Producer(connection)
+
         self._topics: set[str] = set()
         self._tokens = itertools.count(1)
         self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any]] = {}
@@ -129,6 +132,7 @@ class Producer:
         self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
         self._yield_time = 0.0  # when send_async() must next let the other tasks run
         self._max_block = int(connection.setting("max.block.ms") or 0) / 1000
+
         self._input: Consumer | None = None  # of the open transaction
         self._offsets: dict[tuple[str, int], int] | None = None  # None: the positions of `_input`
 
@@ -141,6 +145,7 @@ class Producer:
             with keeping_exception(kind):
                 self.close()
             return
+
         try:
             self.close(1.0)
         except Error as error:
@@ -162,6 +167,7 @@ class Producer:
         return self._native.pending()
 
     def __bool__(self) -> bool:
+        # Because of __len__(), a producer without pending records would otherwise be false.
         return True
 
     @property
@@ -202,15 +208,20 @@ class Producer:
         raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of
         bus_send_async(3).
         """
+        # Opening a topic waits for busd. In partitions(), Ctrl-C can end that wait.
         if topic not in self._topics:
             self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
+
         pairs = None if headers is None else header_pairs(headers)
         callback = on_delivery or callback or self._on_delivery
         if callback is None:
             self._native.produce(topic, value, key, partition, timestamp, pairs, NO_REPORT)
             return
+
+        # The callback is registered first, because another thread may poll the report before the
+        # native call returns.
         token = next(self._tokens)
         self._callbacks[token] = check_callback("on_delivery", callback), topic, key, value, pairs
         try:
@@ -236,15 +247,19 @@ class Producer:
         values, keys = tuple(values), None if keys is None else tuple(keys)
         if keys is not None and len(keys) != len(values):
             raise ValueError(f"there are {len(keys)} keys for {len(values)} values")
+
         try:
             if topic not in self._topics:
                 self.partitions(topic)
         except Error as error:
             error.accepted = 0
             raise
+
         if not self._partitioner or partition != PARTITION_ANY:
             self._native.produce_many(topic, values, keys, partition)
             return
+
+        # The program's partitioner runs in Python, so each record needs its own native call.
         for index, (value, key) in enumerate(zip(values, keys or itertools.repeat(None))):
             try:
                 partition = self._choose_partition(topic, key)
@@ -271,11 +286,13 @@ class Producer:
             self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
+
         report = self._native.produce(
             topic, value, key, partition, timestamp, header_pairs(headers), AWAIT_REPORT
         )
         assert report is not None
         forward_logs(self._connection)
+
         if report[1] is not None:
             raise report[1]
         return Delivery(*report[2:])
@@ -300,6 +317,7 @@ class Producer:
             self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
+
         native = self._native.loan(topic, size, key, partition, timestamp, header_pairs(headers))
         return Loan(native, size)
 
@@ -328,11 +346,16 @@ class Producer:
         deadline = deadline_of(timeout)
         while True:
             wait_ms = slice_ms(deadline)
+
+            # libbus does not know of the records of send_async() that still wait for the worker. So
+            # its flush is complete only if those were queued before it began.
             is_queued = not self._worker or self._worker.join(deadline_of(wait_ms / 1000))
             is_done = self._native.flush(wait_ms if is_queued else 0) and is_queued
+
             callbacks = self._run_callbacks(0)  # they may have queued more records
             if wait_ms == 0 or self.closed or (is_done and not callbacks):
                 break
+
         if error := self._native.take_error():
             raise error
         if not is_done:
@@ -352,8 +375,10 @@ class Producer:
             deadline = 0  # after Ctrl-C, close without another wait
             raise
         finally:
+            # Of several calls, only the first closes the producer and reports the result.
             if is_closing := self._native.begin_close():
                 self._finish_close(deadline)
+
         if is_closing:
             self._report_close()
 
@@ -383,7 +408,9 @@ class Producer:
             position = message.partition(), message.offset(), message.timestamp()[1]
             delivery.set(error or Delivery(*position))
 
-        # The record must not overtake those that are waiting for the thread.
+        # The record must not overtake those that are waiting for the worker's thread. try_send()
+        # returns False if it has not queued the record, True if a report follows, or else the
+        # report itself.
         fd = self._native.reports_fd()
         sent: _native._Report | bool = False
         if not self._worker and not self._partitioner:
@@ -438,9 +465,11 @@ class Producer:
     async def _await_report(
         self, loop: asyncio.AbstractEventLoop, fd: int, delivery: LoopResult[Delivery]
     ) -> Delivery:
+        # A loop has only one reader for a descriptor, so its waiting tasks share that reader.
         if loop not in self._awaiting:
             loop.add_reader(fd, self._poll_in_loop, loop, fd)
         self._awaiting[loop] = self._awaiting.get(loop, 0) + 1
+
         try:
             return await delivery.get()
         finally:
@@ -461,6 +490,7 @@ class Producer:
             self._run_callbacks(0)
             if is_done or wait_ms == 0 or self.closed:
                 break
+
         if error := self._native.take_error():
             raise error
         return 0 if is_queued and is_done else max(len(self), 1)
@@ -502,6 +532,7 @@ class Producer:
         """
         if consumer is not None:
             _check_consumer(consumer)
+
         self.init_transactions(self._max_block)
         self._native.begin_transaction()
         self._input, self._offsets = consumer, None
@@ -520,6 +551,7 @@ class Producer:
         _check_consumer(group_metadata)
         if self._input not in (None, group_metadata):
             raise ValueError("the transaction already has another consumer")
+
         added = {each[:2]: each[2] for each in to_tuples(positions) if each[2] != OFFSET_INVALID}
         self._input, self._offsets = group_metadata, {**(self._offsets or {}), **added}
 
@@ -548,6 +580,7 @@ class Producer:
         """Returns the number of partitions of a topic. Opens it, as its first record would."""
         if not isinstance(topic, str):
             raise TypeError(f"the topic must be a str, not {type(topic).__name__}")
+
         self._native.check_usable()
         count = interruptible(self._native.partitions, topic)
         self._topics.add(topic)
@@ -571,6 +604,7 @@ class Producer:
         assert self._partitioner
         if key is not None:
             key = key.encode() if isinstance(key, str) else memoryview(key).tobytes()
+
         count = self._native.partitions(topic)
         chosen: int = self._partitioner(topic, key, count)
         if not 0 <= chosen < count:
@@ -580,15 +614,19 @@ class Producer:
         return chosen
 
     def _end_transaction(self, commits: bool, timeout: float | None) -> None:
+        # A closed consumer needs no rewind, and must not prevent the abort. A commit must not omit
+        # its offsets silently, so it passes the consumer even then.
         consumer, offsets = None, None
         if self._input and (commits or not self._input.closed):
             consumer = self._input._native
         if self._offsets is not None:
             offsets = tuple((*where, offset) for where, offset in self._offsets.items())
+
         try:
             _repeat(timeout, self._native.end_transaction, commits, consumer, offsets)
         finally:
             self._native.take_error()  # the result of the transaction includes its records
+
         self._input = self._offsets = None
 
     def _finish_close(self, deadline: float) -> None:
@@ -608,6 +646,7 @@ class Producer:
     def _poll_in_loop(self, loop: asyncio.AbstractEventLoop, fd: int) -> None:
         with contextlib.suppress(BlockingIOError):
             os.read(fd, 8)
+
         try:
             self._run_callbacks(0)
         except BaseException:  # the event loop logs it; tasks may wait for the following reports
@@ -616,12 +655,16 @@ class Producer:
 
     def _run_callbacks(self, wait_ms: int) -> int:
         forward_logs(self._connection)
+
+        # The native list has the newest report first. The reports wait in `_reports`, so that the
+        # remaining ones are not lost if a callback raises an exception.
         self._reports.extend(reversed(self._native.reports(wait_ms)))
         for count in itertools.count():
             try:
                 token, error, *position = self._reports.popleft()
             except IndexError:
                 break
+
             # The entry is missing if a signal handler interrupted produce() as it returned.
             if entry := self._callbacks.pop(token, None):
                 callback, topic, key, value, headers = entry
@@ -668,6 +711,7 @@ class Transaction:
             try:
                 end(True, self._timeout)
             except Error as error:
+                # After a timeout, the commit may still take effect, so the program must repeat it.
                 if error.code != ErrorCode.TIMED_OUT:
                     end(False, self._timeout)
                 raise
@@ -743,6 +787,7 @@ class Loan:
         try:
             self._native.commit(self._size if size is None else size)
         except Error:
+            # An Error means that the loan has ended. After a wrong argument, it is still open.
             self._has_ended = True
             raise
         self._has_ended = True

@@ -91,10 +91,12 @@ class Queue:
         # The consumer's own iterator polls twice before it waits, which for a worker is not cheap.
         if self._consumer.closed:
             raise closed_error("queue")
+
         try:
             while messages := await self._consumer.consume_async():
                 yield self._new_job(messages.pop())
         except Error as error:
+            # close() ends the loop without an error.
             if not (self._consumer.closed and error.code == ErrorCode.WRONG_STATE):
                 raise
 
@@ -156,6 +158,7 @@ class Queue:
             self._unanswered.on_empty = functools.partial(self._runner.close, timeout)
             if self._unanswered.ids:
                 return
+
         self._runner.close(timeout)
 
     async def close_async(self, timeout: float | None = None) -> None:

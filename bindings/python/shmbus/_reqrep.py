@@ -48,6 +48,7 @@ class Requester:
         connection = connect({"check.crcs": "true", **(config or {})})
         self._connection: _native.Connection | None = connection
         self._native = interruptible(_native.Requester, connection, service)
+
         self._results: dict[int, Message | Error] = {}  # polled, and not yet taken
         self._poller = threading.Lock()  # held by the one waiting thread that polls for all
         self._changed = threading.Condition()  # notified after a poll; protects the fields below
@@ -101,9 +102,11 @@ class Requester:
         try:
             self._poll_until(lambda: number in self._results)
         except BaseException:
+            # After Ctrl-C or a failed poll, no caller would ever take the result.
             self._native.cancel(number)
             self._results.pop(number, None)
             raise
+
         result = self._results.pop(number)
         if isinstance(result, Error):
             raise result
@@ -173,6 +176,7 @@ class Requester:
         timer = None
         if timeout is not None:
             timer = loop.call_later(timeout + REPORT_DELAY, is_finished.set)
+
         try:
             await is_finished.wait()
         finally:
@@ -195,6 +199,7 @@ class Requester:
             self._futures[number] = future
             was_completing, self._is_completing = self._is_completing, True
             self._changed.notify_all()
+
         if not was_completing:
             self._worker.submit(self._complete_futures)
         elif (result := self._results.get(number)) is not None:
@@ -204,6 +209,8 @@ class Requester:
         return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout), True)
 
     def _poll_until(self, is_done: Callable[[], object]) -> None:
+        # One thread polls for all, and stores each result in `_results`. The others sleep until its
+        # poll returns. One of them then takes over, unless its own result has arrived.
         while True:
             forward_logs(self._connection)
             with self._changed:
@@ -212,8 +219,10 @@ class Requester:
                 if self._poller.locked():
                     self._changed.wait(WAIT_SLICE_MS / 1000)
                     continue
+
             try:
                 with self._poller:
+                    # Another thread may have polled the result since the check above.
                     if not is_done():
                         self._native.poll(self._results, WAIT_SLICE_MS)
             finally:
@@ -225,6 +234,7 @@ class Requester:
         with self._changed:
             future = self._futures.pop(number, None)
             self._results.pop(number, None)
+
         if future is None:
             return
         if isinstance(result, Error):
@@ -241,12 +251,15 @@ class Requester:
                 self._is_completing = bool(self._futures)
                 if not self._is_completing:
                     return
+
             try:
                 self._poll_until(lambda: finished() or not self._futures)
             except Error as error:
+                # The poll itself has failed, as after close(), so all waiting requests fail.
                 for number in list(self._futures):
                     self._native.cancel(number)
                     self._complete(number, error)
+
             for number, result in finished():
                 self._complete(number, result)
 
@@ -299,6 +312,7 @@ class Responder:
 
 
 def _envelope(request: Message) -> tuple[int, int, tuple[tuple[str, bytes | None], ...]]:
+    # libbus takes the name of a header as a C string, which cannot contain NUL.
     headers = tuple(header for header in request.headers() or () if "\0" not in header[0])
     partition, offset = request.partition(), request.offset()
     return -1 if partition is None else partition, -1 if offset is None else offset, headers

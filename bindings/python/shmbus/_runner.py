@@ -73,6 +73,7 @@ class Runner(abc.ABC):
         # A handler, or a signal handler on the thread of run(), would wait for itself.
         if threading.get_ident() == self._thread or _current_runner.get() is self:
             return
+
         deadline = deadline_of(timeout)
         while (wait_ms := slice_ms(deadline)) and not self._has_ended.wait(wait_ms / 1000):
             pass
@@ -169,6 +170,7 @@ class Runner(abc.ABC):
             # Closing releases the jobs. Other workers would start those that are still running.
             self.consumer.stop()
             _wait_for_all(ends)
+
         if errors:
             raise errors[0]
 
@@ -210,6 +212,7 @@ class Runner(abc.ABC):
                     task = asyncio.create_task(self._run_job_async(handler, is_async, job))
                     task.add_done_callback(tasks.discard)
                     tasks.add(task)
+
                 while len(tasks) >= concurrency:
                     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:

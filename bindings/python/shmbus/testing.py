@@ -59,6 +59,7 @@ class Broker:
         """
         if self._sandbox:
             raise RuntimeError("the test broker is running already: create another Broker")
+
         self._sandbox = _Sandbox(self._options)
         _overrides.add(self, self.environment)
 

@@ -247,6 +247,7 @@ public:
         detail::Owned<bus_commits, bus_commits_free> commits;
         const char *name = detail::c_str(group);
         detail::check(bus_commits_fetch(raw(), &name, 1, &commits.raw));
+
         std::vector<CommittedOffset> result;
         bus_commit_state commit;
         for (std::size_t i = 0; bus_commits_get(commits.raw, i, &commit) == 0; i++)
@@ -287,6 +288,7 @@ private:
         detail::Call call;
         detail::Owned<bus_settings, bus_settings_free> settings;
         detail::check(fetch(raw(), resource, &settings.raw));
+
         std::map<std::string, std::string> result;
         bus_setting_state setting;
         for (std::size_t i = 0; bus_settings_get(settings.raw, i, &setting) == 0; i++)
@@ -299,12 +301,14 @@ private:
         bool if_not_exists) const
     {
         detail::Call call;
+
         std::vector<bus_setting> settings;
         std::string memory = std::to_string(options.memory_bytes);
         if (options.memory_bytes > 0)
             settings.push_back({BUS_SETTING_MEMORY, memory.c_str()});
         for (const auto &[name, value] : options.settings.entries())
             settings.push_back({detail::c_str(name), detail::c_str(value)});
+
         bus_topic_options converted{};
         converted.partitions = options.partitions;
         converted.replication_factor = options.replication_factor;
@@ -326,6 +330,7 @@ private:
         detail::Call call;
         detail::Owned<bus_topics, bus_topics_free> topics;
         detail::check(bus_topics_fetch(raw(), name, &topics.raw));
+
         std::vector<TopicInfo> result(bus_topics_count(topics.raw));
         for (std::size_t i = 0; i < result.size(); i++) {
             result[i].name = bus_topics_name(topics.raw, i);
@@ -346,6 +351,7 @@ private:
             result.push_back({detail::to_string(member.member_id),
                 detail::to_string(member.instance_id), detail::to_string(member.client_id),
                 detail::to_string(member.host), member.type, member.epoch, {}});
+
             bus_topic_partition owned;
             for (std::size_t j = 0; bus_groups_assigned(groups, group, i, j, &owned) == 0; j++)
                 result.back().assignment.push_back({owned.topic, owned.partition, -1});
@@ -358,6 +364,7 @@ private:
         detail::Call call;
         detail::Owned<bus_groups, bus_groups_free> groups;
         detail::check(bus_groups_fetch(raw(), name, &groups.raw));
+
         std::vector<GroupInfo> result;
         bus_group_state group;
         for (std::size_t i = 0; bus_groups_get(groups.raw, i, &group) == 0; i++)
@@ -376,6 +383,7 @@ private:
             changes[i].partition = partitions[i].partition;
             changes[i].offset = partitions[i].offset;
         }
+
         detail::check(change(raw(), detail::c_str(group), changes.data(), changes.size()));
     }
 

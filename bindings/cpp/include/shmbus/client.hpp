@@ -77,6 +77,7 @@ to_c(const Config &config)
     result.raw = bus_config_new();
     if (!result.raw)
         throw std::bad_alloc();
+
     for (const auto &[name, value] : config.entries())
         check(bus_config_set(result.raw, c_str(name), c_str(value)));
     return result;
@@ -129,8 +130,10 @@ public:
     {
         detail::Call call;
         detail::check_library_version();
+
         state_ = detail::make_resource<detail::BusState>();
         detail::check(bus_open(detail::to_c(config).raw, &state_->raw));
+
         state_->on_log = std::move(on_log);
         bus_on_log(state_->raw, detail::BusState::log, state_.get());
     }

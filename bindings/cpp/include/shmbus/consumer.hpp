@@ -243,6 +243,8 @@ struct ConsumerState : Resource {
         } catch (...) {
             if (!exception)
                 exception = std::current_exception();
+
+            // A poll may otherwise go on waiting, and never rethrow the exception.
             waker->wake();
         }
     }
@@ -251,6 +253,8 @@ struct ConsumerState : Resource {
     {
         if (!exception) [[likely]]
             return;
+
+        // The program never gets the records of this call, so none of them is handled.
         end_records(0);
         std::rethrow_exception(std::exchange(exception, nullptr));
     }
@@ -264,6 +268,7 @@ public:
     {
         if (!state_) [[unlikely]]
             fail(BUS_ERR_WRONG_STATE, "the consumer was closed or moved from");
+
         // Acquire: pairs with the release in the destructor of the previous call.
         if (state_->busy.exchange(true, std::memory_order_acquire)) [[unlikely]]
             fail(BUS_ERR_WRONG_STATE, "the consumer is in use: it must not be called from its own "
@@ -520,6 +525,9 @@ public:
     {
         detail::ConsumerCall self(state_);
         detail::check(bus_ack(self->raw, record.record_.operator->(), type));
+
+        // A renewed job still needs an answer. A held record is not part of the last poll's array,
+        // and has another generation counter.
         if (type != BUS_RENEW && record.record_.generation == &self->generation.value())
             self->keep_job(record.record_.raw);
     }
@@ -550,6 +558,7 @@ public:
         detail::ConsumerCall self(state_);
         self->end_records(self->progress.handled());
         self->is_worker = false;
+
         int rc = bus_unsubscribe(self->raw);
         self->rethrow();
         detail::check(rc);
@@ -776,8 +785,10 @@ public:
     {
         if (!state_)
             return;
+
         detail::ConsumerCall self(state_);
         state_.reset();
+
         int rc = self->close(timeout);
         self->rethrow();
         detail::check(rc);
@@ -814,6 +825,7 @@ private:
         std::vector<const char *> names;
         for (const std::string &topic : topics)
             names.push_back(detail::c_str(topic));
+
         detail::check(function(self->raw, names.data(), names.size()));
     }
 
@@ -823,6 +835,7 @@ private:
         std::unique_ptr<detail::PendingCommit> pending;
         if (callback)
             pending.reset(new detail::PendingCommit{self.get(), std::move(callback)});
+
         detail::check(bus_commit_async(self->for_commit(), offsets, count,
             pending ? detail::PendingCommit::done : nullptr, pending.get()));
         (void)pending.release(); // to PendingCommit::done()

@@ -97,11 +97,13 @@ class CHeaders {
 public:
     CHeaders(std::span<const Header> headers, bus_message &message)
     {
+        // libbus gets pointers into the strings, so the vector must not reallocate.
         keys_.reserve(headers.size());
         headers_.reserve(headers.size());
         for (const Header &header : headers)
             headers_.push_back(
                 {c_str(keys_.emplace_back(header.key)), header.value.data(), header.value.size()});
+
         message.headers = headers_.data();
         message.header_count = headers_.size();
     }
@@ -120,6 +122,7 @@ with_headers(std::span<const Header> headers, bus_message &raw, Send send)
         check(send(&raw));
         return;
     }
+
     CHeaders converted(headers, raw);
     check(send(&raw));
 }
@@ -135,9 +138,11 @@ struct Reports {
         Reports &self = *static_cast<Reports *>(context);
         Callback scope(Context::delivery);
         std::lock_guard lock(self.mutex);
+
         try {
             if (!self.callback || self.muted.load(std::memory_order_relaxed))
                 return;
+
             DeliveryReport report{from_c(*delivery), reinterpret_cast<std::uintptr_t>(opaque), {}};
             if (delivery->error < 0)
                 report.error = last_error(delivery->error);
@@ -195,18 +200,22 @@ struct ProducerOwner : Resource {
     std::optional<Error> close(Timeout timeout)
     {
         Call call;
+
         std::optional<Error> error;
         auto flush = [&](Timeout limit) {
             int rc = state->raw ? bus_flush(state->raw, limit.milliseconds()) : 0;
             if (rc < 0 && !error)
                 error = last_error(rc);
         };
+
         std::chrono::milliseconds total(timeout.milliseconds());
         auto deadline = std::chrono::steady_clock::now() + total;
         flush(timeout);
+
         state->closed.store(true, std::memory_order_relaxed);
         // The callback or another thread may have sent more records meanwhile.
         flush(total.count() < 0 ? forever : Timeout(deadline - std::chrono::steady_clock::now()));
+
         state.reset();
         DeliveryCallback callback; // destroyed without the lock, because it may own a Topic
         std::lock_guard lock(reports->mutex);
@@ -315,10 +324,12 @@ protected:
         detail::Call call(detail::Context::ready);
         if (!message.value.is_null())
             detail::fail(BUS_ERR_INVALID_ARGUMENT, "the message of a loan must have no value");
+
         bus_message raw = detail::to_c(message);
         raw.value_size = size;
         detail::with_headers(message.headers, raw,
             [&](const bus_message *full) { return bus_loan_begin(topic->raw, full, &raw_); });
+
         topic_ = std::move(topic);
         detail::current.loan = this;
         detail::current.context = detail::Context::loan;
@@ -344,6 +355,7 @@ private:
     {
         detail::current.loan = nullptr;
         detail::current.context = detail::Context::ready;
+
         detail::Call call;
         auto topic = std::move(topic_);
         bus_loan raw = raw_; // a delivery callback may destroy this object
@@ -399,6 +411,7 @@ public:
     {
         detail::Call call(detail::Context::ready);
         bus_topic *topic = raw();
+
         bus_message converted = detail::to_c(message);
         bus_delivery delivery;
         detail::with_headers(message.headers, converted,
@@ -414,6 +427,7 @@ public:
     {
         detail::Call call(detail::Context::delivery);
         bus_topic *topic = raw();
+
         bus_message converted = detail::to_c(message);
         detail::with_headers(message.headers, converted,
             [&](const bus_message *full) { return bus_send_async(topic, full); });
@@ -428,6 +442,7 @@ public:
         detail::Call call(detail::Context::ready);
         bus_topic *topic = raw();
         messages = messages.first(std::min<std::size_t>(messages.size(), INT_MAX));
+
         auto converted = std::make_unique_for_overwrite<bus_message[]>(messages.size());
         std::vector<detail::CHeaders> headers;
         bus_message *next = converted.get();
@@ -437,6 +452,7 @@ public:
                 headers.emplace_back(message.headers, *next);
             next++;
         }
+
         int count = static_cast<int>(messages.size());
         return static_cast<std::size_t>(
             detail::check(bus_send_many(topic, converted.get(), count)));
@@ -446,6 +462,7 @@ public:
      */
     [[nodiscard]] Loan loan(std::size_t size, const Message &message = {}) const
     {
+        // raw() throws if the producer is closed, or the topic was moved from.
         raw();
         return Loan(state_, message, size);
     }
@@ -454,6 +471,7 @@ public:
     template <Plain T>
     [[nodiscard]] TypedLoan<T> loan(const Message &message = {}) const
     {
+        // raw() throws if the producer is closed, or the topic was moved from.
         raw();
         return TypedLoan<T>(state_, message);
     }
@@ -506,13 +524,16 @@ public:
         Partitioner partitioner = {})
     {
         detail::Call call(detail::Context::ready);
+
         owner_.reset(new detail::ProducerOwner);
         detail::ProducerState &state = *owner_->state;
         state.bus = bus.state();
         detail::check(bus_producer_open(state.bus->raw, detail::to_c(config).raw, &state.raw));
+
         state.reports->callback = std::move(on_delivery);
         if (state.reports->callback)
             bus_producer_on_delivery(state.raw, detail::Reports::deliver, state.reports.get());
+
         state.partitioner = std::move(partitioner);
         if (state.partitioner)
             bus_producer_set_partitioner(state.raw, state.choose_partition, &state);
@@ -562,6 +583,7 @@ public:
         auto self = std::move(owner_);
         if (!self)
             return;
+
         if (std::optional<Error> error = self->close(timeout))
             throw *error;
         self->reports->rethrow();

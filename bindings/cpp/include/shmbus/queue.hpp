@@ -122,6 +122,7 @@ struct QueueState : Resource {
         if (rc == -BUS_ERR_TIMED_OUT)
             error = last_error(rc);
 
+        // The last job may have ended during the commit, and would then not close the orphan.
         if (std::lock_guard lock(worker->mutex); worker->unanswered > 0)
             worker->orphan = std::move(consumer);
         consumer.close(timeout); // does nothing after the move

@@ -370,6 +370,9 @@ public:
         iterator &operator++() noexcept
         {
             index_++;
+
+            // After the next poll, `progress_` must not be used. The loop then continues to the
+            // original size, and the use of a record throws StaleRecord.
             bool has_record = first_.is_valid() ? progress_->advance(index_) : index_ < size_;
             if (!has_record)
                 index_ = past_end;

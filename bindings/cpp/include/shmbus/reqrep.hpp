@@ -43,6 +43,7 @@ public:
     {
         if (!state_) [[unlikely]]
             fail(BUS_ERR_WRONG_STATE, "the requester was moved from");
+
         // Acquire: pairs with the release in the destructor of the previous call.
         if (state_->busy.exchange(true, std::memory_order_acquire)) [[unlikely]]
             fail(BUS_ERR_WRONG_STATE, "the requester must not be used by two threads at once");
@@ -144,6 +145,7 @@ public:
     {
         detail::RequesterCall self(state_);
         self->generation.advance();
+
         bus_message raw = detail::to_c(message);
         detail::with_headers(message.headers, raw, [&](const bus_message *converted) {
             return bus_request(self->raw, converted, &self->result.reply, timeout.milliseconds());
@@ -156,6 +158,7 @@ public:
     {
         detail::RequesterCall self(state_);
         self->generation.advance();
+
         bus_message raw = detail::to_c(message);
         std::int64_t id = 0;
         detail::with_headers(message.headers, raw, [&](const bus_message *converted) {
@@ -170,6 +173,7 @@ public:
     {
         detail::RequesterCall self(state_);
         self->generation.advance();
+
         if (detail::check(bus_request_poll(self->raw, &self->result, timeout.milliseconds())) == 0)
             return std::nullopt;
         return RequestResult(self->result, self->reply());

@@ -21,13 +21,18 @@ struct TransactionState : Resource {
         std::optional<ConsumerCall> turn;
         if (consumer)
             turn.emplace(consumer);
+
+        // An abort rewinds the consumer, which invalidates its records.
         if (consumer && !commits)
             consumer->invalidate();
 
+        // A closed consumer has a null handle. libbus would then commit the records without the
+        // consumer's positions, and their input would be processed again.
         bus_consumer *input = consumer ? consumer->for_commit() : nullptr;
         if (commits && (producer->closed.load(std::memory_order_relaxed) || (consumer && !input)))
             fail(BUS_ERR_WRONG_STATE,
                 "the producer or the consumer is closed: abort the transaction");
+
         int ms = timeout.milliseconds();
         if (!commits)
             check(bus_transaction_abort(producer->raw, input, ms));
@@ -36,6 +41,7 @@ struct TransactionState : Resource {
         else
             check(bus_transaction_commit_offsets(
                 producer->raw, input, offsets.data(), offsets.size(), ms));
+
         producer.reset();
     }
 

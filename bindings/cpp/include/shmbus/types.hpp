@@ -84,6 +84,7 @@ public:
     constexpr Timeout(std::chrono::duration<Rep, Period> duration) noexcept
     {
         double ms = std::chrono::duration<double, std::milli>(duration).count();
+        // The negated comparison also covers NaN.
         if (!(ms > 0))
             ms_ = 0;
         else if (ms < INT_MAX)

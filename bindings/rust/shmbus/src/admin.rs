@@ -205,6 +205,7 @@ impl Admin {
             let name = sys::BUS_SETTING_MEMORY.as_ptr().cast();
             settings.push(sys::bus_setting { name, value: strings.add(&bytes.to_string())? });
         }
+
         let (bus, topic) = (self.raw()?, strings.add(topic)?);
         let options = sys::bus_topic_options {
             partitions: options.partitions,
@@ -214,6 +215,7 @@ impl Admin {
             if_not_exists: !matches!(what, Create::NewTopic),
             ..Default::default()
         };
+
         let rc = unsafe {
             match what {
                 Create::NewTopic | Create::Topic => sys::bus_topic_create(bus, topic, &options),
@@ -312,6 +314,7 @@ impl Admin {
         unsafe {
             let name = strings.add_optional(topic)?;
             check(sys::bus_topics_fetch(self.raw()?, name, &mut topics.raw))?;
+
             let ids = |ids, count| to_slice(ids, count as usize).unwrap_or_default().to_vec();
             let describe = |index| TopicInfo {
                 name: to_string(sys::bus_topics_name(topics.raw, index)),
@@ -352,6 +355,7 @@ impl Admin {
     ) -> Result<BTreeMap<String, String>> {
         let mut settings = Owned { raw: null_mut(), free: sys::bus_settings_free };
         check(fetch(&mut settings.raw))?;
+
         unsafe {
             Ok(entries(|index, out| sys::bus_settings_get(settings.raw, index, out))
                 .map(|found: sys::bus_setting_state| {
@@ -368,6 +372,7 @@ impl Admin {
         check(unsafe {
             sys::bus_partition_state_fetch(raw, topic.as_ptr(), partition, &mut state)
         })?;
+
         let (start, end) = (state.log_start_offset, state.end_offset);
         Ok(PartitionOffsets { start, end, durable: state.durable_offset })
     }
@@ -415,6 +420,7 @@ impl Admin {
         unsafe {
             let name = strings.add_optional(group)?;
             check(sys::bus_groups_fetch(self.raw()?, name, &mut groups.raw))?;
+
             let describe = |(index, found): (usize, sys::bus_group_state)| GroupInfo {
                 name: to_string(found.group),
                 group_type: to_string(found.r#type),
@@ -426,6 +432,7 @@ impl Admin {
                     code => Err(ErrorCode(-code)),
                 },
             };
+
             let all = entries(|index, out| sys::bus_groups_get(groups.raw, index, out));
             Ok(all.enumerate().map(describe).collect())
         }
@@ -446,6 +453,7 @@ impl Admin {
                 .map(|owned: sys::bus_topic_partition| (to_string(owned.topic), owned.partition))
                 .collect(),
             };
+
             let all = entries(|index, out| sys::bus_groups_member(groups.raw, group, index, out));
             all.enumerate().map(describe).collect()
         }
@@ -468,6 +476,7 @@ impl Admin {
         let mut commits = Owned { raw: null_mut(), free: sys::bus_commits_free };
         unsafe {
             check(sys::bus_commits_fetch(self.raw()?, &group.as_ptr(), 1, &mut commits.raw))?;
+
             let describe = |found: sys::bus_commit_state| CommittedOffset {
                 position: TopicPartition::new(
                     to_string(found.topic),
@@ -480,6 +489,7 @@ impl Admin {
                 unwritten_letters: found.unwritten_letters,
                 oldest_timestamp_ms: Some(found.oldest_timestamp_ms).filter(|&ms| ms >= 0),
             };
+
             let all = entries(|index, out| sys::bus_commits_get(commits.raw, index, out));
             Ok(all.map(describe).collect())
         }
@@ -512,6 +522,7 @@ impl Admin {
                 ..Default::default()
             });
         }
+
         let group = strings.add(group)?;
         check_unit(unsafe { change(self.raw()?, group, changes.as_mut_ptr(), changes.len()) })
     }

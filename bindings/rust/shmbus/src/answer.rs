@@ -34,6 +34,7 @@ impl Answers {
 
     pub fn reject(self, job: &Record, reason: &str) -> Result<()> {
         permit_call()?;
+
         let text = c_string(&reason.replace('\0', " "))?;
         let pointer = if reason.is_empty() { null() } else { text.as_ptr() };
         // SAFETY: The invariant of this type. The reason is borrowed only for the call.

@@ -51,6 +51,7 @@ impl Config {
         if config.raw.is_null() {
             return Err(Error::new(ErrorCode::NO_MEMORY, "out of memory"));
         }
+
         for (name, value) in &self.0 {
             let (name, value) = (c_string(name)?, c_string(value)?);
             // SAFETY: The strings are borrowed only for the call.
@@ -171,6 +172,7 @@ impl Drop for Connection {
 unsafe extern "C" fn log(context: *mut c_void, level: sys::bus_log_level, message: *const c_char) {
     // SAFETY: `context` is the connection's callback, and `message` is valid during this call.
     let (callback, message) = unsafe { (&*context.cast::<LogCallback>(), to_string(message)) };
+
     let level = match level {
         sys::BUS_LOG_ERROR => LogLevel::Error,
         sys::BUS_LOG_WARNING => LogLevel::Warning,
@@ -223,6 +225,7 @@ impl Bus {
 
     fn connect(config: &Config, on_log: Arc<LogCallback>) -> Result<Self> {
         permit_call()?;
+
         // SAFETY: The version is a static string.
         let loaded = unsafe { to_str(sys::bus_version()) };
         if !is_supported(loaded) {
@@ -231,9 +234,11 @@ impl Bus {
             );
             return Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, &message));
         }
+
         let mut raw = null_mut();
         // SAFETY: The configuration is copied during the call.
         check(unsafe { sys::bus_open(config.to_c()?.raw, &mut raw) })?;
+
         // SAFETY: The callback is dropped after the connection is closed.
         unsafe { sys::bus_on_log(raw, Some(log), Arc::as_ptr(&on_log) as *mut c_void) };
         Ok(Self(Arc::new(Resource::new(Connection { raw, on_log }))))

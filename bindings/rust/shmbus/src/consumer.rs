@@ -254,11 +254,13 @@ unsafe extern "C" fn rebalanced(
     // SAFETY: `context` is `State::callbacks`, and the partitions are valid during this call.
     let (callbacks, partitions) =
         unsafe { (&*context.cast::<Callbacks>(), from_c(partitions, count)) };
+
     let event = match event {
         sys::BUS_ASSIGNED => RebalanceEvent::Assigned,
         sys::BUS_REVOKED => RebalanceEvent::Revoked,
         _ => RebalanceEvent::Lost,
     };
+
     if let Some(callback) = &mut *callbacks.on_rebalance.borrow_mut() {
         callbacks.run(|| callback(&Rebalance { raw: Raw(raw), event, partitions }));
     }
@@ -291,6 +293,7 @@ unsafe extern "C" fn committed(
     // SAFETY: libbus calls this once with the box that `start_commit` passed, and valid offsets.
     let (pending, offsets) =
         unsafe { (Box::from_raw(context.cast::<PendingCommit>()), from_c(offsets, count)) };
+
     let PendingCommit(callbacks, callback) = *pending;
     callbacks.run(|| callback(result, &offsets));
 }
@@ -362,6 +365,7 @@ impl State {
     #[inline]
     fn resume_panic(&mut self) {
         if self.callbacks.panic.borrow().is_caught() {
+            // The program has not seen the records of this poll, so none counts as handled.
             self.end_records(Progress::handled);
             self.callbacks.panic.take().resume();
         }
@@ -370,6 +374,7 @@ impl State {
     fn close(&mut self, timeout: Option<Duration>) -> Result<()> {
         self.end_records(Progress::handled);
         self.callbacks.waker.disconnect();
+
         let mut raw = mem::replace(&mut self.raw.0, null_mut());
         // SAFETY: No record is borrowed and no waker is running. A null pointer is ignored.
         check_unit(unsafe { sys::bus_consumer_close(&mut raw, timeout_ms(timeout)) })
@@ -404,9 +409,11 @@ impl Consumer {
     /// Opens a consumer with no partitions. Does not block.
     pub fn new(bus: &Bus, config: &Config) -> Result<Self> {
         permit_call()?;
+
         let mut raw = null_mut();
         // SAFETY: `State` keeps the connection open. The configuration is copied.
         check(unsafe { sys::bus_consumer_open(bus.as_raw(), config.to_c()?.raw, &mut raw) })?;
+
         let callbacks = Rc::new(Callbacks {
             on_rebalance: RefCell::default(),
             on_reset: RefCell::default(),
@@ -450,6 +457,7 @@ impl Consumer {
 
     /// Excludes a job from `release_jobs`. Ignores a record that is not from a worker's last poll.
     pub(crate) fn keep_job(&self, job: &Record) {
+        // For a record at any other address, the index is out of range.
         let bytes = (job as *const Record as usize).wrapping_sub(self.0.records.as_ptr() as usize);
         if let Some(is_kept) = self.0.kept_jobs.get(bytes / mem::size_of::<Record>()) {
             is_kept.set(true);
@@ -567,6 +575,7 @@ impl Consumer {
     ) -> Result<Records<'_>> {
         let (max, timeout) = (max.min(RECORDS_MAX) as c_int, timeout_ms(timeout));
         let raw = self.invalidate()?;
+
         let buffer = self.0.records.as_mut_ptr().cast();
         // SAFETY: The buffer has room for RECORDS_MAX records, and libbus initializes `count`.
         let result = check(unsafe { sys::bus_poll(raw, buffer, max, timeout) })
@@ -675,6 +684,7 @@ impl Consumer {
         let raw = self.for_commit()?;
         let offsets = offsets.map(Assignments::new).transpose()?;
         let (list, count) = offsets.as_ref().map_or((null(), 0), |o| (o.0.as_ptr(), o.0.len()));
+
         let pending =
             Box::into_raw(Box::new(PendingCommit(self.0.callbacks.clone(), Box::new(done))));
         // SAFETY: As in `pause`. On success, `committed` frees the box; on failure, it never runs.

@@ -123,10 +123,13 @@ impl<T: Send> Drop for Resource<T> {
     fn drop(&mut self) {
         // SAFETY: The field is not used again.
         let value = unsafe { ManuallyDrop::take(&mut self.0) };
+
         let is_restricted = CURRENT.with(Cell::get) != Context::Ready;
         if is_restricted || thread::panicking() {
             let value = ManuallyDrop::new(value); // leaked if the thread cannot start
             let closing = thread::Builder::new().spawn(|| drop(ManuallyDrop::into_inner(value)));
+
+            // The close may wait for this thread's callback or loan, so a join would deadlock.
             if !is_restricted {
                 drop(closing.map(thread::JoinHandle::join));
             }

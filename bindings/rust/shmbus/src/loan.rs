@@ -27,10 +27,12 @@ impl Scope {
             let text = "the message of a loan must have no value";
             return Err(Error::new(ErrorCode::INVALID_ARGUMENT, text).into());
         }
+
         let message = sys::bus_message { value_size: capacity, ..message.0 };
         let mut raw = sys::bus_loan::default();
         // SAFETY: Guaranteed by the caller.
         check(unsafe { sys::bus_loan_begin(topic, &message, &mut raw) })?;
+
         let scope = Self(Cell::new(raw));
         Context::Loan.enter();
         write(Loan { scope: &scope, data: raw.value.cast(), capacity, len: 0 })
@@ -156,6 +158,7 @@ impl Loan<'_> {
     pub fn commit(self) -> Result<Delivery> {
         let mut raw = self.scope.take().expect("a loan is open until it is consumed");
         raw.value_size = self.len;
+
         let mut delivery = sys::bus_delivery::default();
         // SAFETY: The loan is open and belongs to this thread.
         check(unsafe { sys::bus_loan_commit(&mut raw, &mut delivery) })?;
@@ -167,6 +170,7 @@ impl Loan<'_> {
         if len <= self.capacity {
             return Ok(());
         }
+
         let text = format!("a value of {len} bytes does not fit in a loan of {}", self.capacity);
         Err(Error::new(ErrorCode::INVALID_ARGUMENT, &text))
     }

@@ -126,6 +126,8 @@ impl Headers {
     fn append(mut self, key: &str, value: Option<&[u8]>) -> Result<Self> {
         let mut bytes = c_string(key)?.into_bytes_with_nul();
         bytes.extend_from_slice(value.unwrap_or_default());
+
+        // Moving `bytes` into `storage` does not move its buffer, so these pointers stay valid.
         self.raw.push(sys::bus_header {
             key: bytes.as_ptr().cast(),
             value: value.map_or(null(), |_| bytes[key.len() + 1..].as_ptr().cast()),

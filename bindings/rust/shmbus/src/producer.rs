@@ -36,6 +36,7 @@ unsafe extern "C" fn deliver(
     // SAFETY: `context` is `Shared::reports`, and `delivery` is valid during this call.
     let (reports, delivery) = unsafe { (&*context.cast::<Mutex<Reports>>(), &*delivery) };
     let result = check(delivery.error).map(|_| Delivery::from_c(delivery));
+
     let outer = Context::Delivery.enter();
     if let Reports { callback: Some(callback), panic } = &mut *lock(reports) {
         panic.run(|| callback(opaque as usize, result));
@@ -53,6 +54,7 @@ unsafe extern "C" fn choose_partition(
     // SAFETY: `context` is `Shared::partitioner`, and the others are valid during this call.
     let (partitioner, topic, key) =
         unsafe { (&*context.cast::<Partitioner>(), to_str(topic), to_slice(key.cast(), key_size)) };
+
     let mut chosen = -1;
     let outer = Context::Locked.enter();
     CaughtPanic::default().run(|| chosen = partitioner(topic, key, partitions));
@@ -93,13 +95,16 @@ impl Owner {
             Some(shared) => shared,
             None => return (Ok(()), CaughtPanic::default()),
         };
+
         // SAFETY: The producer is open, and the callers ensure that the context is `Ready`.
         let flush = |limit| check_unit(unsafe { sys::bus_flush(shared.raw, timeout_ms(limit)) });
         let start = Instant::now();
         let result = flush(timeout);
+
         shared.is_closed.store(true, Ordering::Relaxed);
         // The callback or another thread may have sent more records meanwhile.
         let result = result.and(flush(timeout.map(|total| total.saturating_sub(start.elapsed()))));
+
         let reports = shared.reports.clone();
         drop(shared);
         // The callback may own a topic, which would otherwise keep the producer alive.
@@ -154,9 +159,11 @@ impl Producer {
 
     fn open(bus: &Bus, config: &Config, callback: Option<DeliveryCallback>) -> Result<Self> {
         Context::Ready.permit()?;
+
         let mut raw = null_mut();
         // SAFETY: `Shared` keeps the connection open. The configuration is copied.
         check(unsafe { sys::bus_producer_open(bus.as_raw(), config.to_c()?.raw, &mut raw) })?;
+
         let has_callback = callback.is_some();
         let reports = Arc::new(Mutex::new(Reports { callback, panic: CaughtPanic::default() }));
         if has_callback {
@@ -164,6 +171,7 @@ impl Producer {
             // SAFETY: `Shared` drops `reports` after the producer is closed.
             unsafe { sys::bus_producer_on_delivery(raw, Some(deliver), context) };
         }
+
         let shared = Shared {
             raw,
             is_closed: AtomicBool::new(false),
@@ -185,10 +193,13 @@ impl Producer {
         partitioner: impl Fn(&str, Option<&[u8]>, i32) -> i32 + Send + Sync + 'static,
     ) -> Result<()> {
         Context::Ready.permit()?;
+
+        // Each topic has a clone of the `Arc`, so `get_mut` succeeds only if there is none.
         let Owner(shared) = &mut *self.0;
         let shared = shared.as_mut().and_then(Arc::get_mut).ok_or_else(|| {
             Error::new(ErrorCode::WRONG_STATE, "set the partitioner before opening a topic")
         })?;
+
         let partitioner: Arc<Partitioner> = Arc::new(Box::new(partitioner));
         let context = Arc::as_ptr(&partitioner) as *mut c_void;
         // SAFETY: Without a topic, no thread is sending. `Shared` keeps the context alive.
@@ -225,6 +236,7 @@ impl Producer {
         let shared = self.shared()?;
         // SAFETY: The producer is open.
         let result = check_unit(unsafe { sys::bus_flush(shared.raw, timeout) });
+
         let panic = mem::take(&mut lock(&shared.reports).panic);
         panic.resume();
         result

@@ -40,6 +40,8 @@ impl Worker {
         if jobs.is_awaited {
             self.idle.notify_all();
         }
+
+        // If the queue has ended first, dropping its consumer closes the worker.
         jobs.orphan = None;
     }
 }
@@ -66,6 +68,7 @@ impl QueueState {
             _ => Ok(()),
         };
 
+        // The last job may have ended during the commit, and would then not close the orphan.
         let mut jobs = self.worker.jobs();
         if jobs.count == 0 {
             return consumer.close(timeout);

@@ -47,12 +47,14 @@ impl Requester {
     /// Opens a requester. The service need not exist yet.
     pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
         Context::Ready.permit()?;
+
         let (service, config) = (c_string(service)?, config.to_c()?);
         let mut handle = Owned { raw: null_mut(), free: sys::bus_requester_close };
         // SAFETY: The state keeps the connection open. The other arguments are copied.
         check(unsafe {
             sys::bus_requester_open(bus.as_raw(), service.as_ptr(), config.raw, &mut handle.raw)
         })?;
+
         let (reply, waker) = (Record(Default::default()), Waker::of_requester(handle.raw));
         Ok(Self(Resource::new(RequesterState { handle, reply, waker, _bus: bus.clone() })))
     }
@@ -99,6 +101,7 @@ impl Requester {
         if check(unsafe { sys::bus_request_poll(raw, &mut result, timeout) })? == 0 {
             return Ok(None);
         }
+
         self.0.reply = Record(result.reply);
         Ok(Some((result.id, check(result.error).map(|_| &self.0.reply))))
     }
@@ -149,11 +152,13 @@ impl Responder {
     /// Opens a responder, and creates the topics of the service unless they exist.
     pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
         Context::Ready.permit()?;
+
         let (service, config, mut raw) = (c_string(service)?, config.to_c()?, null_mut());
         // SAFETY: The state keeps the connection open. The other arguments are copied.
         check(unsafe {
             sys::bus_responder_open(bus.as_raw(), service.as_ptr(), config.raw, &mut raw)
         })?;
+
         Ok(Self(Resource::new(ResponderState { raw, _bus: bus.clone() })))
     }
 

@@ -46,6 +46,8 @@ impl Producer {
                 Err(error) => result = Ok(Err(error.into())),
             }
         }
+
+        // The abort runs before a panic resumes. If it fails, its error replaces the original one.
         let aborted = self.abort_transaction(consumer, None);
         let result = result.unwrap_or_else(|payload| resume_unwind(payload));
         aborted?;
