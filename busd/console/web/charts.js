@@ -56,6 +56,7 @@ function create(element, format) {
       },
     },
   });
+
   charts.add(chart);
   return chart;
 }
@@ -64,6 +65,7 @@ function draw(element, series, format) {
   const chart = element.firstChild ? Chart.getChart(element.firstChild) : create(element, format);
   const style = getComputedStyle(element);
   const color = (name) => style.getPropertyValue(name).trim();
+
   chart.data.datasets = series.map(({ name, points }, i) => ({
     label: visible(name.slice(0, 60)),
     data: [...points],
@@ -73,6 +75,7 @@ function draw(element, series, format) {
     fill: "origin",
     segment: { borderDash: ({ p1 }) => (p1.raw.isPartial ? [3, 4] : undefined) },
   }));
+
   // The window grows with the history.
   const { x, y } = chart.options.scales;
   const firstMs = ({ points }) => points.find((point) => point.y !== null)?.x ?? Infinity;
@@ -80,9 +83,11 @@ function draw(element, series, format) {
   const span = Math.min(HISTORY_MS, Math.max(WINDOW_MS_MIN, age));
   x.max = model.updatedMs;
   x.min = x.max - span;
+
   // Sizes are round in powers of two.
   const peak = Math.max(4, ...series.map((one) => one.peak));
   if (format === bytes) y.ticks.stepSize = 2 ** Math.ceil(Math.log2(peak / 4));
+
   x.ticks.color = y.ticks.color = color("--muted");
   y.grid.color = color("--line");
   Chart.defaults.font.family = style.fontFamily;
@@ -101,7 +106,9 @@ export function chart(title, all, format) {
     .map((one) => ({ ...one, peak: peak(one) }))
     .sort((a, b) => b.peak - a.peak)
     .slice(0, SERIES_MAX)
+    // The colors follow the names, so that they do not swap when the order of the peaks changes.
     .sort((a, b) => compare(a.name, b.name));
+
   const update = (element) => draw(element, series, format);
   const entry = ({ name, href }, i) => h("a.name", { href }, h(`i.swatch.series-${i}`), name);
   return [

@@ -12,8 +12,11 @@ import { count, visible } from "./format.js";
  */
 export function h(selector, ...rest) {
   const [tag, ...classes] = selector.split(".");
+
+  // A child's description is a plain object too, but has a `tag`.
   const hasProperties = rest[0]?.constructor === Object && !rest[0].tag;
   const properties = hasProperties ? rest.shift() : {};
+
   if (classes.length > 0) properties.class = [...classes, properties.class ?? ""].join(" ").trim();
   return { tag, properties, children: rest };
 }
@@ -21,6 +24,7 @@ export function h(selector, ...rest) {
 const lastProperties = new WeakMap();
 
 function updateElement(element, { properties, children }) {
+  // The previous names are included, so that a property that is now absent is removed.
   for (const name of Object.keys({ ...lastProperties.get(element), ...properties })) {
     const value = properties[name];
     if (name === "key" || name === "update") continue;
@@ -29,6 +33,7 @@ function updateElement(element, { properties, children }) {
     else if (element.getAttribute(name) !== String(value)) element.setAttribute(name, value);
   }
   lastProperties.set(element, properties);
+
   if (properties.update) properties.update(element);
   else render(element, children);
 }
@@ -37,6 +42,8 @@ function updateElement(element, { properties, children }) {
 export function render(parent, children) {
   let node = parent.firstChild;
   for (const child of children.flat(Infinity)) {
+    // Children are matched by position. An empty one gets an empty text node, so that the following
+    // elements keep their places when it appears.
     const matches = child?.tag
       ? node?.localName === child.tag && lastProperties.get(node).key === child.properties.key
       : node?.nodeType === Node.TEXT_NODE;
@@ -46,6 +53,7 @@ export function render(parent, children) {
       else parent.append(created);
       node = created;
     }
+
     if (child?.tag) {
       updateElement(node, child);
     } else {
@@ -54,6 +62,8 @@ export function render(parent, children) {
     }
     node = node.nextSibling;
   }
+
+  // Remove the nodes that the description no longer has.
   while (node) {
     const next = node.nextSibling;
     node.remove();
@@ -96,13 +106,16 @@ const tableStates = new Map();
  */
 export function table(id, columns, rows, emptyText) {
   if (rows.length === 0) return empty(emptyText);
+
   if (!tableStates.has(id)) tableStates.set(id, { column: -1, sign: 1, limit: ROWS_STEP });
   const state = tableStates.get(id);
   const order = columns[state.column]?.order;
   if (order) rows = [...rows].sort((a, b) => state.sign * compare(order(a), order(b)));
+
   const classOf = (column) => `${column.isNumber ? "number" : ""} ${column.isMinor ? "minor" : ""}`;
   const heading = (column, i) => {
     const onclick = () => {
+      // A second click reverses the order. Numbers start with the largest.
       state.sign = state.column === i ? -state.sign : column.isNumber ? -1 : 1;
       state.column = i;
       redraw();
@@ -111,11 +124,13 @@ export function table(id, columns, rows, emptyText) {
     const title = column.order ? h("button", { onclick }, column.title) : column.title;
     return h("th", { class: classOf(column), "aria-sort": sort }, title);
   };
+
   const line = (row) => h("tr", columns.map((c) => h("td", { class: classOf(c) }, c.cell(row))));
   const showMore = () => {
     state.limit *= 4;
     redraw();
   };
+
   const body = h("tbody", rows.slice(0, state.limit).map(line));
   return [
     h("div.scroll", h("table", { id }, h("thead", h("tr", columns.map(heading))), body)),

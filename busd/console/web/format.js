@@ -13,6 +13,7 @@ export const rate = (n) => (n > 0 && n < 10 ? n.toFixed(1) : count(n));
 
 export function bytes(n) {
   if (n == null) return UNKNOWN;
+
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let unit = 0;
   for (; n >= 1024 && unit < units.length - 1; unit++) n /= 1024;
@@ -23,6 +24,7 @@ export const byteRate = (n) => (n == null ? UNKNOWN : `${bytes(n)}/s`);
 
 export function duration(ms) {
   if (ms == null) return UNKNOWN;
+
   const units = [["d", 86400000], ["h", 3600000], ["min", 60000], ["s", 1000]];
   const [name, size] = units.find(([, size]) => ms >= 2 * size) ?? ["ms", 1];
   return `${count(Math.floor(ms / size))} ${name}`;
@@ -31,6 +33,8 @@ export function duration(ms) {
 /** Returns "2026-01-31 14:00:05.123" in the browser's time zone. */
 export function dateTime(ms) {
   if (ms < 0) return "no timestamp";
+
+  // A record can have any timestamp. For one beyond the range of Date, the year is NaN.
   const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60000);
   if (!(local.getUTCFullYear() < 10000)) return `${ms} ms`;
   return local.toISOString().slice(0, 23).replace("T", " ");
@@ -45,6 +49,7 @@ export function ranges(numbers) {
     if (runs.length > 0 && runs.at(-1)[1] === n - 1) runs.at(-1)[1] = n;
     else runs.push([n, n]);
   }
+
   return runs.map(([first, last]) => (first === last ? first : `${first}–${last}`)).join(", ");
 }
 

@@ -50,6 +50,7 @@ function problems() {
       found.get(problem.message).nodes.push(broker.id);
     }
   }
+
   return [...found.values()].map(({ severity, message, hint, nodes, class: kind }) => {
     const source = ` Reported by broker${nodes.length > 1 ? "s" : ""} ${nodes.join(", ")}.`;
     return notice(severity === "critical" ? "bad" : "warn", sentence(message),
@@ -62,6 +63,7 @@ function notices() {
     const since = model.cluster && `This page shows the state at ${timeOfDay(model.updatedMs)}. `;
     return notice("bad", `No connection: ${model.error}.`, [since, "Trying again…"]);
   }
+
   const incomplete = ({ id, error }) =>
     notice("warn", `Data of broker ${id} is missing: ${error}.`,
       "The page may lack its clients, and the offsets and groups that it is in charge of.");
@@ -73,6 +75,7 @@ function header(currentTab) {
     const [title] = PAGES.get(name);
     return h("a", { href: address(name), "aria-current": title === currentTab && "page" }, title);
   };
+
   const { cluster, error } = model;
   return h("header.top",
     h("a.brand", { href: address("") }, h("img", { src: "console/icon.svg", alt: "" }), "shmbus"),
@@ -86,6 +89,7 @@ function draw() {
   const { name, parameters } = route();
   const [tab, page] = PAGES.get(name);
   document.title = `${tab} · shmbus`;
+
   render(document.getElementById("console"), [
     header(tab),
     h("div.notices", { role: "status" }, notices()),
@@ -106,6 +110,7 @@ async function refresh() {
 }
 
 addEventListener("hashchange", () => {
+  // The last poll has not fetched the data of such a page, so do not wait for the timer.
   if (timer && PAGES_WITH_OWN_DATA.includes(route().name)) refresh();
   draw();
   scrollTo(0, 0);

@@ -28,6 +28,7 @@ export const model = {
 export async function get(view, parameters = {}) {
   const url = new URL(`api/${view}`, location.origin + location.pathname);
   url.search = new URLSearchParams(parameters);
+
   let response, text;
   try {
     response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
@@ -37,6 +38,7 @@ export async function get(view, parameters = {}) {
     const cause = error instanceof TypeError ? DISCONNECTED : undefined;
     throw new Error("busd does not respond", { cause });
   }
+
   if (!response.ok) throw new Error(text.trim() || response.statusText, { cause: response.status });
   return JSON.parse(text);
 }
@@ -65,6 +67,7 @@ async function getEntries(view, parameters, key, lists) {
 async function askBroker(broker, page) {
   const where = { broker: broker.id };
   Object.assign(broker, { problems: [], groups: [], offsets: [], clients: null });
+
   try {
     Object.assign(broker, await get("broker", where), { hasAnswered: true });
     broker.offsets = await getPages("offsets", where);
@@ -111,15 +114,19 @@ function ageHistories(now) {
 
 /** Sets the rates of a partition from two samples, as `busctl top` does. */
 function setRates(partition, before, now) {
+  // The end can move backwards, as after a truncation. The rates then stay unknown.
   if (!before || now.end_offset < before.end_offset) return;
+
   // The broker's clock does not include delays in the network, but is valid only for one process.
   const isSameClock = now.broker === before.broker && now.clockMs > before.clockMs;
   const ms = isSameClock ? now.clockMs - before.clockMs : now.receivedMs - before.receivedMs;
+
   const records = now.end_offset - before.end_offset;
   let bytes = now.bytes - before.bytes;
   // After a deletion, the size says nothing about the new records: use the average record.
   if (!isSameClock || bytes < 0 || now.start_offset !== before.start_offset)
     bytes = (records * now.bytes) / Math.max(1, now.end_offset - now.start_offset);
+
   partition.recordRate = (records * 1000) / ms;
   partition.byteRate = (bytes * 1000) / ms;
 }
@@ -130,6 +137,7 @@ function addOffsets(topics, broker) {
     for (const { name, partitions } of page.topics) {
       for (const offsets of partitions) {
         const partition = topics.get(name)?.partitions[offsets.partition];
+        // The responses are from different moments. Use only the leader that the page shows.
         if (partition?.leader !== broker.id) continue;
         if (offsets.error) partition.error = offsets.error;
         else partition.log = { ...offsets, ...source };
@@ -140,12 +148,15 @@ function addOffsets(topics, broker) {
 
 function summarizeTopic(topic, before) {
   for (const p of topic.partitions) {
+    // A topic with the same name but another id was recreated, so its old sample does not apply.
     const sample = before?.id === topic.id ? before.partitions[p.partition]?.sample : null;
     if (p.log) setRates(p, sample, p.log);
     p.sample = p.log ?? sample;
+
     p.isOffline = p.leader < 0;
     p.isUnderReplicated = !p.isOffline && p.isr.length < p.replicas.length - p.adding.length;
   }
+
   const total = (term) => sum(topic.partitions.map(term));
   topic.records = total((p) => p.log && p.log.end_offset - p.log.start_offset);
   topic.bytes = total((p) => p.log?.bytes);
@@ -153,6 +164,7 @@ function summarizeTopic(topic, before) {
   topic.byteRate = total((p) => p.byteRate);
   topic.offline = topic.partitions.filter((p) => p.isOffline).length;
   topic.underReplicated = topic.partitions.filter((p) => p.isUnderReplicated).length;
+
   topic.recordHistory = remember(`records ${topic.id}`, topic.recordRate);
   topic.byteHistory = remember(`bytes ${topic.id}`, topic.byteRate);
 }
@@ -162,6 +174,9 @@ function summarizeGroup(group, topics) {
   for (const member of group.members)
     for (const { topic, partitions } of member.assignment ?? [])
       partitions.forEach((partition) => owners.set(`${partition} ${topic}`, member));
+
+  // Records before the start of the log are deleted, and do not count as lag. The offset does not
+  // show which jobs of a queue are finished, so there the broker supplies the lag.
   for (const row of group.offsets) {
     const log = topics.get(row.topic)?.partitions[row.partition]?.log;
     const firstUnread = Math.max(row.offset, log?.start_offset ?? 0);
@@ -170,8 +185,10 @@ function summarizeGroup(group, topics) {
       row.lag = row.end == null ? null : Math.max(0, row.end - firstUnread);
     row.owner = owners.get(`${row.partition} ${row.topic}`);
   }
+
   const assigned = group.members.flatMap((member) => member.assignment ?? []);
   group.topics = [...new Set([...group.offsets, ...assigned].map((row) => row.topic))].sort();
+
   // A group that has committed nothing has no lag that could be known.
   group.lag = group.offsets.length > 0 ? sum(group.offsets.map((row) => row.lag)) : { value: null };
   group.lagHistory = remember(`lag ${group.name}`, group.lag);
@@ -193,11 +210,13 @@ function update(cluster, topicList) {
     broker.groups.map((group) => ({ ...group, coordinator: broker.id })),
   );
   const groups = byName(groupList.sort((a, b) => compare(a.name, b.name)));
+
   model.updatedMs = Date.now();
   cluster.brokers.forEach((broker) => addOffsets(topics, broker));
   topics.forEach((topic) => summarizeTopic(topic, model.topics.get(topic.name)));
   groups.forEach((group) => summarizeGroup(group, topics));
   groups.forEach((group) => group.type === "share" && summarizeQueue(group, topics));
+
   const total = (name) => sum(topicList.filter((t) => !t.internal).map((t) => t[name]));
   model.total = { recordRate: total("recordRate"), byteRate: total("byteRate") };
   Object.assign(model, { cluster, brokers: cluster.brokers, topics, groups, error: null });

@@ -45,6 +45,7 @@ function listCard(title, columns, rows, text, emptyText) {
     filters.set(title, event.target.value);
     redraw();
   };
+
   const matches = rows.filter((row) => text(row).toLowerCase().includes(filter.toLowerCase()));
   const field = { type: "search", placeholder: "Filter", "aria-label": "Filter", value: filter };
   return card(title, h("input", { ...field, oninput }),
@@ -95,10 +96,12 @@ function brokerRoles(broker) {
 
 function disk(broker) {
   if (!broker.disk_bytes) return UNKNOWN;
+
   const used = 1 - broker.disk_free_bytes / broker.disk_bytes;
   const title = `${bytes(broker.disk_used_bytes)} of ${bytes(broker.disk_bytes)} used`;
   const { disk_full_in_ms: fullInMs, deleted_early_bytes: deleted } = broker;
   const isFilling = fullInMs > 0 && fullInMs < 30 * 86400000;
+
   return [
     h("progress.minor", { value: used.toFixed(2), title }),
     `${bytes(broker.disk_free_bytes)} free`,
@@ -120,6 +123,7 @@ function brokerTable() {
     numberColumn("Memory", (b) => (b.memory_bytes < 0 ? null : b.memory_bytes), bytes, true),
     { title: "Disk", cell: disk, isNumber: true, order: (b) => b.disk_free_bytes },
   ];
+
   const { cluster_id: id } = model.cluster;
   return card("Brokers", muted(id ? `cluster ${id}` : "The ACLs hide the details."),
     table("brokers", columns, model.brokers));
@@ -131,6 +135,7 @@ function replica(partition, node, text) {
   let role = partition.isr.includes(node) ? "follower" : "behind";
   if (partition.leader === node) role = "leader";
   if (partition.isOffline) role = "offline";
+
   const title = `partition ${partition.partition} on broker ${node}: ${ROLES[role]}`;
   return h("span.replica", { class: role, title }, text);
 }
@@ -148,16 +153,19 @@ function shorten(list, max, hasProblem) {
 function replicaMap() {
   const all = allTopics();
   const topics = shorten(all, MAP_TOPICS_MAX, (topic) => topic.offline + topic.underReplicated > 0);
+
   const cell = (topic, node) => {
     const held = topic.partitions.filter((p) => p.replicas.includes(node));
     const shown = shorten(held, MAP_REPLICAS_MAX, (p) => p.isOffline || !p.isr.includes(node));
     return h("div.replicas", shown.map((p) => replica(p, node, p.partition)),
       held.length > shown.length && muted(`+${count(held.length - shown.length)}`));
   };
+
   const columns = [
     { title: "Topic", cell: (topic) => link("topic", topic.name) },
     ...model.brokers.map(({ id }) => ({ title: `Broker ${id}`, cell: (t) => cell(t, id) })),
   ];
+
   return card("Leaders and replicas", roleLegend(),
     table("map", columns, topics, "There are no topics."),
     all.length > topics.length &&
@@ -175,11 +183,15 @@ function replicationState(topics) {
 export function overviewPage() {
   const topics = allTopics();
   const groups = [...model.groups.values()];
+
   const { controller } = model.cluster;
   const up = model.brokers.filter((broker) => broker.hasAnswered && !broker.fenced).length;
   const role = controller < 0 ? "no controller" : `controller: broker ${controller}`;
+
+  // A group without commits has no lag, and must not make the sum partial.
   const lag = sum(groups.filter((group) => group.offsets.length > 0).map((group) => group.lag));
   lag.isPartial ||= mayLackGroups();
+
   const partitions = sum(topics.map((topic) => topic.partitions.length)).value;
   return [
     h("div.tiles",
@@ -252,6 +264,7 @@ export function topicsPage() {
     sumColumn("Records/s", "recordRate", rate),
     sumColumn("Bytes/s", "byteRate", byteRate, true),
   ];
+
   return [
     h("div.pair", recordChart(userTopics(), "topic"), byteChart(userTopics(), "topic")),
     listCard("Topics", columns, allTopics(), (t) => t.name, "There are no topics."),
@@ -261,6 +274,7 @@ export function topicsPage() {
 function retention({ settings }) {
   if (!settings) return null;
   if (settings["cleanup.policy"].includes("compact")) return "including those that were compacted";
+
   const limits = [
     settings["retention.ms"] >= 0 && duration(settings["retention.ms"]),
     settings["retention.bytes"] >= 0 && `${bytes(settings["retention.bytes"])} per partition`,
@@ -274,6 +288,7 @@ const missing = (what, name) =>
 export function topicPage(parameters) {
   const topic = model.topics.get(parameters.get("name"));
   if (!topic) return missing("topic", parameters.get("name"));
+
   const browse = (partition) => address("records", { topic: topic.name, partition });
   const replicas = (p) => h("div.replicas", p.replicas.map((node) => replica(p, node, node)));
   const number = (p) => [
@@ -291,10 +306,13 @@ export function topicPage(parameters) {
     numberColumn("Size", (p) => p.log?.bytes, bytes, true),
     numberColumn("Records/s", (p) => p.recordRate, rate, true),
   ];
+
+  // A group may read several topics. This page shows only its lag in this one.
   const lagHere = (g) => sum(g.offsets.filter((o) => o.topic === topic.name).map((o) => o.lag));
   const groups = [...model.groups.values()]
     .filter((group) => group.topics.includes(topic.name))
     .map((group) => ({ ...group, lag: group.offsets.length > 0 ? lagHere(group) : group.lag }));
+
   return [
     h("div.title", h("h1.name", topic.name), topicBadges(topic),
       h("a.button.primary", { href: address("records", { topic: topic.name }) }, "Browse records")),
@@ -399,6 +417,7 @@ export function groupPage(parameters) {
   if (!group && mayLackGroups())
     return card("Group unknown", null, empty("Its coordinator may be a broker that is down."));
   if (!group) return missing("group", parameters.get("name"));
+
   const isQueue = group.type === "share";
   const assignment = (member) =>
     h("div.list", member.assignment?.map(({ topic, partitions }) =>
@@ -411,6 +430,7 @@ export function groupPage(parameters) {
     numberColumn("Epoch", (m) => m.epoch, (n) => (n === STATIC_LEAVE ? "stopped" : count(n)), true),
     { title: isQueue ? "Topics" : "Partitions", cell: assignment },
   ];
+
   const next = ({ topic, partition, offset }) =>
     h("a", { href: address("records", { topic, partition, offset: Math.max(0, offset) }) },
       count(offset));
@@ -424,6 +444,7 @@ export function groupPage(parameters) {
       textColumn("Client", (o) => o.owner?.client_id, true),
     ]),
   ];
+
   const epoch = group.type === "classic" ? "generation" : "epoch";
   return [
     h("div.title", h("h1.name", group.name), groupState(group),
@@ -456,6 +477,7 @@ export function transactionsPage() {
   const rows = model.brokers
     .flatMap((broker) => (broker.transactions ?? []).map((t) => ({ ...t, coordinator: broker.id })))
     .sort((a, b) => compare(a.id, b.id));
+
   const state = (t) => badge(t.state, t.age_ms == null ? "" : "accent");
   const columns = [
     textColumn("Transactional id", (t) => t.id),
@@ -466,6 +488,7 @@ export function transactionsPage() {
     numberColumn("Time-out", (t) => t.timeout_ms, duration, true),
     numberColumn("Open for", (t) => t.age_ms, duration),
   ];
+
   const text = (t) => [t.id, t.producer_id, ...t.partitions.map((p) => p.topic)].join(" ");
   const isLoading = model.brokers.every((broker) => !broker.transactions);
   return listCard("Transactions", columns, rows, text,
@@ -482,10 +505,12 @@ function allClients() {
       const { user, client_id: id, pid, address: peer } = client;
       const key = JSON.stringify([client.broker, user, id, pid, peer]);
       if (!clients.has(key)) clients.set(key, { ...client, uses: new Map() });
+
       const merged = clients.get(key);
       merged.command ||= client.command;
       merged.group ||= client.group;
       merged.connected_ms = Math.max(merged.connected_ms, client.connected_ms);
+
       for (const { name, writes, direct, lag, held_bytes: held } of client.topics) {
         const use = `${writes} ${name}`;
         if (!merged.uses.has(use)) merged.uses.set(use, { name, writes, lag: 0, brokers: [] });
@@ -497,6 +522,7 @@ function allClients() {
       }
     }
   }
+
   return [...clients.values()]
     .map((client) => ({ ...client, topics: [...client.uses.values()] }))
     .sort((a, b) => compare(a.client_id, b.client_id));
@@ -515,6 +541,7 @@ export function clientsPage() {
     h("span.name", c.client_id || UNKNOWN),
     h("div.name.muted", c.address || [c.command, c.pid >= 0 && ` pid ${c.pid}`]),
   ];
+
   const columns = [
     { title: "Client", order: (c) => c.client_id, cell: identity },
     textColumn("User", (c) => c.user, true),
@@ -523,6 +550,7 @@ export function clientsPage() {
     nameColumn("Group", "group", (c) => c.group, true),
     numberColumn("Connected", (c) => c.connected_ms, duration, true),
   ];
+
   const text = (c) =>
     [c.client_id, c.user, c.command, c.address, c.group, ...c.topics.map((t) => t.name)].join(" ");
   const isLoading = model.brokers.every((broker) => !broker.clients);

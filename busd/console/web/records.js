@@ -27,16 +27,19 @@ addEventListener("hashchange", reset);
 function update(query) {
   const topic = model.topics.get(query.topic);
   const shape = `${topic?.id} ${topic?.partitions.length}`;
+
   if (shown.shape !== shape) {
     // For a topic that the model lacks, the request for partition 0 returns the reason.
     const all = topic?.partitions.map((p) => p.partition) ?? [0];
     const start = ["offset", "timestamp"].find((name) => name in query);
+
     if (shown.scan) stop(shown.scan);
     const scan = newScan(query.topic, query.partition ? [Number(query.partition)] : all,
       start && { [start]: query[start] }, query.search ?? "");
     Object.assign(shown, { query, shape, scan });
     fill(scan).then(redraw);
   } else if (shown.isLive && !shown.scan.isBusy && shown.followedMs !== model.updatedMs) {
+    // Every redraw comes here, also the one below. Read only once for each poll of the model.
     shown.followedMs = model.updatedMs;
     follow(shown.scan, topic?.partitions ?? []).then(redraw);
   }
@@ -49,6 +52,7 @@ const decode = (field) => Uint8Array.from(atob(field.base64), (c) => c.charCodeA
 /** Returns the bytes as text, or null if `fatal` is set and they are not UTF-8. */
 function toText(data, { fatal, isCut }) {
   try {
+    // With `stream`, a character that the truncation has split is not an error.
     return new TextDecoder("utf-8", { fatal, ignoreBOM: true }).decode(data, { stream: isCut });
   } catch {
     return null;
@@ -78,11 +82,15 @@ function prettyJson(text) {
   } catch {
     return null;
   }
+
+  // A token is a string, an empty object or array, a punctuation mark, or another literal.
   const tokens = text.match(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/gs);
+
   // A short value stays on one line, unless JSON was asked for.
   const isOneLine = format === "auto" && text.length <= 110;
   let depth = 0;
   const newLine = () => (isOneLine ? " " : "\n" + "  ".repeat(Math.min(depth, 20)));
+
   return tokens.map((token, i) => {
     if (token === "{" || token === "[") return (depth++, token + newLine());
     if (token === "}" || token === "]") return (depth--, newLine() + token);
@@ -96,6 +104,8 @@ function prettyJson(text) {
 function inspect(field) {
   const data = decode(field);
   const isCut = data.length < field.size;
+
+  // Binary data may happen to be valid UTF-8, so "auto" also checks for control characters.
   let text = format === "hex" ? null : toText(data, { fatal: format !== "text", isCut });
   if (format === "auto" && /[\0-\x08\x0e-\x1f]/.test(text)) text = null;
   return { data, isCut, text };
@@ -110,6 +120,7 @@ function shortField(field) {
 function value(field) {
   if (!field) return h("pre.muted", "null");
   if (field.size === 0) return h("pre.muted", "empty");
+
   const { data, isCut, text } = inspect(field);
   const json = text !== null && format !== "text" && !isCut ? prettyJson(text) : null;
   return [
@@ -125,6 +136,7 @@ function originLink(r) {
   const headers = new Map(r.headers.map(({ key, value }) => [text(key), text(value)]));
   const [topic, partition, offset] =
     ["topic", "partition", "offset"].map((name) => headers.get(`__dlq.errors.${name}`));
+
   const href = address("records", { topic, partition, offset });
   return topic && partition && offset && h("a.origin", { href }, "Original record");
 }
@@ -151,6 +163,7 @@ function go(query) {
   if (location.hash !== target) {
     location.hash = target;
   } else {
+    // The same address causes no hashchange event, but the query must still run again.
     reset();
     redraw();
   }
@@ -160,6 +173,7 @@ function onSubmit(event) {
   event.preventDefault();
   const { topic, partition, start, position, search } =
     Object.fromEntries(new FormData(event.target));
+
   const query = { topic, ...(partition && { partition }), ...(search && { search }) };
   if (start === "oldest" || start === "offset") query.offset = position ?? 0;
   if (start === "timestamp") query.timestamp = Math.max(0, new Date(position).getTime());
@@ -169,16 +183,19 @@ function onSubmit(event) {
 function form(query) {
   const given = ["offset", "timestamp"].find((name) => name in query) ?? "newest";
   const start = chosenStart ?? given;
+
   const field = (label, control) => h("label", h("span.label", label), control);
   const option = (value, text, chosen) => h("option", { value, selected: value === chosen }, text);
   const input = (name, type, value, extra) =>
     h("input", { key: type, name, type, value, required: true, ...extra });
+
   const names = [...new Set([...model.topics.keys(), query.topic])];
   const onTopic = (event) => go({ topic: event.target.value });
   const onStart = (event) => {
     chosenStart = event.target.value;
     redraw();
   };
+
   const max = (model.topics.get(query.topic)?.partitions.length ?? 1) - 1;
   const time = dateTime(Number(query.timestamp ?? (shown.openedMs ??= Date.now() - 60000)));
   return h("form.card", { key: location.hash, onsubmit: onSubmit },
@@ -218,6 +235,9 @@ function turnTo(end, isLive = false) {
 function toolbar({ query, scan, isLive }, hasMore) {
   const button = (name, text, onclick, extra) =>
     h("button.button", { name, onclick, ...extra }, text);
+
+  // A scan has no page before its first. If it reads one partition forwards without a search, a new
+  // scan can start a page earlier.
   const [back, forth] = scan.position ? ["Older", "Newer"] : ["Newer", "Older"];
   const { start, end, firstOffset } = scan.cursors.length === 1 ? scan.cursors[0] : {};
   let onBack = scan.count > PAGE_RECORDS && (() => turnTo(scan.count - PAGE_RECORDS));
@@ -225,6 +245,7 @@ function toolbar({ query, scan, isLive }, hasMore) {
     const offset = Math.max(start, firstOffset - PAGE_RECORDS);
     onBack = () => go({ topic: query.topic, partition: scan.cursors[0].partition, offset });
   }
+
   const order = scan.position ? "Oldest first." : "Newest first.";
   const summary = [
     isLive ? `The newest ${PAGE_RECORDS} records, as they arrive.` : order,
@@ -232,6 +253,7 @@ function toolbar({ query, scan, isLive }, hasMore) {
     start < end && ` The partition has offsets ${count(start)} to ${count(end - 1)}.`,
     scan.isBusy && !isLive && " Reading…",
   ];
+
   return h("div.toolbar", muted(summary),
     onBack && button("back", `← ${back}`, onBack),
     hasMore && button("forth", `${forth} →`, () => turnTo(scan.count + PAGE_RECORDS)),
@@ -247,11 +269,14 @@ function omissions({ scan, isLive }, gaps) {
   const errors = [...failed].slice(0, ERRORS_MAX).map(([error, partitions]) =>
     h("div.notice.bad.name",
       `Cannot read partition${partitions.length > 1 ? "s" : ""} ${ranges(partitions)}: ${error}.`));
+
+  // The size of an open gap is unknown, so it counts as a whole partition.
   const unread = gaps.filter(({ cursor }) => !cursor.error).map(({ gap }) => gap);
   const partitions = unread.filter(isOpen).length;
   const offsets = unread.reduce((n, gap) => n + (isOpen(gap) ? 0 : gap.to - gap.from), 0);
   const amounts = [[offsets, "offset"], [partitions, "whole partition"]].filter(([n]) => n > 0);
   const onclick = () => turnTo(scan.count, isLive);
+
   return [
     errors,
     failed.size > ERRORS_MAX && h("div.notice.bad", "Further partitions cannot be read either."),
@@ -267,11 +292,13 @@ function results() {
   const { records, gaps, hasMore } = merge(scan);
   // While requests are outstanding, their gaps are not omissions.
   if (!scan.isBusy) shown.omissions = omissions(shown, gaps);
+
   const elements = records.slice(scan.count - PAGE_RECORDS).map((r) => {
     // Decoding is repeated only when the format changes, not at each poll.
     if (r.format !== format) Object.assign(r, { format, element: record(scan.topic, r) });
     return r.element;
   });
+
   const emptyText = scan.isBusy && !shown.isLive ? "Loading…" : "No records were found.";
   return [
     toolbar(shown, hasMore),
@@ -284,6 +311,7 @@ export function recordsPage(parameters) {
   const first = [...model.topics.values()].find((topic) => !topic.internal);
   const query = shown.query ?? { topic: first?.name, ...Object.fromEntries(parameters) };
   if (!query.topic) return card("Records", null, empty("There are no topics."));
+
   update(query);
   return [form(query), card("Records", formatButtons(), results())];
 }

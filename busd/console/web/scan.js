@@ -29,8 +29,11 @@ export function newScan(topic, partitions, position, search) {
  * whether the scan `hasMore`. The records of one partition stay in the order of their offsets.
  */
 export function merge({ cursors, position, count }) {
+  // The top of each stack is the partition's next part: the oldest in a forward scan, and otherwise
+  // the newest.
   const sign = position ? -1 : 1;
   const stacks = cursors.map(({ parts }) => (position ? [...parts].reverse() : [...parts]));
+
   const records = [];
   const gaps = [];
   while (records.length < count) {
@@ -40,9 +43,11 @@ export function merge({ cursors, position, count }) {
       if (stack.length === 0) return;
       if (!best || sign * (stack.at(-1).timestamp - best.at(-1).timestamp) > 0) best = stack;
     });
+
     if (!best) break;
     records.push(best.pop());
   }
+
   return { records, gaps, hasMore: stacks.some((stack) => stack.length > 0) };
 }
 
@@ -55,10 +60,15 @@ function positionIn(scan, cursor, gap) {
 async function readGap(scan, cursor, gap) {
   const { topic, search } = scan;
   const { partition } = cursor;
+
   cursor.requests++;
   const page = await get("records",
     { topic, partition, search, limit: PAGE_RECORDS, ...positionIn(scan, cursor, gap) });
   if (search && !page.is_filtered) throw new Error("the leader's busd is too old to search");
+
+  // The response may reach beyond the gap, into records that the cursor already has. Keep only what
+  // is within both the gap and the log. A forward scan needs no gap before the response. If the
+  // response has covered nothing, a gap after it would only repeat the same request.
   const from = Math.max(gap.from, page.start_offset);
   const to = Math.min(gap.to, page.end_offset);
   const covered = page.next_offset - page.offset;
@@ -69,10 +79,13 @@ async function readGap(scan, cursor, gap) {
   ].filter((part) => part && !(part.from >= part.to));
   for (const record of page.records) record.partition = partition;
   cursor.parts.splice(cursor.parts.indexOf(gap), 1, ...found);
-  // A little less, since a request that falls short of the gap's end costs another one.
+
+  // The next step backwards is a little shorter than this response, because a request that falls
+  // short of the gap's end costs another one.
   cursor.span = Math.max(PAGE_RECORDS, Math.floor(0.9 * covered));
   cursor.start = page.start_offset;
   cursor.firstOffset ??= page.offset;
+
   if (gap.to > page.end_offset) {
     cursor.end = page.end_offset;
     cursor.parts = cursor.parts.filter((part) => startOf(part) < cursor.end); // after a truncation
@@ -90,6 +103,8 @@ function nextGaps(scan) {
 async function readGaps(scan) {
   scan.requestsLeft = REQUESTS_MAX;
   for (const cursor of scan.cursors) cursor.error = null;
+
+  // A loop that is already running continues with the new limit.
   if (scan.isBusy) return;
   scan.isBusy = true;
   for (let gaps; scan.requestsLeft > 0 && (gaps = nextGaps(scan)).length > 0; ) {
@@ -113,12 +128,18 @@ export function fill(scan) {
 export function follow(scan, partitions) {
   for (const cursor of scan.cursors) {
     const { parts, end, start } = cursor;
+
+    // A live tail reads only from `floor` on, so that it does not resume an unfinished search
+    // through the older records at each poll.
     cursor.floor = end ?? 0;
     if (!isOpen(parts.at(-1)) && partitions[cursor.partition]?.log?.end_offset !== end)
       parts.push({ from: end, to: Infinity });
+
+    // The oldest parts become one gap, which is read again if the user turns to them.
     const excess = parts.length - LIVE_PARTS_MAX;
     if (excess > 1) parts.splice(0, excess, { from: start, to: startOf(parts[excess]) });
   }
+
   return readGaps(scan);
 }
 
