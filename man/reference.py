@@ -129,6 +129,8 @@ def add_command_headings(manual, commands):
 def manual_page(build, path, commands):
     """Returns the name of a manual, such as "busd(8)", and its Markdown."""
     source = path.read_text("utf-8")
+
+    # A marker replaces each table that has a page of its own, and becomes a link below.
     source = re.sub(rf"\.Bl .*\n@TABLE ({'|'.join(TABLES)})@\n\.El", r".Pp\nMOVED \1", source)
     manual = parse(build, source)
     add_command_headings(manual, commands)
@@ -149,8 +151,10 @@ def link_manuals(text, manuals, directory):
         section = rf"[“\[]?\b(?P<section>{sections})(?:”|\]\(#[\w-]+\))? in "
 
         def link(match):
+            # The pattern also matches code and titles, so that the names in them get no link.
             if not match["name"]:
                 return match[0]
+
             target = directory + file_name(name)
             if match["section"]:
                 return f"[{match['section']} in {name}]({target}#{anchor(match['section'])})"

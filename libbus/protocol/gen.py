@@ -56,6 +56,7 @@ def parse_range(text):
     """Parses '3+', '0-7' or '2' and returns (first, last)."""
     found = re.fullmatch(r"(\d+)(?:(\+)|-(\d+))?", text)
     require(found, f"invalid version range {text}")
+
     first = int(found[1])
     last = NEVER if found[2] else int(found[3] or first)
     require(first <= last, f"empty version range {text}")
@@ -68,6 +69,7 @@ class Field:
         self.alias = alias or singular(self.name)
         self.array = kind == "[" or kind.startswith(":[]")
         self.type = "struct" if kind in "[{" else kind.lstrip(":[]")
+
         self.versions = (0, NEVER)
         self.null = (NEVER, NEVER)
         self.tag = -1
@@ -75,6 +77,7 @@ class Field:
         self.value = 0
         self.fields = []
         self.struct = None  # C name of the struct, once known
+
         require(self.type == "struct" or self.type in TYPES, f"unknown type of {name}: {kind}")
 
     def modify(self, token):
@@ -96,6 +99,7 @@ class Field:
         first = max(self.versions[0], versions[0])
         last = min(self.versions[1], versions[1])
         require(first <= last, f"{self.name} is not in any version")
+
         if self.tag >= 0:
             require(first >= flexible, f"{self.name} is tagged before the flexible versions")
         if self.type == "struct" and not self.array:
@@ -105,6 +109,7 @@ class Field:
             _, _, low, high = TYPES[self.type]
             plain = self.value == 0 or not self.array
             require(plain and low <= self.value <= high, f"invalid default for {self.name}")
+
         check_fields(self.fields, (first, last), flexible)
 
     def c_type(self):
@@ -117,28 +122,35 @@ class Field:
 def check_fields(fields, versions, flexible):
     names = [f.name for f in fields] + [f"{f.name}_count" for f in fields if f.array]
     require(len(names) == len(set(names)), f"duplicate name among {', '.join(names)}")
+
     tags = [f.tag for f in fields if f.tag >= 0]
     require(tags == sorted(set(tags)), f"tags {tags} are not in ascending order")
+
     for field in fields:
         field.check(versions, flexible)
 
 
 def parse_fields(text):
     """Returns the tree of fields that `text` describes."""
+    # `open_lists` has an entry for each open bracket: the fields so far, and their parent. `field`
+    # is the one to which a modifier, such as a version range, applies.
     top = []
     open_lists = [(top, None)]
     field = None
+
     at = 0
     text = text.strip()
     while at < len(text):
         token = TOKEN.match(text, at)
         require(token, f"cannot parse: {text[at:at + 40]}")
         at = token.end()
+
         if token["name"]:
             field = Field(token["name"], token["alias"], token["type"])
             open_lists[-1][0].append(field)
             if token["type"] in "[{":
                 open_lists.append((field.fields, field))
+                # The modifiers of a struct follow its closing bracket.
                 field = None
         elif token["close"]:
             require(len(open_lists) > 1, "unmatched closing bracket")
@@ -147,6 +159,7 @@ def parse_fields(text):
         else:
             require(field, f"{token[0]} does not follow a field")
             field.modify(token)
+
     require(len(open_lists) == 1, "unclosed bracket")
     return top
 
@@ -160,6 +173,7 @@ class Message:
         self.api = api
         self.fields = parse_fields(text)
         check_fields(self.fields, api.versions, api.flexible)
+
         self.structs = []  # (C name, title, fields), inner ones first
         self.collect(self.struct, self.title, self.fields)
 
@@ -175,14 +189,17 @@ class Api:
     def __init__(self, words):
         require(len(words) >= 3 and words[1].isdigit(), "expected: api KEY Name ...")
         self.key, self.name = int(words[1]), words[2]
+
         options = dict(word.split("=", 1) for word in words[3:])
         self.versions = parse_range(options.pop("versions"))
         require(self.versions[1] != NEVER, "the version range needs an upper bound")
         self.announced = int(options.pop("announced", self.versions[0]))
+
         flexible = options.pop("flexible")
         self.flexible = NEVER if flexible == "none" else parse_range(flexible)[0]
         self.listeners = options.pop("listeners", ",".join(LISTENERS)).split(",")
         require(set(self.listeners) <= set(LISTENERS), f"unknown listeners {self.listeners}")
+
         require(not options, f"unknown options {options}")
         self.request = self.response = None
 
@@ -196,12 +213,14 @@ class Data:
     def __init__(self, words, text):
         require(len(words) >= 2, "expected: data Name ...")
         self.name = words[1]
+
         options = dict(word.split("=", 1) for word in words[2:])
         self.versions = parse_range(options.pop("versions"))
         require(self.versions[1] != NEVER, "the version range needs an upper bound")
         flexible = options.pop("flexible")
         self.flexible = NEVER if flexible == "none" else parse_range(flexible)[0]
         require(not options, f"unknown options {options}")
+
         self.content = Message(self, "", text)
 
     def messages(self):
@@ -211,6 +230,7 @@ class Data:
 def parse_data(block):
     found = re.fullmatch(r"(data [^\n]*)\n\s+F\b(.*)", block, re.S)
     require(found, f"a data block needs F: {block[:40]}")
+
     try:
         return Data(found[1].split(), found[2])
     except (SchemaError, ValueError, KeyError) as error:
@@ -220,7 +240,9 @@ def parse_data(block):
 def parse(path):
     """Returns the file's APIs, sorted by key, and its data structures."""
     with open(path, encoding="utf-8") as file:
+        # A comment needs white space after its #, because #t and #nul are modifiers.
         lines = [line for line in file if not re.match(r"\s*#(\s|$)", line)]
+
     apis = []
     data = []
     for block in re.split(r"^(?=api |data )", "".join(lines), flags=re.M):
@@ -229,6 +251,7 @@ def parse(path):
         if block.startswith("data "):
             data.append(parse_data(block))
             continue
+
         found = re.fullmatch(r"(api [^\n]*)\n\s+Q\b(.*?)\n\s+R\b(.*)", block, re.S)
         require(found, f"an api block needs Q and R: {block[:40]}")
         try:
@@ -238,6 +261,7 @@ def parse(path):
         except (SchemaError, ValueError, KeyError) as error:
             raise SchemaError(f"{found[1]}: {error}") from error
         apis.append(api)
+
     apis.sort(key=lambda api: api.key)
     keys = [api.key for api in apis]
     require(len(keys) == len(set(keys)), "duplicate API key")
@@ -250,17 +274,20 @@ def versions_comment(field):
     notes = []
     if (first, last) != (0, NEVER):
         notes.append(f"v{first}+" if last == NEVER else f"v{first}-{last}")
+
     if field.null[0] == 0 and field.null[1] == NEVER:
         notes.append("may be null")
     elif field.null[0] != NEVER:
         last = "+" if field.null[1] == NEVER else f"-{field.null[1]}"
         notes.append(f"may be null in v{field.null[0]}{last}")
+
     if field.tag >= 0:
         notes.append(f"tag {field.tag}")
     if field.holds_nul:
         notes.append("NUL is WIRE_NUL")
     if field.value:
         notes.append(f"default {field.value}")
+
     return f" /* {', '.join(notes)} */" if notes else ""
 
 
@@ -271,6 +298,8 @@ def write_struct(out, struct, fields):
         if field.array:
             null = " /* -1: null */" if field.null[0] != NEVER else ""
             out.append(f"    int32_t {field.name}_count;{null}")
+
+    # C does not permit a struct without members.
     if not fields:
         out.append("    char empty; /* the message has no fields */")
     out.append("};\n")
@@ -282,6 +311,7 @@ def write_structs(out, title, described):
         "never flexible" if described.flexible == NEVER else f"flexible from v{described.flexible}"
     )
     out.append(f"/* {title}, {text}, {flexible} */\n")
+
     for message in described.messages():
         for struct, _, fields in message.structs:
             write_struct(out, struct, fields)
@@ -302,10 +332,12 @@ def header(apis, data):
     ]
     out += [f"    API_{snake(api.name).upper()} = {api.key}," for api in apis]
     out.append("};\n")
+
     for api in apis:
         write_structs(out, f"{api.name} (key {api.key})", api)
     for content in data:
         write_structs(out, content.name, content)
+
     out.append("#endif")
     return "\n".join(out) + "\n"
 
@@ -314,7 +346,10 @@ def field_initializer(struct, field):
     kind = "STRUCT" if field.type == "struct" else TYPES[field.type][0]
     count = f"offsetof(struct {struct}, {field.name}_count)" if field.array else "0"
     inner = f"&{field.struct}_schema" if field.struct else "NULL"
+
+    # C reads a negative literal as the negation of a positive one, and 2**63 does not fit.
     value = "INT64_MIN" if field.value == -(2**63) else f"{field.value}LL"
+
     return (
         f'    {{.name = "{field.name}", .type = FIELD_{kind}, .array = {str(field.array).lower()},'
         f" .first = {field.versions[0]}, .last = {field.versions[1]},\n"
@@ -325,10 +360,12 @@ def field_initializer(struct, field):
 
 
 def write_schema(out, message, struct, title, fields):
+    # C does not permit an empty array.
     if fields:
         out.append(f"static const struct field {struct}_fields[] = {{")
         out += [field_initializer(struct, field) for field in fields]
         out.append("};\n")
+
     api = message.api
     out.append(f"const struct schema {struct}_schema = {{")
     out.append(f'    .name = "{title}",')
@@ -345,10 +382,12 @@ def source(apis, data):
         " */",
         '#include "protocol/apis.h"\n',
     ]
+
     for described in apis + data:
         for message in described.messages():
             for struct, title, fields in message.structs:
                 write_schema(out, message, struct, title, fields)
+
     out.append("const struct api_info api_table[] = {")
     for api in apis:
         listeners = " | ".join(LISTENERS[name] for name in api.listeners)
@@ -362,16 +401,19 @@ def source(apis, data):
         )
     out.append("};\n")
     out.append("const size_t api_table_count = sizeof api_table / sizeof api_table[0];")
+
     return "\n".join(out) + "\n"
 
 
 def main(arguments):
     if len(arguments) != 3:
         sys.exit(__doc__.strip())
+
     try:
         apis, data = parse(arguments[1])
     except (SchemaError, OSError) as error:
         sys.exit(f"gen.py: {arguments[1]}: {error}")
+
     os.makedirs(arguments[2], exist_ok=True)
     for name, text in (("messages.h", header(apis, data)), ("messages.c", source(apis, data))):
         with open(os.path.join(arguments[2], name), "w", encoding="utf-8") as file:
