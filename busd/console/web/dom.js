@@ -116,7 +116,8 @@ export function table(id, columns, rows, emptyText) {
   const heading = (column, i) => {
     const onclick = () => {
       // A second click reverses the order. Numbers start with the largest.
-      state.sign = state.column === i ? -state.sign : column.isNumber ? -1 : 1;
+      if (state.column === i) state.sign = -state.sign;
+      else state.sign = column.isNumber ? -1 : 1;
       state.column = i;
       redraw();
     };
@@ -143,5 +144,6 @@ export function table(id, columns, rows, emptyText) {
 /** Compares numbers or strings. An unknown value is the smallest. */
 export function compare(a, b) {
   if (a == null || b == null) return (a != null) - (b != null);
-  return a < b ? -1 : a > b ? 1 : 0;
+  if (a < b) return -1;
+  return a > b ? 1 : 0;
 }

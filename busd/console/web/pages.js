@@ -180,6 +180,12 @@ function replicationState(topics) {
   return behind > 0 ? [`${count(behind)} under-replicated`, "warn"] : ["in sync", "good"];
 }
 
+/** Returns the class of the tile that counts the brokers, of which `up` are available. */
+function brokersClass(controller, up) {
+  if (controller < 0) return "bad";
+  return up < model.brokers.length ? "warn" : "";
+}
+
 export function overviewPage() {
   const topics = allTopics();
   const groups = [...model.groups.values()];
@@ -196,7 +202,7 @@ export function overviewPage() {
   return [
     h("div.tiles",
       tile("Brokers up", `${up} of ${model.brokers.length}`, controller != null && role,
-        controller < 0 ? "bad" : up < model.brokers.length ? "warn" : ""),
+        brokersClass(controller, up)),
       tile("Partitions", count(partitions), ...replicationState(topics)),
       tile("Records per second", total(model.total.recordRate, rate),
         [total(model.total.byteRate, byteRate), ` in ${plural(userTopics().length, "topic")}`]),
@@ -379,12 +385,17 @@ const jobColumns = () => [
   numberColumn("Oldest", (o) => o.oldest_ms, duration, true),
 ];
 
+function lastContact(silenceMs) {
+  if (silenceMs < 0) return "never";
+  if (silenceMs === 0) return "now";
+  return `${duration(silenceMs)} ago`;
+}
+
 const linkColumns = () => [
   nameColumn("Link", "group", (g) => g.name),
   { title: "State", order: (g) => g.link.state,
     cell: (g) => badge(g.link.state, g.link.state === "connected" ? "good" : "warn") },
-  numberColumn("Last contact", (g) => g.link.silence_ms,
-    (ms) => (ms < 0 ? "never" : ms === 0 ? "now" : `${duration(ms)} ago`), true),
+  numberColumn("Last contact", (g) => g.link.silence_ms, lastContact, true),
   numberColumn("Lag", (g) => g.link.lag, count),
   numberColumn("Waiting", (g) => g.link.waiting, count),
   numberColumn("Skipped", (g) => g.link.skipped, count, true),

@@ -95,7 +95,8 @@ function prettyJson(text) {
     if (token === "{" || token === "[") return (depth++, token + newLine());
     if (token === "}" || token === "]") return (depth--, newLine() + token);
     if (token === "," || token === ":") return token + (token === "," ? newLine() : " ");
-    const kind = tokens[i + 1] === ":" ? "key" : token.startsWith('"') ? "string" : "literal";
+    if (tokens[i + 1] === ":") return h("span.json-key", token);
+    const kind = token.startsWith('"') ? "string" : "literal";
     return h(`span.json-${kind}`, token);
   });
 }
