@@ -139,16 +139,19 @@ TEST_F(Binding, RecordsKeepTheirParts)
     CHECK(sent.partition == 0 && sent.offset == 0 && sent.timestamp == at(0));
     Message many[] = {{.headers = headers}, {.value = "v", .headers = std::span(headers, 1)}};
     CHECK(topic.send_many(many) == 2);
+
     Consumer consumer = reader();
     Record record = consumer.poll(patience)[0];
     CHECK(record.topic() == name && record.offset() == 0 && record.timestamp() == at(0));
     CHECK(record.key().text() == "k" && !record.value().is_null() && record.value().size() == 0);
     CHECK(record.headers().size() == 3 && record.header("a")->text() == "2");
     CHECK(record.header("null")->is_null() && !record.header("none"));
+
     Records records = consumer.poll(patience);
     CHECK(records[0].key().is_null() && records[0].value().is_null());
     CHECK(records[0].copy().headers.size() == 3 && records[1].copy().headers.at(0).second == "1");
     FAILS(INVALID_ARGUMENT, records[2]);
+
     CHECK(consumer.path(name, 0).kind == BUS_PATH_DIRECT && topic.path(0).kind == BUS_PATH_DIRECT);
     CHECK(consumer.counters().records == 3 && producer.counters().records == 3);
 }
@@ -162,11 +165,13 @@ TEST_F(Binding, ErrorsHaveCodeAndText)
         CHECK(error.name() == "DAEMON_UNAVAILABLE" && error.retriable());
         CHECK(std::string_view(error.what()).find("/nonexistent") != std::string_view::npos);
     }
+
     FAILS(INVALID_CONFIG, Producer(bus, {{"acks", "some"}}));
     FAILS(UNKNOWN_TOPIC_OR_PARTITION, producer.topic("absent"));
     FAILS(UNKNOWN_TOPIC_OR_PARTITION, topic.send({.partition = 1}));
     FAILS(INVALID_ARGUMENT, producer.topic(name + '\0'));
     FAILS(INVALID_TIMESTAMP, topic.send({.timestamp = at(-1)}));
+
     pretended_version = "0.99.0";
     Bus later;
     pretended_version = "0.0.9";
@@ -182,20 +187,24 @@ TEST_F(Binding, HeldRecordsOutliveRecyclingAndTheirConsumer)
     topic = producer.topic(name);
     Header headers[] = {{"h", "v"}};
     topic.send({.key = "k", .value = "first", .headers = headers});
+
     Consumer consumer = reader(), other = reader();
     Record record = consumer.poll(patience)[0];
     const std::byte *address = record.value().data();
     std::vector<HeldRecord> held{consumer.hold(record)};
     FAILS(INVALID_ARGUMENT, other.hold(record));
     FAILS(INVALID_ARGUMENT, consumer.hold(*held[0]));
+
     (void)consumer.poll(0s);
     FAILS(WRONG_STATE, consumer.hold(record));
     consumer.close();
     other.close();
+
     std::string filler(1 << 19, 'x');
     for (int i = 0; i < 16; i++)
         topic.send({.value = filler});
     CHECK(admin.offsets(name, 0).start > 0);
+
     std::thread([&, last = std::move(held[0])] {
         CHECK(last->topic() == name && last->key().text() == "k" && last->offset() == 0);
         CHECK(last->value().data() == address && last->value().text() == "first");
@@ -216,11 +225,13 @@ TEST_F(Binding, StaleRecordsThrow)
             c = reader();
             (void)c.poll(patience);
         }};
+
     for (auto &invalidate : invalidations) {
         Consumer consumer = reader();
         Records records = consumer.poll(patience);
         Record record = records[1];
         CHECK(consumer.position(name, 0) == 2 && record.value().text() == "b");
+
         invalidate(consumer);
         EXPECT_THROW(record.value(), StaleRecord);
         FAILS(WRONG_STATE, record.headers());
@@ -234,17 +245,21 @@ TEST_F(Binding, ClosedAndMovedHandlesThrow)
     Waker waker = consumer.waker();
     Consumer moved = std::move(consumer);
     FAILS(WRONG_STATE, consumer.poll());
+
     moved.close();
     moved.close();
     waker.wake();
     FAILS(WRONG_STATE, moved.commit());
+
     Topic other = std::move(topic);
     FAILS(WRONG_STATE, topic.send({}));
+
     producer.close();
     producer.close();
     FAILS(WRONG_STATE, producer.flush());
     FAILS(WRONG_STATE, other.send_async({}));
     FAILS(WRONG_STATE, other.loan(1));
+
     Bus taken = std::move(bus);
     CHECK(taken.connected());
     FAILS(WRONG_STATE, Consumer(bus));
@@ -256,6 +271,7 @@ TEST_F(Binding, HandlesMayBeDestroyedInAnyOrder)
     std::optional<Producer> lingering(std::in_place, *own, Config{{"linger.ms", "60000"}});
     std::optional<Topic> handle = lingering->topic(name);
     Consumer consumer(*own);
+
     own.reset();
     handle->send_async({.value = "queued"});
     auto loan = handle->loan(1);
@@ -263,6 +279,7 @@ TEST_F(Binding, HandlesMayBeDestroyedInAnyOrder)
     lingering.reset();
     loan.bytes()[0] = std::byte{'x'};
     CHECK(loan.commit().offset == 1);
+
     consumer.assign({{name}});
     CHECK(first(consumer).value == "queued");
     CHECK(first(consumer).value == "x");
@@ -283,18 +300,22 @@ TEST_F(Binding, Loans)
         FAILS(INVALID_ARGUMENT, dropped.truncate(101));
         std::thread([&] { FAILS(WRONG_STATE, dropped.commit()); }).join();
     }
+
     FAILS(INVALID_ARGUMENT, topic.loan(1, {.value = "x"}));
     FAILS(MESSAGE_TOO_LARGE, topic.loan(SIZE_MAX));
+
     Header headers[] = {{"type", "pose"}};
     auto pose = topic.loan<Pose>({.key = "k", .headers = headers});
     pose->x = 1.5;
     CHECK(pose.commit().offset == 0);
     FAILS(WRONG_STATE, pose->x);
     FAILS(WRONG_STATE, pose.commit());
+
     auto shortened = topic.loan(100);
     std::memcpy(shortened.bytes().data(), "short", 5);
     shortened.truncate(5);
     shortened.commit();
+
     Consumer consumer = reader();
     Record record = consumer.poll(patience)[0];
     CHECK(record.value_as<Pose>().x == 1.5 && record.copy_value_as<Pose>().step == 7);
@@ -308,9 +329,11 @@ TEST_F(Binding, MisalignedValuesThrow)
     Pose pose{.x = 2};
     Message messages[] = {{.value = Bytes::of(pose)}, {.value = Bytes::of(pose)}};
     CHECK(topic.send_many(messages) == 2);
+
     Consumer plain = reader(), aligning = reader({{"value.alignment", "16"}});
     Records records = plain.poll(patience);
     FAILS(INVALID_ARGUMENT, records[0].value_as<Pose>().x + records[1].value_as<Pose>().x);
+
     records = aligning.poll(patience);
     CHECK(records[0].value_as<Pose>().x + records[1].value_as<Pose>().x == 4);
 }
@@ -330,6 +353,7 @@ TEST_F(Binding, DeliveryCallbacks)
         }
     });
     topic = producer.topic(name);
+
     topic.send_async({.opaque = 0});
     FAILS(INVALID_FORMAT, producer.flush());
     producer.flush();
@@ -344,6 +368,7 @@ TEST_F(Binding, CloseDeliversWhatItsCallbacksSend)
             topic.send_async({});
     });
     topic = producer.topic(name);
+
     topic.send_async({});
     producer.close(patience);
     CHECK(reports == 2 && admin.offsets(name, 0).end == 2);
@@ -356,6 +381,7 @@ TEST_F(Binding, FailedDeliveriesAreReported)
         [&](const DeliveryReport &report) { failure = report.error; });
     topic = producer.topic(name); // a temporary handle would send the batch when it is destroyed
     topic.send_async({});
+
     admin.delete_topic(name);
     FAILS(UNKNOWN_TOPIC_OR_PARTITION, producer.close());
     CHECK(failure && std::string_view(failure->what()).find(name) != std::string_view::npos);
@@ -376,6 +402,7 @@ TEST_F(Binding, DeliveryCallbackDestroysItsProducer)
                 handle.reset();
                 own.reset();
             });
+
         handle = own->topic(name);
         handle->send_async({});
         if (*linger != '0')
@@ -388,14 +415,18 @@ TEST_F(Binding, SeekPauseAndWait)
 {
     send_three();
     Consumer consumer = reader();
+
     consumer.seek(name, 0, at(1500));
     CHECK(first(consumer).value == "b");
+
     consumer.seek(name, 0, 2);
     consumer.pause(name, 0);
     CHECK(consumer.poll(0s).empty() && consumer.end_offset(name, 0) == 3);
+
     consumer.resume(name, 0);
     pollfd ready{consumer.fd(), POLLIN, 0};
     CHECK(poll(&ready, 1, 60000) == 1 && first(consumer).value == "c");
+
     std::thread waking([waker = consumer.waker()] { waker.wake(); });
     CHECK(consumer.poll().empty());
     waking.join();
@@ -419,6 +450,7 @@ TEST_F(Binding, GroupsRebalanceAndCommit)
             change.commit();
         }
     });
+
     consumer.subscribe({name});
     CHECK(first(consumer).value == "b");
 
@@ -431,13 +463,16 @@ TEST_F(Binding, GroupsRebalanceAndCommit)
     CHECK(group.state == "Stable" && group.members.at(0).assignment.at(0).topic == name);
     CHECK(group.members.at(0).type == group.type && group.members.at(0).epoch == group.epoch);
     CHECK(group.type == "consumer" && group.epoch > 0);
+
     consumer.commit({{name, 0, 1}});
     CHECK(consumer.committed(name, 0) == 1);
+
     consumer.commit_async({{name, 0, 2}}, [](const auto &error, const auto &offsets) {
         CHECK(!error && offsets.at(0).offset == 2);
         throw_ours();
     });
     FAILS(INVALID_FORMAT, first(consumer));
+
     consumer.unsubscribe();
     CHECK(events == std::vector<int>{BUS_ASSIGNED, BUS_REVOKED});
     CHECK(consumer.committed(name, 0) == 3);
@@ -447,6 +482,7 @@ TEST_F(Binding, CallbackUsesConsumerDuringDestruction)
 {
     send_three();
     bool was_refused = false;
+
     {
         Consumer consumer(bus, {{"group.id", name}});
         consumer.on_rebalance([&](Rebalance &change) {
@@ -463,6 +499,7 @@ TEST_F(Binding, ExceptionsLoseNoRecords)
 {
     send_three();
     Config group{{"group.id", name}, {"auto.commit.interval.ms", "600000"}};
+
     FAILS(INVALID_FORMAT, [&] {
         Consumer consumer(bus, group);
         consumer.on_rebalance([](Rebalance &) { throw_ours(); });
@@ -471,6 +508,7 @@ TEST_F(Binding, ExceptionsLoseNoRecords)
         CHECK(consumer.poll(patience)[0].value().text() == "a");
         throw_ours();
     }());
+
     Consumer successor(bus, group);
     CHECK(successor.committed(name, 0).value_or(0) == 0);
 }
@@ -479,17 +517,20 @@ TEST_F(Binding, ResetAndLogCallbacks)
 {
     send_three();
     admin.delete_records(name, 0, 2);
+
     std::atomic<int> warnings = 0;
     Bus logging({}, [&](bus_log_level level, std::string_view) {
         warnings += level == BUS_LOG_WARNING;
         FAILS(WRONG_STATE, admin.topics());
         throw_ours();
     });
+
     std::optional<Consumer> consumer(std::in_place, logging);
     consumer->on_reset([&](const TopicPartition &from, std::int64_t to) {
         CHECK(from == TopicPartition{name, 0, 0} && to == 2);
         consumer.reset();
     });
+
     consumer->assign({{name, 0, 0}});
     Records records = consumer->poll(patience);
     CHECK(!consumer && warnings > 0);
@@ -502,6 +543,7 @@ TEST_F(Binding, LatestValue)
     Consumer consumer(bus, {{"consume.mode", "latest"}});
     consumer.assign({{"^Latest", all_partitions, offset_last}});
     CHECK(first(consumer).offset == 2);
+
     send_three();
     CHECK(first(consumer).offset == 5 && consumer.counters().superseded_records == 2);
 
@@ -593,10 +635,12 @@ TEST_F(Binding, StopRepeatsNothing)
     send_three();
     std::string seen;
     Stopper stopper;
+
     for (bool reads_size : {false, true}) {
         Consumer consumer(bus, {{"group.id", name}});
         consumer.subscribe({name});
         stopper = consumer.stopper();
+
         while (auto records = consumer.poll()) {
             CHECK(!reads_size || records.size() == 2);
             for (const auto &record : records) {
@@ -606,6 +650,7 @@ TEST_F(Binding, StopRepeatsNothing)
         }
         seen += "|";
     }
+
     CHECK(seen == "a|bc|" && stopper.is_stopped());
     stopper.stop(); // its consumer is destroyed
 }
@@ -616,6 +661,7 @@ TEST_F(Binding, TransactionForEachRecord)
     Config config{{"transactional.id", name}, {"group.id", name}, {"enable.auto.commit", "false"}};
     Producer writer(bus, config);
     Consumer consumer = reader(config);
+
     for (const auto &record : consumer.poll(patience)) {
         Transaction transaction(writer, consumer);
         if (record.offset() == 2)
@@ -642,6 +688,7 @@ TEST_F(Binding, Jobs)
     send_three();
     create_queue();
     CHECK(!admin.ensure_queue(name));
+
     Queue queue(bus, name);
     std::string seen;
     auto handler = [&](Job &job) {
@@ -658,10 +705,12 @@ TEST_F(Binding, Jobs)
             queue.stop();
         }
     };
+
     queue.run(handler);
     CHECK(seen == "01 02 11 21 ");
     queue.commit();
     queue.close();
+
     Consumer dead(bus);
     dead.assign({{name + ".dead"}});
     CHECK(std::ranges::any_of(first(dead).headers, [](const auto &header) {
@@ -682,20 +731,25 @@ TEST_F(Binding, SettingsAndClosing)
 {
     send_three();
     FAILS(INVALID_CONFIG, Consumer(bus, {{"client.id", "other"}}));
+
     Bus grouped({{"group.id", "inherited"}});
     Queue(grouped, name).poll(patience).value().accept();
     CHECK(admin.describe_group(name).type == "share");
+
     Queue queue(bus, name, {{"group.id", "inherited"}});
     queue.poll(patience).value().accept();
+
     Consumer reader(grouped);
     reader.assign({{name}});
     first(reader);
     reader.close(patience); // commits nothing for the inherited group
+
     Consumer intruder(grouped, {{"enable.auto.commit", "true"}});
     intruder.assign({{name}});
     first(intruder);
     FAILS(GROUP_ID_NOT_FOUND, intruder.close(patience)); // it is the queue's share group
     intruder.close();
+
     queue.close(patience);
 }
 
@@ -706,6 +760,7 @@ TEST_F(Binding, LeavingALoopReleasesItsJobs)
     std::atomic<int> drops = 0;
     Consumer worker(counting(drops), {{"group.id", name}});
     worker.subscribe_shared({name});
+
     Records jobs = worker.poll(patience);
     HeldRecord held = worker.hold(jobs[0]);
     leave_at_b(jobs, [] {});
@@ -717,6 +772,7 @@ TEST_F(Binding, LeavingALoopReleasesItsJobs)
             worker.ack(job);
         }
     }
+
     worker.ack(*held);
     worker.close();
     CHECK(deliveries[1] == 2 && deliveries[2] == 1 && drops == 1);
@@ -728,6 +784,7 @@ TEST_F(Binding, JobsMoveToOtherThreads)
     create_queue();
     std::atomic<int> drops = 0;
     Queue queue(counting(drops), name, {{"max.poll.records", "1"}});
+
     pollfd ready{queue.fd(), POLLIN, 0};
     std::optional<Job> dropped;
     while (!dropped && poll(&ready, 1, 60000) == 1)
@@ -741,6 +798,7 @@ TEST_F(Binding, JobsMoveToOtherThreads)
         if (threads.size() == 3)
             queue.stop();
     });
+
     CHECK(queue.wait_for_jobs(patience));
     queue.close();
     CHECK(drops == 1 && admin.group_offsets(name).at(0).lag == 0);
@@ -752,6 +810,7 @@ TEST_F(Binding, JobsOutliveTheirQueueAndTheHoldLimit)
     admin.create_topic(name, {.partitions = 1, .memory_bytes = 4 << 20});
     topic = producer.topic(name);
     std::optional<Queue> queue(std::in_place, bus, name, Config{{"max.held.segments", "1"}});
+
     Header headers[] = {{"h", "v"}};
     std::string value(1 << 19, 'x');
     std::vector<Job> jobs;
@@ -781,6 +840,7 @@ TEST_F(Binding, ServerKeepsItsGroup)
 TEST_F(Binding, RequestAndReply)
 {
     FAILS(NO_RESPONDERS, Requester(bus, "absent").request({}, patience));
+
     Server server(bus, name);
     CHECK(Requester(bus, name).fd() > 2);
     std::thread thread([&] {
@@ -790,12 +850,14 @@ TEST_F(Binding, RequestAndReply)
             return std::string(request.value().text()) + "!";
         });
     });
+
     topic.send({}); // not a request
     Requester requester(bus, name);
     Record reply = requester.request({.value = "a"}, patience);
     CHECK(reply.value().text() == "a!");
     FAILS(REMOTE_ERROR, requester.request({}, patience));
     FAILS(WRONG_STATE, reply.value());
+
     requester.cancel(requester.start({.value = "b"}, patience));
     std::int64_t bad = requester.start({}, patience),
                  good = requester.start({.value = ""}, forever);
@@ -804,15 +866,18 @@ TEST_F(Binding, RequestAndReply)
     FAILS(REMOTE_ERROR, failed.reply());
     RequestResult result = requester.poll().value();
     CHECK(result.id() == good && result.reply().value().text() == "!");
+
     server.stop();
     thread.join();
     FAILS(TIMED_OUT, requester.request({}, 1ms));
     CHECK(!requester.poll(0s));
+
     Waker interrupter = requester.waker();
     interrupter.wake();
     FAILS(INTERRUPTED, requester.request({}, patience));
     requester = Requester(bus, name);
     interrupter.wake(); // its requester is closed
+
     server.close(patience);
     server.close();
     FAILS(WRONG_STATE, server.consumer().fd());
@@ -825,6 +890,7 @@ TEST_F(Binding, ClosingAResponderDeliversItsReplies)
     Requester requester(bus, name);
     requester.start({}, patience);
     Record request = consumer.poll(patience)[0];
+
     responder.reply(request, {.value = "last"});
     responder.close(patience);
     FAILS(WRONG_STATE, responder.reply(request, {}));
@@ -840,6 +906,7 @@ TEST_F(Binding, CustomPartitioner)
         return key.is_null() ? 1 : std::stoi(*key.copy());
     });
     Topic out = custom.topic(name);
+
     CHECK(out.send({}).partition == 1 && out.send({.key = "2"}).partition == 2);
     CHECK(out.send({.key = "2", .partition = 0}).partition == 0);
     FAILS(INVALID_ARGUMENT, out.send({.key = "3"}));
@@ -853,8 +920,10 @@ TEST_F(Binding, SavedPositions)
     Record record = consumer.poll(patience)[0];
     consumer.flush_position(name, 0);
     std::string saved = consumer.save_position(name, 0);
+
     FAILS(INVALID_ARGUMENT, consumer.restore_position(name, 0, "1"));
     FAILS(WRONG_STATE, record.value());
+
     Consumer member(bus, {{"group.id", name}});
     member.on_rebalance([&](Rebalance &change) {
         if (change.event() == BUS_ASSIGNED)
@@ -863,8 +932,10 @@ TEST_F(Binding, SavedPositions)
         saved = change.save_position(name, 0);
         FAILS(WRONG_STATE, change.restore_position(name, 0, saved));
     });
+
     member.subscribe({name});
     CHECK(first(member).value == "b");
+
     member.close();
     consumer.restore_position(name, 0, saved);
     CHECK(consumer.position(name, 0) == 3);
@@ -878,8 +949,10 @@ TEST_F(Binding, TransactionsFenceAndCommitOffsets)
     Producer earlier(bus, config), writer(bus, config);
     Transaction fenced(earlier);
     earlier.topic(name).send({});
+
     writer.init_transactions(patience);
     FAILS(PRODUCER_FENCED, fenced.commit());
+
     Consumer consumer = reader(config);
     first(consumer);
     Transaction(writer, consumer).commit({{name, 0, 1}});
@@ -896,19 +969,23 @@ TEST_F(Binding, TransactionsCommitOrRewind)
     Topic out = writer.topic(name);
     Consumer consumer = reader(config);
     FAILS(INVALID_TXN_STATE, out.send({}));
+
     {
         Transaction dropped(writer, consumer);
         FAILS(INVALID_TXN_STATE, Transaction(writer));
         first(consumer);
         out.send({.value = "aborted"});
     }
+
     Transaction transaction(writer, consumer);
     OwnedRecord again = first(consumer);
     out.send_async({.value = "A"});
     transaction.commit();
     FAILS(WRONG_STATE, transaction.abort());
+
     OwnedRecord next = first(consumer);
     CHECK(again.value == "a" && next.value == "A" && consumer.committed(name, 0) >= 3);
+
     Transaction last(writer, consumer);
     consumer.close();
     FAILS(WRONG_STATE, last.commit());
@@ -921,25 +998,32 @@ TEST_F(Binding, Administration)
     FAILS(TOPIC_ALREADY_EXISTS, admin.create_topic(name));
     CHECK(!admin.ensure_topic(name, {.partitions = 2}));
     CHECK(created && !admin.ensure_topic(name) && !admin.topics().empty());
+
     admin.add_partitions(name, 2);
     CHECK(admin.describe_topic(name).partitions.at(1).isr.size() == 1);
+
     admin.alter_topic(name, {{"retention.bytes", "12345678"}});
     CHECK(admin.topic_settings(name).at("retention.bytes") == "12345678");
     admin.alter_topic(name, {{"retention.bytes", std::nullopt}});
     CHECK(admin.topic_settings(name).at("retention.bytes") != "12345678");
+
     admin.alter_group(name, {{"consumer.session.timeout.ms", "1m"}});
     CHECK(admin.group_settings(name).at("consumer.session.timeout.ms") == "60000");
+
     int broker = std::stoi(admin.broker_settings().at("node.id"));
     admin.alter_broker(broker, {{"acls.max", "77"}});
     admin.alter_broker(std::nullopt, {{"acls.max", "88"}});
     CHECK(admin.broker_settings(broker).at("acls.max") == "77");
+
     CHECK(admin.find_offset(name, 0, at(1500)) == 1 && !admin.find_offset(name, 0, at(4000)));
     CHECK(admin.delete_records(name, 0, 1) == 1 && admin.offsets(name, 0).end == 3);
     FAILS(POLICY_VIOLATION, admin.compact(name));
+
     admin.set_group_offsets(name, {{name, 0, 1}, {name, 1, 0}});
     admin.delete_group_offsets(name, {{name, 1}});
     auto offsets = admin.group_offsets(name);
     CHECK(offsets.size() == 1 && offsets.at(0).lag == 2 && !admin.groups().empty());
+
     FAILS(UNKNOWN_MEMBER_ID, admin.remove_member(name, "absent"));
     admin.delete_group(name);
     FAILS(GROUP_ID_NOT_FOUND, admin.describe_group(name));

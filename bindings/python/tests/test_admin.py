@@ -15,15 +15,18 @@ class AdminTest(BusTest):
         admin.create_topic("t", exist_ok=True)
         with self.raises("TOPIC_ALREADY_EXISTS"):
             admin.create_topic("t", 2, config={"cleanup.policy": "delete"}, exist_ok=True)
+
         admin.add_partitions("t", 3)
         topic = admin.describe_topic("t")
         leader = topic.partitions[0].leader
         partitions = [(n, leader, [leader], [leader]) for n in range(3)]
         self.assertEqual(astuple(topic), ("t", partitions))
         self.assertEqual(admin.list_topics()["t"], topic)
+
         self.assertEqual(admin.topic_config("t")["retention.ms"], "5000000")
         admin.alter_topic("t", {"retention.ms": None})
         self.assertNotEqual(admin.topic_config("t")["retention.ms"], "5000000")
+
         admin.compact("t")
         admin.delete_topic("t")
         with self.raises("UNKNOWN_TOPIC_OR_PARTITION"):
@@ -32,10 +35,12 @@ class AdminTest(BusTest):
     def test_broker_settings(self):
         self.admin.alter_broker({"replica.lag.time.max.ms": 12345})
         self.assertEqual(self.admin.broker_config()["replica.lag.time.max.ms"], "12345")
+
         broker = int(self.admin.broker_config()["node.id"])
         self.admin.alter_broker({"acls.max": 77}, broker=broker)
         self.admin.alter_broker({"acls.max": 88})
         self.assertEqual(self.admin.broker_config(broker=broker)["acls.max"], "77")
+
         self.admin.alter_group("g", {"consumer.session.timeout.ms": "1m"})
         self.assertEqual(self.admin.group_config("g")["consumer.session.timeout.ms"], "60000")
 
@@ -49,19 +54,24 @@ class AdminTest(BusTest):
     def test_groups(self):
         admin, group = self.admin, self.topic
         self.fill(b"0", b"1", b"2")
+
         admin.alter_group_offsets(group, [self.at(1)])
         (offset,) = admin.group_offsets(group)
         self.assertEqual(astuple(offset), (self.topic, 0, 1, 3, 2, 0, 0, 0, -1))
+
         with self.member({"client.id": "me", "group.instance.id": "static"}) as member:
             self.assertEqual(member.poll(TIMEOUT).value(), b"1")
         (info,) = admin.list_groups()[group].members
         self.assertEqual((info.instance_id, info.client_id), ("static", "me"))
+
         with self.raises("NON_EMPTY_GROUP"):
             admin.delete_group(group)
         admin.remove_member(group, "static")
+
         admin.alter_group_offsets(group, [shmbus.TopicPartition(self.create_topic(), 0, 0)])
         admin.delete_group_offsets(group, [self.at()])
         self.assertEqual(len(admin.group_offsets(group)), 1)
+
         admin.delete_group(group)
         with self.raises("GROUP_ID_NOT_FOUND"):
             admin.describe_group(group)
@@ -69,6 +79,7 @@ class AdminTest(BusTest):
     def test_share_groups(self):
         admin, group = self.admin, self.topic
         self.fill(b"0", b"1", b"2")
+
         with shmbus.Queue(self.topic, config=self.config()) as queue:
             job = queue.poll(TIMEOUT)
             info = admin.list_groups()[group]
@@ -77,6 +88,7 @@ class AdminTest(BusTest):
             self.assertEqual(astuple(offset)[:-1], (self.topic, 0, 0, 3, 3, 1, 0, 0))
             self.assertGreater(offset.oldest_timestamp, 0)
             self.assertEqual(job.value(), b"0")
+
         admin.alter_group_offsets(group, [self.at(2)])
         self.assertEqual(admin.group_offsets(group)[0].lag, 1)
 
@@ -93,12 +105,15 @@ class AdminTest(BusTest):
         expected = self.admin.topic_config("reference")
         self.assertEqual(expected["storage.type"], "memory")
         self.assertEqual(expected["max.message.bytes"], str(8 << 20))
+
         for size in ("32m", 32 << 20):
             topic = self.create_topic(memory_bytes=size)
             self.assertEqual(self.admin.topic_config(topic), expected)
         self.admin.create_topic("reference", memory_bytes="32m", exist_ok=True)
+
         topic = self.create_topic(memory_bytes="32m", config={"max.message.bytes": 1000})
         self.assertEqual(self.admin.topic_config(topic), {**expected, "max.message.bytes": "1000"})
+
         for size in ("much", 0, (4 << 20) - 1):
             with self.raises("INVALID_CONFIG", "memory.bytes .* at least 4m"):
                 self.create_topic(memory_bytes=size)

@@ -27,6 +27,7 @@ class AsyncioTest(BusTest):
             async with self.producer({"direct": direct, "buffer.memory": "64k"}) as producer:
                 first = await producer.send_async(self.topic, b"first", timestamp=5)
                 sent = await asyncio.gather(*(producer.send_async(self.topic, v) for v in values))
+
             self.assertTrue(producer.closed)
             self.assertEqual(first, shmbus.Delivery(0, 0, 5))
             self.assertEqual([each.offset for each in sent], list(range(1, 301)))
@@ -42,6 +43,7 @@ class AsyncioTest(BusTest):
         await producer.send_async(self.topic)
         message = await consumer.poll_async()
         loan = lender.loan(other, 1)
+
         with self.bus.paused():
             sends = [producer.send_async(self.topic, bytes(10000)) for _ in range(20)]
             tasks = await start(*sends, producer.send_async(other), loan.commit_async())
@@ -51,6 +53,7 @@ class AsyncioTest(BusTest):
             tasks += await start(producer.close_async(), consumer.close_async())
             self.assertFalse([task for task in tasks if task.done()])
         await asyncio.gather(*tasks)
+
         self.assertEqual(len(self.values()), 21)
         self.assertEqual(self.admin.watermarks(other, 0), (0, 2))
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
@@ -59,6 +62,7 @@ class AsyncioTest(BusTest):
     async def test_attaching_a_partition_does_not_block_the_loop(self):
         topic, producer = self.create_topic(17), self.producer()  # too many to attach beforehand
         await producer.send_async(topic, partition=0)
+
         with self.bus.paused():
             (task,) = await start(producer.send_async(topic, partition=1))
             self.assertFalse(task.done())
@@ -68,11 +72,13 @@ class AsyncioTest(BusTest):
     async def test_a_full_log_does_not_block_the_loop(self):
         producer, tasks = self.producer(), []
         await producer.send_async(self.topic)
+
         with self.bus.paused():
             while not producer._worker:  # until a record has to wait for space
                 self.assertLess(len(tasks), 300)
                 tasks += await start(producer.send_async(self.topic, bytes(50000)))
             tasks += await start(producer.send_async(self.topic))  # fits, but must not overtake
+
         offsets = [each.offset for each in await asyncio.gather(*tasks)]
         self.assertEqual(offsets, list(range(1, len(tasks) + 1)))
 
@@ -81,6 +87,7 @@ class AsyncioTest(BusTest):
         """The topic needs no new segment for these records, so no send waits."""
         producer = self.producer()
         producer.send(self.topic)
+
         for _ in range(3):
             has_run = asyncio.Event()
             asyncio.get_running_loop().call_soon(has_run.set)
@@ -97,6 +104,7 @@ class AsyncioTest(BusTest):
                 self.assertFalse(patient.done() or caught.exception.retriable)
             with self.raises("NO_RESPONDERS"):
                 await patient
+
         with self.raises("WRONG_STATE", "closed"):
             await requester.request_async()
 
@@ -107,6 +115,7 @@ class AsyncioTest(BusTest):
             with self.bus.paused():  # the producer cannot open the topic
                 tasks = await start(*(producer.send_async(self.topic, v) for v in (b"a", b"b")))
                 self.assertEqual((len(producer), producer.flush(0.01)), (2, 2))
+
             finish(producer)
             self.assertEqual(self.values(), [b"a", b"b"])
             await asyncio.gather(*tasks)
@@ -116,15 +125,18 @@ class AsyncioTest(BusTest):
         producer = self.producer({"linger.ms": 600000})
         with self.raises("UNKNOWN_TOPIC_OR_PARTITION"):
             await producer.send_async("absent")
+
         producer.produce(self.topic)
         awaited, cancelled = await start(*(producer.send_async(self.topic) for _ in "ab"))
         cancelled.cancel()
         self.admin.alter_topic(self.topic, {"max.message.bytes": 10})
+
         with self.assertLogs("shmbus", "ERROR") as logs, self.raises("MESSAGE_TOO_LARGE"):
             await producer.flush_async()
         self.assertEqual(len([each for each in logs.output if "was cancelled" in each]), 1)
         with self.raises("MESSAGE_TOO_LARGE"):
             await awaited
+
         await producer.close_async()
         with self.raises("WRONG_STATE", "closed"):
             await producer.send_async(self.topic)
@@ -134,6 +146,7 @@ class AsyncioTest(BusTest):
         producer, errors = self.producer(), []
         asyncio.get_running_loop().set_exception_handler(lambda _, each: errors.append(each))
         producer.produce(self.topic, on_delivery=lambda *_: 1 / 0)
+
         self.assertEqual((await producer.send_async(self.topic)).offset, 1)
         self.assertEqual([type(each["exception"]) for each in errors], [ZeroDivisionError])
 
@@ -144,12 +157,14 @@ class AsyncioTest(BusTest):
             async with producer.loan(self.topic, 1) as loan:
                 loan.value[:] = value
         self.assertEqual(loan.delivery.offset, 1)
+
         with self.assertRaises(ZeroDivisionError):
             async with self.member() as consumer, producer.loan(self.topic, 1):
                 await consumer.poll_async()
                 await consumer.commit_async()
                 await consumer.poll_async()
                 1 / 0
+
         self.assertTrue(consumer.closed)
         self.assertEqual(self.values(), [b"a", b"b"])
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)

@@ -15,6 +15,7 @@ class CloseTest(BusTest):
 
     def test_a_failed_commit_is_raised(self):
         member = self.busy_member({"default.api.timeout.ms": "1h"})
+
         with self.bus.paused():
             for call in (member.commit, member.close):
                 with self.raises("TIMED_OUT"):
@@ -36,6 +37,7 @@ class CloseTest(BusTest):
         producer = self.producer({"linger.ms": "10m"})
         producer.produce(self.topic, b"a")
         self.admin.delete_topic(self.topic)
+
         with self.assertLogs("shmbus", "ERROR"), self.assertRaises(KeyError), producer:
             raise KeyError
 
@@ -43,6 +45,7 @@ class CloseTest(BusTest):
         self.fill(b"a")
         queue = shmbus.Queue(self.topic, config=self.config(SETTINGS))
         job = queue.poll(TIMEOUT)
+
         with self.bus.paused(), self.assertLogs("shmbus", "ERROR"), self.assertRaises(KeyError):
             with queue, job:
                 raise KeyError
@@ -53,6 +56,7 @@ class CloseTest(BusTest):
             queue.poll(TIMEOUT).accept()
             self.fill(b"b")
             queue.poll(TIMEOUT).accept()
+
             self.bus.kill()
             self.bus.start()
             self.fill(b"c")

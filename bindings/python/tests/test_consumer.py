@@ -15,9 +15,11 @@ class ConsumerTest(BusTest):
         consumer.assign([shmbus.TopicPartition(f"^{self.topic}$", offset=shmbus.OFFSET_LAST)])
         self.assertEqual(consumer.assignment(), [self.at()])
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"b")
+
         self.fill(b"c", b"d", b"e")
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"e")
         self.assertEqual(consumer.counters()["superseded_records"], 2)
+
         with self.assertRaisesRegex(ValueError, "with an offset"):
             self.consumer({"group.id": self.topic}).assign([shmbus.TopicPartition("^t")])
 
@@ -45,10 +47,13 @@ class ConsumerTest(BusTest):
         self.read(reader, 1)
         reader.flush_position(self.at())
         saved = reader.save_position(self.at())
+
         member = self.member(on_assign=lambda own, added: own.restore_position(added[0], saved))
         self.assertEqual(self.read(member, 1)[0].value(), b"b")
+
         with self.raises("DATA_VERSION", "format version 2"):
             reader.restore_position(self.at(), saved.replace("v1:", "v2:"))
+
         self.topic = self.create_topic()
         with self.raises("OFFSET_OUT_OF_RANGE", "another log"):
             self.reader().restore_position(self.at(), saved)
@@ -57,9 +62,11 @@ class ConsumerTest(BusTest):
         self.fill(b"a", b"b")
         consumer = self.consumer({"allow.missing.topics": True, "group.id": self.topic})
         consumer.commit(offsets=[self.at(1)])
+
         consumer.assign([shmbus.TopicPartition("awaited"), shmbus.TopicPartition(self.topic)])
         self.assertEqual(consumer.assignment(), [self.at()])
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"b")
+
         self.admin.create_topic("awaited", 1)
         self.producer().send("awaited", b"new")
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"new")
@@ -68,19 +75,23 @@ class ConsumerTest(BusTest):
         producer = self.producer()
         for n in range(5):
             producer.send(self.topic, b"%d" % n, timestamp=1000 * n)
+
         consumer = self.reader()
         self.assertEqual(consumer.assignment(), [self.at()])
         self.assertEqual([m.offset() for m in itertools.islice(consumer, 2)], [0, 1])
         self.assertEqual(consumer.position([self.at()]), [self.at(2)])
+
         consumer.seek(self.at(4))
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"4")
         consumer.seek_time(self.at(), 2500)
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"3")
         consumer.seek(self.at(shmbus.OFFSET_END))
         self.assertIsNone(consumer.poll(0.01))
+
         self.assertEqual(consumer.get_watermark_offsets(self.at()), (0, 5))
         found = consumer.offsets_for_times([self.at(1), self.at(9000)])
         self.assertEqual(found, [self.at(1), self.at(shmbus.OFFSET_END)])
+
         self.assertEqual(consumer.path(self.topic, 0).kind, "direct")
         self.assertEqual(consumer.counters()["records"], 4)
 
@@ -111,6 +122,7 @@ class ConsumerTest(BusTest):
         consumer.pause([self.at()])
         self.fill(b"x")
         self.assertEqual(consumer.consume(10, 0), [])
+
         consumer.resume([self.at()])
         self.assertTrue(select.select([consumer], [], [], TIMEOUT)[0])
         self.assertEqual(consumer.poll(TIMEOUT).value(), b"x")
@@ -120,8 +132,10 @@ class ConsumerTest(BusTest):
         group = {"group.id": self.topic, "enable.auto.commit": False}
         consumer = self.reader(group)
         self.assertEqual(consumer.committed([self.at()]), [self.at()])
+
         consumer.commit(consumer.poll(TIMEOUT))
         self.assertEqual(self.reader(group).poll(TIMEOUT).value(), b"1")
+
         latest = self.reader({"auto.offset.reset": "latest"})
         self.assertEqual(latest.position([self.at()]), [self.at(3)])
         self.assertRaises(ValueError, self.reader, {"auto.offset.reset": "none"})
@@ -138,6 +152,7 @@ class ConsumerTest(BusTest):
             for message in consumer:
                 1 / int(message.value())
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 2)
+
         unclosed = shmbus.Consumer(self.config({"group.id": self.topic}))
         unclosed.subscribe([self.topic])
         self.assertEqual([unclosed.poll(TIMEOUT).offset() for _ in "ab"], [2, 3])
@@ -160,6 +175,7 @@ class ConsumerTest(BusTest):
         on_commit = lambda *result: results.append(result)
         consumer = self.member({"enable.auto.commit": False, "on_commit": on_commit})
         consumer.poll(TIMEOUT)
+
         consumer.commit(asynchronous=True)
         harness.until(lambda: consumer.poll(0.01) or results, "the result")
         self.assertEqual(results, [(None, [self.at(1)])])
@@ -178,6 +194,7 @@ class ConsumerTest(BusTest):
             with self.consumer({"on_reset": on_reset}) as consumer:
                 consumer.assign([self.at(0)])
                 self.assertEqual(consumer.poll(TIMEOUT).value(), b"2")
+
         self.assertEqual(resets, [(self.at(0), self.at(2))])
         self.assertIn(self.topic, logs.output[0])
 
@@ -187,14 +204,17 @@ class ConsumerTest(BusTest):
         note = lambda kind: lambda _, partitions: events.append((kind, len(partitions)))
         first = self.member(on_assign=note("assign"), on_revoke=note("revoke"))
         harness.until(lambda: first.poll(0.01) or len(first.assignment()) == 4, "the assignment")
+
         members = first, self.member()
         sizes = lambda: [m.poll(0.01) or len(m.assignment()) for m in members]
         harness.until(lambda: sizes() == [2, 2], "the rebalance")
+
         group = self.admin.describe_group(self.topic)
         self.assertEqual((group.type, group.assignor), ("consumer", "uniform"))
         self.assertEqual({(m.type, m.epoch) for m in group.members}, {(group.type, group.epoch)})
         described = sorted(member.assignment for member in group.members)
         self.assertEqual(described, sorted(member.assignment() for member in members))
+
         first.unsubscribe()
         self.assertEqual(events, [("assign", 4), ("revoke", 2), ("revoke", 2)])
         self.assertEqual(first.assignment(), [])
@@ -208,6 +228,7 @@ class ConsumerTest(BusTest):
                     call()
             with self.raises("WRONG_STATE", "callback"):
                 consumer.subscribe(["other"])
+
             partitions[0].offset = 1
             consumer.assign(partitions)
 
@@ -224,8 +245,10 @@ class ConsumerTest(BusTest):
     def test_exception_of_a_callback_loses_no_record(self):
         self.fill(b"0", b"1")
         consumer = self.member(on_assign=lambda *_: 1 / 0, on_revoke=lambda *_: [][0])
+
         self.assertRaises(ZeroDivisionError, consumer.consume, 10, TIMEOUT)
         self.assertEqual([m.value() for m in self.read(consumer, 2)], [b"0", b"1"])
+
         self.assertRaises(IndexError, consumer.close)
         self.assertTrue(consumer.closed)
 
@@ -239,9 +262,11 @@ class ConsumerTest(BusTest):
         readers = [in_thread(read, iter(consumer)) for _ in "abc"]
         self.fill(*[b"x"] * 300)
         harness.until(lambda: len(offsets) == 300, "the records")
+
         poller = in_thread(consumer.poll)
         consumer.commit()
         self.assertEqual(consumer.committed([self.at()]), [self.at(300)])
+
         for closer in [in_thread(consumer.close) for _ in "ab"]:
             closer.result(TIMEOUT)
         for reader in readers:
@@ -258,10 +283,12 @@ class ConsumerTest(BusTest):
         self.assertRaises(TypeError, consumer.subscribe, [1])
         self.assertRaises(TypeError, consumer.commit, self.at())
         self.assertRaises(TypeError, consumer.poll, "1")
+
         with self.raises("INVALID_ARGUMENT"):
             consumer.consume(-1, 0)
         with self.raises("WRONG_STATE", "not assigned"):
             consumer.seek(self.at(0))
+
         consumer.close()
         for call in (consumer.poll, consumer.commit, consumer.unassign, lambda: list(consumer)):
             with self.raises("WRONG_STATE", "the consumer is closed"):
@@ -281,11 +308,13 @@ class ConsumerTest(BusTest):
             self.assertIsNone(await consumer.poll_async(0.01))
             with self.assertRaises(asyncio.TimeoutError):
                 await asyncio.wait_for(consumer.poll_async(), 0.01)
+
             reader = asyncio.create_task(read())
             for value in (b"a", b"b", b"c"):
                 await asyncio.to_thread(producer.send, self.topic, value)
                 await received.wait()
                 received.clear()
+
             consumer.close()
             await reader
 

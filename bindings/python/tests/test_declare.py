@@ -45,6 +45,7 @@ class DeclarationTest(BusTest):
         for name, value in {**conflicts, "flush.on.ack": True, "flush.messages": 1}.items():
             with self.raises("TOPIC_ALREADY_EXISTS", f"with {name}="):
                 self.declare(2, config={"retention.ms": 1, name: value})
+
         with self.warns("flush.on.ack=false"):
             self.declare()
         with self.warns("storage.type=disk"):
@@ -117,6 +118,7 @@ class DeclarationTest(BusTest):
             queue = self.create_topic()
             self.admin.ensure_queue(queue)
             self.bus.busctl("acl", "add", "-x", USER, "-t", queue, "-o", operation)
+
             with self.warns():
                 user.ensure_queue(queue)
             with self.warns(r"retention.ms=\(hidden\)"):
@@ -144,12 +146,14 @@ class MissingTopicTest(BusTest):
                 read(self.topic, "ordres")
             with self.warns(r"no topic matches \^ordres"):
                 read("^topic", "^ordres")
+
         with self.warns():
             self.subscribe("created", **{"allow.auto.create.topics": True})
 
     def test_a_poll_before_any_subscription_gets_one_warning(self):
         forgetful, idle = self.consumer(), self.consumer()
         idle.assign([])
+
         with self.warns("has no topics"):
             for consumer in forgetful, forgetful, idle, self.member():
                 self.assertIsNone(consumer.poll(0))

@@ -151,6 +151,7 @@ class ExitTest(BusTest):
                 child.join()
                 assert child.exitcode == status
         """)
+
         self.assertIn("create a new client in the child", said)
         self.assertNotIn("lost", said)
         self.assertEqual(self.values(), [b"0"])

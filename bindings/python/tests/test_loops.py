@@ -102,6 +102,7 @@ class LoopTest(BusTest):
             command, env=self.environment(), capture_output=True, text=True, timeout=5 * TIMEOUT
         )
         self.assertEqual(done.returncode, int("ZeroDivisionError" in done.stderr), done.stderr)
+
         offsets = self.admin.group_offsets(self.topic)
         return sum(max(each.offset, 0) for each in offsets), done.stderr
 
@@ -149,9 +150,11 @@ class LoopTest(BusTest):
         with self.member() as consumer:
             by_break(consumer)
             consumer.commit()
+
             for message in consumer:
                 consumer.commit(message)
                 break
+
             for message in consumer:
                 self.assertEqual(message.offset(), 5)
                 consumer.seek(self.at(8))
@@ -183,6 +186,7 @@ class LoopTest(BusTest):
             messages = consumer.__aiter__()
             with self.assertRaises(asyncio.TimeoutError):
                 await asyncio.wait_for(messages.__anext__(), 0.01)
+
             self.fill(b"new")
             return (await asyncio.wait_for(messages.__anext__(), TIMEOUT)).value()
 

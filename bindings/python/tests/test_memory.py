@@ -43,10 +43,12 @@ class ViewTest(BusTest):
         self.topic = self.create_topic(config={"max.message.bytes": "8m", "segment.bytes": "16m"})
         sent = numpy.arange(1 << 20, dtype="u4")
         self.producer().send(self.topic, sent)
+
         with self.reader(zero_copy=True) as consumer:
             # Unlike frombuffer(), this keeps no export of the buffer.
             array = numpy.ndarray(sent.shape, "u4", consumer.poll(TIMEOUT).value())
         gc.collect()
+
         self.assertIn(f"/{self.topic}-0/", mapped_file(array.ctypes.data))
         self.assertTrue((array == sent).all())
         self.assertRaises(ValueError, array.fill, 0)
@@ -61,6 +63,7 @@ class ViewTest(BusTest):
                     producer.produce_many(self.topic, values + [None, b""])
                 with self.reader({"value.alignment": alignment}, zero_copy=True) as consumer:
                     messages = list(itertools.islice(consumer, 302))
+
                 self.assertEqual([m.value() for m in messages], values + [None, b""])
                 self.assertTrue(messages[0].value().readonly)
                 self.assertEqual(pickle.loads(pickle.dumps(messages[0])).value(), values[0])
@@ -70,10 +73,12 @@ class ViewTest(BusTest):
         self.fill(*values)
         with self.reader(zero_copy=True) as consumer:
             views = [message.value()[1:] for message in self.read(consumer, 30)]
+
         self.admin.delete_topic(self.topic)
         directory = self.bus.partition_dir(self.topic)
         harness.until(lambda: not directory.exists(), "the deletion")
         self.assertEqual(views, [value[1:] for value in values])
+
         in_thread(views.clear).result(TIMEOUT)
         self.assertNotIn(str(directory), pathlib.Path("/proc/self/maps").read_text())
 
@@ -99,6 +104,7 @@ class ViewTest(BusTest):
         self.assertEqual(list(map(is_copy, slices)), sorted(map(is_copy, slices)))
         self.assertIn(sum(not is_copy(view) for view in slices), range(13, 17))
         harness.until(lambda: reports() == ([4 << 20], True), "the reports", detail=reports)
+
         slices.clear()
         self.assertFalse(is_copy(next_slice(0)))
         harness.until(lambda: reports() == ([0], False), "the next reports", detail=reports)
@@ -130,6 +136,7 @@ class ViewTest(BusTest):
         producer, views = self.producer(), []
         for _ in range(2):
             producer.send(self.topic, bytes(900000))
+
         for offset in (0, 0, 1):
             with self.consumer({"max.held.segments": 1}, zero_copy=True) as consumer:
                 consumer.assign([self.at(offset)])
@@ -142,8 +149,10 @@ class ViewTest(BusTest):
             leader, other = brokers
             limits = "-c", "max.message.bytes=128m", "-c", "segment.bytes=128m"
             leader.busctl("topic", "create", "huge", "-r", 1, *limits)
+
             with shmbus.Producer({"socket.path": leader.socket, "acks": 1}) as producer:
                 producer.send("huge", bytes(size))
+
             with shmbus.Consumer({"socket.path": other.socket}, zero_copy=True) as consumer:
                 consumer.assign([shmbus.TopicPartition("huge", 0, 0)])
                 self.assertEqual(len(consumer.poll(TIMEOUT).value()), size)
@@ -161,6 +170,7 @@ class ViewTest(BusTest):
             leader = brokers.leader("t")
             (follower,) = [brokers.node(n) for n in replicas if brokers.node(n) is not leader]
             (other,) = brokers.others(leader, follower)
+
             follower.kill()
             brokers.wait_isr("t", [leader])
             lost, later = numbered(20, 5000), [b"z" * 5000] * 40
@@ -168,6 +178,7 @@ class ViewTest(BusTest):
                 for value in lost:
                     with producer.loan("t", len(value)) as loan:
                         loan.value[:] = value
+
             consumers, views = [], []
             for broker, kind in ((leader, "direct"), (other, "broker")):
                 consumer = self.consumer(config(broker), zero_copy=True)
@@ -175,13 +186,16 @@ class ViewTest(BusTest):
                 views += [message.value() for message in self.read(consumer, 20)]
                 self.assertEqual(consumer.path("t", 0).kind, kind)
                 consumers.append(consumer)
+
             leader.kill()
             follower.start()
             brokers.leader("t", other_than=leader)
             with shmbus.Producer(config(follower)) as producer:
                 producer.produce_many("t", later)
+
             leader.start()
             brokers.wait_healthy()
+
             for consumer in consumers:
                 self.assertEqual([message.value() for message in self.read(consumer, 40)], later)
                 consumer.close()
@@ -196,6 +210,7 @@ class LoanTest(BusTest):
             self.assertEqual(address_of(loan.value) % 16, 0)
             loan.value[:] = b"a" * 10000
         self.assertEqual(loan.delivery, shmbus.Delivery(0, 0, 5))
+
         message = self.reader().poll(TIMEOUT)
         self.assertEqual((message.key(), message.headers()), (b"k", [("h", b"v")]))
         self.assertEqual(message.value(), b"a" * 10000)
@@ -205,12 +220,14 @@ class LoanTest(BusTest):
         before = set(tasks.iterdir())
         with producer.loan(self.topic, 10000):
             statuses = [(task / "status").read_text() for task in set(tasks.iterdir()) - before]
+
         masks = [int(re.search(r"SigBlk:\s*(\w+)", status)[1], 16) for status in statuses]
         self.assertEqual({mask >> (signal.SIGSEGV - 1) & 1 for mask in masks}, {0})
 
     def test_large_loans_cause_no_page_faults_after_a_lap(self):
         if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 13):
             self.skipTest("the kernel cannot move the page tables of a shared mapping")
+
         self.topic = self.create_topic(memory_bytes="16m")
         producer, frame, faults = self.producer(), b"f" * (1 << 20), []
         for _ in range(3):
@@ -220,14 +237,17 @@ class LoanTest(BusTest):
                     view = loan.value  # outlives the loan; a copy for it would fault
                     view[:] = frame
             faults.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+
         self.assertLess(max(faults[1:]), faults[0] / 10)  # the threads of the loans cause a few
         maps = pathlib.Path("/proc/self/maps").read_text()
         self.assertEqual(maps.count(f"/{self.topic}-0/") - maps.count(f"{self.topic}-0/writers"), 4)
+
         loan = producer.loan(self.topic, len(frame))
         view = loan.value
         view[:] = frame
         loan.commit()
         view[0] = 0
+
         consumer = self.consumer()
         consumer.assign([self.at(loan.delivery.offset)])
         self.assertEqual(consumer.poll(TIMEOUT).value(), frame)
@@ -238,14 +258,17 @@ class LoanTest(BusTest):
                 self.topic = self.create_topic()
                 producer, views = self.producer({"direct": direct}), []
                 ends = shmbus.Loan.commit, shmbus.Loan.abort, lambda loan: loan.commit(5)
+
                 for letter, end in zip(b"abc", ends):
                     loan = producer.loan(self.topic, 9000)
                     views.append(loan.value)
                     views[-1][:] = bytes([letter]) * 9000
                     end(loan)
+
                 producer.send(self.topic, b"d" * 9000)
                 producer.close()
                 del loan
+
                 self.assertEqual(views, [bytes(9000)] * 3)
                 for view in views:
                     view[:] = b"z" * 9000
@@ -258,6 +281,7 @@ class LoanTest(BusTest):
         with self.producer().loan(self.topic, 3) as loan:
             array = numpy.ndarray(3, "u1", loan.value)
             array.fill(ord("a"))
+
         del loan
         array += 1
         self.assertEqual((bytes(array), self.values()), (b"\1\1\1", [b"aaa"]))
@@ -267,17 +291,20 @@ class LoanTest(BusTest):
         loan = in_thread(producer.loan, self.topic, 1).result(TIMEOUT)
         loan.value[0] = ord("a")
         loan.commit()
+
         dropped = [producer.loan(self.topic, 1)]
         in_thread(dropped.clear).result(TIMEOUT)
         with self.assertRaises(ZeroDivisionError), producer.loan(self.topic, 1):
             1 / 0
         producer.loan(self.topic, 0).commit()
+
         loan = producer.loan(self.topic, 1)
         view = loan.value
         in_thread(producer.close).result(TIMEOUT)
         view[0] = 1
         with self.raises("WRONG_STATE", "the loan has ended"):
             loan.commit()
+
         self.assertEqual(self.values(), [b"a", b""])
 
     def test_other_calls_during_a_loan(self):
@@ -292,12 +319,15 @@ class LoanTest(BusTest):
             self.assertRaises(ValueError, loan.commit, 2)
             loan.value[0] = ord("a")
         sender.result(TIMEOUT)
+
         for call in (loan.commit, lambda: loan.value):
             with self.raises("WRONG_STATE", "the loan has ended"):
                 call()
+
         self.assertRaises(ValueError, producer.loan, topic, -1)
         with self.raises("MESSAGE_TOO_LARGE"):
             producer.loan(topic, 1 << 31)
+
         self.assertEqual(producer.send(topic, b"c").offset, 2)
         self.assertEqual(self.values(), [b"a", b"b", b"c"])
 
@@ -305,6 +335,7 @@ class LoanTest(BusTest):
         loan = self.producer().loan(self.topic, 4)
         self.producer().send(self.topic, b"next")
         loan.value[:] = b"late"
+
         with self.raises("EVICTED"):
             loan.commit()
         self.assertEqual(self.values(), [b"next"])
@@ -314,6 +345,7 @@ class LoanTest(BusTest):
         count_descriptors = lambda: len(os.listdir("/proc/self/fd"))
         gc.collect()
         before = count_descriptors()
+
         for order in itertools.permutations(range(4)):
             producer = shmbus.Producer(self.config())
             consumer = shmbus.Consumer(self.config(), zero_copy=True)
@@ -322,10 +354,12 @@ class LoanTest(BusTest):
             objects = [producer, loan, loan.value, (consumer, consumer.poll(TIMEOUT).value())]
             loan.cycle = loan if order[0] % 2 else None
             del producer, consumer, loan
+
             for index in order:
                 objects[index] = None
                 gc.collect(0)
             gc.collect()
+
         harness.until(lambda: count_descriptors() <= before, "the release of all descriptors")
         self.assertEqual(self.values(), [b"x"])
 
@@ -359,6 +393,7 @@ class MissingFileTest(BusTest):
             with self.assertRaises(shmbus.Error), producer.loan(self.topic, size) as loan:
                 os.truncate(self.segments()[0], 0)
                 loan.value[:] = b"x" * size
+
             self.wait_for_recovery()
             producer.send(self.topic, b"next")
             self.assertEqual(self.values(), [b"next"])
@@ -368,6 +403,7 @@ class MissingFileTest(BusTest):
             self.topic = self.create_topic()
             producer = self.producer({"direct": direct, "acks": 1})
             producer.send(self.topic, b"lost")
+
             os.truncate(self.segments()[0], 0)
             producer.send(self.topic, b"next")
             self.assertEqual(self.read(self.reader(), 1)[0].value(), b"next")
@@ -384,10 +420,12 @@ class MissingFileTest(BusTest):
         settings = {"group.id": self.topic, "enable.auto.commit": False}
         consumer = self.reader(settings, zero_copy=True)
         self.read_with_fault(consumer)
+
         with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
             consumer.commit(asynchronous=False)
         with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
             consumer.poll(TIMEOUT)
+
         self.wait_for_recovery()
         self.fill(b"next")
         with self.reports_skip(consumer):
@@ -397,6 +435,7 @@ class MissingFileTest(BusTest):
         queue = shmbus.Queue(self.topic, config=self.config(), zero_copy=True)
         self.addCleanup(queue.close)
         job = self.read_with_fault(queue)
+
         with self.raises("CORRUPT_MESSAGE", "zeros"):
             job.accept()
         with self.raises("CORRUPT_MESSAGE", "zeros"):
@@ -408,6 +447,7 @@ class MissingFileTest(BusTest):
             producer.send(self.topic, value)
         consumer = self.reader()
         self.read(consumer, 1)
+
         os.truncate(self.segments()[0], 350000)
         with self.reports_skip(consumer):
             offsets = [message.offset() for message in self.read(consumer, 7)]
@@ -427,8 +467,10 @@ class MissingFileTest(BusTest):
             for batch in [values] if is_one_batch else [[value] for value in values]:
                 self.bus.busctl("produce", self.topic, stdin=b"\n".join(batch).decode() + "\n")
             self.read(consumer, 1)
+
             self.cut_in(values[1])
             self.assertIsNone(consumer.poll(0))
+
             self.wait_for_recovery()
             self.fill(b"next")
             self.assertEqual(consumer.poll(TIMEOUT).value(), b"next")
@@ -442,11 +484,13 @@ class MissingFileTest(BusTest):
             self.assertIsNone(consumer.poll(0))
             producer.send(self.topic, first)
             self.read(consumer, 1)
+
             producer.send(self.topic, b"b" * size + b"last bytes")
             self.cut_in(b"last bytes")
             if appends:
                 producer.send(self.topic, b"next")
             message = consumer.poll(0)
+
             self.wait_for_recovery()
             self.fill(b"next")
             self.assertEqual(bytes((message or consumer.poll(TIMEOUT)).value()), b"next")
@@ -459,6 +503,7 @@ class MissingFileTest(BusTest):
             self.assertIsNone(consumer.poll(0))
             producer.send(self.topic, bytes(9))
             self.read(consumer, 1)
+
             with self.bus.paused():  # or busd might notice before the append
                 producer.send(self.topic, b"b" * 100)
                 self.cut_in(b"b" * 100)
@@ -467,6 +512,7 @@ class MissingFileTest(BusTest):
                 if call == "commit":
                     with self.raises("CORRUPT_MESSAGE", "offset 1 on"):
                         consumer.commit(asynchronous=False)
+
             self.wait_for_recovery()
             with self.raises("CORRUPT_MESSAGE", "offset 1 on"):
                 consumer.poll(TIMEOUT)
@@ -477,11 +523,13 @@ class MissingFileTest(BusTest):
             producer, values = self.producer(), list(numbered(count, size))
             for value in values:
                 producer.send(self.topic, value)
+
             settings = {"check.crcs": True}
             queue = shmbus.Queue(self.topic, config=self.config(settings), zero_copy=True)
             self.addCleanup(queue.close)
             messages = self.read(self.reader(settings, zero_copy=True), count)
             messages += queue.consume(count, TIMEOUT)
+
             os.truncate(self.segments()[0], 0)
             self.assertEqual([bytes(message.value()) for message in messages], values * 2)
             messages[-1].accept()
@@ -492,9 +540,11 @@ class MissingFileTest(BusTest):
         consumer = self.reader(settings, zero_copy=True)
         queue = shmbus.Queue(self.topic, self.config(), group=f"{self.topic}.q", zero_copy=True)
         self.addCleanup(queue.close)
+
         self.fill(b"x" * 100)
         self.read(consumer, 1)
         job = queue.poll(TIMEOUT)
+
         self.cut_in(b"x" * 100)
         with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
             consumer.commit(asynchronous=False)
@@ -510,14 +560,17 @@ class MissingFileTest(BusTest):
             self.fill(b"a" * 600000)
             self.fill(b"b" * 600000)
             messages = self.read(consumer, 2)
+
             os.truncate(self.segments()[0], 600000)
             self.assertEqual(messages[0].value()[-1], 0)
             if is_released:
                 messages.clear()
+
             with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
                 consumer.commit(asynchronous=False)
             with self.raises("CORRUPT_MESSAGE", "offset 0 on"):
                 consumer.poll(TIMEOUT)
+
             self.assertEqual(consumer.poll(TIMEOUT).offset(), 1)
             consumer.commit(asynchronous=False)
 
@@ -532,9 +585,11 @@ class MissingFileTest(BusTest):
             raise KeyError
         self.read(self.reader(), 3)  # both markers are written
         harness.until(lambda: len(self.segments()) == 2, "the names of the segments")
+
         self.segments()[1].unlink()
         self.reader()  # busd notices the loss before it next saves the transactions
         self.wait_for_recovery()
+
         with writers[0].transaction():
             writers[0].send(self.topic, b"next")
         for _ in range(2):
@@ -551,8 +606,10 @@ class MissingFileTest(BusTest):
             raise KeyError
         with writer.transaction():
             writer.send(self.topic, b"c" * 600000)
+
         harness.until(lambda: len(self.segments()) == 3, "the names of the segments")
         self.segments()[1].unlink()
+
         consumer = self.reader({"isolation.level": "read_committed"})
         with self.reports_skip(consumer):
             message = consumer.poll(TIMEOUT)

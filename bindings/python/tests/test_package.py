@@ -22,23 +22,28 @@ class PackageTest(BusTest):
     def test_pip_installs_a_package_for_the_stable_abi(self):
         need("pip", "setuptools", "wheel")
         work = self.bus.directory
+
         # Copies without permissions, because a release is tested in a read-only tree.
         ignored = shutil.ignore_patterns("*.so", "*.o", "build")
         shutil.copytree(PROJECT, work / "project", ignore=ignored, copy_function=shutil.copyfile)
         for directory, _, _ in os.walk(work / "project"):
             os.chmod(directory, 0o755)
+
         (work / "libbus.pc").write_text(
             f"Name: libbus\nDescription: -\nVersion: {shmbus.library_version()}\n"
             f"Cflags: -I{SOURCE}/libbus\nLibs: -L{BUILD}/.libs -lbus\n"
         )
+
         env = {**self.environment(), "PKG_CONFIG_PATH": str(work), "CFLAGS": "-O0 -g0"}
         env["PYTHONPATH"] = str(work / "site")
         options = ["--no-build-isolation", "--no-index", "--no-compile", "--target", work / "site"]
         pip = [sys.executable, "-m", "pip", "install", *options]
         self.run_program(*pip, work / "project", env=env)
+
         self.assertIn("Tag: cp39-abi3-", next(work.glob("site/*.dist-info/WHEEL")).read_text())
         for name in ("_native.abi3.so", "_native.pyi", "py.typed"):
             self.assertTrue((work / "site/shmbus" / name).exists(), name)
+
         self.run_program(*self.script("shmbus.Producer().send(topic, b'installed')"), env=env)
         self.assertEqual(self.values(), [b"installed"])
 
@@ -47,6 +52,7 @@ class PackageTest(BusTest):
         found = set()
         for name, value in vars(shmbus._native).items():
             found |= {name, *(vars(value) if inspect.isclass(value) else ())}
+
         declared = set(re.findall(r"(?:def|class) ([A-Za-z]\w*)", stubs))
         self.assertEqual({name for name in found if not name.startswith("_")}, declared | {"Error"})
 
@@ -59,6 +65,7 @@ class PackageTest(BusTest):
 
     def test_a_wrong_libbus_is_rejected(self):
         self.assertEqual(shmbus.__version__, shmbus.library_version())
+
         check = shmbus._client.check_library_version
         check("1.2.3", "1.10.0")
         for library in ("1.1.9", "2.2.3"):

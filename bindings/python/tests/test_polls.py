@@ -67,6 +67,7 @@ class PollTest(BusTest):
         self.fill(*[b""] * (3 * COUNT + 1))
         consumer = self.member({"auto.commit.interval.ms": 20})
         consumer.poll(TIMEOUT)
+
         with rival_thread() as turns:
             for _, _ in zip(range(COUNT), messages := iter(consumer)):
                 self.assertTrue(consumer.poll() and consumer.consume(1, TIMEOUT))
@@ -111,6 +112,7 @@ class PollTest(BusTest):
         self.fill(*[b"x"] * 10)
         consumer = self.member()
         await consumer.poll_async()
+
         await interrupt_at(2)
         for offset in range(2, 7):
             self.assertEqual((await consumer.poll_async()).offset(), offset)
@@ -139,6 +141,7 @@ class PollTest(BusTest):
         self.fill(b"a", b"b")
         loops, revoked = [], asyncio.Event()
         consumer = self.member(on_assign=on_assign)
+
         with self.assertRaises(KeyError):
             await consumer.poll_async()
         self.assertEqual(loops, [asyncio.get_running_loop()])
@@ -159,10 +162,12 @@ class PollTest(BusTest):
         assigned = []
         consumer = self.member(on_assign=lambda _, partitions: assigned.extend(partitions))
         loop, posted = asyncio.get_running_loop(), threading.Event()
+
         with mock.patch.object(loop, "call_soon_threadsafe", lambda *_, **__: posted.set()):
             await cancel(await start_on_thread(consumer.poll_async()))
             self.assertTrue(posted.wait(TIMEOUT))
             consumer.close()
+
         self.assertEqual(len(assigned), 1)
         self.assertEqual(self.member().poll(TIMEOUT).value(), b"a")
 
@@ -189,6 +194,7 @@ class PollTest(BusTest):
             for _ in range(100):
                 reply = await requester.request_async(b"x", timeout=TIMEOUT)
                 self.assertEqual(reply.value(), b"x")
+
         server.stop()
         await task
         self.assertLess(polls.qsize() + replies.call_count, 30)

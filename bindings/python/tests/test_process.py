@@ -107,6 +107,7 @@ class ProcessTest(BusTest):
             loan.commit()
             reader.join()
         """)
+
         self.assertEqual(self.values(), [b"first", b"second"])
 
     def test_fork_within_a_callback(self):
@@ -120,6 +121,7 @@ class ProcessTest(BusTest):
             except shmbus.Error as error:
                 print(error.name)
         """)
+
         self.assertEqual(output, "WRONG_STATE\n0\nb'x'\n")
 
     def test_exit_with_open_objects_delivers_the_records(self):
@@ -138,4 +140,5 @@ class ProcessTest(BusTest):
             idle.fileno()
             lent = (loan := shmbus.Producer().loan(topic, 10)).value
         """)
+
         self.assertEqual(self.values(), [b"first", b"second"])

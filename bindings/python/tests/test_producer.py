@@ -17,6 +17,7 @@ class ProducerTest(BusTest):
         producer = self.producer({"acks": "all", "linger.ms": 600000})
         sent = producer.send(self.topic, b"\0v", "ké", 2, timestamp=0, headers=headers)
         self.assertEqual(sent, shmbus.Delivery(partition=2, offset=0, timestamp=0))
+
         message = self.reader().poll(TIMEOUT)
         for each in (message, pickle.loads(pickle.dumps(message))):
             self.assertEqual(
@@ -25,6 +26,7 @@ class ProducerTest(BusTest):
             )
             self.assertEqual((each.key(), each.value()), ("ké".encode(), b"\0v"))
             self.assertEqual(each.headers(), headers)
+
         self.assertEqual(producer.path(self.topic, 2).kind, "direct")
         self.assertEqual((producer.partitions(self.topic), producer.counters()["records"]), (3, 1))
 
@@ -47,10 +49,12 @@ class ProducerTest(BusTest):
             self.assertEqual(producer.loan(self.topic, 1, "2").commit().partition, 2)
             producer.produce(self.topic, key=bytearray(b"2"))
             producer.produce_many(self.topic, ["a"])
+
             for bad in "-1", "3", "no number":
                 with self.assertRaises(ValueError) as caught:
                     producer.produce_many(self.topic, ["a", "b", "c"], ["2", bad, "2"])
                 self.assertEqual(caught.exception.accepted, 1)
+
         self.assertEqual([self.admin.watermarks(self.topic, p)[1] for p in range(3)], [1, 2, 5])
 
     def test_keys_select_the_partitions_of_kafka(self):
@@ -73,6 +77,7 @@ class ProducerTest(BusTest):
         producer = self.producer({"acks": "all", "on_delivery": on_delivery})
         producer.produce(self.topic, b"0")
         self.assertEqual(producer.poll(TIMEOUT), 1)
+
         producer.produce(self.topic, b"1")
         producer.produce(self.topic, b"2")
         self.assertRaises(ZeroDivisionError, producer.flush)
@@ -89,6 +94,7 @@ class ProducerTest(BusTest):
         values = [b"%0200d" % n for n in range(5000)]
         with self.producer({"buffer.memory": "64k", "direct": "never"}) as producer:
             producer.produce_many(self.topic, iter(values), keys=values)
+
         messages = self.read(self.reader(), len(values))
         self.assertEqual([(m.key(), m.value()) for m in messages], list(zip(values, values)))
 
@@ -124,6 +130,7 @@ class ProducerTest(BusTest):
                 producer = self.producer({"direct": direct})
                 with self.raises("MESSAGE_TOO_LARGE") as caught:
                     write(producer)
+
                 text = str(caught.exception)
                 advice = re.search(r"max.message.bytes to (\d+) .* memory.bytes to (\d+m)", text)
                 if memory:
@@ -132,6 +139,7 @@ class ProducerTest(BusTest):
                 else:
                     self.admin.alter_topic(self.topic, {"max.message.bytes": advice[1]})
                     write(producer)
+
                 self.assertEqual([len(each) for each in self.values()], [len(frame)])
                 self.admin.delete_topic(self.topic)
 
@@ -139,6 +147,7 @@ class ProducerTest(BusTest):
         settings = {"direct": "never", "buffer.memory": "64k", "max.block.ms": 200}
         producer, errors = self.producer(settings), []
         harness.until(lambda: self.can_open(producer), "the topic")
+
         with self.bus.paused():
             producer.produce(self.topic, b"x", on_delivery=lambda error, _: errors.append(error))
             with self.raises("QUEUE_FULL", "buffer.memory"):
@@ -146,6 +155,7 @@ class ProducerTest(BusTest):
                     producer.produce(self.topic, bytes(10000))
             self.assertEqual(producer.flush(0.01), len(producer))
             self.assertGreater(len(producer), 1)
+
             with self.raises("TIMED_OUT"):
                 producer.close(0)
         self.assertEqual([error.code for error in errors], [shmbus.ErrorCode.TIMED_OUT])
@@ -162,6 +172,7 @@ class ProducerTest(BusTest):
             self.producer().send("absent")
         error = pickle.loads(pickle.dumps(caught.exception))
         self.assertEqual((error.code, error.retriable), (3, True))
+
         with self.raises("INVALID_CONFIG", "linger.ms"):
             self.producer({"linger.ms": -5})
         with self.raises("DAEMON_UNAVAILABLE", "/absent.sock"):
@@ -173,6 +184,7 @@ class ProducerTest(BusTest):
         for options in wrong + [{"headers": [(b"k", b"v")]}, {"headers": {"k": 1}}, {"headers": 1}]:
             with self.subTest(options), self.assertRaises(TypeError):
                 producer.produce(self.topic, **options)
+
         self.assertRaises(TypeError, producer.produce, None)
         self.assertRaises(TypeError, producer.produce_many, self.topic, [b"", 1])
         self.assertRaises(TypeError, producer.produce_many, self.topic, "text")
@@ -181,6 +193,7 @@ class ProducerTest(BusTest):
         self.assertRaises(OverflowError, producer.produce, self.topic, partition=1 << 40)
         self.assertRaises(BufferError, producer.produce, self.topic, memoryview(b"abcd")[::2])
         self.assertRaises(TypeError, self.producer, {"acks": None})
+
         self.assertEqual(self.values(), [])
 
     def test_closed_producer(self):
@@ -188,6 +201,7 @@ class ProducerTest(BusTest):
         producer.send(self.topic)
         producer.close()
         producer.close()
+
         for call in (producer.produce, producer.send, producer.partitions, producer.close_topic):
             with self.raises("WRONG_STATE", "the producer is closed"):
                 call(self.topic)
@@ -206,6 +220,7 @@ class ProducerTest(BusTest):
 
         senders = [in_thread(send) for _ in range(4)]
         harness.until(lambda: len(offsets) > 500 or any(s.done() for s in senders), "records")
+
         producer.close()
         for sender in senders:
             sender.result(TIMEOUT)

@@ -15,6 +15,7 @@ class QueueTest(BusTest):
     def test_a_with_statement_answers_unless_its_body_has(self):
         self.fill(b"fails once", b"rejected", b"delayed")
         queue, seen = self.queue(), []
+
         while len(seen) < 4:
             try:
                 with queue.poll(TIMEOUT) as job:
@@ -29,13 +30,16 @@ class QueueTest(BusTest):
                         raise KeyError
             except KeyError:
                 pass
+
         expected = [(b"delayed", 1), (b"fails once", 1), (b"fails once", 2), (b"rejected", 1)]
         self.assertEqual(sorted(seen), expected)
         self.assertFalse(job.locked)
+
         queue.commit()
         with self.raises("INVALID_RECORD_STATE"):
             job.accept()
         self.assertRaises(ValueError, job.retry, -1)
+
         queue.close()
         self.fill(b"last")
         self.assertEqual(self.queue().poll(TIMEOUT).value(), b"last")
@@ -44,11 +48,13 @@ class QueueTest(BusTest):
         self.fill(b"a", b"b")
         queue = self.queue(zero_copy=True)
         first, second = queue.consume(2, TIMEOUT)
+
         waiting = in_thread(next, iter(queue))
         second.accept()
         first.retry()
         again = waiting.result(TIMEOUT)
         queue.close()
+
         self.assertEqual((again.value(), again.deliveries(), second.value()), (b"a", 2, b"b"))
         with self.assertLogs("shmbus", "WARNING"), again:
             pass
@@ -58,6 +64,7 @@ class QueueTest(BusTest):
             admin.ensure_queue("mail", topic=self.topic, config={"share.delivery.count.limit": 1})
         self.fill(b"bad")
         self.queue(group="mail").poll(TIMEOUT).retry()
+
         with shmbus.Queue("mail.dead", self.config()) as letters:
             self.assertEqual(letters.poll(TIMEOUT).value(), b"bad")
 
@@ -70,9 +77,11 @@ class QueueTest(BusTest):
     def test_a_dropped_job_is_reported_and_retried(self):
         self.fill(b"a")
         queue = self.queue()
+
         with self.assertLogs("shmbus", "WARNING") as logs:
             queue.poll(TIMEOUT)
         self.assertIn("dropped without an answer", logs.output[0])
+
         with queue.poll(TIMEOUT) as job:
             self.assertEqual(job.deliveries(), 2)
 
@@ -87,6 +96,7 @@ class QueueTest(BusTest):
                 with job:
                     queue.stop()
             self.assertIsNone(queue.poll())
+
         with self.queue().poll(TIMEOUT) as job:
             self.assertEqual((job.value(), job.deliveries()), (b"b", 1))
 
@@ -104,6 +114,7 @@ class QueueTest(BusTest):
         self.fill(b"a", b"b", b"c")
         self.admin.ensure_queue(self.topic, config={"share.retry.backoff.ms": 0})
         self.assertEqual(self.run_program(*self.script(code)).stderr, "")
+
         with self.queue().poll(TIMEOUT) as job:
             self.assertEqual(job.value(), b"c")
 

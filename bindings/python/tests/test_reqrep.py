@@ -30,6 +30,7 @@ class RequestTest(BusTest):
         early = self.requester()
         with self.raises("NO_RESPONDERS", "does not exist.*has not run"):
             early.request("a", timeout=TIMEOUT)
+
         self.serve(shmbus.Message.value)
         self.assertEqual(early.request("b", timeout=TIMEOUT).value(), b"b")
 
@@ -68,17 +69,21 @@ class RequestTest(BusTest):
         (late,) = self.read(consumer, 1)
         responder.reply(late)
         answered.result(TIMEOUT)
+
         futures = [requester.submit("v", "k", headers={"h": "1"}, timeout=None) for _ in range(3)]
         requests = self.read(consumer, 3)
         self.assertEqual((requests[0].key(), requests[0].headers()[0]), (b"k", ("h", b"1")))
+
         responder.reply(late, "ignored")
         responder.reply(requests[2], "third", headers={"h": "2"})
         reply = futures[2].result(TIMEOUT)
         self.assertEqual((reply.value(), reply.headers()[0]), (b"third", ("h", b"2")))
+
         responder.reply_error(requests[1], "a\0b\udc80")
         with self.raises("REMOTE_ERROR", r"^a b\?$"):
             futures[1].result(TIMEOUT)
         self.assertEqual([each.offset() for each in self.reader().consume(1, TIMEOUT)], [1])
+
         requester.close()
         responder.close()
         for call in futures[0].result, requester.request, lambda: responder.reply(late):
@@ -91,8 +96,10 @@ class RequestTest(BusTest):
         answered = requester.submit(timeout=None)
         responder.reply(reader.poll(TIMEOUT))  # the first reply waits for a producer id
         answered.result(TIMEOUT)
+
         requester.submit(timeout=None)
         request = reader.poll(TIMEOUT)
+
         with self.bus.paused():
             responder.reply(request)
             with self.raises("TIMED_OUT"):

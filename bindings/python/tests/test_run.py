@@ -59,6 +59,7 @@ class RunTest(BusTest):
             self.fill(*[b"run"] * CONCURRENCY, b"left")
             queue = self.queue()
             barrier = threading.Barrier(CONCURRENCY, queue.stop, TIMEOUT)
+
             start(queue, lambda _: barrier.wait(), CONCURRENCY).result(TIMEOUT)
             self.assertTrue(queue.closed)
             self.assert_next_job(b"left", 1)
@@ -77,6 +78,7 @@ class RunTest(BusTest):
             with self.assertLogs("shmbus", "ERROR") as logs:
                 start(queue, handle, 1).result(TIMEOUT)
             self.assertIn("no address", logs.output[0])
+
             self.fill(b"b")
             self.assert_next_job(b"b", 1)
 
@@ -93,6 +95,7 @@ class RunTest(BusTest):
             self.fill(b"a")
             queue = self.queue()
             handle = lambda job: fail() if job.deliveries() == 1 else queue.stop()
+
             with self.assertLogs("shmbus", "ERROR"):
                 in_thread(run, queue, handle, 1).result(TIMEOUT)
 
@@ -109,6 +112,7 @@ class RunTest(BusTest):
                     running = start(server, handle, 3)
                     failed, *replies = [client.submit(value, timeout=TIMEOUT) for value in "012"]
                     running.result(TIMEOUT)
+
                 self.assertEqual([each.result().value() for each in replies], [b"6", b"3"])
                 self.assertIn("ZeroDivisionError", str(failed.exception()))
 

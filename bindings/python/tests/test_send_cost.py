@@ -33,6 +33,7 @@ class ChildTest(BusTest):
         prologue = "import os, resource, sys, threading\nproducer = shmbus.Producer()\n"
         command = self.script(prologue + textwrap.dedent(code))
         options = {"env": self.child_environment(fault), "timeout": 5 * TIMEOUT, "text": True}
+
         done = subprocess.run(command, capture_output=True, **options)
         self.assertEqual(done.returncode, status, done.stderr)
         return done
@@ -64,6 +65,7 @@ class FlushTest(ChildTest):
             "os._exit(0)": 0,
             self.SIGTERM: -signal.SIGTERM,
         }
+
         for ending, status in endings.items():
             with self.subTest(ending):
                 self.topic = self.create_topic()
@@ -86,6 +88,7 @@ class FlushTest(ChildTest):
             "pass": 0,
             "os._exit(0)": 0,
         }
+
         for ending, status in endings.items():
             with self.subTest(ending):
                 self.topic = self.create_topic()
@@ -103,6 +106,7 @@ class FlushTest(ChildTest):
     def test_busctl_flushes_once(self):
         command = [harness.BUILD / "tools/busctl/busctl", "produce", self.topic]
         env, reader = self.child_environment(COUNT_FLUSHES), self.reader()
+
         with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, env=env) as busctl:
             for _ in range(20):
                 busctl.stdin.write(b"line\n")
@@ -126,6 +130,7 @@ class LargeRecordTest(ChildTest):
             ({"config": LARGE}, {"acks": 1}, 10),
             ({"config": LARGE}, {"compression.type": "zstd"}, 10),
         ]
+
         for options, settings, count in cases:
             with self.subTest(options=options, settings=settings):
                 self.topic = self.create_topic(**options)
@@ -137,6 +142,7 @@ class LargeRecordTest(ChildTest):
         values = [os.urandom(size) for size in (9, 65536, 262144, 600001, 9, FRAME_BYTES + 1)]
         stamped = {**LARGE, "message.timestamp.type": "LogAppendTime"}
         topics = {"memory_bytes": "64m"}, {"config": LARGE}, {"config": stamped}
+
         for options, settings in itertools.product(topics, ({"linger.ms": 5}, {"direct": "never"})):
             with self.subTest(options=options, settings=settings):
                 self.topic = self.create_topic(**options)

@@ -91,6 +91,7 @@ class BrokerTest(BusTest):
                 broker.restart()
             """
         )
+
         os.killpg(process.pid, signal.SIGINT)
         self.assertEqual(process.wait(), 0, process.tail())
 
@@ -103,6 +104,7 @@ class BrokerTest(BusTest):
         site = self.bus.directory / "site"
         shutil.copytree(f"{PACKAGE_PATH}/shmbus", site / "shmbus")
         env = {**self.environment(), "PYTHONPATH": str(site), "PATH": "/missing"}
+
         done = self.bus.run(*self.script("shmbus.testing.Broker().start()"), env=env)
         harness.expect_failure(done, 1, "pip install", "shmbus_daemon")
 

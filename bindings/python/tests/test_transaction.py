@@ -34,6 +34,7 @@ class TransactionTest(BusTest):
             self.writer.send(self.out, "written")
             self.writer.produce(self.out, "queued")
             raise KeyError
+
         errors = []
         report = lambda error, _: errors.append(error)
         with self.writer.transaction(self.input):
@@ -45,9 +46,11 @@ class TransactionTest(BusTest):
         with self.raises("TRANSACTION_ABORTABLE", "lost"), self.writer.transaction(self.input):
             self.writer.send(self.out, self.input.poll(TIMEOUT).value())
             self.input.unsubscribe()
+
         with self.writer.transaction(), self.writer.loan(self.out, 4) as loan:
             loan.value[:] = b"loan"
         self.assertEqual(self.output(1), ["loan"])
+
         self.transactional().init_transactions()
         with self.raises("PRODUCER_FENCED", "close the producer"), self.writer.transaction():
             self.writer.produce(self.out, "fenced")
@@ -57,9 +60,11 @@ class TransactionTest(BusTest):
         with self.raises("PRODUCER_FENCED"), self.writer.transaction(self.input):
             self.writer.send(self.out, self.input.poll(TIMEOUT).value())
             successor.init_transactions()
+
         for _ in range(2):
             with self.raises("WRONG_STATE", "must be closed"), successor.transaction(self.input):
                 successor.send(self.out, self.input.poll(TIMEOUT).value())
+
         self.input.close()
         self.input = self.member(COMMITTED)
         for writer in (successor, self.transactional()):
@@ -78,10 +83,12 @@ class TransactionTest(BusTest):
             consumer.assign([shmbus.TopicPartition(self.topic)])
         for _ in range(2):
             copy(self.writer, old)
+
         successor = self.transactional()
         with self.raises("TRANSACTION_ABORTABLE", "earlier producer"):
             copy(successor, new)
         copy(successor, new)
+
         replay.assign([shmbus.TopicPartition(self.topic)])
         replay.seek(shmbus.TopicPartition(self.topic, 0, 1))
         copy(successor, replay)
@@ -91,15 +98,18 @@ class TransactionTest(BusTest):
         writer, group = self.writer, self.input.consumer_group_metadata()
         writer.init_transactions(TIMEOUT)
         self.read(self.input, 3)
+
         writer.begin_transaction()
         writer.send(self.out, "a")
         writer.send_offsets_to_transaction([self.at(1)], group)
         with self.bus.paused(), self.raises("TIMED_OUT", "retry"):
             writer.commit_transaction(0.01)
         writer.commit_transaction()
+
         writer.begin_transaction()
         writer.send_offsets_to_transaction(self.input.position(self.input.assignment()), group)
         writer.abort_transaction()
+
         self.assertEqual((self.output(1), self.committed()), (["a"], 1))
         self.assertEqual(self.input.poll(TIMEOUT).value(), b"b")
         standalone = self.reader({"group.id": self.topic, **COMMITTED})
@@ -109,6 +119,7 @@ class TransactionTest(BusTest):
         self.input.subscribe([self.topic], on_revoke=lambda *_: self.writer.commit_transaction())
         self.writer.begin_transaction(self.input)
         self.writer.produce(self.out, self.input.poll(TIMEOUT).value())
+
         self.input.unsubscribe()
         self.assertEqual((self.output(1), self.committed()), (["a"], 1))
 
@@ -132,6 +143,7 @@ class TransactionTest(BusTest):
         self.admin.create_topic(self.out, 1)
         words = [f"word{i}" for i in range(3000)]
         self.fill(*words)
+
         command = [sys.executable, SOURCE / "examples/exactly_once/upper.py", "one"]
         for count in (1, 1500, len(words)):
             process = self.bus.spawn(command, "upper", env=self.environment())

@@ -24,6 +24,7 @@ class TypesTest(BusTest):
         ):
             with self.assertRaisesRegex(builtin, text) as caught:
                 call()
+
             error = caught.exception
             self.assertIs(error.code, ErrorCode[error.name])
             for copy in pickle.loads(pickle.dumps(error)), shmbus.Error(str(error), error.code):
@@ -55,6 +56,7 @@ class TypesTest(BusTest):
         sent = {"timestamp": 5, "key": b"k", "value": b"v", "headers": [("h", b"1")]}
         self.producer().send(self.topic, **sent)
         fields = {"topic": self.topic, "partition": 0, "offset": 0, **sent}
+
         message = self.reader(zero_copy=True).poll(TIMEOUT)
         self.assertEqual({message}, {shmbus.Message(**fields)})
         for name, value in fields.items():
@@ -65,10 +67,13 @@ class TypesTest(BusTest):
         for kind in shmbus.Queue, shmbus.Requester, shmbus.Responder, shmbus.Server:
             clients.append(kind(self.create_topic(), config=self.config()))
         self.assertTrue(all(each.connected for each in clients))
+
         self.bus.stop()
         harness.until(lambda: not any(each.connected for each in clients), "the disconnection")
+
         self.bus.start()
         harness.until(lambda: all(each.connected for each in clients), "the reconnection")
+
         for each in clients:
             each.close()
             self.assertFalse(each.connected)

@@ -90,6 +90,7 @@ fn records_keep_their_parts() -> Result<()> {
         f.topic.send(&Message::new().key("k").value("").headers(&headers).timestamp_ms(0))?;
     assert_eq!((sent.partition, sent.offset, sent.timestamp_ms), (0, 0, 0));
     f.topic.start_send(&Message::new())?;
+
     let mut consumer = f.reader()?;
     let records = consumer.poll(PATIENCE)?;
     assert_eq!(records.consumer().position(f.name, 0)?, 1);
@@ -98,10 +99,12 @@ fn records_keep_their_parts() -> Result<()> {
     assert_eq!((record.key(), record.value()), (Some(&b"k"[..]), Some(&b""[..])));
     assert_eq!(record.header("a")?.unwrap().value, Some(&b""[..]));
     assert_eq!((record.header("null")?.unwrap().value, record.header("none")?), (None, None));
+
     let copy = record.copy()?;
     let tombstone = &consumer.poll(PATIENCE)?[0];
     assert_eq!((tombstone.key(), tombstone.value()), (None, None));
     assert_eq!(copy.headers[0], (b"a".to_vec(), Some(b"1".to_vec())));
+
     assert_eq!((consumer.path(f.name, 0)?, f.topic.path(0)?), (Path::Direct, Path::Direct));
     assert_eq!((consumer.counters()?.records, f.producer.counters()?.records), (2, 2));
     Ok(())
@@ -112,6 +115,7 @@ fn errors_have_code_and_text() -> Result<()> {
     let error = Bus::open(&Config::new().set("socket.path", "/nonexistent/bus.sock")).unwrap_err();
     assert!(matches!(error.code(), ErrorCode::DAEMON_UNAVAILABLE) && error.is_retriable());
     assert!(error.to_string().contains("/nonexistent"), "{error}");
+
     let f = Fixture::new("errors")?;
     fails(ErrorCode::INVALID_CONFIG, Producer::new(&f.bus, &Config::new().set("acks", "some")));
     fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, f.producer.topic("absent"));
@@ -138,6 +142,7 @@ fn only_an_earlier_libbus_is_rejected() {
         VERSION.with(|version| version.set(real));
         result
     };
+
     fails(ErrorCode::UNSUPPORTED_VERSION, open_with("0.0.9\0"));
     open_with("0.99.0\0").unwrap();
 }
@@ -148,14 +153,17 @@ fn handles_may_be_dropped_in_any_order_or_forgotten() -> Result<()> {
     let lingering = Producer::new(&f.bus, &Config::new().set("linger.ms", 60000))?;
     let topic = lingering.topic(f.name)?;
     let mut consumer = f.reader()?;
+
     mem::forget((f.reader()?, f.topic.clone()));
     drop(f);
     topic.start_send(&Message::new().value("queued"))?;
     drop(lingering);
     assert_eq!(first(&mut consumer)?, "queued");
+
     topic.start_send(&Message::new().value("alone"))?;
     drop(topic);
     assert_eq!(first(&mut consumer)?, "alone");
+
     let waker = consumer.waker();
     consumer.close(PATIENCE)?;
     waker.wake();
@@ -168,6 +176,7 @@ fn loans() -> Result<()> {
     let plain = Message::new();
     fails(ErrorCode::INVALID_ARGUMENT, f.topic.loan(&plain.value("x"), 1, |loan| loan.commit()));
     fails(ErrorCode::MESSAGE_TOO_LARGE, f.topic.loan(&plain, usize::MAX, |loan| loan.commit()));
+
     f.topic.loan(&plain, 8, |loan| {
         mem::forget(loan);
         refused(f.topic.start_send(&plain));
@@ -175,6 +184,7 @@ fn loans() -> Result<()> {
         refused(f.producer.flush(None));
         Ok::<_, Error>(())
     })?;
+
     panics(|| f.topic.loan(&plain, 8, |_loan| -> Result<()> { panic!("ours") }));
     let sent = f.topic.loan(&plain.key("k"), 8, |mut loan| {
         assert_eq!((loan.as_ptr() as usize % 16, loan.len(), loan.capacity()), (0, 0, 8));
@@ -190,8 +200,10 @@ fn loans() -> Result<()> {
         sent
     })?;
     assert_eq!(sent.offset, 0);
+
     let mut consumer = f.reader()?;
     assert_eq!((&*first(&mut consumer)?, &*first(&mut consumer)?), ("Abc..", "after"));
+
     let Fixture { producer, topic, .. } = f;
     topic.loan(&plain, 1, move |mut loan| {
         refused(producer.close(None));
@@ -217,10 +229,12 @@ fn delivery_callbacks() -> Result<()> {
             panic!("ours");
         }
     })?;
+
     *slot.lock().unwrap() = Some(producer.topic(f.name)?);
     producer.topic(f.name)?.start_send(&Message::new().opaque(10))?;
     panics(|| producer.flush(None));
     producer.close(None)?;
+
     // This ends only if the close has dropped the callback, although it owns a topic.
     assert_eq!(reports.iter().collect::<Vec<_>>(), [(10, 0), (11, 1)]);
     Ok(())
@@ -239,9 +253,11 @@ fn close_delivers_what_its_callbacks_send() -> Result<()> {
             topic.start_send(&Message::new()).unwrap();
         }
     })?;
+
     let topic = producer.topic(f.name)?;
     *slot.lock().unwrap() = Some(topic.clone());
     topic.start_send(&Message::new())?;
+
     producer.close(PATIENCE)?;
     refused(topic.send(&Message::new()));
     assert_eq!(reports.iter().collect::<Vec<_>>(), [0, 1]);
@@ -257,6 +273,7 @@ fn failed_deliveries_are_reported() -> Result<()> {
     let producer = Producer::with_delivery_callback(&f.bus, &config, on_delivery)?;
     let topic = producer.topic(f.name)?; // dropping it sends the batch
     topic.start_send(&Message::new())?;
+
     f.bus.admin().delete_topic(f.name)?;
     drop(topic);
     fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, producer.close(None));
@@ -276,10 +293,12 @@ fn delivery_callback_drops_its_producer() -> Result<()> {
             drop(take.recv().unwrap());
             witness.send(()).unwrap();
         })?;
+
         let topic = producer.topic(f.name)?;
         give.send(producer).unwrap();
         topic.start_send(&Message::new())?;
         drop(topic);
+
         assert_eq!(closed.recv_timeout(PATIENCE), Ok(()));
         assert_eq!(closed.recv_timeout(PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
     }
@@ -290,15 +309,19 @@ fn delivery_callback_drops_its_producer() -> Result<()> {
 fn seek_pause_and_wait() -> Result<()> {
     let f = Fixture::with_three("seek")?;
     let mut consumer = f.reader()?;
+
     consumer.seek_time(f.name, 0, 1500)?;
     assert_eq!(first(&mut consumer)?, "b");
+
     consumer.seek(f.name, 0, 2)?;
     consumer.pause(f.name, 0)?;
     assert!(consumer.poll(Duration::ZERO)?.is_empty());
     assert_eq!(consumer.end_offset(f.name, 0)?, 3);
+
     consumer.resume(f.name, 0)?;
     consumer.fd()?;
     assert_eq!(first(&mut consumer)?, "c");
+
     let waker = consumer.waker();
     let polling = thread::spawn(move || consumer.poll(Duration::MAX).map(|records| records.len()));
     waker.wake();
@@ -325,20 +348,25 @@ fn groups_rebalance_and_commit() -> Result<()> {
             change.commit(None).unwrap();
         }
     });
+
     consumer.subscribe(&[name])?;
     assert_eq!(first(&mut consumer)?, "b");
+
     let group = bus.admin().describe_group(name)?;
     let members = group.members.unwrap();
     assert!(group.group_type == "consumer" && group.epoch > 0);
     assert_eq!((&members[0].member_type, members[0].epoch), (&group.group_type, group.epoch));
     assert_eq!(members[0].assignment, [(name.to_owned(), 0)]);
+
     consumer.commit_offsets(&[TopicPartition::new(name, 0, 1)], PATIENCE)?;
     assert_eq!(consumer.committed(name, 0)?, Some(1));
+
     consumer.start_commit(Some(&[TopicPartition::new(name, 0, 2)]), |outcome, offsets| {
         assert_eq!((outcome, offsets[0].offset), (Ok(()), 2));
         panic!("ours");
     })?;
     panics(|| first(&mut consumer));
+
     consumer.close(PATIENCE)?;
     assert!(events.iter().eq([RebalanceEvent::Assigned, RebalanceEvent::Revoked]));
     assert_eq!(bus.admin().group_offsets(name)?[0].position.offset, 3);
@@ -352,12 +380,14 @@ fn panics_lose_no_records() -> Result<()> {
     let mut consumer = Consumer::new(&bus, &config)?;
     consumer.on_rebalance(|_| panic!("ours"));
     consumer.subscribe(&[name])?;
+
     panics(|| first(&mut consumer));
     panics(move || {
         let mut consumer = consumer;
         assert_eq!(consumer.poll(PATIENCE).unwrap()[0].offset(), 0);
         panic!("ours");
     });
+
     assert_eq!(Consumer::new(&bus, &config)?.committed(name, 0)?.unwrap_or(0), 0);
     Ok(())
 }
@@ -367,15 +397,18 @@ fn reset_and_log_callbacks() -> Result<()> {
     let f = Fixture::with_three("reset")?;
     let admin = f.bus.admin();
     admin.delete_records(f.name, 0, 2)?;
+
     let logged = Arc::new(Mutex::new(Vec::new()));
     let log = logged.clone();
     let bus = Bus::open_with_log(&Config::new(), move |level, _| {
         log.lock().unwrap().push((level, admin.topics().err().map(|error| error.code())));
         panic!("ours");
     })?;
+
     let mut consumer = Consumer::new(&bus, &Config::new())?;
     let (reset, resets) = mpsc::channel();
     consumer.on_reset(move |from, to| reset.send((from.offset, to)).unwrap());
+
     consumer.assign(&[TopicPartition::new(f.name, 0, 0)])?;
     assert_eq!((&*first(&mut consumer)?, resets.try_recv()), ("c", Ok((0, 2))));
     assert!(logged.lock().unwrap().contains(&(LogLevel::Warning, Some(ErrorCode::WRONG_STATE))));
@@ -391,17 +424,20 @@ fn held_records_outlive_recycling_and_their_consumer() -> Result<()> {
     assert_eq!(admin.topic_settings(f.name)?["storage.type"], "memory");
     let topic = f.producer.topic(f.name)?;
     topic.send(&Message::new().value("first").headers(&Headers::new().with("h", "v")?))?;
+
     let (mut consumer, mut other) = (f.reader()?, f.reader()?);
     let records = consumer.poll(PATIENCE)?;
     let held = records.hold(&records[0])?;
     assert_eq!(held.value().unwrap().as_ptr(), records[0].value().unwrap().as_ptr());
     fails(ErrorCode::INVALID_ARGUMENT, other.poll(PATIENCE)?.hold(&records[0]));
     fails(ErrorCode::INVALID_ARGUMENT, records.hold(&held));
+
     drop((consumer, other));
     for _ in 0..16 {
         topic.send(&Message::new().value(&vec![b'x'; 1 << 19]))?;
     }
     assert!(admin.offsets(f.name, 0)?.start > 0);
+
     let copy = thread::spawn(move || held.copy()).join().unwrap()?;
     assert_eq!((&*copy.topic, copy.value), (f.name, Some(b"first".to_vec())));
     assert_eq!(copy.headers, [(b"h".to_vec(), Some(b"v".to_vec()))]);
@@ -416,29 +452,36 @@ fn administration() -> Result<()> {
     let other = TopicOptions::new().partitions(2);
     assert!(!admin.ensure_topic(name, &other)?);
     assert!(admin.topics()?.iter().any(|topic| topic.name == name));
+
     admin.add_partitions(name, 2)?;
     assert_eq!(admin.describe_topic(name)?.partitions[1].isr.len(), 1);
+
     admin.alter_topic(name, &[("retention.bytes", Some("12345678"))])?;
     assert_eq!(admin.topic_settings(name)?["retention.bytes"], "12345678");
     admin.alter_topic(name, &[("retention.bytes", None)])?;
     assert_ne!(admin.topic_settings(name)?["retention.bytes"], "12345678");
+
     admin.alter_group(name, &[("consumer.session.timeout.ms", Some("1m"))])?;
     assert_eq!(admin.group_settings(name)?["consumer.session.timeout.ms"], "60000");
+
     let broker = admin.broker_settings(None)?["node.id"].parse().ok();
     admin.alter_broker(broker, &[("acls.max", Some("77"))])?;
     admin.alter_broker(None, &[("acls.max", Some("88"))])?;
     assert_eq!(admin.broker_settings(broker)?["acls.max"], "77");
+
     assert_eq!(
         (admin.find_offset(name, 0, 1500)?, admin.find_offset(name, 0, 4000)?),
         (Some(1), None)
     );
     assert_eq!((admin.delete_records(name, 0, 1)?, admin.offsets(name, 0)?.end), (1, 3));
     fails(ErrorCode::POLICY_VIOLATION, admin.compact(name));
+
     let offsets = [TopicPartition::new(name, 0, 1), TopicPartition::new(name, 1, 0)];
     admin.set_group_offsets(name, &offsets)?;
     admin.delete_group_offsets(name, &offsets[1..])?;
     assert!(admin.group_offsets(name)?.iter().map(|offset| offset.lag).eq([Some(2)]));
     assert!(admin.groups()?.iter().any(|group| group.name == name));
+
     fails(ErrorCode::UNKNOWN_MEMBER_ID, admin.remove_member(name, "absent"));
     admin.delete_group(name)?;
     fails(ErrorCode::GROUP_ID_NOT_FOUND, admin.describe_group(name));
@@ -451,6 +494,7 @@ fn latest_value() -> Result<()> {
     let mut consumer = Consumer::new(&fixture.bus, &Config::new().set("consume.mode", "latest"))?;
     consumer.assign(&[TopicPartition::new("^latest", ALL_PARTITIONS, OFFSET_LAST)])?;
     assert_eq!(first(&mut consumer)?, "c");
+
     for value in ["d", "e"] {
         fixture.topic.send(&Message::new().value(value))?;
     }
@@ -466,15 +510,19 @@ fn settings_and_closing() -> Result<()> {
         ErrorCode::INVALID_CONFIG,
         Consumer::new(&f.bus, &Config::new().set("client.id", "other")),
     );
+
     let grouped = Bus::open(&Config::new().set("group.id", "inherited"))?;
     Queue::new(&grouped, f.name, &Config::new())?.poll(PATIENCE)?.unwrap().accept()?;
     assert_eq!(f.bus.admin().describe_group(f.name)?.group_type, "share");
+
     let mut queue = Queue::new(&f.bus, f.name, &Config::new().set("group.id", "inherited"))?;
     queue.poll(PATIENCE)?.unwrap().accept()?;
+
     let mut reader = Consumer::new(&grouped, &Config::new())?;
     reader.assign(&[TopicPartition::all(f.name)])?;
     first(&mut reader)?;
     reader.close(PATIENCE)?; // commits nothing for the inherited group
+
     let mut intruder = Consumer::new(&grouped, &Config::new().set("enable.auto.commit", true))?;
     intruder.assign(&[TopicPartition::all(f.name)])?;
     first(&mut intruder)?;
@@ -487,6 +535,7 @@ fn jobs() -> Result<()> {
     let fixture = Fixture::with_three("jobs")?;
     let options = TopicOptions::new().set("share.retry.backoff.ms", 0);
     assert!(fixture.bus.admin().ensure_queue(fixture.name, &options)?);
+
     let mut queue = Queue::new(&fixture.bus, fixture.name, &Config::new())?;
     drop(queue.poll(PATIENCE)?);
     let job = queue.poll(PATIENCE)?.unwrap();
@@ -494,6 +543,7 @@ fn jobs() -> Result<()> {
     assert!(job.is_locked());
     job.renew()?;
     job.accept()?;
+
     queue.poll(PATIENCE)?.unwrap().retry(Duration::from_secs(3600))?;
     queue.poll(PATIENCE)?.unwrap().reject("the\0reason")?;
     queue.commit(PATIENCE)?;
@@ -522,12 +572,14 @@ fn server_ignores_settings_for_streams() -> Result<()> {
     let manual = Config::new().set("enable.auto.commit", false);
     let bus = Bus::open(&manual.clone().set("group.id", "application"))?;
     let mut server = Server::new(&bus, fixture.name, &manual)?;
+
     let stopper = server.stopper();
     server.run(|_| {
         stopper.stop();
         Ok("")
     })?;
     server.close(PATIENCE)?;
+
     assert_eq!(bus.admin().group_offsets(fixture.name)?[0].position.offset, 1);
     Ok(())
 }
@@ -538,15 +590,18 @@ fn request_and_reply() -> Result<()> {
     let mut absent = Requester::new(&bus, "absent", &Config::new())?;
     let unserved = absent.start(&Message::new(), PATIENCE).unwrap_err();
     assert_eq!(unserved.code(), ErrorCode::NO_RESPONDERS);
+
     let mut server = Server::new(&bus, name, &Config::new())?;
     let stopper = server.stopper();
     let thread = thread::spawn(move || {
         let echo = |request: &Record| Ok(request.value().ok_or("no\0value")?.repeat(2));
         server.run(echo).map(|()| server)
     });
+
     topic.send(&Message::new())?; // not a request
     let mut requester = Requester::new(&bus, name, &Config::new())?;
     assert_eq!(requester.request(&Message::new().value("a"), PATIENCE)?.value().unwrap(), b"aa");
+
     let cancelled = requester.start(&Message::new(), None)?;
     requester.cancel(cancelled)?;
     let bad = requester.start(&Message::new(), PATIENCE)?;
@@ -556,16 +611,19 @@ fn request_and_reply() -> Result<()> {
     assert_eq!((id, error.code(), error.message()), (bad, ErrorCode::REMOTE_ERROR, "no value"));
     let (id, result) = requester.poll(None)?.unwrap();
     assert_eq!((id, result?.value()), (good, Some(&b"bb"[..])));
+
     stopper.stop();
     let server = thread.join().unwrap()?;
     let late = requester.request(&Message::new(), Duration::from_millis(1));
     assert_eq!(late.unwrap_err().code(), ErrorCode::TIMED_OUT);
     assert!(requester.poll(Duration::ZERO)?.is_none());
+
     let waker = requester.waker();
     waker.wake();
     fails(ErrorCode::INTERRUPTED, requester.request(&Message::new(), PATIENCE));
     drop(requester);
     waker.wake();
+
     server.close(PATIENCE)?;
     Ok(())
 }
@@ -583,15 +641,18 @@ fn transactions_commit_or_rewind() -> Result<()> {
     let send = |value: &str| topic.send(&Message::new().value(value));
     let mut consumer = Consumer::new(&input.bus, &config)?;
     consumer.assign(&[TopicPartition::all(input.name)])?;
+
     fails(ErrorCode::INVALID_TXN_STATE, send("outside"));
     let nested = || send("failed").and(producer.begin_transaction());
     fails(ErrorCode::INVALID_TXN_STATE, producer.transaction(nested));
+
     panics(|| {
         producer.transaction_with(&mut consumer, |consumer| -> Result<()> {
             send(&first(consumer)?)?;
             panic!("ours")
         })
     });
+
     producer.transaction_with(&mut consumer, |consumer| send(&first(consumer)?.to_uppercase()))?;
     assert_eq!(consumer.committed(input.name, 0)?, Some(3));
     consumer.assign(&[TopicPartition::all(output.name)])?;
@@ -610,11 +671,14 @@ fn transactions_fence_and_commit_offsets() -> Result<()> {
     let (earlier, producer) = (Producer::new(&f.bus, &config)?, Producer::new(&f.bus, &config)?);
     earlier.begin_transaction()?;
     earlier.topic(f.name)?.send(&Message::new())?;
+
     producer.init_transactions(PATIENCE)?;
     fails(ErrorCode::PRODUCER_FENCED, earlier.commit_transaction(None, PATIENCE));
+
     let mut consumer = Consumer::new(&f.bus, &config)?;
     consumer.assign(&[TopicPartition::all(f.name)])?;
     first(&mut consumer)?;
+
     for offsets in [vec![TopicPartition::new(f.name, 0, 1)], vec![]] {
         producer.begin_transaction()?;
         producer.commit_transaction_offsets(&consumer, &offsets, PATIENCE)?;
@@ -651,6 +715,7 @@ fn cancel_at_b(records: Records) {
             }
         }
     });
+
     let waker = Arc::new(Ignore).into();
     assert!(future.as_mut().poll(&mut task::Context::from_waker(&waker)).is_pending());
 }
@@ -681,6 +746,7 @@ const IDIOMS: &[(&str, i64, i64, fn(Records))] = &[
 fn idioms() -> Result<()> {
     let f = Fixture::with_three("idioms")?;
     let open = |group| Consumer::new(&f.bus, &Config::new().set("group.id", group));
+
     for &(name, next_polled, committed, use_records) in IDIOMS {
         let run = |group| -> Result<Consumer> {
             let mut consumer = open(group)?;
@@ -705,6 +771,7 @@ fn stop_repeats_nothing() -> Result<()> {
     for (reads_len, expected) in [(false, &[0][..]), (true, &[1, 2])] {
         let mut consumer = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
         consumer.subscribe(&[f.name])?;
+
         let (stopper, mut seen) = (consumer.stopper(), Vec::new());
         while let Some(records) = consumer.next_records()? {
             assert!(!reads_len || records.len() == 2);
@@ -745,6 +812,7 @@ fn leaving_a_loop_releases_its_jobs() -> Result<()> {
     f.bus.admin().ensure_queue(f.name, &TopicOptions::new().set("share.retry.backoff.ms", 0))?;
     let mut worker = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
     worker.subscribe_shared(&[f.name])?;
+
     let jobs = worker.poll(PATIENCE)?;
     let held = jobs.hold(&jobs[0])?;
     leave_at_b(jobs, |_| ());
@@ -762,6 +830,7 @@ fn jobs_move_to_other_threads() -> Result<()> {
     let f = Fixture::with_three("threads")?;
     let mut queue = Queue::new(&f.bus, f.name, &Config::new().set("max.poll.records", 1))?;
     queue.fd()?;
+
     while let Some(job) = queue.poll(None)? {
         assert!(queue.poll(Duration::ZERO)?.is_none() && !queue.wait_for_jobs(Duration::ZERO));
         if job.offset() == 2 {
@@ -783,6 +852,7 @@ fn jobs_outlive_their_queue_and_the_hold_limit() -> Result<()> {
     admin.create_topic(f.name, &TopicOptions::new().partitions(1).memory_bytes(4 << 20))?;
     let topic = f.producer.topic(f.name)?;
     let mut queue = Queue::new(&f.bus, f.name, &Config::new().set("max.held.segments", 1))?;
+
     let (value, headers) = (vec![b'x'; 1 << 19], Headers::new().with("h", "v")?);
     let mut jobs = Vec::new();
     for _ in 0..3 {
@@ -811,8 +881,10 @@ fn custom_partitioner() -> Result<()> {
         refused(other.start_send(&Message::new()));
         key.map_or(1, |key| key[0].into())
     })?;
+
     let topic = producer.topic(name)?;
     refused(producer.set_partitioner(|_, _, _| 0));
+
     assert_eq!(topic.send(&Message::new())?.partition, 1);
     assert_eq!(topic.send(&Message::new().key(&[2]))?.partition, 2);
     fails(ErrorCode::INVALID_ARGUMENT, topic.send(&Message::new().key(&[3])));
@@ -828,6 +900,7 @@ fn saved_positions() -> Result<()> {
     consumer.flush_position(name, 0)?;
     let saved = consumer.save_position(name, 0)?;
     fails(ErrorCode::INVALID_ARGUMENT, consumer.restore_position(name, 0, "1"));
+
     let (store, stored) = mpsc::channel();
     let mut member = Consumer::new(&f.bus, &Config::new().set("group.id", name))?;
     member.on_rebalance(move |change| {
@@ -838,8 +911,10 @@ fn saved_positions() -> Result<()> {
         change.flush_position(name, 0).unwrap();
         store.send(change.save_position(name, 0)).unwrap();
     });
+
     member.subscribe(&[name])?;
     assert_eq!(first(&mut member)?, "b");
+
     member.close(PATIENCE)?;
     consumer.restore_position(name, 0, &stored.recv().unwrap()?)?;
     assert_eq!(consumer.position(name, 0)?, 3);
