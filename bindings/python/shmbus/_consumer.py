@@ -379,10 +379,14 @@ class Consumer:
             "lost": check_callback("on_lost", on_lost or on_revoke),
         }
 
-        # Within a callback, the request below fails, and the old callbacks must stay.
-        if not self._native.in_callback():
-            self._on_rebalance = callbacks  # first, because another thread may be polling
-        self._request(self._native.subscribe, tuple(topics))
+        # Another thread may be polling, so the callbacks must be in place before the request. If
+        # that fails, the old subscription continues, and needs its own callbacks again.
+        previous, self._on_rebalance = self._on_rebalance, callbacks
+        try:
+            self._request(self._native.subscribe, tuple(topics))
+        except Exception:
+            self._on_rebalance = previous
+            raise
 
     def unsubscribe(self) -> None:
         """Revokes the partitions and leaves the group. Blocks and raises like close()."""

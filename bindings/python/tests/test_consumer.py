@@ -169,6 +169,18 @@ class ConsumerTest(BusTest):
             consumer.seek(self.at(0, partition=1))
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
 
+    def test_failed_subscribe_keeps_callbacks(self):
+        self.fill(b"x")
+        revoked = []
+        consumer = self.member(on_revoke=lambda _, partitions: revoked.extend(partitions))
+        consumer.poll(TIMEOUT)
+
+        with self.assertRaises(shmbus.Error):
+            consumer.subscribe(["not a topic"])
+
+        consumer.unsubscribe()
+        self.assertEqual({partition.topic for partition in revoked}, {self.topic})
+
     def test_asynchronous_commit(self):
         self.fill(b"x")
         results = []

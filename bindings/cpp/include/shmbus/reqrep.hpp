@@ -281,6 +281,20 @@ public:
     {
     }
 
+    /** Takes over another server. */
+    Server(Server &&) = default;
+
+    /** Closes this server, and takes over another. */
+    Server &operator=(Server &&) = default;
+
+    /** Closes the server like close(), but throws nothing. */
+    ~Server()
+    {
+        // The consumer would be destroyed first, and store its requests as accepted. If the process
+        // then died, the replies that are still queued would be lost. Close the responder before.
+        Responder closing = std::move(responder_);
+    }
+
     /**
      * Replies to each request with `handler(request)`, which returns a std::string or anything else
      * that converts to Bytes. If it throws a std::exception, the requester gets what() as an error.
