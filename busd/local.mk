@@ -212,6 +212,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/attach.c \
 	busd/storage/log/checkpoint.c \
 	busd/storage/log/checkpoint.h \
+	busd/storage/log/compaction_private.h \
 	busd/storage/log/data_dir.c \
 	busd/storage/log/data_dir.h \
 	busd/storage/log/data_loss_cause.h \
@@ -219,6 +220,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/deferred.h \
 	busd/storage/log/directory.c \
 	busd/storage/log/directory.h \
+	busd/storage/log/epoch_table.c \
 	busd/storage/log/flush.c \
 	busd/storage/log/flush.h \
 	busd/storage/log/generation.c \
@@ -227,6 +229,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/generation_roll.h \
 	busd/storage/log/leader_epochs.c \
 	busd/storage/log/leader_epochs.h \
+	busd/storage/log/leader_epochs_private.h \
 	busd/storage/log/log.c \
 	busd/storage/log/log.h \
 	busd/storage/log/log_internal.h \
@@ -236,6 +239,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/offset_lookup.h \
 	busd/storage/log/preallocate.c \
 	busd/storage/log/preallocate.h \
+	busd/storage/log/preallocate_private.h \
 	busd/storage/log/producer_scan.c \
 	busd/storage/log/producer_scan.h \
 	busd/storage/log/producer_scan_internal.h \
@@ -325,6 +329,7 @@ libbusd_la_SOURCES += \
 	busd/storage/manager/compaction.c \
 	busd/storage/manager/delete.c \
 	busd/storage/manager/indexer.c \
+	busd/storage/manager/invariants.c \
 	busd/storage/manager/maintenance.c \
 	busd/storage/manager/manager.h \
 	busd/storage/manager/manager_internal.h \

@@ -78,6 +78,11 @@ awk '
         allowed["utlist.h"] = "^libbus/base/list\\.h"
         allowed["CUnit/CUnit.h"] = "^tests/"
 
+        # The files that own a part of struct log.
+        allowed["storage/log/compaction_private.h"] = "/(segment_swap|compaction)\\.c"
+        allowed["storage/log/leader_epochs_private.h"] = "/(epoch_table|leader_epochs)\\.c"
+        allowed["storage/log/preallocate_private.h"] = "/(preallocate(_trim)?|zero_fill)\\.c"
+
         # State machines, which the simulator runs, and the headers that would give them I/O.
         pure = "^(libbus/group/|libbus/producer/append_outcome|" \
             "busd/(metadata|quota)/|busd/partition/producer_state|busd/share/partition|" \

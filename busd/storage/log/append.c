@@ -29,11 +29,35 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* per append */
 
 /* ---- stalled lock holders -------------------------------------------------------------------- */
+
+/** The holder of the append lock, and how far it has got. Guarded by log->mutex. */
+struct stall_sample {
+    uint32_t owner; /* 0 if the lock was free */
+    uint32_t generation;
+    int64_t seq;
+    uint64_t published;
+    uint32_t copy_progress;
+    int64_t since_ns; /* when these values were first seen */
+};
+
+struct stall_sample *
+stall_sample_new(void)
+{
+    return calloc(1, sizeof(struct stall_sample));
+}
+
+static bool
+samples_differ(const struct stall_sample *a, const struct stall_sample *b)
+{
+    return a->owner != b->owner || a->generation != b->generation || a->seq != b->seq ||
+           a->published != b->published || a->copy_progress != b->copy_progress;
+}
 
 /* Returns the thread that holds the append lock, or 0. */
 static uint32_t
@@ -69,24 +93,25 @@ sample_append_lock(struct log *log)
         (uint64_t)(log->end_offset - segments_active(log)->base_offset));
 
     if (owner == 0) {
-        log->stall_owner = 0;
+        log->stall->owner = 0;
         return LOG_STALL_CLEARED;
     }
 
     /* Relaxed: pairs with copy_in_chunks() in libbus, and publishes no data. */
     uint32_t copy_progress = atomic_load_explicit(
         &log->generation->mapping.control->copy_progress, memory_order_relaxed);
-    if (owner != log->stall_owner || seq != log->stall_seq || published != log->stall_published ||
-        copy_progress != log->stall_copy_progress) {
-        log->stall_copy_progress = copy_progress;
-        log->stall_owner = owner;
-        log->stall_seq = seq;
-        log->stall_published = published;
-        log->stall_since_ns = now_ns;
+    const struct stall_sample sample = {.owner = owner,
+        .generation = log->generation_number,
+        .seq = seq,
+        .published = published,
+        .copy_progress = copy_progress,
+        .since_ns = now_ns};
+    if (samples_differ(&sample, log->stall)) {
+        *log->stall = sample;
         return LOG_STALL_WAIT;
     }
 
-    int64_t held_ms = (now_ns - log->stall_since_ns) / NS_PER_MS;
+    int64_t held_ms = (now_ns - log->stall->since_ns) / NS_PER_MS;
     return held_ms < log->manager->options.append_lock_timeout_ms ? LOG_STALL_WAIT
                                                                   : LOG_STALL_EVICTED;
 }
@@ -127,7 +152,7 @@ log_evict_if_stalled(struct log *log)
     if (rc != LOG_STALL_EVICTED)
         return rc;
 
-    uint32_t owner = log->stall_owner;
+    uint32_t owner = log->stall->owner;
     rc = log_evict(log);
     if (rc < 0)
         return rc;
@@ -263,13 +288,13 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     *generation = log->generation_number;
-    log->prealloc.writers_seen = true;
+    log->writers_seen = true;
 
     if (rc == 0)
         rc = log_check_writable(log);
     if (rc == 0) {
         prealloc_add_writer(log);
-        if (!log->expects_retries &&
+        if (!producer_scan_expects_retries(log) &&
             bytes_get_i64((const uint8_t *)batch->bytes + BATCH_AT_PRODUCER_ID) >= 0)
             producer_scan_expect_retries(log);
         rc = append_and_record(log, batch, deadline_ns, result);

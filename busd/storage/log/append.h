@@ -14,4 +14,7 @@ int log_evict_if_stalled(struct log *log);
 /** Returns 0 if producers may append, or NOT_LEADER_OR_FOLLOWER. Requires log->mutex. */
 int log_check_writable(const struct log *log);
 
+/** Returns the initial log->stall, or NULL if out of memory. */
+struct stall_sample *stall_sample_new(void);
+
 #endif

@@ -280,7 +280,7 @@ find_position(struct log *log, struct segment *segment, int64_t offset, int64_t 
     /* A client that meets a corrupt batch reports it by requesting its offset. If the file has
      * changed, or if busd could repair the batch (from another replica, or as a marker), forget the
      * earlier verifications, so that the lookup reads the batch again. */
-    if (!segment_check_file(log, segment) || log_is_replicated(log) || log->txns)
+    if (!segment_check_file(log, segment) || log_is_replicated(log) || log_has_txns(log))
         segment->verified = (struct range_set){0};
 
     int rc = log_locate(log, segment, offset, &reader);

@@ -15,6 +15,7 @@
 #include "protocol/messages.h"
 #include "storage/log/age.h"
 #include "storage/log/directory.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 #include "storage/segment/stored_file.h"
@@ -205,7 +206,8 @@ log_load_checkpoint(struct log *log)
         log_mark_directory_new(log); /* the busd that created it may not have flushed it */
     }
 
-    log->epochs.dirty = log_is_replicated(log); /* until epochs_load() */
+    if (log_is_replicated(log))
+        epochs_invalidate(log);
     return 0;
 }
 
@@ -221,7 +223,7 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
         checkpoint->flags |= CHECKPOINT_LOST_START;
     if (log_is_replicated(log))
         checkpoint->flags |= CHECKPOINT_REPLICATED;
-    if (log->txns)
+    if (log_has_txns(log))
         checkpoint->flags |= CHECKPOINT_TRANSACTIONS;
     if (log->loss != LOG_LOSS_NONE)
         checkpoint->flags |= CHECKPOINT_LOSS;

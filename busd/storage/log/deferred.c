@@ -21,6 +21,30 @@
 
 enum { FAILURE_MS = 1000 }; /* an older failure belongs to a caller that has stopped retrying */
 
+/** The one piece of work that a log may have at a time. Guarded by manager->mutex. */
+struct deferred_work {
+    enum { WORK_NONE, WORK_QUEUED, WORK_RUNNING, WORK_FAILED } state;
+    log_work *run;
+    int64_t argument;
+    int rc; /* this and the next two are valid in WORK_FAILED */
+    int64_t failed_ms;
+    char *error_text; /* owned; NULL if out of memory */
+};
+
+struct deferred_work *
+deferred_work_new(void)
+{
+    return calloc(1, sizeof(struct deferred_work));
+}
+
+void
+deferred_work_free(struct deferred_work *work)
+{
+    if (work)
+        free(work->error_text);
+    free(work);
+}
+
 static int
 run_work(struct log *log, log_work *run, int64_t argument)
 {
@@ -43,11 +67,11 @@ run_job(void *context)
     struct log_manager *manager = context;
     pthread_mutex_lock(&manager->mutex);
     struct log *log = manager->logs;
-    while (log && log->deferred.state != WORK_QUEUED)
+    while (log && log->deferred->state != WORK_QUEUED)
         log = log->next;
 
     if (log) {
-        struct deferred_work *work = &log->deferred;
+        struct deferred_work *work = log->deferred;
         work->state = WORK_RUNNING;
         log->pin_count++;
         pthread_mutex_unlock(&manager->mutex);
@@ -69,7 +93,7 @@ bool
 log_has_pending_work(struct log *log)
 {
     pthread_mutex_lock(&log->manager->mutex);
-    bool is_pending = log->deferred.state == WORK_QUEUED || log->deferred.state == WORK_RUNNING;
+    bool is_pending = log->deferred->state == WORK_QUEUED || log->deferred->state == WORK_RUNNING;
     pthread_mutex_unlock(&log->manager->mutex);
     return is_pending;
 }
@@ -78,7 +102,7 @@ int
 log_defer(struct log *log, log_work *run, int64_t argument)
 {
     struct log_manager *manager = log->manager;
-    struct deferred_work *work = &log->deferred;
+    struct deferred_work *work = log->deferred;
 
     if (!manager->options.flusher)
         return log_run_now(log, run, argument);

@@ -17,16 +17,6 @@ enum { LOG_WORK_PENDING = 1 };
 /** Returns 0, LOG_WORK_PENDING or an error. Runs with log->maintenance_lock, without log->mutex. */
 typedef int log_work(struct log *log, int64_t argument);
 
-/** The one piece of work that a log may have at a time. */
-struct deferred_work {
-    enum { WORK_NONE, WORK_QUEUED, WORK_RUNNING, WORK_FAILED } state;
-    log_work *run;
-    int64_t argument;
-    int rc; /* this and the next two are valid in WORK_FAILED */
-    int64_t failed_ms;
-    char *error_text; /* owned; NULL if out of memory */
-};
-
 /**
  * Queues the work for the flusher, unless other work is pending, and returns LOG_WORK_PENDING. If
  * the same work has just failed, returns its error instead. Closing the log cancels the work.
@@ -39,5 +29,11 @@ int log_run_now(struct log *log, log_work *run, int64_t argument);
 
 /** Returns true if work is queued or running. */
 bool log_has_pending_work(struct log *log);
+
+/** Returns the initial log->deferred, or NULL if out of memory. */
+struct deferred_work *deferred_work_new(void);
+
+/** Frees `work`, which may be NULL, and must not be running. */
+void deferred_work_free(struct deferred_work *work);
 
 #endif

@@ -354,9 +354,8 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
         segment_assign_file_id(log, segments_active(log));
     }
 
-    log_check_invariants(log);
+    log_check_basic_invariants(log);
     log->corrupt = rc < 0;
-    log->stall_owner = 0;
     return rc;
 }
 

@@ -16,7 +16,6 @@
  */
 #include "storage/log/leader_epochs.h"
 
-#include "base/array.h"
 #include "base/buf.h"
 #include "base/bytes.h"
 #include "base/err.h"
@@ -25,6 +24,7 @@
 #include "base/trace.h"
 #include "record/crc32c.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/leader_epochs_private.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/replica.h"
@@ -42,54 +42,6 @@
 
 static const char file_name[] = "leader-epoch-checkpoint";
 
-int
-epochs_assign(struct log *log, int32_t epoch, int64_t offset)
-{
-    MUST_HOLD(&log->mutex);
-
-    /* In an unreplicated log, the indexer takes the epochs from batches, in which a direct writer
-     * can put any value. Accepting all of them would use unbounded memory. A replica has no such
-     * limit: the indexer adds none of its epochs, and its log may be ahead of its metadata. */
-    if (epoch < 0 || (epoch > log->options.leader_epoch && !log_is_replicated(log)))
-        return 0;
-
-    size_t n = log->epochs.count;
-    if (n > 0 && log->epochs.entries[n - 1].epoch >= epoch)
-        return 0;
-
-    /* Replace the previous epoch if it has no records. */
-    if (n > 0 && log->epochs.entries[n - 1].start_offset >= offset)
-        n--;
-
-    if (!ARRAY_RESERVE(log->epochs.entries, log->epochs.capacity, n + 1))
-        return err_no_memory();
-    log->epochs.entries[n] = (struct epoch_entry){.epoch = epoch, .start_offset = offset};
-    log->epochs.count = n + 1;
-    log->epochs.dirty = true;
-    return 0;
-}
-
-void
-epochs_truncate(struct log *log, int64_t end_offset)
-{
-    while (log->epochs.count > 0 &&
-           log->epochs.entries[log->epochs.count - 1].start_offset > end_offset) {
-        log->epochs.count--;
-        log->epochs.dirty = true;
-    }
-}
-
-int
-epochs_note_role(struct log *log)
-{
-    MUST_HOLD(&log->mutex);
-
-    if (log->options.role != LOG_ROLE_FOLLOWER)
-        return epochs_assign(log, log->options.leader_epoch, log->end_offset);
-    epochs_truncate(log, log->end_offset - 1);
-    return 0;
-}
-
 static int
 remove_file(const struct log *log)
 {
@@ -103,8 +55,8 @@ epochs_discard(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
     MUST_HOLD(&log->mutex);
 
-    log->epochs.count = 0;
-    log->epochs.dirty = true;
+    log->epochs->count = 0;
+    log->epochs->dirty = true;
     return remove_file(log);
 }
 
@@ -114,23 +66,7 @@ log_last_epoch(struct log *log)
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     (void)log_tail(log, &tail);
-    size_t n = log->epochs.count;
-    while (n > 0 && log->epochs.entries[n - 1].start_offset >= log->end_offset)
-        n--;
-    int32_t epoch = n > 0 ? log->epochs.entries[n - 1].epoch : -1;
-    pthread_mutex_unlock(&log->mutex);
-    return epoch;
-}
-
-int32_t
-log_epoch_of(struct log *log, int64_t offset, int64_t *end_offset)
-{
-    pthread_mutex_lock(&log->mutex);
-    size_t n = log->epochs.count;
-    while (n > 0 && log->epochs.entries[n - 1].start_offset > offset)
-        n--;
-    int32_t epoch = n > 0 ? log->epochs.entries[n - 1].epoch : -1;
-    *end_offset = n < log->epochs.count ? log->epochs.entries[n].start_offset : INT64_MAX;
+    int32_t epoch = epochs_find(log, log->end_offset - 1);
     pthread_mutex_unlock(&log->mutex);
     return epoch;
 }
@@ -164,15 +100,16 @@ parse_file(struct log *log, FILE *file)
     for (int i = 0; i < count; i++) {
         int32_t epoch;
         int64_t start;
-        size_t before = log->epochs.count;
+        size_t before = log->epochs->count;
         if (fscanf(file, "%" SCNd32 " %" SCNd64, &epoch, &start) != 2 || start < 0 ||
-            epochs_assign(log, epoch, start) < 0 || log->epochs.count != before + 1)
+            epochs_assign(log, epoch, start) < 0 || log->epochs->count != before + 1)
             return false;
     }
 
     uint32_t crc;
     int found = fscanf(file, " crc32c %" SCNx32, &crc);
-    return found == EOF || (found == 1 && crc == checksum(log->epochs.entries, log->epochs.count));
+    return found == EOF ||
+           (found == 1 && crc == checksum(log->epochs->entries, log->epochs->count));
 }
 
 /* Returns 1 if the file was loaded, 0 if it is missing or corrupt, or an error. */
@@ -183,22 +120,22 @@ load_file(struct log *log)
     if (!path)
         return err_no_memory();
 
-    log->epochs.count = 0;
+    log->epochs->count = 0;
     FILE *file = fopen(path, "re");
     int rc = file ? parse_file(log, file) : 0;
     if (file)
         fclose(file);
     free(path);
     if (rc == 0)
-        log->epochs.count = 0;
+        log->epochs->count = 0;
 
     /* The last busd may have replaced the file and failed to flush its name. Only the checkpoint
      * shows which entries are durable, so it must not pass the others before they are saved again.
      */
-    log->epochs.dirty =
-        log->epochs.count > 0 && log->epochs.entries[log->epochs.count - 1].start_offset >=
-                                     log_get_checkpoint(log).durable_offset;
-    log->epochs.has_file = rc > 0;
+    log->epochs->dirty =
+        log->epochs->count > 0 && log->epochs->entries[log->epochs->count - 1].start_offset >=
+                                      log_get_checkpoint(log).durable_offset;
+    log->epochs->has_file = rc > 0;
     return rc;
 }
 
@@ -325,8 +262,8 @@ scan_after_checkpoint(struct log *log)
 static bool
 may_lack_epochs(const struct log *log)
 {
-    return log->epochs.count == 0 ||
-           log->epochs.entries[log->epochs.count - 1].epoch < log->options.leader_epoch;
+    return log->epochs->count == 0 ||
+           log->epochs->entries[log->epochs->count - 1].epoch < log->options.leader_epoch;
 }
 
 int
@@ -378,7 +315,7 @@ epochs_save_unreplicated(struct log *log)
 
     /* During recovery, the table has not been loaded yet. Complete it from the batches that the
      * checkpoint is about to pass. */
-    int rc = log->epochs.count == 0 ? load_file(log) : 0;
+    int rc = log->epochs->count == 0 ? load_file(log) : 0;
     if (rc > 0 && may_lack_epochs(log)) {
         rc = scan_after_checkpoint(log);
         /* The scan has opened the active segment. A new segment has yet to get its file id, and
@@ -387,8 +324,8 @@ epochs_save_unreplicated(struct log *log)
     }
 
     /* Only an outdated file does harm, so a log that has none need not write one. */
-    if (rc >= 0 && log->epochs.dirty && !log->epochs.saving && log->epochs.has_file)
-        rc = replace_file(log, log->epochs.entries, log->epochs.count);
+    if (rc >= 0 && log->epochs->dirty && !log->epochs->saving && log->epochs->has_file)
+        rc = replace_file(log, log->epochs->entries, log->epochs->count);
     if (rc >= 0)
         return 0;
 
@@ -404,19 +341,19 @@ epochs_save(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
 
     pthread_mutex_lock(&log->mutex);
-    size_t count = log->epochs.count;
+    size_t count = log->epochs->count;
     struct epoch_entry *copy = NULL;
 
     /* The first epoch need not be saved until it has records. A later one is saved at once; its
      * start offset would be lost if busd were killed between its first record and the next save. */
-    bool dirty = log->epochs.dirty && count > 0 &&
-                 (count > 1 || log->epochs.entries[0].start_offset < log->end_offset);
+    bool dirty = log->epochs->dirty && count > 0 &&
+                 (count > 1 || log->epochs->entries[0].start_offset < log->end_offset);
     if (dirty)
         copy = malloc(count * sizeof *copy);
     if (copy) {
-        memcpy(copy, log->epochs.entries, count * sizeof *copy);
-        log->epochs.dirty = false;
-        log->epochs.saving = log->epochs.has_file = true;
+        memcpy(copy, log->epochs->entries, count * sizeof *copy);
+        log->epochs->dirty = false;
+        log->epochs->saving = log->epochs->has_file = true;
     }
     pthread_mutex_unlock(&log->mutex);
 
@@ -429,17 +366,8 @@ epochs_save(struct log *log)
     free(copy);
 
     pthread_mutex_lock(&log->mutex);
-    log->epochs.dirty |= rc < 0;
-    log->epochs.saving = false;
+    log->epochs->dirty |= rc < 0;
+    log->epochs->saving = false;
     pthread_mutex_unlock(&log->mutex);
     return rc;
-}
-
-bool
-epochs_allow_checkpoint(const struct log *log)
-{
-    MUST_HOLD(&log->mutex);
-    /* An unreplicated log without a file has no outdated one, and would rebuild all epochs. */
-    return !(log->epochs.dirty || log->epochs.saving) ||
-           (!log_is_replicated(log) && !log->epochs.has_file);
 }

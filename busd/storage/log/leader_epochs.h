@@ -10,21 +10,7 @@
 #include <stdint.h>
 
 struct log;
-
-/** The start offset of a leader epoch. */
-struct epoch_entry {
-    int32_t epoch;
-    int64_t start_offset;
-};
-
-/** The leader epochs of a log, in ascending order. Guarded by log->mutex. */
-struct epoch_table {
-    struct epoch_entry *entries;
-    size_t count, capacity;
-    bool dirty;
-    bool has_file; /* otherwise the epochs would be rebuilt from the whole log */
-    bool saving;   /* epochs_save() is writing the file */
-};
+struct log_epoch_end;
 
 /**
  * Loads the leader epochs, rebuilding them from the segments if the file is missing or corrupt, and
@@ -66,5 +52,31 @@ int epochs_assign(struct log *log, int32_t epoch, int64_t offset);
 
 /** Removes the epochs that start after `end_offset`. */
 void epochs_truncate(struct log *log, int64_t end_offset);
+
+/** Returns the initial log->epochs, or NULL if out of memory. */
+struct epoch_table *epochs_new(void);
+
+/** Frees a table, which may be NULL. */
+void epochs_free(struct epoch_table *epochs);
+
+/**
+ * Keeps a replica's checkpoint from advancing before the next epochs_load(). Requires log->mutex.
+ */
+void epochs_invalidate(struct log *log);
+
+/** Returns the epoch of `offset`, or -1 if that precedes all epochs. Requires log->mutex. */
+int32_t epochs_find(const struct log *log, int64_t offset);
+
+/**
+ * Returns the offset at which the leader's own epoch starts, or on a follower the end of the log.
+ * Requires log->mutex.
+ */
+int64_t epochs_current_start(const struct log *log);
+
+/** Works like log_find_epoch_end(), without reading the tail. Requires log->mutex. */
+void epochs_find_end(const struct log *log, int32_t leader_epoch, struct log_epoch_end *end);
+
+/** Checks the epochs for log_check_invariants(). Requires log->mutex. */
+void epochs_check_invariants(const struct log *log);
 
 #endif

@@ -49,7 +49,7 @@ log_publish_settings(struct log *log)
     MUST_HOLD(&log->mutex);
 
     const struct segment *active = segments_active(log);
-    log_check_invariants(log);
+    log_check_basic_invariants(log);
     /* There is no active segment while a rebuild is incomplete. */
     if (!log->generation || !active)
         return;
@@ -144,16 +144,6 @@ flush_wanted(const struct log *log)
     return offset < 0 ? 0 : min_i64(offset, log->end_offset);
 }
 
-static int64_t
-epoch_start_offset(const struct log *log)
-{
-    const struct epoch_entry *last =
-        log->epochs.count > 0 ? &log->epochs.entries[log->epochs.count - 1] : NULL;
-    bool is_own =
-        last && last->epoch == log->options.leader_epoch && log->options.role != LOG_ROLE_FOLLOWER;
-    return is_own ? last->start_offset : log->end_offset;
-}
-
 int
 log_bounds(struct log *log, struct log_bounds *bounds)
 {
@@ -168,7 +158,7 @@ log_bounds(struct log *log, struct log_bounds *bounds)
             .durable_offset = tail.end_offset,
             .replicated_offset = log_is_replicated(log) ? log->replicated_offset : tail.end_offset,
             .flush_wanted = flush_wanted(log),
-            .epoch_start_offset = epoch_start_offset(log),
+            .epoch_start_offset = epochs_current_start(log),
             .growth_bytes = log->growth_bytes,
             .is_volatile = log->in_memory && !log_is_replicated(log),
             .role = log->options.role,

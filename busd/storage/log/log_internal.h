@@ -12,7 +12,9 @@
  *     unrecoverable  Several rebuilds in a row have left it corrupt. It stays so until reopened.
  *     deleted        The topic or this replica is being deleted.
  *
- * docs/design/storage.md explains the design.
+ * struct log has what several modules need. The state of a single subject, such as the leader
+ * epochs, is an opaque part at its end. log_check_invariants() (manager/invariants.c) lists what
+ * holds whenever log->mutex is free, and docs/design/storage.md explains the design.
  *
  * Lock order, outermost first: log->maintenance_lock, log->mutex, manager->checkpoint_lock,
  * manager->mutex.
@@ -35,11 +37,8 @@
 #include "storage/cleaner/throttler.h"
 #include "storage/log/data_dir.h"
 #include "storage/log/data_loss_cause.h"
-#include "storage/log/deferred.h"
-#include "storage/log/leader_epochs.h"
 #include "storage/log/log.h"
 #include "storage/log/missing.h"
-#include "storage/log/preallocate.h"
 #include "storage/log/producer_scan.h"
 #include "storage/segment/file_pool.h"
 #include "storage/segment/files.h"
@@ -201,7 +200,6 @@ struct log {
         int64_t number;      /* 0 if `dir` is durable */
         bool flush_failed;
     } new_dir;
-    struct deferred_work deferred; /* guarded by manager->mutex */
 
     pthread_mutex_t maintenance_lock;
     pthread_mutex_t mutex;
@@ -231,7 +229,7 @@ struct log {
     struct segment *spare;    /* ready in the slot after the active segment, or NULL */
     struct file_pool retired; /* guarded by maintenance_lock */
     int64_t rolled_ms;        /* when the last roll was seen, monotonic; 0 if never */
-    bool expects_retries;     /* see producer_scan_expect_retries() */
+    bool writers_seen;        /* written to since it was opened, so worth a spare */
 
     int64_t start_offset;
     int64_t high_watermark;
@@ -241,35 +239,19 @@ struct log {
     int64_t end_offset;          /* last value read from the tail; only a truncation lowers it */
     int64_t end_position;        /* in the active segment */
     int64_t growth_bytes;        /* appended since the log was opened */
-    int64_t lost_end_offset;     /* the end when the active segment was deleted or truncated */
+    int64_t rewritten_offset;    /* segments below it may have gaps; segment_swap.c saves it */
     int64_t idle_offset;         /* end offset at the last maintenance pass */
     struct arrivals arrivals;    /* see storage/log/age.h */
 
-    struct epoch_table epochs;
-
     int64_t promoted_ms; /* monotonic; when it last took over from another leader, or 0 */
-    struct retention_lease *leases; /* owned; see retention_lease.h */
-    size_t lease_count, lease_capacity;
-
-    struct log_txns *txns; /* owned; see transactions_internal.h */
 
     /* As last saved. To read it takes manager->mutex or checkpoint_lock, and to change it both. */
     struct log_checkpoint checkpoint;
     bool is_checkpoint_in_memory; /* see log_write_memory_checkpoint(); guarded like `checkpoint` */
     struct background_flush background;
 
-    struct space *space;    /* NULL in memory and on another file system; immutable */
-    int64_t capacity_bytes; /* of `space`, or else of the file system; 0 if unknown */
-    struct prealloc_state prealloc;
-    struct zero_fill_state { /* the last sample taken by zero_fill.c */
-        int64_t seq;
-        int64_t position;       /* of the tail */
-        int64_t until;          /* the file holds zeros or records up to here */
-        uint32_t flush_seq;     /* flush sequence at the last count */
-        int64_t flush_seq_ns;   /* time of the last count */
-        int64_t appended_bytes; /* appended since the last count */
-        bool frequent_flushes;  /* the last count found many small flushes */
-    } zero_fill;
+    struct space *space;              /* NULL in memory and on another file system; immutable */
+    int64_t capacity_bytes;           /* of `space`, or else of the file system; 0 if unknown */
     struct maintenance_state {        /* of the passes in storage/manager */
         atomic_bool failed;           /* the last pass failed; has been logged */
         atomic_bool contended;        /* another thread failed to take maintenance_lock */
@@ -283,22 +265,9 @@ struct log {
         _Atomic int64_t quarantined_ms; /* see quarantine_prune(); at the last pruning */
     } maintenance;
 
-    uint32_t stall_owner; /* last sample of the append lock; 0 if none */
-    uint64_t stall_published;
-    uint32_t stall_copy_progress;
-    int64_t stall_seq;
-    int64_t stall_since_ns;
-
-    struct cleaner_state cleaner;
-    struct producer_scan_state { /* state of producer_scan.c */
-        int64_t offset;          /* scanned up to this offset */
-        int64_t failed_offset;   /* reading failed here; it is retried once */
-        int64_t retry_ns;        /* earliest time of that retry */
-    } producer_scan;
     struct expiry_permission expiry;
     int64_t unfinished_at_offset; /* base of the active segment when queues last freed nothing */
 
-    struct missing_state missing;
     struct scrub_state { /* see struct scrub_cursor */
         uint64_t last_id;
         bool has_suspect; /* a segment may have a suspect_end_offset */
@@ -308,6 +277,17 @@ struct log {
     int64_t appended_records, appended_bytes; /* since the last log_take_stats() */
     struct position_hint hints[POSITION_HINTS];
     unsigned next_hint;
+
+    /* The parts that only their modules can see. The log owns them, and only `txns` may be NULL. */
+    struct prealloc_state *prealloc;           /* preallocate.h */
+    struct epoch_table *epochs;                /* leader_epochs.h */
+    struct log_txns *txns;                     /* transactions_internal.h */
+    struct cleaner_state *cleaner;             /* segment_swap.h, manager/compaction.c */
+    struct missing_state *missing;             /* missing.h */
+    struct producer_scan_state *producer_scan; /* producer_scan_internal.h */
+    struct lease_table *leases;                /* retention_lease.h */
+    struct deferred_work *deferred;            /* deferred.h */
+    struct stall_sample *stall;                /* append.h */
 };
 
 /** The bits of log->options.flags that depend on the role, not on the settings. */
@@ -391,7 +371,14 @@ char *log_dir(const struct log_manager *manager, const struct log_options *optio
 static inline bool
 log_has_gaps(const struct log *log)
 {
-    return log->options.flags & SHM_FLAG_COMPACTED || log->cleaner.rewritten_offset > 0;
+    return log->options.flags & SHM_FLAG_COMPACTED || log->rewritten_offset > 0;
+}
+
+/** Returns true if the log has ever had a transactional batch. */
+static inline bool
+log_has_txns(const struct log *log)
+{
+    return log->txns != NULL;
 }
 
 /** Returns the flags to publish in the control page. */
@@ -401,7 +388,7 @@ log_flags(const struct log *log)
     /* With replication, busd would need a barrier each time that it waits for the next batch. */
     bool allows_bias = log->manager->has_barrier && !(log->options.flags & SHM_FLAG_REPLICATED);
     return log->options.flags | (log_has_gaps(log) ? SHM_FLAG_OFFSET_GAPS : 0) |
-           (allows_bias ? SHM_FLAG_BIAS : 0) | (log->txns ? 0 : SHM_FLAG_NO_TXNS);
+           (allows_bias ? SHM_FLAG_BIAS : 0) | (log_has_txns(log) ? 0 : SHM_FLAG_NO_TXNS);
 }
 
 /** Returns true if retention.bytes applies to the log. Requires log->mutex. */

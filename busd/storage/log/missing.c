@@ -3,6 +3,7 @@
  */
 #include "storage/log/missing.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/lock_check.h"
 #include "base/math.h"
@@ -16,7 +17,25 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-enum { POLLED_SEGMENTS = 4 }; /* per log and pass; a read notices a loss at once */
+enum {
+    POLLED_SEGMENTS = 4, /* per log and pass; a read notices a loss at once */
+    RETRY_MS = 5000,     /* after a loss could not be recorded */
+};
+
+/** Guarded by log->mutex. */
+struct missing_state {
+    int64_t lost_end_offset;  /* the end when the active segment was deleted or truncated */
+    int64_t truncated_offset; /* base of the segment that ended at lost_end_offset */
+    int64_t retry_ms;         /* a loss could not be recorded; try again at this time; or 0 */
+    size_t next_segment;      /* for log_poll_files() */
+    bool is_check_due;        /* a segment may be in SEGMENT_CHECK_DUE */
+};
+
+struct missing_state *
+missing_state_new(void)
+{
+    return calloc(1, sizeof(struct missing_state));
+}
 
 /* Returns true if the operator has moved the original file over a loss segment. */
 static bool
@@ -42,12 +61,28 @@ segment_file_is_short(const struct log *log, const struct segment *segment)
     return is_short;
 }
 
+void
+missing_record_lost_tail(struct log *log, int64_t base_offset, int64_t end_offset)
+{
+    MUST_HOLD(&log->mutex);
+
+    log->missing->truncated_offset = base_offset;
+    log->missing->lost_end_offset = end_offset;
+}
+
+int64_t
+missing_lost_end_offset(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->missing->lost_end_offset;
+}
+
 bool
 segment_may_have_hole(const struct log *log, const struct segment *segment)
 {
     MUST_HOLD(&log->mutex);
-    return segment->base_offset >= log->missing.truncated_offset &&
-           segment->base_offset < log->lost_end_offset;
+    return segment->base_offset >= log->missing->truncated_offset &&
+           segment->base_offset < log->missing->lost_end_offset;
 }
 
 void
@@ -61,7 +96,7 @@ segment_request_check(struct log *log, struct segment *segment)
     /* A replica's scrubber acts on the report. In an unreplicated log, maintenance does the
      * check. */
     segment->check = SEGMENT_CHECK_DUE;
-    log->missing.is_check_due = true;
+    log->missing->is_check_due = true;
     log_report_corruption(log, segment, INT64_MAX);
     if (!log_is_replicated(log))
         log_wake_maintenance(log);
@@ -106,7 +141,7 @@ log_poll_files(struct log *log)
 
     size_t closed = log->count - 1;
     for (size_t i = 0; i < closed && i < POLLED_SEGMENTS; i++) {
-        struct segment *segment = log->segments[log->missing.next_segment++ % closed];
+        struct segment *segment = log->segments[log->missing->next_segment++ % closed];
         /* An append after a truncation extends the file again, and leaves a hole. The size then
          * shows nothing, and only a known corrupt range reveals the loss. */
         bool has_hole = segment->lost_end_offset > 0 && segment_may_have_hole(log, segment);
@@ -123,6 +158,46 @@ log_lacks_first_segment(const struct log *log)
            log->start_offset < log->segments[0]->base_offset;
 }
 
+struct segment *
+missing_next_due(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    for (size_t i = segments_find(log, log->start_offset); i + 1 < log->count; i++)
+        if (log->segments[i]->check == SEGMENT_CHECK_DUE)
+            return log->segments[i];
+    return NULL;
+}
+
+bool
+log_has_unrecorded_loss(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    /* Health reports a failure while `retry_ms` is set. One more run is needed to clear it, even if
+     * retention has deleted the segment since. */
+    bool is_due = log->missing->retry_ms != 0 || log_lacks_first_segment(log) ||
+                  (log->missing->is_check_due && log->count > 0 && missing_next_due(log));
+    return !log_is_replicated(log) && is_due && clock_mono_ms() >= log->missing->retry_ms;
+}
+
+void
+missing_finish_recording(struct log *log, int rc)
+{
+    MUST_HOLD(&log->mutex);
+
+    /* A request for a rebuild is no failure, and the next attempt follows it without a delay. */
+    log->missing->is_check_due = rc < 0;
+    log->missing->retry_ms = rc < 0 && !log->corrupt ? clock_mono_ms() + RETRY_MS : 0;
+}
+
+bool
+missing_recording_fails(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->missing->retry_ms != 0 && !log_is_replicated(log);
+}
+
 int
 log_defer_read(struct log *log, const struct segment *segment, int rc)
 {
@@ -134,7 +209,7 @@ log_defer_read(struct log *log, const struct segment *segment, int rc)
 
     /* If the last attempt to record the loss has failed, the client could retry for a long time, so
      * it gets the real error. */
-    if (rc >= 0 || !is_pending || log_is_replicated(log) || log->missing.retry_ms != 0)
+    if (rc >= 0 || !is_pending || log_is_replicated(log) || log->missing->retry_ms != 0)
         return rc;
     return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
         "%s: busd is checking a segment file for missing records; try again", log->name);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Notices segment files that another program has deleted or truncated. The scrubber then repairs a
  * replica, and maintenance records the loss in an unreplicated log; see recovery/loss_segments.h.
- * Private to busd/storage. All functions require log->mutex.
+ * Private to busd/storage. All functions that take a log require log->mutex.
  */
 #ifndef STORAGE_LOG_MISSING_H
 #define STORAGE_LOG_MISSING_H
@@ -15,14 +15,6 @@ struct segment;
 
 /** Whether a segment's file must be searched for missing records. */
 enum segment_check { SEGMENT_UNCHECKED, SEGMENT_CHECK_DUE, SEGMENT_CHECKED };
-
-/** The part of a log that belongs to this module. */
-struct missing_state {
-    int64_t truncated_offset; /* base of the segment that ended at lost_end_offset */
-    int64_t retry_ms;         /* a loss could not be recorded; try again at this time; or 0 */
-    size_t next_segment;      /* for log_poll_files() */
-    bool is_check_due;        /* a segment may be in SEGMENT_CHECK_DUE */
-};
 
 /** Returns true if the segment's file does not exist, or is shorter than the log expects. */
 bool segment_file_is_short(const struct log *log, const struct segment *segment);
@@ -54,5 +46,26 @@ int log_defer_read(struct log *log, const struct segment *segment, int rc);
  * saved, or busd would delete the files if the operator brought them back.
  */
 int64_t log_readable_start(const struct log *log);
+
+/** Returns the initial log->missing, or NULL if out of memory. */
+struct missing_state *missing_state_new(void);
+
+/** Records that the active segment, with these offsets, was deleted or truncated. */
+void missing_record_lost_tail(struct log *log, int64_t base_offset, int64_t end_offset);
+
+/** Returns where the log ended when its active segment was deleted or truncated, or 0. */
+int64_t missing_lost_end_offset(const struct log *log);
+
+/** Returns the oldest retained segment that is in SEGMENT_CHECK_DUE, or NULL. */
+struct segment *missing_next_due(const struct log *log);
+
+/** Returns true if log_record_losses() has work. */
+bool log_has_unrecorded_loss(const struct log *log);
+
+/** Takes the result of log_record_losses(), and schedules another attempt after an error. */
+void missing_finish_recording(struct log *log, int rc);
+
+/** Returns true if an unreplicated log has a loss that could not be recorded. */
+bool missing_recording_fails(const struct log *log);
 
 #endif

@@ -15,6 +15,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/transactions.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
 #include "storage/log/segments.h"
@@ -154,10 +155,8 @@ log_build_marker(
 
     batch_write_marker(batch, marker, -1);
 
-    size_t n = log->epochs.count;
-    while (n > 0 && log->epochs.entries[n - 1].start_offset > offset)
-        n--;
-    batch_patch(batch, offset, n > 0 ? log->epochs.entries[n - 1].epoch : 0);
+    int32_t epoch = epochs_find(log, offset);
+    batch_patch(batch, offset, epoch >= 0 ? epoch : 0);
 }
 
 bool
@@ -435,7 +434,7 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct batc
     /* A replica gets the original of a corrupt batch by a repair. An unreplicated log has lost it,
      * unless the batch was a marker that can be rebuilt. */
     bool is_lost = rc == -BUS_ERR_CORRUPT_MESSAGE && !log_is_replicated(log);
-    if (is_lost && log->txns && log_skipped_marker_size(reader, offset)) {
+    if (is_lost && log_has_txns(log) && log_skipped_marker_size(reader, offset)) {
         rebuild_marker(log, segment, reader, offset);
         batch_reader_fini(reader);
         rc = locate(log, segment, offset, reader);

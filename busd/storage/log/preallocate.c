@@ -26,13 +26,15 @@
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/deferred.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
+#include "storage/log/preallocate_private.h"
 #include "storage/log/reserve.h"
 #include "storage/log/retention_lease.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
-#include "storage/txn/state.h"
+#include "storage/log/transactions_internal.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -102,15 +104,22 @@ prealloc_update_allowance(struct log *log)
     if (capacity < log->capacity_bytes || capacity - log->capacity_bytes > capacity / 8)
         log->capacity_bytes = capacity - capacity / 64;
 
-    log->prealloc.allowance_bytes =
+    log->prealloc->allowance_bytes =
         max_i64(max_i64(log->capacity_bytes / logs, closed) / 4, ALLOWANCE_BYTES_MIN);
+}
+
+int64_t
+prealloc_allowance(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->prealloc->allowance_bytes;
 }
 
 int64_t
 prealloc_max_step(const struct log *log)
 {
     MUST_HOLD(&log->mutex);
-    return min_i64(log_roll_bytes(log), log->prealloc.allowance_bytes / 2 & -FILES_BLOCK_BYTES);
+    return min_i64(log_roll_bytes(log), log->prealloc->allowance_bytes / 2 & -FILES_BLOCK_BYTES);
 }
 
 /* Returns the smallest extension that is worth a system call. */
@@ -162,10 +171,28 @@ prealloc_min_step(const struct log *log)
     return min_i64(files_round_up(max_i64(part, 2 * size)), base);
 }
 
+struct prealloc_state *
+prealloc_state_new(void)
+{
+    struct prealloc_state *state = malloc(sizeof *state);
+    if (state)
+        *state = (struct prealloc_state){.allowance_bytes = INT64_MAX, .step_ns = clock_mono_ns()};
+    return state;
+}
+
+void
+prealloc_start(struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    prealloc_update_allowance(log);
+    log->prealloc->step = prealloc_min_step(log);
+}
+
 int64_t
 prealloc_initial_bytes(const struct log *log)
 {
-    return log->prealloc.has_writer ? prealloc_min_step(log) : 0;
+    return log->prealloc->has_writer ? prealloc_min_step(log) : 0;
 }
 
 void
@@ -173,7 +200,7 @@ prealloc_resume(struct log *log)
 {
     MUST(log->count > 0);
     int64_t left = segments_active(log)->allocated - log->end_position;
-    log->prealloc.step =
+    log->prealloc->step =
         max_i64(min_i64(left, log->options.preallocate_bytes), prealloc_min_step(log));
 }
 
@@ -183,11 +210,11 @@ prealloc_adjust_step(struct log *log)
     MUST_HOLD(&log->mutex);
 
     int64_t now_ns = clock_mono_ns();
-    int64_t lasted_ms = (now_ns - log->prealloc.step_ns) / NS_PER_MS;
-    log->prealloc.step = prealloc_next_step(
-        log->prealloc.step, lasted_ms, prealloc_min_step(log), log->options.preallocate_bytes);
-    log->prealloc.step = min_i64(log->prealloc.step, prealloc_max_step(log));
-    log->prealloc.step_ns = now_ns;
+    int64_t lasted_ms = (now_ns - log->prealloc->step_ns) / NS_PER_MS;
+    log->prealloc->step = prealloc_next_step(
+        log->prealloc->step, lasted_ms, prealloc_min_step(log), log->options.preallocate_bytes);
+    log->prealloc->step = min_i64(log->prealloc->step, prealloc_max_step(log));
+    log->prealloc->step_ns = now_ns;
 }
 
 static bool
@@ -230,9 +257,8 @@ prealloc_roll_position(const struct log *log)
 static bool
 is_being_written(const struct log *log)
 {
-    return log->prealloc.has_writer ||
-           (segments_active(log)->allocated > 0 &&
-               (log->prealloc.writers_seen || requested_bytes(log) > 0));
+    return log->prealloc->has_writer ||
+           (segments_active(log)->allocated > 0 && (log->writers_seen || requested_bytes(log) > 0));
 }
 
 /*
@@ -245,7 +271,7 @@ needs_extension(const struct log *log, int64_t min)
     const struct segment *active = segments_active(log);
     int64_t left = active->allocated - log->end_position;
     return is_being_written(log) && active->allocated < prealloc_roll_position(log) &&
-           (left < log->prealloc.step / 2 || left < min);
+           (left < log->prealloc->step / 2 || left < min);
 }
 
 /** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
@@ -267,7 +293,7 @@ bool
 prealloc_prefers_spare(const struct log *log)
 {
     MUST_HOLD(&log->mutex);
-    return log->prealloc.disk_full && log->spare && log->end_position > 0 &&
+    return log->prealloc->disk_full && log->spare && log->end_position > 0 &&
            log->spare->allocated > segments_active(log)->allocated - log->end_position;
 }
 
@@ -285,13 +311,13 @@ spare_threshold(const struct log *log)
     /* Half of the segment normally leaves enough time. If one step or one batch is larger than
      * that, the spare is needed earlier. */
     return min_i64(
-        bytes / 2, bytes - max_i64(log->prealloc.step, expected_batch_bytes(&log->options)));
+        bytes / 2, bytes - max_i64(log->prealloc->step, expected_batch_bytes(&log->options)));
 }
 
 static bool
 needs_spare(const struct log *log, const struct shm_tail *tail)
 {
-    if (log->spare || !(log->prealloc.writers_seen || requested_bytes(log) > 0))
+    if (log->spare || !(log->writers_seen || requested_bytes(log) > 0))
         return false;
 
     /* A roll is near if the tail has passed the threshold, a writer has already sealed the segment,
@@ -321,9 +347,9 @@ prealloc_publish_threshold(struct log *log)
 
     /* Writers request an extension or a spare, whichever is due first. On a full disk, they make no
      * request until they have run out of space. */
-    if (active->allocated < prealloc_roll_position(log) && !log->prealloc.disk_full)
-        at = active->allocated - log->prealloc.step / 2;
-    if (!log->spare && !log->prealloc.disk_full)
+    if (active->allocated < prealloc_roll_position(log) && !log->prealloc->disk_full)
+        at = active->allocated - log->prealloc->step / 2;
+    if (!log->spare && !log->prealloc->disk_full)
         at = min_i64(at, spare_threshold(log));
 
     atomic_store_explicit(&log->generation->mapping.control->prealloc_trigger,
@@ -349,11 +375,18 @@ log_space_is_short(const struct log *log)
 }
 
 bool
+prealloc_has_failed(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->prealloc->disk_full;
+}
+
+bool
 log_lacks_space(const struct log *log)
 {
     MUST_HOLD(&log->mutex);
     /* Only a successful preallocation clears disk_full, and without writers there may be none. */
-    return log->prealloc.disk_full && rejects_writers(log);
+    return log->prealloc->disk_full && rejects_writers(log);
 }
 
 void
@@ -385,12 +418,12 @@ prealloc_awaits_space(const struct log *log)
     /* Compare the end of the freeing with the last failure, and not with the current time. If that
      * failure came earlier, space may have been freed since, so another attempt is due. */
     bool is_freeing =
-        log->prealloc.full_ms <
+        log->prealloc->full_ms <
         atomic_load_explicit(&manager->freeing_until_ms[log->in_memory], memory_order_relaxed);
 
-    bool expects_space = clock_mono_ms() - log->prealloc.full_since_ms < WAIT_MS_MAX &&
-                         (is_freeing || log->prealloc.awaited_pass > 0);
-    return log->prealloc.disk_full && (expects_space || is_deleting_early(log));
+    bool expects_space = clock_mono_ms() - log->prealloc->full_since_ms < WAIT_MS_MAX &&
+                         (is_freeing || log->prealloc->awaited_pass > 0);
+    return log->prealloc->disk_full && (expects_space || is_deleting_early(log));
 }
 
 int
@@ -419,8 +452,8 @@ begin_shortage(struct log *log)
 
     struct reclaim_state *reclaim = &log->manager->reclaim;
     int64_t started = atomic_load_explicit(&reclaim->started, memory_order_relaxed);
-    log->prealloc.disk_full = true;
-    log->prealloc.full_since_ms = clock_mono_ms();
+    log->prealloc->disk_full = true;
+    log->prealloc->full_since_ms = clock_mono_ms();
     log_request_size_check(log);
 
     /* The measured use is too high between scans, so writers are rejected only after a reclaim pass
@@ -428,8 +461,8 @@ begin_shortage(struct log *log)
      * system, or if no pass has ever run. */
     if (!log->space || started == 0)
         return;
-    log->prealloc.awaited_pass = started + 1;
-    atomic_store_explicit(&reclaim->awaited, log->prealloc.awaited_pass, memory_order_relaxed);
+    log->prealloc->awaited_pass = started + 1;
+    atomic_store_explicit(&reclaim->awaited, log->prealloc->awaited_pass, memory_order_relaxed);
     log_wake_maintenance(log);
 }
 
@@ -453,12 +486,12 @@ set_disk_full(struct log *log, int64_t bytes, int64_t pass)
     pthread_mutex_lock(&log->mutex);
     /* A failure long after the previous one begins a new wait. Within a wait, an attempt that
      * followed the awaited pass shows that the pass has not freed enough. */
-    if (!log->prealloc.disk_full || now_ms - log->prealloc.full_ms > SHORTAGE_MS)
+    if (!log->prealloc->disk_full || now_ms - log->prealloc->full_ms > SHORTAGE_MS)
         begin_shortage(log);
-    else if (pass >= log->prealloc.awaited_pass)
-        log->prealloc.awaited_pass = 0;
-    log->prealloc.full_ms = now_ms;
-    bool is_final = log->prealloc.logged_full || !prealloc_awaits_space(log);
+    else if (pass >= log->prealloc->awaited_pass)
+        log->prealloc->awaited_pass = 0;
+    log->prealloc->full_ms = now_ms;
+    bool is_final = log->prealloc->logged_full || !prealloc_awaits_space(log);
     pthread_mutex_unlock(&log->mutex);
 
     if (!is_final)
@@ -469,11 +502,11 @@ set_disk_full(struct log *log, int64_t bytes, int64_t pass)
     atomic_store_explicit(
         &manager->full_until_ms[log->in_memory], now_ms + SHORTAGE_MS, memory_order_relaxed);
 
-    if (!log->prealloc.logged_full) {
+    if (!log->prealloc->logged_full) {
         (void)prealloc_full_error(log);
         trace(TRACE_ERROR, "%s; writes fail until then", err_text());
     }
-    log->prealloc.logged_full = true;
+    log->prealloc->logged_full = true;
 }
 
 /* Requires log->maintenance_lock, but not log->mutex. */
@@ -483,11 +516,11 @@ clear_disk_full(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
 
     pthread_mutex_lock(&log->mutex);
-    log->prealloc.disk_full = false;
+    log->prealloc->disk_full = false;
     pthread_mutex_unlock(&log->mutex);
-    if (log->prealloc.logged_full)
+    if (log->prealloc->logged_full)
         trace_failure("", "%s: disk space is available again", log->name);
-    log->prealloc.logged_full = false;
+    log->prealloc->logged_full = false;
 }
 
 /* ---- extending segments ---------------------------------------------------------------------- */
@@ -526,8 +559,8 @@ prealloc_add_writer(struct log *log)
     MUST_HOLD(&log->mutex);
 
     struct segment *active = segments_active(log);
-    bool first = !log->prealloc.has_writer, full;
-    log->prealloc.has_writer = true;
+    bool first = !log->prealloc->has_writer, full;
+    log->prealloc->has_writer = true;
 
     char *path = first && active->allocated == 0 ? segment_path(log, active) : NULL;
     if (!path)
@@ -539,7 +572,7 @@ prealloc_add_writer(struct log *log)
     (void)extend_file(log, SPACE_RECORDS, path, &request, &allocated, &full);
     free(path);
 
-    log->prealloc.step_ns = clock_mono_ns();
+    log->prealloc->step_ns = clock_mono_ns();
     prealloc_set_limit(log, active, allocated);
     prealloc_publish_threshold(log);
 }
@@ -571,8 +604,8 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     if (full && segment == segments_active(log))
         /* The disk had less than a step. Shrink the step, so that writers request more at half of
          * what is left, and not on every append. */
-        log->prealloc.step =
-            max_i64(min_i64(log->prealloc.step, allocated - log->end_position), min_extension(log));
+        log->prealloc->step = max_i64(
+            min_i64(log->prealloc->step, allocated - log->end_position), min_extension(log));
     pthread_mutex_unlock(&log->mutex);
 
     /* Getting less than the target is a failure only if it is also less than the minimum. */
@@ -591,8 +624,8 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
 static enum space_use
 use_of_batch(const struct log *log, const struct batch_header *header)
 {
-    bool ends_txn = header->attributes & BATCH_ATTR_CONTROL && log->txns &&
-                    open_txns_find(&log->txns->recent.open, header->producer_id);
+    bool ends_txn =
+        header->attributes & BATCH_ATTR_CONTROL && txns_find_open(log, header->producer_id);
     return ends_txn ? SPACE_PROGRESS : SPACE_DERIVED;
 }
 
@@ -608,7 +641,7 @@ log_use_reserve(struct log *log, const void *batch, size_t bytes)
         return LOG_RESERVE_BUSY;
 
     pthread_mutex_lock(&log->mutex);
-    if (log->prealloc.disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
+    if (log->prealloc->disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
         struct segment *active = segments_active(log);
 
         /* Extend the file by exactly this batch, or producers would take the remainder. The reserve
@@ -635,7 +668,7 @@ static struct prealloc_request
 active_request(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
-    int64_t target = log->end_position + max_i64(log->prealloc.step, min);
+    int64_t target = log->end_position + max_i64(log->prealloc->step, min);
     min = log->end_position + max_i64(min, min_extension(log));
     return (struct prealloc_request){.current = active->allocated,
         .target = min_i64(files_round_up(target), prealloc_roll_position(log)),
@@ -653,10 +686,10 @@ spare_request(const struct log *log)
 
     const struct segment *spare = log->spare;
     struct prealloc_request request = {0};
-    if (spare && spare->allocated > 0 && spare->allocated < log->prealloc.step)
+    if (spare && spare->allocated > 0 && spare->allocated < log->prealloc->step)
         request = (struct prealloc_request){.current = spare->allocated,
             .min = spare->allocated,
-            .target = min_i64(files_round_up(log->prealloc.step), spare->capacity)};
+            .target = min_i64(files_round_up(log->prealloc->step), spare->capacity)};
     return request;
 }
 
@@ -679,7 +712,7 @@ prealloc_extend(struct log *log, int64_t min)
         /* A writer has run out of space and is waiting. The step of a small log would grow in
          * several stages, with a wait at each, so go to the base step at once. */
         if (requested_bytes(log) > 0)
-            log->prealloc.step = max_i64(log->prealloc.step, base_step(log));
+            log->prealloc->step = max_i64(log->prealloc->step, base_step(log));
         request = active_request(log, min);
         spare_req = spare_request(log);
     }
@@ -836,8 +869,8 @@ plan_spare(const struct log *log, const struct shm_tail *tail, enum spare_urgenc
         .base_offset = -1, .spare_number = tail->seq + 1, .capacity = log->options.segment_bytes};
 
     /* A log without writers that maintenance rolls, as for its age, gets an empty file. */
-    if (log->prealloc.has_writer || log->prealloc.writers_seen || urgency == SPARE_IF_NEEDED)
-        spec->bytes = min_i64(log->prealloc.step, prealloc_max_step(log));
+    if (log->prealloc->has_writer || log->writers_seen || urgency == SPARE_IF_NEEDED)
+        spec->bytes = min_i64(log->prealloc->step, prealloc_max_step(log));
     return true;
 }
 
@@ -854,7 +887,7 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     /* The caller wants to roll now, normally before the segment is full. A memory topic then no
      * longer needs the memory of its last burst. */
     if (urgency != SPARE_IF_NEEDED && log->in_memory)
-        log->prealloc.step = min_i64(log->prealloc.step, log->options.preallocate_bytes);
+        log->prealloc->step = min_i64(log->prealloc->step, log->options.preallocate_bytes);
 
     bool needed = rc == 0 && plan_spare(log, &tail, urgency, &spec);
     pthread_mutex_unlock(&log->mutex);
@@ -898,13 +931,13 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
 
     /* A writer must not be rejected while retention.bytes could still free space. The records that
      * were appended since the last check may have made the oldest segment deletable. */
-    if (log->prealloc.disk_full && log->maintenance.size_checked_offset != log->end_offset)
+    if (log->prealloc->disk_full && log->maintenance.size_checked_offset != log->end_offset)
         log_request_size_check(log);
 
     if (log->maintenance.size_check_due || prealloc_awaits_retention(log) ||
         prealloc_awaits_space(log))
         return LOG_PREALLOC_BUSY;
-    return prealloc_rc == 0 && log->prealloc.disk_full ? prealloc_full_error(log) : prealloc_rc;
+    return prealloc_rc == 0 && log->prealloc->disk_full ? prealloc_full_error(log) : prealloc_rc;
 }
 
 int
@@ -961,8 +994,9 @@ log_preallocate(struct log *log)
      * be expected. The latter may never come, so it must not enlarge a small log, nor take scarce
      * space or count as a failure while space is short. */
     bool is_small = prealloc_min_step(log) < base_step(log);
-    int64_t bytes =
-        is_small || (log_space_is_short(log) && log->space) ? 0 : log->prealloc.allowance_bytes / 4;
+    int64_t bytes = is_small || (log_space_is_short(log) && log->space)
+                        ? 0
+                        : log->prealloc->allowance_bytes / 4;
     bytes = max_i64(min_i64(bytes, expected_batch_bytes(&log->options)), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
 

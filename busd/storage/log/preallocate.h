@@ -14,19 +14,6 @@ struct log;
 struct segment;
 struct shm_tail;
 
-/** How much space a log gets, and whether it lacks some. Guarded by log->mutex. */
-struct prealloc_state {
-    int64_t allowance_bytes;        /* see prealloc_update_allowance() */
-    bool has_writer;                /* a client has attached for writing, or busd has appended */
-    bool writers_seen;              /* written to since it was opened, so worth a spare */
-    int64_t step;                   /* bytes to keep preallocated ahead of the tail */
-    int64_t step_ns;                /* when `step` was last adjusted */
-    bool disk_full;                 /* the last preallocation failed */
-    bool logged_full;               /* and no space could be freed, which has been logged */
-    int64_t full_since_ms, full_ms; /* the first and the last of these failures, monotonic */
-    int64_t awaited_pass;           /* the reclaim pass that follows the first; 0 if none will */
-};
-
 /**
  * Returns true if space is short, or writers have just been rejected, where this log is stored: on
  * disk or in memory. Needs no lock.
@@ -152,5 +139,20 @@ int64_t prealloc_roll_position(const struct log *log);
 
 /** Returns true if prealloc_extend() or prealloc_ensure_spare() has work. Requires log->mutex. */
 bool prealloc_is_needed(struct log *log, const struct shm_tail *tail);
+
+/** Returns the initial log->prealloc, or NULL if out of memory. */
+struct prealloc_state *prealloc_state_new(void);
+
+/** Sets the first allowance and step, once log->space is known. Requires log->mutex. */
+void prealloc_start(struct log *log);
+
+/** Returns the allowance in bytes; see prealloc_update_allowance(). Requires log->mutex. */
+int64_t prealloc_allowance(const struct log *log);
+
+/**
+ * Returns true if the last preallocation found the disk full. Unlike log_lacks_space(), it is true
+ * while writers still wait. Requires log->mutex.
+ */
+bool prealloc_has_failed(const struct log *log);
 
 #endif

@@ -38,6 +38,21 @@ enum {
     RETRY_S = 60,                         /* delay before a failed read is retried */
 };
 
+struct producer_scan_state {
+    bool expects_retries; /* see producer_scan_expect_retries(); guarded by log->mutex */
+
+    /* Guarded by log->maintenance_lock. */
+    int64_t offset;        /* scanned up to this offset */
+    int64_t failed_offset; /* reading failed here; it is retried once */
+    int64_t retry_ns;      /* earliest time of that retry */
+};
+
+struct producer_scan_state *
+producer_scan_state_new(void)
+{
+    return calloc(1, sizeof(struct producer_scan_state));
+}
+
 void
 log_manager_set_producer_ops(struct log_manager *manager, const struct producer_state_ops *ops)
 {
@@ -64,7 +79,7 @@ producer_scan_expect_retries(struct log *log)
 {
     MUST_HOLD(&log->mutex);
 
-    log->expects_retries = true;
+    log->producer_scan->expects_retries = true;
     if (!log->in_memory)
         return;
 
@@ -80,6 +95,13 @@ producer_scan_expect_retries(struct log *log)
     log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
 }
 
+bool
+producer_scan_expects_retries(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->producer_scan->expects_retries;
+}
+
 void
 producer_scan_recover(struct log *log)
 {
@@ -89,7 +111,7 @@ producer_scan_recover(struct log *log)
         return;
 
     int fd = open_snapshot(log, O_RDONLY);
-    log->expects_retries = fd >= 0 || errno != ENOENT;
+    log->producer_scan->expects_retries = fd >= 0 || errno != ENOENT;
     if (fd >= 0)
         close(fd);
 }
@@ -242,7 +264,7 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
 static bool
 should_skip_segment(const struct producer_scan *scan, bool before_delete)
 {
-    struct producer_scan_state *state = &scan->log->producer_scan;
+    struct producer_scan_state *state = scan->log->producer_scan;
     if (before_delete || (state->retry_ns > 0 && state->failed_offset == scan->from)) {
         trace(TRACE_WARNING,
             "%s: cannot rebuild producer state from offset %" PRId64
@@ -263,7 +285,7 @@ catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_
 {
     struct log *log = scan->log;
     int64_t end_offset;
-    if (!before_delete && clock_mono_ns() < log->producer_scan.retry_ns)
+    if (!before_delete && clock_mono_ns() < log->producer_scan->retry_ns)
         return 0;
 
     pthread_mutex_lock(&log->mutex);
@@ -342,12 +364,12 @@ producer_scan_catch_up(struct log *log)
     int64_t end_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
 
-    if (log->producer_scan.offset >= end_offset || !init_scan(&scan, log))
+    if (log->producer_scan->offset >= end_offset || !init_scan(&scan, log))
         return false;
 
     int64_t before = scan.from;
     int rc = catch_up(&scan, end_offset, CHUNK_BYTES, false);
-    log->producer_scan.offset = scan.from;
+    log->producer_scan->offset = scan.from;
     return rc == 0 && scan.from > before && scan.from < end_offset;
 }
 
@@ -356,7 +378,8 @@ static bool
 needs_snapshot(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    bool is_needed = !log->in_memory || log_is_replicated(log) || log->expects_retries;
+    bool is_needed =
+        !log->in_memory || log_is_replicated(log) || log->producer_scan->expects_retries;
     pthread_mutex_unlock(&log->mutex);
     return is_needed;
 }
@@ -442,6 +465,7 @@ producer_scan_truncate(struct log *log, int64_t offset, const struct buf *replac
     MUST_HOLD(&log->maintenance_lock);
 
     const struct producer_state_ops *ops = &log->manager->producer_ops;
-    log->producer_scan = (struct producer_scan_state){0};
+    struct producer_scan_state *state = log->producer_scan;
+    state->offset = state->failed_offset = state->retry_ns = 0;
     return ops->truncate ? ops->truncate(ops->context, log, offset, replacement) : 0;
 }

@@ -10,6 +10,9 @@
 
 struct batch_reader;
 
+/** Returns the initial log->producer_scan, or NULL if out of memory. */
+struct producer_scan_state *producer_scan_state_new(void);
+
 /* ---- functions that require log->mutex ------------------------------------------------------- */
 
 /**
@@ -18,6 +21,9 @@ struct batch_reader;
  * for the next busd, so call it before the append. A failure is logged.
  */
 void producer_scan_expect_retries(struct log *log);
+
+/** Returns true after producer_scan_expect_retries(). */
+bool producer_scan_expects_retries(const struct log *log);
 
 /** Restores what producer_scan_expect_retries() has recorded, when the log is opened. */
 void producer_scan_recover(struct log *log);

@@ -293,9 +293,9 @@ report_aborted(struct log *log, const struct log_read_options *options, struct l
     /* Give the caller the end of the range whose status is unknown, so that it can skip that. While
      * the index is being rebuilt, there is no such range to go by. */
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-        slice->next_offset = log->txns->unknown.end_offset;
-    if (rc < 0 && !log->txns->needs_rebuild)
-        slice->resume_offset = log->txns->unknown.end_offset;
+        slice->next_offset = txns_unknown_range(log).end_offset;
+    if (rc < 0 && !txns_need_rebuild(log))
+        slice->resume_offset = txns_unknown_range(log).end_offset;
     return rc;
 }
 
@@ -309,8 +309,9 @@ find_limit_offset(
 
     /* A slice that overlaps records of unknown status would fail as a whole. End it before them, so
      * that the earlier records remain readable. */
-    if (options->on_aborted && log->txns && options->offset < log->txns->unknown.first_offset)
-        limit = min_i64(limit, log->txns->unknown.first_offset);
+    int64_t unknown_offset = txns_unknown_range(log).first_offset;
+    if (options->on_aborted && options->offset < unknown_offset)
+        limit = min_i64(limit, unknown_offset);
     return limit;
 }
 

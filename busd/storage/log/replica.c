@@ -22,6 +22,7 @@
 #include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/wait.h"
+#include "storage/log/deferred.h"
 #include "storage/log/generation_roll.h"
 #include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
@@ -218,54 +219,6 @@ log_raise_start_offset(struct log *log, int64_t offset)
     pthread_mutex_unlock(&log->mutex);
 }
 
-/* ---- purged tombstones and markers ----------------------------------------------------------- */
-
-struct purge_state
-log_limit_purge(struct log *log, int64_t offset)
-{
-    pthread_mutex_lock(&log->mutex);
-    log->cleaner.purge_limit = offset;
-    struct purge_state purged = log->cleaner.purged;
-    pthread_mutex_unlock(&log->mutex);
-    return purged;
-}
-
-/*
- * Durably raises the purged offset. `is_pending` keeps log_inherit_purge() from relying on the new
- * value while it is being saved. Requires log->maintenance_lock.
- */
-static int
-save_purged_offset(struct log *log, int64_t offset)
-{
-    MUST_HOLD(&log->maintenance_lock);
-
-    struct purge_state *purged = &log->cleaner.purged;
-    pthread_mutex_lock(&log->mutex);
-    int64_t old_offset = purged->offset;
-    purged->offset = max_i64(old_offset, offset);
-    purged->is_pending = true;
-    pthread_mutex_unlock(&log->mutex);
-
-    int rc = cleaner_state_save(log);
-
-    pthread_mutex_lock(&log->mutex);
-    if (rc < 0)
-        purged->offset = old_offset;
-    purged->is_pending = false;
-    pthread_mutex_unlock(&log->mutex);
-    return rc;
-}
-
-int
-log_inherit_purge(struct log *log, int64_t offset)
-{
-    const struct purge_state *purged = &log->cleaner.purged;
-    pthread_mutex_lock(&log->mutex);
-    bool is_done = offset <= log->end_offset || (offset <= purged->offset && !purged->is_pending);
-    pthread_mutex_unlock(&log->mutex);
-    return is_done ? 0 : log_defer(log, save_purged_offset, offset);
-}
-
 /* ---- appends to a follower ------------------------------------------------------------------- */
 
 /*
@@ -389,7 +342,7 @@ choose_step(struct log *log, const struct follower_append *append)
     if (rc < 0)
         return rc;
 
-    log->prealloc.writers_seen = true;
+    log->writers_seen = true;
     prealloc_add_writer(log);
     const struct segment *active = segments_active(log);
     struct batch_header first = header_at(append, 0);
@@ -416,7 +369,7 @@ choose_step(struct log *log, const struct follower_append *append)
      * a segment also needs the file's final name: under a spare name, recovery could not tell that
      * gap from lost records. */
     bool starts_with_gap = tail.position == 0 && first.base_offset > tail.end_offset;
-    if (append->last_gap_offset > log->cleaner.rewritten_offset ||
+    if (append->last_gap_offset > log->rewritten_offset ||
         (starts_with_gap && !active->may_start_with_gap))
         return STEP_ALLOW_GAP;
 
@@ -503,7 +456,7 @@ write_batches(struct log *log, struct follower_append *append)
         return rc;
     }
 
-    for (size_t at = 0; log->txns && at < bytes;) {
+    for (size_t at = 0; log_has_txns(log) && at < bytes;) {
         struct batch_header header = header_at(append, at);
         txns_apply(log, append->bytes + at, &header);
         at += batch_bytes(&header);
@@ -534,7 +487,7 @@ allow_gap(struct log *log, int64_t gap)
 
     pthread_mutex_lock(&log->mutex);
     struct segment *active = segments_active(log);
-    int64_t offset = log->cleaner.rewritten_offset;
+    int64_t offset = log->rewritten_offset;
     if (gap > offset)
         offset = gap + min_i64(max_i64(gap - log->start_offset, 0), INT64_MAX - gap);
     pthread_mutex_unlock(&log->mutex);
@@ -546,7 +499,7 @@ allow_gap(struct log *log, int64_t gap)
         return rc;
 
     pthread_mutex_lock(&log->mutex);
-    log->cleaner.rewritten_offset = offset;
+    log->rewritten_offset = offset;
     if (active)
         active->may_start_with_gap = true;
     log_publish_settings(log);
@@ -580,7 +533,7 @@ add_spare(struct log *log, int64_t unused)
     (void)unused;
     int rc = prealloc_ensure_spare(log, SPARE_NOW);
     pthread_mutex_lock(&log->mutex);
-    if (rc == 0 && !log->spare && log->prealloc.disk_full && !prealloc_awaits_retention(log))
+    if (rc == 0 && !log->spare && prealloc_has_failed(log) && !prealloc_awaits_retention(log))
         rc = prealloc_full_error(log);
     pthread_mutex_unlock(&log->mutex);
     return rc;

@@ -13,7 +13,29 @@
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 
+#include <stdlib.h>
+
 enum { LEASES_MAX = 4096 };
+
+/** Guarded by log->mutex. */
+struct lease_table {
+    struct retention_lease *entries; /* owned; some may have ended */
+    size_t count, capacity;
+};
+
+struct lease_table *
+lease_table_new(void)
+{
+    return calloc(1, sizeof(struct lease_table));
+}
+
+void
+lease_table_free(struct lease_table *leases)
+{
+    if (leases)
+        free(leases->entries);
+    free(leases);
+}
 
 bool
 log_follows_leases(const struct log *log)
@@ -49,9 +71,9 @@ log_leased_offset(const struct log *log)
     if (may_lack_leases(log, now_ms))
         return 0;
 
-    for (size_t i = 0; i < log->lease_count; i++)
-        if (log->leases[i].end_ms > now_ms)
-            offset = min_i64(offset, log->leases[i].offset);
+    for (size_t i = 0; i < log->leases->count; i++)
+        if (log->leases->entries[i].end_ms > now_ms)
+            offset = min_i64(offset, log->leases->entries[i].offset);
     return offset;
 }
 
@@ -78,18 +100,18 @@ replace_lease(struct log *log, const struct retention_lease *lease)
     /* Drop the previous version of this lease, and all leases that have ended. */
     int64_t now_ms = clock_mono_ms();
     size_t kept = 0;
-    for (size_t i = 0; i < log->lease_count; i++)
-        if (log->leases[i].id != lease->id && log->leases[i].end_ms > now_ms)
-            log->leases[kept++] = log->leases[i];
-    log->lease_count = kept;
+    for (size_t i = 0; i < log->leases->count; i++)
+        if (log->leases->entries[i].id != lease->id && log->leases->entries[i].end_ms > now_ms)
+            log->leases->entries[kept++] = log->leases->entries[i];
+    log->leases->count = kept;
 
     if (lease->end_ms <= now_ms || !log_is_recycling(log))
         return 0;
     if (kept == LEASES_MAX)
         return err_set(BUS_ERR_LIMIT_REACHED, "%s has %d active requesters", log->name, LEASES_MAX);
-    if (!ARRAY_RESERVE(log->leases, log->lease_capacity, kept + 1))
+    if (!ARRAY_RESERVE(log->leases->entries, log->leases->capacity, kept + 1))
         return err_no_memory();
-    log->leases[log->lease_count++] = *lease;
+    log->leases->entries[log->leases->count++] = *lease;
     return 0;
 }
 

@@ -33,4 +33,10 @@ bool log_follows_leases(const struct log *log);
 /** Returns the first offset that a lease covers, or INT64_MAX. Requires log->mutex. */
 int64_t log_leased_offset(const struct log *log);
 
+/** Returns the initial log->leases, or NULL if out of memory. */
+struct lease_table *lease_table_new(void);
+
+/** Frees a table, which may be NULL. */
+void lease_table_free(struct lease_table *leases);
+
 #endif

@@ -35,7 +35,10 @@
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/compaction_private.h"
+#include "storage/log/deferred.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/trash.h"
 #include "storage/segment/batch_reader.h"
@@ -54,15 +57,25 @@ static const char file_name[] = "cleaner-checkpoint";
 
 enum { FILE_VERSION = 0, TEXT_BYTES = 1024 };
 
+struct cleaner_state *
+cleaner_state_new(void)
+{
+    struct cleaner_state *state = malloc(sizeof *state);
+    if (state)
+        *state = (struct cleaner_state){.skipped_offset = -1, .swap.base_offset = -1};
+    return state;
+}
+
 /* ---- the checkpoint file --------------------------------------------------------------------- */
 
 static bool
-parse_checkpoint(const char *text, struct cleaner_state *state)
+parse_checkpoint(struct log *log, const char *text)
 {
+    struct cleaner_state *state = log->cleaner;
     int version, used = 0;
     if (sscanf(text, "%d clean %" SCNd64 " rewritten %" SCNd64 "%n", &version, &state->clean_offset,
-            &state->rewritten_offset, &used) != 3 ||
-        version != FILE_VERSION || state->clean_offset < 0 || state->rewritten_offset < 0)
+            &log->rewritten_offset, &used) != 3 ||
+        version != FILE_VERSION || state->clean_offset < 0 || log->rewritten_offset < 0)
         return false;
 
     /* The remaining lines are optional. */
@@ -95,13 +108,13 @@ cleaner_state_load(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
     MUST_HOLD(&log->mutex);
 
-    struct cleaner_state *state = &log->cleaner;
+    struct cleaner_state *state = log->cleaner;
     char text[TEXT_BYTES] = {0};
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
 
-    state->clean_offset = state->rewritten_offset = 0;
+    state->clean_offset = log->rewritten_offset = 0;
     state->swap.base_offset = state->skipped_offset = state->purged.offset = -1;
     state->purge_limit = INT64_MAX;
 
@@ -117,14 +130,24 @@ cleaner_state_load(struct log *log)
         rc = check_version(path, text);
 
     /* Without the file's contents, assume that nothing is clean, and that gaps can be anywhere. */
-    if (rc == 0 && fd >= 0 && !(is_intact && parse_checkpoint(text, state))) {
+    if (rc == 0 && fd >= 0 && !(is_intact && parse_checkpoint(log, text))) {
         trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
             path);
         state->clean_offset = 0;
-        state->rewritten_offset = INT64_MAX;
+        log->rewritten_offset = INT64_MAX;
     }
     free(path);
     return rc;
+}
+
+void
+cleaner_state_finish_load(struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    /* If cleaner-checkpoint lacks the purged offset, assume the worst: that compaction has purged
+     * wherever it has rewritten. */
+    if (log->cleaner->purged.offset < 0)
+        log->cleaner->purged.offset = min_i64(log->rewritten_offset, log->end_offset);
 }
 
 /*
@@ -144,7 +167,7 @@ replace_file(struct log *log, const char *text)
 static int
 write_checkpoint(struct log *log, int64_t rewritten_offset)
 {
-    const struct cleaner_state *state = &log->cleaner;
+    const struct cleaner_state *state = log->cleaner;
     const struct segment_swap *swap = &state->swap;
     char text[TEXT_BYTES];
     int n = snprintf(text, sizeof text, "%d\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
@@ -181,7 +204,79 @@ int
 cleaner_state_save(struct log *log)
 {
     MUST_HOLD(&log->maintenance_lock);
-    return cleaner_state_save_rewritten(log, log->cleaner.rewritten_offset);
+    return cleaner_state_save_rewritten(log, log->rewritten_offset);
+}
+
+int
+cleaner_state_truncate(struct log *log, int64_t offset)
+{
+    MUST_HOLD(&log->mutex);
+
+    struct cleaner_state *state = log->cleaner;
+    int64_t clean_offset = state->clean_offset, skipped_offset = state->skipped_offset;
+    if (state->requested_offset > offset)
+        state->requested_offset = offset;
+
+    if (clean_offset <= offset && skipped_offset < offset)
+        return 0;
+
+    state->clean_offset = clean_offset < offset ? clean_offset : offset;
+    state->skipped_offset = skipped_offset < offset ? skipped_offset : -1;
+    int rc = cleaner_state_save(log);
+    /* Restore the old values after a failure, or the next attempt would find nothing to save. */
+    if (rc < 0) {
+        state->clean_offset = clean_offset;
+        state->skipped_offset = skipped_offset;
+    }
+    return rc;
+}
+
+/* ---- purged tombstones and markers ----------------------------------------------------------- */
+
+struct purge_state
+log_limit_purge(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    log->cleaner->purge_limit = offset;
+    struct purge_state purged = log->cleaner->purged;
+    pthread_mutex_unlock(&log->mutex);
+    return purged;
+}
+
+/*
+ * Durably raises the purged offset. `is_pending` keeps log_inherit_purge() from relying on the new
+ * value while it is being saved. Requires log->maintenance_lock.
+ */
+static int
+save_purged_offset(struct log *log, int64_t offset)
+{
+    MUST_HOLD(&log->maintenance_lock);
+
+    struct purge_state *purged = &log->cleaner->purged;
+    pthread_mutex_lock(&log->mutex);
+    int64_t old_offset = purged->offset;
+    purged->offset = max_i64(old_offset, offset);
+    purged->is_pending = true;
+    pthread_mutex_unlock(&log->mutex);
+
+    int rc = cleaner_state_save(log);
+
+    pthread_mutex_lock(&log->mutex);
+    if (rc < 0)
+        purged->offset = old_offset;
+    purged->is_pending = false;
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+int
+log_inherit_purge(struct log *log, int64_t offset)
+{
+    const struct purge_state *purged = &log->cleaner->purged;
+    pthread_mutex_lock(&log->mutex);
+    bool is_done = offset <= log->end_offset || (offset <= purged->offset && !purged->is_pending);
+    pthread_mutex_unlock(&log->mutex);
+    return is_done ? 0 : log_defer(log, save_purged_offset, offset);
 }
 
 /* ---- segment files --------------------------------------------------------------------------- */
@@ -253,7 +348,7 @@ for_each_file(struct log *log, int (*visit)(struct log *log, const char *name))
 static int
 remove_covered(struct log *log, const char *name)
 {
-    const struct segment_swap *swap = &log->cleaner.swap;
+    const struct segment_swap *swap = &log->cleaner->swap;
     int64_t number;
     bool covered = files_parse_name(name, &number) == FILES_LOG && number > swap->base_offset &&
                    number < swap->end_offset;
@@ -295,8 +390,8 @@ remove_replaced(struct log *log)
 static int
 clear_swap(struct log *log)
 {
-    MUST(log->cleaner.swap.base_offset >= 0);
-    struct segment_swap *swap = &log->cleaner.swap, done = *swap;
+    MUST(log->cleaner->swap.base_offset >= 0);
+    struct segment_swap *swap = &log->cleaner->swap, done = *swap;
     swap->base_offset = -1;
     int rc = cleaner_state_save(log);
     if (rc < 0)
@@ -309,10 +404,21 @@ segment_swap_finish(struct log *log)
 {
     MUST_HOLD(&log->maintenance_lock);
 
-    if (log->cleaner.swap.base_offset < 0 || log->cleaner.swap_failed)
+    if (log->cleaner->swap.base_offset < 0 || log->cleaner->swap_failed)
         return 0;
     int rc = remove_replaced(log);
     return rc < 0 ? rc : clear_swap(log);
+}
+
+int
+segment_swap_check_failure(const struct log *log)
+{
+    MUST_HOLD(&log->maintenance_lock);
+
+    if (log->cleaner->swap_failed)
+        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+            "an earlier compaction could not be completed; restart busd to finish it");
+    return 0;
 }
 
 /* Returns 1 if the file's batches end at the swap's end offset, 0 if not, or a read error. */
@@ -372,8 +478,8 @@ ignore_disk_full(int rc)
 static int
 redo_swap(struct log *log)
 {
-    MUST(log->cleaner.swap.base_offset >= 0);
-    struct segment_swap *swap = &log->cleaner.swap;
+    MUST(log->cleaner->swap.base_offset >= 0);
+    struct segment_swap *swap = &log->cleaner->swap;
     int rc = 0;
 
     /* The crash may have come before or after the rename. */
@@ -407,8 +513,8 @@ segment_swap_recover(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
     MUST_HOLD(&log->mutex);
 
-    log->cleaner.swap_failed = false;
-    int rc = log->cleaner.swap.base_offset >= 0 ? redo_swap(log) : 0;
+    log->cleaner->swap_failed = false;
+    int rc = log->cleaner->swap.base_offset >= 0 ? redo_swap(log) : 0;
     return rc < 0 ? rc : for_each_file(log, remove_unfinished);
 }
 
@@ -485,7 +591,7 @@ replace_segments_locked(struct log *log, const struct cleaner_job *job, struct s
 static int
 commit_swap(struct log *log, const struct cleaner_job *job, const struct segment_swap *swap)
 {
-    struct cleaner_state *state = &log->cleaner;
+    struct cleaner_state *state = log->cleaner;
     size_t at;
 
     /* The cleaner has worked without a lock, so check that its result may still be used. */
@@ -501,8 +607,8 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
 
     /* The commit also records where the log has gaps, and up to where it lacks tombstones and
      * markers. A follower whose log ends below the latter may have to copy the log again. */
-    if (!obstacle && state->rewritten_offset < swap->end_offset)
-        state->rewritten_offset = swap->end_offset;
+    if (!obstacle && log->rewritten_offset < swap->end_offset)
+        log->rewritten_offset = swap->end_offset;
     if (!obstacle && job->filter.purged_offset > swap->base_offset)
         state->purged =
             (struct purge_state){.offset = max_i64(state->purged.offset, job->filter.purged_offset),
@@ -516,7 +622,7 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s", obstacle);
 
     state->swap = *swap;
-    int rc = write_checkpoint(log, log->cleaner.rewritten_offset);
+    int rc = write_checkpoint(log, log->rewritten_offset);
     if (rc < 0)
         state->swap.base_offset = -1;
     return rc;
@@ -569,7 +675,7 @@ install_swap(struct log *log, struct cleaner_job *job)
 
     segment_free(&cleaned);
     /* The swap is committed, so the next log_open() completes it. */
-    log->cleaner.swap_failed = true;
+    log->cleaner->swap_failed = true;
     return rc;
 }
 
@@ -580,7 +686,7 @@ segment_swap_install(struct log *log, struct cleaner_job *job)
 
     int rc = install_swap(log, job);
     pthread_mutex_lock(&log->mutex);
-    log->cleaner.purged.is_pending = false;
+    log->cleaner->purged.is_pending = false;
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }

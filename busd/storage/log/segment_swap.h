@@ -19,7 +19,7 @@ int segment_swap_recover(struct log *log);
 /** Saves the cleaner-checkpoint file. Returns 0 or an error. Requires log->maintenance_lock. */
 int cleaner_state_save(struct log *log);
 
-/** Works like cleaner_state_save(), with a rewritten offset that is not yet in log->cleaner. */
+/** Works like cleaner_state_save(), with a rewritten offset that is not yet in the log. */
 int cleaner_state_save_rewritten(struct log *log, int64_t rewritten_offset);
 
 /**
@@ -41,5 +41,22 @@ void segment_swap_discard(struct log *log);
  * log->maintenance_lock.
  */
 int segment_swap_finish(struct log *log);
+
+/** Returns the initial log->cleaner, or NULL if out of memory. */
+struct cleaner_state *cleaner_state_new(void);
+
+/** Completes the loaded state once recovery has found the end of the log. Requires log->mutex. */
+void cleaner_state_finish_load(struct log *log);
+
+/**
+ * Durably lowers the cleaner's offsets to `offset`, because the records that will take the place of
+ * the removed ones have not been compacted. Returns 0 or an error. Requires log->mutex.
+ */
+int cleaner_state_truncate(struct log *log, int64_t offset);
+
+/**
+ * Returns 0, or KAFKA_STORAGE_ERROR if a committed swap has failed. Requires log->maintenance_lock.
+ */
+int segment_swap_check_failure(const struct log *log);
 
 #endif

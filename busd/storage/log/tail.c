@@ -20,7 +20,7 @@
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
 #include "storage/log/segments.h"
-#include "storage/txn/state.h"
+#include "storage/log/transactions_internal.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -113,7 +113,7 @@ log_apply_roll(struct log *log, const struct shm_tail *tail)
     log->rolled_ms = clock_mono_ms();
 
     log_request_size_check(log);
-    log_check_invariants(log);
+    log_check_basic_invariants(log);
     return 0;
 }
 
@@ -171,7 +171,7 @@ log_tail(struct log *log, struct shm_tail *tail)
     if (rc < 0)
         return rc;
 
-    log->prealloc.writers_seen |= tail->end_offset > log->end_offset;
+    log->writers_seen |= tail->end_offset > log->end_offset;
     advance_end(log, tail);
     return 0;
 }
@@ -196,7 +196,7 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
 
     /* Retention ignores transactions, so an open one may start before the log does. */
     if (isolation == LOG_READ_STABLE)
-        return min_i64(end, max_i64(txns_stable_offset(log->txns, end), log_readable_start(log)));
+        return min_i64(end, max_i64(txns_stable_offset(log, end), log_readable_start(log)));
 
     if (isolation == LOG_READ_DURABLE && !log->in_memory) {
         /* Acquire: pairs with raise_durable() in shm/flush.c. */
@@ -338,7 +338,7 @@ log_request_size_check(struct log *log)
 }
 
 void
-log_check_invariants(const struct log *log)
+log_check_basic_invariants(const struct log *log)
 {
     MUST_HOLD(&log->mutex);
 
@@ -348,8 +348,4 @@ log_check_invariants(const struct log *log)
     MUST(log->in_memory == ((flags & SHM_FLAG_MEMORY) != 0));
     MUST(log->count <= log->capacity);
     MUST(!log->spare || log->spare != segments_active(log));
-    size_t n = log->epochs.count;
-    MUST(n <= log->epochs.capacity);
-    MUST(n == 0 || log->epochs.entries[n - 1].epoch >= 0);
-    MUST(n < 2 || log->epochs.entries[n - 2].epoch < log->epochs.entries[n - 1].epoch);
 }

@@ -42,9 +42,9 @@ struct shm_source log_source_unlocked(struct log *log);
 void log_request_size_check(struct log *log);
 
 /**
- * Aborts if the private state of the log is inconsistent. It does not check offsets and positions,
- * which come from files and shared memory. Requires log->mutex.
+ * The part of log_check_invariants() that busd itself runs. It takes constant time, and does not
+ * check offsets and positions, which come from files and shared memory. Requires log->mutex.
  */
-void log_check_invariants(const struct log *log);
+void log_check_basic_invariants(const struct log *log);
 
 #endif

@@ -12,6 +12,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "record/batch_iter.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/segments.h"
@@ -428,30 +429,6 @@ log_find_epoch(struct log *log, int64_t offset, int32_t *leader_epoch)
     return rc < 0 ? rc : 0;
 }
 
-static void
-find_epoch_end(const struct log *log, int32_t leader_epoch, struct log_epoch_end *end)
-{
-    *end = (struct log_epoch_end){.leader_epoch = -1, .end_offset = -1};
-    int32_t last = log->options.leader_epoch;
-    if (log->options.role == LOG_ROLE_FOLLOWER)
-        last = log->epochs.count > 0 ? log->epochs.entries[log->epochs.count - 1].epoch : -1;
-    if (leader_epoch < 0 || leader_epoch > last)
-        return;
-
-    if (leader_epoch == last || log->epochs.count == 0) {
-        *end = (struct log_epoch_end){.leader_epoch = leader_epoch, .end_offset = log->end_offset};
-        return;
-    }
-
-    /* An epoch ends where the first later one starts. */
-    size_t next = 0;
-    while (next < log->epochs.count && log->epochs.entries[next].epoch <= leader_epoch)
-        next++;
-    end->leader_epoch = next > 0 ? log->epochs.entries[next - 1].epoch : leader_epoch;
-    end->end_offset =
-        next < log->epochs.count ? log->epochs.entries[next].start_offset : log->end_offset;
-}
-
 int
 log_find_epoch_end(struct log *log, int32_t leader_epoch, struct log_epoch_end *end)
 {
@@ -459,7 +436,7 @@ log_find_epoch_end(struct log *log, int32_t leader_epoch, struct log_epoch_end *
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0)
-        find_epoch_end(log, leader_epoch, end);
+        epochs_find_end(log, leader_epoch, end);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }

@@ -19,6 +19,7 @@
 
 #include "base/array.h"
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/lock_check.h"
 #include "base/math.h"
@@ -34,6 +35,34 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
+
+/** The decision of an administrator, or of the leader, about an unresolved transaction. */
+struct txn_resolution {
+    int64_t first_offset;
+    bool commits;
+};
+
+/** Guarded by log->mutex. */
+struct log_txns {
+    int64_t first_offset; /* no transactional batch is below it */
+    struct recent_txns recent;
+    struct txn_index index; /* the background flush may also read it under file_lock */
+    struct txn_unknown_range unknown;
+    struct txn_unknown_range repairable; /* the part of it that a repair may restore */
+    struct unresolved_txn unresolved;    /* the oldest one */
+    struct txn_resolution *resolutions;  /* owned; only their effect on the index is saved */
+    size_t resolution_count, resolution_capacity;
+    int64_t saved_offset;        /* of the transaction checkpoint; 0 if there is none */
+    int64_t saved_stable_offset; /* the last stable offset there */
+    int64_t compacted_offset;    /* the saved entries below it have no records left */
+    int64_t applied_offset; /* the end of what it describes; INT64_MAX if it may lack a batch */
+    bool needs_rebuild;     /* maintenance must read the whole log */
+    bool lacks_repaired;    /* a part of the unknown range has been repaired */
+    bool save_failed;       /* has been logged */
+
+    pthread_mutex_t file_lock; /* held to change the files; innermost lock */
+    uint64_t version;          /* a change, under both locks, cancels a save that has begun */
+};
 
 /* Why the batches of a range are unknown. */
 enum unknown_cause {
@@ -170,14 +199,73 @@ txns_invalidate(struct log *log)
         log->txns->applied_offset = INT64_MAX;
 }
 
+void
+txns_check_invariants(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    const struct log_txns *txns = log->txns;
+    if (!txns)
+        return;
+
+    MUST(txns->saved_stable_offset <= txns->saved_offset);
+    MUST(txns->resolution_count <= txns->resolution_capacity);
+
+    /* The unknown range includes all that is in doubt. */
+    MUST(txns->unknown.first_offset <= txns->unknown.corrupt_offset);
+    MUST(txns->unknown.corrupt_offset <= txns->unknown.end_offset);
+    MUST(txns->repairable.end_offset <= txns->unknown.end_offset);
+    MUST(txns->unresolved.corrupt_offset <= txns->unknown.end_offset);
+
+    /* The last stable offset is taken from the first open transaction. */
+    int64_t previous_offset = 0;
+    for (const struct open_txn *t = open_txns_first(&txns->recent.open); t; t = open_txns_next(t)) {
+        MUST(t->first_offset >= previous_offset);
+        previous_offset = t->first_offset;
+    }
+}
+
 /* ---- queries --------------------------------------------------------------------------------- */
+
+int64_t
+txns_stable_offset(const struct log *log, int64_t visible_offset)
+{
+    MUST_HOLD(&log->mutex);
+
+    if (!log->txns)
+        return visible_offset;
+    return recent_txns_stable_offset(&log->txns->recent, visible_offset);
+}
+
+struct txn_unknown_range
+txns_unknown_range(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    if (!log->txns)
+        return (struct txn_unknown_range){0};
+    return log->txns->unknown;
+}
+
+bool
+txns_need_rebuild(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->txns && log->txns->needs_rebuild;
+}
+
+const struct open_txn *
+txns_find_open(const struct log *log, int64_t producer_id)
+{
+    MUST_HOLD(&log->mutex);
+    return log->txns ? open_txns_find(&log->txns->recent.open, producer_id) : NULL;
+}
 
 bool
 log_find_open_txn(struct log *log, int64_t producer_id, struct open_txn *out)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct open_txn *txn =
-        log->txns ? open_txns_find(&log->txns->recent.open, producer_id) : NULL;
+    const struct open_txn *txn = txns_find_open(log, producer_id);
     bool is_open = txn != NULL;
     if (is_open)
         *out = *txn;
@@ -353,6 +441,26 @@ txns_recall_marker(const struct log *log, int64_t offset, struct txn_marker *mar
     if (log->txns && log->txns->resolution_count == 0) /* several can share an offset */
         recent_txns_each_ended(&log->txns->recent, match_recent, &query);
     return query.is_known;
+}
+
+bool
+txns_has_resolutions(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->txns && log->txns->resolution_count > 0;
+}
+
+const struct recent_txns *
+txns_recall_from(const struct log *log, int64_t offset)
+{
+    MUST_HOLD(&log->mutex);
+
+    const struct log_txns *txns = log->txns;
+    if (!txns || txns_has_resolutions(log))
+        return NULL;
+
+    bool is_complete = offset >= max_i64(txns->recent.min_offset, txns->unknown.end_offset);
+    return is_complete ? &txns->recent : NULL;
 }
 
 /*
@@ -654,7 +762,7 @@ load_files(struct log *log, int64_t start_offset)
     if (applies && rc == 0) {
         txns->recent.open = checkpoint.open;
         txns->saved_offset = checkpoint.offset;
-        txns->saved_stable_offset = txns_stable_offset(txns, checkpoint.offset);
+        txns->saved_stable_offset = recent_txns_stable_offset(&txns->recent, checkpoint.offset);
     } else {
         open_txns_clear(&checkpoint.open);
         (void)files_remove(log->dir, TXN_CHECKPOINT_FILE);
@@ -810,6 +918,13 @@ txns_cleanable_offset(const struct log *log)
     return min_i64(txns->saved_stable_offset, has_unknown ? txns->unknown.first_offset : INT64_MAX);
 }
 
+int64_t
+txns_awaiting_save_offset(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->txns && !log->txns->save_failed ? log->txns->saved_offset : INT64_MAX;
+}
+
 /*
  * Returns true if the index should be rewritten. An entry whose records were compacted must go at
  * once, because its marker cannot be removed before. The entries of deleted segments only take
@@ -919,7 +1034,7 @@ finish_save(struct log *log, struct txn_save *save, int rc)
     txns->index = save->index;
     save->index = old;
     txns->saved_offset = save->checkpoint.offset;
-    txns->saved_stable_offset = txns_stable_offset(txns, txns->saved_offset);
+    txns->saved_stable_offset = recent_txns_stable_offset(&txns->recent, txns->saved_offset);
     recent_txns_forget(&txns->recent, txns->saved_offset);
 }
 

@@ -42,7 +42,7 @@ bool txns_recall_marker(const struct log *log, int64_t offset, struct txn_marker
  */
 bool txns_infer_marker(struct log *log, int64_t offset, struct txn_marker *marker);
 
-/** Returns true if log->txns->unresolved names a transaction that still has records. */
+/** Returns true if an unresolved transaction still has records. */
 bool txns_has_unresolved(const struct log *log);
 
 /**
@@ -90,5 +90,35 @@ bool txns_need_save(const struct log *log, int64_t offset);
  * lock. Thread: the log's background flush. Blocks: on disk I/O.
  */
 void txns_save(struct log *log);
+
+/** Returns the last stable offset of a log with this visible end. */
+int64_t txns_stable_offset(const struct log *log, int64_t visible_offset);
+
+/** Returns the offsets whose records may or may not be aborted; all zero if there are none. */
+struct txn_unknown_range txns_unknown_range(const struct log *log);
+
+/** Returns true if searches fail until txns_maintain() has read the whole log. */
+bool txns_need_rebuild(const struct log *log);
+
+/** Returns a producer's open transaction, borrowed until log->mutex is released, or NULL. */
+const struct open_txn *txns_find_open(const struct log *log, int64_t producer_id);
+
+/** Returns true if a transaction was decided by log_resolve_txn(), and not by a marker. */
+bool txns_has_resolutions(const struct log *log);
+
+/**
+ * Returns the recent transactions if they account for every marker from `offset` on, or NULL. They
+ * are borrowed until log->mutex is released.
+ */
+const struct recent_txns *txns_recall_from(const struct log *log, int64_t offset);
+
+/**
+ * Returns the offset from which the state awaits the next save. Returns INT64_MAX if no save is to
+ * be expected: the log has no transactions, or the last save has failed.
+ */
+int64_t txns_awaiting_save_offset(const struct log *log);
+
+/** Checks the transactions for log_check_invariants(). */
+void txns_check_invariants(const struct log *log);
 
 #endif

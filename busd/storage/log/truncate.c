@@ -140,32 +140,6 @@ remove_files(struct log *log, int64_t offset, bool restarts, bool *has_remainder
     return rc;
 }
 
-/*
- * Lowers the cleaner's offsets to `offset`, because the records that will take the place of the
- * removed ones have not been compacted. Returns 0 or an error.
- */
-static int
-truncate_cleaner_state(struct log *log, int64_t offset)
-{
-    struct cleaner_state *state = &log->cleaner;
-    int64_t clean_offset = state->clean_offset, skipped_offset = state->skipped_offset;
-    if (state->requested_offset > offset)
-        state->requested_offset = offset;
-
-    if (clean_offset <= offset && skipped_offset < offset)
-        return 0;
-
-    state->clean_offset = clean_offset < offset ? clean_offset : offset;
-    state->skipped_offset = skipped_offset < offset ? skipped_offset : -1;
-    int rc = cleaner_state_save(log);
-    /* Restore the old values after a failure, or the next attempt would find nothing to save. */
-    if (rc < 0) {
-        state->clean_offset = clean_offset;
-        state->skipped_offset = skipped_offset;
-    }
-    return rc;
-}
-
 int
 log_truncate_files(struct log *log, struct segment **active)
 {
@@ -185,7 +159,7 @@ log_truncate_files(struct log *log, struct segment **active)
     if (rc == 0)
         rc = remove_files(log, offset, restarts, &has_remainder);
     if (rc == 0)
-        rc = truncate_cleaner_state(log, offset);
+        rc = cleaner_state_truncate(log, offset);
     if (rc == 0 && restarts)
         rc = epochs_discard(log);
     epochs_truncate(log, offset - 1);
@@ -303,9 +277,8 @@ prepare_truncation(struct log *log, int64_t offset, const struct buf *producer_s
      * drop the record that remains. */
     compaction_detach(log);
     int rc = segment_swap_finish(log);
-    if (rc == 0 && log->cleaner.swap_failed)
-        rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "an earlier compaction could not be completed; restart busd to finish it");
+    if (rc == 0)
+        rc = segment_swap_check_failure(log);
 
     if (rc == 0)
         rc = prealloc_rename_spares(log);

@@ -22,6 +22,7 @@
 #include "storage/cleaner/filter.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/compaction_private.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
@@ -178,8 +179,7 @@ cleanable_limit(struct log *log)
     /* Compaction also stops at the transaction checkpoint. Counting that here makes a requested
      * compaction wait for the next save. If saves fail, the request would wait for ever, so it then
      * goes ahead as far as txns_cleanable_offset() allows. */
-    if (log->txns && !log->txns->save_failed)
-        limit = min_i64(limit, log->txns->saved_offset);
+    limit = min_i64(limit, txns_awaiting_save_offset(log));
 
     pthread_mutex_unlock(&log->mutex);
     return limit;
@@ -193,7 +193,7 @@ static bool
 is_in_backoff(struct log *log, const struct cleanup_snapshot *snapshot)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t failed_ms = log->cleaner.failed_ms;
+    int64_t failed_ms = log->cleaner->failed_ms;
     pthread_mutex_unlock(&log->mutex);
     return !snapshot->requested && failed_ms > 0 &&
            clock_mono_ms() - failed_ms < FAILURE_BACKOFF_MS;
@@ -217,7 +217,7 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
     fill_settings(job, log, &selection->config);
 
     /* A follower that is copying this log must still get the tombstones and markers it lacks. */
-    job->filter.tombstone_offset = min_i64(job->filter.tombstone_offset, log->cleaner.purge_limit);
+    job->filter.tombstone_offset = min_i64(job->filter.tombstone_offset, log->cleaner->purge_limit);
     pthread_mutex_unlock(&log->mutex);
 
     selection->in_backoff = is_in_backoff(log, snapshot);
@@ -255,8 +255,8 @@ retry_selection(struct log *log, bool indexed)
 {
     const struct log_manager_options *options = &log->manager->options;
     pthread_mutex_lock(&log->mutex);
-    bool wake_flusher = indexed && log->cleaner.needs_flush;
-    log->cleaner.needs_flush = log->cleaner.needs_flush && !wake_flusher;
+    bool wake_flusher = indexed && log->cleaner->needs_flush;
+    log->cleaner->needs_flush = log->cleaner->needs_flush && !wake_flusher;
     pthread_mutex_unlock(&log->mutex);
 
     /* Release: pairs with compaction_schedule(). */
@@ -271,13 +271,13 @@ record_evaluation(struct log *log, const struct cleanup_snapshot *snapshot,
 {
     int64_t all = cleanable->clean_bytes + cleanable->dirty_bytes;
     pthread_mutex_lock(&log->mutex);
-    log->cleaner.dirty_ratio = all > 0 ? (double)cleanable->dirty_bytes / (double)all : 0;
+    log->cleaner->dirty_ratio = all > 0 ? (double)cleanable->dirty_bytes / (double)all : 0;
 
     /* If nothing can be compacted, a request is complete without a job. */
     if (!cleanable->due && snapshot->requested)
-        log->cleaner.requested = false;
+        log->cleaner->requested = false;
     if (!cleanable->due)
-        log->cleaner.needs_another_pass = false;
+        log->cleaner->needs_another_pass = false;
     pthread_mutex_unlock(&log->mutex);
 }
 
@@ -361,11 +361,10 @@ check_can_compact(struct log *log)
     struct shm_tail tail;
     if (!log->options.cleanup.compact)
         return not_compacted_error(log);
-    if (log->cleaner.swap_failed)
-        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "an earlier compaction could not be completed; restart busd to finish it");
 
-    int rc = log_tail(log, &tail);
+    int rc = segment_swap_check_failure(log);
+    if (rc == 0)
+        rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
     if (tail.state == SHM_STATE_OFFLINE)
@@ -373,8 +372,8 @@ check_can_compact(struct log *log)
             "the partition is offline after a failed flush; see the busd log");
 
     /* The active segment cannot be rolled without a spare. */
-    bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
-    if (!closed && log->prealloc.disk_full && !log->spare)
+    bool closed = segments_active(log)->base_offset >= log->cleaner->requested_offset;
+    if (!closed && prealloc_has_failed(log) && !log->spare)
         return prealloc_full_error(log);
     return 0;
 }
@@ -385,7 +384,7 @@ fail_impossible_request(struct log *log)
 {
     MUST_HOLD(&log->mutex);
 
-    struct cleaner_state *state = &log->cleaner;
+    struct cleaner_state *state = log->cleaner;
     if (!state->requested || check_can_compact(log) == 0)
         return;
 
@@ -410,10 +409,10 @@ visit_log(void *context, struct log *log)
     pthread_mutex_lock(&log->mutex);
     fail_impossible_request(log);
     /* A client waits for whichever job runs first, so that job must not be throttled. */
-    if (log->cleaner.requested)
+    if (log->cleaner->requested)
         set_urgent(log->manager, true);
 
-    bool candidate = log->options.cleanup.compact && log->cleaner.swap.base_offset < 0 &&
+    bool candidate = log->options.cleanup.compact && log->cleaner->swap.base_offset < 0 &&
                      log->generation && !log->corrupt;
     pthread_mutex_unlock(&log->mutex);
 
@@ -611,7 +610,7 @@ update_totals(struct cleaner_state *state, const struct cleaner_job *job)
 static void
 record_result(struct log *log, struct cleaner_job *job)
 {
-    struct cleaner_state *state = &log->cleaner;
+    struct cleaner_state *state = log->cleaner;
     pthread_mutex_lock(&log->mutex);
 
     /* The request stays open if the keys did not fit in the map, or if a later request covers more.
@@ -723,6 +722,66 @@ compaction_maintain(struct log *log)
     return job->phase == CLEANER_INSTALLING ? install_and_resume(log, job) : finish_job(log, job);
 }
 
+/* ---- queries --------------------------------------------------------------------------------- */
+
+enum { DIRTY_BYTES_MIN = 32 * 1024 }; /* less is not worth the flushes of a compaction */
+
+bool
+compaction_is_requested(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->cleaner->requested;
+}
+
+bool
+compaction_needs_roll(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->cleaner->requested &&
+           segments_active(log)->base_offset < log->cleaner->requested_offset;
+}
+
+bool
+compaction_has_failed(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+    return log->options.cleanup.compact && log->cleaner->failure[0] != '\0';
+}
+
+bool
+compaction_is_worthwhile(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    int64_t offset = max_i64(log->cleaner->clean_offset, log->cleaner->requested_offset);
+    if (!log->options.cleanup.compact || log->cleaner->requested || log->end_offset <= offset)
+        return false;
+
+    int64_t dirty = log->end_position;
+    for (size_t i = 0; i + 1 < log->count; i++)
+        if (log->segments[i]->next_offset > offset)
+            dirty += max_i64(log->segments[i]->end, 0);
+
+    /* The allowance is at least a quarter of the log, so this threshold grows with the log, which
+     * limits how often a record is rewritten. A log that cannot be written to does not wait for
+     * that. */
+    return dirty >=
+           max_i64(prealloc_has_failed(log) ? 0 : prealloc_allowance(log) / 4, DIRTY_BYTES_MIN);
+}
+
+void
+compaction_fill_snapshot(const struct log *log, struct cleanup_snapshot *snapshot)
+{
+    MUST_HOLD(&log->mutex);
+
+    const struct cleaner_state *state = log->cleaner;
+    snapshot->requested = state->requested;
+    snapshot->requested_offset = state->requested_offset;
+    snapshot->left_offset = state->skipped_offset;
+    snapshot->log.clean_offset = state->clean_offset;
+    snapshot->log.requested = state->requested || state->needs_another_pass;
+}
+
 /* ---- public interface ------------------------------------------------------------------------ */
 
 void
@@ -777,8 +836,8 @@ log_request_compaction(struct log *log)
     bool compact = log->options.cleanup.compact;
     if (compact)
         (void)log_tail(log, &tail);
-    log->cleaner.requested = log->cleaner.needs_flush = compact;
-    log->cleaner.requested_offset = log->end_offset;
+    log->cleaner->requested = log->cleaner->needs_flush = compact;
+    log->cleaner->requested_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
     if (!compact)
         return not_compacted_error(log);
@@ -810,7 +869,7 @@ void
 log_compaction_status(struct log *log, struct log_compaction_status *status)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct cleaner_state *state = &log->cleaner;
+    const struct cleaner_state *state = log->cleaner;
     *status = (struct log_compaction_status){
         .state = state->requested ? LOG_COMPACTION_REQUESTED : LOG_COMPACTION_IDLE,
         .clean_offset = state->clean_offset,

@@ -6,6 +6,7 @@
 #include "base/lock_check.h"
 #include "shm/append.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/deferred.h"
 #include "storage/log/generation.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/tail.h"

@@ -89,13 +89,13 @@ should_roll(struct log *log, const struct shm_tail *tail)
         return false;
 
     /* Compaction takes only closed segments. */
-    if (log->cleaner.requested && base_offset < log->cleaner.requested_offset)
+    if (compaction_needs_roll(log))
         return true;
 
     /* Space is freed only in whole, closed segments. So a segment also ends early if its records
      * are deleted, or if it exceeds the log's allowance of the disk. */
     return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
-           tail->position > log->prealloc.allowance_bytes ||
+           tail->position > prealloc_allowance(log) ||
            (segment_ms > 0 && arrivals_time_ms(&log->arrivals, base_offset) <
                                   age_cutoff(&log->manager->options.clock, segment_ms));
 }
@@ -161,7 +161,7 @@ close_idle_files(struct log *log)
             log_file_unref(&segment->file);
         segment->recently_used = false;
 
-        if (!log->in_memory || log_is_replicated(log) || log->txns)
+        if (!log->in_memory || log_is_replicated(log) || log_has_txns(log))
             segment->verified = (struct range_set){0};
     }
 
@@ -392,14 +392,15 @@ has_pending_request(struct log *log)
 {
     MUST_HOLD(&log->mutex);
 
-    if (log->cleaner.requested || log->maintenance.size_check_due || log_has_unrecorded_loss(log))
+    if (compaction_is_requested(log) || log->maintenance.size_check_due ||
+        log_has_unrecorded_loss(log))
         return true;
 
     /* A follower deletes what its leader has deleted. */
     if (log->leader_start_offset > log->start_offset)
         return true;
 
-    return log->txns && log->txns->needs_rebuild;
+    return txns_need_rebuild(log);
 }
 
 bool
@@ -464,7 +465,7 @@ log_faults(struct log *log, struct log_faults *faults)
     int64_t quarantined_ms =
         atomic_load_explicit(&log->maintenance.quarantined_ms, memory_order_relaxed);
     faults->quarantined_ms = log_is_replicated(log) ? 0 : quarantined_ms;
-    faults->maintenance_fails |= log->missing.retry_ms != 0 && !log_is_replicated(log);
+    faults->maintenance_fails |= missing_recording_fails(log);
 
     /* Report the last corrupt range that still has records. A replica is repaired instead. */
     faults->lost_offset = faults->lost_end_offset = 0;
@@ -475,6 +476,6 @@ log_faults(struct log *log, struct log_faults *faults)
         faults->lost_end_offset = log->segments[i]->lost_end_offset;
     }
 
-    faults->compaction_fails = log->options.cleanup.compact && log->cleaner.failure[0] != '\0';
+    faults->compaction_fails = compaction_has_failed(log);
     pthread_mutex_unlock(&log->mutex);
 }

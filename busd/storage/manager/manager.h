@@ -221,4 +221,10 @@ void log_manager_stop_cleanup(struct log_manager *manager);
 void log_manager_for_each(
     struct log_manager *manager, void (*visit)(void *context, struct log *log), void *context);
 
+/**
+ * Aborts if the state of an open log is inconsistent. This is for tests: it visits every segment,
+ * and includes values that come from files and shared memory. It changes nothing. Thread: any.
+ */
+void log_check_invariants(struct log *log);
+
 #endif

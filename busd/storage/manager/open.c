@@ -5,11 +5,15 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
-#include "base/math.h"
+#include "storage/log/append.h"
+#include "storage/log/deferred.h"
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"
 #include "storage/log/leader_epochs.h"
+#include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/retention_lease.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -22,6 +26,40 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/statvfs.h>
+
+/* Returns false if out of memory. free_parts() is needed in either case. */
+static bool
+create_parts(struct log *log)
+{
+    log->prealloc = prealloc_state_new();
+    log->epochs = epochs_new();
+    log->cleaner = cleaner_state_new();
+    log->missing = missing_state_new();
+    if (!log->prealloc || !log->epochs || !log->cleaner || !log->missing)
+        return false;
+
+    log->producer_scan = producer_scan_state_new();
+    log->leases = lease_table_new();
+    log->deferred = deferred_work_new();
+    log->stall = stall_sample_new();
+    return log->producer_scan && log->leases && log->deferred && log->stall;
+}
+
+static void
+free_parts(struct log *log)
+{
+    epochs_free(log->epochs);
+    txns_free(log);
+    lease_table_free(log->leases);
+    deferred_work_free(log->deferred);
+
+    /* These own no other memory. */
+    free(log->prealloc);
+    free(log->cleaner);
+    free(log->missing);
+    free(log->producer_scan);
+    free(log->stall);
+}
 
 void
 log_free(struct log *log)
@@ -37,10 +75,7 @@ log_free(struct log *log)
 
     pthread_mutex_destroy(&log->maintenance_lock);
     pthread_mutex_destroy(&log->mutex);
-    free(log->deferred.error_text);
-    txns_free(log);
-    free(log->epochs.entries);
-    free(log->leases);
+    free_parts(log);
     free(log->topic);
     free(log->name);
     free(log->dir);
@@ -81,11 +116,7 @@ log_new(struct log_manager *manager, const struct log_options *options)
     copy_settings(&log->options, options);
     log_assign_role(log, options->role, options->leader_epoch);
 
-    log->prealloc.allowance_bytes = INT64_MAX;
-    log->prealloc.step = prealloc_min_step(log);
-    log->prealloc.step_ns = clock_mono_ns();
     log->maintenance.retention_checked_ms = -1;
-    log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
     log_hints_clear(log);
     pthread_mutex_unlock(&log->mutex);
 
@@ -95,7 +126,7 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->writers_lock_path = log->dir ? files_path(log->dir, "writers.lock") : NULL;
     if (asprintf(&log->name, "%s-%" PRId32, options->topic, options->partition) < 0)
         log->name = NULL;
-    if (!log->topic || !log->name || !log->writers_lock_path) {
+    if (!log->topic || !log->name || !log->writers_lock_path || !create_parts(log)) {
         log_free(log);
         return NULL;
     }
@@ -115,10 +146,7 @@ finish_open(struct log *log)
         log->start_offset < log->segments[0]->base_offset)
         log->start_offset = log->segments[0]->base_offset;
 
-    /* If cleaner-checkpoint lacks the purged offset, assume the worst: that compaction has purged
-     * wherever it has rewritten. */
-    if (log->cleaner.purged.offset < 0)
-        log->cleaner.purged.offset = min_i64(log->cleaner.rewritten_offset, log->end_offset);
+    cleaner_state_finish_load(log);
 
     int rc = epochs_load(log);
     if (rc == 0)
@@ -147,8 +175,7 @@ join_space(struct log *log)
     else if (statvfs(log->dir, &disk) == 0)
         log->capacity_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
 
-    prealloc_update_allowance(log);
-    log->prealloc.step = prealloc_min_step(log);
+    prealloc_start(log);
 }
 
 static void

@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "shm/lock.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/preallocate_private.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
@@ -62,10 +63,10 @@ lower_limits(struct log *log, struct excess_range excess[2])
     /* The tail may have moved before the lock was taken. */
     if (log_tail(log, &tail) == 0 && tail.state == SHM_STATE_OPEN && !tail.sealed) {
         struct segment *active = segments_active(log);
-        excess[0] = lower_limit(log, active, log->end_position + log->prealloc.step);
-        excess[1] = lower_limit(log, log->spare, log->prealloc.step);
-        if (log->zero_fill.until > active->allocated)
-            log->zero_fill.until = active->allocated;
+        excess[0] = lower_limit(log, active, log->end_position + log->prealloc->step);
+        excess[1] = lower_limit(log, log->spare, log->prealloc->step);
+        if (log->prealloc->zero_fill.until > active->allocated)
+            log->prealloc->zero_fill.until = active->allocated;
     }
     shm_unlock(&control->append_lock);
 }
@@ -99,8 +100,7 @@ release_unwritten(struct log *log)
 
     struct shm_tail tail;
     bool alive;
-    if (log_tail(log, &tail) < 0 || log->prealloc.writers_seen || tail.position > 0 ||
-        tail.limit == 0)
+    if (log_tail(log, &tail) < 0 || log->writers_seen || tail.position > 0 || tail.limit == 0)
         return 0;
 
     int rc = log_writers_alive(log, &alive);
@@ -116,7 +116,7 @@ release_unwritten(struct log *log)
     struct excess_range excess = {0};
     if (log_tail(log, &tail) == 0 && tail.position == 0) {
         excess = lower_limit(log, segments_active(log), 0);
-        log->prealloc.has_writer = false;
+        log->prealloc->has_writer = false;
     }
     shm_unlock(&control->append_lock);
 
@@ -131,26 +131,26 @@ prealloc_trim_idle(struct log *log)
     pthread_mutex_lock(&log->mutex);
     int rc = release_unwritten(log);
 
-    int64_t idle_ms = (clock_mono_ns() - log->prealloc.step_ns) / NS_PER_MS;
-    int64_t step = log->prealloc.step, min = prealloc_min_step(log);
+    int64_t idle_ms = (clock_mono_ns() - log->prealloc->step_ns) / NS_PER_MS;
+    int64_t step = log->prealloc->step, min = prealloc_min_step(log);
     if (idle_ms > PREALLOC_IDLE_MS)
         prealloc_adjust_step(log);
 
     /* While space is short, a log goes to the minimum step after a much shorter pause. */
-    if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc.step > min && log_space_is_short(log))
-        log->prealloc.step = min;
+    if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc->step > min && log_space_is_short(log))
+        log->prealloc->step = min;
 
     /* The maximum falls with retention.bytes and with the log's allowance of the disk. The
      * allowance varies a little all the time, so an excess of up to an eighth is not worth a
      * hole. */
-    if (log->prealloc.step - (log->space ? log->prealloc.step / 8 : 0) > prealloc_max_step(log))
-        log->prealloc.step = prealloc_max_step(log);
+    if (log->prealloc->step - (log->space ? log->prealloc->step / 8 : 0) > prealloc_max_step(log))
+        log->prealloc->step = prealloc_max_step(log);
 
     /* A memory topic that is reusing its files keeps their pages, which its clients have mapped. A
      * file is reused if its id comes from an earlier sequence number. */
     const struct segment *newest = log->spare ? log->spare : segments_active(log);
     bool has_wrapped = newest->file_id > 0 && newest->file_id <= newest->seq;
-    bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc.step < step);
+    bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc->step < step);
     pthread_mutex_unlock(&log->mutex);
 
     return rc == 0 && release ? release_excess(log) : rc;
@@ -162,7 +162,7 @@ prealloc_trim_to_minimum(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
 
     pthread_mutex_lock(&log->mutex);
-    log->prealloc.step = min_i64(log->prealloc.step, PREALLOC_STEP_BYTES_FULL);
+    log->prealloc->step = min_i64(log->prealloc->step, PREALLOC_STEP_BYTES_FULL);
     pthread_mutex_unlock(&log->mutex);
     return release_excess(log);
 }
@@ -173,7 +173,7 @@ prealloc_trim_on_close(struct log *log)
     MUST_HOLD(&log->maintenance_lock);
 
     pthread_mutex_lock(&log->mutex);
-    log->prealloc.step = prealloc_min_step(log);
+    log->prealloc->step = prealloc_min_step(log);
     if (log->deleted || !segments_active(log)) {
         pthread_mutex_unlock(&log->mutex);
         return;
@@ -186,7 +186,7 @@ prealloc_trim_on_close(struct log *log)
      * steps are not worth trimming. */
     int64_t ahead = segments_active(log)->allocated - log->end_position +
                     (log->spare ? log->spare->allocated : 0);
-    bool has_excess = ahead >= 3 * log->prealloc.step;
+    bool has_excess = ahead >= 3 * log->prealloc->step;
 
     /* A writer that outlasts the open log needs its space, since no maintenance will add more. */
     bool alive = false;

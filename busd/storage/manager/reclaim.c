@@ -33,36 +33,10 @@ enum {
     IDLE_PAUSE_FACTOR = 100,      /* a pass follows after this many times the duration of a scan, */
     BUSY_PAUSE_FACTOR = 5,        /* or this many if writers need it */
     DELETE_BUDGET_MS = 100,       /* per pass */
-    DIRTY_BYTES_MIN = 32 * 1024,  /* less is not worth the flushes of a compaction */
     ACTIVE_BYTES_MIN = 64 * 1024, /* the successor of a smaller segment would take as much */
 };
 
 /* ---- retention and compaction ---------------------------------------------------------------- */
-
-/*
- * Returns true if enough was appended since the last compaction, or the last request for one, so
- * that records which cannot be compacted yet cause only one request. Requires log->mutex.
- */
-static bool
-is_worth_compacting(const struct log *log)
-{
-    MUST_HOLD(&log->mutex);
-
-    int64_t offset = max_i64(log->cleaner.clean_offset, log->cleaner.requested_offset);
-    if (!log->options.cleanup.compact || log->cleaner.requested || log->end_offset <= offset)
-        return false;
-
-    int64_t dirty = log->end_position;
-    for (size_t i = 0; i + 1 < log->count; i++)
-        if (log->segments[i]->next_offset > offset)
-            dirty += max_i64(log->segments[i]->end, 0);
-
-    /* The allowance is at least a quarter of the log, so this threshold grows with the log, which
-     * limits how often a record is rewritten. A log that cannot be written to does not wait for
-     * that. */
-    return dirty >= max_i64(log->prealloc.disk_full ? 0 : log->prealloc.allowance_bytes / 4,
-                        DIRTY_BYTES_MIN);
-}
 
 /* Returns true if the next log_permit_expiry() may free a segment. Requires log->mutex. */
 static bool
@@ -90,8 +64,8 @@ clean_log(void *context, struct log *log)
 
     pthread_mutex_lock(&log->mutex);
     bool is_usable = log_tail(log, &tail) == 0;
-    bool compacts = is_usable && pass->has_cleaner && is_worth_compacting(log);
-    bool is_compacting = log->cleaner.requested;
+    bool compacts = is_usable && pass->has_cleaner && compaction_is_worthwhile(log);
+    bool is_compacting = compaction_is_requested(log);
     if (pass->has_waiting_writer && may_have_finished_jobs(log))
         prealloc_expect_space(log);
     pthread_mutex_unlock(&log->mutex);

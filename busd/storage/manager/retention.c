@@ -79,9 +79,6 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     log_record_arrivals(log);
     snapshot->arrivals = log->arrivals;
     snapshot->cleanup = log->options.cleanup;
-    snapshot->requested = log->cleaner.requested;
-    snapshot->requested_offset = log->cleaner.requested_offset;
-    snapshot->left_offset = log->cleaner.skipped_offset;
 
     size_t known = 0;
     int64_t total = log->end_position;
@@ -95,9 +92,8 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
         .count = known,
         .total_bytes = total,
         .log_start_offset = log->start_offset,
-        .limit_offset = INT64_MAX,
-        .clean_offset = log->cleaner.clean_offset,
-        .requested = log->cleaner.requested || log->cleaner.needs_another_pass};
+        .limit_offset = INT64_MAX};
+    compaction_fill_snapshot(log, snapshot);
     return 0;
 }
 
@@ -236,7 +232,7 @@ delete_old_segments(struct log *log, bool *more)
 
     /* A deleted file occupies the disk until busd and the clients have unmapped it. If the space is
      * needed, unmap it now, and make the writers wait for the clients to follow. */
-    if (count > 0 && (log->prealloc.disk_full || log_space_is_short(log)) && log->generation) {
+    if (count > 0 && (prealloc_has_failed(log) || log_space_is_short(log)) && log->generation) {
         generation_unmap_segments(log->generation);
         prealloc_expect_space(log);
     }

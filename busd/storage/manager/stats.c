@@ -26,7 +26,7 @@ log_take_stats(struct log *log, struct partition_stats *stats, struct log_append
     total->records += log->appended_records;
     total->bytes += log->appended_bytes;
     log->appended_records = log->appended_bytes = 0;
-    bool has_transactions = log->txns != NULL;
+    bool has_transactions = log_has_txns(log);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0)
         return rc;

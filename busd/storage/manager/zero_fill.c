@@ -4,11 +4,12 @@
  * Flushing space that was only preallocated takes 50% longer, because the file system must also
  * mark the extents as written. Zeros cost memory and disk writes, so other logs get none.
  */
-#include "base/lock_check.h"
 #include "shm/zero_fill.h"
+#include "base/lock_check.h"
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "storage/log/preallocate_private.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
@@ -31,7 +32,7 @@ enum {
 static void
 count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
 {
-    struct zero_fill_state *fill = &log->zero_fill;
+    struct zero_fill_state *fill = &log->prealloc->zero_fill;
     int64_t ms = (now_ns - fill->flush_seq_ns) / NS_PER_MS;
     fill->appended_bytes += appended_bytes;
     if (ms < FLUSH_SAMPLE_MS)
@@ -53,7 +54,7 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
 static bool
 needs_fill(struct log *log, const struct shm_tail *tail)
 {
-    struct zero_fill_state *fill = &log->zero_fill;
+    struct zero_fill_state *fill = &log->prealloc->zero_fill;
     int64_t appended_bytes = fill->seq == tail->seq ? tail->position - fill->position : 0;
     if (fill->seq != tail->seq)
         fill->until = 0;
@@ -81,14 +82,15 @@ plan_fill(struct log *log, struct zero_fill_range *range, char **path)
         return false;
 
     struct segment *active = segments_active(log);
-    int64_t from = log->zero_fill.until > tail.position ? log->zero_fill.until : tail.position;
+    int64_t from = log->prealloc->zero_fill.until > tail.position ? log->prealloc->zero_fill.until
+                                                                  : tail.position;
     int64_t until = tail.position + FLUSH_AHEAD_BYTES;
     if (until > active->allocated)
         until = active->allocated;
     until &= -(int64_t)FILL_ALIGN_BYTES;
 
     /* Refill only when half is used up, because each fill delays a flush. */
-    if (log->zero_fill.until - tail.position >= FLUSH_AHEAD_BYTES / 2 || from >= until)
+    if (log->prealloc->zero_fill.until - tail.position >= FLUSH_AHEAD_BYTES / 2 || from >= until)
         return true;
 
     *range = (struct zero_fill_range){
@@ -112,11 +114,11 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at)
 
     int rc = ZERO_FILL_SKIPPED;
     pthread_mutex_lock(&log->mutex);
-    if (log->generation && log->zero_fill.seq == all->seq)
+    if (log->generation && log->prealloc->zero_fill.seq == all->seq)
         rc = shm_zero_fill(&log->generation->mapping, &range,
             clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
     if (rc == ZERO_FILL_DONE)
-        log->zero_fill.until = (int64_t)range.until;
+        log->prealloc->zero_fill.until = (int64_t)range.until;
     pthread_mutex_unlock(&log->mutex);
 
     if (rc == ZERO_FILL_DONE)

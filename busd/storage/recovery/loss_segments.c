@@ -35,7 +35,6 @@
 #include <unistd.h>
 
 enum {
-    RETRY_MS = 5000,
     LOSS_SEGMENTS_MAX = 1024, /* for one range; a larger one comes from a corrupt offset */
 };
 
@@ -301,27 +300,6 @@ check_segment(struct log *log, struct segment *segment)
     return rc;
 }
 
-static struct segment *
-next_due_segment(const struct log *log)
-{
-    for (size_t i = segments_find(log, log->start_offset); i + 1 < log->count; i++)
-        if (log->segments[i]->check == SEGMENT_CHECK_DUE)
-            return log->segments[i];
-    return NULL;
-}
-
-bool
-log_has_unrecorded_loss(const struct log *log)
-{
-    MUST_HOLD(&log->mutex);
-
-    /* Health reports a failure while `retry_ms` is set. One more run is needed to clear it, even if
-     * retention has deleted the segment since. */
-    bool is_due = log->missing.retry_ms != 0 || log_lacks_first_segment(log) ||
-                  (log->missing.is_check_due && log->count > 0 && next_due_segment(log));
-    return !log_is_replicated(log) && is_due && clock_mono_ms() >= log->missing.retry_ms;
-}
-
 int
 log_record_losses(struct log *log)
 {
@@ -332,8 +310,8 @@ log_record_losses(struct log *log)
     int rc = segment_swap_finish(log);
 
     pthread_mutex_lock(&log->mutex);
-    while (rc == 0 && (next_due_segment(log) || log_lacks_first_segment(log))) {
-        struct segment *segment = next_due_segment(log);
+    while (rc == 0 && (missing_next_due(log) || log_lacks_first_segment(log))) {
+        struct segment *segment = missing_next_due(log);
         const struct loss first = {
             .offset = log->start_offset, .end_offset = log->segments[0]->base_offset};
         pthread_mutex_unlock(&log->mutex);
@@ -341,9 +319,7 @@ log_record_losses(struct log *log)
         pthread_mutex_lock(&log->mutex);
     }
 
-    /* A request for a rebuild is no failure, and the next attempt follows it without a delay. */
-    log->missing.is_check_due = rc < 0;
-    log->missing.retry_ms = rc < 0 && !log->corrupt ? clock_mono_ms() + RETRY_MS : 0;
+    missing_finish_recording(log, rc);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }

@@ -8,9 +8,6 @@
 
 #include "storage/log/log_internal.h"
 
-/** Returns true if log_record_losses() has work. Requires log->mutex. */
-bool log_has_unrecorded_loss(const struct log *log);
-
 /**
  * Checks the segments that storage/log/missing.h has marked, and records what they lack. May mark
  * the log for a rebuild instead. Returns 0 or an error. Requires log->maintenance_lock, and that

@@ -88,7 +88,7 @@ static int
 find_status(struct log *log, int64_t producer_id, int64_t offset)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct open_txn *open = open_txns_find(&log->txns->recent.open, producer_id);
+    const struct open_txn *open = txns_find_open(log, producer_id);
     struct status_query query = {
         producer_id, offset, open && open->first_offset <= offset ? STATUS_OPEN : STATUS_COMMITTED};
     int rc =
@@ -131,7 +131,7 @@ is_covered_by_index(struct log *log, const struct open_txn *txn)
         /* The records cannot be read. The index is still complete if the log was never compacted,
          * and has no unknown range from there on. */
         pthread_mutex_lock(&log->mutex);
-        rc = !log_has_gaps(log) && log->txns->unknown.end_offset <= txn->first_offset;
+        rc = !log_has_gaps(log) && txns_unknown_range(log).end_offset <= txn->first_offset;
         pthread_mutex_unlock(&log->mutex);
     }
 
@@ -168,9 +168,10 @@ marker_find_resolution(struct log *log, const struct unresolved_txn *txn)
     /* This log can answer only if it extends past the follower's corrupt batch, and has no unknown
      * range of its own within the transaction. */
     pthread_mutex_lock(&log->mutex);
-    bool is_known = log->txns && txn->corrupt_offset < log->end_offset &&
-                    (log->txns->unknown.end_offset <= txn->first_offset ||
-                        log->txns->unknown.first_offset >= txn->corrupt_offset);
+    const struct txn_unknown_range unknown = txns_unknown_range(log);
+    bool is_known =
+        log_has_txns(log) && txn->corrupt_offset < log->end_offset &&
+        (unknown.end_offset <= txn->first_offset || unknown.first_offset >= txn->corrupt_offset);
     pthread_mutex_unlock(&log->mutex);
 
     const struct open_txn open = {
@@ -287,7 +288,7 @@ static int
 assign_offsets(struct marker_search *s)
 {
     pthread_mutex_lock(&s->log->mutex);
-    bool has_resolutions = s->log->txns->resolution_count > 0;
+    bool has_resolutions = txns_has_resolutions(s->log);
     pthread_mutex_unlock(&s->log->mutex);
 
     /* A COMMIT is not needed if the producer's next transaction commits too. An ABORT stays even if
@@ -382,30 +383,28 @@ search_memory(struct marker_search *s)
 {
     MUST_HOLD(&s->log->mutex);
 
-    const struct log_txns *txns = s->log->txns;
-    if (!txns)
+    if (!log_has_txns(s->log))
         return 0;
 
     /* If a part of the unknown range has been repaired, the index is outdated, and is rebuilt
      * first. */
     txns_end_repair(s->log);
-    bool is_recent = s->offset >= max_i64(txns->recent.min_offset, txns->unknown.end_offset) &&
-                     txns->resolution_count == 0;
+    const struct recent_txns *recent = txns_recall_from(s->log, s->offset);
 
     /* A search of the log depends on the status of other transactions, so it must wait while one is
      * unresolved. Recent markers must not wait for that: the repair of the older corruption may
      * need this follower to stay in sync. */
-    if (txns->needs_rebuild || (txns_has_unresolved(s->log) && !is_recent))
+    if (txns_need_rebuild(s->log) || (txns_has_unresolved(s->log) && !recent))
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "offset %" PRId64 " is corrupt, and may be the marker of a transaction whose status is "
             "unknown: check the health of this broker",
             s->offset);
 
-    if (!is_recent)
+    if (!recent)
         return MARKER_SEARCH_MORE;
 
     s->count = 0;
-    recent_txns_each_ended(&txns->recent, add_ended, s);
+    recent_txns_each_ended(recent, add_ended, s);
     return 0;
 }
 

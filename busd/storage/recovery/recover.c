@@ -106,8 +106,7 @@ keep_end_offset(struct log *log, int64_t base_offset, int64_t end_offset)
     if (log_is_replicated(log))
         return;
 
-    log->missing.truncated_offset = base_offset;
-    log->lost_end_offset = end_offset;
+    missing_record_lost_tail(log, base_offset, end_offset);
     log->access.active_exposed = true;
 }
 
@@ -191,7 +190,7 @@ adopt_closed(struct log *log, const struct shm_control *control, const struct sh
      * used. But a follower also raises the rewritten offset for the gaps that it copies, in
      * segments that it has yet to flush, and which need their slots. The cleaner takes only durable
      * segments, so the durable offset tells the two apart. */
-    int64_t rewritten = log->cleaner.rewritten_offset;
+    int64_t rewritten = log->rewritten_offset;
     /* Relaxed: an older value is still above all that the cleaner has rewritten. */
     int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_relaxed);
     if (!log->in_memory && durable < rewritten)
@@ -351,7 +350,7 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
 
     /* A direct writer whose append was in doubt at the fence sends that batch again, via the
      * broker. If retries were expected before, the file that says so may have been deleted. */
-    if (alive || log->expects_retries)
+    if (alive || producer_scan_expects_retries(log))
         producer_scan_expect_retries(log);
 
     /* The grants may have been deleted with the control page. A client that still has the active
@@ -592,7 +591,7 @@ load_saved_state(struct log *log)
         rc = cleaner_state_load(log);
     if (rc == 0)
         rc = txns_detect(log);
-    if (rc == 0 && log->txns)
+    if (rc == 0 && log_has_txns(log))
         rc = check_txn_version(log);
     return rc;
 }
@@ -762,7 +761,7 @@ log_rebuild(struct log *log)
 
     /* The scan may shorten a replica, so its leader epochs are loaded again afterwards. */
     if (log_is_replicated(log))
-        log->epochs.dirty = true; /* holds the checkpoint back until they are loaded again */
+        epochs_invalidate(log);
     rc = verify_and_roll(log, alive, false);
     if (rc == 0 && log_is_replicated(log))
         rc = epochs_load(log);

@@ -12,6 +12,7 @@
 #include "base/file.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "storage/log/deferred.h"
 #include "storage/log/flush.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"

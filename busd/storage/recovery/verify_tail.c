@@ -144,7 +144,7 @@ batch_continues_log(
      * after a gap, and it first raises the rewritten offset. That offset also counts for an
      * unreplicated log, which may have been a follower until recently. The exception is INT64_MAX,
      * which only means that the cleaner's checkpoint is unreadable. */
-    int64_t last_gap = log->cleaner.rewritten_offset;
+    int64_t last_gap = log->rewritten_offset;
     if (last_gap == INT64_MAX && !log_is_replicated(log))
         last_gap = 0;
 
@@ -305,7 +305,7 @@ handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_re
     /* No write is torn if the log is open, if a control page has shown its end, or if the
      * checkpoint covers the batch. */
     bool was_flushed = segment->next_offset >= 0 && scan->offset < scan->checkpoint.durable_offset;
-    if (log->generation || log->lost_end_offset > 0 || was_flushed)
+    if (log->generation || missing_lost_end_offset(log) > 0 || was_flushed)
         return skip_invalid_batch(scan, segment, reader);
 
     /* A replica fetches the records again. The tests for a torn write hold only on disk, where a
@@ -376,8 +376,7 @@ verify_segment(struct scan *scan, struct segment *segment)
 
     rc = batch_reader_init(&reader, file->fd, scan->position, segment->allocated);
     /* The reader only has to let possible gaps through; batch_continues_log() checks each one. */
-    reader.allow_gaps =
-        log_is_replicated(scan->log) || scan->offset < scan->log->cleaner.rewritten_offset;
+    reader.allow_gaps = log_is_replicated(scan->log) || scan->offset < scan->log->rewritten_offset;
 
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = verify_batch(scan, segment, &reader);
@@ -769,7 +768,7 @@ lowest_end_offset(const struct scan *scan)
     if (log_is_replicated(log))
         return log->start_offset;
 
-    int64_t known_end = max_i64(scan->checkpoint.durable_offset, log->lost_end_offset);
+    int64_t known_end = max_i64(scan->checkpoint.durable_offset, missing_lost_end_offset(log));
     return max_i64(known_end, log->start_offset);
 }
 
@@ -959,7 +958,7 @@ log_verify_tail(
         .list = &list,
         .restored_offset = -1,
         .checkpoint = log_get_checkpoint(log),
-        .known_end = max_i64(log->end_offset, log->lost_end_offset)};
+        .known_end = max_i64(log->end_offset, missing_lost_end_offset(log))};
     scan.rebooted = !log->generation &&
                     memcmp(scan.checkpoint.boot_id, log->manager->boot_id, STORAGE_ID_BYTES) != 0;
 

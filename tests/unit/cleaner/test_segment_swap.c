@@ -2,6 +2,7 @@
  * Tests of segment swaps that fail. For crashes at every step, see test_cleaner_crashes.c.
  */
 #include "storage/cleaner/job.h"
+#include "storage/log/compaction_private.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/segment_swap.h"
 #include "storage/manager/manager.h"
@@ -157,7 +158,7 @@ test_old_segment_of_the_new_size(void)
     struct log *log = fixture.storage.log;
     const struct cleaner_job *job = fixture.storage.manager->job;
     CU_ASSERT_FATAL(job->group.end > 1);
-    log->cleaner.swap =
+    log->cleaner->swap =
         (struct segment_swap){.end_offset = job->sources[job->group.end - 1].next_offset,
             .bytes = fixture_size(&fixture.storage, first_log)};
     WITH_LOCK(&log->maintenance_lock, CU_ASSERT_EQUAL(cleaner_state_save(log), 0));

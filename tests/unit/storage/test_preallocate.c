@@ -6,6 +6,7 @@
 #include "shm/control.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/preallocate_private.h"
 #include "storage/log/segments.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage_client.h"
@@ -60,7 +61,7 @@ bytes_ahead(void)
 static void
 backdate_step(int64_t ms)
 {
-    fixture.log->prealloc.step_ns = clock_mono_ns() - ms * 1000000;
+    fixture.log->prealloc->step_ns = clock_mono_ns() - ms * 1000000;
 }
 
 /* Appends at what counts as the highest rate, however fast this machine is. */
@@ -269,7 +270,7 @@ test_restart(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_maintain(&fixture);
     CU_ASSERT(bytes_ahead() >= before);
-    CU_ASSERT(fixture.log->prealloc.step > 16 * MIB);
+    CU_ASSERT(fixture.log->prealloc->step > 16 * MIB);
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -365,7 +366,7 @@ test_spare(void)
     CU_ASSERT_PTR_NOT_NULL(fixture.log->spare);
     CU_ASSERT(fixture.log->spare->allocated < 4 * MIB);
     write_fast(MIB);
-    CU_ASSERT_EQUAL(fixture.log->spare->allocated, fixture.log->prealloc.step);
+    CU_ASSERT_EQUAL(fixture.log->spare->allocated, fixture.log->prealloc->step);
     fixture_fini(&fixture);
 }
 
@@ -423,7 +424,7 @@ test_nearly_full_disk(void)
     set_up();
     fixture_disk.fallocate_limit = 400 * 1024;
     write_fast(3 * MIB);
-    CU_ASSERT_FALSE(fixture.log->prealloc.disk_full);
+    CU_ASSERT_FALSE(fixture.log->prealloc->disk_full);
     fixture_disk.fallocate_limit = 0;
     write_fast(4 * MIB);
     CU_ASSERT(bytes_ahead() > MIB);
@@ -445,7 +446,7 @@ test_shortage_ends_without_writers(void)
 {
     set_up();
     CU_ASSERT_FALSE(lacks_space(INT64_MAX));
-    fixture.log->prealloc.disk_full = true;
+    fixture.log->prealloc->disk_full = true;
     CU_ASSERT(lacks_space(INT64_MAX));
     CU_ASSERT_FALSE(lacks_space(0));
     fixture_fini(&fixture);
@@ -493,8 +494,8 @@ test_wait_for_early_deletion(void)
 {
     set_up();
     struct log *log = fixture.log;
-    log->prealloc.disk_full = true;
-    log->prealloc.full_since_ms = clock_mono_ms() - MINUTE_MS;
+    log->prealloc->disk_full = true;
+    log->prealloc->full_since_ms = clock_mono_ms() - MINUTE_MS;
     WITH_LOCK(&log->mutex, CU_ASSERT_FALSE(prealloc_awaits_space(log)));
     log->manager->reclaim.deleted_ms = clock_mono_ms();
     WITH_LOCK(&log->mutex, CU_ASSERT_TRUE(prealloc_awaits_space(log)));

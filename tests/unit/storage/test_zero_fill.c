@@ -5,6 +5,7 @@
 #include "shm/control.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/preallocate_private.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"
@@ -53,8 +54,8 @@ append_and_flush(uint32_t times)
 {
     struct shm_control *control = &fixture.log->generation->mapping.control[0];
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
-    fixture.log->zero_fill.flush_seq = atomic_fetch_add(&control->flush_seq, times);
-    fixture.log->zero_fill.flush_seq_ns = clock_mono_ns() - INT64_C(1000000000);
+    fixture.log->prealloc->zero_fill.flush_seq = atomic_fetch_add(&control->flush_seq, times);
+    fixture.log->prealloc->zero_fill.flush_seq_ns = clock_mono_ns() - INT64_C(1000000000);
 }
 
 static void
@@ -84,7 +85,7 @@ test_large_flushes(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(FREQUENT);
-    fixture.log->zero_fill.appended_bytes = FREQUENT * INT64_C(1000000);
+    fixture.log->prealloc->zero_fill.appended_bytes = FREQUENT * INT64_C(1000000);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     fixture_fini(&fixture);

@@ -78,7 +78,7 @@ sim_corrupt_batch(struct log *log, int topic_index, int64_t offset)
     if (log_read(log, &options, &slice) == 0 && slice.bytes > 0) {
         /* In a compacted log, a corrupt neighbor looks like a gap. */
         bool may_be_at_gap =
-            offset <= log->cleaner.rewritten_offset || sim_history_needs_repair(topic_index, node);
+            offset <= log->rewritten_offset || sim_history_needs_repair(topic_index, node);
         int64_t at = choose_byte(slice.bytes, log_has_gaps(log) && may_be_at_gap);
         SIM_TRACE("%s: node %d flips a bit in byte %" PRId64 " of the batch at offset %" PRId64,
             log->name, node, at, offset);

@@ -17,6 +17,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
+#include "storage/manager/manager.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -459,6 +460,8 @@ observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
     struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
     struct log_bounds bounds;
     bool is_open = log && log->log && log_bounds(log->log, &bounds) == 0;
+    if (log && log->log)
+        log_check_invariants(log->log);
 
     /* busd has yet to notice that its files were deleted. */
     if (is_open && t->replicas[node].is_corrupt) {

@@ -7,6 +7,7 @@
 #include "coordinator/state_log/state_log.h"
 #include "coordinator/txn/txns.h"
 #include "sim/cluster/checks/history.h"
+#include "sim/cluster/checks/loop.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/cluster.h"
 #include "sim/cluster/machine/disk.h"
@@ -372,8 +373,10 @@ corrupt_batch(int64_t offset)
 
     MUST(log_maintenance_trylock(log));
     pthread_mutex_lock(&log->mutex);
-    log->txns->needs_rebuild = true;
-    MUST(txns_maintain(log) == 0);
+    MUST(files_remove(log->dir, TXN_CHECKPOINT_FILE) == 0); /* so that all batches are read */
+    enum sim_context context = sim_set_context(CONTEXT_EXEMPT);
+    MUST(txns_load(log) == 0);
+    sim_set_context(context);
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     sim_broker_leave();
