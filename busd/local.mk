@@ -205,11 +205,13 @@ libbusd_la_SOURCES += \
 	busd/security/user_cache.h
 
 libbusd_la_SOURCES += \
+	busd/storage/access/append.c \
+	busd/storage/access/append.h \
+	busd/storage/access/attach.c \
+	busd/storage/access/read.c \
+	busd/storage/access/time_lookup.c \
 	busd/storage/log/age.c \
 	busd/storage/log/age.h \
-	busd/storage/log/append.c \
-	busd/storage/log/append.h \
-	busd/storage/log/attach.c \
 	busd/storage/log/checkpoint.c \
 	busd/storage/log/checkpoint.h \
 	busd/storage/log/compaction_private.h \
@@ -243,7 +245,6 @@ libbusd_la_SOURCES += \
 	busd/storage/log/producer_scan.c \
 	busd/storage/log/producer_scan.h \
 	busd/storage/log/producer_scan_internal.h \
-	busd/storage/log/read.c \
 	busd/storage/log/replica.c \
 	busd/storage/log/replica.h \
 	busd/storage/log/reserve.h \
@@ -255,7 +256,6 @@ libbusd_la_SOURCES += \
 	busd/storage/log/segments.h \
 	busd/storage/log/tail.c \
 	busd/storage/log/tail.h \
-	busd/storage/log/time_lookup.c \
 	busd/storage/log/transactions.c \
 	busd/storage/log/transactions.h \
 	busd/storage/log/transactions_internal.h \

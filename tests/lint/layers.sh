@@ -30,6 +30,7 @@ awk '
         layer_of(6, "busd/config busd/storage/segment busd/transport")
         layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/storage/txn busd/raft")
         layer_of(8, "busd/security busd/storage/log")
+        layer_of(8.5, "busd/storage/access")
         layer_of(9, "busd/metadata busd/storage/recovery")
         layer_of(10, "busd/storage/manager busd/controller")
         layer_of(11, "busd/partition")
@@ -93,7 +94,7 @@ awk '
             "busd/coordinator/group/(assignor|classic_member|consumer|reconcile|session_timer|" \
             "group|stored_group|member_index|join|rebalance|sync|protocol_vote))"
         io = "^(unistd\\.h|fcntl\\.h|pthread\\.h|sys/socket\\.h|base/clock\\.h|runtime/|" \
-            "metastore/|shm/|storage/(segment|log|recovery|manager)/)"
+            "metastore/|shm/|storage/(segment|log|access|recovery|manager)/)"
     }
     function report(why) { printf "%s:%d: %s\n", FILENAME, FNR, why; bad = 1 }
     function directory_of(path) { return sub(/\/[^\/]*$/, "", path) ? path : "" }

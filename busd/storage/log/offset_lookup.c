@@ -462,3 +462,34 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct batc
         segment_request_check(log, segment);
     return rc;
 }
+
+int
+log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
+{
+    MUST_HOLD(&log->mutex);
+
+    int64_t start_offset = log_readable_start(log);
+    if (offset >= start_offset && offset <= tail->end_offset)
+        return 0;
+    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+        "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name, offset,
+        start_offset, tail->end_offset);
+}
+
+int
+log_locate_any(
+    struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader)
+{
+    MUST_HOLD(&log->mutex);
+
+    for (size_t at = segments_find(log, offset); at < log->count; at++) {
+        int rc = log_locate(log, log->segments[at], offset, reader);
+        if (rc != READER_END) {
+            *segment = log->segments[at];
+            return rc;
+        }
+        if (at + 1 < log->count)
+            batch_reader_fini(reader);
+    }
+    return READER_END;
+}

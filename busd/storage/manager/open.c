@@ -5,7 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
-#include "storage/log/append.h"
+#include "storage/access/append.h"
 #include "storage/log/deferred.h"
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/lock_check.h"
-#include "storage/log/append.h"
+#include "storage/access/append.h"
 #include "storage/log/generation.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"

@@ -32,37 +32,6 @@ struct read_state {
     bool skip_tried; /* skip_verified() has run */
 };
 
-int
-log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
-{
-    MUST_HOLD(&log->mutex);
-
-    int64_t start_offset = log_readable_start(log);
-    if (offset >= start_offset && offset <= tail->end_offset)
-        return 0;
-    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-        "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name, offset,
-        start_offset, tail->end_offset);
-}
-
-int
-log_locate_any(
-    struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader)
-{
-    MUST_HOLD(&log->mutex);
-
-    for (size_t at = segments_find(log, offset); at < log->count; at++) {
-        int rc = log_locate(log, log->segments[at], offset, reader);
-        if (rc != READER_END) {
-            *segment = log->segments[at];
-            return rc;
-        }
-        if (at + 1 < log->count)
-            batch_reader_fini(reader);
-    }
-    return READER_END;
-}
-
 /* Deducts from the verification budget. Bytes verified during the offset lookup count too. */
 static void
 charge_verify_budget(const struct log_read_options *options, size_t bytes)

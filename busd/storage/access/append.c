@@ -5,7 +5,7 @@
  * that lock if its holder dies, but not if the holder is stopped. A holder that makes no progress
  * is therefore evicted by ending its shm generation. See docs/design/shared-memory.md.
  */
-#include "storage/log/append.h"
+#include "storage/access/append.h"
 
 #include "base/lock_check.h"
 #include "shm/append.h"

@@ -2,8 +2,8 @@
  * The checks before an append by busd.
  * Private to busd/storage; log_internal.h describes the locks.
  */
-#ifndef STORAGE_LOG_APPEND_H
-#define STORAGE_LOG_APPEND_H
+#ifndef STORAGE_ACCESS_APPEND_H
+#define STORAGE_ACCESS_APPEND_H
 
 #include "storage/log/log_internal.h"
 
