@@ -18,9 +18,11 @@ test_segments(void)
 {
     struct arrivals arrivals = {0};
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 0), INT64_MAX);
+
     for (int64_t end = 1; end <= 200; end++)
         add(&arrivals, end, 10 * end, end <= 100 ? 0 : 100);
     add(&arrivals, 200, 5000, 100); /* nothing is new */
+
     CU_ASSERT_EQUAL(arrivals.count, 4);
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 0), 10);
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 99), 1000);
@@ -38,6 +40,7 @@ test_earlier_time(void)
     struct arrivals arrivals = {0};
     for (int64_t i = 1; i <= 3; i++)
         add(&arrivals, 10 * i, 100 * i, 10 * i);
+
     add(&arrivals, 30, 150, 30);
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 9), 100);
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 10), 150);
@@ -50,10 +53,12 @@ test_trim(void)
     struct arrivals arrivals = {0};
     for (int64_t i = 1; i <= 4; i++)
         add(&arrivals, 10 * i, 100 * i, 10 * i);
+
     arrivals_trim(&arrivals, 10, 25);
     CU_ASSERT_EQUAL(arrivals.count, 2);
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 24), 300);
     CU_ASSERT_EQUAL(arrivals_time_ms(&arrivals, 25), INT64_MAX);
+
     arrivals_trim(&arrivals, 15, 15);
     CU_ASSERT_EQUAL(arrivals.count, 0);
 }
@@ -68,6 +73,7 @@ test_many_segments(void)
         arrivals_add(&arrivals, (struct arrival){hour + 1, hour * HOUR_MS}, hour, retention_ms);
         int64_t start = arrivals_offset(&arrivals, hour * HOUR_MS - retention_ms);
         CU_ASSERT_FATAL(start == 0 || hour - (start - 1) >= WEEK_HOURS);
+
         arrivals_trim(&arrivals, start, hour + 1);
         if (start > 0) /* the records of this entry are the latest to be deleted */
             CU_ASSERT_FATAL(arrivals.entries[0].end_offset - start <= WEEK_HOURS / 8);

@@ -34,7 +34,9 @@ test_last_value(void)
     cleaner_fixture_roll(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), fixture.count);
     int files = fixture_count(&fixture.storage, ".log");
+
     cleaner_fixture_run(&fixture);
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT(status.clean_offset > 190);
     CU_ASSERT_EQUAL(status.runs, 1);
@@ -45,9 +47,11 @@ test_last_value(void)
     CU_ASSERT(cleaner_fixture_check(&fixture, true) < 60);
     CU_ASSERT(fixture_count(&fixture.storage, ".log") < files);
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
+
     /* Nothing is dirty, so there is no second run. */
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -70,10 +74,12 @@ test_offset_corrupt_within_gap(void)
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 1);
     cleaner_fixture_open(&fixture);
+    /* Of these records, only those at offsets 5 and 16 survive. */
     for (int i = 0; i <= 16; i++)
         cleaner_fixture_append_key(&fixture, i == 5 ? 1 : 2, 10);
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
+
     int fd = open(fixture_path(&fixture.storage, first_log), O_RDONLY | O_CLOEXEC);
     for (int bit = 56; bit < 60; bit++) { /* offset 5 becomes 4, 7, 1 and 13 */
         for (int is_corrupt = 1; is_corrupt >= 0; is_corrupt--) {
@@ -83,11 +89,13 @@ test_offset_corrupt_within_gap(void)
             int64_t expected = is_corrupt ? -BUS_ERR_CORRUPT_MESSAGE : 5;
             CU_ASSERT_EQUAL(first_offset_from(fixture.storage.log, 5), expected);
             CU_ASSERT_EQUAL(first_offset_from(fixture.storage.log, 16), 16);
+
             ssize_t n = pread(fd, bytes, sizeof bytes, 0);
             CU_ASSERT_FATAL(n > 0);
             CU_ASSERT_EQUAL(batch_iter_init_plain(&it, bytes, (size_t)n), !is_corrupt);
         }
     }
+
     close(fd);
     cleaner_fixture_fini(&fixture);
 }
@@ -101,21 +109,25 @@ test_tombstones_take_two_passes(void)
     cleaner_fixture_append_key(&fixture, 1, 100);
     cleaner_fixture_append_key(&fixture, 1, -1);
     cleaner_fixture_roll(&fixture);
+
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
     CU_ASSERT_FALSE(fixture.records[0].present);
     CU_ASSERT_TRUE(fixture.records[1].present);
+
     /* The tombstone is kept just before its horizon and removed at it. */
     fixture.now_ms += 999;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
     CU_ASSERT_TRUE(fixture.records[1].present);
+
     fixture.now_ms += 1;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
     CU_ASSERT_FALSE(fixture.records[1].present);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -129,9 +141,11 @@ test_keyless_records_are_removed(void)
         .records = 3, .first_key = 1, .value_size = 10, .producer_id = -1, .no_keys = true};
     cleaner_fixture_append(&fixture, &batch);
     cleaner_fixture_roll(&fixture);
+
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
     CU_ASSERT_FALSE(fixture.records[0].present);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -141,6 +155,7 @@ test_last_producer_batch_is_kept(void)
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 4);
     cleaner_fixture_open(&fixture);
+
     for (int i = 0; i < 20; i++) {
         struct batch_spec batch = {
             .records = 2, .first_key = 5, .value_size = 50, .producer_id = i % 2 ? 700 : 800};
@@ -149,11 +164,14 @@ test_last_producer_batch_is_kept(void)
     for (int i = 0; i < 3; i++)
         cleaner_fixture_append_key(&fixture, 5 + i, 10);
     cleaner_fixture_roll(&fixture);
+
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
+
     /* One for each producer, and perhaps one at the end of the segment. */
     int empty = cleaner_fixture_empty_batches(&fixture);
     CU_ASSERT(empty == 2 || empty == 3);
+
     /* After a restart no batch is verified, and the budget allows verifying only one. */
     cleaner_fixture_restart(&fixture);
     size_t check_bytes;
@@ -167,17 +185,20 @@ test_last_producer_batch_is_kept(void)
         CU_ASSERT_EQUAL(slice.has_records, options.skip_empty);
         log_slice_release(&slice);
     }
+
     /* Producer expiration goes by the time of arrival. */
     fixture.config.producer_expiration_ms = 86400000;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT(cleaner_fixture_empty_batches(&fixture) >= 2);
+
     /* Producers that are inactive for too long expire. */
     fixture.config.producer_expiration_ms = 0;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
     CU_ASSERT(cleaner_fixture_empty_batches(&fixture) <= 1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -187,6 +208,8 @@ test_slice_ends_before_empty_batch(void)
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 4);
     cleaner_fixture_open(&fixture);
+    /* The batches at offsets 1 and 2 will be empty: their records are superseded, but each is the
+     * last batch of its producer. */
     cleaner_fixture_append_key(&fixture, 4, 10);
     for (int id = 700; id < 703; id++) {
         struct batch_spec batch = {
@@ -209,6 +232,7 @@ test_slice_ends_before_empty_batch(void)
             log_slice_release(&slice);
         }
     }
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -219,6 +243,7 @@ test_codecs(void)
         struct cleaner_fixture fixture;
         if (!codec_available(codec))
             continue;
+
         cleaner_fixture_init(&fixture, 5);
         cleaner_fixture_open(&fixture);
         for (int i = 0; i < 60; i++) {
@@ -230,11 +255,13 @@ test_codecs(void)
             cleaner_fixture_append(&fixture, &batch);
         }
         cleaner_fixture_roll(&fixture);
+
         cleaner_fixture_run(&fixture);
         cleaner_fixture_check(&fixture, true);
         CU_ASSERT(cleaner_fixture_status(&fixture).records_dropped > 300);
         /* The last batch is unchanged; the earlier ones were rewritten with fewer records. */
         CU_ASSERT(cleaner_fixture_codec_batches(&fixture, codec) > 1);
+
         cleaner_fixture_fini(&fixture);
     }
 }
@@ -248,12 +275,14 @@ test_several_passes(void)
     fixture.config.dedupe_bytes = 1; /* the minimum size, which holds 57 keys */
     log_manager_configure(fixture.storage.manager, &fixture.config);
     cleaner_fixture_open(&fixture);
+
     for (int i = 0; i < 400; i++) {
         struct batch_spec batch = {
             .records = 3, .first_key = i % MODEL_KEYS, .value_size = 60, .producer_id = i + 1};
         cleaner_fixture_append(&fixture, &batch);
     }
     cleaner_fixture_roll(&fixture);
+
     cleaner_fixture_run(&fixture);
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT(status.runs > 1);
@@ -261,6 +290,7 @@ test_several_passes(void)
     /* The totals cover all passes. */
     CU_ASSERT_EQUAL(status.records_dropped, fixture.count - cleaner_fixture_check(&fixture, true));
     CU_ASSERT(status.bytes_before > 1200 * 60);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -271,21 +301,26 @@ test_nothing_changes(void)
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 22);
     cleaner_fixture_open(&fixture);
+    /* Four records fit in a segment, so nine segments are closed. */
     for (int i = 0; i < 4 * 9 + 1; i++)
         cleaner_fixture_append_key(&fixture, i, 4000);
     cleaner_fixture_maintain(&fixture);
+
     fixture_disk.full_dir_inode = fixture_inode(fixture.storage.log, ".");
     cleaner_fixture_run(&fixture);
     fixture_disk.full_dir_inode = 0;
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_STRING_EQUAL(status.failure, "");
     CU_ASSERT_EQUAL(status.clean_offset, 4 * 9);
+
     /* Supersede the last record of the first segment. */
     cleaner_fixture_append_key(&fixture, 3, 4000);
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).records_dropped, 1);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), fixture.count - 1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -299,13 +334,16 @@ test_lag(void)
     for (int i = 0; i < 200; i++)
         cleaner_fixture_append_key(&fixture, i % 3, 300);
     cleaner_fixture_roll(&fixture);
+
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), fixture.count);
+
     fixture.now_ms += 600;
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -318,8 +356,10 @@ test_requested(void)
     cleaner_fixture_open(&fixture);
     for (int i = 0; i < 20; i++)
         cleaner_fixture_append_key(&fixture, 3, 100);
+
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
+
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_REQUESTED);
     cleaner_fixture_run(&fixture);
@@ -327,13 +367,16 @@ test_requested(void)
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
     /* The request rolled the active segment. */
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), 1);
+
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
+
     fixture.cleanup.compact = false;
     fixture.storage.options.cleanup = fixture.cleanup;
     log_configure(fixture.storage.log, &fixture.storage.options);
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), -BUS_ERR_POLICY_VIOLATION);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -347,16 +390,20 @@ test_requested_meanwhile(void)
     cleaner_fixture_open(&fixture);
     cleaner_fixture_append_key(&fixture, 3, 100);
     cleaner_fixture_append_key(&fixture, 3, 100);
+
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_enable(&fixture, true);
     while (!fixture.storage.manager->job)
         cleaner_fixture_maintain(&fixture);
+
     cleaner_fixture_append_key(&fixture, 3, 100);
     int64_t end_offset = fixture.count;
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
+
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).clean_offset, end_offset);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -368,6 +415,7 @@ test_impossible_request(void)
     cleaner_fixture_init(&fixture, 8);
     cleaner_fixture_open(&fixture);
     cleaner_fixture_append_key(&fixture, 3, 100);
+
     fixture_disk.full = true; /* no obstacle, because the log rolls into an empty file */
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
@@ -377,6 +425,7 @@ test_impossible_request(void)
     fixture_disk.full = false;
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     CU_ASSERT_STRING_EQUAL(cleaner_fixture_status(&fixture).failure, "");
+
     /* An offline partition cannot be rolled. */
     fixture_disk.flush_fails = true;
     cleaner_fixture_append_key(&fixture, 3, 100);
@@ -386,6 +435,7 @@ test_impossible_request(void)
     status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.state, LOG_COMPACTION_IDLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "offline"));
+
     fixture_disk.flush_fails = false;
     cleaner_fixture_fini(&fixture);
 }
@@ -398,13 +448,16 @@ test_request_after_policy_change(void)
     cleaner_fixture_open(&fixture);
     cleaner_fixture_append_key(&fixture, 3, 100);
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+
     fixture.storage.options.cleanup.compact = false;
     log_configure(fixture.storage.log, &fixture.storage.options);
     cleaner_fixture_run(&fixture);
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.state, LOG_COMPACTION_IDLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "cleanup.policy"));
     CU_ASSERT_FALSE(fixture.storage.manager->cleaner_signals.urgent);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -419,17 +472,21 @@ test_request_wakes_flusher(void)
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_enable(&fixture, true);
     CU_ASSERT_EQUAL(fixture.storage.flush_requests, 0);
+
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     fixture_maintain(&fixture.storage);
     fixture_maintain(&fixture.storage);
     CU_ASSERT_EQUAL(fixture.storage.flush_requests, 1);
+
     int wakeups = fixture.storage.wakeups;
     CU_ASSERT_EQUAL(log_manager_flush(fixture.storage.manager), 0);
     CU_ASSERT(fixture.storage.wakeups > wakeups);
+
     fixture_maintain(&fixture.storage);
     CU_ASSERT_TRUE(log_manager_compact(fixture.storage.manager));
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -443,22 +500,26 @@ test_requests_for_several_logs(void)
     fixture.config.backoff_ms = 3600000;
     cleaner_fixture_open(&fixture);
     cleaner_fixture_append_key(&fixture, 3, 100);
+
     struct log *first = fixture.storage.log;
     fixture.storage.options.partition = 1;
     fixture.count = 0;
     cleaner_fixture_open(&fixture);
     cleaner_fixture_append_key(&fixture, 3, 100);
+
     CU_ASSERT_EQUAL(log_request_compaction(first), 0);
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
+
     log_compaction_status(first, &status);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+
     log_close(&first);
     cleaner_fixture_fini(&fixture);
 }
 
-/* This must hold whichever log is evaluated first. */
+/* A log on a full disk must not keep another from being compacted, whichever is evaluated first. */
 static void
 test_one_cannot_be_compacted(void)
 {
@@ -476,6 +537,7 @@ test_one_cannot_be_compacted(void)
             cleaner_fixture_roll(&fixture);
             logs[i] = fixture.storage.log;
         }
+
         fixture_disk.full_dir_inode = fixture_inode(logs[full], ".");
         cleaner_fixture_enable(&fixture, true);
         for (int step = 0; step < 100 && status.runs == 0; step++) {
@@ -484,16 +546,18 @@ test_one_cannot_be_compacted(void)
             log_compaction_status(logs[!full], &status);
         }
         CU_ASSERT_EQUAL(status.runs, 1);
+
         fixture_disk.full_dir_inode = 0;
         cleaner_fixture_run(&fixture);
         log_compaction_status(logs[full], &status);
         CU_ASSERT_EQUAL(status.runs, 1);
+
         log_close(&logs[0]);
         cleaner_fixture_fini(&fixture);
     }
 }
 
-/* Offset gaps remain when a topic is no longer compacted, and clients are told so. */
+/* Offset gaps remain when a topic is no longer compacted, and the control page says so. */
 static void
 test_policy_changes(void)
 {
@@ -505,22 +569,26 @@ test_policy_changes(void)
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     int64_t records = cleaner_fixture_check(&fixture, true);
+
     fixture.storage.options.flags &= ~(uint32_t)SHM_FLAG_COMPACTED;
     fixture.cleanup.compact = false;
     fixture.storage.options.cleanup = fixture.cleanup;
     log_configure(fixture.storage.log, &fixture.storage.options);
+
     for (int round = 0; round < 3; round++) {
         CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), records);
         struct shm_control *control = fixture_control(&fixture.storage);
         CU_ASSERT(control->flags & SHM_FLAG_OFFSET_GAPS);
         CU_ASSERT_FALSE(control->flags & SHM_FLAG_COMPACTED);
         munmap(control, SHM_PAGE_BYTES);
+
         if (round == 0)
             cleaner_fixture_restart(&fixture);
         else
             cleaner_fixture_reboot(&fixture);
         cleaner_fixture_maintain(&fixture);
     }
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -540,6 +608,7 @@ set_up_running_job(struct cleaner_fixture *fixture, uint64_t seed)
 {
     set_up_superseded(fixture, seed);
     cleaner_fixture_roll(fixture);
+
     cleaner_fixture_enable(fixture, true);
     while (!fixture->storage.manager->job)
         cleaner_fixture_maintain(fixture);
@@ -553,12 +622,15 @@ test_policy_change_during_run(void)
 {
     struct cleaner_fixture fixture;
     set_up_running_job(&fixture, 18);
+
     fixture.cleanup.compact = false;
     fixture.storage.options.cleanup = fixture.cleanup;
     log_configure(fixture.storage.log, &fixture.storage.options);
     cleaner_fixture_run(&fixture);
+
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -572,20 +644,24 @@ test_removed_meanwhile(void)
         set_up_running_job(&fixture, 19);
         if (late)
             cleaner_fixture_maintain(&fixture);
+
         int64_t offset = fixture.storage.log->segments[late ? 1 : 3]->base_offset;
         CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
         for (bool more = true; more;) /* before maintenance handles the job */
             WITH_LOCK(&fixture.storage.log->maintenance_lock,
                 CU_ASSERT_EQUAL(log_apply_retention(fixture.storage.log, &more), 0));
         log_manager_maintain(fixture.storage.manager, true);
+
         CU_ASSERT_PTR_NOT_NULL_FATAL(fixture.storage.manager->job);
         /* The job continues. */
         CU_ASSERT_EQUAL(fixture.storage.manager->job->phase, CLEANER_REWRITING);
+
         cleaner_fixture_run(&fixture);
         CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
         CU_ASSERT_STRING_EQUAL(cleaner_fixture_status(&fixture).failure, "");
         CU_ASSERT_EQUAL(fixture_bounds(&fixture.storage).start_offset, offset);
         cleaner_fixture_check(&fixture, true);
+
         cleaner_fixture_fini(&fixture);
     }
 }
@@ -597,14 +673,17 @@ test_rate(void)
     struct cleaner_fixture fixture;
     set_up_superseded(&fixture, 12);
     cleaner_fixture_roll(&fixture);
+
     fixture.config.bytes_per_second_max = 500000;
     int64_t start_ns = clock_mono_ns();
     cleaner_fixture_run(&fixture);
     int64_t took_ns = clock_mono_ns() - start_ns;
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT(status.bytes_before > 50000);
     CU_ASSERT(took_ns >= status.bytes_before * INT64_C(1000000000) / 500000);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -616,27 +695,32 @@ test_corrupt_segment_is_skipped(void)
     cleaner_fixture_append_key(&fixture, 7, -1);
     cleaner_fixture_roll(&fixture);
     int64_t size = fixture_size(&fixture.storage, first_log);
+
     /* Corrupt one byte of a value in the first segment. */
     fixture_corrupt(&fixture.storage, first_log, 5000, 1);
     cleaner_fixture_run(&fixture);
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT_EQUAL(fixture_size(&fixture.storage, first_log), size);
     CU_ASSERT(status.records_dropped > 100);
+
     /* The data before the corruption is readable, and the corruption is reported. */
     CU_ASSERT(fixture_read(&fixture.storage, 0) > 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture.storage, 0), -BUS_ERR_CORRUPT_MESSAGE);
-    /* The tombstone is kept indefinitely, since the corrupt segment may hold the record it deletes.
-     */
+
+    /* The tombstone never expires, since the corrupt segment may hold the record it deletes. */
     fixture.now_ms += 100000;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 2);
+
     struct log_read_options options = {.offset = 300, .max_bytes = 1, .at_least_one = true};
     struct log_slice slice;
     CU_ASSERT_EQUAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.first_offset, 300);
     log_slice_release(&slice);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -647,14 +731,17 @@ test_unreadable_segment_is_skipped(void)
     set_up_superseded(&fixture, 10);
     cleaner_fixture_roll(&fixture);
     int64_t size = fixture_size(&fixture.storage, first_log);
+
     fixture_disk.bad_inode = fixture_inode(fixture.storage.log, first_log);
     cleaner_fixture_run(&fixture);
     fixture_disk.bad_inode = 0;
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, first_log));
     CU_ASSERT_EQUAL(fixture_size(&fixture.storage, first_log), size);
     CU_ASSERT(status.records_dropped > 100);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -679,15 +766,18 @@ test_readable_again(void)
     cleaner_fixture_append_key(&fixture, 1, 100);
     cleaner_fixture_append_key(&fixture, 2, 100);
     cleaner_fixture_roll(&fixture);
+
     int64_t tombstone = fixture.count;
     cleaner_fixture_append_key(&fixture, 1, -1);
     cleaner_fixture_append_key(&fixture, 2, 50);
     cleaner_fixture_roll(&fixture);
+
     fixture_disk.bad_inode = fixture_inode(fixture.storage.log, first_log);
     cleaner_fixture_run(&fixture);
     fixture_disk.bad_inode = 0;
     CU_ASSERT_PTR_NOT_NULL(strstr(cleaner_fixture_status(&fixture).failure, first_log));
     CU_ASSERT_FALSE(is_resurrected(&fixture, 0, tombstone));
+
     fixture.records[tombstone].seen_ms = fixture.now_ms;
     cleaner_fixture_restart(&fixture);
     for (int i = 0; i < 3; i++) {
@@ -696,9 +786,11 @@ test_readable_again(void)
         cleaner_fixture_run(&fixture);
         CU_ASSERT_FALSE(is_resurrected(&fixture, 0, tombstone));
     }
+
     CU_ASSERT_FALSE(fixture.records[0].present);
     CU_ASSERT_FALSE(fixture.records[1].present);
     CU_ASSERT_FALSE(fixture.records[tombstone].present);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -753,6 +845,7 @@ test_middle_segment_is_missing(void)
         CU_ASSERT_FALSE(is_resurrected(&fixture, middle, tombstone + 1));
     }
     CU_ASSERT_FALSE(fixture.records[tombstone].present);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -766,6 +859,7 @@ test_readers_keep_their_files(void)
     for (int i = 0; i < 200; i++)
         cleaner_fixture_append_key(&fixture, i % 5, 300);
     cleaner_fixture_roll(&fixture);
+
     struct log_read_options options = {.offset = 0, .max_bytes = 100000, .at_least_one = true};
     struct log_slice slice;
     CU_ASSERT_EQUAL_FATAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
@@ -773,11 +867,14 @@ test_readers_keep_their_files(void)
     buf_init(&before);
     buf_init(&after);
     CU_ASSERT_EQUAL(log_slice_copy(&slice, &before), 0);
+
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+
     CU_ASSERT_EQUAL(log_slice_copy(&slice, &after), 0);
     CU_ASSERT_EQUAL(before.length, after.length);
     CU_ASSERT_EQUAL(memcmp(before.data, after.data, before.length), 0);
+
     log_slice_release(&slice);
     buf_fini(&before);
     buf_fini(&after);
@@ -793,23 +890,28 @@ test_closed_while_it_runs(void)
     for (int i = 0; i < 200; i++)
         cleaner_fixture_append_key(&fixture, i % 5, 300);
     cleaner_fixture_roll(&fixture);
+
     for (int steps = 0; steps < 4; steps++) {
         cleaner_fixture_enable(&fixture, true);
         for (int i = 0; i < steps; i++) {
             fixture_maintain(&fixture.storage);
             log_manager_compact(fixture.storage.manager);
         }
+
         log_close(&fixture.storage.log);
         log_manager_compact(fixture.storage.manager);
         CU_ASSERT_FALSE(log_manager_compact(fixture.storage.manager));
+
         cleaner_fixture_enable(&fixture, false);
         cleaner_fixture_open(&fixture);
         cleaner_fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
         cleaner_fixture_check(&fixture, false);
     }
+
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 

@@ -31,6 +31,7 @@ crash_in_child(struct cleaner_fixture *fixture, int after)
         }
         _exit(0);
     }
+
     int status = -1;
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFEXITED(status));
@@ -58,6 +59,7 @@ check_tombstones_expire(struct cleaner_fixture *fixture)
         compact_all(fixture);
         fixture->now_ms += fixture->cleanup.delete_retention_ms;
     }
+
     for (int64_t i = 0; i < count; i++)
         CU_ASSERT(fixture->records[i].value_size >= 0 || !fixture->records[i].present);
 }
@@ -70,25 +72,31 @@ test_crash_at_every_point(void)
         struct cleaner_fixture fixture;
         cleaner_fixture_init(&fixture, 13);
         cleaner_fixture_open(&fixture);
+
         bool crashed = true;
         int after = 1;
         for (; crashed && after < 200; after++) {
             for (int i = 0; i < 60; i++)
                 cleaner_fixture_append_key(&fixture, (after + i) % 20, 900);
             cleaner_fixture_roll(&fixture);
+
             crashed = crash_in_child(&fixture, after);
             if (reboot)
                 cleaner_fixture_reboot(&fixture);
             else
                 cleaner_fixture_restart(&fixture);
+
             cleaner_fixture_check(&fixture, false);
             CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
+
             cleaner_fixture_maintain(&fixture);
             if (after % 3 == 0)
                 compact_all(&fixture);
         }
+
         CU_ASSERT_FALSE(crashed);
         CU_ASSERT(after > 10);
+
         cleaner_fixture_fini(&fixture);
     }
 }
@@ -104,6 +112,7 @@ run_history(uint64_t seed)
         fixture.config.dedupe_bytes = 24 * (64 + cleaner_fixture_random(&fixture, 100));
     log_manager_configure(fixture.storage.manager, &fixture.config);
     cleaner_fixture_open(&fixture);
+
     for (int round = 0; round < 8; round++) {
         uint32_t batches = cleaner_fixture_random(&fixture, 120);
         for (uint32_t i = 0; i < batches; i++) {
@@ -113,6 +122,8 @@ run_history(uint64_t seed)
         }
         cleaner_fixture_roll(&fixture);
         fixture.now_ms += cleaner_fixture_random(&fixture, 800);
+
+        /* 0: no crash. 1: a crash and a restart. 2 and 3: a crash and a reboot. */
         uint32_t what = cleaner_fixture_random(&fixture, 4);
         if (what > 0)
             crashes += crash_in_child(&fixture, 1 + (int)cleaner_fixture_random(&fixture, 60));
@@ -120,10 +131,12 @@ run_history(uint64_t seed)
             cleaner_fixture_restart(&fixture);
         else if (what >= 2)
             cleaner_fixture_reboot(&fixture);
+
         if (what > 0)
             cleaner_fixture_check(&fixture, false);
         compact_all(&fixture);
     }
+
     check_tombstones_expire(&fixture);
     cleaner_fixture_fini(&fixture);
     return crashes;
@@ -156,6 +169,7 @@ check_deleted(struct cleaner_fixture *fixture)
         if (fixture->records[i].value_size < 0)
             fixture->records[i].seen_ms = 0; /* allow it to have been removed */
     }
+
     cleaner_fixture_check(fixture, false);
     for (int64_t i = 0; i < fixture->count; i++) {
         const struct model_record *record = &fixture->records[i];
@@ -172,11 +186,13 @@ run_on_bad_disk(uint64_t seed)
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, seed);
     cleaner_fixture_open(&fixture);
+
     for (int round = 0; round < 20; round++) {
         for (uint32_t i = cleaner_fixture_random(&fixture, 60); i > 0; i--)
             cleaner_fixture_append_random(&fixture);
         cleaner_fixture_roll(&fixture);
         fixture.now_ms += cleaner_fixture_random(&fixture, 3000);
+
         const struct log *log = fixture.storage.log;
         int64_t base =
             log->segments[cleaner_fixture_random(&fixture, (uint32_t)log->count)]->base_offset;
@@ -184,6 +200,7 @@ run_on_bad_disk(uint64_t seed)
         snprintf(name, sizeof name, "%020" PRId64 ".log", base);
         if (cleaner_fixture_random(&fixture, 2))
             fixture_disk.bad_inode = fixture_inode(log, name);
+
         if (cleaner_fixture_random(&fixture, 2)) {
             crash_in_child(&fixture, 1 + (int)cleaner_fixture_random(&fixture, 40));
             fixture_disk.bad_inode = 0;
@@ -194,6 +211,8 @@ run_on_bad_disk(uint64_t seed)
         }
         check_deleted(&fixture);
     }
+
+    /* With a healthy disk, compaction must catch up with everything that it skipped. */
     for (int i = 0; i < 3; i++) {
         fixture.now_ms += 3000;
         cleaner_fixture_roll(&fixture);
@@ -201,6 +220,7 @@ run_on_bad_disk(uint64_t seed)
     }
     check_deleted(&fixture);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 

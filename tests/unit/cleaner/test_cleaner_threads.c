@@ -82,12 +82,14 @@ read_log(int64_t *records)
     *records = 0;
     if (log_bounds(fixture.storage.log, &bounds) < 0)
         return -1;
+
     for (options.offset = bounds.start_offset; options.offset < bounds.end_offset;) {
         struct log_slice slice;
         struct batch_header header;
         struct buf bytes;
         if (log_read(fixture.storage.log, &options, &slice) < 0)
             return -1;
+
         buf_init(&bytes);
         bool ok = log_slice_copy(&slice, &bytes) == 0 && bytes.length > 0;
         for (size_t at = 0; ok && at < bytes.length; at += batch_bytes(&header)) {
@@ -100,6 +102,7 @@ read_log(int64_t *records)
             else
                 break;
         }
+
         buf_fini(&bytes);
         log_slice_release(&slice);
         if (!ok)
@@ -127,6 +130,7 @@ append(struct batch_builder *builder, int number)
     const void *bytes;
     size_t size;
     int rc;
+
     builder_reset(builder, &options);
     for (int i = 0; i < RECORDS; i++) {
         char key[16];
@@ -138,6 +142,7 @@ append(struct batch_builder *builder, int number)
             .ts = fixture.now_ms};
         CU_ASSERT_EQUAL_FATAL(builder_append(builder, &record), BUILDER_OK);
     }
+
     CU_ASSERT_EQUAL_FATAL(builder_finish(builder, &bytes, &size), 0);
     struct append_batch one = {.bytes = bytes, .size_bytes = size, .offset_count = RECORDS};
     while ((rc = log_append(fixture.storage.log, &one, 1000, &result)) == LOG_APPEND_BUSY)
@@ -156,26 +161,32 @@ test_all_at_once(void)
     struct log_compaction_status status;
     int64_t records;
     int failures = 0;
+
     cleaner_fixture_init(&fixture, 1);
     fixture.config.cleaner_enabled = true;
     log_manager_configure(fixture.storage.manager, &fixture.config);
     cleaner_fixture_open(&fixture);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
+
     atomic_store(&stop, false);
     for (int i = 0; i < WORKERS; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, workers[i], &failures), 0);
+
     for (int i = 0; i < BATCHES; i++)
         append(&builder, i);
     do {
         sched_yield();
         log_compaction_status(fixture.storage.log, &status);
     } while (status.runs < 3);
+
     atomic_store(&stop, true);
     for (int i = 0; i < WORKERS; i++)
         pthread_join(threads[i], NULL);
+
     CU_ASSERT_EQUAL(failures, 0);
     CU_ASSERT_EQUAL(read_log(&records), BATCHES * RECORDS);
     CU_ASSERT(records < BATCHES * RECORDS);
+
     builder_fini(&builder);
     cleaner_fixture_fini(&fixture);
 }
@@ -192,16 +203,21 @@ test_retention(void)
     fixture.cleanup.retention_bytes = 30000;
     cleaner_fixture_open(&fixture);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
+
     atomic_store(&stop, false);
     CU_ASSERT_EQUAL_FATAL(pthread_create(&maintenance, NULL, maintenance_thread, NULL), 0);
     CU_ASSERT_EQUAL_FATAL(pthread_create(&flusher, NULL, flusher_thread, NULL), 0);
+
     int written = 0;
     while (written < BATCHES || fixture_bounds(&fixture.storage).start_offset == 0)
         append(&builder, written++);
+
     atomic_store(&stop, true);
     pthread_join(maintenance, NULL);
     pthread_join(flusher, NULL);
+
     CU_ASSERT_EQUAL(fixture_bounds(&fixture.storage).end_offset, written * RECORDS);
+
     builder_fini(&builder);
     cleaner_fixture_fini(&fixture);
 }

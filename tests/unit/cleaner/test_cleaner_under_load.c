@@ -19,6 +19,7 @@ set_up_large(struct cleaner_fixture *fixture, uint64_t seed)
     fixture->storage.options.segment_bytes = fixture->storage.options.preallocate_bytes = 1 << 20;
     fixture->storage.options.max_message_bytes = 200000;
     cleaner_fixture_open(fixture);
+
     cleaner_fixture_append(fixture, &batch);
     cleaner_fixture_append(fixture, &batch);
     cleaner_fixture_roll(fixture);
@@ -30,11 +31,14 @@ test_large_batches_in_short_steps(void)
 {
     struct cleaner_fixture fixture;
     set_up_large(&fixture, 19);
+
     fixture_disk.written_max = 0;
     cleaner_fixture_run(&fixture);
+
     CU_ASSERT(cleaner_fixture_status(&fixture).bytes_after > LARGE_BYTES);
     CU_ASSERT(fixture_disk.written_max > 0 && fixture_disk.written_max <= 32 * 1024);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -46,6 +50,7 @@ set_up_under_load(struct cleaner_fixture *fixture, int64_t rate)
     struct cleaner_signals *signals = &fixture->storage.manager->cleaner_signals;
     CU_ASSERT(signals->appended_ms > 0);
     CU_ASSERT(signals->compacted_bytes > 1000000 && signals->compacted_bytes < 1100000);
+
     signals->appended_ms = INT64_MAX;
     fixture->config.busy_bytes_per_second = rate;
 }
@@ -56,12 +61,15 @@ test_throttled_under_load(void)
 {
     struct cleaner_fixture fixture;
     set_up_under_load(&fixture, 4000000);
+
     int64_t start_ms = clock_mono_ms();
     cleaner_fixture_run(&fixture);
+
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT(
         clock_mono_ms() - start_ms >= status.bytes_before * 1000 / 4000000 / THROTTLER_PEAK_FACTOR);
     CU_ASSERT_EQUAL(status.runs, 1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -75,10 +83,13 @@ test_request_is_not_throttled(void)
         cleaner_fixture_enable(&fixture, true);
         while (running && !fixture.storage.manager->job)
             cleaner_fixture_maintain(&fixture);
+
         CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
         cleaner_fixture_run(&fixture);
+
         CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).clean_offset, fixture.count);
         CU_ASSERT_FALSE(fixture.storage.manager->cleaner_signals.urgent);
+
         cleaner_fixture_fini(&fixture);
     }
 }
@@ -95,19 +106,23 @@ test_full_map_is_not_throttled(void)
     fixture.config.dedupe_bytes = 1;
     fixture.config.busy_bytes_per_second = 1;
     cleaner_fixture_open(&fixture);
+
     for (int i = 0; i < 100; i++) {
         struct batch_spec batch = {
             .records = 1, .first_key = i % 5, .value_size = 10, .producer_id = i + 1};
         cleaner_fixture_append(&fixture, &batch);
     }
     cleaner_fixture_roll(&fixture);
+
     fixture.storage.manager->cleaner_signals.appended_ms = INT64_MAX;
     cleaner_fixture_enable(&fixture, true);
     while (!fixture.storage.manager->job)
         cleaner_fixture_maintain(&fixture);
+
     CU_ASSERT_TRUE(log_manager_compact(fixture.storage.manager));
     CU_ASSERT_TRUE(fixture.storage.manager->job->map_full);
     CU_ASSERT_EQUAL(fixture.storage.manager->job->phase, CLEANER_INSTALLING);
+
     cleaner_fixture_fini(&fixture);
 }
 

@@ -32,7 +32,7 @@ days(void)
     return (now().now_ms - first_ms + DAY_MS / 2) / DAY_MS;
 }
 
-/** The time of the cluster is that many days after the start of the test. */
+/** Polls with a cluster time between `earliest` and `latest` days after the real time. */
 static void
 poll_days(int64_t earliest, int64_t latest)
 {
@@ -66,7 +66,7 @@ restart(void)
     CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
 }
 
-/** The wait for the other brokers then lasts until end_wait(). */
+/** Simulates a reboot. The monitor then waits for the other brokers' clocks until end_wait(). */
 static void
 reboot(void)
 {
@@ -87,12 +87,15 @@ test_jumps(void)
     set_up();
     uint32_t id = now().clock_id;
     poll_days(0, 0);
+
     poll_days(30, 30);
     restart();
     poll_days(60, 60);
     reboot();
     poll_days(60, 60);
+
     CU_ASSERT(days() == 0 && now().clock_id == id && !now().may_leap);
+
     tear_down();
 }
 
@@ -102,33 +105,43 @@ test_downtime(void)
     set_up();
     poll_days(0, 0);
     poll_days(-100, -100); /* a clock that was set back does not make the downtime longer */
+
     reboot();
     clock_monitor_poll(&monitor, NULL);
     poll_days(3, 900);
     CU_ASSERT(days() == 0 && now().may_leap);
+
     poll_days(3, 3);
     CU_ASSERT(days() == 3 && !now().may_leap);
+
     /* Of two clocks that keep disagreeing, the earlier one counts. */
     reboot();
     end_wait();
     poll_days(5, 900);
     CU_ASSERT(days() == 5 && !now().may_leap);
+
     tear_down();
 }
 
-/* Records may have been dated since, so a later boot must not add that time either. */
+/*
+ * The wait after a reboot ends before the downtime is known. Records may have been dated since, so
+ * a later boot must not add that downtime either.
+ */
 static void
 test_unconfirmed_downtime(void)
 {
     set_up();
     poll_days(0, 0);
+
     reboot();
     end_wait();
     clock_monitor_poll(&monitor, NULL);
     CU_ASSERT_FALSE(now().may_leap);
+
     reboot();
     poll_days(10, 10);
     CU_ASSERT(days() == 0 && !now().may_leap);
+
     tear_down();
 }
 
@@ -137,9 +150,11 @@ test_1970(void)
 {
     set_up();
     clock_monitor_poll(&monitor, &(struct wall_range){5000, 5000});
+
     reboot();
     poll_days(0, 0);
     CU_ASSERT_EQUAL(days(), 0);
+
     tear_down();
 }
 
@@ -151,6 +166,7 @@ test_corrupt_file(void)
     uint32_t id = now().clock_id;
     poll_days(0, 0);
     clock_monitor_fini(&monitor);
+
     int fd = open(path, O_RDWR | O_CLOEXEC);
     off_t at =
         lseek(fd, 0, SEEK_END) - (off_t)sizeof "\n12345678\n"; /* the last digit of the line */
@@ -158,8 +174,10 @@ test_corrupt_file(void)
     digit ^= 1;
     CU_ASSERT_EQUAL(pwrite(fd, &digit, 1, at), 1);
     close(fd);
+
     CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
     CU_ASSERT_NOT_EQUAL(now().clock_id, id);
+
     tear_down();
 }
 

@@ -39,11 +39,13 @@ test_policy(void)
     struct compaction_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     struct cleanable_range decision = evaluate(&policy, segments);
     CU_ASSERT_TRUE(decision.due);
     CU_ASSERT_EQUAL(decision.end_offset, 40);
     CU_ASSERT_EQUAL(decision.dirty_bytes, 400);
     CU_ASSERT_EQUAL(decision.clean_bytes, 0);
+
     policy.compact = false;
     policy.requested = true;
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
@@ -55,14 +57,18 @@ test_ratio(void)
     struct compaction_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
+    /* Exactly half of the log is dirty, which does not exceed the ratio of 0.5. */
     policy.clean_offset = 20;
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
+
     policy.dirty_ratio = 0.499;
     struct cleanable_range decision = evaluate(&policy, segments);
     CU_ASSERT_TRUE(decision.due);
     CU_ASSERT_EQUAL(decision.clean_bytes, 200);
     CU_ASSERT_EQUAL(decision.dirty_bytes, 200);
     CU_ASSERT_DOUBLE_EQUAL(decision.priority, 0.5, 1e-9);
+
     policy.clean_offset = 40;
     policy.dirty_ratio = 0;
     decision = evaluate(&policy, segments);
@@ -78,6 +84,7 @@ test_inside_a_segment(void)
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
     policy.clean_offset = 25;
+
     struct cleanable_range decision = evaluate(&policy, segments);
     CU_ASSERT_EQUAL(decision.clean_bytes, 200);
     CU_ASSERT_EQUAL(decision.end_offset, 40);
@@ -89,14 +96,17 @@ test_young(void)
     struct compaction_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     policy.min_lag_cutoff_ms = 2000;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 10);
     policy.min_lag_cutoff_ms = 2001;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 20);
+
     /* Segments after a young one must wait too. */
     segments[0].last_arrival_ms = 5000;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 0);
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
+
     /* A request does not override the minimum lag. */
     policy.requested = true;
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
@@ -108,8 +118,10 @@ test_limit(void)
     struct compaction_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     policy.limit_offset = 30;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 30);
+
     policy.limit_offset = 29;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 20);
 }
@@ -121,8 +133,11 @@ test_overdue(void)
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
     policy.clean_offset = 30;
+
+    /* The first dirty record arrived at 3500. */
     policy.max_lag_cutoff_ms = 3500;
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
+
     policy.max_lag_cutoff_ms = 3501;
     struct cleanable_range decision = evaluate(&policy, segments);
     CU_ASSERT_TRUE(decision.due);
@@ -137,9 +152,11 @@ test_requested(void)
     fill(&policy, segments);
     policy.clean_offset = 40;
     policy.requested = true;
+
     struct cleanable_range decision = evaluate(&policy, segments);
     CU_ASSERT_TRUE(decision.due);
     CU_ASSERT_TRUE(decision.priority > 2);
+
     compaction_evaluate(&policy, segments, 0, &decision);
     CU_ASSERT_FALSE(decision.due);
 }

@@ -54,22 +54,27 @@ test_by_size(void)
     set_up(&fixture, 5);
     CU_ASSERT_EQUAL(start_of(&fixture), 0);
     int files = fixture_count(&fixture.storage, ".log");
+
     fixture.cleanup.retention_bytes = 30000;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
+
     int64_t start = start_of(&fixture);
     CU_ASSERT(start > 0);
     CU_ASSERT(fixture_count(&fixture.storage, ".log") < files);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count - start);
     CU_ASSERT_EQUAL(fixture_read(&fixture.storage, start - 1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     struct shm_control *control = fixture_control(&fixture.storage);
     CU_ASSERT_EQUAL(control->log_start_offset, start);
     munmap(control, SHM_PAGE_BYTES);
+
     cleaner_fixture_restart(&fixture);
     CU_ASSERT_EQUAL(start_of(&fixture), start);
     cleaner_fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(start_of(&fixture), start);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count - start);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -83,14 +88,17 @@ test_unreadable(void)
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL_FATAL(
         stat(fixture_path(&fixture.storage, "00000000000000000000.log"), &status), 0);
+
     cleaner_fixture_restart(&fixture);
     fixture_disk.bad_inode = status.st_ino;
     cleaner_fixture_maintain(&fixture);
+
     fixture.cleanup.retention_bytes = 30000;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     fixture_disk.bad_inode = 0;
     CU_ASSERT(start_of(&fixture) > 0);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -101,12 +109,14 @@ test_idle(void)
     struct cleaner_fixture fixture;
     set_up(&fixture, 0);
     cleaner_fixture_append_random(&fixture);
+
     fixture.cleanup.retention_ms = INT64_MAX / 2;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture.storage.log->count, 1);
+
     fixture.cleanup.retention_ms = 1000;
     fixture.now_ms += 2000;
     for (int checks = 0; checks < 2; checks++) { /* one check rolls it, the next deletes it */
@@ -114,6 +124,7 @@ test_idle(void)
         cleaner_fixture_maintain(&fixture);
     }
     CU_ASSERT_EQUAL(start_of(&fixture), fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -137,15 +148,18 @@ test_faster_than_flush(void)
     set_up(&fixture, 0);
     for (int i = 0; i < 4; i++)
         roll_unflushed(&fixture);
+
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     fixture_maintain(&fixture.storage);
     CU_ASSERT(start_of(&fixture) > 0);
     CU_ASSERT(start_of(&fixture) > fixture_bounds(&fixture.storage).durable_offset);
+
     CU_ASSERT_EQUAL(
         log_flush(fixture.storage.log, fixture.count, clock_mono_ns() + INT64_C(60000000000)),
         LOG_FLUSHED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture.storage).durable_offset, fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -160,10 +174,13 @@ test_deleted_segment_is_torn(void)
         roll_unflushed(&fixture);
     int64_t offset = fixture.storage.log->segments[1]->base_offset;
     CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
+
     fixture_reboot(&fixture.storage);
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture.storage, "00000000000000000000.log"), 5000), 0);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture.storage), 0);
+
     CU_ASSERT_EQUAL(fixture_read_all(&fixture.storage, offset), fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -178,11 +195,13 @@ test_flush_finds_old_segments(void)
     set_up(&fixture, 0);
     for (int i = 0; i < SHM_SLOTS + 2; i++)
         roll_unflushed(&fixture);
+
     struct shm_source source = log_source_unlocked(fixture.storage.log);
     struct shm_segment *segment = NULL;
     uint32_t position;
     CU_ASSERT_EQUAL_FATAL(source.open(source.context, 0, -1, &segment, &position), 0);
     CU_ASSERT_EQUAL(segment->base_offset, 0);
+
     shm_segment_unref(&segment);
     cleaner_fixture_fini(&fixture);
 }
@@ -192,15 +211,18 @@ test_by_age(void)
 {
     struct cleaner_fixture fixture;
     set_up(&fixture, 5);
+
     fixture.cleanup.retention_ms = 100000;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(start_of(&fixture), 0);
+
     fixture.now_ms += 98000;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     int64_t start = start_of(&fixture);
     CU_ASSERT(start > 0 && start < fixture.count);
+
     /* One pass rolls the expired active segment, and the next deletes it. */
     fixture.now_ms += 10000000;
     configure(&fixture);
@@ -209,6 +231,7 @@ test_by_age(void)
     CU_ASSERT(start_of(&fixture) > start);
     CU_ASSERT_EQUAL(start_of(&fixture), fixture_active_segment(&fixture.storage)->base_offset);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count - start_of(&fixture));
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -219,16 +242,19 @@ test_checkpoint_fails(void)
     struct cleaner_fixture fixture;
     set_up(&fixture, 5);
     int files = fixture_count(&fixture.storage, ".log");
+
     fixture.storage.save_fails = true;
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     fixture_maintain(&fixture.storage);
     CU_ASSERT_EQUAL(start_of(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".log"), files);
+
     fixture.storage.save_fails = false;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT(start_of(&fixture) > 0);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -239,17 +265,21 @@ test_without_indexes(void)
     struct cleaner_fixture fixture;
     char name[FILES_NAME_BYTES_MAX];
     set_up(&fixture, 5);
+
+    /* A directory in the place of the index file makes every write to the index fail. */
     files_name(name, fixture_active_segment(&fixture.storage)->base_offset, ".index");
     unlink(fixture_path(&fixture.storage, name));
     CU_ASSERT_EQUAL_FATAL(mkdir(fixture_path(&fixture.storage, name), 0700), 0);
     struct batch_spec batch = {.records = 1, .first_key = 1, .value_size = 3000, .producer_id = -1};
     for (int i = 0; i < 3; i++)
         cleaner_fixture_append(&fixture, &batch);
+
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     bool more;
     CU_ASSERT(log_maintain(fixture.storage.log, &more) < 0);
     CU_ASSERT_EQUAL(start_of(&fixture), fixture_active_segment(&fixture.storage)->base_offset);
+
     rmdir(fixture_path(&fixture.storage, name));
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_fini(&fixture);
@@ -262,14 +292,18 @@ test_undeletable_file(void)
     struct cleaner_fixture fixture;
     char name[FILES_NAME_BYTES_MAX];
     set_up(&fixture, 5);
+
     files_name(name, fixture.storage.log->segments[1]->base_offset, ".log");
     unlink(fixture_path(&fixture.storage, name));
     CU_ASSERT_EQUAL_FATAL(mkdir(fixture_path(&fixture.storage, name), 0700), 0);
+
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     fixture_maintain(&fixture.storage);
-    /* That file, the active segment, and possibly a spare. */
+
+    /* What remains is the undeletable file, the active segment, and possibly a spare. */
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".log"), fixture.storage.log->spare ? 3 : 2);
+
     rmdir(fixture_path(&fixture.storage, name));
     cleaner_fixture_fini(&fixture);
 }
@@ -283,14 +317,17 @@ test_reader_keeps_its_file(void)
     struct log_read_options options = {.offset = 0, .max_bytes = 10000, .at_least_one = true};
     struct log_slice slice;
     CU_ASSERT_EQUAL_FATAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
+
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT(start_of(&fixture) > 0);
+
     struct buf bytes;
     buf_init(&bytes);
     CU_ASSERT_EQUAL(log_slice_copy(&slice, &bytes), 0);
     CU_ASSERT_EQUAL(bytes.length, slice.bytes);
+
     buf_fini(&bytes);
     log_slice_release(&slice);
     cleaner_fixture_fini(&fixture);
@@ -312,16 +349,20 @@ test_both_policies(void)
         cleaner_fixture_roll(&fixture);
         fixture.now_ms += 1000;
     }
+
     cleaner_fixture_run(&fixture);
     cleaner_fixture_check(&fixture, true);
+
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(start_of(&fixture), fixture_active_segment(&fixture.storage)->base_offset);
+
     cleaner_fixture_reboot(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
     CU_ASSERT(fixture_read_all(&fixture.storage, start_of(&fixture)) == fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -331,8 +372,10 @@ test_closed_segments(void)
     struct cleaner_fixture fixture;
     set_up(&fixture, 0);
     CU_ASSERT_FALSE(log_cleanup_is_due(fixture.storage.manager, &fixture.storage.options));
+
     cleaner_fixture_roll(&fixture);
     CU_ASSERT_TRUE(log_cleanup_is_due(fixture.storage.manager, &fixture.storage.options));
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -345,18 +388,24 @@ test_closed_log_and_the_clock(void)
     cleaner_fixture_append_key(&fixture, 1, 100);
     struct log_manager *manager = fixture.storage.manager;
     struct log_options *options = &fixture.storage.options;
+
     CU_ASSERT_TRUE(log_cleanup_is_due(manager, options)); /* to be dated */
     CU_ASSERT_EQUAL(log_manager_flush(manager), 0);
+
+    /* Either retention.ms or segment.ms makes cleanup due, once the age exceeds it. */
     options->segment_ms = options->cleanup.retention_ms = 1000;
     fixture.now_ms += 1000;
     CU_ASSERT_FALSE(log_cleanup_is_due(manager, options));
+
     fixture.now_ms += 1;
     options->segment_ms = 2000;
     CU_ASSERT_TRUE(log_cleanup_is_due(manager, options));
+
     options->cleanup.retention_ms = -1;
     CU_ASSERT_FALSE(log_cleanup_is_due(manager, options));
     options->segment_ms = 1000;
     CU_ASSERT_TRUE(log_cleanup_is_due(manager, options));
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -368,6 +417,7 @@ test_jitter(void)
 {
     struct log_options options = {.segment_ms = 9 * DAY_MS, .topic_id = "of the test"};
     CU_ASSERT_EQUAL(log_segment_ms(&options, 0), 9 * DAY_MS);
+
     options.segment_jitter_ms = 2 * DAY_MS;
     int64_t min_ms = INT64_MAX, max_ms = 0;
     for (; options.partition < 100; options.partition++) {
@@ -377,6 +427,7 @@ test_jitter(void)
     }
     CU_ASSERT(min_ms > 7 * DAY_MS && min_ms < 8 * DAY_MS);
     CU_ASSERT(max_ms <= 9 * DAY_MS && max_ms > 8 * DAY_MS);
+
     /* The jitter is capped at segment.ms. */
     options.segment_jitter_ms = INT64_MAX;
     CU_ASSERT(log_segment_ms(&options, 0) > 0);
@@ -389,13 +440,16 @@ test_jitter_closes(void)
     fixture_init(&fixture);
     fixture.options.segment_ms = 9 * DAY_MS;
     fixture.options.segment_jitter_ms = 2 * DAY_MS;
+    /* Choose a partition whose jitter is at least a day. */
     while (log_segment_ms(&fixture.options, 0) > 8 * DAY_MS && fixture.options.partition < 100)
         fixture.options.partition++;
     int64_t own_ms = log_segment_ms(&fixture.options, 0);
     CU_ASSERT_FATAL(own_ms <= 8 * DAY_MS);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
     fixture_maintain(&fixture);
+
     for (int old = 0; old < 2; old++) {
         struct log_usage usage;
         fixture.log->arrivals.entries[0].time_ms =
@@ -404,6 +458,7 @@ test_jitter_closes(void)
         log_usage(fixture.log, &usage);
         CU_ASSERT_EQUAL(usage.segments, 1 + old);
     }
+
     fixture_fini(&fixture);
 }
 

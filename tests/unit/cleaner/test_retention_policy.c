@@ -28,6 +28,7 @@ test_nothing(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, 0, 30), 0);
 }
@@ -38,12 +39,14 @@ test_age(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     policy.cutoff_ms = 3000;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
     policy.cutoff_ms = 3001;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 3);
     policy.cutoff_ms = INT64_MAX;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), COUNT);
+
     policy.delete_enabled = false;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
 }
@@ -54,6 +57,7 @@ test_oldest_first(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     segments[1].last_arrival_ms = 9000;
     policy.cutoff_ms = 5000;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 1);
@@ -65,13 +69,16 @@ test_size(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     policy.retention_bytes = ALL;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
+
     /* A segment is deleted only if at least retention.bytes remain. */
     policy.retention_bytes = ALL - BYTES + 1;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
     policy.retention_bytes = ALL - BYTES;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 1);
+
     policy.retention_bytes = 0;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), COUNT);
 }
@@ -82,9 +89,11 @@ test_both(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
+
     policy.cutoff_ms = 2500;
     policy.retention_bytes = ALL - BYTES;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
+
     policy.retention_bytes = ALL - 4 * BYTES;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 4);
 }
@@ -96,10 +105,12 @@ test_bounds(void)
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
     policy.delete_enabled = false;
+
     policy.log_start_offset = 29;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
     policy.log_start_offset = 30;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 3);
+
     policy.limit_offset = 20;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
     policy.limit_offset = 19;

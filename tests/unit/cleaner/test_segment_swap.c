@@ -27,6 +27,7 @@ prepare_swap(struct cleaner_fixture *fixture)
     for (int i = 0; i < 200; i++)
         cleaner_fixture_append_key(fixture, i % 10, 300);
     cleaner_fixture_roll(fixture);
+
     cleaner_fixture_enable(fixture, true);
     cleaner_fixture_maintain(fixture);
     CU_ASSERT_TRUE(log_manager_compact(fixture->storage.manager));
@@ -43,6 +44,7 @@ test_corrupt_page_during_run(void)
     cleaner_fixture_init(&fixture, 14);
     prepare_swap(&fixture);
     struct log_manager *manager = fixture.storage.manager;
+
     struct shm_control *control = fixture_control(&fixture.storage);
     atomic_store(&control->state, SHM_STATE_FENCED);
     munmap(control, SHM_PAGE_BYTES);
@@ -51,11 +53,13 @@ test_corrupt_page_during_run(void)
     CU_ASSERT_TRUE(fixture.storage.log->corrupt);
     log_manager_compact(manager);
     CU_ASSERT_PTR_NULL(manager->job);
+
     fixture_disk.fallocate_fails = false;
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -67,18 +71,22 @@ test_swap_ends_later(void)
     char name[FILES_NAME_BYTES_MAX];
     cleaner_fixture_init(&fixture, 15);
     files_name(name, prepare_swap(&fixture), ".log");
+
     unlink(fixture_path(&fixture.storage, name));
     CU_ASSERT_EQUAL_FATAL(mkdir(fixture_path(&fixture.storage, name), 0700), 0);
     fixture_maintain(&fixture.storage);
     CU_ASSERT_STRING_NOT_EQUAL(cleaner_fixture_status(&fixture).failure, "");
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
+
     rmdir(fixture_path(&fixture.storage, name));
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_reboot(&fixture);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -89,14 +97,18 @@ test_commit_fails_half_way(void)
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 17);
     prepare_swap(&fixture);
+
     fixture_disk.dir_sync_fails = true;
     fixture_maintain(&fixture.storage);
     fixture_disk.dir_sync_fails = false;
     CU_ASSERT_STRING_NOT_EQUAL(cleaner_fixture_status(&fixture).failure, "");
+
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count);
+
     cleaner_fixture_restart(&fixture);
     CU_ASSERT(cleaner_fixture_check(&fixture, false) < fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -110,17 +122,21 @@ test_disk_full_at_the_start(void)
     fixture_disk.dir_sync_fails = true;
     fixture_maintain(&fixture.storage);
     fixture_disk.dir_sync_fails = false;
+
     const char *tmp_name = "cleaner-checkpoint.new";
     CU_ASSERT_EQUAL_FATAL(symlink("/dev/full", fixture_path(&fixture.storage, tmp_name)), 0);
     cleaner_fixture_restart(&fixture);
     CU_ASSERT(cleaner_fixture_check(&fixture, false) < fixture.count);
+
     /* Each failed attempt removes its temporary file. */
     CU_ASSERT_EQUAL_FATAL(symlink("/dev/full", fixture_path(&fixture.storage, tmp_name)), 0);
     cleaner_fixture_reboot(&fixture);
     CU_ASSERT_NOT_EQUAL(access(fixture_path(&fixture.storage, tmp_name), F_OK), 0);
+
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     cleaner_fixture_check(&fixture, true);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -135,16 +151,19 @@ test_deleted_before_it_is_finished(void)
     fixture_disk.dir_sync_fails = true;
     fixture_maintain(&fixture.storage);
     fixture_disk.dir_sync_fails = false;
+
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_roll(&fixture);
     CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, fixture.count - 1, &start), 0);
     cleaner_fixture_maintain(&fixture);
+
     for (int round = 0; round < 2; round++) {
         (round == 0 ? cleaner_fixture_restart : cleaner_fixture_reboot)(&fixture);
         CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), 1);
         cleaner_fixture_maintain(&fixture);
     }
     CU_ASSERT_EQUAL(fixture_size(&fixture.storage, first_log), -1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -158,16 +177,20 @@ test_old_segment_of_the_new_size(void)
     struct log *log = fixture.storage.log;
     const struct cleaner_job *job = fixture.storage.manager->job;
     CU_ASSERT_FATAL(job->group.end > 1);
+
+    /* Save a swap whose new segment has the size of the old one, and discard the new file. */
     log->cleaner->swap =
         (struct segment_swap){.end_offset = job->sources[job->group.end - 1].next_offset,
             .bytes = fixture_size(&fixture.storage, first_log)};
     WITH_LOCK(&log->maintenance_lock, CU_ASSERT_EQUAL(cleaner_state_save(log), 0));
     WITH_LOCK(&log->maintenance_lock, segment_swap_discard(log));
-    /* Detecting this must not need disk space. */
+
+    /* Recovery must not need disk space to see that the segment is still the old one. */
     CU_ASSERT_EQUAL(
         symlink("/dev/full", fixture_path(&fixture.storage, "cleaner-checkpoint.new")), 0);
     cleaner_fixture_restart(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 

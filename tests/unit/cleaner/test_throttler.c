@@ -27,6 +27,7 @@ simulation_start(int64_t rate, int64_t compacted_per_ms)
         .stream_ends_ms = INT64_MAX,
         .compacted_per_ms = compacted_per_ms,
         .sleep_ms = 1};
+
     throttler_add(&sim.throttler, 100 * RATE);
     CU_ASSERT_EQUAL(throttler_delay_ms(&sim.throttler, rate, &sim.traffic, BEGIN_MS), 0);
     sim.traffic.appended_ms = BEGIN_MS;
@@ -42,6 +43,7 @@ advance(struct simulation *sim, int64_t ms)
         sim->traffic.appended_ms = sim->now_ms;
 }
 
+/* Returns the simulated time that the cleaner needs for `bytes` of I/O. */
 static int64_t
 takes_ms(struct simulation *sim, int64_t bytes)
 {
@@ -60,6 +62,7 @@ test_idle(void)
     struct simulation quiet = simulation_start(RATE, 0), free = simulation_start(0, 0),
                       fast = simulation_start(INT64_MAX, 0);
     quiet.traffic.appended_ms = 0;
+
     CU_ASSERT_EQUAL(takes_ms(&quiet, 10 * RATE), 0);
     CU_ASSERT_EQUAL(takes_ms(&free, 10 * RATE), 0);
     CU_ASSERT_EQUAL(takes_ms(&fast, 10 * RATE), 0);
@@ -70,6 +73,7 @@ test_under_load(void)
 {
     struct simulation other = simulation_start(RATE, 0),
                       slow = simulation_start(RATE, PER_MS / THROTTLER_APPEND_FACTOR);
+
     CU_ASSERT_EQUAL(takes_ms(&other, 10 * RATE), 10000);
     CU_ASSERT_EQUAL(takes_ms(&slow, 10 * RATE), 10000);
 }
@@ -85,6 +89,7 @@ test_keeps_up(void)
         struct simulation sim = simulation_start(RATE, PER_MS);
         int64_t clean = round % 2 ? 10 * RATE : RATE / 10, dirty = clean;
         sim.sleep_ms = 1 + round / 2;
+
         while (sim.now_ms < 200000)
             dirty = PER_MS * takes_ms(&sim, 2 * dirty + 2 * clean);
         CU_ASSERT(dirty > clean * 9 / 10 && dirty < clean * 11 / 10);
@@ -96,6 +101,7 @@ test_makes_up_evenly(void)
 {
     struct simulation sim = simulation_start(RATE, 0);
     advance(&sim, 60000);
+
     CU_ASSERT_EQUAL(takes_ms(&sim, RATE / 10), 100 / THROTTLER_PEAK_FACTOR);
     CU_ASSERT_EQUAL(takes_ms(&sim, 10 * RATE - RATE / 10),
         10000 - THROTTLER_CREDIT_MS - 100 / THROTTLER_PEAK_FACTOR);
