@@ -116,19 +116,23 @@ test_corrupt_page_while_running(void)
         for (int n = 0; n < 10; n++)
             CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
+
         struct shm_control *control = fixture_control(&fixture);
         corruptions[i].apply(control);
         fixture_maintain(&fixture);
         fixture_maintain(&fixture);
+
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 10);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 11);
         CU_ASSERT_NOT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
         struct log_usage usage;
         log_usage(fixture.log, &usage);
         CU_ASSERT_EQUAL(usage.rebuilds, 1);
         CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 1);
+
         munmap(control, SHM_PAGE_BYTES);
         shm_partition_fini(&mapping);
         close(writers);
@@ -142,6 +146,7 @@ test_corrupt_page_at_start(void)
     for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
         if (corruptions[i].apply == corrupt_published)
             continue; /* plausible, so detected only when the batches are read */
+
         struct storage_fixture fixture;
         struct shm_partition mapping;
         int writers;
@@ -151,17 +156,20 @@ test_corrupt_page_at_start(void)
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
         struct shm_control *control = fixture_control(&fixture);
         log_close(&fixture.log);
         corruptions[i].apply(control);
         fixture_restart(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         fixture_maintain(&fixture);
+
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 11);
         /* Do not wait for a lock that will never be released. */
         CU_ASSERT_NOT_EQUAL(storage_client_append_until(&mapping, 10, 0), APPEND_DONE);
+
         munmap(control, SHM_PAGE_BYTES);
         shm_partition_fini(&mapping);
         close(writers);
@@ -177,17 +185,20 @@ test_published_garbage(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 10; n++)
         fixture_append(&fixture, 1, 10, 1);
+
     struct shm_control *control = fixture_control(&fixture);
     uint64_t published = atomic_load(&control->slots[0].published);
     atomic_store(
         &control->slots[0].published, SHM_PUBLISHED(SHM_PUBLISHED_POSITION(published) + 500, 12));
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 12);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 10), -BUS_ERR_CORRUPT_MESSAGE);
+
     fixture_maintain(&fixture);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 11);
+
     munmap(control, SHM_PAGE_BYTES);
     fixture_fini(&fixture);
 }
@@ -207,17 +218,20 @@ test_invalid_batch_costs_no_other(void)
         for (int n = 0; n < 10; n++)
             fixture_append(&fixture, 1, 100, 1);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
+
         fixture_corrupt(&fixture, first_log, 4 * (int64_t)bytes + fields[i / 2], 1);
         fixture.log->segments[0]->verified = (struct range_set){0}; /* as for a direct append */
         if (i % 2)
             atomic_store(&fixture.log->generation->mapping.control->durable_offset, -1);
         fixture_maintain(&fixture);
         fixture_maintain(&fixture);
+
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 4);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 4), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 6), 11);
         CU_ASSERT(fixture_read(&fixture, 5) > 5);
+
         fixture_fini(&fixture);
     }
 }
@@ -234,17 +248,20 @@ test_crash_during_eviction(void)
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     log_close(&fixture.log);
+
     /* The new number is saved and the old page fenced, but no new page exists. */
     fixture.checkpoints[0].generation = generation + 1;
     shm_fence(&mapping, SHM_STATE_FENCED);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT(fixture_bounds(&fixture).generation > generation);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 3);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 4);
     CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 1);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -260,11 +277,14 @@ test_number_saved_only(void)
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     log_close(&fixture.log);
+
     fixture.checkpoints[0].generation++;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
+
     fixture_fini(&fixture);
 }
 
@@ -279,6 +299,7 @@ test_truncation_after_roll(void)
         storage_client_start(&fixture, &mapping, &writers);
         for (int n = 0; n < 3; n++)
             CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
         WITH_LOCK(&fixture.log->maintenance_lock,
             CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0));
         struct shm_segment *spare; /* a later request for it would show the roll to busd */
@@ -288,20 +309,24 @@ test_truncation_after_roll(void)
         CU_ASSERT_EQUAL(fixture.log->count, 1);
         if (has_seen_roll)
             CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
+
         CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 10), 0);
         fixture.log->corrupt = true;
         for (int round = 0; round < 3; round++)
             fixture_maintain(&fixture);
+
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 4);
         CU_ASSERT(fixture_size(&fixture, second_log) > BATCH_HEADER_BYTES);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 3), 5);
+
         shm_partition_fini(&mapping);
         close(writers);
         fixture_fini(&fixture);
     }
 }
 
-/* Writes offsets 0 to 2 to the first segment and 3 to 5 to the spare, and loses the control page.
+/*
+ * Writes offsets 0 to 2 to the first segment and 3 to 5 to the spare, and loses the control page.
  */
 static void
 roll_without_busd(struct storage_fixture *fixture, bool is_new_boot)
@@ -310,18 +335,23 @@ roll_without_busd(struct storage_fixture *fixture, bool is_new_boot)
     int writers;
     storage_client_start(fixture, &mapping, &writers);
     log_close(&fixture->log);
+
     for (int n = 0; n < 6; n++) {
         if (n == 3)
             CU_ASSERT_EQUAL_FATAL(shm_roll(&mapping, INT64_MAX), APPEND_DONE);
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     }
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_reboot(fixture);
     fixture->checkpoints[0].boot_id[0] ^= is_new_boot;
 }
 
-/* Opens that log, and expects that it has kept its end, and the records from `offset` on. */
+/*
+ * Opens the log of roll_without_busd(), and expects that it has kept its end and the records from
+ * `offset` on. Frees the fixture, and returns the faults of the log.
+ */
 static struct log_faults
 expect_spare_kept(struct storage_fixture *fixture, int64_t offset)
 {
@@ -329,9 +359,11 @@ expect_spare_kept(struct storage_fixture *fixture, int64_t offset)
     CU_ASSERT_EQUAL_FATAL(fixture_open(fixture), 0);
     for (int round = 0; round < 3; round++)
         fixture_maintain(fixture);
+
     CU_ASSERT_EQUAL(fixture_append(fixture, 1, 10, 1), 6);
     CU_ASSERT_EQUAL(fixture_read_all(fixture, offset), 7);
     log_faults(fixture->log, &faults);
+
     fixture_fini(fixture);
     return faults;
 }
@@ -348,13 +380,17 @@ test_loss_before_spare(void)
         roll_without_busd(&fixture, i % 2);
         const char *path = fixture_path(&fixture, first_log);
         CU_ASSERT_EQUAL(size < 0 ? unlink(path) : truncate(path, size), 0);
+
         struct log_faults faults = expect_spare_kept(&fixture, 3);
         CU_ASSERT_EQUAL(faults.missing_offset, size / one);
         CU_ASSERT_EQUAL(faults.missing_end_offset, 3);
     }
 }
 
-/* A power loss explains zeros and an empty file, but so does a fault, so health must know. */
+/*
+ * Zeros or an empty file may come from a power loss, but also from a faulty disk. The quarantine is
+ * therefore reported for as long as its file exists.
+ */
 static void
 test_torn_write_before_spare(void)
 {
@@ -365,6 +401,7 @@ test_torn_write_before_spare(void)
         fixture_tear(&fixture, first_log, 0);
         if (is_empty)
             CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 0), 0);
+
         for (int start = 0; start < 3; start++) {
             if (start == 2)
                 CU_ASSERT_EQUAL(unlink(fixture_path(&fixture, "00000000000000000003.log.cut")), 0);
@@ -375,6 +412,7 @@ test_torn_write_before_spare(void)
             CU_ASSERT_EQUAL(faults.quarantined_ms != 0, start < 2);
             fixture_restart(&fixture);
         }
+
         fixture_fini(&fixture);
     }
 }
@@ -388,6 +426,7 @@ test_corrupt_start_of_spare(void)
         bool is_corrected = bytes[i] < BATCH_AT_CRC;
         roll_without_busd(&fixture, true);
         fixture_flip_bit(&fixture, "spare-1.log", bytes[i] * 8);
+
         struct log_faults faults = expect_spare_kept(&fixture, is_corrected ? 0 : 4);
         CU_ASSERT_EQUAL(faults.lost_end_offset, is_corrected ? 0 : 4);
     }
@@ -404,6 +443,7 @@ test_extended_file(void)
     storage_client_start(&fixture, &mapping, &writers);
     for (int n = 0; n < 3; n++)
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
     CU_ASSERT_EQUAL(ftruncate(mapping.segments[0]->fd, INT64_C(1) << 40), 0);
     struct shm_control *control = fixture_control(&fixture);
     corrupt_all(control);
@@ -411,20 +451,24 @@ test_extended_file(void)
     fixture_disk.fallocate_max = 0;
     for (int round = 0; round < 3; round++)
         fixture_maintain(&fixture);
+
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.rebuilds, 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
     shm_partition_fini(&mapping);
     close(writers);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, second_log), INT64_C(1) << 40), 0);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT(fixture_disk.fallocate_max - getpagesize() < fixture.options.segment_bytes);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 4);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 5);
     fixture_maintain(&fixture);
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.rebuilds, 0);
+
     fixture_fini(&fixture);
 }
 
@@ -435,21 +479,25 @@ test_failed_rebuild(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     struct shm_control *control = fixture_control(&fixture);
     corrupt_all(control);
     munmap(control, SHM_PAGE_BYTES);
     unlink(fixture_path(&fixture, first_log));
     fixture_disk.fallocate_fails = true;
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
+
     fixture_maintain(&fixture);
     log_configure(fixture.log, &fixture.options);
     log_set_watermarks(fixture.log, 1, 1);
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
+
     fixture_disk.fallocate_fails = false;
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+
     fixture_fini(&fixture);
 }
 
@@ -463,24 +511,29 @@ test_failed_flush_and_corrupt_page(void)
         int writers;
         storage_client_start(&fixture, &mapping, &writers);
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
         fixture_disk.flush_fails = true;
         int rc =
             round == 0 ? log_flush(fixture.log, 1, deadline()) : shm_flush(&mapping, 1, deadline());
         CU_ASSERT_EQUAL(rc, -BUS_ERR_KAFKA_STORAGE_ERROR);
         fixture_disk.flush_fails = false;
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
+
         corrupt_all(mapping.control);
         fixture_maintain(&fixture);
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
         shm_partition_fini(&mapping);
         close(writers);
+
         fixture_restart(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OPEN);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
+
         fixture_fini(&fixture);
     }
 }
@@ -501,6 +554,7 @@ maintain_repeatedly(struct storage_fixture *fixture)
         fixture_maintain(fixture);
 }
 
+/* Makes the control page invalid, so that maintenance rebuilds it. */
 static void
 force_rebuild(struct storage_fixture *fixture)
 {
@@ -527,6 +581,7 @@ test_huge_offset_spans(void)
         fixture_init(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+
         for (int i = 0; i < count; i++) {
             uint8_t *batch = fixture_batch(1, 5000, 10 + i, &bytes);
             bytes_put_i32(batch + BATCH_AT_LAST_OFFSET_DELTA, INT32_MAX);
@@ -535,17 +590,20 @@ test_huge_offset_spans(void)
             write_to_first_log(&fixture, batch, bytes, (size_t)i * bytes);
             free(batch);
         }
+
         force_rebuild(&fixture);
         CU_ASSERT_EQUAL(rebuilds_of(&fixture), 1);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 100), count * span);
         CU_ASSERT_EQUAL(fixture_read(&fixture, (count - 1) * span), count * span);
         CU_ASSERT_EQUAL(log_find_time(fixture.log, 9 + count, &found), 0);
         CU_ASSERT_EQUAL(found.offset, (count - 1) * span);
+
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         maintain_repeatedly(&fixture);
         CU_ASSERT_EQUAL(rebuilds_of(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, count * span), count * span + 1);
+
         fixture_fini(&fixture);
     }
 }
@@ -559,17 +617,21 @@ test_unrecoverable_log(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_reboot(&fixture);
+
     char *path = strdup(fixture_path(&fixture, first_log));
     CU_ASSERT_EQUAL(rename(path, fixture_path(&fixture, "09223372036854775800.log")), 0);
     free(path);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     maintain_repeatedly(&fixture);
+
     CU_ASSERT_EQUAL(rebuilds_of(&fixture), 3);
     CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "cannot be recovered"));
     log_faults(fixture.log, &faults);
     CU_ASSERT_TRUE(faults.is_offline);
+
     fixture_fini(&fixture);
 }
 
@@ -585,11 +647,14 @@ test_indexer_disagrees_with_recovery(void)
     follower_fixture_fill(&f, 1);
     follower_fixture_settle(&f);
     follower_fixture_fill(&f, 1);
+
     write_to_first_log(&f.storage, &(int32_t){0}, sizeof(int32_t), BATCH_AT_LAST_OFFSET_DELTA);
     write_to_first_log(&f.storage, &(int32_t){0}, sizeof(int32_t), BATCH_AT_COUNT);
     force_rebuild(&f.storage);
+
     CU_ASSERT_EQUAL(rebuilds_of(&f.storage), 1);
     CU_ASSERT_EQUAL(fixture_bounds(&f.storage).end_offset, f.end_offset);
+
     follower_fixture_fini(&f);
 }
 
@@ -602,12 +667,15 @@ test_failed_rebuild_waits(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture.save_fails = true;
     force_rebuild(&fixture);
+
     int64_t rebuilds = rebuilds_of(&fixture);
     log_manager_maintain(fixture.manager, false);
     CU_ASSERT_EQUAL(rebuilds_of(&fixture), rebuilds);
+
     fixture.save_fails = false;
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+
     fixture_fini(&fixture);
 }
 

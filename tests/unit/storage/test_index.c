@@ -75,6 +75,7 @@ add_entries(struct index *index, const struct index_fixture *fixture, int first,
         batch->time_entries[batch->time_count++] =
             (struct index_time_entry){.timestamp = 1000 + 10 * i, .offset = BASE + 10 * i + 9};
     }
+
     CU_ASSERT_EQUAL(index_append(index, &fixture->files, batch), 0);
     index->entries += (uint32_t)count;
     index->time_entries += (uint32_t)count;
@@ -89,6 +90,7 @@ test_missing_files_are_empty(void)
     struct index_entry entry;
     struct index_time_entry time;
     index_fixture_init(&fixture);
+
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 100, 1000), 0);
     CU_ASSERT(index.loaded);
     CU_ASSERT_FALSE(index.complete);
@@ -96,12 +98,14 @@ test_missing_files_are_empty(void)
     CU_ASSERT_EQUAL(index.position, 0);
     CU_ASSERT_EQUAL(index.offset, -1);
     CU_ASSERT_EQUAL(index.max_timestamp, -1);
+
     CU_ASSERT_EQUAL(index_find_offset(&index, &fixture.files, BASE, &entry), 0);
     CU_ASSERT_EQUAL(entry.offset, -1);
     CU_ASSERT_EQUAL(entry.position, 0);
     CU_ASSERT_EQUAL(index_find_time(&index, &fixture.files, 5, &time), 0);
     CU_ASSERT_EQUAL(time.offset, -1);
     CU_ASSERT_EQUAL(size_of(&fixture, ".index"), -1);
+
     index_fixture_fini(&fixture);
 }
 
@@ -114,6 +118,7 @@ test_layout_is_kafkas(void)
     index_fixture_init(&fixture);
     index_reset(&index);
     add_entries(&index, &fixture, 1, 1);
+
     char path[128];
     snprintf(path, sizeof path, "%s/00000000000000000500.index", fixture.dir);
     int fd = open(path, O_RDONLY);
@@ -121,12 +126,14 @@ test_layout_is_kafkas(void)
     close(fd);
     CU_ASSERT_EQUAL(bytes_get_i32(bytes), 19);
     CU_ASSERT_EQUAL(bytes_get_i32(bytes + 4), 100);
+
     snprintf(path, sizeof path, "%s/00000000000000000500.timeindex", fixture.dir);
     fd = open(path, O_RDONLY);
     CU_ASSERT_EQUAL(read(fd, bytes, sizeof bytes), INDEX_TIME_ENTRY_BYTES);
     close(fd);
     CU_ASSERT_EQUAL(bytes_get_i64(bytes), 1010);
     CU_ASSERT_EQUAL(bytes_get_i32(bytes + 8), 19);
+
     index_fixture_fini(&fixture);
 }
 
@@ -141,19 +148,23 @@ test_lookups_at_the_edges(void)
     index_reset(&index);
     add_entries(&index, &fixture, 1, 300);
     add_entries(&index, &fixture, 301, 400);
+
     for (int i = 1; i <= 700; i++) {
         CU_ASSERT_EQUAL(index_find_offset(&index, &fixture.files, BASE + 10 * i + 8, &entry), 0);
         CU_ASSERT_EQUAL(entry.position, 100 * (i - 1));
         CU_ASSERT_EQUAL(index_find_offset(&index, &fixture.files, BASE + 10 * i + 9, &entry), 0);
         CU_ASSERT_EQUAL(entry.position, 100 * i);
+
         CU_ASSERT_EQUAL(index_find_time(&index, &fixture.files, 1000 + 10 * i, &time), 0);
         CU_ASSERT_EQUAL(time.offset, i == 1 ? -1 : BASE + 10 * i - 1);
         CU_ASSERT_EQUAL(index_find_time(&index, &fixture.files, 1000 + 10 * i + 1, &time), 0);
         CU_ASSERT_EQUAL(time.offset, BASE + 10 * i + 9);
     }
+
     CU_ASSERT_EQUAL(index_find_offset(&index, &fixture.files, INT64_MAX, &entry), 0);
     CU_ASSERT_EQUAL(entry.position, 70000);
     CU_ASSERT_EQUAL(index_sync(&fixture.files), 0);
+
     index_fixture_fini(&fixture);
 }
 
@@ -165,23 +176,28 @@ test_load_keeps_valid_entries(void)
     index_fixture_init(&fixture);
     index_reset(&index);
     add_entries(&index, &fixture, 1, 10);
+
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 1000, 100000), 0);
     CU_ASSERT_EQUAL(index.entries, 10);
     CU_ASSERT_EQUAL(index.time_entries, 10);
     CU_ASSERT_EQUAL(index.position, 1000);
     CU_ASSERT_EQUAL(index.last.offset, BASE + 109);
     CU_ASSERT_EQUAL(index.max_timestamp, 1100);
+
     /* The segment ends just after, at, and before the last entry. */
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 110, 1001), 0);
     CU_ASSERT_EQUAL(index.entries, 10);
+
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 110, 1000), 0);
     CU_ASSERT_EQUAL(index.entries, 9);
     CU_ASSERT_EQUAL(index.time_entries, 10);
     CU_ASSERT_EQUAL(size_of(&fixture, ".index"), 9 * INDEX_ENTRY_BYTES);
+
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 99, 100000), 0);
     CU_ASSERT_EQUAL(index.entries, 8);
     CU_ASSERT_EQUAL(index.time_entries, 8);
     CU_ASSERT_EQUAL(size_of(&fixture, ".timeindex"), 8 * INDEX_TIME_ENTRY_BYTES);
+
     index_fixture_fini(&fixture);
 }
 
@@ -198,6 +214,8 @@ test_load_truncates_invalid_entries(void)
         index_fixture_init(&fixture);
         index_reset(&index);
         add_entries(&index, &fixture, 1, 3);
+
+        /* The second of three entries is invalid. */
         bytes_put_i32(bytes, 19);
         bytes_put_i32(bytes + 4, 100);
         bytes_put_i32(bytes + 8, bad[i].offset);
@@ -205,9 +223,11 @@ test_load_truncates_invalid_entries(void)
         bytes_put_i32(bytes + 16, 39);
         bytes_put_i32(bytes + 20, 900);
         write_bytes(&fixture, ".index", bytes, sizeof bytes);
+
         CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 1000, 100000), 0);
         CU_ASSERT_EQUAL(index.entries, 1);
         CU_ASSERT_EQUAL(size_of(&fixture, ".index"), INDEX_ENTRY_BYTES);
+
         index_fixture_fini(&fixture);
     }
 }
@@ -220,8 +240,9 @@ test_time_index_bounds_the_other(void)
     index_fixture_init(&fixture);
     index_reset(&index);
     add_entries(&index, &fixture, 1, 10);
-    /* Truncated inside an entry: the offset index must not extend past the remaining time entries.
-     */
+
+    /* The time index is truncated inside an entry. The offset index must not extend past the
+     * remaining time entries. */
     char path[128];
     snprintf(path, sizeof path, "%s/00000000000000000500.timeindex", fixture.dir);
     CU_ASSERT_EQUAL(truncate(path, 4 * INDEX_TIME_ENTRY_BYTES + 1), 0);
@@ -229,9 +250,11 @@ test_time_index_bounds_the_other(void)
     CU_ASSERT_EQUAL(index.time_entries, 4);
     CU_ASSERT_EQUAL(index.entries, 4);
     CU_ASSERT_EQUAL(index.position, 400);
+
     unlink(path);
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 1000, 100000), 0);
     CU_ASSERT_EQUAL(index.entries, 0);
+
     index_fixture_fini(&fixture);
 }
 
@@ -243,10 +266,12 @@ test_reset_truncates_files(void)
     index_fixture_init(&fixture);
     index_reset(&index);
     add_entries(&index, &fixture, 1, 50);
+
     index_reset(&index);
     add_entries(&index, &fixture, 1, 2);
     CU_ASSERT_EQUAL(size_of(&fixture, ".index"), 2 * INDEX_ENTRY_BYTES);
     CU_ASSERT_EQUAL(size_of(&fixture, ".timeindex"), 2 * INDEX_TIME_ENTRY_BYTES);
+
     index_fixture_fini(&fixture);
 }
 
@@ -259,9 +284,11 @@ test_lost_file_is_an_error(void)
     index_fixture_init(&fixture);
     index_reset(&index);
     add_entries(&index, &fixture, 1, 50);
+
     write_bytes(&fixture, ".index", "", 0);
     CU_ASSERT(index_find_offset(&index, &fixture.files, BASE + 200, &entry) < 0);
     CU_ASSERT_EQUAL(entry.position, 0);
+
     index_fixture_fini(&fixture);
 }
 
@@ -277,8 +304,10 @@ check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixtu
     fixture_maintain(&fixture);
     int64_t size = fixture_size(&fixture, name);
     CU_ASSERT(size > 24);
+
     log_close(&fixture.log);
     corrupt(&fixture, name);
+
     for (int round = 0; round < 2; round++) {
         fixture_restart(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -288,12 +317,15 @@ check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixtu
             CU_ASSERT_EQUAL(log_find_time(fixture.log, 1000 + 10 * offset, &found), 0);
             CU_ASSERT_EQUAL(found.offset, offset);
         }
+
         struct timestamp_offset latest;
         CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &latest), 0);
         CU_ASSERT_EQUAL(latest.offset, 59);
+
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_size(&fixture, name), size);
     }
+
     fixture_fini(&fixture);
 }
 
@@ -378,6 +410,7 @@ test_corrupt_indexes(void)
         check_index_rebuild(first_index, corruptions[i]);
         check_index_rebuild(first_timeindex, corruptions[i]);
     }
+
     check_index_rebuild(first_index, index_shifted);
     check_index_rebuild(first_timeindex, last_time_later);
     check_index_rebuild(first_timeindex, time_earlier);

@@ -44,6 +44,7 @@ test_empty(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_FALSE(log_exists(fixture.manager, &fixture.options));
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(log_exists(fixture.manager, &fixture.options));
     struct log_bounds bounds = fixture_bounds(&fixture);
@@ -52,17 +53,21 @@ test_empty(void)
     CU_ASSERT_EQUAL(bounds.visible_offset, 0);
     CU_ASSERT_EQUAL(bounds.durable_offset, 0);
     CU_ASSERT_EQUAL(bounds.state, SHM_STATE_OPEN);
+
     CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 0);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(fixture_read(&fixture, -1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     struct timestamp_offset found;
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 0, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
     CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
+
     CU_ASSERT_EQUAL(log_flush(fixture.log, 5, deadline()), LOG_FLUSHED);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 1);
+
     fixture_fini(&fixture);
 }
 
@@ -72,18 +77,22 @@ test_append_and_read(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     for (int i = 0; i < 100; i++)
         CU_ASSERT_EQUAL(fixture_append(&fixture, 3, 100, 1000 + i), 3 * i);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 300);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 300);
     for (int64_t offset = 0; offset < 300; offset++)
         CU_ASSERT(fixture_read(&fixture, offset) > offset);
+
+    /* The same reads again, now with an index. */
     fixture_maintain(&fixture);
     CU_ASSERT(fixture_size(&fixture, "00000000000000000000.index") > 0);
     for (int64_t offset = 0; offset < 300; offset++)
         CU_ASSERT(fixture_read(&fixture, offset) > offset);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 300), 300);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 301), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     fixture_fini(&fixture);
 }
 
@@ -97,6 +106,7 @@ test_read_limits(void)
     free(fixture_batch(1, 500, 1, &bytes));
     for (int i = 0; i < 4; i++)
         fixture_append(&fixture, 1, 500, 1);
+
     struct log_read_options options = {.offset = 1};
     struct log_slice slice;
     static const struct {
@@ -113,14 +123,17 @@ test_read_limits(void)
         CU_ASSERT_EQUAL(slice.bytes, cases[i].batches * bytes);
         log_slice_release(&slice);
     }
+
     options.max_bytes = 2 * bytes;
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.bytes, 2 * bytes);
     CU_ASSERT_EQUAL(slice.first_offset, 1);
     CU_ASSERT_EQUAL(slice.next_offset, 3);
+
     log_slice_release(&slice);
     CU_ASSERT_PTR_NULL(slice.file);
     log_slice_release(&slice);
+
     fixture_fini(&fixture);
 }
 
@@ -133,13 +146,16 @@ test_sizes_rejected(void)
     free(fixture_batch(1, 5000, 1, &bytes));
     fixture.options.max_message_bytes = (uint32_t)bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 5000, 1), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 5001, 1), -BUS_ERR_MESSAGE_TOO_LARGE);
+
     fixture.options.max_message_bytes = 1 << 20;
     fixture.options.segment_bytes = (uint32_t)bytes;
     log_configure(fixture.log, &fixture.options);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 5001, 1), -BUS_ERR_RECORD_LIST_TOO_LARGE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 5000, 1), 1);
+
     fixture_fini(&fixture);
 }
 
@@ -149,25 +165,30 @@ test_rolls(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     for (int i = 0; i < 106; i++) {
         CU_ASSERT_EQUAL(fixture_append(&fixture, 2, 10000, 1000 + i), 2 * i);
         if (i % 7 == 0)
             fixture_maintain(&fixture);
     }
     fixture_maintain(&fixture);
+
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT(usage.segments >= 10);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".index"), fixture_count(&fixture, ".timeindex"));
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), usage.segments + 1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 212);
+
     struct stat status;
     CU_ASSERT_EQUAL(stat(fixture_path(&fixture, first_log), &status), 0);
     CU_ASSERT(status.st_blocks * 512 < 200000 + 4096 + getpagesize());
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 212);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 212);
+
     fixture_fini(&fixture);
 }
 
@@ -182,6 +203,7 @@ test_roll_by_age(void)
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.segments, 1);
+
     fixture.options.segment_ms = 1;
     log_configure(fixture.log, &fixture.options);
     for (int64_t until_ns = deadline(); usage.segments == 1 && clock_mono_ns() < until_ns;) {
@@ -189,10 +211,13 @@ test_roll_by_age(void)
         log_usage(fixture.log, &usage);
     }
     CU_ASSERT_EQUAL(usage.segments, 2);
+
+    /* The new segment is empty, so it is not rolled. */
     fixture_maintain(&fixture);
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.segments, 2);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
+
     fixture_fini(&fixture);
 }
 
@@ -207,6 +232,7 @@ test_find_by_time(void)
         if (i == 150)
             fixture_maintain(&fixture);
     }
+
     for (int round = 0; round < 2; round++) {
         struct timestamp_offset found;
         for (int i = 0; i < 200; i++) {
@@ -216,13 +242,16 @@ test_find_by_time(void)
             CU_ASSERT_EQUAL(log_find_time(fixture.log, 10000 + 10 * i, &found), 0);
             CU_ASSERT_EQUAL(found.offset, 2 * i);
         }
+
         CU_ASSERT_EQUAL(log_find_time(fixture.log, 10000 + 10 * 199 + 1, &found), 0);
         CU_ASSERT_EQUAL(found.offset, -1);
         CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
         CU_ASSERT_EQUAL(found.offset, 398);
         CU_ASSERT_EQUAL(found.timestamp, 10000 + 10 * 199);
+
         fixture_maintain(&fixture);
     }
+
     fixture_fini(&fixture);
 }
 
@@ -237,6 +266,7 @@ test_find_time_after_late_records(void)
     for (int i = 0; i < 50; i++)
         fixture_append(&fixture, 1, 2000, 100 + i);
     fixture_maintain(&fixture);
+
     struct timestamp_offset found;
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 50, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 0);
@@ -244,12 +274,14 @@ test_find_time_after_late_records(void)
     CU_ASSERT_EQUAL(found.offset, 1);
     CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 1);
+
     int64_t start;
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, 2, &start), 0);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 120, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 22);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 5000, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
+
     fixture_fini(&fixture);
 }
 
@@ -264,6 +296,7 @@ append_times(struct storage_fixture *fixture, const int64_t *times, uint32_t cou
         struct builder_record record = {.ts = times[i], .key_bytes = -1, .value_bytes = -1};
         CU_ASSERT_EQUAL(builder_append(&builder, &record), BUILDER_OK);
     }
+
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
     CU_ASSERT_EQUAL(log_append(fixture->log, &batch, 1000, &result), LOG_APPENDED);
     builder_fini(&builder);
@@ -280,16 +313,21 @@ test_max_time_ignores_deleted_records(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     append_times(&fixture, times, 5);
     append_times(&fixture, later, 1);
+
     for (int64_t offset = 0, start; offset <= 6; offset++) {
         struct timestamp_offset found;
         CU_ASSERT_EQUAL(log_delete_records(fixture.log, offset, &start), 0);
         CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
         CU_ASSERT_EQUAL(found.offset, newest[offset]);
     }
+
     fixture_fini(&fixture);
 }
 
-/* Otherwise the replicas that the log gets later would have these records in the earlier epoch. */
+/*
+ * Recovery must find an epoch that was not saved. Otherwise the replicas that the log gets later
+ * would have its records in the earlier epoch.
+ */
 static void
 test_unsaved_epoch(void)
 {
@@ -301,21 +339,27 @@ test_unsaved_epoch(void)
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         fixture_append(&fixture, 5, 10, 1);
         fixture_maintain(&fixture);
+
         log_set_leader_epoch(fixture.log, 4);
         fixture_append(&fixture, 5, 10, 1);
         CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 10000), 0);
+
         fixture.options.leader_epoch = 4;
         for (int i = 0; i == 0 || i < reboots; i++) {
             (reboots > 0 ? fixture_reboot : fixture_restart)(&fixture);
             CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         }
+
         CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 2, &end), 0);
         CU_ASSERT_EQUAL(end.end_offset, 5);
+
         fixture_fini(&fixture);
     }
 }
 
-/* The first reboot advances the checkpoint past the new epoch, which the file must not then hide.
+/*
+ * The epoch file cannot be replaced. The first reboot advances the checkpoint past the start of the
+ * new epoch, and the stale file must not hide that epoch from the second.
  */
 static void
 test_unsavable_epoch(void)
@@ -327,17 +371,21 @@ test_unsavable_epoch(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 5, 10, 1);
     fixture_maintain(&fixture);
+
     CU_ASSERT_EQUAL_FATAL(mkdir(fixture_path(&fixture, "leader-epoch-checkpoint.new"), 0700), 0);
     log_set_leader_epoch(fixture.log, 4);
     fixture_append(&fixture, 5, 10, 1);
     fixture.options.leader_epoch = 4;
     CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 10000), 0);
+
     for (int i = 0; i < 2; i++) {
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     }
+
     CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 2, &end), 0);
     CU_ASSERT_EQUAL(end.end_offset, 5);
+
     fixture_fini(&fixture);
 }
 
@@ -351,12 +399,15 @@ test_replaced_epoch(void)
     fixture.options.leader_epoch = 3;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 5, 10, 1);
+
     FILE *file = fopen(fixture_path(&fixture, "leader-epoch-checkpoint"), "we");
     CU_ASSERT_FATAL(file && fputs("0\n1\n2 0\n", file) >= 0 && fclose(file) == 0);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 2, &end), 0);
     CU_ASSERT_EQUAL(end.end_offset, 0);
+
     fixture_fini(&fixture);
 }
 
@@ -372,6 +423,7 @@ test_epochs(void)
     log_set_leader_epoch(fixture.log, 3);
     fixture_append(&fixture, 5, 10, 1);
     log_set_leader_epoch(fixture.log, 7);
+
     for (int round = 0; round < 2; round++) {
         static const struct log_epoch_end ends[] = {
             {1, 0}, {2, 5}, {2, 5}, {4, 10}, {4, 10}, {4, 10}, {7, 10}, {-1, -1}};
@@ -381,6 +433,7 @@ test_epochs(void)
             CU_ASSERT_EQUAL(end.leader_epoch, ends[epoch - 1].leader_epoch);
             CU_ASSERT_EQUAL(end.end_offset, ends[epoch - 1].end_offset);
         }
+
         int32_t epoch;
         CU_ASSERT_EQUAL(log_find_epoch(fixture.log, 4, &epoch), 0);
         CU_ASSERT_EQUAL(epoch, 2);
@@ -389,6 +442,7 @@ test_epochs(void)
         CU_ASSERT_EQUAL(log_find_epoch(fixture.log, 10, &epoch), 0);
         CU_ASSERT_EQUAL(epoch, 7);
         CU_ASSERT_EQUAL(log_find_epoch(fixture.log, 11, &epoch), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
         fixture_maintain(&fixture);
         fixture_restart(&fixture);
         fixture.options.leader_epoch = 7;
@@ -396,6 +450,7 @@ test_epochs(void)
         if (round == 0)
             unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
     }
+
     fixture_fini(&fixture);
 }
 
@@ -410,28 +465,35 @@ test_delete_records(void)
         fixture_append(&fixture, 1, 20000, 1);
     fixture_maintain(&fixture);
     int files = fixture_count(&fixture, ".log");
+
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, 61, &start), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, -2, &start), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, 25, &start), 0);
     CU_ASSERT_EQUAL(start, 25);
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, 20, &start), 0);
     CU_ASSERT_EQUAL(start, 25);
+
     fixture_maintain(&fixture);
     CU_ASSERT(fixture_count(&fixture, ".log") < files);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 24), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 25), 60);
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 25);
+
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, 60);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 60), 60);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 60);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 60), 61);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 60);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 61);
+
     fixture_fini(&fixture);
 }
 
@@ -446,15 +508,18 @@ test_durable_and_isolation(void)
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 4);
     fixture_append(&fixture, 4, 10, 1);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 4);
+
     struct log_read_options options = {.max_bytes = 1 << 20, .isolation = LOG_READ_DURABLE};
     struct log_slice slice;
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.next_offset, 4);
     log_slice_release(&slice);
+
     options.offset = 4;
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.bytes, 0);
     log_slice_release(&slice);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 8);
@@ -462,6 +527,7 @@ test_durable_and_isolation(void)
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.next_offset, 8);
     log_slice_release(&slice);
+
     fixture_fini(&fixture);
 }
 
@@ -476,15 +542,18 @@ test_high_watermark(void)
     fixture_append(&fixture, 4, 10, 1);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).visible_offset, 0);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 0);
+
     log_set_watermarks(fixture.log, 4, 0);
     log_set_watermarks(fixture.log, 3, 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).visible_offset, 4);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 4);
+
     struct log_read_options options = {.max_bytes = 1 << 20, .isolation = LOG_READ_END};
     struct log_slice slice;
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.next_offset, 8);
     log_slice_release(&slice);
+
     fixture_fini(&fixture);
 }
 
@@ -494,6 +563,7 @@ test_attach(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     struct log_attachment reader, writer;
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_READ, &reader), 0);
     CU_ASSERT_EQUAL(reader.writers, -1);
@@ -504,6 +574,7 @@ test_attach(void)
     CU_ASSERT_EQUAL(errno, EACCES);
     CU_ASSERT_PTR_EQUAL(
         mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, reader.segments[0].fd, 0), MAP_FAILED);
+
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer), 0);
     CU_ASSERT(writer.writers >= 0);
     CU_ASSERT(writer.segments[0].writable);
@@ -512,6 +583,7 @@ test_attach(void)
     log_attachment_close(&writer);
     CU_ASSERT_EQUAL(flock(probe, LOCK_EX | LOCK_NB), 0);
     close(probe);
+
     WITH_LOCK(&fixture.log->maintenance_lock,
         CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0));
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer), 0);
@@ -519,6 +591,7 @@ test_attach(void)
     CU_ASSERT_EQUAL(writer.segments[1].seq, 1);
     CU_ASSERT_EQUAL(writer.segments[1].base_offset, -1);
     log_attachment_close(&writer);
+
     log_attachment_close(&reader);
     fixture_fini(&fixture);
 }
@@ -534,19 +607,23 @@ test_direct_writer(void)
     WITH_LOCK(&fixture.log->maintenance_lock,
         CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0));
     storage_client_open(&fixture, &mapping, NULL);
+
     int appended = 0;
     while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT(appended > 20);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, appended);
+
     CU_ASSERT_EQUAL(log_preallocate(fixture.log), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(log_flush(fixture.log, appended, deadline()), LOG_FLUSHED);
     shm_partition_fini(&mapping);
+
     fixture_maintain(&fixture);
     storage_client_open(&fixture, &mapping, NULL);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 9000), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), appended + 1);
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -561,6 +638,7 @@ test_segment_by_offset_and_number(void)
         fixture_append(&fixture, 1, 20000, 1);
         fixture_maintain(&fixture);
     }
+
     struct log_segment_query query = {.seq = -1, .offset = 15};
     struct log_segment segment;
     CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
@@ -572,24 +650,30 @@ test_segment_by_offset_and_number(void)
     batch_header_read(head, (size_t)segment.end, &header);
     CU_ASSERT(header.base_offset <= 15);
     close(segment.fd);
+
     query.offset = 31;
     CU_ASSERT_EQUAL(log_open_segment(fixture.log, &query, &segment), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+
     query = (struct log_segment_query){.seq = 0, .generation = 2};
     query.generation = fixture_bounds(&fixture).generation + 1;
     CU_ASSERT_EQUAL(
         log_open_segment(fixture.log, &query, &segment), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+
     query.generation--;
     CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
     CU_ASSERT_EQUAL(segment.seq, 0);
     CU_ASSERT_EQUAL(segment.base_offset, 0);
     CU_ASSERT_FALSE(segment.writable);
     close(segment.fd);
+
     query.access = LOG_ACCESS_WRITE;
     CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
     CU_ASSERT(segment.writable);
     close(segment.fd);
+
     query.seq = 1000;
     CU_ASSERT_EQUAL(log_open_segment(fixture.log, &query, &segment), -BUS_ERR_RESOURCE_NOT_FOUND);
+
     fixture_fini(&fixture);
 }
 
@@ -626,6 +710,7 @@ test_stall_ends_a_bias(void)
     storage_client_open(&fixture, &mapping, NULL);
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(!!(mapping.control->flags & SHM_FLAG_BIAS), bias_is_supported());
+
     if (bias_register()) {
         CU_ASSERT_EQUAL(shm_partition_bias(&mapping), 0);
         CU_ASSERT_EQUAL(shm_lock(&mapping.control->append_lock, 0), SHM_LOCK_TIMED_OUT);
@@ -634,6 +719,7 @@ test_stall_ends_a_bias(void)
         CU_ASSERT_PTR_NULL(shm_bias_enter(mapping.control, mapping.bias));
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation);
     }
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -649,12 +735,15 @@ test_evicts_a_stuck_writer(void)
     storage_client_open(&fixture, &mapping, NULL);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 100), APPEND_DONE);
     uint32_t generation = fixture_bounds(&fixture).generation;
+
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation - 1), LOG_STALL_CLEARED);
+
     struct holder holder = {.mapping = &mapping};
     pthread_barrier_init(&holder.barrier, NULL, 2);
     pthread_create(&thread, NULL, hold_lock, &holder);
     pthread_barrier_wait(&holder.barrier);
+
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_WAIT);
     int rc = LOG_STALL_WAIT;
     for (int64_t until_ns = deadline(); rc == LOG_STALL_WAIT && clock_mono_ns() < until_ns;)
@@ -663,6 +752,8 @@ test_evicts_a_stuck_writer(void)
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation + 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
+
+    /* The evicted writer continues, and tries to commit its loan. */
     pthread_barrier_wait(&holder.barrier);
     pthread_join(thread, NULL);
     pthread_barrier_destroy(&holder.barrier);
@@ -673,12 +764,15 @@ test_evicts_a_stuck_writer(void)
     CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 1);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), LOG_FLUSHED);
     shm_partition_fini(&mapping);
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
+
     fixture_fini(&fixture);
 }
 
@@ -692,11 +786,13 @@ test_flush_never_waits_for_a_client(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     storage_client_open(&fixture, &mapping, NULL);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 100), APPEND_DONE);
+
     atomic_store(&mapping.control->flush_lock, 1);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, 0), LOG_FLUSHED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 1);
     CU_ASSERT_EQUAL(atomic_load(&mapping.control->flush_lock), 0);
     CU_ASSERT_EQUAL(fixture.log->evictions, 0);
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -714,6 +810,7 @@ test_broker_append_evicts(void)
     pthread_barrier_init(&holder.barrier, NULL, 2);
     pthread_create(&thread, NULL, hold_lock, &holder);
     pthread_barrier_wait(&holder.barrier);
+
     size_t bytes;
     void *batch = fixture_batch(1, 10, 1, &bytes);
     struct append_batch append = {.bytes = batch, .size_bytes = bytes, .offset_count = 1};
@@ -725,12 +822,15 @@ test_broker_append_evicts(void)
     CU_ASSERT_EQUAL(rc, LOG_APPENDED);
     CU_ASSERT_EQUAL(result.base_offset, 0);
     free(batch);
+
     pthread_barrier_wait(&holder.barrier);
     pthread_join(thread, NULL);
     pthread_barrier_destroy(&holder.barrier);
+
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.evictions, 1);
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -745,6 +845,7 @@ test_delete(void)
     storage_client_open(&fixture, &mapping, NULL);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
     CU_ASSERT_EQUAL(log_delete(&fixture.log), 0);
     CU_ASSERT_PTR_NULL(fixture.log);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -753,8 +854,10 @@ test_delete(void)
     CU_ASSERT_EQUAL(fixture.checkpoint_count, 0);
     CU_ASSERT_EQUAL(log_remove(fixture.manager, &fixture.options), 0);
     shm_partition_fini(&mapping);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
+
     fixture_fini(&fixture);
 }
 
@@ -768,16 +871,19 @@ test_memory_topic(void)
     fixture_append(&fixture, 3, 100, 1);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 3);
     CU_ASSERT_EQUAL(fixture_size(&fixture, first_log), -1);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 3);
+
     CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 1000), 0);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 3);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
+
     CU_ASSERT_EQUAL(log_delete(&fixture.log), 0);
     fixture_fini(&fixture);
 }
@@ -802,15 +908,19 @@ test_watch(void)
     struct log_watch *handle;
     wait_init(&set);
     CU_ASSERT_EQUAL_FATAL(log_watch(fixture.log, &set, &handle), 0);
+
     wait_begin(&set);
     fixture_append(&fixture, 1, 10, 1);
     wait_sleep(&set, INT64_MAX);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 1);
+
     log_unwatch(&handle);
     CU_ASSERT_PTR_NULL(handle);
     log_unwatch(&handle);
+
     set.count = WAIT_WORDS_MAX;
     CU_ASSERT_EQUAL(log_watch(fixture.log, &set, &handle), -BUS_ERR_LIMIT_REACHED);
+
     fixture_fini(&fixture);
 }
 
@@ -819,11 +929,13 @@ test_data_dir(void)
 {
     struct storage_fixture fixture;
     fixture_init(&fixture);
+
     struct log_manager *second = NULL;
     struct log_manager_options options = {.data_dir = fixture.data_dir};
     CU_ASSERT_EQUAL(log_manager_open(&options, &second), -BUS_ERR_DATA_LOCKED);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data_dir));
     log_manager_close(&fixture.manager);
+
     static const struct {
         const char *text;
         int rc;
@@ -835,6 +947,7 @@ test_data_dir(void)
         {"shmbus-data 3\ninstance 0123456789abcdef0123456789abcdef\n", 0}};
     char path[128];
     snprintf(path, sizeof path, "%s/format", fixture.data_dir);
+
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         FILE *file = fopen(path, "w");
         fputs(cases[i].text, file);
@@ -844,6 +957,7 @@ test_data_dir(void)
             CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data_dir));
         log_manager_close(&second);
     }
+
     fixture_fini(&fixture);
 }
 
@@ -911,26 +1025,32 @@ test_stress(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     struct stress stress = {.fixture = &fixture};
     void *(*const workers[])(void *) = {
         stress_maintenance, stress_flusher, stress_waiter, stress_reader};
     pthread_t threads[4];
     for (int i = 0; i < 4; i++)
         pthread_create(&threads[i], NULL, workers[i], &stress);
+
     for (int i = 0; i < BATCHES; i++) {
         int64_t offset = -1; /* retry while maintenance is preallocating */
         for (int64_t until_ns = deadline(); offset == -1 && clock_mono_ns() < until_ns;)
             offset = fixture_append(&fixture, 1, 9000, 1000 + i);
         CU_ASSERT_EQUAL(offset, i);
     }
+
     atomic_store(&stress.done, true);
     for (int i = 0; i < 4; i++)
         pthread_join(threads[i], NULL);
+
     CU_ASSERT_EQUAL(stress.errors, 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), BATCHES);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), BATCHES);
+
     fixture_fini(&fixture);
 }
 
@@ -943,10 +1063,13 @@ test_append_to_deleted_segment(void)
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
     fixture_restart(&fixture); /* so that the segment is not mapped */
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(unlink(fixture_path(&fixture, "00000000000000000000.log")), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
+
     fixture_fini(&fixture);
 }
 

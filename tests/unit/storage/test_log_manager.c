@@ -40,15 +40,18 @@ test_untrusted_memory_dir(void)
     fixture_init(&fixture);
     struct log_options memory = fixture.options;
     memory.flags |= SHM_FLAG_MEMORY;
+
     snprintf(victim, sizeof victim, "%s/victim", fixture.data_dir);
     CU_ASSERT_EQUAL(mkdir(victim, 0700), 0);
     snprintf(path, sizeof path, "%s/t-3", victim);
     CU_ASSERT_EQUAL(mkdir(path, 0700), 0);
     snprintf(path, sizeof path, "%s/t-3/precious", victim);
     touch(path);
+
     memcpy(name, fixture.manager->shm.name, sizeof name);
     shm_remove_dir(fixture.manager->shm.fd, name);
     CU_ASSERT_EQUAL(symlink(victim, name), 0);
+
     for (int round = 0; round < 2; round++) {
         CU_ASSERT_EQUAL(log_remove(fixture.manager, &memory), 0);
         CU_ASSERT_EQUAL_FATAL(log_open(fixture.manager, &memory, &fixture.log), 0);
@@ -56,6 +59,7 @@ test_untrusted_memory_dir(void)
         CU_ASSERT_EQUAL(access(path, F_OK), 0);
         fixture_restart(&fixture);
     }
+
     CU_ASSERT_EQUAL(unlink(name), 0);
     fixture_fini(&fixture);
 }
@@ -66,22 +70,27 @@ test_untrusted_shm_object(void)
 {
     if (geteuid() != 0)
         return; /* only root can change a file's owner */
+
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
+
     struct log_attachment attachment;
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &attachment), 0);
     CU_ASSERT_EQUAL(fchown(attachment.control, 65534, 65534), 0);
     struct log_attachment another;
     CU_ASSERT_EQUAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &another), -BUS_ERR_PERMISSION);
+
     log_close(&fixture.log);
     CU_ASSERT_EQUAL(fixture_open(&fixture), -BUS_ERR_PERMISSION);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), ".ctl belongs to another user"));
+
     CU_ASSERT_EQUAL(fchown(attachment.control, 0, 0), 0);
     log_attachment_close(&attachment);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
     fixture_fini(&fixture);
 }
 
@@ -99,19 +108,23 @@ test_topic_name_reused(void)
     for (int n = 0; n < 10; n++)
         fixture_append(&fixture, 1, 10, 1);
     fixture_maintain(&fixture);
+
     fixture_reboot(&fixture);
     fixture.options.topic_id[0] = 8;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
     /* The old files must be kept: their topic may have been lost rather than deleted. */
     snprintf(stray, sizeof stray,
         "%s/stray/07070700000000000000000000000000-3/00000000000000000000.log", fixture.data_dir);
     CU_ASSERT_EQUAL(access(stray, F_OK), 0);
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
     /* Deleting one topic must not remove the files of the other. */
     log_close(&fixture.log);
     fixture.options.topic_id[0] = 9;
@@ -119,6 +132,7 @@ test_topic_name_reused(void)
     fixture.options.topic_id[0] = 8;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
     fixture_fini(&fixture);
 }
 
@@ -131,16 +145,19 @@ test_partition_metadata(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
+
     int fd = open(fixture_path(&fixture, "partition.metadata"), O_RDWR);
     CU_ASSERT_FATAL(fd >= 0);
     CU_ASSERT(read(fd, text, sizeof text - 1) > 0);
     CU_ASSERT_STRING_EQUAL(text, "version: 0\ntopic_id: BwcHAAAAAAAAAAAAAAAAAA");
+
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
     close(fd);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
     CU_ASSERT(fixture_size(&fixture, "partition.metadata") > 0);
+
     fixture_fini(&fixture);
 }
 
@@ -176,23 +193,30 @@ test_quarantine_expires(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
+    /* A quarantined file is kept for a week, which is 168 hours. */
     create_quarantined(&fixture, 0, 16, 167);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 16);
     create_quarantined(&fixture, 0, 3, 169);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 13);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "00000000000000000002.log.cut"), -1);
+
     /* With too many files, the oldest are deleted, but none younger than a day. */
     create_quarantined(&fixture, 20, 4, 25);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 16);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "00000000000000000003.log.cut"), -1);
     create_quarantined(&fixture, 30, 20, 23);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 20);
+
+    /* Beyond 64 files, even recent ones are deleted. */
     create_quarantined(&fixture, 100, 50, 1);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 64);
+
     /* Unrelated files are not touched. */
     touch(fixture_path(&fixture, "notes.txt"));
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 64);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "notes.txt"), 0);
+
     fixture_fini(&fixture);
 }
 
@@ -211,6 +235,7 @@ test_quarantine_and_the_clock(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     create_quarantined(&fixture, 0, 20, 300 * 24);
+
     fixture.manager->options.clock.read = read_after_jump;
     for (int round = 0; round < 2; round++) {
         fixture.log->maintenance.prune_due_ms = 0; /* make pruning due */
@@ -218,6 +243,7 @@ test_quarantine_and_the_clock(void)
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), round == 0 ? 20 : 0);
         fixture.manager->options.clock.read = NULL;
     }
+
     fixture_fini(&fixture);
 }
 
@@ -236,8 +262,10 @@ test_quarantine_by_size(void)
         close(fd);
     }
     create_quarantined(&fixture, 0, 2, 48);
+
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 1);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "00000000000000000001.log.cut"), 550 << 20);
+
     fixture_fini(&fixture);
 }
 
@@ -248,6 +276,7 @@ test_quarantine_twice(void)
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     for (int round = 1; round <= 3; round++) {
         for (int n = 0; n < 5; n++)
             fixture_append(&fixture, 1, 500, 1);
@@ -257,6 +286,7 @@ test_quarantine_twice(void)
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), round);
     }
     CU_ASSERT(fixture_size(&fixture, "00000000000000000000.log.3.cut") > 2000);
+
     fixture_fini(&fixture);
 }
 
@@ -269,6 +299,7 @@ test_nothing_to_quarantine(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 500, 1);
     fixture_maintain(&fixture);
+
     struct shm_control *control = fixture_control(&fixture);
     atomic_store(&control->state, SHM_STATE_FENCED);
     munmap(control, SHM_PAGE_BYTES);
@@ -278,11 +309,13 @@ test_nothing_to_quarantine(void)
     int fd = open(next, O_WRONLY);
     CU_ASSERT_EQUAL(fallocate(fd, 0, 0, 1 << 20), 0);
     close(fd);
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), 0);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "00000000000000000007.log"), -1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
     fixture_fini(&fixture);
 }
 
@@ -294,11 +327,15 @@ test_maintenance_busy(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(pthread_mutex_lock(&fixture.log->maintenance_lock), 0);
+
+    /* Once the preallocated space is used up, the append returns -1 (busy). */
     int64_t offset = 0;
     for (int n = 0; n < 20 && offset == n; n++)
         offset = fixture_append(&fixture, 1, 20000, 1) + 1;
     CU_ASSERT_EQUAL(offset, 0);
     CU_ASSERT_EQUAL(log_preallocate(fixture.log), 0);
+
+    /* A stalled writer is not evicted until maintenance releases the lock. */
     struct shm_control *control = fixture_control(&fixture);
     uint32_t generation = fixture_bounds(&fixture).generation;
     atomic_store(&control->append_lock, 1);
@@ -307,11 +344,13 @@ test_maintenance_busy(void)
     while (rc == LOG_STALL_WAIT && clock_mono_ms() < until_ms)
         rc = log_check_stall(fixture.log, generation);
     CU_ASSERT_EQUAL(rc, LOG_STALL_WAIT);
+
     CU_ASSERT_EQUAL(pthread_mutex_unlock(&fixture.log->maintenance_lock), 0);
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_EVICTED);
     munmap(control, SHM_PAGE_BYTES);
     CU_ASSERT(fixture_append(&fixture, 1, 20000, 1) > 0);
     fixture_maintain(&fixture);
+
     fixture_fini(&fixture);
 }
 
@@ -327,11 +366,14 @@ test_waiter_never_retries(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 3; n++)
         CU_ASSERT(fixture_append(&fixture, 1, 20000, 1) >= 0);
+
     CU_ASSERT_EQUAL(pthread_mutex_lock(&fixture.log->maintenance_lock), 0);
     CU_ASSERT_EQUAL(log_try_preallocate(fixture.log, 1), LOG_PREALLOC_BUSY);
     CU_ASSERT_EQUAL(pthread_mutex_unlock(&fixture.log->maintenance_lock), 0);
+
     fixture_maintain(&fixture);
     CU_ASSERT(fixture_size(&fixture, "00000000000000000000.index") > 0);
+
     fixture_fini(&fixture);
 }
 
@@ -346,13 +388,16 @@ test_spare_creation_fails(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     snprintf(path, sizeof path, "%s/spare-1.log", fixture.log->dir);
     CU_ASSERT_EQUAL(mkdir(path, 0700), 0);
+
     int64_t count = 0;
     while (fixture_append(&fixture, 1, 20000, 1) == count)
         count++;
     CU_ASSERT(count > 95);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "spare-1.log"));
+
     CU_ASSERT_EQUAL(rmdir(path), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 20000, 1), count);
+
     fixture_fini(&fixture);
 }
 

@@ -94,11 +94,13 @@ test_step(void)
         {2, MINUTE_MS + 1, 64, 1},
         {1, MINUTE_MS + 1, 64, 1},
     };
+
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++)
         CU_ASSERT_EQUAL(prealloc_next_step(cases[i].step * MIB, cases[i].lasted_ms, MIB,
                             cases[i].configured * MIB) /
                             MIB,
             cases[i].next);
+
     CU_ASSERT_EQUAL(prealloc_next_step(65536, 1000, 65536, 65536), 65536);
     CU_ASSERT_EQUAL(prealloc_next_step(65536, MINUTE_MS + 1, 65536, 65536), 65536);
 }
@@ -109,14 +111,17 @@ test_small_log(void)
     struct shm_partition mapping;
     set_up();
     int wakeups = fixture.wakeups;
+
     storage_client_open(&fixture, &mapping, NULL);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 3), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 1);
     CU_ASSERT_EQUAL(fixture.wakeups, wakeups);
     CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
+
     fixture_maintain(&fixture);
     CU_ASSERT(allocated_bytes(segment_name) <= MIB + 65536);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 1);
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -127,10 +132,13 @@ test_grows_with_need(void)
     set_up();
     write_fast(MIB / 4);
     CU_ASSERT(bytes_ahead() <= MIB);
+
     write_fast(MIB);
     CU_ASSERT(bytes_ahead() > MIB && bytes_ahead() <= 16 * MIB);
+
     write_fast(16 * MIB);
     CU_ASSERT(bytes_ahead() >= CONFIGURED / 2);
+
     fixture_fini(&fixture);
 }
 
@@ -140,17 +148,21 @@ test_writers_request_space(void)
 {
     set_up();
     int wakeups = fixture.wakeups;
+
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), 1);
     CU_ASSERT_EQUAL(fixture.wakeups, wakeups);
+
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), 2);
     CU_ASSERT_EQUAL(fixture.wakeups, wakeups + 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 3);
     CU_ASSERT_EQUAL(fixture.wakeups, wakeups + 1);
     CU_ASSERT(log_needs_maintenance(fixture.log));
+
     fixture_maintain(&fixture);
     CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
     CU_ASSERT(bytes_ahead() > MIB);
+
     fixture_fini(&fixture);
 }
 
@@ -161,12 +173,15 @@ test_early_request(void)
     set_up();
     _Atomic uint32_t *request_word = &fixture.log->generation->mapping.control->prealloc_trigger;
     WITH_LOCK(&fixture.log->mutex, prealloc_add_writer(fixture.log));
+
     atomic_store(request_word, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 0);
     CU_ASSERT_EQUAL(atomic_load(request_word), SHM_PREALLOC_REQUESTED);
     CU_ASSERT(log_needs_maintenance(fixture.log));
+
     fixture_maintain(&fixture);
     CU_ASSERT(atomic_load(request_word) < MIB);
+
     fixture_fini(&fixture);
 }
 
@@ -179,14 +194,17 @@ test_large_batch(void)
     storage_client_open(&fixture, &mapping, NULL);
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(storage_client_append(&mapping, RECORD_BYTES), APPEND_DONE);
+
     fixture_disk.full = true;
     fixture_maintain(&fixture);
     fixture_disk.full = false;
     CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
+
     CU_ASSERT_EQUAL(storage_client_append(&mapping, MIB / 2 - 1000), APPEND_NO_SPACE);
     CU_ASSERT(log_needs_maintenance(fixture.log));
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, MIB / 2 - 1000), APPEND_DONE);
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -196,12 +214,14 @@ static void
 test_largest_batch(void)
 {
     set_up_for(3 * MIB);
+
     for (int i = 0; i < 60; i++) {
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, 90000, 1) >= 0);
         backdate_step(20000);
         fixture_maintain(&fixture);
         CU_ASSERT(bytes_ahead() >= 3 * MIB);
     }
+
     fixture_fini(&fixture);
 }
 
@@ -223,12 +243,14 @@ test_quiet_log_among_many(void)
     struct shm_partition mapping;
     set_up_among_many(&mapping);
     CU_ASSERT_EQUAL(bytes_ahead(), 32 * 1024);
+
     for (int i = 0; i < 40; i++) {
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 1000), APPEND_DONE);
         backdate_step(20000);
         CU_ASSERT_EQUAL(log_preallocate(fixture.log), 0);
         CU_ASSERT(bytes_ahead() >= 16 * 1024 && bytes_ahead() <= 96 * 1024);
     }
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -242,16 +264,19 @@ test_burst_among_many(void)
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 3), APPEND_DONE);
     fixture_maintain(&fixture);
     backdate_step(MINUTE_MS + 1000);
+
     CU_ASSERT_EQUAL(storage_client_append(&mapping, BYTES), APPEND_NO_SPACE);
     fixture_maintain(&fixture);
     CU_ASSERT(bytes_ahead() >= MIB);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, BYTES), APPEND_DONE);
+
     for (int minutes = 0; minutes < 5; minutes++) {
         backdate_step(MINUTE_MS + 1000);
         fixture_maintain(&fixture);
     }
     CU_ASSERT(bytes_ahead() < 3 * BYTES);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, BYTES), APPEND_DONE);
+
     shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
@@ -266,11 +291,14 @@ test_restart(void)
     write_fast(16 * MIB);
     storage_client_open(&fixture, &mapping, &writers);
     int64_t before = bytes_ahead();
+
     log_close(&fixture.log);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_maintain(&fixture);
+
     CU_ASSERT(bytes_ahead() >= before);
     CU_ASSERT(fixture.log->prealloc->step > 16 * MIB);
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -283,15 +311,18 @@ test_idle_log(void)
     write_fast(16 * MIB);
     int64_t records = fixture_bounds(&fixture).end_offset;
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
+
     for (int minutes = 0; minutes < 5; minutes++) {
         backdate_step(MINUTE_MS + 1000);
         fixture_maintain(&fixture);
     }
     CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
+
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), records);
     write_fast(4 * MIB);
     CU_ASSERT(bytes_ahead() > MIB);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), fixture_bounds(&fixture).end_offset);
+
     fixture_fini(&fixture);
 }
 
@@ -301,10 +332,12 @@ test_idle_log_with_a_writer(void)
 {
     set_up();
     write_fast(16 * MIB);
+
     atomic_store(&fixture.log->generation->mapping.control->append_lock, 1);
     backdate_step(MINUTE_MS + 1000);
     fixture_maintain(&fixture);
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
+
     atomic_store(&fixture.log->generation->mapping.control->append_lock, 0);
     fixture_fini(&fixture);
 }
@@ -317,17 +350,21 @@ test_closed_log(void)
     set_up();
     write_fast(16 * MIB);
     storage_client_open(&fixture, &mapping, &writers);
+
     log_close(&fixture.log);
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, RECORD_BYTES), APPEND_DONE);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     shm_partition_fini(&mapping);
     close(writers);
     log_close(&fixture.log);
     CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     write_fast(4 * MIB);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), fixture_bounds(&fixture).end_offset);
+
     fixture_fini(&fixture);
 }
 
@@ -337,12 +374,15 @@ test_after_a_reboot(void)
     set_up();
     write_fast(16 * MIB);
     int64_t records = fixture_bounds(&fixture).end_offset;
+
     atomic_store(&fixture.log->generation->mapping.control->append_lock, 1); /* as in a crash */
     fixture_reboot(&fixture);
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), records);
+
     fixture_fini(&fixture);
 }
 
@@ -353,20 +393,24 @@ test_spare(void)
     fixture.options.segment_bytes = fixture.options.preallocate_bytes = 8 * MIB;
     fixture.options.max_message_bytes = MIB;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     while (fixture.log->end_position + RECORD_BYTES < 3 * MIB) {
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
         backdate_step(20000);
         fixture_maintain(&fixture);
     }
     CU_ASSERT_PTR_NULL(fixture.log->spare);
+
     while (fixture.log->end_position < 4 * MIB)
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
     CU_ASSERT(log_needs_maintenance(fixture.log));
     fixture_maintain(&fixture);
     CU_ASSERT_PTR_NOT_NULL(fixture.log->spare);
     CU_ASSERT(fixture.log->spare->allocated < 4 * MIB);
+
     write_fast(MIB);
     CU_ASSERT_EQUAL(fixture.log->spare->allocated, fixture.log->prealloc->step);
+
     fixture_fini(&fixture);
 }
 
@@ -383,15 +427,18 @@ test_full_disk_uses_spare(void)
         backdate_step(20000);
         fixture_maintain(&fixture);
     }
+
     fixture_disk.full = true;
     int64_t rc = 0;
     for (int i = 0; i < 100 && rc != -BUS_ERR_DISK_FULL; i++) {
         rc = fixture_append(&fixture, 1, RECORD_BYTES, 1);
         fixture_maintain(&fixture);
     }
+
     CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
     CU_ASSERT_EQUAL(fixture.log->count, 2);
     CU_ASSERT(fixture.log->end_position > 0 && bytes_ahead() < RECORD_BYTES);
+
     fixture_disk.full = false;
     fixture_fini(&fixture);
 }
@@ -406,12 +453,16 @@ test_found_full(void)
     log_close(&fixture.log);
     while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 9000), APPEND_NO_SPACE);
     CU_ASSERT(log_needs_maintenance(fixture.log));
+
     fixture_maintain(&fixture);
+    /* The writer now finds a spare, but this test's client cannot request its file from busd. */
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 9000), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 9000, 1), appended);
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -425,9 +476,11 @@ test_nearly_full_disk(void)
     fixture_disk.fallocate_limit = 400 * 1024;
     write_fast(3 * MIB);
     CU_ASSERT_FALSE(fixture.log->prealloc->disk_full);
+
     fixture_disk.fallocate_limit = 0;
     write_fast(4 * MIB);
     CU_ASSERT(bytes_ahead() > MIB);
+
     fixture_fini(&fixture);
 }
 
@@ -446,12 +499,15 @@ test_shortage_ends_without_writers(void)
 {
     set_up();
     CU_ASSERT_FALSE(lacks_space(INT64_MAX));
+
     fixture.log->prealloc->disk_full = true;
     CU_ASSERT(lacks_space(INT64_MAX));
     CU_ASSERT_FALSE(lacks_space(0));
+
     fixture_fini(&fixture);
 }
 
+/* Returns the MiB granted to a request for 8 MiB, on a disk with a reserve of 16 MiB. */
 static int64_t
 grant_mib(int64_t available_mib, enum space_use use, int64_t min_mib)
 {
@@ -468,8 +524,10 @@ test_grants(void)
     CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 1), 3);
     CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 6), 6);
     CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 7), 0);
+
     CU_ASSERT_EQUAL(grant_mib(-3, SPACE_DERIVED, 1), 1);
     CU_ASSERT_EQUAL(grant_mib(-4, SPACE_DERIVED, 1), 0);
+
     CU_ASSERT_EQUAL(grant_mib(-14, SPACE_PROGRESS, 1), 1);
     CU_ASSERT_EQUAL(grant_mib(-15, SPACE_PROGRESS, 1), 0);
 }
@@ -482,9 +540,12 @@ test_time_until_full(void)
     space_set_limit(space, 16 * MIB);
     struct space_status earlier = space_read(space);
     CU_ASSERT_EQUAL(earlier.full_in_ms, -1);
+
+    /* A quarter of the space was used in 100 minutes, so the remainder lasts 300. */
     earlier.available += earlier.available / 3;
     space_add_sample(space, &earlier, clock_mono_ms() - 100 * MINUTE_MS);
     CU_ASSERT_EQUAL((space_read(space).full_in_ms / MINUTE_MS + 50) / 100, 3);
+
     fixture_fini(&fixture);
 }
 
@@ -497,10 +558,13 @@ test_wait_for_early_deletion(void)
     log->prealloc->disk_full = true;
     log->prealloc->full_since_ms = clock_mono_ms() - MINUTE_MS;
     WITH_LOCK(&log->mutex, CU_ASSERT_FALSE(prealloc_awaits_space(log)));
+
     log->manager->reclaim.deleted_ms = clock_mono_ms();
     WITH_LOCK(&log->mutex, CU_ASSERT_TRUE(prealloc_awaits_space(log)));
+
     log->manager->reclaim.cannot_delete = true;
     WITH_LOCK(&log->mutex, CU_ASSERT_FALSE(prealloc_awaits_space(log)));
+
     fixture_fini(&fixture);
 }
 

@@ -46,6 +46,7 @@ apply_range(void *context, struct log *log, const struct scanned_range *range)
     CU_ASSERT(range->from < range->next_offset);
     if (range->from > state->scanned || range->next_offset <= state->scanned)
         return;
+
     state->scanned = range->next_offset;
     if (range->batch)
         state->reported[range->batch->base_offset] = range->batch->producer_id + 1;
@@ -59,6 +60,7 @@ persist(void *context, struct log *log, int64_t offset)
     CU_ASSERT(state->scanned >= offset);
     if (state->persist_error)
         return err_set(state->persist_error, "planted");
+
     state->persisted = state->scanned;
     state->persist_calls++;
     return 0;
@@ -79,12 +81,14 @@ set_up(uint64_t seed, bool compacted)
 {
     memset(&spy, 0, sizeof spy);
     cleaner_fixture_init(&fixture, seed);
+
     fixture.producer_ops = (struct producer_state_ops){.scanned_offset = scanned_offset,
         .apply = apply_range,
         .persist = persist,
         .context = &spy};
     log_manager_set_producer_ops(fixture.storage.manager, &fixture.producer_ops);
     log_manager_set_loss_handler(fixture.storage.manager, count_loss, &spy);
+
     fixture.cleanup.compact = compacted;
     fixture.cleanup.delete_enabled = !compacted;
     if (!compacted)
@@ -146,12 +150,14 @@ run_history(uint64_t seed)
         else
             append((int64_t)cleaner_fixture_random(&fixture, 4) - 1);
     }
+
     /* If the older segments were indexed last, the scan continues with the next append. */
     cleaner_fixture_maintain(&fixture);
     append(1);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(spy.scanned, fixture.count);
     check_reported();
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -169,15 +175,18 @@ test_retention(void)
     for (int i = 0; i < 100; i++)
         append(i % 3);
     cleaner_fixture_maintain(&fixture);
+
     fixture.cleanup.retention_bytes = 0;
     fixture.storage.options.cleanup = fixture.cleanup;
     log_configure(fixture.storage.log, &fixture.storage.options);
     fixture.storage.log->maintenance.retention_checked_ms = -1;
     cleaner_fixture_maintain(&fixture);
+
     int64_t start = fixture_bounds(&fixture.storage).start_offset;
     CU_ASSERT(start > 0);
     CU_ASSERT(spy.persisted >= start);
     check_reported();
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -189,6 +198,7 @@ test_failed_save(void)
     for (int i = 0; i < 100; i++)
         append(i % 3);
     cleaner_fixture_maintain(&fixture);
+
     spy.persist_error = BUS_ERR_KAFKA_STORAGE_ERROR;
     fixture.cleanup.retention_bytes = 0;
     fixture.storage.options.cleanup = fixture.cleanup;
@@ -199,10 +209,13 @@ test_failed_save(void)
         log_delete_records(fixture.storage.log, -1, &start), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(start, 0);
     CU_ASSERT_EQUAL(spy.reported_losses, 0);
+
+    /* On a full disk the records are deleted anyway, and the loss is reported. */
     spy.persist_error = BUS_ERR_DISK_FULL;
     CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, fixture.count);
     CU_ASSERT_EQUAL(spy.reported_losses, 1);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -214,10 +227,13 @@ test_corruption(void)
     for (int i = 0; i < 10; i++)
         append(i);
     cleaner_fixture_maintain(&fixture);
+
     fixture_corrupt(&fixture.storage, "00000000000000000000.log", 4, 10);
     spy.scanned = spy.expected[0] = 0;
     memset(spy.reported, 0, sizeof spy.reported);
+
     CU_ASSERT_EQUAL(remove_below(-1), fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -248,9 +264,11 @@ check_flipped_header(int64_t at, bool is_replicated)
     } else {
         spy.expected[offset] = 0;
     }
+
     flip_bit(position);
     cleaner_fixture_maintain(&fixture);
     cleaner_fixture_maintain(&fixture); /* continues where the indexer has stopped */
+
     if (is_replicated) {
         WITH_LOCK(&fixture.storage.log->maintenance_lock,
             CU_ASSERT_EQUAL(
@@ -260,8 +278,10 @@ check_flipped_header(int64_t at, bool is_replicated)
         flip_bit(position);
         cleaner_fixture_maintain(&fixture);
     }
+
     CU_ASSERT_EQUAL(spy.scanned, fixture.count);
     check_reported();
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -285,17 +305,21 @@ test_unreadable(void)
     for (int i = 0; i < 100; i++)
         append(1 + i % 3);
     cleaner_fixture_maintain(&fixture);
+
     int64_t second = fixture.storage.log->segments[1]->base_offset;
     int64_t third = fixture.storage.log->segments[2]->base_offset;
     char name[64];
     snprintf(name, sizeof name, "%020" PRId64 ".log", second);
     CU_ASSERT_EQUAL_FATAL(stat(fixture_path(&fixture.storage, name), &status), 0);
+
     spy.scanned = 0;
     memset(spy.reported, 0, sizeof spy.reported);
     memset(&spy.expected[second], 0, (size_t)(third - second) * sizeof spy.expected[0]);
     fixture_disk.bad_inode = status.st_ino;
+
     CU_ASSERT_EQUAL(remove_below(-1), fixture.count);
     CU_ASSERT_EQUAL(spy.reported_losses, 1);
+
     fixture_disk.bad_inode = 0;
     cleaner_fixture_fini(&fixture);
 }
@@ -310,10 +334,12 @@ test_gaps(void)
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_enable(&fixture, true);
     CU_ASSERT(cleaner_fixture_run(&fixture) > 0);
+
     spy.scanned = 0;
     cleaner_fixture_restart(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(spy.scanned, fixture.count);
+
     cleaner_fixture_fini(&fixture);
 }
 

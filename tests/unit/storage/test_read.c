@@ -36,6 +36,7 @@ set_up(void)
     size_t bytes;
     free(fixture_batch(1, VALUE_BYTES, 1, &bytes));
     size = (int64_t)bytes;
+
     fixture_init(&fixture);
     fixture.options.segment_bytes = SEGMENT_BYTES;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -49,6 +50,7 @@ expect_slice(struct log_read_options options, int64_t end)
     struct log_slice slice;
     fixture_disk.bytes_read = 0;
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
+
     CU_ASSERT_EQUAL(slice.position, options.offset * size);
     CU_ASSERT_EQUAL((int64_t)slice.bytes, (end - options.offset) * size);
     CU_ASSERT_EQUAL(slice.next_offset, end);
@@ -68,8 +70,10 @@ test_to_the_end(void)
     set_up();
     CU_ASSERT(expect_slice(read_options(0, BATCHES * size), BATCHES) < FEW_BYTES);
     expect_slice(read_options(0, BATCHES * size - 1), BATCHES - 1);
+
     append(100);
     CU_ASSERT(expect_slice(read_options(BATCHES, INT64_MAX), BATCHES + 100) < FEW_BYTES);
+
     fixture_fini(&fixture);
 }
 
@@ -79,8 +83,10 @@ test_closed_segment(void)
     set_up();
     int64_t per_segment = SEGMENT_BYTES / size;
     append((int)per_segment);
+
     CU_ASSERT(expect_slice(read_options(0, INT64_MAX), per_segment) < FEW_BYTES);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, per_segment), BATCHES + per_segment);
+
     fixture_fini(&fixture);
 }
 
@@ -97,11 +103,13 @@ test_max_bytes(void)
 {
     set_up();
     index_and_verify(BATCHES);
+
     for (int64_t count = 1000; count < 1020; count++) {
         CU_ASSERT(expect_slice(read_options(77, count * size - 1), 77 + count - 1) < FEW_BYTES);
         CU_ASSERT(expect_slice(read_options(77, count * size), 77 + count) < FEW_BYTES);
         CU_ASSERT(expect_slice(read_options(77, count * size + 1), 77 + count) < FEW_BYTES);
     }
+
     fixture_fini(&fixture);
 }
 
@@ -134,10 +142,12 @@ test_unverified(void)
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_corrupt(&fixture, first_log, 1500 * size + 200, 4);
+
     CU_ASSERT(expect_slice(read_options(0, 1000 * size), 1000) >= 1000 * size);
     expect_slice(read_options(1501, INT64_MAX), BATCHES);
     expect_slice(read_options(0, INT64_MAX), 1500);
     CU_ASSERT(expect_slice(read_options(0, 1400 * size), 1400) < FEW_BYTES);
+
     fixture_fini(&fixture);
 }
 
@@ -161,9 +171,11 @@ test_wrong_index(void)
     set_up_partly_durable();
     shift_index(1);
     expect_slice(read_options(0, 1000 * size), 1000);
+
     /* Now the entries point to real but later batches, some of them beyond the read limit. */
     shift_index(100 * size - 1);
     expect_slice(durable, BATCHES);
+
     fixture_fini(&fixture);
 }
 
@@ -174,9 +186,11 @@ test_truncated_file(void)
     struct log_read_options all = read_options(0, INT64_MAX);
     set_up();
     index_and_verify(BATCHES);
+
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 1000 * size), 0);
     CU_ASSERT_EQUAL(log_read(fixture.log, &all, &slice), LOG_READ_OK);
     CU_ASSERT(slice.bytes > 0 && (int64_t)slice.bytes <= 1000 * size);
+
     log_slice_release(&slice);
     fixture_fini(&fixture);
 }

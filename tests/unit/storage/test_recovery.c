@@ -40,22 +40,27 @@ test_restart_adopts_generation(void)
     storage_client_start(&fixture, &mapping, &writers);
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
+    /* Without busd, the client fills the segment and the spare. */
     log_close(&fixture.log);
     int appended = 1;
     while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT_EQUAL(shm_flush(&mapping, appended, deadline()), FLUSH_DONE);
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, appended);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, appended);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended + 1);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 3);
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -75,13 +80,16 @@ test_reboot_takes_the_activated_spare(void)
     shm_partition_fini(&mapping);
     close(writers);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "spare-1.log") > 0, 1);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_size(&fixture, "spare-1.log"), -1);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, appended);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, appended);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), appended);
+
     fixture_fini(&fixture);
 }
 
@@ -113,12 +121,15 @@ test_rewrites_for_next_writer(void)
         struct shm_partition first, second;
         storage_client_start(&fixture, &first, NULL);
         CU_ASSERT_EQUAL(storage_client_append(&first, 9000), APPEND_DONE);
+
         first.control->unfinished_flushes = state == BUSD_FLUSH ? 1 << 20 : state != NO_FLUSH;
         first.control->flush_lock = state == BUSD_FLUSH || state == CLIENT_HOLDS_LOCK;
         fixture.log->segments[0]->watches_writeback = false;
+
         fixture_disk.written_max = 0;
         storage_client_open(&fixture, &second, NULL);
         CU_ASSERT_EQUAL(fixture_disk.written_max == batch_size(9000), state >= CLIENT_DEAD);
+
         shm_partition_fini(&first);
         shm_partition_fini(&second);
         fixture_fini(&fixture);
@@ -135,10 +146,12 @@ test_rewrites_after_unfinished_flush(void)
         int writers;
         storage_client_start(&fixture, &mapping, &writers);
         CU_ASSERT_EQUAL(storage_client_append(&mapping, VALUE_BYTES), APPEND_DONE);
+
         flushed_control = mapping.control;
         fixture_disk.on_flush = event == FINISHED ? NULL : leave_flush_unfinished;
         CU_ASSERT_EQUAL(shm_flush_nowait(&mapping, 1), FLUSH_DONE);
         mapping.control->durable_offset = 0;
+
         if (event == EVICTION) {
             pthread_mutex_lock(&fixture.log->maintenance_lock);
             pthread_mutex_lock(&fixture.log->mutex);
@@ -150,14 +163,17 @@ test_rewrites_after_unfinished_flush(void)
             memset(mapping.control, 0, sizeof *mapping.control);
         else
             fixture_restart(&fixture);
+
         fixture_disk.written_max = 0;
         if (event == REBUILD)
             fixture_maintain(&fixture);
         else
             CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
         CU_ASSERT_EQUAL(fixture_disk.written_max == batch_size(VALUE_BYTES), event != FINISHED);
         CU_ASSERT(event == REBUILD || fixture.log->segments[0]->watches_writeback);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
+
         shm_partition_fini(&mapping);
         close(writers);
         fixture_fini(&fixture);
@@ -176,15 +192,18 @@ test_truncates_torn_tail(void)
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         for (int n = 0; n < 10; n++)
             fixture_append(&fixture, 1, 500, 1);
+
         fixture_tear(&fixture, first_log, positions[i]);
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 7);
         CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, first_log, 7 * bytes), -1);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 500, 1), 7);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 8);
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 8);
+
         fixture_fini(&fixture);
     }
 }
@@ -197,15 +216,18 @@ check_kept(struct storage_fixture *fixture, int64_t lost_offset, int64_t lost_en
     struct log_faults faults;
     fixture_reboot(fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(fixture), 0);
+
     log_faults(fixture->log, &faults);
     CU_ASSERT_EQUAL(faults.lost_offset, lost_offset);
     CU_ASSERT_EQUAL(faults.lost_end_offset, lost_end_offset);
     if (lost_end_offset > 0)
         CU_ASSERT_EQUAL(fixture_read(fixture, lost_offset), -BUS_ERR_CORRUPT_MESSAGE);
+
     fixture_maintain(fixture);
     CU_ASSERT_EQUAL(fixture_append(fixture, 1, 500, 1), end_offset);
     fixture_maintain(fixture);
     CU_ASSERT_EQUAL(fixture_read_all(fixture, lost_end_offset), end_offset + 1);
+
     fixture_fini(fixture);
 }
 
@@ -242,6 +264,7 @@ test_keeps_batches_after_corruption(void)
         open_with_batches(&fixture, 4, 500);
         fixture_corrupt(&fixture, first_log, bytes + fields[i], 1);
         check_kept(&fixture, 1, 2, 4);
+
         open_with_batches(&fixture, 4, 500);
         fixture_corrupt(&fixture, first_log, bytes + fields[i], (size_t)bytes + 20);
         check_kept(&fixture, 1, 3, 4);
@@ -262,11 +285,13 @@ test_scans_from_the_checkpoint_only(void)
     CU_ASSERT_EQUAL(fixture.checkpoints[0].position, 20 * bytes);
     for (int n = 0; n < 5; n++)
         fixture_append(&fixture, 1, 500, 1);
+
     /* Corrupt one body and one header before the checkpoint, where recovery never truncates. */
     fixture_corrupt(&fixture, first_log, 5 * bytes + 100, 1);
     fixture_corrupt(&fixture, first_log, 10 * bytes + 16, 1);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 25);
     for (int round = 0; round < 2; round++) {
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), -BUS_ERR_CORRUPT_MESSAGE);
@@ -275,11 +300,13 @@ test_scans_from_the_checkpoint_only(void)
         CU_ASSERT_EQUAL(fixture_read(&fixture, 6), 10);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 10), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 12), 25);
+
         struct timestamp_offset found;
         CU_ASSERT_EQUAL(log_find_time(fixture.log, 1, &found), 0);
         CU_ASSERT_EQUAL(found.offset, 0);
         fixture_maintain(&fixture);
     }
+
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 25);
     fixture_fini(&fixture);
 }
@@ -294,17 +321,20 @@ test_segments_that_do_not_continue(void)
         fixture_append(&fixture, 1, 20000, 1);
     fixture_maintain(&fixture);
     int files = fixture_count(&fixture, ".log");
+
     fixture.checkpoints[0] =
         (struct log_checkpoint){.topic_id = {7, 7, 7}, .partition = 3, .generation = 5};
     fixture.checkpoint_count = 1;
     fixture_tear(&fixture, first_log, 170 * 512); /* in batch 4 */
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
     /* The later segments and the rest of the first one are quarantined; the spare is not. */
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), files - 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 20000, 1), 4);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 5);
+
     fixture_fini(&fixture);
 }
 
@@ -318,13 +348,16 @@ test_missing_files(void)
         fixture_append(&fixture, 1, 20000, 1);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
     unlink(fixture_path(&fixture, first_log));
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     /* Offsets are never reused. */
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 5);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 5);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 5), 6);
+
     fixture_fini(&fixture);
 }
 
@@ -335,13 +368,16 @@ test_deleted_while_open(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 3, 10, 1), 0);
+
     CU_ASSERT_EQUAL(files_remove_dir(fixture.log->dir), 0);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 3);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 3), 4);
+
     fixture_fini(&fixture);
 }
 
@@ -358,19 +394,22 @@ test_lost_end_of_segment(void)
             fixture_maintain(&fixture);
         }
         CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 0), 0);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 0), -BUS_ERR_LEADER_NOT_AVAILABLE);
+
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 0), -BUS_ERR_OFFSET_OUT_OF_RANGE);
         CU_ASSERT_EQUAL(
             fixture_bounds(&fixture).start_offset, fixture.log->segments[1]->base_offset);
+
         fixture_fini(&fixture);
     }
 }
 
-/* The file has its new name, but a power loss could still undo that. */
+/* The epoch file has been renamed into place, but a power loss could still undo the rename. */
 static void
 test_unflushed_epochs(void)
 {
@@ -380,17 +419,21 @@ test_unflushed_epochs(void)
     fixture_append(&fixture, 1, 10, 1);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
     fixture.options.leader_epoch++;
     log_configure(fixture.log, &fixture.options);
     fixture_append(&fixture, 1, 10, 1);
     fixture_disk.dir_sync_fails = true;
     (void)log_manager_maintain(fixture.manager, true);
     fixture_disk.dir_sync_fails = false;
+
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     WITH_LOCK(&fixture.log->mutex, CU_ASSERT_FALSE(epochs_allow_checkpoint(fixture.log)));
+
     fixture_maintain(&fixture);
     WITH_LOCK(&fixture.log->mutex, CU_ASSERT(epochs_allow_checkpoint(fixture.log)));
+
     fixture_fini(&fixture);
 }
 
@@ -405,14 +448,18 @@ test_writers_of_a_lost_page(void)
     void *word = mmap(NULL, SHM_PAGE_BYTES, PROT_READ, MAP_SHARED, writers, 0);
     CU_ASSERT_FATAL(word != MAP_FAILED);
     mapping.ended_generation = word;
+
+    /* The control page is deleted, but the writer still has it mapped. */
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 2);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_IN_DOUBT);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 2);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 3);
+
     shm_partition_fini(&mapping);
     munmap(word, SHM_PAGE_BYTES);
     close(writers);
@@ -445,6 +492,7 @@ test_failed_flush_of_previous_generation(void)
         int writers;
         storage_client_start(&fixture, &mapping, &writers);
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
         evicted = fixture.log;
         fixture_disk.on_flush = evict;
         fixture_disk.flush_fails = true;
@@ -455,6 +503,7 @@ test_failed_flush_of_previous_generation(void)
             mapping.late_flush_failure, by_client); /* libbus reports it to the next generation */
         if (!by_client)
             check_offline(&fixture);
+
         fixture_disk.flush_fails = false;
         shm_partition_fini(&mapping);
         close(writers);
@@ -471,17 +520,21 @@ test_failed_flush_and_corruption(void)
     int writers;
     storage_client_start(&fixture, &mapping, &writers);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
     fixture_disk.flush_fails = true;
     CU_ASSERT_EQUAL(shm_flush(&mapping, 1, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_FALSE(mapping.late_flush_failure);
     fixture_disk.flush_fails = false;
+
     fixture.log->corrupt = true;
     /* A flushing thread does not wait for the rebuild. */
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, INT64_MAX), LOG_FLUSH_TIMED_OUT);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture.log->rebuilds, 1);
     CU_ASSERT(fixture.log->maintenance.logged_offline);
     check_offline(&fixture);
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -496,12 +549,15 @@ test_interrupted_eviction(void)
     int writers;
     storage_client_start(&fixture, &mapping, &writers);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+
     atomic_store_explicit(&mapping.control->state, SHM_STATE_FENCED, memory_order_relaxed);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 1);
     for (int i = 0; i < SHM_SLOTS; i++)
         CU_ASSERT((atomic_load(&mapping.control->slots[i].published) & SHM_SEALED) != 0);
+
     shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
@@ -516,6 +572,7 @@ test_eviction_without_checkpoint(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
     CU_ASSERT_EQUAL_FATAL(fixture.checkpoint_count, 0);
+
     fixture.save_fails = true;
     pthread_mutex_lock(&fixture.log->maintenance_lock);
     pthread_mutex_lock(&fixture.log->mutex);
@@ -523,10 +580,12 @@ test_eviction_without_checkpoint(void)
     pthread_mutex_unlock(&fixture.log->mutex);
     pthread_mutex_unlock(&fixture.log->maintenance_lock);
     fixture.save_fails = false;
+
     fixture_corrupt(&fixture, first_log, 70, 4);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
+
     fixture_fini(&fixture);
 }
 
@@ -539,9 +598,11 @@ test_failed_flush(void)
     fixture_append(&fixture, 1, 10, 1);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, deadline()), LOG_FLUSHED);
     fixture_append(&fixture, 1, 10, 1);
+
     fixture_disk.flush_fails = true;
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
     fixture_disk.flush_fails = false;
+
     /* A retry must never succeed. */
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, deadline()), LOG_FLUSHED);
@@ -551,18 +612,22 @@ test_failed_flush(void)
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
+    /* A restart helps only once the disk works again. */
     fixture_disk.flush_fails = true;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
     CU_ASSERT(fixture_bounds(&fixture).durable_offset < 2);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
+
     fixture_disk.flush_fails = false;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OPEN);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 2);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 2);
+
     fixture_fini(&fixture);
 }
 
@@ -575,6 +640,7 @@ test_full_disk(void)
     fixture.options.preallocate_bytes = 1 << 20;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
+
     fixture_disk.full = true;
     int64_t appended = 1, rc;
     while ((rc = fixture_append(&fixture, 1, 50000, 1)) >= 0)
@@ -583,19 +649,23 @@ test_full_disk(void)
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data_dir));
     CU_ASSERT(appended > 10);
     CU_ASSERT_EQUAL(log_preallocate(fixture.log), -BUS_ERR_DISK_FULL);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(log_flush(fixture.log, appended, deadline()), LOG_FLUSHED);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 50000, 1), -BUS_ERR_DISK_FULL);
+
     fixture_disk.full = false;
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 50000, 1), appended);
     fixture_maintain(&fixture);
     for (int n = 0; n < 100; n++)
         CU_ASSERT(fixture_append(&fixture, 1, 50000, 1) > 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended + 101);
+
     fixture_fini(&fixture);
 }
 
@@ -608,15 +678,18 @@ test_full_table_of_checkpoints(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 4, 10, 1);
     fixture_maintain(&fixture);
+
     fixture.save_fails = true;
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), -BUS_ERR_DISK_FULL);
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, 2, &start), -BUS_ERR_DISK_FULL);
     CU_ASSERT_EQUAL(start, 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 0);
+
     fixture.save_fails = false;
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(log_delete_records(fixture.log, 2, &start), 0);
     CU_ASSERT_EQUAL(start, 2);
+
     fixture_fini(&fixture);
 }
 
@@ -630,11 +703,14 @@ test_log_without_checkpoint(void)
         fixture_append(&fixture, 1, 20000, 1);
     fixture_maintain(&fixture);
     log_close(&fixture.log);
+
     fixture.checkpoint_count = 0;
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 30);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 30);
+
     fixture_fini(&fixture);
 }
 
@@ -650,18 +726,21 @@ test_unreadable_segment(void)
     fixture_maintain(&fixture);
     for (int n = 1; n < 15; n++)
         fixture_append(&fixture, 1, 20000, 1);
+
     CU_ASSERT_EQUAL(stat(fixture_path(&fixture, first_log), &status), 0);
     fixture_disk.bad_inode = status.st_ino;
     for (int round = 0; round < 5; round++)
         fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 15);
+
     fixture_disk.bad_inode = 0;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 15);
     CU_ASSERT_EQUAL(fixture_size(&fixture, first_index), 8 * INDEX_ENTRY_BYTES);
+
     fixture_fini(&fixture);
 }
 
@@ -677,6 +756,7 @@ test_checkpoint_after_roll(void)
     fixture_init(&fixture);
     fixture.options.max_message_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     size_t large_bytes = fixture.options.segment_bytes * 2 / 3;
     for (; end < 5; end++) {
         fixture_maintain(&fixture);
@@ -684,9 +764,11 @@ test_checkpoint_after_roll(void)
         CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
         CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, end);
     }
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), end);
+
     fixture_fini(&fixture);
 }
 
@@ -707,6 +789,7 @@ test_checkpoint_after_corruption(void)
     fixture_maintain(&fixture);
     fixture_append(&fixture, 1, two_fit, 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, two_fit, 1), 2);
+
     fixture_corrupt(&fixture, first_log, (int64_t)batch_size(two_fit), BATCH_HEADER_BYTES);
     pthread_mutex_lock(&fixture.log->maintenance_lock);
     CU_ASSERT_EQUAL(log_index_tail(fixture.log, &more), 0);
@@ -714,9 +797,11 @@ test_checkpoint_after_corruption(void)
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].segment_base, 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 2);
+
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 2), 3);
+
     fixture_fini(&fixture);
 }
 
@@ -733,12 +818,15 @@ test_maintenance_continues(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 3000; n++)
         fixture_append(&fixture, 1, 1100, 1);
+
     size_t waiting = log_manager_maintain(fixture.manager, true);
     for (int round = 0; waiting > 0 && round < 100; round++)
         waiting = log_manager_maintain(fixture.manager, false);
     CU_ASSERT_EQUAL(waiting, 0);
+
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 3000);
+
     fixture_fini(&fixture);
 }
 
@@ -754,20 +842,24 @@ test_many_segments(void)
     for (int n = 0; n < 100; n++)
         fixture_append(&fixture, 1, 10000, 1);
     fixture_maintain(&fixture);
+
     log_close(&fixture.log);
     unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
     fixture_reboot(&fixture);
     int files = fixture_open_files();
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(fixture_open_files() <= files + 4);
+
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.segments, 100);
     CU_ASSERT(fixture_open_files() <= files + 4);
+
     CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 0);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 2, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
     CU_ASSERT(fixture_open_files() <= files + 4);
+
     fixture_fini(&fixture);
 }
 
@@ -785,6 +877,7 @@ test_time_after_a_start(void)
     fixture_maintain(&fixture);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     fixture_disk.bytes_read = 0;
     CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 999);
@@ -794,6 +887,7 @@ test_time_after_a_start(void)
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 1500, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 500);
     CU_ASSERT(fixture_disk.bytes_read < 2 << 20);
+
     fixture_fini(&fixture);
 }
 
@@ -806,17 +900,20 @@ test_forged_epochs(void)
     struct log_epoch_end end;
     int writers;
     storage_client_start(&fixture, &mapping, &writers);
+
     for (int n = 0; n < 100; n++) {
         atomic_store(&mapping.control->leader_epoch, 1000 + n);
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     }
     fixture_maintain(&fixture);
     CU_ASSERT(fixture_size(&fixture, "leader-epoch-checkpoint") < 30);
+
     fixture.options.leader_epoch = 1;
     log_configure(fixture.log, &fixture.options);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 100);
     CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 0, &end), 0);
     CU_ASSERT_EQUAL(end.end_offset, 100);
+
     log_close(&fixture.log);
     unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
     shm_partition_fini(&mapping);
@@ -825,6 +922,7 @@ test_forged_epochs(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 0, &end), 0);
     CU_ASSERT_EQUAL(end.end_offset, 100);
+
     fixture_fini(&fixture);
 }
 
@@ -838,18 +936,22 @@ test_start_of_an_epoch(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 5, 10, 1), 0);
     fixture_maintain(&fixture);
+
     fixture.options.leader_epoch = 1;
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 3, 10, 1), 5);
+
     fixture.options.leader_epoch = 2;
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 0, &end), 0);
     CU_ASSERT_EQUAL(end.end_offset, 5);
     CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 1, &end), 0);
     CU_ASSERT_EQUAL(end.end_offset, 8);
+
     fixture_fini(&fixture);
 }
 

@@ -62,10 +62,12 @@ check_repair(int64_t offset)
     int rc;
     CU_ASSERT_FATAL(find_corruption(&corruption));
     CU_ASSERT_EQUAL(corruption.start.offset, offset);
+
     do
         rc = repair_with(&corruption, (size_t)corruption.start.offset / 2, 1);
     while (rc == LOG_REPAIR_PARTIAL);
     CU_ASSERT_EQUAL(rc, LOG_REPAIRED);
+
     CU_ASSERT_FALSE(find_corruption(&corruption));
     follower_fixture_check(&f);
 }
@@ -92,22 +94,30 @@ test_first_batch_of_an_epoch(void)
         follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
         follower_fixture_fill(&f, 2);
         int32_t epoch = log_epoch_of(f.storage.log, 2 * batch, &end_offset);
+
         fixture_corrupt(&f.storage, FIRST_SEGMENT, batch * (int64_t)batch_size + BATCH_AT_MAGIC, 1);
         follower_fixture_reopen(&f, FOLLOWER_RESTART);
         CU_ASSERT_EQUAL(log_epoch_of(f.storage.log, 2 * batch, &end_offset), epoch);
+
         log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
         follower_fixture_settle(&f);
         check_repair(2 * batch);
+
         follower_fixture_fini(&f);
     }
 }
 
+/*
+ * The segment is truncated while the log stays open (0), before a restart (1) or before a reboot
+ * (2), or it is deleted (3).
+ */
 static void
 test_lost_files(void)
 {
     for (int variant = 0; variant < 4; variant++) {
         struct log_corruption corruption;
         set_up(0);
+
         const char *path = fixture_path(&f.storage, FIRST_SEGMENT);
         bool is_deleted = variant == 3;
         CU_ASSERT_EQUAL(is_deleted ? unlink(path) : truncate(path, (off_t)batch_size + 100), 0);
@@ -115,10 +125,13 @@ test_lost_files(void)
             follower_fixture_reopen(&f, variant == 1 ? FOLLOWER_RESTART : FOLLOWER_REBOOT);
         log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
         follower_fixture_settle(&f);
+
         check_repair(is_deleted ? 0 : 2);
+
         follower_fixture_reopen(&f, FOLLOWER_REBOOT);
         CU_ASSERT_FALSE(find_corruption(&corruption));
         follower_fixture_check(&f);
+
         follower_fixture_fini(&f);
     }
 }
@@ -129,9 +142,11 @@ test_reader_reports(void)
     set_up(0);
     fixture_corrupt(&f.storage, FIRST_SEGMENT, (int64_t)batch_size + 100, 4);
     CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), -1);
+
     CU_ASSERT_EQUAL(fixture_read(&f.storage, 3), -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), 3);
     CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), -1);
+
     follower_fixture_fini(&f);
 }
 
@@ -143,13 +158,16 @@ test_indexer_reports(void)
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 5);
     batch_size = f.model.length / 5;
+
     fixture_corrupt(&f.storage, FIRST_SEGMENT, (int64_t)batch_size + BATCH_AT_MAGIC, 1);
     follower_fixture_settle(&f);
     CU_ASSERT_EQUAL(fixture_bounds(&f.storage).end_offset, f.end_offset);
     CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), 2);
+
     CU_ASSERT_FATAL(find_corruption(&corruption));
     CU_ASSERT_EQUAL(repair_with(&corruption, 1, 1), LOG_REPAIRED);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -160,10 +178,13 @@ test_truncated_between_batches(void)
     CU_ASSERT_EQUAL(truncate(fixture_path(&f.storage, FIRST_SEGMENT), (off_t)batch_size), 0);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
+
     CU_ASSERT_EQUAL(fixture_read(&f.storage, 2), -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), 2);
+
     follower_fixture_settle(&f);
     check_repair(2);
+
     follower_fixture_fini(&f);
 }
 
@@ -174,15 +195,20 @@ test_wrong_batches(void)
     set_up(0);
     fixture_corrupt(&f.storage, FIRST_SEGMENT, (int64_t)batch_size + 100, 4);
     CU_ASSERT_FATAL(find_corruption(&corruption));
+
     CU_ASSERT_EQUAL(repair_with(&corruption, 0, 2), LOG_REPAIR_MISMATCH);
     CU_ASSERT_EQUAL(repair_with(&corruption, 2, 1), LOG_REPAIR_MISMATCH);
     CU_ASSERT_EQUAL(repair_with(&corruption, 1, 0), -BUS_ERR_CORRUPT_MESSAGE);
+
     f.model.data[batch_size + 200] ^= 1;
     CU_ASSERT_EQUAL(repair_with(&corruption, 1, 1), -BUS_ERR_CORRUPT_MESSAGE);
     f.model.data[batch_size + 200] ^= 1;
+
+    /* Even the right batch must not be written once the log has been emptied. */
     CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0, NULL), 0);
     CU_ASSERT_NOT_EQUAL(repair_with(&corruption, 1, 1), LOG_REPAIRED);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&f.storage, FIRST_SEGMENT, 0), -1);
+
     follower_fixture_fini(&f);
 }
 
@@ -192,16 +218,20 @@ test_gaps(void)
     struct log_corruption corruption;
     set_up(7);
     CU_ASSERT_FALSE(find_corruption(&corruption));
+
     for (int64_t i = 4; i <= 5; i++)
         fixture_corrupt(&f.storage, FIRST_SEGMENT, i * (int64_t)batch_size + 100, 4);
     CU_ASSERT_FATAL(find_corruption(&corruption));
     CU_ASSERT_EQUAL(corruption.start.offset, 8);
     CU_ASSERT_EQUAL(corruption.end_offset, 19);
+
     /* A replica that has compacted the first batch away. */
     CU_ASSERT_EQUAL(repair_with(&corruption, 5, 3), LOG_REPAIR_MISMATCH);
+
     CU_ASSERT_EQUAL(repair_with(&corruption, 4, 3), LOG_REPAIRED);
     CU_ASSERT_FALSE(find_corruption(&corruption));
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 

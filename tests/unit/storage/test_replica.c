@@ -30,6 +30,7 @@ test_append(void)
     for (int outage = FOLLOWER_RESTART; outage <= FOLLOWER_REBOOT; outage++) {
         follower_fixture_init(&f);
         follower_fixture_settle(&f);
+
         for (int round = 0; round < 6; round++) {
             follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2 * round + 1);
             /* Every batch follows a gap, so that segments start with one too. */
@@ -37,6 +38,7 @@ test_append(void)
                 follower_fixture_add(&f, round % 2 * 7, i % 4, 6000);
             CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
             follower_fixture_check(&f);
+
             if (round == 3)
                 follower_fixture_settle(&f);
             follower_fixture_reopen(&f, (enum follower_outage)outage);
@@ -45,9 +47,12 @@ test_append(void)
             CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
         }
         CU_ASSERT(fixture_count(&f.storage, ".log") > 5);
+
+        /* Sending all the batches again changes nothing. */
         CU_ASSERT_EQUAL(log_append_replica(f.storage.log, f.model.data, f.model.length), 0);
         follower_fixture_settle(&f);
         follower_fixture_check(&f);
+
         follower_fixture_fini(&f);
     }
 }
@@ -61,9 +66,11 @@ test_gaps_of_former_follower(void)
         for (int i = 0; i < 60; i++)
             follower_fixture_add(&f, i % 3, 2, 6000);
         CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
+
         follower_fixture_set_role(&f, LOG_ROLE_UNREPLICATED, 1);
         follower_fixture_reopen(&f, (enum follower_outage)outage);
         follower_fixture_check(&f);
+
         follower_fixture_fini(&f);
     }
 }
@@ -80,12 +87,14 @@ test_corrupt_offset_before_gap(void)
     CU_ASSERT_EQUAL_FATAL(follower_fixture_send(&f), 0);
     log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
     follower_fixture_settle(&f);
+
     for (int bit = 0; bit < 8; bit++) {
         fixture_flip_bit(&f.storage, first_segment, 8 * last_byte + bit);
         follower_fixture_reopen(&f, FOLLOWER_RESTART);
         CU_ASSERT_EQUAL(fixture_read(&f.storage, 2), -BUS_ERR_CORRUPT_MESSAGE);
         fixture_flip_bit(&f.storage, first_segment, 8 * last_byte + bit);
     }
+
     follower_fixture_check(&f);
     follower_fixture_fini(&f);
 }
@@ -102,9 +111,11 @@ test_extreme_batches(void)
     follower_fixture_add(&f, INT32_MAX - 10, 1, 10);
     follower_fixture_fill(&f, 1);
     follower_fixture_check(&f);
+
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_settle(&f);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -116,6 +127,8 @@ test_invalid_batches(void)
     follower_fixture_fill(&f, 1);
     follower_fixture_add(&f, 0, 2, 10);
     uint8_t *batch = f.model.data + f.sent;
+
+    /* An overlap, a gap without check bits, an old epoch, a future epoch, and a huge gap. */
     static const struct {
         int64_t offset;
         int32_t epoch;
@@ -124,15 +137,19 @@ test_invalid_batches(void)
         batch_patch(batch, invalid[i].offset, invalid[i].epoch);
         CU_ASSERT_EQUAL(follower_fixture_send(&f), -BUS_ERR_CORRUPT_MESSAGE);
     }
+
     batch_patch(batch, 2, 3);
     batch[BATCH_HEADER_BYTES] ^= 1;
     CU_ASSERT_EQUAL(follower_fixture_send(&f), -BUS_ERR_CORRUPT_MESSAGE);
     batch[BATCH_HEADER_BYTES] ^= 1;
+
     CU_ASSERT_EQUAL(
         log_append_replica(f.storage.log, batch, BATCH_HEADER_BYTES), -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(bounds().end_offset, 2);
+
     CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -143,17 +160,21 @@ test_full_disk_and_busy_log(void)
     follower_fixture_fill(&f, 1);
     for (int i = 0; i < 50; i++)
         follower_fixture_add(&f, 0, 2, 5000);
+
     pthread_mutex_lock(&f.storage.log->maintenance_lock);
     CU_ASSERT_EQUAL(follower_fixture_send(&f), LOG_REPLICA_BUSY);
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 2), LOG_REPLICA_BUSY);
     pthread_mutex_unlock(&f.storage.log->maintenance_lock);
+
     fixture_disk.full = true;
     CU_ASSERT_EQUAL(follower_fixture_send(&f), -BUS_ERR_DISK_FULL);
     CU_ASSERT(bounds().end_offset < f.end_offset);
+
     fixture_disk.full = false;
     CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
     follower_fixture_check(&f);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
+
     follower_fixture_fini(&f);
 }
 
@@ -163,9 +184,11 @@ test_start_inside_a_batch(void)
     follower_fixture_init(&f);
     CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 101, NULL), 0);
     follower_fixture_restart_model(&f, 100);
+
     follower_fixture_fill(&f, 2);
     follower_fixture_check(&f);
     CU_ASSERT_EQUAL(bounds().start_offset, 100);
+
     follower_fixture_fini(&f);
 }
 
@@ -176,17 +199,21 @@ test_killed_inside_an_append(void)
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 1);
     follower_fixture_settle(&f);
+
     follower_fixture_add(&f, 0, 2, 5000);
     follower_fixture_add(&f, 0, 2, 5000);
     int fd = open(fixture_path(&f.storage, first_segment), O_WRONLY);
     CU_ASSERT_EQUAL(pwrite(fd, f.model.data, f.model.length, 0), (ssize_t)f.model.length);
     close(fd);
     follower_fixture_truncate_model(&f, 2);
+
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
     follower_fixture_fill(&f, 1);
+
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -213,16 +240,20 @@ test_power_loss(void)
     follower_fixture_add(&f, 1000, 1, 10);
     follower_fixture_fill(&f, 2);
     follower_fixture_settle(&f);
+
     int64_t durable = f.end_offset, position = (int64_t)f.model.length;
     follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
     follower_fixture_fill(&f, 25);
     log_set_watermarks(f.storage.log, f.end_offset, 0);
     CU_ASSERT_EQUAL(fixture_count(&f.storage, ".log"), 2);
+
     lose_sector(position + 1000);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_truncate_model(&f, durable);
+
     follower_fixture_check(&f);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
+
     follower_fixture_fini(&f);
 }
 
@@ -234,9 +265,11 @@ test_flush_of_segments_with_gaps(void)
         follower_fixture_add(&f, 5, 2, 5000);
     CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
     fixture_maintain(&f.storage);
+
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
-    /* A flush takes a segment without a number for deleted. */
+    /* The segment needs its sequence number, or a flush would skip it as deleted. */
     CU_ASSERT_EQUAL(f.storage.log->segments[0]->seq, 0);
+
     follower_fixture_fini(&f);
 }
 
@@ -249,16 +282,20 @@ test_election_changes_no_file(void)
     CU_ASSERT_EQUAL(fixture_append(&f.storage, 1, 10, 1), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
     CU_ASSERT_EQUAL(
         log_attach(f.storage.log, LOG_ACCESS_WRITE, &attachment), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+
+    /* The election succeeds although every sync fails and maintenance is busy. */
     uint32_t generation = bounds().generation;
     f.storage.save_fails = fixture_disk.dir_sync_fails = fixture_disk.flush_fails = true;
     pthread_mutex_lock(&f.storage.log->maintenance_lock);
     follower_fixture_set_role(&f, LOG_ROLE_LEADER, 5);
     pthread_mutex_unlock(&f.storage.log->maintenance_lock);
     f.storage.save_fails = fixture_disk.dir_sync_fails = fixture_disk.flush_fails = false;
+
     CU_ASSERT_EQUAL(bounds().generation, generation);
     CU_ASSERT_EQUAL(bounds().epoch_start_offset, 4);
     follower_fixture_check(&f);
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 2), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+
     /* Epoch 5 is saved, but ends without records, and the next leader has more of epoch 1. */
     follower_fixture_settle(&f);
     follower_fixture_add(&f, 0, 2, 10);
@@ -267,6 +304,7 @@ test_election_changes_no_file(void)
     CU_ASSERT_EQUAL(follower_fixture_send(&f), 0);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -277,14 +315,17 @@ test_unsaved_epoch_holds_the_checkpoint(void)
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 1);
     follower_fixture_settle(&f);
+
     follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
     follower_fixture_fill(&f, 2);
     WITH_LOCK(
         &f.storage.log->maintenance_lock, CU_ASSERT_EQUAL(log_index_tail(f.storage.log, &more), 0));
     CU_ASSERT_EQUAL(log_manager_flush(f.storage.manager), 0);
+
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -308,16 +349,20 @@ test_stopped_writer(void)
     follower_fixture_fill(&f, 2);
     follower_fixture_set_role(&f, LOG_ROLE_LEADER, 2);
     storage_client_open(&f.storage, &mapping, &writers);
+
     write_spy.after_write = depose_leader;
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 40000), APPEND_IN_DOUBT);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
     CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_offset), 0);
     follower_fixture_check(&f);
+
     shm_partition_fini(&mapping);
     close(writers);
+
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -330,25 +375,31 @@ test_writers_survive_a_restart_in_their_epoch(void)
     follower_fixture_fill(&f, 1);
     follower_fixture_set_role(&f, LOG_ROLE_LEADER, 2);
     storage_client_open(&f.storage, &mapping, &writers);
+
     CU_ASSERT_EQUAL(log_arm(f.storage.log), 2);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(atomic_load(&mapping.control->armed), 0);
+
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(bounds().epoch_start_offset, 2);
+
     log_set_watermarks(f.storage.log, 99, 3);
     CU_ASSERT_EQUAL(atomic_load(&mapping.control->high_watermark), 4);
     CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_offset), 3);
     CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_seq), 1);
+
     log_set_below_min_isr(f.storage.log, true);
     f.storage.options.leader_epoch = 3;
     log_configure(f.storage.log, &f.storage.options);
     CU_ASSERT(atomic_load(&mapping.control->flags) & SHM_FLAG_BELOW_MIN_ISR);
     CU_ASSERT_EQUAL(bounds().leader_epoch, 2);
+
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(bounds().epoch_start_offset, 4);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
+
     shm_partition_fini(&mapping);
     close(writers);
     follower_fixture_fini(&f);
@@ -361,13 +412,16 @@ test_high_watermark_survives(void)
     follower_fixture_fill(&f, 5);
     log_set_watermarks(f.storage.log, 4, 2);
     follower_fixture_settle(&f);
+
     log_set_watermarks(f.storage.log, 6, 2);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     CU_ASSERT_EQUAL(bounds().visible_offset, 6);
     CU_ASSERT_EQUAL(bounds().replicated_offset, 2);
+
     follower_fixture_settle(&f);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     CU_ASSERT_EQUAL(bounds().visible_offset, 6);
+
     follower_fixture_fini(&f);
 }
 
@@ -380,12 +434,14 @@ test_first_replica_added(void)
         follower_fixture_set_role(&f, LOG_ROLE_UNREPLICATED, 1);
         CU_ASSERT_EQUAL(fixture_append(&f.storage, 5, 10, 1), 0);
         follower_fixture_settle(&f);
+
         f.storage.options.role = LOG_ROLE_LEADER;
         if (outage < 0)
             follower_fixture_set_role(&f, LOG_ROLE_LEADER, 1);
         else
             follower_fixture_reopen(&f, (enum follower_outage)outage);
         CU_ASSERT(f.storage.log->generation->mapping.control->flags & SHM_FLAG_REPLICATED);
+
         if (outage == FOLLOWER_PAGE_DELETED) { /* it may have lost records, so it must not append */
             struct log_attachment attachment;
             CU_ASSERT_EQUAL(log_attach(f.storage.log, LOG_ACCESS_WRITE, &attachment),
@@ -394,8 +450,10 @@ test_first_replica_added(void)
         }
         CU_ASSERT_EQUAL(fixture_append(&f.storage, 1, 10, 1), 5);
         CU_ASSERT_EQUAL(bounds().visible_offset, 5);
+
         follower_fixture_reopen(&f, FOLLOWER_REBOOT);
         CU_ASSERT_EQUAL(bounds().visible_offset, 5);
+
         follower_fixture_fini(&f);
     }
 }
@@ -412,6 +470,7 @@ test_cleanup_stays_below_the_high_watermark(void)
     f.storage.options.cleanup = (struct cleanup_config){.compact = true, .max_lag_ms = INT64_MAX};
     log_configure(f.storage.log, &f.storage.options);
     follower_fixture_settle(&f);
+
     log_manager_configure(f.storage.manager, &config);
     for (int i = 0; i < 20; i++) {
         follower_fixture_settle(&f);
@@ -419,7 +478,8 @@ test_cleanup_stays_below_the_high_watermark(void)
     }
     log_compaction_status(f.storage.log, &status);
     CU_ASSERT(status.clean_offset > 50 && status.clean_offset <= 80);
-    /* An unclean election goes below that. */
+
+    /* After an unclean election, the log is truncated below the clean offset. */
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 50), 0);
     log_compaction_status(f.storage.log, &status);
     CU_ASSERT_EQUAL(status.clean_offset, bounds().end_offset);
@@ -432,16 +492,19 @@ test_cleanup_stays_below_the_high_watermark(void)
         (struct cleanup_config){.delete_enabled = true, .retention_bytes = -1};
     log_configure(f.storage.log, &f.storage.options);
     follower_fixture_settle(&f);
+
     log_manager_configure(f.storage.manager, &config);
     for (int64_t until_ms = clock_mono_ms() + 60000;
          bounds().start_offset == 0 && clock_mono_ms() < until_ms;)
         follower_fixture_settle(&f);
     CU_ASSERT(bounds().start_offset > 50 && bounds().start_offset < 100);
+
     log_raise_start_offset(f.storage.log, 150);
     CU_ASSERT(log_needs_maintenance(f.storage.log));
     follower_fixture_settle(&f);
     CU_ASSERT_EQUAL(bounds().start_offset, 100);
     follower_fixture_check(&f);
+
     follower_fixture_fini(&f);
 }
 
@@ -455,23 +518,29 @@ test_missing_records_are_a_loss(void)
     follower_fixture_fill(&f, 3);
     log_set_watermarks(f.storage.log, 12, 12);
     follower_fixture_settle(&f);
+
     log_close(&f.storage.log);
     CU_ASSERT_EQUAL(truncate(fixture_path(&f.storage, first_segment), (off_t)kept), 0);
     follower_fixture_truncate_model(&f, 6);
+
     for (int i = 0; i < 2; i++) {
         follower_fixture_reopen(&f, FOLLOWER_REBOOT);
         follower_fixture_check(&f);
         CU_ASSERT(log_has_loss(f.storage.log));
         CU_ASSERT_EQUAL(bounds().visible_offset, 6);
     }
+
+    /* The replica accepts no batch until the loss is cleared. */
     follower_fixture_add(&f, 0, 1, 10);
     CU_ASSERT_EQUAL(log_append_replica(f.storage.log, f.model.data, f.model.length),
         -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+
     CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
     follower_fixture_fill(&f, 1);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_check(&f);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
+
     follower_fixture_fini(&f);
 }
 
@@ -490,16 +559,19 @@ test_evidence_of_a_loss(void)
         follower_fixture_settle(&f);
         size_t position = f.model.length * (size_t)(1 + rows[i].batch) + (size_t)rows[i].at;
         follower_fixture_fill(&f, 3);
+
         if (rows[i].bit)
             overwrite((int64_t)position, &(uint8_t){f.model.data[position] ^ rows[i].bit}, 1);
         else
             lose_sector((int64_t)position);
+
         for (int restart = 0; restart < 2; restart++) {
             follower_fixture_reopen(&f, FOLLOWER_REBOOT);
             CU_ASSERT_EQUAL(bounds().end_offset, 2 + 2 * rows[i].batch);
             CU_ASSERT_EQUAL(
                 log_get_loss(f.storage.log), rows[i].bit ? LOG_LOSS_EVIDENT : LOG_LOSS_NONE);
         }
+
         follower_fixture_fini(&f);
     }
 }
@@ -511,15 +583,19 @@ test_lost_start(void)
     follower_fixture_fill(&f, 30);
     log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
     follower_fixture_settle(&f);
+
     CU_ASSERT_EQUAL(unlink(fixture_path(&f.storage, first_segment)), 0);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     CU_ASSERT_EQUAL(log_get_loss(f.storage.log), LOG_LOSS_EVIDENT);
+
     CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     CU_ASSERT(log_has_lost_start(f.storage.log) && !log_has_loss(f.storage.log));
+
     CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0, NULL), 0);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     CU_ASSERT_FALSE(log_has_lost_start(f.storage.log));
+
     follower_fixture_fini(&f);
 }
 
@@ -534,13 +610,16 @@ test_reboot_of_a_memory_topic(void)
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 50), 0);
     follower_fixture_truncate_model(&f, 50);
     follower_fixture_settle(&f);
+
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     follower_fixture_check(&f);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
+
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_restart_model(&f, 0);
     follower_fixture_check(&f);
     CU_ASSERT(log_has_loss(f.storage.log));
+
     follower_fixture_fini(&f);
 }
 
@@ -575,6 +654,7 @@ test_leases_of_another_leader(void)
     f.storage.log->promoted_ms = clock_mono_ms() - RETAIN_LEASE_MS;
     follower_fixture_settle(&f);
     CU_ASSERT(bounds().start_offset > 10);
+
     follower_fixture_fini(&f);
 }
 
@@ -586,10 +666,12 @@ test_loss_of_an_unreplicated_log(void)
         follower_fixture_init(&f);
         follower_fixture_set_role(&f, LOG_ROLE_UNREPLICATED, 1);
         CU_ASSERT_EQUAL(fixture_append(&f.storage, 1, 1000, 1), 0);
+
         if (is_corrupt)
             fixture_corrupt(&f.storage, first_segment, 500, 10);
         follower_fixture_reopen(&f, reboots ? FOLLOWER_REBOOT : FOLLOWER_PAGE_DELETED);
         CU_ASSERT_EQUAL(log_has_loss(f.storage.log), !reboots);
+
         follower_fixture_fini(&f);
     }
 }

@@ -34,18 +34,21 @@ test_age_outlives_a_restart(void)
     for (int i = 0; i < 200; i++)
         cleaner_fixture_append_key(&fixture, i % 10, 300);
     cleaner_fixture_roll(&fixture);
+
     fixture.now_ms += 5000;
     cleaner_fixture_restart(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+
     cleaner_fixture_restart(&fixture);
     CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), written_ms);
     cleaner_fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), written_ms);
+
     cleaner_fixture_fini(&fixture);
 }
 
-/* A checkpoint can date records that a power loss then takes. */
+/* A checkpoint can hold the arrival times of records that are then lost in a power failure. */
 static void
 test_offsets_are_used_again(void)
 {
@@ -54,12 +57,15 @@ test_offsets_are_used_again(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+
     fixture_reboot(&fixture);
     fixture.checkpoints[0].arrivals.entries[0] = (struct arrival){.end_offset = 5, .time_ms = 1};
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+
     CU_ASSERT(log_min_age_ms(fixture.log, 0) > 0);
     CU_ASSERT_EQUAL(log_min_age_ms(fixture.log, 1), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].arrivals.entries[0].end_offset, 1);
+
     fixture_fini(&fixture);
 }
 
@@ -71,10 +77,12 @@ test_times_of_another_clock(void)
     cleaner_fixture_init(&fixture, 17);
     cleaner_fixture_open(&fixture);
     cleaner_fixture_roll(&fixture);
+
     fixture.clock_id++;
     fixture.now_ms += 5000;
     cleaner_fixture_restart(&fixture);
     CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), fixture.now_ms);
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -91,10 +99,12 @@ check_foreign_horizon(int64_t ahead_ms)
     cleaner_fixture_append_key(&fixture, 1, -1);
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
+
     fixture.clock_id++;
     fixture.now_ms += ahead_ms;
     fixture.records[0].seen_ms = fixture.now_ms;
     cleaner_fixture_restart(&fixture);
+
     for (int round = 0; round < 3; round++) {
         cleaner_fixture_roll(&fixture);
         cleaner_fixture_run(&fixture);
@@ -102,6 +112,7 @@ check_foreign_horizon(int64_t ahead_ms)
         CU_ASSERT_EQUAL(fixture.records[0].present, round < 2);
         fixture.now_ms += round == 0 ? 999 : 1;
     }
+
     cleaner_fixture_fini(&fixture);
 }
 
@@ -125,13 +136,16 @@ test_first_retention_check(void)
     cleaner_fixture_open(&fixture);
     cleaner_fixture_roll(&fixture);
     fixture.now_ms += 1000;
+
     for (int round = 0; round < 3; round++) {
         for (int pass = 0; pass < 3; pass++)
             cleaner_fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture.storage).start_offset > 0, round == 2);
+
         fixture.config.retention_delay_ms = round == 0 ? 3600000 : 0;
         cleaner_fixture_restart(&fixture);
     }
+
     cleaner_fixture_fini(&fixture);
 }
 

@@ -81,15 +81,19 @@ test_marker_format(void)
     uint8_t batch[BATCH_MARKER_BYTES];
     struct batch_header header;
     struct txn_marker marker;
+
     batch_write_marker(batch, &(struct txn_marker){7, 8, 9, true}, 1000);
     CU_ASSERT_EQUAL(memcmp(batch + BATCH_HEADER_BYTES, record, sizeof record), 0);
+
     CU_ASSERT_EQUAL(batch_header_read(batch, sizeof batch, &header), BATCH_OK);
     CU_ASSERT_EQUAL(batch_verify(batch, sizeof batch, &header, NULL, 0, 0), 0);
     CU_ASSERT_EQUAL_FATAL(batch_read_marker(batch, &header, &marker), 1);
     CU_ASSERT(marker.producer_id == 7 && marker.producer_epoch == 8);
     CU_ASSERT(marker.coordinator_epoch == 9 && marker.commits);
+
     batch[BATCH_HEADER_BYTES + 8] = 2; /* another type */
     CU_ASSERT_EQUAL(batch_read_marker(batch, &header, &marker), 0);
+
     batch[BATCH_HEADER_BYTES + 4] = 100; /* the length of the key */
     CU_ASSERT_EQUAL(batch_read_marker(batch, &header, &marker), -BUS_ERR_CORRUPT_MESSAGE);
 }
@@ -100,11 +104,13 @@ test_no_transactions(void)
     f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
     txn_log_append(f, "..A.!b");
     txn_log_flush(f);
+
     txn_log_reopen(f, true);
     txn_log_check(f);
     CU_ASSERT_PTR_NULL(f->storage->log->txns);
     CU_ASSERT_EQUAL(fixture_size(f->storage, TXN_INDEX_FILE), -1);
     CU_ASSERT_EQUAL(fixture_size(f->storage, TXN_CHECKPOINT_FILE), -1);
+
     txn_log_free(f);
 }
 
@@ -120,39 +126,49 @@ test_marker_uses_reserve(void)
     txn_log_encode(f, 0, &first);
     int64_t producer_id = bytes_get_i64(first.data + BATCH_AT_PRODUCER_ID);
     buf_fini(&first);
+
     space_set_limit(log->space, 1);
     log->space->scanned_bytes = INT32_MAX;
     WITH_LOCK(&log->mutex, prealloc_set_limit(log, segments_active(log), log->end_position));
     CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 1, 1), -BUS_ERR_DISK_FULL);
+
+    /* Only a marker that ends an open transaction may use the reserve. */
     batch_write_marker(marker, &(struct txn_marker){producer_id + 1, 0, 0, true}, 1000);
     CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_UNUSED);
     batch_write_marker(marker, &(struct txn_marker){producer_id, 0, 0, true}, 1000);
     CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_USED);
+
     txn_log_append(f, "A");
     CU_ASSERT_EQUAL(stable_offset(), 2);
     CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 1, 1), -BUS_ERR_DISK_FULL);
+
     txn_log_free(f);
 }
 
 static void
 test_stable_offset(void)
 {
+    /* The last stable offset for each value of the high watermark. */
     static const int64_t expected[] = {0, 1, 1, 1, 1, 2, 2, 5, 8};
     f = txn_log_new(LOG_ROLE_LEADER, 0, 0);
     txn_log_append(f, ".ab.Aa!bA");
+
     for (int64_t offset = 0; offset <= f->end_offset; offset++) {
         struct timestamp_offset found;
         log_set_watermarks(f->storage->log, offset, offset);
         cleaner_fixture_maintain(&f->cleaner);
         CU_ASSERT_EQUAL(stable_offset(), expected[offset]);
+
         txn_log_reopen(f, false);
         txn_log_check(f);
+
         struct time_lookup *lookup = time_lookup_new(3);
         time_lookup_set_isolation(lookup, LOG_READ_STABLE);
         CU_ASSERT_EQUAL(time_lookup_step(lookup, f->storage->log, &found), TIME_LOOKUP_DONE);
         CU_ASSERT_EQUAL(found.offset, expected[offset] > 3 ? 3 : -1);
         time_lookup_free(&lookup);
     }
+
     txn_log_free(f);
 }
 
@@ -164,10 +180,13 @@ test_marker_ignores_limits(void)
     f->storage->options.max_message_bytes = 0;
     log_configure(f->storage->log, &f->storage->options);
     CU_ASSERT_EQUAL(fixture_append(f->storage, 1, 10, 0), -BUS_ERR_MESSAGE_TOO_LARGE);
+
     txn_log_append(f, "!aB");
     txn_log_check(f);
+
     txn_log_reopen(f, true);
     txn_log_check(f);
+
     txn_log_free(f);
 }
 
@@ -201,19 +220,23 @@ test_unusable_files(void)
     txn_log_append(f, "a!ab!bc");
     apply_fault(TXN_INDEX_FILE, FILE_MISSING); /* a power loss before the first checkpoint */
     check_rebuild(true);
+
     txn_log_reopen(f, false);
     txn_log_append_random(f, 100);
     check_rebuild(false);
+
     for (int i = 0; i < FILE_FAULTS * FILE_FAULTS; i++) {
         apply_fault(TXN_INDEX_FILE, i % FILE_FAULTS);
         apply_fault(TXN_CHECKPOINT_FILE, i / FILE_FAULTS);
         check_rebuild(i % 3 == 0);
     }
+
     /* A restored directory. */
     CU_ASSERT_EQUAL(truncate(fixture_path(f->storage, TXN_INDEX_FILE), 0), 0);
     apply_fault(TXN_CHECKPOINT_FILE, FILE_MISSING);
     f->storage->checkpoint_count = 0;
     check_rebuild(true);
+
     txn_log_free(f);
 }
 
@@ -231,10 +254,12 @@ test_large_index(void)
     txn_log_append(f, "!b");
     txn_log_flush(f);
     CU_ASSERT_EQUAL(saved_entries(), 1501);
+
     int64_t index_bytes = fixture_size(f->storage, TXN_INDEX_FILE);
     fixture_disk.bytes_read = 0;
     txn_log_reopen(f, false);
     CU_ASSERT(fixture_disk.bytes_read < 2 * index_bytes);
+
     int count = 0;
     fixture_disk.bytes_read = 0;
     CU_ASSERT_EQUAL(log_each_aborted_txn(f->storage->log, 1, 2, count_entry, &count), 0);
@@ -250,6 +275,7 @@ test_large_index(void)
     CU_ASSERT_EQUAL(
         saved_entries(), (f->end_offset - f->storage->log->segments[0]->base_offset) / 2 + 1);
     txn_log_check(f);
+
     txn_log_free(f);
 }
 
@@ -260,9 +286,11 @@ lose_marker(enum log_role role)
     f = txn_log_new(role, 0, 0);
     txn_log_append(f, ".a!aaA");
     txn_log_flush(f);
+
     corrupt_batch(2);
     txn_log_reopen(f, false);
     CU_ASSERT_EQUAL(read_committed(1), 1);
+
     CU_ASSERT_EQUAL(unlink(fixture_path(f->storage, TXN_CHECKPOINT_FILE)), 0);
     for (int i = 0; i < 2; i++) {
         txn_log_reopen(f, false);
@@ -284,6 +312,7 @@ repair_batch(int64_t offset)
     CU_ASSERT_EQUAL_FATAL(log_scrub_begin(log, &(struct scrub_cursor){0}, INT64_MAX, &step), 0);
     CU_ASSERT_EQUAL(scrub_step_run(&step), 0);
     scrub_step_fini(&step);
+
     txn_log_encode(f, offset, &batch);
     int rc = log_repair(log, &step.corruption, batch.data, batch.length);
     buf_fini(&batch);
@@ -295,6 +324,7 @@ test_corrupt_marker(void)
 {
     lose_marker(LOG_ROLE_UNREPLICATED);
     txn_log_free(f);
+
     for (int restarts = 0; restarts < 2; restarts++) {
         lose_marker(LOG_ROLE_FOLLOWER);
         CU_ASSERT_EQUAL(repair_batch(2), LOG_REPAIRED);
@@ -318,12 +348,15 @@ test_corrupt_data_is_no_marker(void)
         struct unresolved_txn txn;
         f = txn_log_new(LOG_ROLE_LEADER, 0, 0);
         txn_log_append(f, "bb");
+
         txn_log_encode(f, 0, &first);
         fixture_corrupt(f->storage, FIRST_SEGMENT, (int64_t)first.length + fields[i], 1);
         txn_log_reopen(f, false);
+
         CU_ASSERT_EQUAL(log_unknown_txn_offset(f->storage->log), 1);
         CU_ASSERT_EQUAL(log_repairable_txn_offset(f->storage->log), 1);
         CU_ASSERT_FALSE(log_find_unresolved_txn(f->storage->log, &txn));
+
         buf_fini(&first);
         txn_log_free(f);
     }
@@ -337,14 +370,17 @@ test_loss_awaits_no_repair(void)
     txn_log_append(f, "bb");
     struct log *log = f->storage->log;
     CU_ASSERT_FALSE(log_has_lost_offset(log, 0));
+
     pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
     log->segments[0]->is_loss = true;
     CU_ASSERT_EQUAL(txns_load(log), 0);
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
+
     CU_ASSERT(log_has_lost_offset(log, 0));
     CU_ASSERT_EQUAL(log_unknown_txn_offset(log), -1);
+
     txn_log_free(f);
 }
 
@@ -374,10 +410,12 @@ test_copied_loss_is_unresolved(void)
         CU_ASSERT_EQUAL(read_committed(3), 0);
         txn_log_reopen(f, false);
     }
+
     CU_ASSERT_EQUAL(log_resolve_txn(f->storage->log, 1, false), 0);
     txn_log_flush(f);
     CU_ASSERT_EQUAL(read_committed(1), 1);
     CU_ASSERT_EQUAL(read_committed(3), 0);
+
     txn_log_free(f);
 }
 
@@ -398,6 +436,7 @@ test_copied_loss_is_read_alone(void)
             log_slice_release(&slice);
         }
     }
+
     txn_log_free(f);
 }
 
@@ -417,6 +456,7 @@ replace_range(int64_t offset, int64_t end_offset)
     struct marker_search *search = NULL;
     struct txn_summary txns = {.end_offset = offset};
     int rc;
+
     for (int64_t i = 0; i < offset; i++) {
         const struct open_txn txn = {.producer_id = copy[i].producer, .first_offset = i};
         if (copy[i].kind == KIND_DATA)
@@ -424,10 +464,12 @@ replace_range(int64_t offset, int64_t end_offset)
         if (copy[i].kind >= KIND_COMMIT)
             open_txns_remove(&txns.open, txn.producer_id);
     }
+
     f->storage->log->segments[0]->verified = (struct range_set){0};
     do
         rc = marker_search_run(&search, f->storage->log, &txns, offset, end_offset);
     while (rc == MARKER_SEARCH_MORE);
+
     for (; rc == 0 && offset < end_offset; offset++) {
         const struct lost_marker *m = marker_search_next(search, offset);
         copy[offset] = (struct txn_log_batch){.kind = KIND_PLAIN};
@@ -436,6 +478,7 @@ replace_range(int64_t offset, int64_t end_offset)
         copy[offset].kind = m->commits ? KIND_COMMIT : KIND_ABORT;
         copy[offset].producer = (int)m->producer_id;
     }
+
     open_txns_clear(&txns.open);
     marker_search_free(&search);
     return rc;
@@ -448,6 +491,7 @@ rebuild_markers(int64_t offset, int64_t end_offset)
     static char script[16];
     char *at = script;
     CU_ASSERT_EQUAL(replace_range(offset, end_offset), 0);
+
     for (const struct txn_log_batch *b = &copy[offset]; b < &copy[end_offset]; b++) {
         if (b->kind == KIND_ABORT)
             *at++ = '!';
@@ -489,15 +533,18 @@ test_lost_markers(void)
         copy_log();
         if (is_saved)
             txn_log_flush(f);
+
         corrupt_batch(4);
         corrupt_batch(6);
         corrupt_batch(7);
         if (is_saved)
             txn_log_reopen(f, false);
+
         CU_ASSERT_STRING_EQUAL(rebuild_markers(4, 5), "A");
         CU_ASSERT_STRING_EQUAL(rebuild_markers(6, 8), "!aC");
         txn_log_free(f);
     }
+
     /* A recent marker does not wait for an older one whose status is unknown. */
     lose_marker(LOG_ROLE_FOLLOWER);
     txn_log_append(f, "bB");
@@ -514,6 +561,7 @@ check_two_ranges(const char *script, int64_t gap, const char *first, const char 
     for (int64_t offset = 1; offset < gap; offset++)
         corrupt_batch(offset);
     corrupt_batch(gap + 1);
+
     CU_ASSERT_STRING_EQUAL(rebuild_markers(1, gap), first);
     CU_ASSERT_STRING_EQUAL(rebuild_markers(gap + 1, gap + 2), second);
     txn_log_free(f);
@@ -577,6 +625,7 @@ test_resolutions_for_copy(void)
     CU_ASSERT_EQUAL(find_resolution(2, 2, 3), TXN_EVENT_NONE);
     CU_ASSERT_EQUAL(find_resolution(0, 0, INT64_MAX), TXN_EVENT_NONE);
     txn_log_free(f);
+
     copy_lost_marker();
     CU_ASSERT_EQUAL(find_resolution(0, 1, 2), TXN_EVENT_NONE);
     txn_log_free(f);
@@ -590,9 +639,11 @@ test_deleted_unresolved_txn(void)
     rebuild_index();
     txn_log_flush(f);
     CU_ASSERT_EQUAL(stable_offset(), 0);
+
     CU_ASSERT_EQUAL(log_delete_records(f->storage->log, 2, &start), 0);
     txn_log_flush(f);
     CU_ASSERT_EQUAL(stable_offset(), 4);
+
     txn_log_free(f);
 }
 
@@ -634,6 +685,7 @@ test_resolutions_share_offset(void)
             CU_ASSERT_EQUAL(log_resolve_txn(f->storage->log, offset, offset == 1), 0);
             txn_log_flush(f);
         }
+
         if (is_right) {
             CU_ASSERT_STRING_EQUAL(rebuild_markers(2, 3), "B");
         } else {
@@ -667,12 +719,14 @@ check_copy_of_corrupt_log(uint64_t seed)
     txn_log_flush(f);
     txn_log_append_random(f, 1 + (int)(seed % 12));
     copy_log();
+
     for (int64_t offset = 1; offset < BATCHES - 1; offset++) {
         uint32_t fault = cleaner_fixture_random(&f->cleaner, 10);
         if (fault < 4)
             corrupt_batch(offset);
         is_lost[offset] = fault < (seed % 5 < 2 ? 4 : 2);
     }
+
     for (int64_t offset = 0, end_offset = 0; rc == 0 && offset < BATCHES; offset = ++end_offset) {
         while (is_lost[end_offset])
             end_offset++;
@@ -680,6 +734,7 @@ check_copy_of_corrupt_log(uint64_t seed)
             rc = replace_range(offset, end_offset);
     }
     CU_ASSERT(rc >= 0);
+
     for (int64_t offset = 0; offset < BATCHES; offset++) {
         if (copy[offset].kind != KIND_DATA)
             continue;
@@ -687,6 +742,7 @@ check_copy_of_corrupt_log(uint64_t seed)
         CU_ASSERT_EQUAL(copy[copied].kind, f->batches[original].kind);
         CU_ASSERT(copy[copied].kind != KIND_ABORT || copied == original);
     }
+
     txn_log_free(f);
     return rc;
 }
@@ -710,21 +766,27 @@ test_forged_batches(void)
     f = txn_log_new(LOG_ROLE_UNREPLICATED, 0, 0);
     txn_log_append(f, "aA");
     storage_client_open(f->storage, &mapping, NULL);
+
+    /* A direct writer forges a transactional record, and then a control batch. */
     txn_log_encode(f, 0, &batch);
     const struct append_batch append = {
         .bytes = batch.data, .size_bytes = batch.length, .offset_count = 1};
     CU_ASSERT_EQUAL(shm_append(&mapping, &append, INT64_MAX, &result), APPEND_DONE);
+
     bytes_put_i16(batch.data + BATCH_AT_ATTRIBUTES, BATCH_ATTR_TRANSACTIONAL | BATCH_ATTR_CONTROL);
     batch_seal(batch.data, batch.length);
     CU_ASSERT_EQUAL(shm_append(&mapping, &append, INT64_MAX, &result), APPEND_DONE);
     shm_partition_fini(&mapping);
     buf_fini(&batch);
+
     f->end_offset += 2;
     txn_log_reopen(f, false);
     CU_ASSERT_EQUAL(stable_offset(), 2);
+
     txn_log_append(f, "!a");
     CU_ASSERT_EQUAL(stable_offset(), 5);
     CU_ASSERT_EQUAL(read_committed(2), 1);
+
     txn_log_free(f);
 }
 
@@ -744,11 +806,13 @@ test_compaction(void)
     f = txn_log_new(LOG_ROLE_UNREPLICATED, SHM_FLAG_COMPACTED, 0);
     txn_log_append(f, "aAbBc!cd");
     check_compaction("aAbBc!cd"); /* the segment has an open transaction */
+
     txn_log_append(f, "!d");
     check_compaction("AbB!c!d");
     CU_ASSERT_EQUAL(saved_entries(), 0);
     check_compaction("AbB!c!d"); /* sets the delete horizons */
     check_compaction("bB!d");    /* the last batch of a segment stays */
+
     txn_log_free(f);
 }
 
@@ -759,15 +823,18 @@ test_skipped_segment(void)
     txn_log_append(f, "ab.");
     txn_log_compact(f); /* only rolls */
     txn_log_append(f, "!aB.");
+
     fixture_disk.bad_inode = fixture_inode(f->storage->log, FIRST_SEGMENT);
     for (int i = 0; i < 3; i++)
         txn_log_compact(f);
     fixture_disk.bad_inode = 0;
     CU_ASSERT_STRING_EQUAL(txn_log_remaining(f), "ab.!aB.");
     txn_log_check(f);
+
     for (int i = 0; i < 3; i++)
         txn_log_compact(f);
     check_compaction(".");
+
     txn_log_free(f);
 }
 
@@ -778,17 +845,21 @@ test_failing_saves(void)
     f = txn_log_new(LOG_ROLE_UNREPLICATED, SHM_FLAG_COMPACTED, 0);
     txn_log_append(f, "aAb!b.");
     txn_log_flush(f);
+
     CU_ASSERT_EQUAL(mkdir(fixture_path(f->storage, TXN_CHECKPOINT_FILE ".new"), 0700), 0);
     for (int i = 0; i < 3; i++)
         txn_log_compact(f);
     txn_log_append(f, "c!c.");
     check_compaction("!b.c!c."); /* the first marker still has its entry */
+
     txn_log_reopen(f, true);
     txn_log_check(f);
+
     CU_ASSERT_EQUAL(rmdir(fixture_path(f->storage, TXN_CHECKPOINT_FILE ".new")), 0);
     txn_log_compact(f);
     txn_log_compact(f);
     check_compaction(".");
+
     txn_log_free(f);
 }
 
@@ -819,6 +890,7 @@ inject_fault(int after, bool crashes)
         fixture_fail_after = 0;
         return has_failed;
     }
+
     int status = -1;
     log_close(&f->storage->log);
     fflush(stdout);
@@ -829,6 +901,7 @@ inject_fault(int after, bool crashes)
         change_files();
         _exit(0);
     }
+
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFEXITED(status) && (WEXITSTATUS(status) == 0 || WEXITSTATUS(status) == 77));
     f->storage->log = NULL;
@@ -849,15 +922,18 @@ test_fault_at_every_call(void)
             txn_log_append(f, "!dbB");
             txn_log_append(f, "a!ac!cd");
             log_set_watermarks(f->storage->log, f->end_offset, f->end_offset);
+
             is_injected = inject_fault(after, crashes);
             txn_log_reopen(f, after % 2);
             f->end_offset = fixture_bounds(f->storage).end_offset;
+
             txn_log_append(f, "a!aD");
             txn_log_reopen(f, false);
             for (int i = 0; i < 2; i++) {
                 txn_log_compact(f);
                 txn_log_check(f);
             }
+
             txn_log_free(f);
         }
         CU_ASSERT(after > 20);
@@ -877,6 +953,7 @@ take_random_step(void)
     struct log_bounds bounds = fixture_bounds(f->storage);
     bool is_follower = bounds.role == LOG_ROLE_FOLLOWER, compacts = f->cleaner.cleanup.compact;
     int64_t step = random_offset(0, 19), start;
+
     if (step < 7) {
         txn_log_append_random(f, (int)random_offset(1, 40));
     } else if (step < 10) {

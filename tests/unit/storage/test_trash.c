@@ -42,6 +42,7 @@ set_up(struct trash_fixture *test)
     cleaner_fixture_append_key(fixture, 1, 10);
     cleaner_fixture_append_key(fixture, 1, 10);
     cleaner_fixture_roll(fixture);
+
     int fd = open(fixture_path(&fixture->storage, first), O_WRONLY | O_CLOEXEC);
     CU_ASSERT_EQUAL_FATAL(posix_fallocate(fd, 0, large_bytes()), 0);
     close(fd);
@@ -102,10 +103,13 @@ test_retention(void)
     struct trash_fixture test;
     set_up(&test);
     CU_ASSERT(empty_trash(&test));
+
     expire_all(&test);
     CU_ASSERT(is_intact(&test, 1));
+
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(was_freed_in_chunks(&test));
+
     tear_down(&test);
 }
 
@@ -116,9 +120,11 @@ test_compaction(void)
     set_up(&test);
     cleaner_fixture_run(&test.fixture);
     CU_ASSERT(is_intact(&test, 1));
+
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(was_freed_in_chunks(&test));
     cleaner_fixture_check(&test.fixture, true);
+
     tear_down(&test);
 }
 
@@ -128,12 +134,15 @@ test_reader(void)
     struct trash_fixture test;
     set_up(&test);
     int reader = open(fixture_path(&test.fixture.storage, first), O_RDONLY | O_CLOEXEC);
+
     expire_all(&test);
     CU_ASSERT_FALSE(empty_trash(&test));
+
     close(reader);
     CU_ASSERT(is_intact(&test, 1));
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(was_freed_in_chunks(&test));
+
     tear_down(&test);
 }
 
@@ -144,9 +153,11 @@ test_slow_reader(void)
     set_up(&test);
     int reader = open(fixture_path(&test.fixture.storage, first), O_RDONLY | O_CLOEXEC);
     expire_all(&test);
+
     test.fixture.storage.manager->trash_timeout_ms = 0;
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(is_intact(&test, 0));
+
     close(reader);
     tear_down(&test);
 }
@@ -158,11 +169,14 @@ test_hard_link(void)
     set_up(&test);
     char *backup = files_path(test.fixture.storage.data_dir, "backup");
     CU_ASSERT_EQUAL(link(fixture_path(&test.fixture.storage, first), backup), 0);
+
     expire_all(&test);
     CU_ASSERT_FALSE(empty_trash(&test));
+
     test.fixture.storage.manager->trash_timeout_ms = 0;
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(is_intact(&test, 1));
+
     free(backup);
     tear_down(&test);
 }
@@ -173,12 +187,15 @@ test_restart(void)
     struct trash_fixture test;
     set_up(&test);
     expire_all(&test);
+
     log_manager_stop_cleanup(test.fixture.storage.manager);
     CU_ASSERT_FALSE(empty_trash(&test));
+
     cleaner_fixture_restart(&test.fixture);
     CU_ASSERT(is_intact(&test, 1));
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(was_freed_in_chunks(&test));
+
     tear_down(&test);
 }
 
@@ -189,11 +206,14 @@ test_opening(void)
     int64_t start;
     set_up(&test);
     CU_ASSERT_EQUAL(log_delete_records(test.fixture.storage.log, -1, &start), 0);
+
     cleaner_fixture_restart(&test.fixture);
     CU_ASSERT_EQUAL(fixture_size(&test.fixture.storage, first), -1);
     CU_ASSERT(is_intact(&test, 1));
+
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(was_freed_in_chunks(&test));
+
     tear_down(&test);
 }
 
@@ -205,10 +225,12 @@ test_full_disk(void)
     set_up(&test);
     CU_ASSERT_EQUAL(mkdir(test.fixture.storage.manager->trash_dir, 0700), 0);
     CU_ASSERT_EQUAL_FATAL(stat(test.fixture.storage.manager->trash_dir, &trash), 0);
+
     fixture_disk.full_dir_inode = trash.st_ino;
     expire_all(&test);
     fixture_disk.full_dir_inode = 0;
     CU_ASSERT_EQUAL(segment_stat(&test).st_nlink, 0);
+
     tear_down(&test);
 }
 
@@ -220,9 +242,11 @@ test_symbolic_link(void)
     char *elsewhere = files_path(test.fixture.storage.data_dir, "elsewhere");
     CU_ASSERT_EQUAL(rename(fixture_path(&test.fixture.storage, first), elsewhere), 0);
     CU_ASSERT_EQUAL(symlink(elsewhere, fixture_path(&test.fixture.storage, first)), 0);
+
     expire_all(&test);
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(is_intact(&test, 1));
+
     free(elsewhere);
     tear_down(&test);
 }

@@ -61,20 +61,24 @@ check_log_continues(void)
 static void
 test_truncation_offsets(void)
 {
+    /* The requested offset and the resulting end offset. Each batch has two records. */
     static const int64_t offsets[][2] = {
         {100, 100}, {99, 98}, {76, 76}, {77, 76}, {50, 50}, {38, 38}, {11, 10}, {1, 0}, {0, 0}};
     for (size_t i = 0; i < sizeof offsets / sizeof offsets[0]; i++) {
         int64_t end = offsets[i][1];
         set_up();
         fill();
+
         CU_ASSERT_EQUAL(log_truncate(f->storage.log, offsets[i][0]), 0);
         follower_fixture_truncate_model(f, end);
+
         struct log_bounds bounds = fixture_bounds(&f->storage);
         CU_ASSERT_EQUAL(bounds.visible_offset, end < 30 ? end : 30);
         CU_ASSERT_EQUAL(bounds.replicated_offset, bounds.visible_offset);
         CU_ASSERT_EQUAL(bounds.durable_offset, end < 50 ? end : 50);
         check_log_continues();
         CU_ASSERT_FALSE(log_has_loss(f->storage.log));
+
         tear_down();
     }
 }
@@ -86,10 +90,12 @@ test_below_the_start(void)
     set_up();
     fill();
     CU_ASSERT_EQUAL(log_delete_records(f->storage.log, 21, &start), 0);
+
     CU_ASSERT_EQUAL(log_truncate(f->storage.log, 21), 0);
     follower_fixture_restart_model(f, 20);
     CU_ASSERT_EQUAL(fixture_bounds(&f->storage).start_offset, 20);
     check_log_continues();
+
     tear_down();
 }
 
@@ -109,8 +115,10 @@ run_operation(const struct operation *operation)
                                : log_truncate(f->storage.log, operation->offset);
 }
 
-/* Asserts that the log is unchanged or, if `must_be_done` is set or it is not, completely
- * truncated. */
+/*
+ * Asserts that the operation took effect either completely or not at all. With `must_be_done`, it
+ * must have taken effect.
+ */
 static void
 check_outcome(const struct operation *operation, bool must_be_done)
 {
@@ -120,6 +128,7 @@ check_outcome(const struct operation *operation, bool must_be_done)
         follower_fixture_restart_model(f, operation->offset);
     else if (is_done)
         follower_fixture_truncate_model(f, operation->offset);
+
     CU_ASSERT_EQUAL(bounds.start_offset, is_done && operation->restarts ? operation->offset : 0);
     check_log_continues();
 }
@@ -139,6 +148,7 @@ crash_in_child(const struct operation *operation, int after)
             rc = run_operation(operation);
         _exit(rc == 0 ? 0 : 1);
     }
+
     int status = -1;
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFEXITED(status) && WEXITSTATUS(status) != 1);
@@ -155,9 +165,11 @@ test_crash_at_every_call(void)
         for (bool crashed = true; crashed; after++) {
             set_up();
             fill();
+
             crashed = crash_in_child(operation, after);
             if (after % 2 == 0)
                 crash_in_child(NULL, 1 + after * 7 % 23); /* recovery crashes too */
+
             follower_fixture_reopen(f, i % 2 ? FOLLOWER_REBOOT : FOLLOWER_RESTART);
             CU_ASSERT_EQUAL(log_clear_loss(f->storage.log), 0);
             check_outcome(operation, !crashed);
@@ -175,12 +187,14 @@ test_failure_of_every_call(void)
         for (int after = 0; failed; after++) {
             set_up();
             fill();
+
             f->storage.save_fails = after == 0;
             fixture_fail_after = after;
             int rc = run_operation(&operations[i]);
             failed = fixture_fail_after == 0;
             f->storage.save_fails = false;
             fixture_fail_after = 0;
+
             fixture_maintain(&f->storage);
             CU_ASSERT_FALSE(log_has_loss(f->storage.log));
             check_outcome(&operations[i], rc == 0);
@@ -199,9 +213,11 @@ test_crash_while_the_empty_segment_is_replaced(void)
         fill();
         CU_ASSERT_EQUAL(log_truncate(f->storage.log, 60), 0);
         follower_fixture_truncate_model(f, 60);
+
         WITH_LOCK(&f->storage.log->mutex, generation_fence_current(f->storage.log));
         crashed = crash_in_child(NULL, after);
         follower_fixture_reopen(f, FOLLOWER_REBOOT);
+
         check_log_continues();
         tear_down();
     }
@@ -224,11 +240,14 @@ test_truncation_during_a_flush(void)
     set_up();
     fill();
     fixture_maintain(&f->storage);
+
     fixture_disk.on_flush = truncate_and_refill;
     CU_ASSERT_EQUAL(log_manager_flush(f->storage.manager), 0);
     CU_ASSERT(f->storage.checkpoints[0].durable_offset <= 60);
+
     follower_fixture_reopen(f, FOLLOWER_REBOOT);
     check_log_continues();
+
     tear_down();
 }
 
@@ -245,15 +264,20 @@ test_reader_keeps_its_pointers(void)
     log_set_watermarks(f->storage.log, 20, 20);
     storage_client_open(&f->storage, &mapping, NULL);
     f->storage.log->access.has_direct_writer = false; /* the mapping only reads */
+
     cursor_init(&cursor, &mapping, 0, CURSOR_UNCOMMITTED);
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &batches[i], &header), CURSOR_BATCH);
+
+    /* The change of role alone does not fence a reader. */
     follower_fixture_set_role(f, LOG_ROLE_FOLLOWER, 3);
     const uint8_t *none;
     CU_ASSERT_EQUAL(cursor_next(&cursor, &none, &header), CURSOR_EMPTY);
+
     size_t bytes = f->model.length;
     uint8_t *before = malloc(bytes);
     memcpy(before, f->model.data, bytes);
+
     CU_ASSERT_EQUAL(log_truncate(f->storage.log, 4), 0);
     follower_fixture_truncate_model(f, 4);
     follower_fixture_fill(f, 10);
@@ -263,8 +287,10 @@ test_reader_keeps_its_pointers(void)
     CU_ASSERT_EQUAL(log_restart_at(f->storage.log, 0, NULL), 0);
     int64_t retry_ms;
     CU_ASSERT_EQUAL(log_manager_empty_trash(f->storage.manager, &retry_ms), 0);
+
     CU_ASSERT_EQUAL(memcmp(batches[0], before, bytes), 0);
     CU_ASSERT_EQUAL(cursor_next(&cursor, &none, &header), CURSOR_FENCED);
+
     free(before);
     cursor_fini(&cursor);
     shm_partition_fini(&mapping);
@@ -278,6 +304,7 @@ take_random_step(unsigned *seed)
     int64_t offset = bounds.start_offset + rand_r(seed) % (f->end_offset - bounds.start_offset + 1);
     int32_t epoch = f->storage.options.leader_epoch;
     int what = rand_r(seed) % 16;
+
     if (what < 6) {
         for (int n = 1 + rand_r(seed) % 20; n > 0; n--)
             follower_fixture_add(f, rand_r(seed) % 8 == 0 ? 5 : 0, rand_r(seed) % 4, 7000);
@@ -322,6 +349,7 @@ test_random_histories(void)
             follower_fixture_check(f);
         }
         tear_down();
+
         if (CU_get_number_of_failures() > failures) {
             printf("# seed %u\n", history);
             return;

@@ -33,9 +33,12 @@ set_up(uint32_t flags)
     fixture.options.flags = flags;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
+
     WITH_LOCK(&fixture.log->maintenance_lock,
         CU_ASSERT_EQUAL_FATAL(prealloc_extend(fixture.log, SEGMENT_BYTES / 2), 0));
     fixture_maintain(&fixture);
+
+    /* The garbage byte disappears if the log is zero-filled. */
     fixture_corrupt(&fixture, segment_name, MARK, 1);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
 }
@@ -63,9 +66,11 @@ test_flushed_log(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(FREQUENT);
+
     CU_ASSERT_TRUE(maintain_once());
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), -1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
+
     fixture_fini(&fixture);
 }
 
@@ -74,8 +79,10 @@ test_slow_log(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
+
     fixture_fini(&fixture);
 }
 
@@ -86,8 +93,10 @@ test_large_flushes(void)
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(FREQUENT);
     fixture.log->prealloc->zero_fill.appended_bytes = FREQUENT * INT64_C(1000000);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
+
     fixture_fini(&fixture);
 }
 
@@ -97,8 +106,10 @@ test_rarely_flushed_log(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(1);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
+
     fixture_fini(&fixture);
 }
 
@@ -107,8 +118,10 @@ test_log_that_does_not_flush(void)
 {
     set_up(0);
     append_and_flush(FREQUENT);
+
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
+
     fixture_fini(&fixture);
 }
 
@@ -119,6 +132,7 @@ test_failure_is_harmless(void)
     struct rlimit old, small = {.rlim_cur = 64 * 1024};
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(FREQUENT);
+
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
     small.rlim_max = old.rlim_max;
     void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
@@ -126,8 +140,10 @@ test_failure_is_harmless(void)
     maintain_once();
     CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
     signal(SIGXFSZ, handler);
+
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
+
     fixture_fini(&fixture);
 }
 
