@@ -217,6 +217,7 @@ segment_rewrite_range(int fd, int64_t from, int64_t to)
     while (rc == 0 && from < to) {
         size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
         rc = pread_exact(fd, bytes, n, from);
+        errno = ENOSPC; /* for a short write */
         if (rc == 0 && pwrite(fd, bytes, n, from) != (ssize_t)n)
             rc = err_sys(errno, "cannot write at position %" PRId64, from);
         from += (int64_t)n;

@@ -92,8 +92,9 @@ write_topic_id(const struct log *log)
         return err_no_memory();
 
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    int rc = 0;
-    if (fd < 0 || write(fd, text, (size_t)n) != n)
+    int rc = fd < 0 ? err_sys(errno, "cannot write %s", path) : 0;
+    errno = ENOSPC; /* for a short write */
+    if (rc == 0 && write(fd, text, (size_t)n) != n)
         rc = err_sys(errno, "cannot write %s", path);
 
     if (fd >= 0)

@@ -598,6 +598,7 @@ copy_file_part(int fd, int64_t from, int64_t to, const char *path)
     while (rc == 0 && from < to) {
         size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
         rc = pread_exact(fd, bytes, n, from);
+        errno = ENOSPC; /* for a short write */
         if (rc == 0 && write(out, bytes, n) != (ssize_t)n)
             rc = err_sys(errno, "cannot write %s", path);
         from += (int64_t)n;
@@ -643,7 +644,8 @@ find_valid_remainder(struct scan *scan, int fd, int64_t *to)
 
 /*
  * Valid batches after the truncation point suggest more than a torn write, so save them for
- * inspection.
+ * inspection. They may be the only copy of their records. If they cannot be saved, as on a full
+ * disk, the recovery therefore fails and leaves them in place.
  */
 static int
 quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
@@ -738,12 +740,14 @@ sync_segments(struct scan *scan)
 {
     struct log *log = scan->log;
     int rc = 0;
-    for (size_t at = scan->first; rc == 0 && at < log->count; at++) {
-        /* After a power loss, recent indexes may be missing entries in undetectable ways. */
+
+    /* After a power loss, recent indexes may be missing entries in undetectable ways. Remove them
+     * all first, because the log is read even if a flush below fails. */
+    for (size_t at = scan->first; rc == 0 && at < log->count; at++)
         rc = files_remove_indexes(log->dir, log->segments[at]->base_offset);
-        if (rc == 0)
-            rc = sync_segment(scan, at);
-    }
+
+    for (size_t at = scan->first; rc == 0 && at < log->count; at++)
+        rc = sync_segment(scan, at);
 
     /* A failed flush does not fail the recovery. The log starts offline, and can still be read. */
     if (rc < 0 && log->flush_failed) {
