@@ -94,7 +94,9 @@ bus_position_restore(
             topic, partition);
 
     rc = bus_seek(consumer, topic, partition, min_i64(offset, end));
-    /* A seek may forget the epoch, but the reader needs it to notice a later truncation. */
+
+    /* A seek may forget the epoch, but the reader needs it to notice a later truncation. The saved
+     * epoch is that of the record before `offset`, so it says nothing about an earlier position. */
     if (rc == 0 && reader->epoch < 0 && offset <= end)
         reader->epoch = (int32_t)epoch;
     return rc;

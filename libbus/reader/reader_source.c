@@ -497,9 +497,7 @@ reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int
         *end = body->topics[0].partitions[0].end_offset;
     conn_response_free(&response);
 
-    /* Only an error that a retry may overcome fails the call. Any other leaves the end unknown. */
-    bool is_undecided = err_is_in(rc, ERRS_ROUTE | ERRS_OFFLINE);
-    return is_undecided ? err_prefix(rc, "%s-%d", topic, partition) : 0;
+    return rc < 0 ? err_prefix(rc, "%s-%d", topic, partition) : 0;
 }
 
 /* ---- opening --------------------------------------------------------------------------------- */

@@ -80,8 +80,8 @@ int reader_resolve_and_seek(struct partition_reader *reader, const struct reader
     int64_t deadline_ns, int64_t offset);
 
 /**
- * Requests the end of a leader epoch from the leader. `end` is -1 if its response does not say.
- * Fails as router_call_leader() does. Blocks: until `deadline_ns`.
+ * Requests the end of a leader epoch from the leader. `end` is -1 if it does not know the epoch.
+ * Fails as router_call_leader() does, or with the leader's error. Blocks: until `deadline_ns`.
  */
 int reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int32_t epoch,
     int64_t deadline_ns, int64_t *end);
