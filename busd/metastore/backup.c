@@ -88,6 +88,7 @@ read_all(const char *path, struct buf *content)
     if (rc == 0 && !to)
         rc = err_no_memory();
 
+    /* If the file ends early, the caller gets the bytes that were there. */
     size_t done = 0;
     while (rc == 0 && done < (size_t)st.st_size) {
         ssize_t n = read(fd, to + done, (size_t)st.st_size - done);

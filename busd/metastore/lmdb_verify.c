@@ -370,6 +370,7 @@ check_branch(struct verifier *verifier, struct page_state *page_state, size_t co
             rc = check_order(verifier, page_state, &key, &low);
         }
 
+        /* The first child has no key of its own, so its lower bound is that of this page. */
         if (rc == 0 && i > 0)
             rc = check_page(verifier, child, page_state, low.at ? &low : &page_state->low, &key);
         if (rc < 0)
@@ -502,7 +503,8 @@ read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
         verifier->page_bytes = bytes;
     }
 
-    /* Transactions alternate between the two pages, and LMDB selects one by the id's parity. */
+    /* Transactions alternate between the two pages, and LMDB selects one by the id's parity. In a
+     * new file, both pages have the id 0. */
     if (both[0].transaction % 2 != 0 || (both[1].transaction % 2 != 1 && both[1].transaction != 0))
         return fail_corrupt(verifier, 0, "transaction id belongs to the other meta page");
     *meta_page = both[both[0].transaction < both[1].transaction];

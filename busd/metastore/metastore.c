@@ -271,6 +271,7 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
         rc = env_clear(&metastore->env, txn, TABLE_STATE);
     for (size_t i = 0; rc == 0 && i < change->entry_count; i++) {
         const struct metastore_entry *entry = &change->entries[i];
+        /* An entry without a value stands for the removal of its key. */
         rc = entry->value_bytes > 0 ? env_put(&metastore->env, txn, TABLE_STATE, entry)
                                     : env_remove(&metastore->env, txn, TABLE_STATE, entry);
     }

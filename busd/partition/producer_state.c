@@ -431,9 +431,12 @@ unpack_producer(
     int64_t id = bytes_get_i64(head);
     int64_t idle_ms = bytes_get_i64(head + 10);
     *at += PRODUCER_BYTES;
+
+    /* A valid snapshot lists each producer once, and no more producers than a state can hold. */
     if (id < 0 || idle_ms < 0 || find_producer(p, id) || p->count >= PRODUCER_STATE_MAX)
         return false;
 
+    /* A producer is known only through its batches, so it has at least one. */
     if (count < 1 || count > PRODUCER_STATE_WINDOW || end - *at < count * BATCH_BYTES)
         return false;
     if (!unpack_window(*at, count, window))

@@ -431,7 +431,8 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
     tracker->loaded = false;
 
     /* Above the high watermark, a replica may have replaced any batch since the snapshot, and not
-     * only the newest. Drop those batches, which catch_up() then reads again from next_offset. */
+     * only the newest. Drop those batches, which catch_up() then reads again from next_offset. The
+     * batches below the start of the log stay, because they cannot be read again. */
     if (just_loaded && bounds->role != LOG_ROLE_UNREPLICATED)
         producer_state_truncate(&tracker->state, tracker->next_offset > bounds->start_offset
                                                      ? tracker->next_offset
@@ -468,8 +469,9 @@ catch_up(
 
     rc = read_chunk(trackers, tracker, log);
 
-    /* The extent of a corrupt batch is unknown, so skip one offset at a time until a read
-     * succeeds. */
+    /* The extent of a corrupt batch is unknown, so skip one offset at a time until a read succeeds.
+     * CORRUPT_SKIP_MAX only bounds the work of one call: corruption that remains is no error, and
+     * the next call goes on skipping. */
     for (int i = 0; rc == -BUS_ERR_CORRUPT_MESSAGE && i < CORRUPT_SKIP_MAX &&
                     tracker->next_offset < bounds.end_offset;
          i++) {

@@ -323,7 +323,8 @@ choose_change(const struct quorum *q, struct membership *membership)
         bool is_stopping = membership_count_voters(membership) == 2 &&
                            heartbeat_state(q, voter->node) == BROKER_UNAVAILABLE;
 
-        /* A voter that stays fenced makes way for a standby, which the next change promotes. */
+        /* A voter that stays fenced makes way for a standby, which the next change promotes. If
+         * there are too few voters, the standby is promoted first, without any demotion. */
         bool is_dead = staying == wanted && standby && fenced_for_ms(q, voter) >= REPLACE_VOTER_MS;
         if (staying > wanted || is_stopping || is_dead)
             return voter;
@@ -465,8 +466,14 @@ decisions_has_left(const struct quorum *q)
 int
 decisions_make(struct quorum *q)
 {
+    /* The next leader may discard this broker's last decision, so do not wait for its index in a
+     * later term. */
     if (!raft_node_is_leader(&q->raft))
         q->decided_index = 0;
+
+    /* A Raft leader decides nothing while it transfers the leadership. It is also the controller
+     * only with a committed entry of its term and recent contact with a majority. Without that
+     * contact, it may have been replaced, or be the one that is cut off. */
     if (!raft_node_can_submit(&q->raft) || heartbeat_controller(q) != q->options.node)
         return 0;
 

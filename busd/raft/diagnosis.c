@@ -333,7 +333,8 @@ update_suspicion(const struct quorum *q, struct suspicion *suspicion, enum broke
     suspicion->is_active = true;
 
     /* While a broker starts or stops, the reports briefly disagree and may blame another. So a
-     * fault of the network counts, even as a recent one, only after it has lasted for a while. */
+     * fault of the network counts, even as a recent one, only after it has lasted for a while. That
+     * is half of the time to confirm it, so that it is known as recent before it is confirmed. */
     if (is_network && q->now_ms - suspicion->since_ms < confirm_ms(q) / 2)
         return;
     suspicion->fault = fault;

@@ -179,6 +179,7 @@ is_valid_state(const struct metadata_log_state *s)
     if (!has_valid_term || !has_valid_revision || !has_valid_end)
         return false;
 
+    /* Indexes count from 1. In a log without entries, the first index follows the last. */
     bool has_valid_start = s->first_index > 0 && s->first_index <= s->last_index + 1 &&
                            s->last_index - s->first_index < INT32_MAX;
     bool has_valid_snapshot = s->snapshot_bytes >= 0 && s->snapshot_bytes <= INT32_MAX &&

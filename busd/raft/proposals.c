@@ -97,7 +97,7 @@ proposals_send(struct quorum *q)
         return 0;
 
     /* One batch is in flight at a time. Its message may have been dropped, so it is sent again
-     * after RESEND_MS, or in a new term. */
+     * after RESEND_MS, or in a new term. Without a controller (-1), the proposals stay queued. */
     int32_t controller = heartbeat_controller(q);
     bool is_in_flight = q->proposals->sequence <= q->sent_sequence && q->sent_term == term;
     if (controller < 0 || (is_in_flight && q->now_ms < q->resend_ms))

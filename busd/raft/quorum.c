@@ -365,6 +365,8 @@ quorum_tick(struct quorum *q, int64_t now_ms)
         deadline_ms = min_i64(deadline_ms, raft_node_deadline_ms(&q->raft));
     }
 
+    /* A deadline that has passed would make the caller spin. The result is in real time, which
+     * includes the pauses that q->now_ms omits. INT64_MAX means that no tick is due. */
     if (deadline_ms <= q->now_ms)
         deadline_ms = q->now_ms + 1;
     q->due_real_ms = deadline_ms == INT64_MAX ? INT64_MAX : deadline_ms + q->paused_ms;
@@ -381,6 +383,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
     status->last_index = q->raft.log.state.last_index;
     status->lease_ms = lease_end_ms(q);
     status->answered_ms = q->answered.ms;
+    /* A single broker has nothing to hand over, so it may stop at once. */
     status->has_left = q->view.is_leaving && (is_alone(q) || decisions_has_left(q));
     status->has_quorum = decisions_has_quorum(q);
     status->may_be_removed = decisions_may_be_removed(q);
@@ -395,6 +398,9 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
         enum broker_fault rollback = rollback_fault_of(q, &q->view.nodes[i]);
         int64_t reported_index = peer ? peer->last.last_index : 0;
 
+        /* A broker that replaces another has the same node id, but its own Raft id, and does not
+         * inherit the vote. This broker gets no heartbeats from itself, so it is never silent, and
+         * its last index comes from its own log. */
         status->members[i] = (struct quorum_member){
             .node = node,
             .is_voter = member && member->is_voter && member->raft_id == q->view.nodes[i].raft_id,

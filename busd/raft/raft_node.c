@@ -850,10 +850,12 @@ raft_node_submit(struct raft_node *n, const struct log_entry *in, size_t count)
             .term = (raft_term)entry.term, .type = RAFT_COMMAND, .batch = entries};
     }
 
+    /* The buffer may move while it grows, so the pointers into it are set only now. */
     int rc = buf_failed(&data) ? err_no_memory() : 0;
     for (size_t i = 0; rc == 0 && i < count; i++)
         encoded[i].data = i == 0 ? data.data : encoded[i - 1].data + encoded[i - 1].len;
 
+    /* In Raft, a membership takes effect when it is appended, and not when it is committed. */
     struct payload payload = {.entries = encoded, .first_index = n->log.state.last_index + 1};
     if (rc == 0 && in->type == LOG_ENTRY_MEMBERSHIP) {
         MUST(count == 1 && membership_decode(in->data, &n->membership));

@@ -192,7 +192,9 @@ rollback_tick(struct quorum *q)
     if (!is_due || !log->has_unsaved || log->state.term == 0)
         return 0;
 
-    int rc = must_stop ? metadata_log_load(log) : 0; /* the last write may have failed */
+    /* If the last write has failed, the state in memory may differ from the stored one. A stopped
+     * Raft node must save only the rollback, so read the stored state first. */
+    int rc = must_stop ? metadata_log_load(log) : 0;
     return rc < 0 ? rc : metadata_log_write(log, &log->state, NULL, 0, NULL);
 }
 

@@ -27,7 +27,8 @@ divergence_check(const struct follower_log *follower, const struct leader_log *l
         return DIVERGENCE_TRUNCATE;
 
     /* The two logs have no record in common. A leader that has itself started again at this offset
-     * knows no earlier epoch, so it cannot vouch for the follower's records. */
+     * knows no earlier epoch, so it cannot vouch for the follower's records. An electable follower
+     * keeps its log, which is valid, and with which it may have to lead. */
     if (!leader->is_electable && follower->end_offset == leader->start_offset)
         return DIVERGENCE_RESTART;
 

@@ -251,6 +251,8 @@ follower_run(struct replica *replica)
     if (rc < 0 || log_bounds(replica->log->log, &bounds) < 0)
         return;
 
+    /* The leader may request a flush of records that have not arrived yet. Flush those that
+     * have. */
     if (min_i64(fetcher->flush_wanted, bounds.end_offset) > bounds.durable_offset)
         log_cache_request_flush(replica->log, min_i64(fetcher->flush_wanted, bounds.end_offset));
     /* Nothing announces the end of a background flush, so the sweeps must check for it. */
@@ -388,7 +390,9 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
     struct replica_fetcher *fetcher = &replica->fetcher;
     bool is_answer = fetcher->state == FETCH_REQUESTED;
 
-    /* Only the first response to a fetch may order a truncation or a new start. */
+    /* Only the first response to a fetch may order a truncation or a new start, because the leader
+     * compares the logs only then. A later order, or one without a valid start offset, is treated
+     * like any error: the follower fetches again after a backoff. */
     if (is_answer && in->is_diverging) {
         on_diverging(replica, (struct epoch_end){in->diverging_epoch, in->diverging_offset});
     } else if (is_answer && in->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE &&
@@ -418,7 +422,8 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
             fetcher->purged_offset = in->purged_offset;
             add_batches(replica, in->records.data, (size_t)in->records.len);
         } else if (in->high_watermark <= fetcher->report.end_offset) {
-            /* An idle follower has no append that would reset its backoff. */
+            /* An idle follower has no append that would reset its backoff. One that is below the
+             * high watermark keeps the backoff, since it has yet to show that it can append. */
             fetcher->backoff_ms = 0;
         }
     }

@@ -358,6 +358,7 @@ find_successor(struct isr_state *state, const struct isr_input *input)
         if (!is_in_isr(input->partition, follower->node))
             continue;
 
+        /* The successor must have appended every record, but need not have flushed any (0). */
         bool has_all = has_reached(follower, input->end_offset, 0);
         bool is_candidate =
             is_available(input, follower) && (input->is_stopping || follower->node == wanted);
@@ -406,7 +407,8 @@ step_handover(struct isr_state *state, const struct isr_input *input)
     if (successor >= 0 && (is_drained || elapsed_ms >= ISR_HANDOVER_TIMEOUT_MS / 2))
         return successor;
 
-    /* No successor has caught up in time. Resume appends, and try again later. */
+    /* No successor has caught up in time. Resume appends, and try again later. A stopping broker
+     * has no later attempt, so it stays sealed and keeps waiting. */
     if (!input->is_stopping && elapsed_ms >= ISR_HANDOVER_TIMEOUT_MS) {
         state->is_handing_over = false;
         state->requested_leader = -1;

@@ -328,6 +328,7 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
         /* Log a proposal only once, and not each time that it is repeated. */
         if (!was_pending || pending_epoch != isr->proposal.partition_epoch)
             trace_proposal(replica);
+        /* A proposal that keeps this broker as the leader also leaves the share groups here. */
         if (is_storing && isr->proposal.leader != r->image->local_node)
             trace(TRACE_WARNING,
                 "topic %s partition %d: handing over without having stored all share groups, "
@@ -342,6 +343,8 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
 
     publish_state(replica, bounds);
     commit_timer_update(replica, &input);
+    /* Nothing announces the end of a background flush, or the timeout of a proposal or a handover.
+     * While one of them is possible, every sweep must run this replica. */
     replica->is_busy = isr->committed_offset < bounds->end_offset ||
                        isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
     request_own_flush(replica, &input, bounds);
@@ -426,10 +429,14 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     int32_t epoch = in->last_epoch < in->leader_epoch ? in->last_epoch : in->leader_epoch;
     close_stream(replica, index);
 
-    /* Find where the follower's last epoch ends in this log. */
+    /* Find where the follower's last epoch ends in this log. Without that, the logs cannot be
+     * compared, and the follower must try again. An empty follower (-1) has no epoch to find. */
     if (log_bounds(log, &bounds) < 0 || log_find_epoch_end(log, epoch, &end) < 0 ||
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
+
+    /* Every record of the current epoch comes from this leader. If the follower has more of them,
+     * this log has lost records, and would use their offsets again. */
     if (in->last_epoch == replica->leader_epoch && in->end_offset > bounds.end_offset) {
         give_up_rolled_back_log(replica, peer->node, &bounds);
         return false;
@@ -835,6 +842,7 @@ read_batches(struct replica_stream *stream, size_t turn_bytes, struct log_bounds
 
     /* A blocked stream still sends its watermarks, so an unreadable batch is no error here. */
     int status = awaits_retry(stream) ? LOG_READ_OK : copy_batches(stream, &options);
+    /* These errors mean that the batch is corrupt, or that its file cannot be read. */
     if (status == -BUS_ERR_CORRUPT_MESSAGE || status == -BUS_ERR_SYSTEM ||
         status == -BUS_ERR_KAFKA_STORAGE_ERROR) {
         block_stream(stream);
@@ -851,6 +859,8 @@ read_batches(struct replica_stream *stream, size_t turn_bytes, struct log_bounds
     records->length = before;
     if (rc < 0 || n == 0)
         return rc < 0 ? rc : status;
+
+    /* The read has succeeded, so the stream is no longer blocked. */
     stream->retry_ms = 0;
     records->length += stamp_epochs(stream, records->data + before, n);
     return records->length > before ? LOG_READ_OK : -BUS_ERR_CORRUPT_MESSAGE;
@@ -879,8 +889,9 @@ fill_entry(
          * how it continues. That includes a follower whose next records have been deleted. */
         entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
 
-        /* Count each time that retention overtakes a throttled copy which has begun. After a few
-         * times the copy is no longer throttled, or it might never end. */
+        /* Count each time that retention overtakes a throttled copy which has begun;
+         * throttled_offset is INT64_MAX until its first turn. After a few times the copy is no
+         * longer throttled, or it might never end. */
         if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && is_throttled &&
             stream->throttled_offset != INT64_MAX)
             replica->overtaken_count++;
@@ -890,7 +901,8 @@ fill_entry(
 
     entry->records.len = (int32_t)(replica->owner->records.length - before);
     /* Records age from their arrival. A follower that catches up would take old records for new
-     * ones and retain them for too long, so send their age along. */
+     * ones and retain them for too long, so send their age along. Records above the high watermark
+     * are still on their way to the in-sync followers, and count as new. */
     if (entry->records.len > 0 && stream->next_offset <= bounds.visible_offset)
         entry->age_ms = log_min_age_ms(replica->log->log, stream->next_offset - 1);
     if (is_throttled)
@@ -901,6 +913,7 @@ fill_entry(
     entry->start_offset = stream->start_offset = bounds.start_offset;
     entry->deleted_offset = loss_marks_deleted_offset(
         replica->log->cache, &replica->topic->id, replica->index, bounds.start_offset);
+    /* A direct writer may have requested a flush since the last isr_step(). */
     entry->flush_wanted = stream->flush_wanted =
         bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
     entry->purged_offset = stream->purged_offset;
@@ -910,6 +923,8 @@ fill_entry(
     entry->resolved_offset = txn->first_offset;
     stream->sweep_count = replica->owner->sweep_count;
 
+    /* A stream that could send no records, such as a blocked one, is not queued again here, or it
+     * would send empty entries without a pause. */
     if (entry->records.len > 0 && stream->next_offset < bounds.end_offset) {
         /* Records remain. The stream becomes a backlog only if it has used much of a turn, and not
          * merely because the message was nearly full, or a batch was appended during the read. */

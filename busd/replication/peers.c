@@ -31,7 +31,8 @@ add_peer(struct replication *r, int32_t node)
     if (!r->fetch_entries)
         r->fetch_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->fetch_entries);
 
-    /* The table has a fixed size, so reuse the entry of a broker that has left the cluster. */
+    /* The table has a fixed size, so reuse the entry of a broker that has left the cluster. Its
+     * connections and queues must be empty, or the new broker would inherit them. */
     for (int i = 0; i < r->peer_count; i++) {
         struct replication_peer *peer = &r->peers[i];
         bool is_connected = peer->inbound || peer->outbound;
@@ -73,7 +74,8 @@ set_connection(
     struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
 {
     /* This broker fetches on the outbound connection, as a follower or for a mirror. It serves the
-     * fetches of the peer on the inbound one. */
+     * fetches of the peer on the inbound one. The time at which the outbound connection is lost
+     * lets requests for the peer's partitions wait for the fail-over that may follow. */
     if (outbound && peer->outbound && !connection)
         peer->closed_ms = replication_now_ms(r);
     *(outbound ? &peer->outbound : &peer->inbound) = connection;
@@ -254,6 +256,8 @@ peers_send(void *context)
 
     for (int i = 0; i < r->peer_count; i++) {
         struct replication_peer *peer = &r->peers[i];
+        /* A leader learns this broker's rights epoch from its fetch messages. So a new epoch needs
+         * a message even if there is nothing to report. */
         bool has_new_rights = peer->outbound && peer->sent_rights_epoch != r->rights_epoch;
         if ((peer->reports || has_new_rights) &&
             transport_is_writable(r->transport, peer->outbound)) {

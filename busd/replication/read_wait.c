@@ -110,6 +110,7 @@ int
 read_wait_check(struct read_wait *wait, struct peer_calls *calls, int64_t now_ms)
 {
     const struct metadata_image *image = &calls->controller->image;
+    /* No record lies below the offset 0, so there is nothing to wait for. */
     if (wait->is_finished || wait->offset <= 0)
         return 0;
 
@@ -117,6 +118,8 @@ read_wait_check(struct read_wait *wait, struct peer_calls *calls, int64_t now_ms
     const struct partition_info *p =
         read_wait_applies(topic) ? image_find_partition(topic, wait->partition) : NULL;
 
+    /* `p` is NULL if the partition is deleted or promises no durability. A call that is in flight
+     * (`call.calls`) is checked each time, but a new one starts only after the backoff. */
     int rc;
     if (!p || is_committed_here(wait, calls))
         rc = 0;

@@ -141,6 +141,8 @@ replica_find_follower(const struct cached_log *log, const char *rack, int64_t of
         if (node->id == image->local_node)
             return NULL;
 
+        /* Take the first healthy follower, but keep searching, because the leader may come later in
+         * the ISR. The index is -1 for a replica that the leader's task has not seen yet. */
         int index = isr_find_follower(&replica->isr, node->id);
         if (!found && !node->is_fenced && node->fault == FAULT_NONE && index >= 0 &&
             can_serve(&replica->isr.followers[index], offset))
@@ -241,6 +243,7 @@ replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_o
 
     if (!is_same_epoch || !is_leading(log))
         return not_leader(log, "stopped leading it before the records were committed");
+    /* An ISR below min.insync.replicas commits nothing, so fail instead of waiting. */
     if (!image_has_min_isr(replica->topic, replica_partition(replica)))
         return too_few_replicas(replica, BUS_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND);
 

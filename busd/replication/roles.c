@@ -111,11 +111,14 @@ check_invariants(const struct replica *replica)
     const struct replication *r = replica->owner;
     const struct replica_fetcher *fetcher = &replica->fetcher;
     const struct replica_health *health = &replica->health;
+    /* A role needs an open log without a pending loss. The component's summaries must cover this
+     * replica, or its loss, its hold on the lease or its place in the queue would be missed. */
     MUST(replica->role == REPLICA_IDLE || (replica->log && replica->loss == LOSS_NONE));
     MUST(replica->loss != LOSS_FOUND || r->has_loss);
     MUST(r->lease_blockers >= replica->blocks_lease);
     MUST(!replica->is_queued || r->unreconciled);
 
+    /* Only a leader has open streams, and only an open stream can wait for its turn. */
     MUST(replica->isr.replicated_offset <= replica->isr.high_watermark);
     for (int i = 0; i < replica->isr.follower_count; i++) {
         MUST(!replica->isr.followers[i].has_caught_up || replica->isr.followers[i].has_reported);
@@ -123,12 +126,15 @@ check_invariants(const struct replica *replica)
         MUST(!replica->streams[i].queue || replica->streams[i].peer);
     }
 
+    /* Only a follower fetches. The report and the unappended batches end with their fetch. */
     MUST(fetcher->state == FETCH_NONE || replica->role == REPLICA_FOLLOWING);
     MUST(fetcher->state != FETCH_NONE || !fetcher->queued);
     MUST(fetcher->state != FETCH_ACCEPTED || fetcher->was_accepted);
     MUST(fetcher->state == FETCH_ACCEPTED || fetcher->backlog.length == 0);
     MUST(fetcher->backlog.length <= r->backlog_bytes);
 
+    /* The scrubber leaves idle replicas alone, and each request for it has a scan that serves
+     * it. */
     MUST(r->scrubber.replica != replica || replica->role != REPLICA_IDLE);
     MUST(health->pass != PASS_REQUESTED || health->scans[SCAN_PASS].is_active);
     MUST(health->failed_end_offset == 0 || health->scans[SCAN_RETRY].is_active);
@@ -535,6 +541,8 @@ role_run(void *context)
 
     /* After an early return, every sweep runs the replica again. */
     replica->is_busy = true;
+
+    /* An outdated role must end even if the log is unusable, so that case goes on to the queue. */
     if (replica->log && inspect_log(replica, &bounds) < 0 && has_wanted_role(replica)) {
         /* The log's control page is being replaced, which can keep failing for a long time. This
          * replica must not hold up the others meanwhile. role_reconcile() releases the lease, and
@@ -569,6 +577,7 @@ role_run(void *context)
     if (replica->role == REPLICA_LEADING && !has_wanted_log_role(replica, &bounds))
         enqueue(replica);
 
+    /* The end of a flush lets a leader commit and a follower report, so run again then. */
     if (replica->log->flush.running)
         wait_list_add(&replica->log->flush_waiters, &replica->flush_waiter, &replica->task);
 }

@@ -65,6 +65,7 @@ find_fault(struct replication *r, int64_t now_ms)
         struct log_bounds bounds;
         if (!replica->log || log_bounds(replica->log->log, &bounds) < 0)
             continue;
+        /* A log goes offline when a flush has failed. */
         if (bounds.state == SHM_STATE_OFFLINE)
             has_failure = true;
         else if (is_stalled(replica, &bounds, now_ms))

@@ -74,7 +74,9 @@ stall_update(struct replica *replica, int64_t now_ms)
 
     if (stall->since_ms == 0 || now_ms - stall->since_ms < COMMIT_STALL_MS)
         return;
-    /* A follower remains the cause while the leader also rejects writes, as in a handover. */
+    /* A follower remains the cause while the leader also rejects writes, as in a handover. The
+     * leader itself is to blame if it has rejected writes throughout the stall, or has not taken up
+     * its role, since it then waits for no follower. */
     bool has_waited = offset >= 0 || (stall->offset >= 0 && replica->role == REPLICA_LEADING);
     stall->blocker = has_waited ? find_blocker(replica) : replica_partition(replica)->leader;
 }

@@ -129,6 +129,7 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
     };
     const struct builder_record bare = {job->wall_ms, NULL, -1, NULL, -1, own, OWN_HEADERS + 1};
 
+    /* A record with a null key, a null value (both -1) and no headers has nothing to copy. */
     bool has_content =
         record && (record->key_bytes >= 0 || record->value_bytes >= 0 || record->header_count > 0);
     int rc = has_content ? append_copy(job, bare, record) : BUILDER_OK;
@@ -139,6 +140,8 @@ add_letter(struct letter_job *job, struct letter_source *source, const struct re
         size_t needed =
             record->headers_bytes +
             (size_t)((int64_t)record->key_bytes + record->value_bytes + OWN_HEADERS_BYTES_MAX);
+        /* `needed` is an estimate. If it is within the current limit, raising the limit to it would
+         * change nothing, and the attempt would fail again. */
         if (needed > job->max_bytes && needed <= job->raised_max_bytes) {
             job->needed_bytes = needed;
             return rc;

@@ -274,10 +274,14 @@ serve_store(
         share_entry_find(share_topic_find(group, &request->topic_id), request->partition);
 
     /* Another token means a later load or a reset, and an old serial number a late copy. Either
-     * Store would overwrite newer state. The error makes a leader load again. */
+     * Store would overwrite newer state. The token 0 means that no leader may store, and must not
+     * match a request with 0. A layer is also useless without those on which it builds. The error
+     * makes a leader load again. */
     if (!entry || entry->token == 0 || request->token != entry->token ||
         request->serial <= entry->serial || !has_base(entry, request))
         return err_set(BUS_ERR_FENCED_STATE_EPOCH, "%s", bus_err_text(BUS_ERR_FENCED_STATE_EPOCH));
+
+    /* The kept layers must leave room for the new one. */
     if (request->layer.len <= 0 || request->kept_layers < 0 ||
         request->kept_layers >= SHARE_LAYERS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "a Store has no valid layer");

@@ -261,7 +261,8 @@ share_layers_decode(struct share_partition *p, struct share_time now,
     }
 
     *leader_epoch = layer.leader_epoch;
-    /* During a reboot, the local workers have ended, and the others have given up their jobs. */
+    /* During a reboot, the local workers have ended, and the others have given up their jobs. The
+     * boots can be compared only if this broker wrote the layer, which the clock's id shows. */
     bool has_rebooted = layer.clock_id == now.age.clock_id && layer.boot != now.boot;
     p->workers = has_rebooted ? 0 : layer.workers;
     p->worker_sum = has_rebooted ? 0 : (uint32_t)layer.worker_sum;
@@ -271,7 +272,10 @@ share_layers_decode(struct share_partition *p, struct share_time now,
     share_partition_shift_delays(p, p->origin_ms, now.mono_ms);
 
     /* The age clock may not include the downtime of the host yet. Remember its distance from the
-     * monotonic clock, so that share_layers_add_downtime() can measure the leap. */
+     * monotonic clock, so that share_layers_add_downtime() can measure the leap. The leap does not
+     * apply to another broker's layer, which is timed by the wall clock, nor to one without a date
+     * (INT64_MAX). If the clock is still behind the layer's date, only the time after that
+     * counts. */
     if (now.age.may_leap && layer.clock_id == now.age.clock_id && layer.age_ms != INT64_MAX)
         p->restored_age_offset_ms =
             max_i64(now.age.now_ms, min_i64(layer.age_ms, TIME_MS_MAX)) - now.mono_ms;

@@ -202,7 +202,8 @@ count_workers(struct share_leader *l)
         wait_list_wake(&l->store_waiters);
     }
 
-    /* If this load ends during its grace period, the next must await the missing workers too. */
+    /* If this load ends during its grace period, the next must await the missing workers too. At
+     * least one is missing, even if only the sum shows that. */
     if (l->grace_end_ms != 0) {
         workers += (int32_t)max_i64(missing, 1);
         sum += missing_sum;

@@ -193,6 +193,8 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     acquisition->holder = handle->holder;
     if (is_slowed(handle))
         acquisition->remaining = 1;
+
+    /* No worker can acquire more than unfinished_max records, so it is useless to read more. */
     if (options.offset < share_visible_end(l->table->deps, &l->key, &bounds))
         rc = share_read(l->table->deps, &l->key, log->log, &options,
             min_i64(acquisition->remaining, scan.config.unfinished_max), slice);

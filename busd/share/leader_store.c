@@ -346,6 +346,7 @@ fail_call(struct share_leader *l, int rc)
 
     /* An error that may last is passed to the waiting requests. */
     if (is_refusal(rc)) {
+        /* A group that does not exist has no state to lose, so the operator needs no warning. */
         if (rc != -BUS_ERR_GROUP_ID_NOT_FOUND)
             report_refusal(l);
         l->refusal = rc;
@@ -357,7 +358,8 @@ fail_call(struct share_leader *l, int rc)
 
     /* A rejected Load ends here. A fenced Store means that the state is outdated. A state that is
      * too large to store is kept while it has sessions, since it shrinks as workers finish its
-     * records. All other failures are retried after the backoff. */
+     * records. All other failures are retried after the backoff: a Load is always due, and a Store
+     * becomes due with a store_ms of 0. */
     bool must_unload = is_refusal(rc);
     if (l->phase != LOADING)
         must_unload = rc == -BUS_ERR_FENCED_STATE_EPOCH || (is_refusal(rc) && !l->handles);
@@ -394,7 +396,8 @@ complete_call(struct share_leader *l)
 int64_t
 share_leader_run_call(struct share_leader *l)
 {
-    /* Collect the response. A Store is complete only once its records are flushed too. */
+    /* Collect the response if a call is in flight, which `call.calls` shows. A Store is complete
+     * only once its records are flushed too. */
     int rc = l->call.calls ? peer_call_check(&l->call, find_coordinator(l)) : 0;
     if (rc == 0 && l->call.calls) {
         if (read_wait_check(&l->records, l->table->calls, now_ms(l)) != 0)

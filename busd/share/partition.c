@@ -312,6 +312,7 @@ may_claim(const struct share_partition *p, const struct share_config *config,
     const struct share_claim *claim)
 {
     bool has_room = p->counts[SHARE_ACQUIRED] < config->acquired_max;
+    /* The count comes from the worker. No real delivery has one outside this range. */
     if (claim->deliveries < 1 || claim->deliveries > config->deliveries_max)
         return false;
 
@@ -327,7 +328,8 @@ may_claim(const struct share_partition *p, const struct share_config *config,
         share_range_is_dead(&p->ranges[i]) || p->ranges[i].deliveries > claim->deliveries)
         return false;
 
-    /* A locked record can be claimed by its holder, or if its holder's session was lost. */
+    /* A locked record can be claimed by its holder, or if its holder's session was lost. That adds
+     * no lock, so only an unlocked record needs room under the limit. */
     if (p->ranges[i].state != SHARE_ACQUIRED)
         return has_room;
     return p->ranges[i].holder == claim->holder || p->ranges[i].holder == absent_holder;

@@ -257,6 +257,8 @@ int
 mirrors_attach(struct replication *r, const struct topic_image *topic, int32_t partition,
     struct mirror_position position, const void *reader, const struct mirror_log **log)
 {
+    /* The position comes from a client. The upper limit keeps sums of offsets from overflowing, and
+     * the epoch -1 means that the client knows none. */
     if (position.offset < 0 || position.offset > INT64_MAX / 2 || position.epoch < -1)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid offset %" PRId64 " or leader epoch %d",
             position.offset, position.epoch);
@@ -271,6 +273,7 @@ mirrors_attach(struct replication *r, const struct topic_image *topic, int32_t p
         return refusal(topic, partition, "the mirror does not hold the position");
 
     *log = &mirror->log;
+    /* A reader that attaches again is listed only once. */
     if (find_reader(mirror, reader) < mirror->reader_count)
         return 0;
     if (!ARRAY_RESERVE(mirror->readers, mirror->reader_capacity, mirror->reader_count + 1)) {

@@ -137,6 +137,7 @@ run_request(void *context)
     int64_t now_ms = replication_now_ms(r);
     if (rc == 0 && records.length == 0 && now_ms < request->expires_ms) {
         wait_list_add(&request->log->append_waiters, &request->waiter, &request->task);
+        /* Without a watch, a direct writer's append wakes no waiter, so the log must be polled. */
         task_set_deadline(&request->task, is_watched ? request->expires_ms : now_ms + POLL_MS);
     } else {
         struct peer_mirror_data data = response_to(&request->fetch, rc);

@@ -335,6 +335,8 @@ repair_run(struct replication *r)
     /* A request that is still pending has timed out, or has lost its connection. */
     if (repair->request_id != 0)
         pass_source(&r->scrubber, -1);
+
+    /* If only the start of the range has been deleted, request just the records that remain. */
     if (repair->offset < bounds.start_offset)
         start_round(repair, bounds.start_offset);
 

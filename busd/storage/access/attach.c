@@ -132,7 +132,11 @@ open_segment_file(struct log *log, const struct segment *segment, struct log_seg
     return rc;
 }
 
-/* Opens a segment for a client. Only segments of the current shm generation are writable. */
+/*
+ * Opens a segment for a client. Only segments of the current shm generation (`seq` is not -1) are
+ * writable, and none of a follower, which takes records only from its leader. The capacity is the
+ * size of the client's mapping, which cannot be 0 even for an empty file.
+ */
 static int
 open_segment(
     struct log *log, struct segment *segment, enum log_access access, struct log_segment *out)
@@ -160,7 +164,8 @@ open_segment(
 
     /* A writer may flush through this descriptor, which does not report a writeback error that an
      * earlier flush has consumed. Check for such an error now, and keep a descriptor of busd's own
-     * for the next check. */
+     * for the next check. A file in memory has no writeback, and no descriptor is kept while busd
+     * is short of them. */
     if (rc == 0 && out->writable) {
         segment_check_writeback(log, segment);
         if (!log->in_memory && files_may_keep(out->fd))
@@ -206,6 +211,7 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     rc = open_control(log, writes, &attachment->control);
     if (rc == 0 && (attachment->doorbell = generation_open_doorbell(log->generation)) < 0)
         rc = attachment->doorbell;
+    /* The writer holds this lock while it lives, which lets busd detect that writers remain. */
     if (rc == 0 && writes)
         rc = lock_writers_file(log, &attachment->writers);
 

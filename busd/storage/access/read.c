@@ -337,6 +337,8 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     if (rc == LOG_READ_OK && options->on_aborted && slice->has_records)
         rc = report_aborted(log, options, slice);
 
+    /* report_aborted() may have set the offset already. Without a segment, the error belongs to no
+     * range that the caller could skip. */
     if (rc < 0 && state.segment && slice->resume_offset == 0)
         slice->resume_offset = find_resume_offset(&state, rc);
     slice->has_more = slice->next_offset < state.limit_offset;

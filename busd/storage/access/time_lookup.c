@@ -287,6 +287,8 @@ open_segment(struct time_lookup *lookup, struct log *log)
         offset = lookup->goal == FIND_RECORD ? first_candidate(lookup, log, segment)
                                              : use_indexed_max(lookup, segment);
 
+    /* With -1, the index has shown that the segment need not be read. Otherwise the search starts
+     * no earlier than `from`, since the records before that may be deleted. */
     if (offset >= 0) {
         struct batch_reader *reader = &lookup->reader;
         rc = log_locate(log, segment, offset > from ? offset : from, reader);

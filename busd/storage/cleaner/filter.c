@@ -337,6 +337,10 @@ int
 cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *batch)
 {
     const struct batch_header *header = &batch->header;
+
+    /* A horizon is stored in place of the base timestamp. That it has passed is not enough: it may
+     * come from another broker's clock, or a follower may still need the batch. tombstone_offset
+     * rules out both. */
     bool has_horizon = header->attributes & BATCH_ATTR_DELETE_HORIZON;
     struct batch_filter state = {.filter = filter,
         .batch = batch,

@@ -180,6 +180,8 @@ log_load_checkpoint(struct log *log)
     if (rc == CHECKPOINT_NONE)
         log->checkpoint = (struct log_checkpoint){0};
 
+    /* A memory topic may have a later checkpoint next to its segments. That file only updates the
+     * one on disk, so it is ignored if there is none. */
     int found = rc == 0 && log->in_memory ? read_memory_checkpoint(log->dir, &log->checkpoint) : 0;
     if (found < 0)
         return found;
@@ -195,7 +197,8 @@ log_load_checkpoint(struct log *log)
     log->recovery.has_lost_start = log->checkpoint.flags & CHECKPOINT_LOST_START;
 
     /* If a log was unreplicated until now, all of its records were visible, and must remain so. The
-     * end is not known yet, so recovery clamps this value to it. */
+     * end is not known yet, so recovery clamps this value to it. Without a checkpoint (generation
+     * 0), the missing flag says nothing about the log's past. */
     if (log->checkpoint.flags & CHECKPOINT_REPLICATED)
         log->high_watermark = log->checkpoint.high_watermark;
     else if (log_is_replicated(log) && log->checkpoint.generation > 0)
@@ -206,6 +209,8 @@ log_load_checkpoint(struct log *log)
         log_mark_directory_new(log); /* the busd that created it may not have flushed it */
     }
 
+    /* A replica's checkpoint must not pass an unsaved leader epoch, so hold it back until the
+     * epochs have been loaded. */
     if (log_is_replicated(log))
         epochs_invalidate(log);
     return 0;

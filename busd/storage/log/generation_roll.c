@@ -144,6 +144,7 @@ close_active_segment(struct log *log)
     log->count--;
     segment_free(&active);
     log_hints_clear(log);
+    /* The previous segment must end where the new one will begin, which may be after a gap. */
     if (log->count > 0)
         segments_active(log)->next_offset = log->end_offset;
     return 0;

@@ -440,7 +440,9 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct batc
         rc = locate(log, segment, offset, reader);
     }
 
-    /* Remember the highest lost range of the segment for health, until it is readable again. */
+    /* Remember the highest lost range of the segment for health, until it is readable again. After
+     * corruption, reader->batch.base_offset is the end of that range. `rc` is tested again because
+     * a rebuilt marker is no longer lost. */
     if (is_lost && rc < 0 &&
         reader->batch.base_offset > max_i64(offset, segment->lost_end_offset)) {
         segment->lost_offset = offset;

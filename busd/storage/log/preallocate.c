@@ -594,6 +594,7 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     int64_t allocated = request->current;
     bool full = false;
     int64_t pass = completed_pass(log);
+    /* Consumers must be able to commit on a full disk, so the state log may use the reserve. */
     enum space_use use = log->options.is_state_log ? SPACE_PROGRESS : SPACE_RECORDS;
     int rc = extend_file(log, use, path, request, &allocated, &full);
     free(path);
@@ -640,6 +641,8 @@ log_use_reserve(struct log *log, const void *batch, size_t bytes)
     if (!log_maintenance_trylock(log))
         return LOG_RESERVE_BUSY;
 
+    /* The reserve is only for a log whose ordinary preallocation has failed. More space is of no
+     * use to a log that is not open or to a sealed segment, since neither takes an append. */
     pthread_mutex_lock(&log->mutex);
     if (log->prealloc->disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
         struct segment *active = segments_active(log);
@@ -934,6 +937,8 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
     if (log->prealloc->disk_full && log->maintenance.size_checked_offset != log->end_offset)
         log_request_size_check(log);
 
+    /* The writer waits while any work is pending that may free space. After that, a full disk
+     * becomes an error here, because the preallocation itself returns 0 for it. */
     if (log->maintenance.size_check_due || prealloc_awaits_retention(log) ||
         prealloc_awaits_space(log))
         return LOG_PREALLOC_BUSY;

@@ -234,6 +234,7 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
         *end_offset = reader->batch.base_offset;
 
     while (rc == READER_BATCH) {
+        /* A batch that claims offsets of the next segment has a corrupt header. */
         if (batch_next_offset(&reader->batch) > cursor.range.end_offset ||
             !producer_scan_batch(scan, reader)) {
             rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %" PRId64 " is corrupt", at);
@@ -285,9 +286,12 @@ catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_
 {
     struct log *log = scan->log;
     int64_t end_offset;
+    /* The background scan backs off after a failure. A deletion does not wait for that, since it is
+     * the last chance to read these batches. */
     if (!before_delete && clock_mono_ns() < log->producer_scan->retry_ns)
         return 0;
 
+    /* The batches before the first segment cannot be read any more. */
     pthread_mutex_lock(&log->mutex);
     if (scan->from < log->segments[0]->base_offset)
         scan->from = log->segments[0]->base_offset;
@@ -391,9 +395,11 @@ producer_scan_before_delete(struct log *log, int64_t offset)
 
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     struct producer_scan scan;
+    /* Without these callbacks, no producer state is kept that could miss the batches. */
     if (!ops->apply)
         return 0;
 
+    /* The -1 stands for a state that is not available, which is handled like a failed scan. */
     int rc = init_scan(&scan, log) ? catch_up(&scan, offset, DELETE_CHUNK_BYTES, true) : -1;
     if (rc == 0 && scan.from < offset)
         return PRODUCER_SCAN_MORE;

@@ -279,15 +279,22 @@ check_batches(struct log *log, const struct log_bounds *bounds, struct follower_
             continue;
         }
 
-        /* Only an empty log accepts an overlap, with its first batch; see log_append_replica(). */
+        /* A follower that starts again does so at its leader's start offset, which may lie inside a
+         * batch. So an empty log accepts an overlap, but only with its first batch. */
         if (header.base_offset < offset && !(is_first && bounds->start_offset == offset))
             return invalid_batch_error(log, header.base_offset, "it overlaps the previous batch");
+
+        /* Epochs never fall within a log, and no batch can be newer than the current leader. */
         if (header.leader_epoch < epoch || header.leader_epoch > bounds->leader_epoch)
             return invalid_batch_error(log, header.base_offset, "its leader epoch is out of order");
+
         /* A segment counts its offsets in 32 bits, so not even an empty one could hold this
          * batch. */
         if (batch_next_offset(&header) - 1 - offset > INT32_MAX)
             return invalid_batch_error(log, header.base_offset, "it follows too large a gap");
+
+        /* The CRC does not cover the base offset. Compaction adds a checksum of it to each batch
+         * after a gap, so a gap without that checksum means a corrupt offset. */
         if (header.base_offset > offset && !batch_may_follow_gap(header.attributes, header.count))
             return invalid_batch_error(
                 log, header.base_offset, "it follows a gap, but its offset has no checksum");
@@ -360,6 +367,7 @@ choose_step(struct log *log, const struct follower_append *append)
     if (must_roll)
         return log->spare ? STEP_ROLL : STEP_ADD_SPARE;
 
+    /* The leader may have accepted a batch that is larger than this whole segment can become. */
     if (bytes > active->capacity)
         return STEP_ENLARGE;
     if (tail.position + bytes > active->allocated)
@@ -462,8 +470,11 @@ write_batches(struct log *log, struct follower_append *append)
         at += batch_bytes(&header);
     }
 
-    /* check_batches() has verified the CRCs, so a read need not do so again. */
-    if (!has_empty) /* see log_verify_batch() */
+    /* check_batches() has verified the CRCs, so a read need not do so again. But a read passes over
+     * a verified range without seeing its headers, and it must stop at an empty batch: a loss batch
+     * is returned alone, and kafka-go panics on an empty batch after records. So a run with an
+     * empty batch is not marked as verified. */
+    if (!has_empty)
         range_set_add(&active->verified, position, position + (int64_t)bytes);
     log->replica_batch_bytes = 0;
     append->bytes += bytes;
@@ -573,6 +584,8 @@ append_batches(struct log *log, struct follower_append *append)
         int step = choose_step(log, append);
         if (step == STEP_WRITE)
             rc = write_batches(log, append);
+        /* The event loop must not wait for the append lock, so the deadline is now. A positive
+         * result means that the roll has not happened, and the caller tries again. */
         if (step == STEP_ROLL && (rc = shm_roll(&log->generation->mapping, clock_mono_ns())) > 0)
             rc = LOG_REPLICA_BUSY;
         pthread_mutex_unlock(&log->mutex);

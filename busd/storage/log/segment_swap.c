@@ -129,7 +129,8 @@ cleaner_state_load(struct log *log)
     if (rc == 0 && is_intact)
         rc = check_version(path, text);
 
-    /* Without the file's contents, assume that nothing is clean, and that gaps can be anywhere. */
+    /* Without the file's contents, assume that nothing is clean, and that gaps can be anywhere. A
+     * missing file is different: it is normal for a log that has never been compacted. */
     if (rc == 0 && fd >= 0 && !(is_intact && parse_checkpoint(log, text))) {
         trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
             path);
@@ -594,7 +595,9 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
     struct cleaner_state *state = log->cleaner;
     size_t at;
 
-    /* The cleaner has worked without a lock, so check that its result may still be used. */
+    /* The cleaner has worked without a lock, so check that its result may still be used. The old
+     * segments and the whole new file must still be there. Nor may the job have removed tombstones
+     * or markers past purge_limit, which a follower has yet to copy. */
     pthread_mutex_lock(&log->mutex);
     const char *obstacle = NULL;
     if (!log->options.cleanup.compact)
@@ -609,6 +612,8 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
      * markers. A follower whose log ends below the latter may have to copy the log again. */
     if (!obstacle && log->rewritten_offset < swap->end_offset)
         log->rewritten_offset = swap->end_offset;
+    /* purged_offset covers the whole job. If it is not past the base offset, this swap purges
+     * nothing. */
     if (!obstacle && job->filter.purged_offset > swap->base_offset)
         state->purged =
             (struct purge_state){.offset = max_i64(state->purged.offset, job->filter.purged_offset),

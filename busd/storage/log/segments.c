@@ -423,6 +423,7 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
     struct batch_reader reader;
     int rc = batch_reader_init(&reader, fd, position, size);
     reader.allow_gaps = segment->has_gaps;
+    /* Only at the start of the file is the first offset known; -1 accepts any. */
     reader.expected_offset = position == 0 ? segment->base_offset : -1;
     reader.end_offset = segment->next_offset;
     struct offset_bounds range = {
@@ -438,6 +439,9 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
         bool is_false_end = rc == READER_BATCH && reader.position < size &&
                             batch_next_offset(&reader.batch) >= segment->next_offset &&
                             batch_reader_crc_ok(&reader) == 0;
+
+        /* The segment's last offset has not been reached, so an apparent end, such as a zeroed
+         * header, is corruption too. Valid batches may follow it. */
         if (rc == READER_END || rc == -BUS_ERR_CORRUPT_MESSAGE || is_false_end)
             rc = batch_reader_resync(&reader, &range, &from);
         if (rc != READER_BATCH)

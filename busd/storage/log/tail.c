@@ -127,10 +127,12 @@ check_tail(struct log *log, const struct shm_tail *tail)
      * OFFLINE. */
     log->flush_failed |= tail->state == SHM_STATE_OFFLINE;
 
-    /* Only busd sets these two states, and it has not, so a client has overwritten the word. */
+    /* Only busd sets these two states. Unless it is fencing the page right now, it has not done so,
+     * and a client has overwritten the word. */
     if ((tail->state == SHM_STATE_FENCED && !log->fencing) || tail->state == SHM_STATE_DELETED)
         return log_mark_corrupt(log, "unexpected partition state");
 
+    /* Another sequence number means that a writer has rolled to the spare. */
     if (tail->seq != active->seq) {
         int rc = log_apply_roll(log, tail);
         if (rc < 0)
@@ -138,6 +140,8 @@ check_tail(struct log *log, const struct shm_tail *tail)
         active = segments_active(log);
     }
 
+    /* Any direct writer can overwrite the page, so compare it with what busd knows. A segment keeps
+     * its base offset and only grows, and only busd raises its limit. */
     if (tail->base_offset != active->base_offset || tail->position < log->end_position ||
         tail->end_offset < log->end_offset)
         return log_mark_corrupt(log, "the tail moved backward");

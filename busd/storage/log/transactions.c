@@ -613,6 +613,7 @@ add_unknown_range(struct log *log, int64_t offset, int64_t end_offset, enum unkn
     if (rc < 0 || (!oldest && !is_repairable))
         return rc; /* no repair can bring their records back */
 
+    /* Only the first transaction in doubt is named; a corrupt_offset of 0 means none so far. */
     if (oldest && txns->unresolved.corrupt_offset == 0)
         txns->unresolved =
             (struct unresolved_txn){oldest->producer_id, oldest->first_offset, offset};
@@ -664,7 +665,9 @@ scan_batch(struct log *log, struct segment *segment, struct batch_reader *reader
     bool is_control = header->attributes & BATCH_ATTR_CONTROL;
 
     /* A plain batch does not affect the state, so its CRC need not be read. Corruption would have
-     * to hit both the producer id and the attributes to make a transactional batch look plain. */
+     * to hit both the producer id and the attributes to make a transactional batch look plain. A
+     * loss batch that may stand for markers is not plain: it puts the open transactions in
+     * doubt. */
     if (header->producer_id == -1 && !is_control && !batch_has_txn_records(header) &&
         !batch_may_lack_markers(header))
         return 1;
@@ -707,6 +710,7 @@ scan_run(struct log *log, int64_t *offset)
     if (rc == -BUS_ERR_CORRUPT_MESSAGE && !is_data)
         write_resolution(log, segment, &reader, from);
 
+    /* A batch that claims offsets past the end of the segment is corrupt, and ends the run. */
     while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= end_offset &&
            (rc = scan_batch(log, segment, &reader)) == 1) {
         *offset = batch_next_offset(&reader.batch);

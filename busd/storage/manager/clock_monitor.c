@@ -267,6 +267,8 @@ clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
     if (wall && wall->latest_ms < WALL_MS_MIN)
         wall = NULL;
 
+    /* The phase ends once the downtime has been added or given up. Until then the age clock may be
+     * behind, so neither its lag nor its time may be saved. */
     if (monitor->phase == CLOCK_AWAITS_WALL)
         add_downtime(monitor, wall, now_ms);
     if (monitor->phase == CLOCK_AWAITS_WALL)
@@ -277,7 +279,9 @@ clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
     if (wall)
         monitor->lag_ms = max_i64(monitor->lag_ms, wall->latest_ms - (now_ms + monitor->offset_ms));
 
-    /* A rise of the lag is saved at once, or a reboot would take it for downtime too. */
+    /* A rise of the lag is saved at once, or a reboot would take it for downtime too. The tolerance
+     * keeps small variations of the clocks from causing writes. In CLOCK_AWAITS_SAVE, no record is
+     * dated before the save, so that does not wait for the schedule either. */
     if (!is_save_due(monitor, now_ms) && monitor->phase == CLOCK_RUNNING &&
         monitor->lag_ms <= monitor->saved_lag_ms + LAG_TOLERANCE_MS)
         return;

@@ -35,6 +35,9 @@ remove_files(struct log *log)
     if (n < 0)
         return err_no_memory();
 
+    /* A rename cannot leave its file system, so memory topics have their own directory for this.
+     * The one on disk is created when busd starts. The one in memory is created only here: it lies
+     * in the shm directory, which busd replaces by an empty one if another program deletes it. */
     bool mismatch = false;
     uint8_t topic_id[STORAGE_ID_BYTES];
     int rc = memory ? files_make_dir(manager->memory_deleted_dir) : 0;
@@ -42,12 +45,15 @@ remove_files(struct log *log)
         rc = partition_metadata_check(log, &mismatch, topic_id);
 
     /* A directory with another topic id belongs to another topic of the same name, and must stay.
-     * Otherwise, first remove what an interrupted deletion has left at the target. */
+     * Otherwise, first remove what an interrupted deletion has left at the target. Such a deletion
+     * may also have renamed the directory already, so ENOENT is no error. */
     if (rc == 0 && !mismatch)
         rc = files_remove_dir(deleted_path);
     if (rc == 0 && !mismatch && rename(log->dir, deleted_path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot rename %s", log->dir);
 
+    /* The rename must be durable before any file is deleted, or a power loss could bring back a
+     * part of the partition. Nothing in memory survives a power loss. */
     if (rc == 0 && !memory)
         rc = file_sync_dir(manager->topics_dir);
     if (rc == 0)

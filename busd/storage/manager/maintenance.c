@@ -152,7 +152,8 @@ close_idle_files(struct log *log)
     for (size_t i = 0; i < log->count; i++) {
         struct segment *segment = log->segments[i];
 
-        /* No client flushes a closed segment once it is durable. */
+        /* An open descriptor lets busd see the writeback errors that a client's flush has consumed.
+         * No client flushes a closed segment once it is durable, so the watch can end. */
         if (log->generation && segment->next_offset >= 0 &&
             segment->next_offset <= shm_durable_offset(&log->generation->mapping))
             segment->watches_writeback = false;
@@ -296,13 +297,15 @@ refresh_log(struct log *log)
     int rc = log_tail(log, &tail);
 
     /* Clients cannot enlarge their mappings, so a segment that is too small for the largest batch
-     * takes a new shm generation, like a corrupt control page. */
+     * takes a new shm generation, like a corrupt control page. A log that is not open takes no
+     * batches, and needs no larger segment. */
     bool rebuilds = rc < 0 && log->corrupt && !log_is_unrecoverable(log);
     if (rebuilds)
         rc = rebuild_generation(log, &tail);
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
         rc = log_evict(log);
 
+    /* A rebuild of the log also recovers the state of its transactions, so request one. */
     if (rc == 0 && txns_maintain(log) < 0)
         rc = log_mark_corrupt(log, err_text());
 

@@ -213,6 +213,9 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     pthread_mutex_unlock(&new_log->mutex);
     pthread_mutex_unlock(&new_log->maintenance_lock);
 
+    /* The log has no writer yet that could request space, so request the smallest step here, for
+     * the next attempt. The reclaim pass frees only the disk, which is of no use to a memory
+     * topic. */
     if (rc == -BUS_ERR_DISK_FULL && !new_log->in_memory)
         /* Relaxed: a hint for the next reclaim pass. */
         atomic_store_explicit(

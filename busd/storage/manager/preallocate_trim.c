@@ -100,6 +100,9 @@ release_unwritten(struct log *log)
 
     struct shm_tail tail;
     bool alive;
+
+    /* A log that was written since it was opened keeps its space, even if a roll has just left the
+     * segment empty. With a limit of 0, there is nothing to release. */
     if (log_tail(log, &tail) < 0 || log->writers_seen || tail.position > 0 || tail.limit == 0)
         return 0;
 
@@ -107,6 +110,8 @@ release_unwritten(struct log *log)
     if (rc < 0 || alive)
         return rc;
 
+    /* If the lock is held, a writer is appending after all. With OWNER_DIED, the lock was taken
+     * over from a dead writer. */
     struct shm_control *control = log->generation->mapping.control;
     enum shm_lock_status taken = shm_lock_append(control, 0);
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
@@ -150,6 +155,8 @@ prealloc_trim_idle(struct log *log)
      * file is reused if its id comes from an earlier sequence number. */
     const struct segment *newest = log->spare ? log->spare : segments_active(log);
     bool has_wrapped = newest->file_id > 0 && newest->file_id <= newest->seq;
+
+    /* Any other log has an excess if it is idle, or if its step has just been lowered. */
     bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc->step < step);
     pthread_mutex_unlock(&log->mutex);
 
@@ -174,11 +181,14 @@ prealloc_trim_on_close(struct log *log)
 
     pthread_mutex_lock(&log->mutex);
     log->prealloc->step = prealloc_min_step(log);
+    /* The files of a deleted log are removed anyway, and a failed rebuild may have left no
+     * segment. */
     if (log->deleted || !segments_active(log)) {
         pthread_mutex_unlock(&log->mutex);
         return;
     }
 
+    /* The writers' limit is in the control page, so only a valid page allows lowering it. */
     if (log->generation && !log->corrupt && release_unwritten(log) < 0)
         trace(TRACE_WARNING, "%s: %s", log->name, err_text());
 

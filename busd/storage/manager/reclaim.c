@@ -104,7 +104,8 @@ find_candidate(struct log *log, struct candidate *found)
     const struct cleanup_config *rules = &log->options.cleanup;
     struct shm_tail tail;
     /* The policy only deletes records earlier than retention would. It spares compacted topics, and
-     * those that keep their records for ever. */
+     * those that keep their records for ever. A log without `space` is in memory or on another file
+     * system, and would free nothing on this disk. */
     if (!log->space || !rules->delete_enabled || rules->compact || rules->retention_ms < 0)
         return false;
     if (log_tail(log, &tail) < 0 || log->start_offset >= log->end_offset)
@@ -126,6 +127,8 @@ find_candidate(struct log *log, struct candidate *found)
     }
     found->arrival_ms = arrivals_time_ms(&log->arrivals, found->end_offset - 1);
 
+    /* Records above the high watermark or in an open transaction stay, because not every consumer
+     * has had a chance to read them. */
     bool frees_space = !found->is_active || found->bytes >= ACTIVE_BYTES_MIN;
     return frees_space && found->end_offset <= log_read_limit(log, &tail, LOG_READ_STABLE);
 }
@@ -250,6 +253,8 @@ free_space(struct log_manager *manager, int64_t needed, bool has_grown)
     struct maintenance_config config = manager->config;
     pthread_mutex_unlock(&manager->mutex);
     bool has_all_logs = atomic_load_explicit(&state->has_all_logs, memory_order_relaxed);
+
+    /* Once the writers on disk (index 0) are being rejected, they no longer wait for this pass. */
     bool rejects =
         clock_mono_ms() < atomic_load_explicit(&manager->full_until_ms[0], memory_order_relaxed);
     struct cleaning cleaning = {config.cleaner_enabled, needed > 0 && !rejects};
@@ -262,6 +267,12 @@ free_space(struct log_manager *manager, int64_t needed, bool has_grown)
         return true;
 
     struct space_status status = measure(manager);
+
+    /* Deletion aims at room for the rejected preallocation, plus a margin that lets the other
+     * writers continue until the next pass. Space counts as short below a whole reserve. The margin
+     * is half of that, so retention and compaction get their chance before records are deleted
+     * early. The request counts for at most a quarter of the capacity, so that a single huge one
+     * cannot empty all logs. */
     int64_t target = status.reserve / 2 + min_i64(needed, status.capacity / 4);
 
     /* Records are deleted to make room for newer ones, or to meet data.max.bytes. Another program
@@ -326,11 +337,12 @@ log_manager_reclaim(struct log_manager *manager)
     int64_t now_ms = clock_mono_ms(), idle_ms = now_ms - state->ended_ms;
 
     /* Maintenance runs a thousand times a second for a memory topic. Unless space is short, do not
-     * call statfs() that often. */
+     * call statfs() that often. If a preallocation has failed, have the caller return soon. */
     if (now_ms - state->polled_ms < LOG_RETRY_MS && !log_manager_needs_all_logs(manager))
         return atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0;
     state->polled_ms = now_ms;
 
+    /* Space also counts as short if the last pass found it so, as for one large request. */
     struct space_status status = space_read(&manager->space);
     bool is_short = space_is_short(&status) || log_manager_needs_all_logs(manager);
     bool is_awaited = atomic_load_explicit(&state->awaited, memory_order_relaxed) >
@@ -340,12 +352,15 @@ log_manager_reclaim(struct log_manager *manager)
 
     /* A pass is urgent if a writer awaits it, or the last one has left work. It is also urgent if
      * so much was preallocated since the last scan that the figures are unreliable, or if a writer
-     * needs space that is being freed, which only a scan can show. */
+     * needs space that is being freed, which only a scan can show. Normally a whole reserve is
+     * available, so a scan after half of that comes in time. While space is short, free_space()
+     * keeps only half a reserve available, and must run after a small part of that is used. */
     bool is_outdated = status.unscanned > status.reserve / (is_short ? 16 : 2);
     bool is_urgent =
         is_awaited || state->has_work || is_outdated ||
         (is_freeing && atomic_load_explicit(&state->needed_bytes, memory_order_relaxed) > 0);
 
+    /* The first pass (ended_ms is 0) needs no pause. */
     if (state->ended_ms == 0 || idle_ms >= scan_pause_ms(state, is_urgent, is_short))
         run_pass(manager, status.unscanned > 0);
 

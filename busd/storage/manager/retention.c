@@ -354,8 +354,8 @@ enforce_retention(
 
     struct retention_policy policy = current_policy(log, &snapshot, by_age);
     /* A topic with queues must not lose unfinished jobs for their age, so retention.ms applies only
-     * up to the permitted offset. Finished jobs may go at any age, as if they were below the
-     * start. */
+     * up to the permitted offset. Finished jobs may go at any age, as if they were below the start.
+     * Without a permission, the cutoff INT64_MIN lets no record of such a topic expire. */
     if (permission) {
         policy.limit_offset = min_i64(policy.limit_offset, permission->offset);
         policy.log_start_offset = max_i64(policy.log_start_offset, permission->finished_offset);
@@ -368,6 +368,7 @@ enforce_retention(
     /* If every indexed segment can go, the next one may too, once it has been indexed. */
     *unfinished = count == snapshot.log.count && snapshot.unindexed;
 
+    /* The new start is the end of the last deletable segment, or -1 if there is none. */
     int64_t offset = deletable_active_end(log, &policy, count);
     if (offset >= 0)
         count++;
@@ -384,6 +385,8 @@ enforce_retention(
         return rc < 0 ? rc : 0;
     }
 
+    /* A check of the size alone follows every roll, so its deletions are logged only for
+     * debugging. */
     rc = log_advance_start(log, offset);
     if (rc == 0)
         trace(by_age ? TRACE_INFO : TRACE_DEBUG,

@@ -267,6 +267,8 @@ check_segment(struct log *log, struct segment *segment)
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     free(path);
 
+    /* The bytes after the segment's end are not part of the log. If that end is unknown (-1),
+     * search as much of the file as a segment can have. */
     int64_t size = fd < 0 ? 0 : lseek(fd, 0, SEEK_END);
     pthread_mutex_lock(&log->mutex);
     size = min_i64(size, segment->end >= 0 ? segment->end : SHM_SEGMENT_BYTES_MAX);
@@ -290,6 +292,8 @@ check_segment(struct log *log, struct segment *segment)
     }
     pthread_mutex_unlock(&log->mutex);
 
+    /* With an end position, valid batches follow the lost range, and need a segment of their
+     * own. */
     if (rc == 0 && has_loss)
         rc = loss.end_position > 0 ? split_segment(log, &reader, &loss)
                                    : write_loss_segment(log, &loss);

@@ -254,6 +254,8 @@ adopt_files(struct log *log, struct generation *generation, const struct files_l
     if (rc < 0)
         return rc;
 
+    /* If no file has the name of the tail's segment, a writer has rolled to the spare, and busd has
+     * not renamed that yet. */
     if (log->count == 0 || segments_active(log)->base_offset != tail.base_offset)
         rc = add_activated_spare(log, list, &tail);
     if (rc == 0)
@@ -629,6 +631,7 @@ log_recover(struct log *log)
     if (rc < 0)
         return rc;
 
+    /* Generations count from 1. A log can have its first one without any checkpoint. */
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
     rc = saved_page_restore(log, newest);
     if (rc < 0)
@@ -660,6 +663,7 @@ log_recover(struct log *log)
         corrupt = true;
     }
 
+    /* A control page, even a corrupt one, proves that a log without a checkpoint is not new. */
     log->generation_number = newest;
     if (log->checkpoint.generation == 0 && !corrupt) {
         rc = detect_new_log(log);
@@ -684,7 +688,8 @@ restore_dir(struct log *log, int64_t published_end)
     if (rc < 0)
         return rc;
 
-    /* If a file that writers were using is missing or short, the scan cannot find the real end. */
+    /* If a file that writers were using is missing or short, the scan cannot find the real end.
+     * Spares are listed last, so no segment is left if the first entry is one. */
     const struct segment *active = segments_active(log);
     bool all_deleted = list.count == 0 || list.entries[0].spare;
     if (all_deleted || (active && segment_file_is_short(log, active)) ||
@@ -694,6 +699,8 @@ restore_dir(struct log *log, int64_t published_end)
         keep_end_offset(log, active ? active->base_offset : log->end_offset, log->end_offset);
     }
 
+    /* A memory topic that had records now starts after them. A log on disk keeps its start offset,
+     * since an operator may bring the files back; maintenance records and reports its loss. */
     if (all_deleted && log->in_memory && log->start_offset < log->end_offset) {
         trace(TRACE_ERROR,
             "%s: data loss: offsets %" PRId64 " to %" PRId64 " were deleted from " SHM_DIR_PARENT,

@@ -63,9 +63,11 @@ open_step(struct log *log, struct segment *segment, struct scrub_step *step)
                  : err_sys(errno, "cannot open %s", path);
     free(path);
 
+    /* The file is read without a lock, and must not be recycled meanwhile. */
     if (step->fd >= 0)
         segment_pin(segment, step->fd);
 
+    /* If the end of a closed segment is not known yet (-1), the size of its file bounds it. */
     step->end_position = step->is_closed ? segment->end : log->end_position;
     if (step->end_position < 0)
         step->end_position = min_i64(status.st_size, SHM_SEGMENT_BYTES_MAX);
@@ -227,8 +229,8 @@ check_batches(
             break;
         }
 
-        /* A batch that crosses a boundary of the range, or has another epoch, was not stored
-         * here. */
+        /* A batch that crosses a boundary of the range, or has another epoch, was not stored here.
+         * The epoch cannot be compared if the offset precedes the table of epochs (-1). */
         int64_t epoch_end;
         int32_t epoch = log_epoch_of(log, header.base_offset, &epoch_end);
         if (header.base_offset < patch->next_offset ||

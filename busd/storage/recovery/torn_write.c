@@ -225,12 +225,15 @@ torn_write_classify(
     const struct invalid_batch *batch, int64_t end_offset, struct batch_boundary *next)
 {
     struct batch_reader *reader = batch->reader;
+    /* A file that ends here has no bytes that could show corruption. With less than a header left,
+     * no other batch can follow. */
     if (remaining_bytes(batch) <= 0)
         return TORN_WRITE_POSSIBLE;
     if (remaining_bytes(batch) < BATCH_HEADER_BYTES)
         return classify_last_batch(batch, reader->end);
 
-    /* One wrong bit is no torn write, even in the last batch. */
+    /* One wrong bit is no torn write, even in the last batch. But a batch that would end past
+     * `end_offset` does not belong to this segment, and cannot show where the log continues. */
     int rc = has_one_wrong_bit(batch, next);
     if (rc < 0)
         return rc;

@@ -103,6 +103,7 @@ find_checkpoint(struct scan *scan)
     struct log *log = scan->log;
     const struct log_checkpoint *checkpoint = &scan->checkpoint;
     scan->at = log->count - 1;
+    /* Generations count from 1, so 0 means that no checkpoint was saved. */
     if (checkpoint->generation > 0) {
         size_t at = 0;
         while (at + 1 < log->count && log->segments[at]->base_offset < checkpoint->segment_base)
@@ -194,6 +195,8 @@ resume_scan(struct scan *scan, struct segment *segment, struct batch_reader *rea
 static int
 skip_invalid_batch(struct scan *scan, struct segment *segment, struct batch_reader *reader)
 {
+    /* After a failed flush, the kernel may have dropped pages that never reached the disk. A write
+     * can then be torn even in an open log. */
     if (scan->log->flush_failed || log_is_replicated(scan->log))
         return READER_END;
 
@@ -303,7 +306,8 @@ handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_re
 {
     const struct log *log = scan->log;
     /* No write is torn if the log is open, if a control page has shown its end, or if the
-     * checkpoint covers the batch. */
+     * checkpoint covers the batch. The last case needs a closed segment, whose successor shows how
+     * far the search for the next batch may go. */
     bool was_flushed = segment->next_offset >= 0 && scan->offset < scan->checkpoint.durable_offset;
     if (log->generation || missing_lost_end_offset(log) > 0 || was_flushed)
         return skip_invalid_batch(scan, segment, reader);
@@ -314,7 +318,8 @@ handle_invalid_batch(struct scan *scan, struct segment *segment, struct batch_re
         return READER_END;
 
     /* Try what loses the least first: a correction, then skipping one corrupt range, then skipping
-     * the lost end of a closed segment. If none applies, the log ends here. */
+     * the lost end of a closed segment. If none applies, the log ends here. Without is_truncated,
+     * the scan has stopped at zeros. Every log ends like that, so they are no corrupt range. */
     const struct invalid_batch batch = {reader, scan->position, scan->offset};
     int rc = correct_batch(scan, segment, &batch);
     if (rc == READER_END && scan->is_truncated)
@@ -475,6 +480,9 @@ read_spare_base(const struct scan *scan, struct batch_reader *reader, int64_t *b
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
 
+    /* The scan skips corruption after a crash only in an unreplicated log on disk; a replica or a
+     * memory topic ends there. For those two, a spare must be valid and continue the log
+     * exactly. */
     bool is_valid = rc == 1;
     bool is_only_copy = !scan->log->in_memory && !log_is_replicated(scan->log);
     int64_t base = is_valid || is_only_copy ? stored_base_offset(reader, 0) : -1;
@@ -812,10 +820,16 @@ set_log_end(struct scan *scan, struct recovery_result *end)
                 log->name, scan->offset, min_end_offset - 1);
     }
 
+    /* No file is left, so make readers skip the lost range. An unreplicated log on disk keeps its
+     * start instead: maintenance records the range as lost, and an operator may restore its
+     * files. */
     if (log->count == 0 && (log->in_memory || log_is_replicated(log)))
-        log->start_offset = end->offset; /* so that readers skip the lost range */
+        log->start_offset = end->offset;
 
-    /* Without a checkpoint, as after a restore, only the files tell where the log starts. */
+    /* Without a checkpoint, as after a restore, only the files tell where the log starts. An open
+     * log already knows its start, so a missing first file is a loss there. For a replica,
+     * check_first_segment() in recover.c moves the start, and must see the gap to record the
+     * loss. */
     if (log->count > 0 && scan->checkpoint.generation == 0 && !log->generation &&
         !log_is_replicated(log) && log->start_offset < log->segments[0]->base_offset)
         log->start_offset = log->segments[0]->base_offset;
@@ -892,7 +906,8 @@ check_replica_loss(struct scan *scan, int64_t offset)
     const struct log_checkpoint *checkpoint = &scan->checkpoint;
 
     /* A replica has lost flushed records if it ends before its checkpoint, or lacks the
-     * checkpoint's segment. That segment was empty if the log ends exactly at its base offset. */
+     * checkpoint's segment. That segment was empty if the log ends exactly at its base offset.
+     * Without a checkpoint (generation 0), nothing is known to have been flushed. */
     bool is_short = offset < checkpoint->durable_offset;
     bool misses_segment =
         log->count == 0 || (segments_active(log)->base_offset < checkpoint->segment_base &&

@@ -139,6 +139,8 @@ load_entries(struct index_loader *loader, int fd, size_t entry_bytes,
     }
     free(chunk);
 
+    /* A rejected entry or a part of one remains. After a read error, the remaining entries may be
+     * valid, so the file is left as it is. */
     loader->incomplete = rc == 0 && accepted * (int64_t)entry_bytes < status.st_size;
     loader->truncated |= loader->incomplete;
     if (loader->incomplete && ftruncate(fd, accepted * (int64_t)entry_bytes) < 0)

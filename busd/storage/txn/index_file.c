@@ -201,6 +201,7 @@ static int
 write_file(const char *path, const struct txn_index *index, const struct txn_index_update *update,
     struct txn_index *updated)
 {
+    /* If no entry counts yet, whatever a file of this name holds is left over from earlier. */
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | (updated->count == 0 ? O_TRUNC : 0), 0600);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", path);
@@ -212,6 +213,7 @@ write_file(const char *path, const struct txn_index *index, const struct txn_ind
         rc = err_sys(errno, "cannot flush %s", path);
     close(fd);
 
+    /* Searches read the entries through this descriptor. An empty index needs none. */
     return rc == 0 && updated->count > 0 && !updated->file ? log_file_open(path, &updated->file)
                                                            : rc;
 }
