@@ -304,6 +304,8 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
         rc = version_check_local(&controller->image);
     if (rc == 0)
         rc = cluster_join_check_membership(config, data_dir, controller);
+
+    /* Without a cluster.listener, this is a single broker, which needs no key and no transport. */
     if (rc < 0 || listener[0] == '\0')
         return rc;
 

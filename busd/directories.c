@@ -266,6 +266,7 @@ directories_prepare_socket(const char *path, enum directories_mode mode)
     int rc = is_private ? create_dir(dir, 0700, mode) : make_dir(dir, 0755, mode);
     if (rc < 0)
         return err_prefix(rc, "socket directory");
+    /* A run that only checks has not created the directory, so there is nothing more to examine. */
     if (rc == WOULD_SET_UP)
         return 0;
 

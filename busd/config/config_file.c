@@ -484,7 +484,8 @@ config_load(const struct config_flags *flags, struct config *config)
     else if (!format_path(config->file, flags->file, ""))
         rc = fail_path_too_long("--config");
 
-    /* Each source overrides the ones before it. */
+    /* Each source overrides the ones before it. The path is empty if no default file exists. The
+     * defaults of the system service come last, but only fill in what no source has set. */
     if (rc == 0 && config->file[0] != '\0')
         rc = read_file(config->file, &config->settings);
     if (rc == 0)

@@ -246,7 +246,8 @@ parse_items(const struct setting_def *def, const char *text, char *list)
         if (n > 0 && !item_is_allowed(def, text, n))
             return reject_item(def, text, n);
 
-        /* Choices may be given in any case, but settings_list_has() compares exactly. */
+        /* A unit of the form "a|b" lists the choices. They may be given in any case, but
+         * settings_list_has() compares exactly, so store the spelling of the unit. */
         int64_t choice = strchr(def->unit, '|') ? find_choice(def->unit, text, n) : -1;
         const char *item = choice >= 0 ? choice_at(def->unit, choice) : text;
         if (n > 0 && (keeps_duplicates || !setting_list_has(list, item, n))) {

@@ -343,6 +343,8 @@ view_records(struct view *view)
         previous->lookup = NULL;
     }
 
+    /* While the lookup of a timestamp is unfinished, there is no offset to read from. The job then
+     * does the next step of that lookup instead. */
     rc = seek(job, log->log, query);
     if (rc == 0 && !job->lookup)
         rc = read_slice(job, log->log);

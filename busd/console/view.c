@@ -55,6 +55,7 @@ view_run(struct view_run *run, struct api *api, struct session *session,
     if (rc == 0 && view.has_failed)
         rc = err_no_memory();
 
+    /* A builder either completes the page, or leaves a job that builds it on the worker. */
     run->job = view.job;
     if (rc == 0)
         rc = run->job ? async_job_start(run->job, task, worker) : view_dump(view.page, out);

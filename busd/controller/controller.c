@@ -252,7 +252,8 @@ run(void *context)
     struct controller *controller = context;
     int rc = controller_process(controller);
 
-    /* A lack of memory may pass. Any other error stops busd. */
+    /* A lack of memory may pass. Any other error stops busd, through a callback that is set only
+     * when the quorum gets its thread. */
     if (rc >= 0 && must_stop(controller))
         rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
@@ -268,13 +269,15 @@ run(void *context)
     else
         send_view(controller);
 
-    /* Also run again to repeat a failed save of the image, and in a cluster to send the next
-     * view. */
+    /* Also run again to repeat a failed save of the image, unless the next save is already in
+     * progress, and in a cluster to send the next view. A task without a deadline has -1. */
     if (controller->store.failure < 0 && !controller->store.save)
         deadline_ms = min_i64(deadline_ms, controller->save_retry_ms);
     if (controller->transport && controller_is_member(controller))
         deadline_ms = min_i64(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
     task_set_deadline(&controller->task, deadline_ms == INT64_MAX ? -1 : deadline_ms);
+
+    /* Items were applied, so the quorum may now be able to go on with the remaining proposals. */
     if (rc > 0 && controller->proposals) /* without a thread, nothing else runs the quorum */
         controller_wake(controller);
 }

@@ -79,6 +79,8 @@ static int
 prepare_log(struct controller *controller, struct metadata_log *log)
 {
     const char *dir = raft_store_dir(controller->raft_store);
+    /* The first broker has the Raft id 1, so a higher one was assigned by a join. That join is
+     * incomplete until the broker has applied some metadata. */
     bool is_joining = controller->store.raft_id > 1 && controller->applied_index == 0;
     int rc = 0;
 
@@ -96,7 +98,9 @@ prepare_log(struct controller *controller, struct metadata_log *log)
     if (rc == 0)
         rc = err_prefix(metadata_log_load(log), "%s", dir);
 
-    /* A broker that is joining starts with an empty log, and gets a snapshot from the leader. */
+    /* A broker that is joining starts with an empty log, and gets a snapshot from the leader. Any
+     * other log must reach the image. A last index of 0 means that there is no log, which must be
+     * created even if the image is empty too. */
     if (rc < 0 || is_joining ||
         (log->state.last_index > 0 && log->state.last_index >= controller->applied_index))
         return rc;

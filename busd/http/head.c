@@ -109,6 +109,7 @@ parse_field(char *line, struct http_head *head)
     if (!line || !is_token(name))
         return reject(HTTP_BAD_REQUEST, "malformed header: expected \"Name: value\"");
 
+    /* No body is ever read, so one would be taken for the next request. */
     const char *value = trim(line);
     if (strcasecmp(name, "Transfer-Encoding") == 0 ||
         (strcasecmp(name, "Content-Length") == 0 && strcmp(value, "0") != 0))
@@ -122,6 +123,7 @@ parse_field(char *line, struct http_head *head)
     else if (strcasecmp(name, "Authorization") == 0)
         kept = &head->authorization;
 
+    /* Both fields decide about access, so two values would be ambiguous. */
     if (kept && *kept)
         return reject(HTTP_BAD_REQUEST, "the header Host or Authorization is repeated");
     if (kept)
@@ -152,6 +154,8 @@ find_end(const char *bytes, size_t n, size_t *end)
                 HTTP_BAD_REQUEST, "the request is not HTTP: it contains a control character");
     }
 
+    /* The head is incomplete. If it has filled the buffer without any end of line, the request line
+     * itself is too long. */
     if (n < HTTP_HEAD_BYTES_MAX)
         return HTTP_PENDING;
     return line == 0 ? reject(HTTP_URI_TOO_LONG, "the URL is longer than 16 KiB")

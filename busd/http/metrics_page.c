@@ -200,6 +200,9 @@ put_offset(void *context, const char *name, int32_t index, const struct offsets_
     const struct partition_info *partition =
         pass->topic ? image_find_partition(pass->topic, index) : NULL;
     struct offsets_position resolved = *position;
+
+    /* A negative offset is no position. An offset may also have to be lowered, because the log was
+     * truncated after the commit. While that is undecided, omit the sample rather than wait. */
     if (!partition || !pass->is_visible || position->offset < 0 || !has_space(r) ||
         committed_offset_resolve(&r->api->deps, name, index, &resolved) != 0)
         return 0;

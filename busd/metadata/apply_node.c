@@ -166,6 +166,9 @@ check_dispensable(const struct metadata_image *image, const struct node_info *no
 static int
 check_room(const struct metadata_image *image, const struct node_info *node, bool may_drop)
 {
+    /* A lost broker keeps its place in the lists of replicas until it is replaced or removed, so it
+     * counts towards the replication factor. But no data can move to it, so one of the others must
+     * not be lost. */
     int32_t others = 0, usable = 0;
     for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++) {
         others += at != node && node_accepts_replicas(at);
@@ -189,6 +192,8 @@ check_room(const struct metadata_image *image, const struct node_info *node, boo
             if (!nodes_contain(replicas.nodes, factor, node->id))
                 continue;
 
+            /* A move adds the new replica before it removes the old one, which a full list does not
+             * allow. With too few other brokers, the replica is only dropped, and needs no room. */
             if (factor == CLUSTER_REPLICAS_MAX && factor <= others)
                 return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
                     "topic \"%.100s\" has %d replicas, which leaves no room for one more during a "
@@ -418,10 +423,14 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
 {
     static const struct uuid unknown;
     const struct node_info *old = image_find_node(image, record->node);
+
+    /* Once a token has been issued, brokers enter only by joining. An unknown one may have been
+     * removed, and must not add itself again. */
     if (!old && image->admission.invitation_count > 0)
         return unknown_node(record->node);
     if (record->addresses && is_revoked(image, record->addresses->key))
         return unknown_node(record->node); /* proposed before it was replaced */
+    /* The count is added to leader epochs, so the limit keeps those from overflowing. */
     if (record->registration.boots < 0 || record->registration.boots > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "cannot register broker %" PRId32 ": its count of reboots is out of range",
@@ -456,6 +465,7 @@ static int
 prepare_invite(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
+    /* The issuer is a member already, so at most CLUSTER_NODES_MAX - 1 brokers can join. */
     if (record->invite.uses < 1 || record->invite.uses >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "a token cannot have %" PRId32 " uses: expected 1 to %d", record->invite.uses,
@@ -572,6 +582,9 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
 {
     const struct invitation *invitation = image_find_invitation(image, record->invitation);
     const struct node_addresses *joiner = record->addresses;
+
+    /* The members must be able to dial the new broker. An image without nodes is no cluster that
+     * could be joined, and has no highest id for the code below. */
     if (!joiner || joiner->host[0] == '\0' || joiner->port == 0 || image->node_count == 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "the joining broker has no cluster.listener");
     if (is_revoked(image, joiner->key))

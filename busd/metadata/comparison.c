@@ -99,6 +99,8 @@ is_better(const struct partition_info *p, const struct log_summary *a, const str
     if (is_b_complete && !is_a_complete)
         return !(set_a & candidates_of(p)) && extends(a, b);
 
+    /* A later leader epoch has superseded the tail of an earlier one, however long that is. Of logs
+     * with the same end, the one that starts earlier has more records. */
     if (a->last_epoch != b->last_epoch)
         return a->last_epoch > b->last_epoch;
     if (a->end_offset != b->end_offset)
@@ -106,7 +108,8 @@ is_better(const struct partition_info *p, const struct log_summary *a, const str
     if (a->start_offset != b->start_offset)
         return a->start_offset < b->start_offset;
 
-    /* Of equal logs, the preferred leader's wins, but a tie does not overrule an elected leader. */
+    /* Of equal logs, the preferred leader's wins: a lower bit is an earlier place in the list of
+     * replicas. But a tie does not overrule an elected leader. */
     return p->leader < 0 && set_a < set_b;
 }
 

@@ -158,7 +158,9 @@ elect_best_log(const struct election *e, struct partition_info *p)
     if (!c->reported || !(is_decided || e->is_forced || (c->waited && allows_unclean(e))))
         return 0;
 
-    /* If no complete candidate has reported, even the best log may lack committed records. */
+    /* If no complete candidate has reported, even the best log may lack committed records. A log
+     * that overrules a leader is better than that leader's, so it causes no new loss of that
+     * kind. */
     replica_set leader = set_of(p, &c->best.node, 1);
     replica_set witnesses = c->reported & candidates_of(p);
     if (p->leader < 0 && !(witnesses & ~(replica_set)c->incomplete)) {
@@ -209,7 +211,9 @@ choose_leader(const struct election *e, struct partition_info *p)
         return leader;
 
     /* Only an unclean election is left. An unfenced candidate is about to report, which may allow a
-     * clean one, so wait for it unless the operator forces the election. */
+     * clean one, so wait for it unless the operator forces the election. Such a candidate is then
+     * the best choice, since it once had every committed record. A replica that is still being
+     * added has never been in sync, and is not elected. */
     replica_set running = candidates_of(p) & unfenced;
     if (allows_unclean(e) && (!running || e->is_forced) &&
         (leader = first_of(running ? running : unfenced & established_of(p))))
@@ -309,6 +313,8 @@ depose(const struct election *e, struct partition_info *p)
     replica_set node = set_of(p, &e->node->id, 1) & isr_of(p);
     replica_set healthy = node ? isr_of(p) & healthy_of(e, p) : 0;
     bool leads = p->leader == e->node->id;
+
+    /* The broker may have recovered since the record was proposed. */
     if (e->node->fault == FAULT_NONE)
         return;
 
@@ -470,6 +476,8 @@ change_isr(const struct election *e, struct partition_info *p, const struct part
 
     replica_set isr = set_of(p, c->isr.nodes, c->isr.count);
     int32_t min_isr = partition_min_isr(&e->settings, p);
+    /* Eligible replicas are dropped only by an ISR of at least min_isr. A leader proposes its
+     * unchanged ISR for that purpose too, without stopping appends, so that is no handover. */
     bool completes = isr == isr_of(p) && (p->eligible_count == 0 || p->isr_count < min_isr) &&
                      c->leader == reassignment_next_leader(p, min_isr);
 
@@ -482,9 +490,11 @@ change_isr(const struct election *e, struct partition_info *p, const struct part
     bool commits = completes || p->isr_count >= partition_min_isr(&e->settings, p);
     if (commits)
         set_isr(e, p, isr, ~isr);
+    /* The reports could only overrule this leader until its ISR commits, or it hands over. */
     if (commits || c->leader != p->leader)
         comparison_end(p);
 
+    /* A completed reassignment starts a leader epoch even if the leader stays. */
     p->leader_epoch += completes || c->leader != p->leader;
     p->leader = c->leader;
     if (completes)
@@ -641,7 +651,10 @@ election_change(struct metadata_image *image, const struct metadata_record *reco
         struct partition_info *p = &partitions[change->partition];
         struct election e = {.image = image, .node = delta->node, .settings = topic->settings};
 
-        /* If the partition has become unreplicated meanwhile, its broker counts the loss itself. */
+        /* If the partition has become unreplicated meanwhile, its broker counts the loss itself. A
+         * change of the ISR counts only from the current leader, and only for the partition epoch
+         * on which it was based. Otherwise it could undo an election or a fence that came in
+         * between. */
         bool is_loss = record->type == METADATA_REPLICA_LOST && p->replica_count > 1;
         if (is_loss && record->replica_loss.kind == REPLICA_WITHDRAWS)
             withdraw(&e, p);

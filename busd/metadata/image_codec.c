@@ -323,7 +323,9 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
     struct encoder e = {.each = each, .context = context};
     buf_init(&e.value);
 
-    /* A record with new settings for a topic changes the partitions of no other topic. */
+    /* A record with new settings for a topic changes the partitions of no other topic. One entry
+     * holds both, so delta->next is stored with the changed partitions if there are any, and
+     * otherwise with its own. */
     MUST(!delta->next || delta->change_count <= 1);
     for (size_t i = 0; i < delta->change_count; i++)
         emit_topic(
@@ -634,6 +636,7 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     node.is_new = state & STATE_NEW;
     in->bad = in->bad || state > STATES_ALL;
 
+    /* This tag is written only for a count above 0. */
     if (unpack_tag(in, NODE_TAG_FAULT)) {
         unsigned fault = unpack_u8(in);
         node.fault = (enum broker_fault)fault;
@@ -641,6 +644,7 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
         in->bad = in->bad || !fault_is_valid(fault) || node.fault_count == 0;
     }
 
+    /* The key is one byte for the kind of entry, and the id. The id -1 makes the node invalid. */
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
     if (in->bad || !is_valid_node(&node) || image->node_count >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node entry");
@@ -699,6 +703,8 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
 {
     struct admission admission = {.last_raft_id = unpack_i64(in)};
     admission.invitation_count = unpack_i32(in);
+
+    /* A joining broker accepts no Raft id above INT32_MAX. */
     if (admission.last_raft_id < 0 || admission.last_raft_id > INT32_MAX ||
         admission.invitation_count < 0 || admission.invitation_count > CLUSTER_INVITATIONS_MAX)
         in->bad = true;
@@ -710,7 +716,8 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
         in->bad = in->bad || admission.invitations[i].uses_left < 0;
     }
 
-    /* The remaining parts are optional; see put_departures(). */
+    /* The remaining parts are optional. They are not written without invitations and revocations,
+     * and the recovery epoch is not written while it is 0. */
     if (has_more(in))
         get_departures(in, &admission);
     for (int32_t i = 0; i < admission.invitation_count && has_more(in); i++)
@@ -718,6 +725,7 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
     if (has_more(in))
         admission.recovery_epoch = unpack_i32(in);
 
+    /* The recovery epoch is incremented without a check, so it must be far from overflowing. */
     if (in->bad || admission.recovery_epoch < 0 || admission.recovery_epoch > INT32_MAX / 2)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the invitations");
     image_set_admission(image, &admission);

@@ -209,7 +209,8 @@ repair_slot(struct planner *s, struct slot *slot)
         drop_replica(s, slot);
 
     /* A replica must leave a broker that accepts none, even for a fenced one. Any other replica
-     * moves only in order to reach a less crowded rack. */
+     * moves only in order to reach a less crowded rack. That is part of balancing, which involves
+     * only unfenced brokers, both as the source and as the destination. */
     for (int i = replicas->count; i-- > 0;) {
         int from = replicas->nodes[i];
         bool must_move = !is_in(s->accepting, from);
@@ -231,6 +232,8 @@ repair_slot(struct planner *s, struct slot *slot)
      * that host. */
     bool stays = replicas->count == 1 && replicas->nodes[0] == before.nodes[0];
     slot->is_movable = slot->is_movable || (!stays && !assignments_equal(replicas, &before));
+    /* Gaining replicas is no reason to disturb the clients of a leader, unless the plan is meant to
+     * balance. */
     slot->keeps_leader = !s->goal->balances && replicas->count > before.count;
 }
 

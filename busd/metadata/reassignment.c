@@ -211,7 +211,8 @@ reassign(const struct metadata_delta *delta, struct partition_info *p,
     update_leader(delta->image, &old, p);
 
     /* The leader completes a move that adds or removes a replica, or that needs a handover. A move
-     * that only reorders the replicas and keeps the leader is complete at once. */
+     * that only reorders the replicas and keeps the leader is complete at once. The leader is also
+     * kept by a cancellation, and if too few replicas are in sync for a handover (-1). */
     int32_t leader = reassignment_next_leader(p, partition_min_isr(&delta->topic->settings, p));
     if (all.count == origin.count && all.count == target->count &&
         (is_cancel || leader < 0 || leader == p->leader))

@@ -343,6 +343,8 @@ metadata_record_decode(
     if (addresses)
         unpack_node_tags(&in, addresses);
 
+    /* Newer versions and types were reported above. No older version is supported, the types start
+     * at 1, and "no limit" is 0, so any other value is corruption. */
     if (in.bad || in.at != in.end || record->limit < 0 || version != PACK_FORMAT_VERSION ||
         type == 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata record of %zu bytes", n);

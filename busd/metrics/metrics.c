@@ -125,8 +125,9 @@ record_errors(
             if (field->array)
                 memcpy(&count, message + field->count_offset, sizeof count);
 
-            /* An array can hold millions of settings or members. Skip it if its items cannot
-             * have an error code. */
+            /* An array can hold millions of settings or members. Skip it if its items cannot have
+             * an error code. For a single item, that search of the schema would save nothing.
+             * `items` is NULL for a struct that is absent. */
             if (count > 1 && !has_error_codes(field->schema))
                 continue;
             for (int32_t k = 0; items && k < count; k++)

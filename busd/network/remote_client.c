@@ -173,12 +173,14 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
         session->authenticated = !message->is_sasl;
         session->owner.is_admin = message->is_owner_admin;
         /* An anonymous client's account is a uid or an address, which has a meaning only on its own
-         * host. Add the broker, so that clients of different hosts do not share an account. */
+         * host. Add the broker, so that clients of different hosts do not share an account. Only an
+         * account that is the client's principal means the same on every host. */
         if (!is_named || strcmp(message->account, message->principal) != 0)
             snprintf(session->account, sizeof session->account, "%.64s on broker %d",
                 message->account, client->node);
         snprintf(c->name, sizeof c->name, "%.46s on broker %d", remote->address + 1, client->node);
-        /* A Kafka client has no principal if it is anonymous, or has yet to log in here. */
+        /* An address has Kafka's form, "/192.0.2.1". A Kafka client has no principal if it is
+         * anonymous, or has yet to log in here. */
         return remote->address[0] == '/' && (is_named || !message->principal[0]);
     }
 

@@ -332,6 +332,7 @@ write_chunks(struct tunnel *t)
     if (!t->chunks && t->shuts_down) {
         shutdown(t->stream->fd, SHUT_WR);
         t->shuts_down = false;
+        /* Once the output has ended, the connection may have been freed. */
         if (!t->output_ended)
             t->connection->end.origin_read_eof = true;
     }
@@ -453,6 +454,7 @@ forward_input(struct tunnel *t, bool has_turn)
     if (!may_read(t))
         return;
 
+    /* Without a link, the input has nowhere to go, and is dropped. */
     struct link *link = t->link;
     if (!link) {
         (void)read_socket(t, MESSAGE_BYTES_MAX);
@@ -470,6 +472,7 @@ forward_input(struct tunnel *t, bool has_turn)
 
     size_t bytes = read_socket(t, transport_turn_bytes(t->owner->transport, link->connection,
                                       (size_t)min_i64(t->credit, MESSAGE_BYTES_MAX)));
+    /* The serving broker must have the current addresses before it answers these requests. */
     if (bytes > 0)
         send_brokers(t);
     /* Only the origin announces the end of its input. At the serving broker, it means that the
@@ -494,6 +497,10 @@ static void
 update(struct tunnel *t)
 {
     struct connection *c = t->connection;
+
+    /* An end whose link is closed stays until it has written its last chunks. The origin then
+     * closes the client's connection. The serving connection, if it still exists, only has to
+     * notice that its socket pair has closed. */
     if (t->failed || (!t->link && !t->chunks) || is_drained(t)) {
         bool is_origin = t->is_origin;
         tunnel_free(t);
@@ -665,6 +672,8 @@ on_data(struct tunnel *t, const struct peer_tunnel_data *message)
     else
         t->credit += message->credit;
 
+    /* SASL runs at the serving broker, which reports the login to the origin with `account`. In the
+     * other direction the field is ignored, as is an END_INPUT that is not from the origin. */
     if (rc == 0 && message->account && t->is_origin)
         rc = remote_client_note_login(t->connection, message->account);
     if (rc == 0 && message->data.len > 0)
@@ -701,7 +710,9 @@ on_message(struct tunnels *tunnels, struct link *link, const struct transport_ev
     HASH_FIND(hh, link->tunnels, &id, sizeof id, t);
 
     /* A message for an unknown tunnel has crossed the one that closed it, and is ignored. Only the
-     * origin may open a tunnel or list brokers, and it never uses an id twice. */
+     * origin may open a tunnel or list brokers, and it never uses an id twice. On an outbound link,
+     * this broker is the origin. A quiesced server handles no more requests, so it closes a new
+     * tunnel at once. */
     if (type == PEER_TUNNEL_DATA) {
         if (t)
             on_data(t, data);

@@ -100,6 +100,7 @@ is_valid_text(const char *text, size_t max_bytes)
 int
 acl_check(const struct acl_binding *binding)
 {
+    /* The enums also have values such as ANY, which are valid only in a filter. */
     if (binding->resource < ACL_TOPIC || binding->resource > ACL_TRANSACTIONAL_ID)
         return reject_acl(
             "the resource type of an ACL must be topic, group, cluster or transactional id");

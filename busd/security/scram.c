@@ -129,6 +129,7 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
         !parse_name(name, name_bytes, scram->user) ||
         !parse_attribute(&in, 'r', &nonce, &nonce_bytes) || !is_nonce(nonce, nonce_bytes))
         return fail_malformed();
+    /* The optional authzid names the user whose rights the client requests. */
     if (authzid[0] && strcmp(authzid, scram->user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "User:%.80s may not act as another user",
             scram->user);

@@ -17,6 +17,8 @@ enum { ENTRY_BYTES_MAX = 65536 };
 static bool
 resolve_id(const char *name, bool is_group, uint32_t *id)
 {
+    /* strtoul() also accepts a sign, leading blanks and an empty string, so require a digit first.
+     * UINT32_MAX is (uid_t)-1, which stands for no user. */
     char *end;
     unsigned long number = strtoul(name, &end, 10);
     if (*end == '\0' && name[0] >= '0' && name[0] <= '9' && number < UINT32_MAX) {

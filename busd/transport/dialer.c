@@ -474,6 +474,8 @@ dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection
     if (!redial || redial->connection != connection->id)
         return NULL;
 
+    /* The pause doubles with each failed dial. The limit on the exponent only keeps the shift from
+     * overflowing, since the pause has reached REDIAL_MS_MAX by then. */
     int64_t failures = connection->was_established ? 0 : redial->failures + 1;
     int64_t pause_ms = REDIAL_MS_MIN << min_i64(failures, FAILURES_BEFORE_LOGGING);
     *redial =
@@ -485,13 +487,15 @@ dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection
         broker->working = (struct tcp_address){0};
     record_failure(broker, connection);
 
+    /* Nothing is recorded yet if only guessed addresses have failed. */
     if (broker->failure.kind == DIAL_NOT_FAILED)
         return NULL;
     /* All channels fail alike, so only one of them logs. */
     if (connection->channel == PEER_CONTROL && failures >= FAILURES_BEFORE_LOGGING)
         log_failure(broker);
 
-    /* Report the failure only when there has been an attempt for each target. */
+    /* Report the failure only when there has been an attempt for each target, since the next one
+     * may work. Without any target, there is no such round to wait for. */
     struct targets targets;
     list_targets(dialer, broker, &targets);
     return targets.count == 0 || (size_t)failures % targets.count == 0 ? broker->failure.reason

@@ -150,6 +150,7 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
             "the brokers have no protocol version in common (%d to %d, and %d to %d); upgrade the "
             "older busd",
             hello->min_version, hello->max_version, PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX);
+    /* The dialer chooses the channel, so only it has one to compare with the peer's. */
     if (hello->channel < 0 || hello->channel >= PEER_CHANNELS ||
         (connection->outbound && hello->channel != (int8_t)connection->channel))
         return err_set(BUS_ERR_INVALID_REQUEST, "Hello names the wrong channel");

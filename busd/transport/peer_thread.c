@@ -219,6 +219,11 @@ check_alive(
         connection->silent_ms = 0;
     connection->was_heard = false;
 
+    /* A dial is given up early, because the next address may work. A handshake gets at least as
+     * long as an established peer may be silent. A join is a single exchange, so its whole duration
+     * is limited. Any other connection sends several keep-alives within the limit of silence, so
+     * that one may be late. It needs none while output is queued, which the peer would receive
+     * first. */
     if (!connection->was_established) {
         bool is_dialing = connection->state == CONNECTION_DIALING;
         if (connection->age_ms >

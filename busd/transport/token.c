@@ -56,6 +56,7 @@ parse_fields(const char *text, struct join_token *token)
         text[length] != '\0' || !hex_parse((uint8_t *)&tail, hex, sizeof tail))
         return false;
 
+    /* The port follows the last colon, since an IPv6 address has colons of its own. */
     char *colon = strrchr(address, ':');
     if (!colon || colon == address || colon - address > PEER_HOST_BYTES_MAX)
         return false;

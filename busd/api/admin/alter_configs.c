@@ -94,6 +94,9 @@ make_record(struct api_request *r, const struct resource *resource,
     if (resource->topic)
         record->id = resource->topic->id;
 
+    /* An ACL does not suffice to change an internal topic: check_topic_acl() requires a super user
+     * there. The right to change a group depends on the topics that it reads, and only a broker has
+     * settings that name files. */
     int rc = 0;
     if (resource->topic && topic_name_is_internal(resource->name) &&
         !changes_only_throttles(changes))

@@ -155,6 +155,8 @@ prepare_topic(struct api_request *r, int32_t index, struct metadata_record *reco
         return PROPOSAL_WAIT;
     }
 
+    /* A request either lists the replicas of each partition, or gives the numbers of partitions and
+     * replicas and leaves their placement to busd. */
     if (rc == 0)
         rc = take_settings(r, requested, record);
     if (rc == 0)

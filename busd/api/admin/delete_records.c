@@ -65,6 +65,8 @@ delete_below(struct api_request *r, const struct topic_image *topic,
     struct deletion *deletion = r->state;
     struct cached_log *log;
 
+    /* Only the first phase, in which deletion->start is negative, changes the log and so needs the
+     * leader's lease. */
     int rc = check_delete(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition_index, &log);
@@ -88,6 +90,9 @@ delete_below(struct api_request *r, const struct topic_image *topic,
         if (rc >= 0 && (offset < 0 || offset == start))
             loss_marks_set_deleted(log->cache, &topic->id, log->partition, start);
     }
+
+    /* The first phase has failed, or the flusher has yet to save the new start. In the second case,
+     * `start` is the offset that was chosen, which the next call must use again. */
     if (deletion->start < 0 && rc != 0) {
         deletion->offset = start;
         return rc;

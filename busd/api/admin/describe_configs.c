@@ -203,6 +203,8 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
         config->is_default = resource_reports_as_default(r, settings, index);
         config->config_source =
             (int8_t)(config->is_default ? SETTING_FROM_DEFAULT : settings->source);
+        /* Synonyms are present only on request. The first is the effective value, so it must name
+         * the same source. */
         if (config->synonyms_count > 0)
             config->synonyms[0].source = config->config_source;
     }

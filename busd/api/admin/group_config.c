@@ -253,13 +253,20 @@ check_topics(struct api_request *r, const struct metadata_record *record)
         r->session->name, principal, id);
 }
 
-/** Makes errors.deadletterqueue.user change together with `target`, and never without it. */
+/**
+ * Makes errors.deadletterqueue.user change together with `target`, and never without it. `target`
+ * is the record's change of the dead-letter topic, or NULL. A change without a value is a deletion.
+ */
 static int
 record_user(
     struct api_request *r, struct metadata_record *record, const struct setting_change *target)
 {
     const char *name = setting_table_group.defs[GROUP_DEAD_LETTER_USER].name;
     const struct setting_change *given = find_change(record, GROUP_DEAD_LETTER_USER);
+
+    /* Letters are written with the rights of the stored user, so a client must not choose one. Its
+     * value is harmless together with a target, because busd then replaces it. A deletion of the
+     * user alone is dropped below without an error. */
     if (given && given->value && !target)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "only busd sets %s: set errors.deadletterqueue.topic.name instead", name);

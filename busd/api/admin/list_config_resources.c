@@ -78,7 +78,8 @@ list_resources(struct api_request *r, int types)
     int rc = out->config_resources ? 0 : -BUS_ERR_NO_MEMORY;
 
     /* The topics of a group are unknown here. So if any topic is hidden from the client, a group is
-     * listed only by an ACL. */
+     * listed only by an ACL. An ACL on the cluster lists all groups, but does not override the
+     * access.* settings: it counts only if those hide no topic from the client. */
     bool needs_acl = groups > 0 && may_have_hidden_groups(r);
     bool sees_all =
         request_has_cluster_acl(r, ACL_DESCRIBE_CONFIGS) && !request_has_closed_topic(r);

@@ -132,7 +132,11 @@ add_move(struct api_request *r, const struct topic_image *topic, int32_t index,
     return 0;
 }
 
-/** Describes a topic. `*next` is the first move of the plan that is not of an earlier topic. */
+/**
+ * Describes a topic. `*next` is the first move of the plan that is not of an earlier topic.
+ * `is_listed` is false if the request is about another topic. The replicas of this one still count
+ * towards the totals of the brokers, as do those of a topic that is hidden from the client.
+ */
 static int
 describe_topic(struct api_request *r, const struct topic_image *topic, bool is_listed,
     const struct plan *plan, size_t *next)
@@ -145,7 +149,8 @@ describe_topic(struct api_request *r, const struct topic_image *topic, bool is_l
         bool is_planned = move && move->partition == i && uuid_equal(&move->topic_id, &topic->id);
 
         /* Show the planned moves together with those in progress. A cancellation shows only the
-         * moves that it ends. A planned move has its target in the field `isr`. */
+         * moves that it ends, each with the target that it gives up. Any other planned move has its
+         * target in the field `isr`. */
         bool is_cancel = request->action == BUS_REBALANCE_CANCEL;
         bool moves = is_planned || (p->target.count > 0 && is_listed && !is_cancel);
         struct replica_assignment old = reassignment_origin(p);

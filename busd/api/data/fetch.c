@@ -375,6 +375,9 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     struct cached_log *log;
     struct log_bounds bounds;
 
+    /* A follower that does not know the status of a transaction may hold back its last stable
+     * offset. Only a read_committed client would be stuck there, so only it is sent to the
+     * leader. */
     int rc = find_log(r, topic, requested, &log);
     if (rc == 0 && f->isolation == LOG_READ_STABLE)
         rc = replica_check_follower_txns(log);
@@ -516,6 +519,8 @@ read_entry(struct api_request *r, struct fetch_topic *topic)
     struct log_slice *slice = &f->slices[f->read_count];
     size_t aborted_before = f->aborted.length;
 
+    /* A topic is found and authorized once for all its partitions in a time slice. No image and no
+     * error means __cluster_metadata, whose records come from the history instead of a log. */
     if (!topic->is_resolved) {
         topic->image = find_topic(r, requested, &topic->rc);
         if (topic->image)
@@ -540,7 +545,8 @@ read_entry(struct api_request *r, struct fetch_topic *topic)
     if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
         entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
 
-    /* Return no records if an error occurred after the read. */
+    /* Return no records if an error occurred after the read. The client needs the aborted
+     * transactions only to filter records, so drop them too, as for a slice of empty batches. */
     if (rc == 0 && slice->bytes > 0)
         entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
     if (rc < 0 || !slice->has_records)

@@ -141,6 +141,8 @@ find_special_offset(
     if (rc < 0)
         return rc;
 
+    /* Each special timestamp is valid from the version in which Kafka introduced it. All records
+     * are local, so the earliest local offset is simply the earliest one. */
     int16_t version = r->header.api_version;
     *found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
     if (timestamp == AT_LATEST)

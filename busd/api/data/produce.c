@@ -397,6 +397,8 @@ check_sequence(struct api_request *r, const struct produce_partition *partition,
             "topic %s partition %d expects an earlier batch to be sent again first",
             partition->topic, log->partition);
 
+    /* Until a new leader's epoch is committed, another election can still change the log before
+     * that epoch, and so the sequence number that is expected. The gap is not yet certain. */
     if (has_gap && !replica_is_epoch_committed(log))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "topic %s partition %d has a new leader, whose followers have not caught up yet",
@@ -496,7 +498,9 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         return rc < 0 ? rc : LOG_APPEND_BUSY;
 
     /* A duplicate is not appended. Its original may not be committed yet, so the response waits for
-     * that batch instead. */
+     * that batch instead. Equal sequence numbers do not prove a retry, however: the original of a
+     * transactional batch (one with an admission) may belong to an earlier transaction, and any
+     * original may have other records. */
     struct batch_metadata original;
     rc = check_sequence(r, partition, log, &original);
     if (rc == PRODUCER_STATE_DUPLICATE && partition->admission)
@@ -660,7 +664,8 @@ continue_produce(struct api_request *r)
     r->can_pipeline = p->checked == p->count && !awaits_lock && !throttle_limits_produce(r);
 
     /* Continue at once if more partitions can be validated. Otherwise poll, and wake in time to
-     * report the request's timeout. */
+     * report the request's timeout. A validation does not time out, so if nothing else is awaited,
+     * a deadline in the past would only make the request spin. */
     r->deadline_ms = now_ms;
     if (!more)
         r->deadline_ms += awaits_lock ? LOG_RETRY_MS : COMMIT_POLL_MS;

@@ -38,6 +38,8 @@ retain_records(struct api_request *r)
     if (!topic)
         return request_missing_topic(r, request->topic);
 
+    /* Ending a lease holds up no writer and returns no offsets. So it needs neither the rights of a
+     * requester nor a current high watermark. */
     bool ends_lease = request->offset <= RETAIN_NOTHING;
     struct cached_log *log;
     struct log_bounds bounds;

@@ -375,11 +375,14 @@ open_segment(struct api_request *r, struct log_segment *segment)
     const struct topic_image *topic = request_find_topic_by_id(r, &request->topic_id);
     if (!topic)
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    /* A generation with this bit is that of a mirror, whose segments are not in the partition's
+     * log. */
     if ((uint32_t)request->generation & MIRROR_GENERATION_BIT)
         return open_mirror_segment(r, segment);
 
     /* Only an attached writer that still has its right gets a writable descriptor. Any other client
-     * is treated as a reader. */
+     * is treated as a reader. check_topic_id() comes first, because the error of the second check
+     * would reveal the name of a hidden topic. */
     const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
     bool writable = a && a->writable && attach_may_write(r->api, r->session, topic);
     if (!writable && (rc = check_topic_id(r, topic)) == 0)
@@ -398,8 +401,9 @@ open_segment(struct api_request *r, struct log_segment *segment)
     };
     rc = log_open_segment(log->log, &requested, segment);
 
-    /* A closed segment receives no more records, so there would be nothing to revoke. A file that
-     * can be recycled will receive some, and needs a grant like the active segment. */
+    /* A closed segment, which is one with a next_offset, receives no more records, so there would
+     * be nothing to revoke. A file that can be recycled will receive some, and needs a grant like
+     * the active segment. */
     if (rc < 0 || (segment->next_offset >= 0 && !segment->is_recyclable))
         return rc;
     rc = attach_record_grant(r->api, r->session, log, writable);

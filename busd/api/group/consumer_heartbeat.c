@@ -150,6 +150,8 @@ find_fault(const struct api_request *r)
     const struct consumer_group_heartbeat_request *request = r->message;
     bool joins = request->member_epoch == CONSUMER_EPOCH_JOIN;
 
+    /* The member id may be empty only in a join of version 0, for which the coordinator chooses it.
+     * The instance id and the rack are optional, but their absence is null and not "". */
     if (request->group_id[0] == '\0')
         return "GroupId is empty";
     if (request->member_id[0] == '\0' &&
@@ -232,8 +234,9 @@ read_request(struct api_request *r, struct heartbeat *h)
     if (fault)
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid ConsumerGroupHeartbeat: %s", fault);
 
-    /* A member normally omits the fields that have not changed. If it sends all of them, it may
-     * have missed a response, so `is_full` makes the coordinator repeat its assignment. */
+    /* A member normally omits the fields that have not changed, which then are negative or NULL. If
+     * it sends all of them, it may have missed a response, so `is_full` makes the coordinator
+     * repeat its assignment. Either names or a pattern count as the subscription. */
     bool has_owned = request->topic_partitions_count >= 0;
     *out = (struct consumer_heartbeat){
         .group_id = request->group_id,
@@ -414,12 +417,16 @@ submit(struct api_request *r, struct heartbeat *h)
         unread_records_check_group(&r->api->deps, request->group_id);
     rc = consumer_heartbeat(
         coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &h->wait.waiter);
+
+    /* libbus can ask to leave the group when its connection closes. A heartbeat with a negative
+     * epoch is itself a leave, so there is nothing left to do for it then. */
     if (rc == 0 && uses_private_tags(r) && message->leave_on_disconnect && request->epoch >= 0)
         rc = membership_leave_on_disconnect(r->session, request->group_id, request->identity.id);
     if (rc < 0)
         return rc;
 
-    /* The wait must leave the member time to renew its session. */
+    /* A response that only awaits a write of the group has no deadline here. A wait for a new
+     * assignment lasts at most a third of the session, to leave the member time to renew it. */
     r->wake = end_wait;
     r->deadline_ms = -1;
     if (request->may_wait) {

@@ -486,6 +486,8 @@ check_delete(const struct api_request *r, const char *id)
     if (share_group)
         return share_group->members ? BUS_ERR_NON_EMPTY_GROUP : BUS_ERR_NONE;
 
+    /* A group that is not loaded still exists if anything of it is stored, usable or not. `state`
+     * describes only the classic protocol, so the members of a consumer group must be counted. */
     const struct group *group = coordinator_find(r, id);
     if (!group && !is_unusable && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);

@@ -500,6 +500,7 @@ coordinator_rights_version(const struct api_request *r)
 bool
 coordinator_keeps_access(const struct api_request *r, const char *id, const char *member_id)
 {
+    /* A request that names no existing member has no subscription to check. */
     const struct group *group = member_id ? coordinator_find(r, id) : NULL;
     if (!group)
         return true;
@@ -515,6 +516,9 @@ coordinator_keeps_access(const struct api_request *r, const char *id, const char
     /* A subscription can be long, so it is checked again only after a change or a reload. */
     struct group_credentials *credentials = member ? &member->credentials : &converted->credentials;
     if (credentials->authorized_as_of != coordinator_rights_version(r)) {
+        /* An ACL on the group replaces the right to read its topics. Otherwise a topic that the
+         * client can only describe is tolerated, as in a join. That never applies to a member of a
+         * consumer group, for which is_only_user() is false. */
         bool reads_all =
             authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED ||
             (member ? allows_member(r, member) : allows_interest(r, converted));

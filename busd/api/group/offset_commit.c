@@ -257,6 +257,8 @@ check_commit(const struct api_request *r, struct consumer_member **member)
     if (!error && (is_transactional || is_from_forwarder(request)) && names_no_member(&claim))
         return coordinator_check_access(r, request->group_id, ACL_READ);
 
+    /* A consumer group with members checks the member's own epoch. An empty one follows the classic
+     * rules, which let a client commit without being a member. */
     const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
     if (group && group->consumer && group->consumer->first)
         return find_committer(r, group->consumer, &claim, member);
@@ -739,9 +741,13 @@ handle_txn_offset_commit(struct api_request *r)
         change_of(r)->count > 0)
         rc = err_set(
             BUS_ERR_INVALID_PRODUCER_ID_MAPPING, "no transactional id exists: close the producer");
+
+    /* If no partition has passed the checks, there is nothing to admit or to store. */
     if (rc < 0 || change_of(r)->count == 0)
         return finish_txn_commit(r, rc);
 
+    /* In version 2 of the transaction protocol (KIP-890), a producer sends no AddOffsetsToTxn, so
+     * this request itself adds the group's partition to the transaction. */
     parts->admission = (struct txn_question){
         .partition = txn_partition_of_group(&r->api->deps.txns->deps, request->group_id),
         .producer = {request->producer_id, request->producer_epoch},

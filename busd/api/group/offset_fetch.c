@@ -185,6 +185,7 @@ fill_topic(struct api_request *r, const char *group,
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
 
+    /* The caller's error takes precedence. An id that was not resolved has left the name empty. */
     if (!error && by_id && !*out->name)
         error = BUS_ERR_UNKNOWN_TOPIC_ID;
     if (!error)

@@ -89,6 +89,9 @@ check_heartbeat(struct api_request *r, const struct consumer_names *topics)
     enum bus_err error = coordinator_check_share_group(r, id);
     if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
         return err_set(error, "group %.200s is not a share group: use another group.id", id);
+
+    /* Only a client that joins is checked against the topics of the other members. A later
+     * heartbeat is checked against the group's ACLs here, and against its own topics below. */
     if (!error)
         error = request->member_epoch == SHARE_EPOCH_OPEN
                     ? coordinator_check_access(r, id, ACL_READ)

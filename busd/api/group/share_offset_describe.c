@@ -52,7 +52,11 @@ fail_partition(struct api_request *r, int rc,
     out->error_message = request_error_text(r);
 }
 
-/** Lists the partitions `requested`, or with NULL those that have started. */
+/**
+ * Lists the partitions `requested`, or with NULL those that have started, which means that they
+ * have a stored state. `topic` is NULL if a requested topic does not exist. A client that may not
+ * describe the topic learns neither its id nor which partitions have started.
+ */
 static int
 list_topic(struct api_request *r, const char *group, const struct topic_image *topic,
     const struct describe_share_group_offsets_request_group_topic *requested,
@@ -78,6 +82,7 @@ list_topic(struct api_request *r, const char *group, const struct topic_image *t
         if (!requested && !has_started)
             continue;
 
+        /* A requested partition that has not started is no error, and keeps -1 in all fields. */
         struct describe_share_group_offsets_response_group_topic_partition *p =
             &out->partitions[out->partitions_count++];
         p->partition_index = key.partition;

@@ -96,6 +96,7 @@ attach_add(struct api *api, struct session *session, struct cached_log *log, boo
         *a = (struct api_attachment){.log = log, .writable = writable};
         HASH_ADD_KEYPTR(hh, session->attachments, log->key, sizeof log->key, a);
     }
+    /* Undo the charges. The pin was charged only if rc is 0, in which case memory has run out. */
     if (!a || !hash_added(&a->hh)) {
         free(a);
         if (session->limits)

@@ -283,7 +283,9 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
     if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
 
-    /* The operation is denied. Give the details only to a client that may describe the topic. */
+    /* The operation is denied. Give the details only to a client that may describe the topic. If
+     * the operation is allowed by default, only the ACLs can have denied it. Otherwise the client
+     * may simply lack a grant, so the last message lists the ways to get one. */
     if (acls_allow_describe(r, topic) && !authorize_by_origins(r, operation, topic))
         return deny_by_origin(r, operation, what, topic);
     if (by_default || !acls_allow_describe(r, topic))

@@ -41,6 +41,8 @@ dead_letter_format_user(struct api_request *r)
 {
     const struct session *session = r->session;
     const struct listener_info *listener = session->listener;
+    /* A client in a tunnel was described by its own broker, and its list of groups is borrowed. For
+     * a local client, the list is allocated here, and must be freed. */
     struct remote_client client;
     if (session->remote) {
         client = *session->remote;
@@ -60,6 +62,7 @@ dead_letter_format_user(struct api_request *r)
     if (!session->remote)
         free(client.groups);
 
+    /* A session on the Unix socket has no `listener`. */
     const char *kind = session->listener_kind == API_LISTENER_UNIX ? "unix" : "tcp";
     const char *loopback = listener && listener->loopback ? "+loopback" : "";
     const char *tls = listener && listener->tls ? "+tls" : "";

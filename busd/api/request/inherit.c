@@ -19,6 +19,8 @@ inherit_acls(const struct metadata_image *image, const struct acl_action *action
     if (result != ACL_NO_MATCH || action->resource != ACL_TOPIC || action->operation == ACL_CREATE)
         return result;
 
+    /* A parent or a service comes first among the origins. A source only restricts access, so its
+     * ACLs must not grant anything here. */
     struct origin_iter iter = {
         .image = image, .name = action->name, .topic = image_find_topic(image, action->name)};
     struct origin origin;
@@ -91,6 +93,8 @@ visit_topic(struct walk *walk, const struct path *path, enum inherit_scope scope
     if (++walk->visits > VISITS_MAX || (path->topic && origins_are_unknown(path->topic)))
         return (struct topic_access){0};
 
+    /* `via_broker` is the right to write at all. Origins only take rights away, so the walk ends
+     * when neither reading nor writing is left. */
     struct topic_access access = walk->own(walk->context, path->name, path->topic);
     struct origin_iter iter = {.image = walk->image, .name = path->name, .topic = path->topic};
     for (struct origin origin; (access.read || access.via_broker) && origin_next(&iter, &origin);) {

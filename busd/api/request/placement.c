@@ -210,10 +210,15 @@ find_listeners(const struct controller *controller, const struct listener_info *
     const struct node_addresses *addresses =
         node->id == controller_node_id(controller) ? own_addresses(controller) : &node->addresses;
     bool is_loopback = scope == SCOPE_LOOPBACK;
+
+    /* The ports of tunnels are not among the listeners that a node registers. Its loopback
+     * addresses are of no use to a client on another host. */
     if (scope == SCOPE_TUNNEL ||
         (is_loopback && !reaches_loopback(controller, used, addresses->host)))
         return 0;
 
+    /* A client uses the same security protocol for all brokers, so SASL and TLS must be as on the
+     * listener that it has `used`. */
     int count = 0, total = endpoint_parse_list(addresses->listeners, found);
     for (int i = 0; i < total; i++) {
         /* A client of "localhost" uses 127.0.0.1 and ::1 in turn, so these count as one. */

@@ -237,6 +237,8 @@ resume_iteration(struct api_request *r)
         struct metadata_record record = {0};
         int rc = iter->ops->prepare(r, iter->index, &record);
         if (rc == PROPOSAL_WAIT) {
+            /* No proposal exists yet whose timeout would wake the request. Unless the handler has
+             * set a deadline itself, wake when its time for waiting ends. */
             if (r->deadline_ms < 0)
                 r->deadline_ms = iter->started_ms + iter->timeout_ms;
             return HANDLED_PARKED;
@@ -251,6 +253,8 @@ resume_iteration(struct api_request *r)
                 "nothing was changed, because no controller responded within %d ms: a majority of "
                 "the voters must be running; see '" BUSCTL " cluster status'",
                 iter->timeout_ms);
+        /* With 0, the item has a record, and finishes when that has a result. Any other item has
+         * failed or needs no record, and finishes now. */
         if (rc == 0)
             rc = submit(r, index, &record);
         if (rc != 0)

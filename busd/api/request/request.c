@@ -350,6 +350,8 @@ request_handle_result(struct api_request *r, int rc)
 
     record_metrics(r, rc);
     bool last = rc == HANDLED_LAST;
+    /* HANDLED_LAST has a response too, after which the connection closes. A raw response was
+     * encoded by its handler. */
     if ((rc == HANDLED_DONE || last) && !r->raw)
         rc = response_encode(r->info, &r->header, r->response, &r->encoded);
 

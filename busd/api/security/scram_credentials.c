@@ -323,7 +323,7 @@ finish_change(struct api_request *r, int32_t index, int rc, const struct metadat
         trace_remaining_rights(request_cluster(r), change.name);
 
     /* A client that changes its own password has just invalidated its login. It must still get this
-     * response. */
+     * response. A session without a credential has not logged in with a password. */
     if (delta && r->session->credential &&
         strcmp(r->session->principal + strlen("User:"), change.name) == 0)
         r->outlives_login = true;

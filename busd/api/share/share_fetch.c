@@ -296,6 +296,8 @@ respond(struct api_request *r)
             return -BUS_ERR_NO_MEMORY;
     }
 
+    /* The addresses of new leaders are only hints. If memory runs out, omit them rather than fail a
+     * response whose records are already acquired. */
     out->node_endpoints =
         arena_array(&r->arena, (size_t)hints.node_endpoints_count, sizeof *out->node_endpoints);
     for (int32_t i = 0; out->node_endpoints && i < hints.node_endpoints_count; i++) {
@@ -407,16 +409,21 @@ continue_fetch(struct api_request *r)
     if (!share_request_confirm(r))
         return HANDLED_PARKED;
 
+    /* A session without an owner is closed, and must not lock any job again. */
     if (f->has_claims && s->session->owner)
         return continue_claims(r);
 
     /* Acquire nothing if the session is closed, or if the connection's input has ended the wait.
-     * The client may have died, and a record acquired for it would lose one of its deliveries. */
+     * The client may have died, and a record acquired for it would lose one of its deliveries. Nor
+     * is there anything to wait for once MaxRecords is reached, which is 0 in a renewal. */
     if (!s->session->owner || !r->ends_on_input || f->acquisition.remaining <= 0)
         return respond(r);
 
     if (!scan_partitions(r))
         return HANDLED_PARKED;
+
+    /* An error of a partition or of an acknowledgement also ends the wait, so that the client can
+     * act on it at once. */
     int64_t now_ms = request_now_ms(r);
     if (f->acquisition.record_count > 0 || f->has_failed || s->has_ack_error ||
         now_ms >= f->expires_ms)

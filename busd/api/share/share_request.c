@@ -126,6 +126,7 @@ read_batch(const struct api_request *r, const struct share_acknowledge_request *
     if (rc < 0)
         return rc;
 
+    /* A batch has either one type for each offset, or a single type for all its offsets. */
     int32_t type_count = batch->acknowledge_types_count;
     for (int32_t i = 0; i < type_count; i++) {
         int8_t type = batch->acknowledge_types[i];

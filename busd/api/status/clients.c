@@ -93,12 +93,17 @@ collect_usage(
         .at = {key->partition, usage->position < 0 ? -1 : usage->position},
         .held_bytes = usage->held_bytes};
 
+    /* The topic may have been deleted. libbus reports its usages itself, so those need no
+     * expiry. */
     if (!use.topic)
         return 0;
     if (key->kind == USAGE_REPORTED)
         return add_use(l, use);
 
-    /* Usages from Produce and Fetch requests expire; see USAGE_EXPIRY_MS. */
+    /* A Kafka client does not say when it is done with a partition. On a broker that does not lead
+     * it, silence means that the client has gone to the leader. On the leader, it may only be idle,
+     * so a usage ends only if the client goes on fetching without this partition. A producer names
+     * only the partitions for which it has records, so that rule does not apply to it. */
     bool is_leader = use.topic->partitions[key->partition].leader == l->image->local_node;
     if (!is_leader && l->now_ms - usage->used_ms > USAGE_EXPIRY_MS)
         return 0;

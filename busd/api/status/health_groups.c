@@ -105,7 +105,8 @@ check_offset(
         return 0;
 
     /* A group keeps the offsets of topics that it no longer reads. Those are not reported: the
-     * search through its subscriptions then visits all of them without a match. */
+     * search through its subscriptions then visits all of them without a match. check->group is
+     * NULL for a link, which has no subscriptions. */
     check->topic = topic;
     if (viewer_sees_topic(&s->viewer, topic) &&
         (!check->group ||

@@ -76,6 +76,9 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
     bool has_offsets = strcmp(topic->name, OFFSETS_TOPIC) == 0;
     for (int32_t i = 0; i < topic->partition_count; i++) {
         int32_t leader = image_leader(s->image, &topic->partitions[i]);
+
+        /* Only the leader serves the groups of a partition, so only its failure to load them is
+         * reported. A failed write needs no such test, because a follower writes nothing. */
         if (has_offsets && leader == s->image->local_node &&
             state_log_is_unreadable(s->api->deps.state_log, i))
             subjects_add(&found->unreadable, "%s-%d", topic->name, i);

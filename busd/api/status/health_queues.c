@@ -91,7 +91,8 @@ check_monitor(
         add_problem(found, &m->key, SHARE_PROBLEM_FULL, NULL);
 
     /* A queue that keeps its unfinished jobs suspends retention, so without workers its topic only
-     * grows. */
+     * grows. That takes both the topic's setting and the group's. It is reported once a job
+     * is older than retention.ms, which is -1 if the topic is meant to keep everything. */
     const struct topic_image *topic = image_find_topic_by_id(image, &m->key.topic_id);
     bool retains = topic &&
                    settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, group->id) &&

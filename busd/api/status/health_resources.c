@@ -109,6 +109,9 @@ check_space(struct survey *s, bool in_memory)
 {
     struct subjects *blocked = &s->blocked[in_memory];
     struct space_finding found = {.is_full = blocked->count > 0};
+
+    /* A user who may not describe the cluster gets a partial report. It names the blocked
+     * partitions, but has no figures of the host. */
     if (!s->report->is_partial) {
         measure_file_system(in_memory ? SHM_DIR_PARENT : s->api->deps.data_dir, &found);
         if (!in_memory)

@@ -80,6 +80,8 @@ check_link(void *context, const char *id, const struct group *group)
     if (!link_is_name(id))
         return 0;
 
+    /* A user who may describe the cluster learns that a hidden link has a problem, but not its
+     * name. Any other user, whose report is partial, learns nothing of it. */
     bool is_named = viewer_sees_group(&s->viewer, id, false);
     const char *name = is_named ? id : "a hidden link";
     if (!is_named && s->report->is_partial)
@@ -93,6 +95,7 @@ check_link(void *context, const char *id, const struct group *group)
         return 0;
     }
 
+    /* The status of a stopped link is left from its last run, so its problems are out of date. */
     if (!link.is_running)
         subjects_add(&found->stopped, "%s", name);
     for (int i = 0; i < LINK_PROBLEMS; i++)

@@ -163,6 +163,8 @@ handle_init_producer_id(struct api_request *r)
     if (request->release)
         return release_id(r, request->producer_id);
 
+    /* The new id is negative if no random bytes were available. `remove_unusable` asks for the
+     * deletion of a stored state that cannot be loaded, and has no effect on a usable one. */
     int64_t id = request_producer_id_owner(r) | draw_id();
     int rc = check_request(r);
     if (rc == -BUS_ERR_UNUSABLE_STATE && request->remove_unusable &&

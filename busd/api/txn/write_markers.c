@@ -43,12 +43,16 @@ find_log(struct api_request *r, const struct abort_item *item, struct txn_partit
     if (rc < 0)
         return rc;
 
+    /* Only a coordinator may commit an open transaction. A resolution names its transaction by
+     * resolved_offset, which is negative otherwise, and so needs no producer. */
     bool is_abort = !item->marker->transaction_result && item->marker->producer_id >= 0 &&
                     item->marker->producer_epoch >= 0;
     if ((!is_abort && item->marker->resolved_offset < 0) || topic_name_is_internal(item->topic))
         return err_set(BUS_ERR_INVALID_REQUEST, "expected an ABORT marker with a producer id and "
                                                 "epoch, for a topic that is not internal");
 
+    /* A client with the ACL on the cluster needs none on the topic, and so may learn that the topic
+     * does not exist. */
     const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic)
         return has_acl ? request_unknown_topic(r, item->topic)
@@ -97,6 +101,8 @@ abort_transaction(struct api_request *r, const struct abort_item *item)
         return 0;
     }
 
+    /* A positive result means that the query is pending, or that the transaction is no orphan and
+     * gets its marker from the coordinator. Both require a wait. */
     rc = txn_participant_abort_orphan(&r->api->deps.txns->participant, &a->question);
     if (rc > 0 && request_now_ms(r) >= a->expires_ms)
         return err_set(BUS_ERR_REQUEST_TIMED_OUT, "the coordinator has not sent the marker yet");

@@ -94,12 +94,14 @@ check_assignment(const struct topics *all, const struct topics *subscribed, stru
 {
     enum { HEAD_BYTES = 2 + 4 };
     const uint8_t *at = assignment.data, *end = at + (assignment.len > 0 ? assignment.len : 0);
+    /* An empty or null assignment is valid: the member has no partitions. */
     if (assignment.len <= 0)
         return COMPLETE;
 
     int32_t topics = assignment.len < HEAD_BYTES ? -1 : bytes_get_i32(at + 2);
     enum status status = topics < 0 ? UNREADABLE : COMPLETE;
     for (at += HEAD_BYTES; topics > 0 && status == COMPLETE; topics--) {
+        /* A topic has a 2-byte length, its name, a 4-byte count, and 4 bytes per partition. */
         int n = end - at >= 2 ? bytes_get_i16(at) : -1;
         if (n < 0 || end - at - 2 < n + 4)
             return UNREADABLE;

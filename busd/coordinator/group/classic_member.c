@@ -315,7 +315,8 @@ consumer_join_classic(struct consumer_group *group, int64_t now_ms, const struct
         return rc;
 
     /* As in a classic group, a new dynamic member first gets only its id, so that its retries do
-     * not create further members. */
+     * not create further members. A client before JoinGroup version 4 does not know that step, and
+     * the retry of a static member is recognized by its instance id. */
     bool is_new = join->member_id[0] == '\0';
     if (is_new && join->needs_known_id && !join->instance_id) {
         error = group_issue_id(groups, group->base, time_ms, join);

@@ -323,6 +323,7 @@ consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "member %.200s has joined as another user",
             request->identity.id);
 
+    /* A negative epoch is a leave: -1 for good, and -2 for a static member that will return. */
     uint64_t version = group->version;
     if (request->epoch < 0)
         leave(member, time_ms, waiter);

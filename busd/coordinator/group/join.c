@@ -202,7 +202,7 @@ group_replacement_saved(
     if (!error && leads && member->skips_assignment)
         response.lists_members = response.skips_assignment = true;
     /* An older client cannot skip it. Name its previous id as the leader, so that it takes itself
-     * for an ordinary member. */
+     * for an ordinary member. That id is kept only until the next rebalance. */
     if (!error && leads && !member->skips_assignment && member->replaced_id)
         response.leader = member->replaced_id;
 

@@ -91,8 +91,10 @@ put_commit(const struct offsets *o, struct state_log_job *job, struct offset_com
     if (has_id)
         value.topic_id = topic->id;
 
-    /* Use an untagged version of Kafka's if one has all the fields. The one with an expiry lacks
-     * the leader epoch, and the tagged one keeps the expiry in a tag. */
+    /* Use an untagged version of Kafka's if one has all the fields. None has the topic id or the
+     * read epoch, whose default is 0. The one with an expiry lacks the leader epoch, which is -1 if
+     * the client has sent none, and the tagged one keeps the expiry in a tag. A negative retention
+     * means that the broker's applies. */
     bool expires = retention_ms >= 0;
     bool needs_tags = has_id || value.read_epoch != 0 || (expires && value.leader_epoch != -1);
     int64_t *expires_ms = needs_tags ? &value.expiry : &value.expire_timestamp;
@@ -321,6 +323,8 @@ offsets_apply(void *context, const struct state_log_record *raw, const char *use
             record.group, err_text());
         return state_log_mark_record(o->log, record.group, raw->key, true);
     }
+
+    /* A readable record clears the mark of its key. A record of an unknown type has no group. */
     if (rc == 0 && record.group)
         rc = state_log_mark_record(o->log, record.group, raw->key, false);
 

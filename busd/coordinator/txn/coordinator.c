@@ -664,6 +664,7 @@ is_valid_producer(int64_t id, int16_t epoch)
 static bool
 is_valid_value(const struct transaction_value *value)
 {
+    /* A dead id is stored as a tombstone, and so never appears in a value. */
     if (value->state < TXN_EMPTY || value->state >= TXN_DEAD)
         return false;
     if (value->ending < TXN_ENDING_V1 || value->ending > TXN_ENDING_FORCED)
@@ -675,6 +676,8 @@ is_valid_value(const struct transaction_value *value)
     if (!is_valid_producer(value->producer_id, value->producer_epoch))
         return false;
 
+    /* The states after ONGOING are PREPARE_* and COMPLETE_*. Only they must have the producer of a
+     * decision. */
     bool is_decided = value->state > TXN_ONGOING;
     return !is_decided || is_valid_producer(value->decided_id, value->decided_epoch);
 }
@@ -746,6 +749,9 @@ restore_entry(struct txn_coordinator *c, const char *id, const struct transactio
 {
     const struct txn_producer producer = {value->producer_id, value->producer_epoch};
     const struct txn_producer decided = {value->decided_id, value->decided_epoch};
+
+    /* Leaders find the coordinator of a transaction by its producer id, so that id must lead here.
+     * The states after ONGOING have a decision, whose producer may be an earlier one. */
     if (!routes_to(c, id, producer) || (value->state > TXN_ONGOING && !routes_to(c, id, decided)))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "its producer id belongs to another coordinator");
 

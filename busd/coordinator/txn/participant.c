@@ -234,7 +234,9 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
     if (open && last->leader_epoch == leader_epoch && last->coordinator_epoch == coordinator_epoch)
         return 0;
 
-    /* The coordinator stores the log's end with its decision; see is_outdated(). */
+    /* The coordinator stores the log's end with its decision, so that a leader can recognize a
+     * marker that is repeated after a later transaction has begun. One is added because 0 means
+     * unknown. */
     struct log_bounds bounds;
     if (log_bounds(log->log, &bounds) < 0)
         return wait_or_fail(p->deps, q);
@@ -253,6 +255,8 @@ admit_v1(struct txn_participant *p, struct txn_question *q, struct cached_log *l
         return rc < 0 ? wait_or_fail(p->deps, q) : TXN_WAIT;
     }
 
+    /* Further batches need no call while both epochs last. is_outdated() needs the history from
+     * before the transaction began, so only a first batch records it. */
     last->leader_epoch = leader_epoch;
     last->coordinator_epoch = coordinator_epoch;
     if (!open)
@@ -483,7 +487,9 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
     if (rc != LOG_APPENDED)
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
 
-    /* Report the transaction's position for the coordinator's history. */
+    /* Report the transaction's position for the coordinator's history. Its range is empty if the
+     * decided transaction has no batch here, or if the log does not know the leader epoch of its
+     * first batch. */
     const struct txn_position end = {result.leader_epoch, result.base_offset + 1};
     struct txn_position start = is_open && !is_earlier ? position_of(log, &open) : end;
     w->ended = (struct txn_history){end, start.leader_epoch >= 0 ? start : end, end, 0};
@@ -655,14 +661,16 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
     if (txn_now_ms(p->deps) < q->retry_ms)
         return TXN_WAIT;
 
-    /* A question that has begun but has no call was voided: the transaction has changed since. */
+    /* A question that has begun but has no call was voided: the transaction has changed since.
+     * There is nothing to abort either if the partition no longer exists. */
     bool is_void = q->list && !q->call.calls;
     if (is_void || !txn_partition_info(p->deps, &q->partition)) {
         txn_question_end(q);
         return TXN_NOT_ORPHAN;
     }
 
-    /* If the state log does not exist, no coordinator can know the transaction. */
+    /* If the state log does not exist, no coordinator can know the transaction. An image that is
+     * out of date after a restart does not prove that, so txn_check_image() rejects it. */
     struct txn_route route = txn_route_of(p->deps, q->producer.id);
     bool has_coordinator = route.epoch >= 0;
     begin_question(p->deps, &p->queries, q);

@@ -330,7 +330,8 @@ txn_init_producer(struct txn *txn, struct txn_producer claimed, int64_t new_id)
     MUST(new_id >= 0 || txn->state != TXN_DEAD);
 
     /* A producer that names its id wants to go on after an error. It must be the current one, or
-     * would fence the producer that has replaced it. A dead state has no producer to compare. */
+     * would fence the producer that has replaced it. `previous` is that same producer before its
+     * epoch was raised, of which it may not have heard. A dead state has no producer to compare. */
     bool recovers = claimed.id >= 0 && txn->state != TXN_DEAD;
     if (recovers && is_fenced_for_all(txn))
         return fail_recovered();
@@ -418,7 +419,8 @@ txn_end(struct txn *txn, struct txn_producer producer, bool commits, enum txn_en
     if (txn->admitted_count == 0 && is_v1 && !commits)
         return 0;
 
-    /* A commit needs an open transaction, except in a chain, whose admissions are not stored. */
+    /* A commit needs an open transaction, except in a chain, whose admissions are not stored. A
+     * request of V1 that gets here without one is a commit, and V1 has no chains. */
     if (txn->admitted_count == 0 && (is_v1 || (commits && !is_chained(txn))))
         return err_set(BUS_ERR_INVALID_TXN_STATE, "no transaction is open: close the producer");
 
