@@ -109,6 +109,7 @@ backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offs
     struct filter f = {.start_offset = start_offset, .is_state_log = is_state_log, .out = out};
     struct fetch_response_topic_partition_aborted_transaction *next = fetched->aborted_transactions;
     int32_t remaining = fetched->aborted_transactions_count;
+    /* The loop below takes the aborted transactions in the order in which they begin. */
     if (remaining > 0)
         qsort(next, (size_t)remaining, sizeof *next, by_first_offset);
 

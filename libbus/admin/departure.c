@@ -65,6 +65,9 @@ check_space(struct bus *bus, int32_t node)
     struct disk_use leaving = {0}, others = {0};
     int rc = bus_cluster_fetch(bus, &cluster), other_count = 0;
     bool is_known = true;
+    /* If `node` is draining already, the other brokers may have copies of replicas that it still
+     * has. Those would count twice, so the needed space is unknown. Of the other brokers, only
+     * those that can get replicas count. */
     for (size_t i = 0; rc == 0 && is_known && bus_cluster_get(cluster, i, &broker) == 0; i++) {
         if (broker.id == node) {
             is_known = !broker.is_draining && measure_disk(bus, &broker, &leaving);

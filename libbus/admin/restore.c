@@ -252,6 +252,8 @@ read_and_verify(struct restore *restore, struct source *source, const struct man
 static int
 restore_file(struct restore *restore, char *line)
 {
+    /* This line names no file. It says what the backup had to omit, which is passed on to the
+     * user. */
     if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
         return report(restore, BUS_BACKUP_OMITTED,
             err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", line + strlen(BACKUP_OMITTED)));
@@ -260,7 +262,8 @@ restore_file(struct restore *restore, char *line)
     if (!parse_entry(line, &entry))
         return corrupt(restore, BACKUP_MANIFEST, "has an invalid line");
 
-    /* The first intact copy of the metadata is kept in memory; a further one is only verified. */
+    /* The first intact copy of the metadata is kept in memory; a further one is only verified.
+     * Neither is copied as a file, since the metadata needs a new identity first. */
     struct backup_file file = {.fd = -1};
     struct source source = {.name = entry.name,
         .text = entry.is_metadata && restore->metadata.length == 0 ? &restore->metadata : NULL,
@@ -369,6 +372,7 @@ finish_data_dir(const struct restore *restore)
     return rc;
 }
 
+/* Without `data_dir`, the backup is only verified. */
 int64_t
 bus_restore(const char *dir, const char *data_dir, bus_backup_callback *callback, void *context)
 {
@@ -382,6 +386,7 @@ bus_restore(const char *dir, const char *data_dir, bus_backup_callback *callback
     for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
         rc = restore_file(&restore, line);
 
+    /* A corrupt file was only reported above. But busd cannot start without the metadata. */
     if (rc == 0 && restore.metadata.length == 0)
         rc = corrupt(&restore, BACKUP_METADATA, "has no intact copy; use another backup");
     if (rc == 0 && data_dir)

@@ -175,12 +175,15 @@ trusted_path_check(const char *path, enum trusted_use use)
             error = follow_link(&walk);
     }
 
+    /* A sticky directory was acceptable on the way. A private directory itself must not let other
+     * users create entries, so check the last component again. */
     if (error == 0)
         return check_component(&walk, use != TRUSTED_PRIVATE);
 
     /* A path that cannot be resolved is harmless, because opening it will fail too. The exception
      * is a missing component that another user could still create; `walk.status` then describes the
-     * directory that would contain it. */
+     * directory that would contain it. TRUSTED_PARENT allows even that, for a caller that creates
+     * the directory and then checks it again. */
     if (error == EACCES || error == ENOTDIR ||
         (error == ENOENT && (use == TRUSTED_PARENT || !others_can_write(&walk.status))))
         return 0;
@@ -205,7 +208,8 @@ static int
 expand_link(struct descent *d, int link)
 {
     /* Record the owner of an untrusted link, since check_target() requires the file to have the
-     * same owner. No file can satisfy that for the links of two different users. */
+     * same owner. No file can satisfy that for the links of two different users. The owner of /
+     * counts as root, which a user namespace may show under another uid. */
     uid_t owner = d->status.st_uid;
     struct stat root;
     if (owner != 0 && owner != geteuid() && (stat("/", &root) < 0 || owner != root.st_uid)) {
@@ -238,6 +242,7 @@ descend(struct descent *d)
 {
     const char *name = d->pending + strspn(d->pending, "/");
     size_t n = strcspn(name, "/");
+    /* Only slashes remain if the path is "/" or ends in one. It then names the directory itself. */
     snprintf(d->name, sizeof d->name, "%.*s", n ? (int)n : 1, n ? name : ".");
     memmove(d->pending, name + n, strlen(name + n) + 1);
 
@@ -304,6 +309,7 @@ trusted_path_open(const char *path, enum trusted_kind kind)
     /* Check the file before opening it, because merely opening a device can have effects. Check it
      * again afterwards, because it may have been replaced in between. */
     if (error == 0 && (error = check_target(&d, kind)) == 0) {
+        /* If a FIFO has replaced the regular file, a blocking open would wait for its writer. */
         int flags = O_RDONLY | O_CLOEXEC | O_NOCTTY | (kind == TRUSTED_REGULAR ? O_NONBLOCK : 0);
         fd = openat(d.dir, d.name, flags | d.follow);
         error = fd < 0 || fstat(fd, &d.status) < 0 ? errno : check_target(&d, kind);

@@ -686,6 +686,8 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
     attachment->found_epoch = body->leader_epoch;
     attachment->found_epoch_end = body->epoch_end_offset;
 
+    /* Only a writer needs the eventfd, with which it requests preallocation. The lock file shows
+     * busd that a process may still append, which one that only flushes never does. */
     if (attachment->access == ATTACH_WRITE)
         share_kick_fd(attachment, conn_response_take_fd(response, FD_KICK), epoch);
     if (attachment->access == ATTACH_WRITE && !attachment->only_flushes)

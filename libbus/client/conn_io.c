@@ -344,6 +344,8 @@ receive(struct conn *conn)
                                : recv(conn->fd, space, available, 0);
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return 0;
+    /* A tunnel also ends if only the other broker is down, so its error must not blame the local
+     * busd. */
     if (n <= 0 && is_tunneled(conn))
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "lost the connection to broker %d", conn->node);
     if (n <= 0)

@@ -453,6 +453,8 @@ call_target(struct bus *bus, const struct target *target, const struct routed_ca
             retry_until_ns = router_retry_deadline_ns(bus, call->flags, deadline_ns);
         if (!router_pause(retry_until_ns))
             return rc;
+        /* An error in the response has caused this retry. The response was kept until here, because
+         * the caller gets it if the time is up. */
         if (rc == 0)
             conn_response_free(response);
     }

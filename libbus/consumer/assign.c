@@ -100,6 +100,7 @@ static int
 visit_matches(struct bus *bus, const struct whole_topic *selector, int64_t deadline_ns,
     struct conn_response **all, match_visitor *visit, void *context)
 {
+    /* A count of -1 is a null array, which requests all topics. */
     const struct metadata_request request = {.topics_count = -1};
     int rc = *all ? 0
                   : conn_call(bus->conn, API_METADATA, &request, CONN_WAIT | CONN_RETRY,
@@ -114,7 +115,8 @@ visit_matches(struct bus *bus, const struct whole_topic *selector, int64_t deadl
                 rc = visit(context, topic->name, partition);
 
         /* A topic may have been deleted since the metadata was sent, and a pattern may match a
-         * topic that this client may not read. Neither must keep it from the other topics. */
+         * topic that this client may not read. Neither must keep it from the other topics. But if
+         * the application has named the topic, it must learn that it may not read it. */
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
             (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED && selector->kind == SELECTOR_PATTERN))
             rc = 0;

@@ -728,6 +728,8 @@ complete_first(struct bus_consumer *consumer)
     commits->count--;
     end_call(commit);
 
+    /* A commit without offsets is queued only for its callback. It has sent no request, and so has
+     * neither a response nor a result for the readers. */
     int rc = commit->rc;
     if (rc < 0)
         err_set((enum bus_err) - rc, "%s", commit->text);

@@ -240,6 +240,8 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
     struct bus_assignment committed = {.topic = topic, .partition = partition, .offset = -1};
     int32_t epoch = -1;
     int64_t epoch_end = -1, deadline_ns = consumer_deadline_ns(consumer);
+    /* The offset is unstable while an open transaction may still replace it. Wait for that
+     * transaction, or the caller could process its records again. */
     do
         rc = commit_fetch(consumer, -1, &committed, &epoch, 1, deadline_ns);
     while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));
@@ -247,7 +249,8 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
         return unstable_offset_error(consumer, topic, partition);
 
     /* A crash or an unclean election can lose records that the group had consumed, and new records
-     * then reuse their offsets. The group resumes where the epoch of its commit ends (KIP-320). */
+     * then reuse their offsets. The group resumes where the epoch of its commit ends (KIP-320). A
+     * commit without an epoch cannot be checked, and leaves `epoch_end` at -1. */
     if (rc == 0 && epoch >= 0)
         rc = reader_find_epoch_end(consumer->bus, topic, partition, epoch, deadline_ns, &epoch_end);
 

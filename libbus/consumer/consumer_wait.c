@@ -449,6 +449,7 @@ consumer_wait_begin(
         }
         if (consumer->wait.awake_count > AWAKE_MAX)
             park_readers(consumer, false);
+        /* With no reader awake, the pool does all the watching, so the sleep can be longer. */
         if (consumer->wait.awake_count == 0)
             set->max_sleep_ms = ALL_PARKED_SLEEP_MS;
     } else if (consumer->wait.awake_count > AWAKE_MAX) {

@@ -100,6 +100,7 @@ static int
 connect_to_coordinator(struct membership *membership)
 {
     struct bus *bus = membership->consumer->bus;
+    /* A single broker is always the coordinator, and its connection reconnects by itself. */
     if (!router_is_cluster(bus))
         return membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
     if (membership->conn && membership->is_coordinator_known)

@@ -390,6 +390,8 @@ report_appended(struct partition_writer *writer, size_t size, const struct appen
     if (waiter) {
         *delivery = (struct bus_delivery){.partition = writer->partition,
             .offset = result->base_offset,
+            /* The append returns a time only if the topic uses LogAppendTime. Otherwise the record
+             * keeps its own timestamp. */
             .timestamp_ms = result->log_append_time_ms >= 0 ? result->log_append_time_ms
                                                             : writer->builder.base_timestamp};
         return 0;
@@ -413,6 +415,7 @@ report_appended(struct partition_writer *writer, size_t size, const struct appen
 
     batch->size = size;
     producer_batch_appended(batch, result);
+    /* If the flush pool has no thread, the sender must flush the batch itself. */
     if (!flush)
         producer_batch_complete(batch, 0);
     else if (!flush_pool_submit(writer))
@@ -544,6 +547,9 @@ dispatch_batch(struct partition_writer *writer, bool no_wait, struct send_waiter
     if (writer->mode != WRITE_DIRECT || writer->unsent > 0)
         return queue_batch(writer, bytes, size, 0, waiter);
 
+    /* The append uses a system call instead of the mapping if a flush follows at once. That is so
+     * if a caller or a report waits for it, and in a replicated log, where queue_uncommitted()
+     * starts the flush for each batch. */
     struct append_batch batch = {.bytes = bytes,
         .size_bytes = size,
         .gap = writer->builder.gap,
@@ -553,6 +559,7 @@ dispatch_batch(struct partition_writer *writer, bool no_wait, struct send_waiter
         .defers_flush = !waiter && !writer->is_awaited && !writer->is_replicated};
     struct append_result result;
     rc = append_with_retry(writer, &batch, &result);
+    /* With acks=all, a batch in a replicated log succeeds only once the followers have it. */
     if (__builtin_expect(rc == APPEND_DONE, 1))
         return __builtin_expect(writer_must_commit(writer), 0)
                    ? queue_uncommitted(writer, &batch, &result, waiter)

@@ -67,12 +67,15 @@ flush_pool_run(struct partition_writer *writer)
     struct flush_target target = find_flush_target(writer);
     int64_t uncommitted_end = replicated_ack_flush_target(writer);
     writer_unlock(writer);
+    /* Two kinds of batches need a flush: those that it completes, up to `target.end`, and those
+     * that also await replication, up to `uncommitted_end`. 0 means that there are none. */
     if (target.end == 0 && uncommitted_end == 0)
         return;
 
     /* Flush without the writer lock, so that appends continue meanwhile. A failed flush of a
      * replicated log does not fail its batches, because another replica may have them. They are in
-     * doubt until the leader resolves them. */
+     * doubt until the leader resolves them. TIMED_OUT is no failure: it means only that the time
+     * slice has ended. */
     int rc = uncommitted_end > 0 ? writer_flush_replicated(writer, uncommitted_end, until_ns) : 0;
     bool is_in_doubt = rc < 0 && rc != -BUS_ERR_TIMED_OUT;
     if (target.end > 0)

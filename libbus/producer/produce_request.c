@@ -242,6 +242,8 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     MUST(batch->state == BATCH_IN_FLIGHT);
 
     struct append_result result = {.base_offset = -1, .log_append_time_ms = -1};
+    /* If the call itself has failed, there is no response. The error text is per thread, so restore
+     * the one that was saved in the batch. */
     int rc = batch->rc;
     if (rc == 0)
         rc = parse_response(batch, &result);

@@ -149,6 +149,8 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
         !is_under_tsan)
         new_producer->short_path = SHORT_PATH_PLAIN;
 
+    /* Another thread needs membarrier() to take a lock from an exclusive producer. The setting only
+     * affects the speed, so continue without it. */
     if (new_producer->settings.exclusive && !bias_register()) {
         client_log(bus, BUS_LOG_WARNING,
             "exclusive=true has no effect, because the kernel or a sandbox rejects membarrier()");

@@ -83,12 +83,14 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
     struct conn *conn = NULL;
     rc =
         router_find_leader(bus, writer->topic->name, writer->partition, false, deadline_ns, &found);
+    /* A partition without a leader gets a route without a connection, and its batches wait. */
     if (rc == 0 && found.leader >= 0)
         rc = router_conn(bus, found.leader, &conn);
     if (rc < 0)
         return rc;
 
     route->metadata_index = index;
+    /* `changed_ns` is 0 before the first route, when there is no id to compare with. */
     bool is_recreated = route->changed_ns != 0 && !uuid_equal(&found.topic_id, &route->topic_id);
     route->topic_id = found.topic_id;
     /* A new topic of the same name may have other limits and another partition count. */
@@ -97,6 +99,8 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
         topic_refresh(writer->topic, now_ns);
     }
 
+    /* The same broker also counts as a new leader if it has been elected again, or leads a new
+     * topic, whose epoch may equal that of the old one. */
     if (is_recreated || conn != route->conn || found.leader_epoch != route->leader_epoch)
         change_leader(writer, &found, conn, now_ns);
     return 0;

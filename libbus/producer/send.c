@@ -386,6 +386,7 @@ send_short(struct bus_topic *topic, int32_t partition, const struct bus_message 
     /* An exclusive producer enters the writer lock through its bias. Any other locks the mutex. */
     struct bias_thread *entered = biased_mutex_enter(&writer->lock);
     if (UNLIKELY(!entered)) {
+        /* With `no_wait`, the caller must not block while another thread has the writer. */
         if (!message->no_wait)
             biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
         else if (!biased_mutex_trylock(&writer->lock))
@@ -465,6 +466,8 @@ choose_partition(struct bus_topic *topic, const struct bus_message *message, boo
         if (is_async && message->no_wait && message->partition >= 0)
             return send_would_block(); /* only busd knows whether the topic has grown */
     } else if (message->partition == 0 && !message->key && !producer->partitioner) {
+        /* The message leaves the choice open. Without `has_partition`, a number other than 0 may be
+         * a mistake, so send_choose_partition() must check it. */
         return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
     }
     return send_choose_partition(topic, message);

@@ -55,6 +55,7 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
     if (message->has_partition && message->partition >= 0) {
         if (__builtin_expect(message->partition < count, 1))
             return message->partition;
+        /* The cached count may be out of date, so query busd before rejecting the partition. */
         rc = topic_find_partition(topic, message->partition);
         return rc < 0 ? rc : message->partition;
     }
@@ -341,7 +342,8 @@ put_some(struct bus_topic *topic, const struct bus_message *message, int count,
         return 1;
     }
 
-    /* Start the loop for similar messages only if the next message is likely to qualify. */
+    /* Start the loop for similar messages only if the next message is likely to qualify. That loop
+     * encodes no headers, and gives each record the timestamp and the partition of this one. */
     if (count == 1 || message[1].header_count != 0 ||
         message[1].timestamp_ms != message->timestamp_ms ||
         message[1].partition != message->partition || !decides_partition(topic, message, partition))
@@ -484,8 +486,10 @@ send_general(struct bus_topic *topic, int32_t partition, const struct bus_messag
     else if (flush)
         rc = send_flush(writer, result.offset + 1);
 
+    /* A failed flush leaves the offset of the append, but the record may not survive there. */
     if (rc < 0)
         result.offset = -1;
+    /* This record has no report, but the earlier ones that writer_send() has sent may have. */
     if (producer->delivered)
         producer_deliver(producer);
     result.error = rc;

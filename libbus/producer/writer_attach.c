@@ -121,6 +121,8 @@ static int
 replace_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct uuid before = writer->attachment.topic_id;
+    /* Before the first mapping, there is no control page to read. The topic's id may be known even
+     * so, if an attach has got its response but has failed to map the log. */
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
     bool was_deleted = !first && attachment_is_deleted(&writer->attachment);
 
@@ -129,13 +131,15 @@ replace_mapping(struct partition_writer *writer, unsigned flags, int64_t deadlin
         sender_watch(writer, NULL, 0);
 
     /* Forget a pending flush if the old page shows it as complete. If the partition has moved, only
-     * the new leader could confirm that later, and it may be down. */
+     * the new leader could confirm that later, and it may be down. A corrupt page proves
+     * nothing. */
     if (!first && !writer->attachment.mapping.corrupt &&
         shm_durable_offset(&writer->attachment.mapping) >=
             max_i64(writer->flush_end, writer->deferred_end))
         writer->flush_end = writer->deferred_end = 0;
 
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
+    /* ATTACH_DONE means that no mapping was replaced, but the first one is new too. */
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_mapping() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
@@ -143,7 +147,9 @@ replace_mapping(struct partition_writer *writer, unsigned flags, int64_t deadlin
     bool is_recreated = known && !uuid_equal(&before, &writer->attachment.topic_id);
     if (is_recreated || was_deleted)
         writer->flush_end = writer->deferred_end = 0; /* the records were deleted with the topic */
-    /* A recreated topic may have another number of partitions. */
+    /* A recreated topic may have another number of partitions. An attach can also end without
+     * returning the new id, as when the writer must send via the broker. So after a deletion,
+     * refresh the count unless the topic is known to be still missing. */
     if (is_recreated || (was_deleted && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION))
         topic_refresh(writer->topic, clock_mono_ns());
     return rc;

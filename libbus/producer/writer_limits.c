@@ -48,13 +48,17 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
         largest = (size_t)settings->buffer_memory;
 
     /* A full batch must be within the topic's limit and fit into a request. A tiny limit is left to
-     * the append or the broker, since the builder needs space for a header and a record. */
+     * the append or the broker, since the builder needs space for a header and a record. Twice the
+     * size of the header is the smallest limit that is applied here, and `max_request` is 0 while
+     * it is unknown. */
     if (capacity > max_batch && max_batch > BATCH_HEADER_BYTES * 2)
         capacity = max_batch;
     if (writer->limits.max_request > 0 &&
         capacity > writer->limits.max_request - REQUEST_OVERHEAD_BYTES)
         capacity = writer->limits.max_request - REQUEST_OVERHEAD_BYTES;
 
+    /* The length of a batch is a signed 32-bit field. And a single record may always be as large as
+     * a full batch. */
     if (largest > INT32_MAX)
         largest = INT32_MAX;
     if (largest < capacity)

@@ -81,13 +81,15 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d",
             topic->name, partition);
 
+    /* A partition gets its writer, and so its path, only when it is first used. */
     struct partition_writer *writer = topic_writer(topic, partition);
     if (!writer)
         return BUS_PATH_UNKNOWN;
 
     writer_lock(writer);
     enum write_mode mode = writer->mode;
-    /* A closed writer keeps the reason for which direct=require failed. */
+    /* A closed writer keeps the reason for which direct=require failed. PATH_DIRECT would be wrong
+     * for a closed writer, so "not attached" stays in that case. */
     if (reason && (mode != WRITE_CLOSED || writer->report.path_reason != PATH_DIRECT))
         *reason = path_reason_text(writer->report.path_reason);
     writer_unlock(writer);

@@ -101,6 +101,8 @@ values_equal(const struct field *field, const void *a, const void *b)
         return strings_equal(field, member_pointer(a), member_pointer(b));
     if (field->type == FIELD_BYTES || field->type == FIELD_RECORDS) {
         const struct bytes *x = a, *y = b;
+        /* A null value has the length -1. Like an empty one, it may have no pointer for
+         * memcmp(). */
         return lengths_equal(field, x->len, y->len) &&
                (x->len <= 0 || memcmp(x->data, y->data, (size_t)x->len) == 0);
     }

@@ -69,6 +69,7 @@ read_length(
     struct decoder *d, const struct field *field, size_t bytes, bool nullable, int32_t *length)
 {
     int64_t n;
+    /* Flexible versions use an unsigned varint, and add 1 so that 0 can mean null. */
     if (d->flexible) {
         uint32_t length_plus_one;
         int rc = read_varint(d, field->name, &length_plus_one);

@@ -204,8 +204,12 @@ filter_batch(struct partition_reader *reader, const struct reader_context *conte
     if (!is_verified && fails_crc_check(reader, context, bytes, batch_bytes(header), header))
         return reader_reject_batch(reader, next, err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch"));
 
+    /* The consumer delays a reader that appears ready but returns nothing. That must not slow down
+     * one that is passing batches, or whose look-ahead is advancing. */
     reader->has_progressed |= rc == LOOKAHEAD_SKIP || reader->lookahead.cursor.offset > ahead;
     reader->iter_state = ITER_BETWEEN_BATCHES;
+    /* busd writes a loss batch in place of records that are lost. The application must learn of
+     * them, unless the reader is past them already. */
     if (batch_is_loss(header) && next > reader->position)
         return reader_skip_loss(reader, context, next);
 
@@ -247,6 +251,8 @@ static int
 begin_batch(struct partition_reader *reader, const struct reader_context *context,
     const uint8_t *bytes, const struct batch_header *header)
 {
+    /* Control batches have no records for the application, and those of a transaction may be
+     * aborted or undecided. Compaction, an abort in a Fetch, and a loss leave empty batches. */
     if (__builtin_expect((header->attributes & (BATCH_ATTR_CONTROL | BATCH_ATTR_TRANSACTIONAL)) ||
                              header->count == 0,
             0)) {
@@ -258,6 +264,7 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
     size_t size = batch_bytes(header);
     int64_t next = batch_next_offset(header);
     reader->batch_next = next;
+    /* The latest epoch that was read lets the leader detect a truncation below the position. */
     if (header->leader_epoch > reader->epoch)
         reader->epoch = header->leader_epoch;
 
@@ -431,7 +438,8 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
         return taken;
     }
 
-    /* Finish an exhausted batch now, so that the position is correct without another poll. */
+    /* Finish an exhausted batch now, so that the position is correct without another poll.
+     * Compaction may have removed its last records, so it can end past the position. */
     if (it->remaining == 0) {
         reader->iter_state = ITER_BETWEEN_BATCHES;
         if (reader->batch_next > reader->position)
@@ -536,6 +544,8 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
         /* The batch must fit in the array, and be visible at the reader's isolation level. */
         if (it.count > max - taken.records || next > range->end_offset)
             break;
+        /* No CRC covers the base offset, so an unexpected one may be corrupt. It is accepted only
+         * in a log in which compaction may have left a gap. */
         if (__builtin_expect(it.base_offset != range->offset, 0) &&
             !(has_gaps && follows_valid_gap(range, &it)))
             break;
@@ -546,7 +556,8 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
             break;
 
         /* Even a batch that needs no CRC is suspect if it is mapped and its data ends in 0, because
-         * the file may have been truncated there. */
+         * the file may have been truncated there. `min_last_byte` is 0 once an intact batch has
+         * ended in 0: such data is then normal here, and each batch would take the slow path. */
         const struct bus_record *last = &records[taken.records + it.count - 1];
         if (it.base_offset < verify_end
                 ? !batch_crc_ok(range->at, size)
@@ -654,6 +665,8 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
 
     counter_add(&context->counters.bytes, bytes);
     counter_add(&context->counters.direct_records, (uint64_t)count);
+    /* Several records at once suggest a busy writer. After a single one, a pause would only add
+     * latency. */
     if (count > 1)
         plan_pause(reader, context);
     return count;
@@ -749,11 +762,14 @@ static int
 read_one_batch(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max)
 {
+    /* The application knows that the topic is deleted, and must not get that error in each poll. */
     if (__builtin_expect(reader->deletion == DELETION_REPORTED, 0))
         return 0;
 
     for (;;) {
-        /* Report what was found after the last records had been returned. */
+        /* Report what was found after the last records had been returned. `fault_offset` is
+         * INT64_MAX unless records were read as zeros. Such a fault comes first, since it also
+         * explains a malformed record. */
         if (reader->iter_state == ITER_CORRUPT && reader->fault_offset != INT64_MAX)
             return reader_handle_fault(reader);
         if (reader->iter_state == ITER_CORRUPT)
@@ -762,10 +778,13 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
 
         if (reader->iter_state != ITER_IN_BATCH) {
             int rc = advance(reader, context);
+            /* Any progress or error shows whether the topic still exists, but finding no data does
+             * not. */
             if (rc != 0)
                 reader_update_deletion(reader, rc);
             if (rc <= 0)
                 return rc;
+            /* The step has only skipped a batch or handled an event. */
             if (reader->iter_state != ITER_IN_BATCH)
                 continue;
         }

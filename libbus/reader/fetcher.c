@@ -219,7 +219,8 @@ fetch_state_store(struct fetch_state *fetch, const struct fetch_response_topic_p
         if (batch_header_read(batches + size, available - size, &header) != BATCH_OK)
             break;
 
-        /* The CRC does not cover the base offset, so check that the offsets are plausible. */
+        /* The CRC does not cover the base offset, so check that the offsets are plausible. A leader
+         * sends no batch that ends before the requested offset, or past its high watermark. */
         int64_t next = batch_next_offset(&header);
         if (next <= fetch->offset || next > entry->high_watermark)
             break;
@@ -440,7 +441,8 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
         return false;
 
     /* A partition that backs off will soon need a request again. A long poll would then have to be
-     * cancelled, at the cost of a new connection. */
+     * cancelled, at the cost of a new connection. A paused or deleted partition is inactive too,
+     * but is not about to return. */
     leader->is_long_poll = leader->is_quiet && !any_backing_off;
 
     int rc = 0;
@@ -450,6 +452,8 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
     } else if (now_ns >= leader->backoff.due_ns && (rc = send_request(run, leader, now_ns)) < 0) {
         back_off(run, leader, now_ns);
     }
+    /* Run again when the request in flight times out or, if there is none, when the backoff
+     * ends. */
     lower_due(&run->context->fetcher,
         leader->request_id != 0 ? leader->deadline_ns : leader->backoff.due_ns);
 

@@ -180,7 +180,9 @@ reader_skip_fetched(struct partition_reader *reader, struct reader_context *cont
     struct fetch_state *fetch = &reader->fetch;
     struct jump *jump = &reader->jump;
 
-    /* Move to the newest record that is buffered or, failing that, in the current batch. */
+    /* Move to the newest record that is buffered or, failing that, in the current batch. `last`
+     * stays negative if there is neither. During a jump, the position is already past offsets that
+     * were not counted as superseded yet, so the count begins at `jump->start`. */
     int64_t last = skip_buffered(fetch);
     if (last >= 0)
         reader->iter_state = ITER_BETWEEN_BATCHES;
@@ -191,6 +193,8 @@ reader_skip_fetched(struct partition_reader *reader, struct reader_context *cont
         jump->start = last;
     }
 
+    /* An end of 0 means that no jump is under way. A new one may have to return to the newest
+     * record seen or, without one, to the first offset that was not fetched. */
     if (jump->end == 0) {
         if (reader->known_end > fetch->offset)
             start_jump(reader, context,
@@ -237,6 +241,7 @@ reader_seek_last(struct partition_reader *reader, const struct reader_context *c
     /* Search in place if the local log reaches `end`. Otherwise, or if that fails, use Fetch. */
     if (reader_maps_whole_log(reader) && reader_page_end(reader, context, &page_end) == 0 &&
         page_end >= end && search_mapped(reader, context, start, end, &cursor) == 0) {
+        /* The cursor has a segment only if it has found a record, and is then just past it. */
         int rc = reader_seek(reader, context, cursor.segment ? cursor.offset - 1 : end);
         /* Keep the cursor of the search, or the first read would have busd look the offset up
          * again. */
@@ -250,6 +255,7 @@ reader_seek_last(struct partition_reader *reader, const struct reader_context *c
 
     int rc = 0;
     start = max_i64(start, 0);
+    /* The last offsets may be markers or aborted records, so search ever further back. */
     for (int64_t from = end - 1, to = end; rc == 0 && last < 0 && to > start;
          to = from, from = widen(start, from, end))
         rc = scan_fetched(reader, context, from, to, deadline_ns, &last);

@@ -135,7 +135,9 @@ read_ahead(struct lookahead *lookahead, struct attachment *attachment, struct ba
     int status = cursor_next(cursor, &bytes, header);
 
     /* A cursor skips batches below its offset. In a log with gaps, nothing else reveals that the
-     * base offset of a batch, which no CRC covers, has become too low or too high. */
+     * base offset of a batch, which no CRC covers, has become too low or too high. So the cursor
+     * must have moved by just the batch that it returned. Its positions can be compared only if it
+     * was in the same segment before and after the call. */
     uint32_t read_bytes = status == CURSOR_BATCH ? cursor->last_bytes : 0;
     if (before.segment && cursor->segment && before.segments_entered == cursor->segments_entered &&
         cursor->position != before.position + read_bytes) {
@@ -144,6 +146,8 @@ read_ahead(struct lookahead *lookahead, struct attachment *attachment, struct ba
             "a batch after offset %lld has an unexpected offset", (long long)from - 1);
     }
 
+    /* Removed offsets show in three ways: the batch starts late, it has been emptied, or the cursor
+     * has advanced without a batch, as at the end of a segment. */
     bool has_gap = status == CURSOR_BATCH ? header->base_offset > from || header->count == 0
                                           : cursor->offset > from;
     int rc = has_gap ? handle_gap(lookahead, attachment) : 0;

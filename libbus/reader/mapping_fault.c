@@ -197,6 +197,9 @@ has_returned_zeros(const struct partition_reader *reader, enum records_use use)
         if (once_u8(reader->iter.at) == 0 && cursor_batch_is_truncated(cursor))
             return true;
     } else if (use == RECORDS_FINISHED) {
+        /* The application has finished with the records, so only zeros that it may have seen count.
+         * Records that are still in use, below, are also affected by a loss that no access has met
+         * yet. */
         return cursor_has_shown_zeros(cursor);
     } else if (cursor_batch_is_truncated(cursor) ||
                shm_segment_fault_start(cursor->segment) < cursor->position) {
@@ -204,7 +207,8 @@ has_returned_zeros(const struct partition_reader *reader, enum records_use use)
     }
 
     /* An append after a truncation hides it from the tests above. This test takes a system call,
-     * which a worker does not make for each acknowledgement. */
+     * which a worker does not make for each acknowledgement. A worker's cursor is the one without
+     * `stops_after_zeros`. */
     return cursor->stops_after_zeros && cursor_has_passed_truncation(cursor);
 }
 

@@ -162,12 +162,15 @@ reader_handle_corruption(struct partition_reader *reader, const struct reader_co
     if (try_next_generation(reader, context))
         return 1;
 
-    /* Every poll finds the corruption again, but busd needs only one report for each position. */
+    /* Every poll finds the corruption again, but busd needs only one report for each position. The
+     * attach above may have changed the source, so check that again. `reported_end` is the reported
+     * offset plus 1, so that 0 can mean none. */
     bool may_report =
         reader->source == SOURCE_LOCAL && reader->reported_end != (uint64_t)reader->position + 1;
     int rc = may_report ? report_corruption(reader, reader->position) : -BUS_ERR_CORRUPT_MESSAGE;
 
-    /* busd is recording a loss, or replacing the control page. Wait for that, and report again. */
+    /* busd is recording a loss, or replacing the control page. Wait for that, and report again. A
+     * partition may also stay offline, so the wait for that error is limited. */
     bool is_pending = rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
                       rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
                       (rc == -BUS_ERR_PARTITION_OFFLINE && !reader_has_waited(reader));

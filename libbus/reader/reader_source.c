@@ -206,6 +206,7 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
     uint32_t flags =
         atomic_load_explicit(&attachment->mapping.control->flags, memory_order_relaxed);
     enum reader_source source = SOURCE_LOCAL;
+    /* With a single broker, the local log is the leader's whatever its flags say. */
     if ((flags & SHM_FLAG_REPLICATED) && router_is_cluster(attachment->bus))
         source = flags & SHM_FLAG_MIRROR ? SOURCE_MIRROR : SOURCE_REPLICA;
 
@@ -222,11 +223,15 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
         return;
 
     /* An unreplicated log may have lost records in a crash, after which it has a new epoch. Within
-     * the current epoch nothing is lost, so a position past the end is then just out of range. */
+     * the current epoch nothing is lost, so a position past the end is then just out of range.
+     * There is nothing to compare if the reader's epoch is unknown, or busd has found no end for
+     * it; each is then -1. */
     int32_t current = reader_page_epoch(reader);
     if (reader->epoch >= 0 && reader->epoch < current && attachment->found_epoch_end >= 0)
         apply_epoch_end(reader,
             (struct epoch_end){attachment->found_epoch, attachment->found_epoch_end}, may_rewind);
+    /* A truncation that awaits the application's seek leaves the position in the old history, so
+     * the reader keeps the old epoch. */
     if (reader->truncated_at < 0)
         reader->epoch = current;
 }
@@ -335,12 +340,16 @@ query_end(struct partition_reader *reader, const struct reader_context *context,
     int64_t *end)
 {
     /* The highest end seen so far is the result if the leader does not respond. With such an end,
-     * the query waits only briefly, and is omitted in a cluster while the local busd is down. */
+     * the query waits only briefly, and is omitted in a cluster while the local busd is down. The
+     * page of an unreplicated log is fenced here, and only busd knows the end of its successor, so
+     * that query is always made. */
     if (reader->source != SOURCE_LOCAL && reader->known_end > *end)
         *end = reader->known_end;
     bool is_known = page_rc == 0 && *end >= 0;
     if (is_known && reader->source != SOURCE_LOCAL && !conn_is_connected(context->bus->conn))
         return 0;
+    /* The full timeout is only for a reader that has no end yet, not for one whose page has
+     * failed. */
     int64_t deadline_ns = is_known || page_rc < 0 ? reader_deadline_ns(reader->attachment.bus)
                                                   : reader_api_deadline_ns(context);
 
@@ -350,6 +359,8 @@ query_end(struct partition_reader *reader, const struct reader_context *context,
     if (rc < 0)
         return is_known ? 0 : rc;
 
+    /* The leader's result replaces what a replica or an earlier response has shown. The fenced page
+     * of an unreplicated log only lacks the later appends, so its end is never lowered. */
     if (reader->source != SOURCE_LOCAL || !is_known || found.offset > *end)
         *end = reader->known_end = found.offset;
     return 0;
@@ -408,6 +419,8 @@ reader_resolve_and_seek(struct partition_reader *reader, const struct reader_con
     int64_t deadline_ns, int64_t offset)
 {
     if (offset != BUS_OFFSET_LAST) {
+        /* Like BUS_OFFSET_LAST, consume.mode=latest from the beginning returns the latest value.
+         * Any other start may skip that value on purpose. */
         bool expects_latest = offset == BUS_OFFSET_BEGINNING &&
                               context->settings->consume_mode == SETTING_CONSUME_LATEST;
         int rc = resolve_bound(reader, context, deadline_ns, &offset);
@@ -421,6 +434,7 @@ reader_resolve_and_seek(struct partition_reader *reader, const struct reader_con
     }
 
     int64_t end = BUS_OFFSET_END;
+    /* Unless the whole log is mapped, only the leader knows where it starts. */
     int64_t start =
         reader_maps_whole_log(reader) ? reader_page_start(reader) : BUS_OFFSET_BEGINNING;
     int rc = resolve_bound(reader, context, deadline_ns, &start);

@@ -98,7 +98,8 @@ batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
     it->base_timestamp =
         once_i64(batch + (is_log_append ? BATCH_AT_MAX_TIMESTAMP : BATCH_AT_BASE_TIMESTAMP));
 
-    /* The bound on the base offset rejects a negative one, and leaves space for any delta. */
+    /* The bound on the base offset rejects a negative one, and leaves space for any delta. Each
+     * record needs an offset of its own, but compaction may leave fewer records than offsets. */
     return it->count > 0 && it->count - 1 <= it->last_delta &&
            (uint64_t)it->base_offset < INT64_MAX - INT32_MAX &&
            batch_offset_ok(it->base_offset, attributes);
@@ -244,6 +245,8 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
     uint64_t timestamp_delta = (code >> 1) ^ (0 - (code & 1));
     out->timestamp = (int64_t)((uint64_t)it->base_timestamp + (timestamp_delta & it->delta_mask));
 
+    /* The offset delta must leave a byte each for the key's length, the value's length and the
+     * header count. Offsets must increase, and stay within the range that the header gives. */
     if (__builtin_expect(!batch_iter_varint(&p, end - 3, &code), 0))
         return false;
     int64_t offset_delta = (int64_t)batch_iter_unsigned(code);
@@ -352,6 +355,7 @@ static inline const uint8_t *
 batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, uint8_t min_last_byte,
     struct record *out)
 {
+    /* A record has seven fields, including its length, and each takes at least a byte. */
     enum { BYTES_MIN = BATCH_HEADER_BYTES + 7 };
     size_t avail = (size_t)(limit - batch), length;
     if (avail < BYTES_MIN)
@@ -375,6 +379,8 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, ui
         p += 4;
     } else {
         p += 3;
+        /* The load is big-endian, so a value above 0xff means that one of the three fields is not
+         * 0. The key must not reach the end, since the value follows. */
         if (start > 0xff || !batch_short_length(&p, &length) || (int64_t)length >= end - p)
             return NULL;
         out->key = p;
@@ -382,7 +388,8 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, ui
         p += length;
     }
 
-    /* The value is followed by at least one byte, the header count. */
+    /* The value is followed by at least one byte, the header count. With the value's length, that
+     * makes the two bytes that batch_short_length() may read. */
     if (end - p < 2 || !batch_short_length(&p, &length))
         return NULL;
     if (!batch_read_after_value(p, length, end, min_last_byte, out))

@@ -245,6 +245,8 @@ bus_requester_open(struct bus *bus, const char *service, const struct bus_config
     int rc = own ? client_get_settings(bus, own, &settings) : -BUS_ERR_NO_MEMORY;
     if (rc == 0)
         rc = choose_reply_topic(self, service, settings.reply_topic);
+    /* Requesters may share a reply topic, so each needs correlation ids and a lease id that no
+     * other one has. */
     if (rc == 0 && (getrandom(self->table.secret, sizeof self->table.secret, 0) < 0 ||
                        getrandom(&self->lease_id, sizeof self->lease_id, 0) < 0))
         rc = err_sys(errno, "getrandom");
@@ -415,6 +417,8 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
 
     int64_t now_ns = clock_mono_ns(), deadline_ns = deadline_after(now_ns, timeout_ms);
     int rc = 0;
+    /* A request cannot be withdrawn, so a missing server must be noticed before it is sent. Unless
+     * one was seen recently, that takes a query to busd, which `no_wait` forbids. */
     if (!is_served(self, now_ns))
         rc = request->no_wait ? send_would_block() : check_servers(self, now_ns, deadline_ns);
     if (rc < 0 || (rc = check_buffer(self)) < 0 ||
@@ -441,12 +445,14 @@ send_request(struct bus_requester *self, const struct bus_message *request, int 
 
     struct bus_message message = *request;
     /* A server recognizes a late delivery by the age of the request. The hosts' clocks may differ,
-     * so the default timestamp is in the leader's clock. */
+     * so the default timestamp is in the leader's clock. A zeroed message also has the default,
+     * unless `has_timestamp` says that 0 is meant. */
     if (message.timestamp_ms == BUS_TIME_NOW ||
         (message.timestamp_ms == 0 && !message.has_timestamp))
         message.timestamp_ms = now_ns / NS_PER_MS + self->clock_offset_ms;
     pthread_mutex_unlock(&self->lock);
 
+    /* A request with a negative timeout never expires, and so has no deadline header. */
     const struct envelope envelope = {{
         [ENVELOPE_CORRELATION_ID] = {id, sizeof id},
         [ENVELOPE_REPLY_TOPIC] = {self->reply_topic, strlen(self->reply_topic)},
@@ -549,6 +555,8 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
             return 0;
 
         int64_t due_ns = until_ns;
+        /* With the time 0, no deadline has passed, so only a saved result is taken. The poll's own
+         * timeout also waits for `checks_timers`, so that even a timeout of 0 reads once. */
         if (take_result(self, checks_timers ? now_ns : 0, result, &due_ns))
             return 1;
         if (checks_timers && now_ns >= until_ns)
@@ -564,6 +572,7 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
             return 1;
 
         rc = replies_read(self, result, wait_ms(now_ns, due_ns));
+        /* A reply proves that a server runs, which saves the next requests a query. */
         if (rc == REPLIES_OWN)
             set_served_until(self, now_ns + RECHECK_MS * NS_PER_MS);
         if (rc < 0 || rc == REPLIES_OWN)

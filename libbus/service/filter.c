@@ -295,6 +295,7 @@ request_filter_check(
     struct request_filter *list, const struct bus_record *record, uint64_t handovers)
 {
     struct request_filter *filter = find_filter(list, record->topic);
+    /* Only the topics of services have a filter. The records of any other are all returned. */
     if (!filter)
         return REQUEST_RUN;
     struct envelope envelope;
@@ -302,6 +303,8 @@ request_filter_check(
     if (!envelope.fields[ENVELOPE_CORRELATION_ID].bytes)
         return REQUEST_RUN; /* the reply then reports that it is no request */
 
+    /* Reading all receipts is costly, and all records of a poll arrive together, so it is done at
+     * most once in a poll. */
     if (needs_reload(filter, record, handovers) && !filter->has_loaded_in_poll) {
         filter->handovers = handovers;
         reload_receipts(filter, record);
@@ -319,6 +322,7 @@ request_filter_check(
     if (filter->state == RECEIPTS_UNKNOWN || filter->may_lack_locks)
         return REQUEST_DEFER;
 
+    /* A partition has no entry if the last load did not find it, and then has no receipts. */
     if (partition) {
         partition->next_offset = record->offset + 1;
         partition->seen_ms = now_ms;

@@ -298,6 +298,7 @@ lock_and_find_space(struct shm_partition *mapping, const struct append_batch *ba
 
         if (rc != NEED_SEGMENT)
             return rc;
+        /* Mapping a segment may need a request to busd. */
         if (batch && batch->no_wait)
             return APPEND_BUSY;
 
@@ -767,6 +768,7 @@ shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window 
         .base_offset = tail.end_offset,
         .position = tail.position,
         .limit = tail.limit};
+    /* A topic in memory is never flushed, whatever its other settings say. */
     bool is_flushed = acks_all && (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
     *window = (struct shm_window){.control = control,
         .slot = &control->slots[(uint64_t)seq % SHM_SLOTS],
@@ -775,8 +777,12 @@ shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_window 
         .base_offset = tail.base_offset,
         .end = (uint32_t)window_end(control, &point, flags, is_flushed),
         .is_flushed = is_flushed,
+        /* A window only stores into the mapping, so it leaves the batches that are large enough for
+         * pwrite() to shm_append(). */
         .batch_bytes_max = segment->can_pwrite ? WRITE_BYTES_MIN - 1 : WINDOW_BATCH_BYTES_MAX,
         .flags = flags,
+        /* Only direct producers have `ended_generation`. Any other writer gets values that never
+         * show an end, which saves each append a test for NULL. */
         .generation = mapping->ended_generation ? control->generation : UINT32_MAX,
         .ended_generation = mapping->ended_generation ? mapping->ended_generation : &never_ended};
     return tail.position < window->end;

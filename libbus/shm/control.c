@@ -26,7 +26,9 @@ object_create(const char *name, int seals, void **page)
         return err_sys(errno, "cannot create a shared-memory object in /dev/shm");
 
     int rc = 0;
-    /* With the default mode of a memfd, a reader could reopen it for writing through /proc. */
+    /* With the default mode of a memfd, a reader could reopen it for writing through /proc. The
+     * page is allocated now, because a lack of space would otherwise raise SIGBUS at the first
+     * store. */
     if ((!name && fchmod(fd, 0600) < 0) || fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0 ||
         (!name && fcntl(fd, F_ADD_SEALS, seals | F_SEAL_GROW | F_SEAL_SEAL) < 0)) {
         rc = err_sys(errno, "cannot allocate a shared-memory object in /dev/shm");

@@ -413,6 +413,8 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
     shm_segment_prefault(segment, cursor->position, cursor->end);
     const uint8_t *start = segment->bytes + cursor->position;
     int rc = batch_header_read(start, cursor->end - cursor->position, header);
+    /* A missing page reads as zeros and sets this flag. Test it first, since it explains an invalid
+     * header. */
     if (segment->corrupt)
         return corruption_error(cursor, "a page of the file is missing");
     if (rc != BATCH_OK)
@@ -427,7 +429,8 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
     if (next > cursor->end_offset || header->base_offset < min_offset || gap)
         return corruption_error(cursor, "the batch has an unexpected offset");
 
-    /* A batch is returned only when all of it is visible. cursor_ready() waits for that offset. */
+    /* A batch is returned only when all of it is visible. cursor_ready() waits for that offset. A
+     * batch before the cursor's offset is only skipped, and so need not be visible. */
     cursor->required_offset = next;
     if (next > cursor->offset && next > cursor_visible_end(cursor))
         return end_of_generation(cursor);

@@ -146,6 +146,8 @@ lock_slow(_Atomic uint32_t *word, struct shm_control *biasable, int64_t deadline
     uint32_t waiters = 0, revoked = 0;
     for (unsigned spins = 0;; spins++) {
         uint32_t seen = atomic_load_explicit(word, memory_order_relaxed);
+        /* The owner of a bias leaves the word set between its appends. Such a lock is available
+         * once the bias is revoked and the owner is outside an append. */
         bool is_biased = biasable && is_bias(seen);
         if ((is_biased ? has_left(biasable, &seen, &revoked) : is_free(seen)) &&
             try_acquire(word, seen, waiters))
@@ -170,6 +172,8 @@ lock_slow(_Atomic uint32_t *word, struct shm_control *biasable, int64_t deadline
         /* Other threads may also be sleeping, and an unlock clears FUTEX_WAITERS. A thread that has
          * slept must therefore set the bit again when it acquires the lock. */
         waiters = FUTEX_WAITERS;
+        /* The owner of a bias may leave its append without a wake-up, so a biased lock is
+         * polled. */
         sleep_on(word, seen | FUTEX_WAITERS, is_biased ? BIAS_POLL_NS : SLEEP_MS * NS_PER_MS,
             deadline_ns);
     }

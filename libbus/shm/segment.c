@@ -304,6 +304,7 @@ shm_segment_cache_open(struct shm_segment_cache *cache, int fd, size_t capacity,
     struct shm_segment **segment)
 {
     struct stat status;
+    /* The cache knows a file by its inode. Without that, the file can still be mapped uncached. */
     if (fstat(fd, &status) < 0)
         return shm_segment_open(fd, capacity, writable, segment);
 
@@ -329,6 +330,7 @@ shm_segment_cache_open(struct shm_segment_cache *cache, int fd, size_t capacity,
     /* Move the entry to the front. `old` is now NULL, an unusable mapping of the same file, or the
      * least recently used one. */
     if (rc == 0 && !is_busy) {
+        /* The two owners are the cache and the caller. */
         atomic_store_explicit(&(*segment)->owners, 2, memory_order_relaxed);
         memmove(cache->files + 1, cache->files, (size_t)at * sizeof cache->files[0]);
         cache->files[0] = (struct shm_cached_file){status.st_dev, status.st_ino, *segment};

@@ -165,12 +165,16 @@ void
 wait_sleep(struct wait_set *set, int64_t deadline_ns)
 {
     int64_t now_ns = clock_mono_ns();
+    /* If a writer may fail to wake this thread, only a short sleep limits the delay of its
+     * records. */
     bool polls = set->must_poll && set->max_sleep_ms > FALLBACK_POLL_MS;
     int64_t bound_ns = now_ns + (polls ? FALLBACK_POLL_MS : set->max_sleep_ms) * NS_PER_MS;
     int64_t until_ns = deadline_ns < bound_ns ? deadline_ns : bound_ns;
     if (until_ns <= now_ns)
         return;
 
+    /* One word needs only the plain futex call, which every kernel has. For several, EAGAIN (a word
+     * has changed), EINTR and ETIMEDOUT are the normal ends of a sleep. */
     if (set->count == 0) {
         struct timespec until = timespec_of(until_ns);
         clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, NULL);

@@ -64,12 +64,14 @@ static const char *
 translate_set(struct translation *t)
 {
     const char *first = t->in + 1;
+    /* [:digit:] by itself would be the set of those characters, which is hardly what was meant. */
     if (*first == ':')
         return "a class must be inside a set, as in [[:digit:]]";
 
     /* The first member is copied before the loop checks for the end, because a ] in that position
      * is an ordinary character. A backslash in a set is an escape in RE2 but not in POSIX, so it is
-     * either translated or rejected. */
+     * either translated or rejected. So is a [ that starts no class, since POSIX gives [. and [= a
+     * meaning that RE2 lacks. */
     copy(t, *first == '^' ? 2 : 1);
     do {
         if (*t->in == '\0')
@@ -85,7 +87,8 @@ translate_set(struct translation *t)
             copy(t, 1);
     } while (*t->in != ']');
 
-    /* [.x.] and [=x=] are how POSIX writes a collating element and an equivalence class. */
+    /* [.x.] and [=x=] are how POSIX writes a collating element and an equivalence class. A set of
+     * one character, such as [.], is neither. */
     if (is_one_of(*first, ".=") && t->in - first > 1 && t->in[-1] == *first)
         return "a set must not start and end with the same . or =";
     copy(t, 1);

@@ -311,6 +311,7 @@ commit(struct bus_producer *producer, struct bus_consumer *consumer, int64_t dea
     enum txn_phase phase = producer->txn.phase;
     if (phase != TXN_PHASE_PREPARING && phase != TXN_PHASE_COMMITTING)
         return reject_call(producer);
+    /* A retry continues with the offsets of the first attempt, which belong to that consumer. */
     if (calls->consumer != (uintptr_t)consumer)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "a commit has not finished: retry it with the consumer that it began with");

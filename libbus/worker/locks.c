@@ -106,6 +106,8 @@ locks_suspend(
     MUST_HOLD(context->lock);
 
     struct jobs *jobs = &partition->jobs;
+    /* Answers that the leader has applied but not stored may be lost with it. Their jobs have been
+     * removed here, so they cannot be sent again, and the application must get an error. */
     bool may_be_lost = partition->is_unconfirmed;
     size_t kept = 0;
     jobs->ack_count = 0;
@@ -126,7 +128,7 @@ locks_suspend(
 
         /* The job must be given up before a new leader stops waiting for claims. But if the local
          * broker has the only replica, no other worker can get the job while that is down, so it
-         * may run up to its limit. */
+         * may run up to its limit. A lock that has ended already must not be extended. */
         if (now_ns < job.lock_end_ns)
             job.lock_end_ns =
                 partition->sole_replica >= 0 && partition->sole_replica == context->local_node
@@ -150,6 +152,8 @@ locks_suspend(
     worker_partition_drop_unread(context, partition);
     partition->must_claim = partition->was_fetched;
     partition->request = NOT_LISTED;
+    /* The count makes a server check which requests have been answered. A partition that was never
+     * in a session has lost none. */
     counter_add(&context->readers->lost_sessions, partition->is_listed || partition->was_fetched);
     partition->is_listed = partition->is_unconfirmed = false;
     worker_wake_thread(context);

@@ -164,6 +164,7 @@ fill_partitions(const struct session *session, enum session_request kind, int64_
         if (partition->leader != session->node || !must_list(partition, kind, now_ns))
             continue;
 
+        /* The request groups partitions by topic, so consecutive ones of a topic share an entry. */
         if (!topic || !uuid_equal(&topic->topic_id, &partition->topic_id)) {
             topic = &request->topics[request->topics_count++];
             *topic = (struct share_fetch_request_topic){partition->topic_id, entry, 0};
@@ -174,6 +175,9 @@ fill_partitions(const struct session *session, enum session_request kind, int64_
          * more. */
         partition->is_listed |= session->failed_count == 0;
         partition->request = LISTED;
+        /* The leader rejects a renewal unless the request has this flag, but a request with it
+         * cannot fetch. So set it only if acknowledgements are sent, which a claim never does, and
+         * one of them may be a renewal. */
         request->is_renew_ack |= kind != SESSION_CLAIM && partition->jobs.ack_count > 0 &&
                                  partition->jobs.may_have_renewal;
 
@@ -294,10 +298,13 @@ session_send(struct session *session, enum session_request request, int max_reco
 
         partition->request = LISTED_AND_SENT;
         partition->was_fetched = true;
+        /* The response may come before the leader has stored these answers. A later query must
+         * confirm that, and new answers restart its backoff. */
         if (jobs_have_answer(&partition->jobs)) {
             session->query.delay_ns = 0;
             session_schedule_query(session, now_ns);
         }
+        /* Only the response to a SESSION_CONFIRM waits for the storing, and so can end a commit. */
         if (request == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED)
             partition->commit = COMMIT_SENT;
     }
@@ -355,7 +362,8 @@ end_request(const struct session *session, struct worker_partition *partition,
 
     int rc = conn_server_error(entry->acknowledge_error_code, entry->acknowledge_error_message);
     /* If one lock has ended, the leader applies none of the acknowledgements, so they count as not
-     * sent. The claims then show which locks remain. */
+     * sent. The claims then show which locks remain. A broker that is no longer the leader needs
+     * claims too, but may have applied the answers before, so those still count as sent. */
     bool lacks_lock = rc == -BUS_ERR_INVALID_RECORD_STATE || rc == -BUS_ERR_INVALID_REQUEST;
     if (lacks_lock)
         partition->request = NOT_LISTED;
@@ -367,8 +375,8 @@ end_request(const struct session *session, struct worker_partition *partition,
     if (rc < 0)
         worker_partition_fail_acks(context, partition, rc);
 
-    /* The leader has applied the answers, but only a SESSION_CONFIRM has waited for their
-     * storing. */
+    /* The leader has applied the answers, but only a SESSION_CONFIRM has waited for their storing.
+     * A renewal extends its lock only if it has succeeded. */
     partition->is_unconfirmed |= jobs_end_request(&partition->jobs, rc == 0 ? context->lock_ns : 0);
     partition->is_unconfirmed &= session->request != SESSION_CONFIRM;
     partition->request = NOT_LISTED;
@@ -387,12 +395,16 @@ receive_partition(struct session *session, const struct uuid *topic_id,
     if (partition && partition->leader != session->node)
         partition = NULL;
 
+    /* A response also has partitions of the session that this request did not list. Those have no
+     * acknowledgements or claims to end. */
     if (partition && partition->request == LISTED_AND_SENT)
         end_request(session, partition, entry, now_ns);
 
     if (partition && entry->error_code != 0)
         report_error(session, conn_partition_error(entry->error_code, entry->error_message,
                                   partition->topic, partition->index));
+    /* The next request removes the partition from the session. Otherwise the leader would go on
+     * returning the error, or acquiring records that this worker does not read. */
     if (!partition || entry->error_code != 0)
         return fail_partition(session, partition,
             (struct failed_partition){*topic_id, entry->partition_index}, now_ns);

@@ -26,6 +26,8 @@ attach(const struct worker_context *context, struct partition_reader *reader,
 {
     struct attachment *attachment = &reader->attachment;
     uint32_t generation = (uint32_t)partition->unread.location.generation;
+    /* Even in the same generation, attach again if busd may not know this client after a reconnect,
+     * if the generation has ended, or if the mapping has lost pages and shows zeros. */
     if (attachment->mapped && attachment->generation == generation &&
         !attachment_is_stale(attachment) && !attachment_is_fenced(attachment) &&
         !reader_has_fault(reader))
@@ -173,6 +175,8 @@ begin_batch(struct partition_reader *reader, const struct settings *settings, bo
             return err_no_memory();
         bytes = reader->compressed.data;
     } else if (reader_copies_batches(reader, settings) &&
+               /* The earlier copies may be dropped only if no record of this read points into them.
+                * Otherwise this copy is added to them. */
                !(bytes = reader_copy(reader, bytes, size, !has_records))) {
         return err_no_memory();
     }
@@ -365,7 +369,8 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
 
     /* A batch that cannot be decoded must count as a failed delivery, or it would be delivered for
      * ever. That happens only when it comes first in a read, so that the application gets the
-     * error. All other records are released unseen. */
+     * error. All other records are released unseen. If even the header was unreadable, `batch_next`
+     * is that of an earlier batch, so at least the first offset fails. */
     int64_t failed_end = 0;
     if (is_begun && read.count == 0 &&
         (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC))
@@ -374,6 +379,7 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
         err_prefix(rc, "%s-%d: cannot read offset %lld", partition->topic, partition->index,
             (long long)unread->ranges[unread->at].first);
         worker_partition_release_unread(context, partition, failed_end, now_ns);
+        /* begin_unread() may have failed before it created the reader. */
         if (partition->reader)
             partition->reader->iter_state = ITER_BETWEEN_BATCHES;
     }

@@ -148,6 +148,8 @@ update_partition(struct worker_context *context, struct worker_partition *partit
 
     partition->leader = now ? now->leader_id : -1;
     partition->backoff = (struct backoff){0};
+    /* The epochs of a new topic start again. Within one topic, the epoch stays that of the last
+     * records, so that the next records reveal a change, which may have ended all locks. */
     if (now && !is_same) {
         partition->topic_id = found->topic_id;
         partition->leader_epoch = now->leader_epoch;
@@ -303,12 +305,15 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
     }
 
     /* The turn is that of the leader that was fetched from longest ago. Its request must not wait
-     * if other leaders are next, or if the poll ends soon and needs a prompt response. */
+     * if other leaders are next, or if the poll ends soon and needs a prompt response. No turn
+     * begins while the response of another leader is imminent, or the two would race. */
     if (turn && !is_waiting) {
         bool needs_answer = candidates > 1 || poll->deadline_ns < now_ns + response_wait_ns;
         session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, max_records, now_ns);
     }
 
+    /* The poll must run again when an imminent response becomes overdue, so that the next leader
+     * gets its turn, and when the backoff of an idle session ends. */
     for (const struct session *session = worker->sessions; session; session = session->next) {
         if (is_about_to_respond(session, now_ns)) {
             poll->response_ns = session->sent_ns + response_wait_ns;

@@ -229,12 +229,16 @@ dispatch_call(struct consumer *self, PyObject *listener, const struct call *call
         PyEval_RestoreThread(thread);
     self->dispatch = NULL;
 
+    /* WOULD_BLOCK is no error for the application. The count -1 distinguishes it from a poll that
+     * has found no records, so that the caller can follow with a poll that may wait. */
     *count = rc > 0 ? rc : 0;
     if (rc == -BUS_ERR_WOULD_BLOCK) {
         *count = -1;
         rc = 0;
     }
 
+    /* A callback cannot raise its exception through libbus, so it was saved, and takes precedence
+     * over `rc`. A callback may also have forked, and the child must not use the result. */
     if (dispatch.type)
         PyErr_Restore(dispatch.type, dispatch.value, dispatch.traceback);
     else if (rc < 0)
