@@ -350,6 +350,8 @@ scan_word(struct completion *completion, const char *word)
     if (was_value)
         return;
 
+    /* A lone "-" is an argument, not an option. A command has at most one group, so the word after
+     * a group is its command even if another group has that name. */
     const struct opt_def *joined = find_joined_option(completion, word);
     if (joined) {
         scan_value(completion, joined, strchr(word, '=') + 1);
@@ -383,7 +385,8 @@ complete_words(struct ctl *ctl, int count, char **words)
     if (completion.pending_option && strcmp(completion.word, "=") == 0)
         completion.word = "";
 
-    /* In zsh and fish, a candidate replaces the whole of --NAME=VALUE, so it needs the prefix. */
+    /* In zsh and fish, a candidate replaces the whole of --NAME=VALUE, so it needs the prefix.
+     * After an option that awaits its value, such a word is that value, and not an option. */
     char prefix[72];
     const struct opt_def *joined = find_joined_option(&completion, completion.word);
     if (joined && !completion.pending_option) {

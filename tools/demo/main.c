@@ -243,5 +243,6 @@ main(int argc, char **argv)
 
     finish(daemons, count, good);
     stanzas_free(&stanzas);
+    /* As in a shell, the exit status after a signal is 128 plus its number. */
     return demo_signal() ? 128 + demo_signal() : !good;
 }

@@ -21,6 +21,7 @@ read_all(const char *path, size_t *size)
     size_t capacity = 0, used = 0;
 
     while (file && !ferror(file) && !feof(file)) {
+        /* One byte stays free for the final NUL. */
         if (used + 1 >= capacity) {
             capacity = capacity ? 2 * capacity : 1 << 16;
             char *more = realloc(text, capacity);
@@ -31,6 +32,7 @@ read_all(const char *path, size_t *size)
         used += fread(text + used, 1, capacity - used - 1, file);
     }
 
+    /* If realloc() has failed, the loop has ended before the end of the file. */
     bool good = file && !ferror(file) && feof(file) && text;
     if (!good)
         fprintf(stderr, "demo: cannot read %s: %s\n", path, strerror(errno));

@@ -319,7 +319,9 @@ fail_channel(struct link *link, struct channel *c, int64_t now_ms)
     }
 
     /* If there are none, the transaction has failed as a whole. On the isolated channel, its only
-     * batch must be the cause. On the main one, any topic without a success may be. */
+     * batch must be the cause. On the main one, any topic without a success may be. fail_batch()
+     * releases its batch, so a lower count shows that one was blamed. A cancelled batch has no
+     * error of its own, so the sink supplies that of the transaction. */
     bool is_explained = c->batches < batches;
     for (struct partition *p = link->partitions; p && !is_explained; p = p->next)
         if (p->batch.channel == c && c->kind == CHANNEL_ISOLATED && status_of(p) == BATCH_CANCELLED)
@@ -328,14 +330,16 @@ fail_channel(struct link *link, struct channel *c, int64_t now_ms)
             p->topic->is_suspect = true;
 
     /* If a broker has failed, each of its other partitions would stall the channel in turn. Look
-     * all targets up again, which delays the partitions that have no leader. */
+     * all targets up again, which delays the partitions that have no leader. A failure of the
+     * isolated channel concerns only one partition, and so does not cause these lookups. */
     for (struct topic *t = link->topics; t && c->kind == CHANNEL_MAIN; t = t->hh.next)
         t->target_partitions = 0;
     close_channel(link, c);
 
     /* A timeout suggests a silent broker. A producer from before that failure may request its
      * metadata from this broker, and its timeout would be blamed on a sound partition. So the
-     * retries get a new producer. */
+     * retries get a new producer. One that has a batch on its way is kept, since closing it would
+     * abandon that batch. */
     struct channel *isolated = &link->channels->all[CHANNEL_ISOLATED];
     if (has_timed_out && isolated->batches == 0)
         close_channel(link, isolated);
@@ -498,7 +502,8 @@ send_batch(struct link *link, struct channel *c, struct partition *p, int64_t ma
     MUST(c->state == CHANNEL_READY && !p->batch.channel);
     MUST(c->kind == CHANNEL_MAIN || c->batches == 0);
 
-    /* An attempt after a failure will probably fail again, so it costs only one record. */
+    /* An attempt after a failure will probably fail again, so it costs only one record. After a
+     * large batch has failed, the batches also stay smaller for a while. */
     if (p->write_failure.count > 0 || p->topic->write_failure.count > 0)
         max = 1;
     else if (now_ms < p->limit_until_ms)
@@ -515,6 +520,7 @@ send_batch(struct link *link, struct channel *c, struct partition *p, int64_t ma
     *b = (struct sent_batch){.channel = c,
         .sent_ms = now_ms,
         .acked_before = c->acked_bytes,
+        /* The target may have fewer partitions than the source. */
         .target_index = p->index % p->topic->target_partitions,
         .target_offset = -1};
     const struct queued_record *r = p->first;
@@ -524,7 +530,9 @@ send_batch(struct link *link, struct channel *c, struct partition *p, int64_t ma
         b->after = r->after;
     } while ((r = r->next) && b->bytes + r->bytes <= max);
 
-    /* A batch that takes the whole queue without exceeding its limit leaves no backlog. */
+    /* A batch that takes the whole queue without exceeding its limit leaves no backlog. The next
+     * records may then wait, to travel together. Only a single large record exceeds the limit, and
+     * the source may have stopped filling the queue because of it. */
     p->linger_until_ms = 0;
     if (!r && b->bytes <= max)
         start_lingering(link, p, now_ms);
@@ -532,6 +540,7 @@ send_batch(struct link *link, struct channel *c, struct partition *p, int64_t ma
     atomic_init(&b->pending, b->count);
     c->batches++;
     c->bytes += b->bytes;
+    /* At worst, all other batches of the channel are transmitted first, each in its own request. */
     b->wire_end = c->wire_bytes + c->bytes + (int64_t)c->batches * REQUEST_BYTES;
 
     /* The list is in the order of the next turns. */
@@ -643,7 +652,8 @@ serve_sink(struct link *link, struct channel *c)
      * returns 0, so the producer sends only in a later pass, after the session has checked the
      * ownership again. */
     int rc = c->sink ? link->sink->poll(c->sink) : open_channel(link, c);
-    /* During an outage, a producer may take any time to start. */
+    /* During an outage, a producer may take any time to start. So a start that is still pending (0)
+     * times out only if the cluster responds to a probe. */
     if (rc == 0 && now_ms - c->opened_ms >= OPEN_TIMEOUT_MS && link->target_cluster->probe(link))
         rc = err_set(BUS_ERR_TIMED_OUT, "no response: check the brokers and their addresses");
 

@@ -372,6 +372,8 @@ apply_resets(struct link *link)
     int rc = bus_commits_fetch(link->bus, (const char *[]){link->name}, 1, &commits);
     for (size_t i = 0; rc == 0 && bus_commits_get(commits, i, &commit) == 0; i++) {
         struct partition *p = partition_find(link, commit.topic, commit.partition);
+        /* The group may have a partition that the link does not know, or no offset (-1) for one. A
+         * commit at the position needs no reset. */
         if (!p || commit.offset < 0 || commit.offset == p->position.offset)
             continue;
 
@@ -464,6 +466,8 @@ refresh_cursor(struct link *link, struct partition *p)
     struct reader *r = link->reader;
     int64_t offset;
 
+    /* A stuck partition stays paused, so no poll would reveal that its topic was recreated. Any
+     * other is soon polled again, and needs no request here. */
     if (partition_is_stuck(p) && is_recreated(link, p)) {
         close_cursor(r, p);
         return;

@@ -75,6 +75,8 @@ complete_link(struct arguments *a)
         *c = '-';
 
     link->is_inbound = a->from != NULL;
+    /* With --from, the records and the positions are both local, so one transaction always has
+     * both. */
     link->is_exactly_once |= link->is_inbound;
     link->source_cluster = a->from ? &remote_cluster : &local_cluster;
     link->target_cluster = a->from ? &local_cluster : &remote_cluster;

@@ -152,13 +152,15 @@ handle_record(struct link *link, struct partition *p, int32_t broker,
         c->is_different = is_present && checksum(record) != p->read.mark;
         c->state = is_present && !c->is_different ? LOG_READING : LOG_LOCATING;
         c->broker = broker;
+        /* A later audit reads one old record again, to notice a recreated topic. If there is no
+         * such sample yet (-1), this verified record serves, as does a new one below. */
         if (c->state == LOG_READING && p->sample.offset < 0)
             p->sample = (struct sample){record->offset, p->read.mark};
         return;
     }
 
-    /* A restored log still has records that were forwarded. Pass them, up to the first newer
-     * one. */
+    /* A restored log still has records that were forwarded. Pass them, up to the first newer one.
+     * The search also ends at `search_end`, whatever the timestamps are. */
     if (c->state == LOG_SEARCHING) {
         c->fetch_offset = record->offset;
         if (record->offset < c->search_end && record->timestamp_ms <= p->read.newest_ms)
@@ -168,7 +170,8 @@ handle_record(struct link *link, struct partition *p, int32_t broker,
 
     /* Drop a record that was already read, since both fetchers may deliver it. Compare with the
      * last record, not with the position. Only markers and aborted records were between the two, so
-     * a record there is new: it was written after a truncation. */
+     * a record there is new: it was written after a truncation. Without a last record (-1), as
+     * after a reset, only the position is known. */
     if (record->offset < (p->read.last_offset >= 0 ? p->read.last_offset + 1 : p->read.offset))
         return;
 

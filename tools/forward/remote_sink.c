@@ -154,6 +154,8 @@ poll_start(struct sink *s)
 {
     rd_kafka_t *client = s->producer->client;
     char id[sizeof s->link->remote_id];
+    /* The cluster's id shows that the producer has reached a broker. Without transactions, it needs
+     * nothing more. */
     if (!kafka_find_cluster(s->producer, id, sizeof id))
         return 0;
     if (!s->link->is_exactly_once)
@@ -165,7 +167,10 @@ poll_start(struct sink *s)
         rd_kafka_error_destroy(error);
 
         /* The id is blocked while its last transaction cannot end. Take a spare one then, unless an
-         * outage explains the delay. Each spare gets more time, in case the link is just slow. */
+         * outage explains the delay. Each spare gets more time, in case the link is just slow. The
+         * wait also grows with the link's round trips, since a start takes at least two requests:
+         * one finds the coordinator, and one gets the producer id. The last id waits without a
+         * limit here. */
         if (s->connected_ms == 0)
             s->connected_ms = clock_mono_ms();
         int64_t wait_ms = s->count * max_i64(ID_WAIT_MS, 2 * remote_query_ms(s->link));

@@ -278,6 +278,7 @@ handle_message(
     struct link *link, enum fetcher_kind kind, const rd_kafka_message_t *m, int64_t now_ms)
 {
     const struct fetcher *f = &((struct reader *)link->reader)->fetchers[kind];
+    /* An error of the whole client has no topic. */
     struct partition *p =
         m->rkt ? partition_find(link, rd_kafka_topic_name(m->rkt), m->partition) : NULL;
     /* Ignore what was fetched before the partition was deleted, closed or stopped. */
@@ -289,6 +290,8 @@ handle_message(
     int64_t start, end = -1, bytes = p->queued_bytes;
     remote_log_handle(link, p, m);
     bytes = p->queued_bytes - bytes;
+    /* The cursor has handled any failure. librdkafka also reports the end of a partition as an
+     * error, and only that is what `m->err` means from here on. */
     if (m->err && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF)
         return 0;
 
@@ -300,7 +303,9 @@ handle_message(
         p->end_offset = end;
 
     /* The partition has a backlog if its remaining records, at the size of this one, would not fit
-     * into one response of the tail fetcher. */
+     * into one response of the tail fetcher. A record that was not queued has added no bytes, so
+     * its value's size counts, plus 1 to avoid a division by 0. The other 1 rounds up, since a
+     * response has at least one record of any size. */
     int64_t record_bytes = max_i64(bytes, (int64_t)m->len + 1);
     c->is_behind = !m->err && p->end_offset - m->offset - 1 > FETCH_BYTES_MIN / record_bytes + 1;
     if (c->is_behind)
@@ -321,6 +326,7 @@ drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
 {
     struct reader *r = link->reader;
     struct fetcher *f = &r->fetchers[kind];
+    /* A closed fetcher has no queue. */
     if (!f->queue)
         return;
     remote_poll(link, &f->consumer);
@@ -329,6 +335,7 @@ drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
     /* Taking records makes room for the next fetch. Take only those that are there now, or the loop
      * could go on downloading without a check of --rate. */
     size_t count = min_size(rd_kafka_queue_length(f->queue), MESSAGES_MAX), taken = 0;
+    /* Waiting messages count as progress too: librdkafka stops fetching while its queue is full. */
     if (bytes > f->bytes || count > 0)
         f->progress_ms = now_ms;
     f->bytes = bytes;
@@ -345,7 +352,10 @@ drain_fetcher(struct link *link, enum fetcher_kind kind, int64_t room)
         link_wake();
 
     /* Even an idle fetcher gets a response after each wait, so a much longer silence means a broken
-     * connection. The link's speed can be measured only while a backlog keeps it busy. */
+     * connection. A working broker needs the wait and the time of a response. The remaining term is
+     * a margin, which follows the user's setting for the silence of the whole link. Only the
+     * backlog fetcher adapts its size to the link's speed. That can be measured only while a
+     * backlog keeps the link busy, and only when a response has arrived. */
     bool is_behind = false;
     for (struct partition *p = link->partitions; p; p = p->next)
         is_behind |= remote_cursor(p)->is_behind && remote_cursor(p)->is_fetched[kind];
@@ -455,6 +465,7 @@ static bool
 check_commits(struct link *link)
 {
     struct reader *r = link->reader;
+    /* A stop is the last chance to commit, so it ignores the backoff. */
     if (!link_is_stopping() && clock_mono_ms() < r->commits_retry_ms)
         return false;
 
@@ -665,6 +676,8 @@ apply_resets(struct link *link)
         if (needs_reset_check(r, p))
             rd_kafka_topic_partition_list_add(list, p->topic->name, p->index);
 
+    /* The first read must precede all fetches, or it would miss a reset, so it gets the full time
+     * for a response. Later ones are repeated, and must not delay the records. */
     int timeout_ms = r->has_read_group ? remote_query_ms(link) : remote_response_ms(link);
     rd_kafka_resp_err_t code =
         list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, timeout_ms) : 0;
@@ -679,6 +692,7 @@ apply_resets(struct link *link)
     for (int i = 0; is_readable && i < list->cnt; i++) {
         const rd_kafka_topic_partition_t *e = &list->elems[i];
         struct partition *p = partition_find(link, e->topic, e->partition);
+        /* A reset empties the queue, to which a batch on its way still points. */
         if (p && !e->err && !p->batch.channel)
             apply_commit(link, p, e);
     }

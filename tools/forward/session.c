@@ -82,21 +82,29 @@ save_state(struct session *s)
 {
     struct link *link = s->link;
     trace_flush_repeats(false);
+    /* A save would block while busd is down. It stays due, so a later pass makes up for it. */
     if (!bus_connected(link->bus))
         return 0;
 
+    /* During an outage, before the first contact and at a stop, no position may move for long. The
+     * backlog must then be stored by itself, so that a later loss of the log is reported. */
     bool is_waiting = *link->outage || !*link->remote_id || link_is_stopping();
     for (struct partition *p = link->partitions; p; p = p->next)
         partition_record_backlog(p, is_waiting || partition_is_stuck(p));
 
     int rc = store_save(link);
+    /* Bookmarks are offsets in a remote target, which only --to has. */
     if (rc == 0 && !link->is_inbound)
         rc = bookmarks_exchange(link);
+    /* With transactions, the failure may mean that another forwarder has fenced this one. Only a
+     * new session, which loads the stored positions, can continue safely. */
     if (rc < 0 && link->is_exactly_once)
         return rc;
 
     /* Without transactions, an unsaved position can only cause duplicates. Report the failure, but
-     * continue: if the disk is full, forwarding may be what saves its records. */
+     * continue: if the disk is full, forwarding may be what saves its records. An earlier failure
+     * is cleared only once this session has lasted, or a link whose sessions keep failing would
+     * appear healthy in between. */
     if (rc < 0)
         failure_record(&link->failure, 0, "%s", err_text());
     else if (clock_mono_ms() - s->started_ms >= STABLE_MS)
@@ -147,6 +155,7 @@ run_session(struct session *s)
     struct link *link = s->link;
     int64_t stop_ms = INT64_MAX;
     while (store_is_owner(link)) {
+        /* A stop must neither wait for a probe nor connect again. */
         int fd = -1, rc = link_is_stopping() ? 0 : remote_serve(link);
         if (rc == REMOTE_RECONNECT)
             return save_state(s);
@@ -167,6 +176,8 @@ run_session(struct session *s)
         if (now_ms >= s->save_ms) {
             if ((rc = save_state(s)) < 0)
                 return rc;
+            /* Release the memory once after the work has ended. A busy link would need it again at
+             * once. */
             if (s->was_busy && !is_busy)
                 link_release_memory();
             s->was_busy = is_busy;
@@ -231,8 +242,9 @@ run_owner(struct link *link, char *error)
 
         err_save(error, ERR_TEXT_BYTES_MAX);
         if (rc < 0 && rc != -BUS_ERR_INVALID_ARGUMENT) {
-            /* If an outage has interrupted a call, the link is not stuck. The
-             * outage itself is reported once it exceeds --max-outage. */
+            /* If an outage has interrupted a call, the link is not stuck. The outage itself is
+             * reported once it exceeds --max-outage. A session that has failed before it opened
+             * `remote` has nothing to probe with. */
             if (rc == -BUS_ERR_NETWORK_EXCEPTION && link->remote && !remote_cluster.probe(link))
                 trace(TRACE_WARNING, "starting again: %s", error);
             else
@@ -245,6 +257,8 @@ run_owner(struct link *link, char *error)
             return rc;
 
         now_ms = clock_mono_ms();
+        /* A session that has lasted is not part of a series of failures, so the backoff starts
+         * again. */
         backoff_ms = backoff_next(
             now_ms - s.started_ms >= STABLE_MS ? 0 : backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
         while (!link_is_stopping() && clock_mono_ms() < now_ms + backoff_ms)

@@ -102,6 +102,8 @@ add_topics(struct link_status *s, const struct link *link)
             /* A deleted partition keeps its counters, but has no lag once its queue is empty. */
             if (!partition_exists(p) && !p->first)
                 continue;
+            /* `end_offset` is refreshed only at times, so the reading may be past it. The offsets
+             * may come from the remote cluster, and the cap keeps their sum from overflowing. */
             int64_t lag = max_i64(max_i64(p->end_offset, p->read.offset) - p->position.offset, 0);
             s->lag += min_i64(lag, COUNT_MAX);
             has_records |= lag > 0;

@@ -227,8 +227,8 @@ load_partition(struct link *link, const struct bus_record *record, const struct 
     struct topic *t = index >= 0 ? topic_get(link, key) : NULL;
 
     /* Without transactions, the last session may have forwarded more than it could save. The
-     * position in memory is then the better one, since the stored one would repeat those
-     * records. */
+     * position in memory is then the better one, since the stored one would repeat those records.
+     * With transactions, the stored state alone says what was committed or is in doubt. */
     const struct partition *known = partition_find(link, key, index);
     if (known && known->is_dirty && !link->is_exactly_once)
         return;
@@ -240,7 +240,8 @@ load_partition(struct link *link, const struct bus_record *record, const struct 
         return;
     }
 
-    /* Guessing a position could lose or repeat records, so an invalid one waits for a reset. */
+    /* Guessing a position could lose or repeat records, so an invalid one waits for a reset. The
+     * offset -1 keeps the partition from being read, and no transaction counts as in doubt. */
     if (!value || !load_value(link, value, p)) {
         p->position = (struct position){.offset = -1, .topic_id = "-"};
         p->doubt.target_offset = -1;

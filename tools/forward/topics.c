@@ -149,6 +149,7 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
 
         p->leader = leaders[i].id;
         p->leader_epoch = leaders[i].epoch;
+        /* `is_deleted` is stored, so the return of a partition must be saved. */
         p->is_dirty |= p->is_deleted;
         p->is_deleted = false;
     }
@@ -160,6 +161,8 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
         struct partition *p = t->partitions[i];
         if (p && !p->is_deleted)
             partition_record_unread(p, INCIDENT_LOG_LOST, p->end_offset);
+        /* An invalid position (-1) gives no start to count from. This step needs no test of
+         * `is_deleted`: it zeroes the end, so a repetition finds no records to count. */
         if (p && p->read.offset >= 0) {
             partition_count_loss(p, p->read.offset, p->end_offset, "were deleted with their topic");
             p->end_offset = p->listed_end = 0;
@@ -209,7 +212,10 @@ topics_refresh(struct link *link)
 
     /* The list of all topics omits one that the link may no longer read, just like one that was
      * deleted. Only a lookup by name distinguishes the two, so each known topic gets one unless the
-     * list has it. That ends once a pattern's topic is known to be deleted. */
+     * list has it. That ends once a pattern's topic is known to be deleted. A topic with a read
+     * failure also has 0 partitions, but may still exist. A named topic is always looked up, since
+     * no list is requested without a pattern. The store may also have topics that the arguments no
+     * longer select. */
     for (struct topic *t = link->topics; t; t = t->hh.next) {
         bool is_deleted = t->is_listed && t->source_partitions == 0 && t->read_failure.count == 0;
         bool is_expected = !is_deleted || is_named(link, t->name);
@@ -339,6 +345,7 @@ plan_target(const struct link *link, struct topic *t, struct new_target *target)
 
 /* ---- targets --------------------------------------------------------------------------------- */
 
+/* Applies a target's metadata. `partitions` is its count, 0 if it is missing, or an error. */
 static void
 visit_target(struct link *link, const char *name, int32_t partitions, const struct leader *leaders)
 {
@@ -352,6 +359,7 @@ visit_target(struct link *link, const char *name, int32_t partitions, const stru
         t->was_created = true;
         return;
     }
+    /* If the new topic is still missing, report that instead of creating it again. */
     if (partitions == 0 && t->lookup == LOOKUP_CREATED)
         partitions = err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the new topic is not ready");
 
@@ -360,8 +368,10 @@ visit_target(struct link *link, const char *name, int32_t partitions, const stru
     if (partitions < 0)
         topic_fail_write(t);
 
-    /* A batch for a partition without a leader would stall its channel until the timeout, so
-     * delay it. That is reported only if the partition has records to send. */
+    /* A batch for a partition without a leader would stall its channel until the timeout, so delay
+     * it. That is reported only if the partition has records to send. A batch that is on its way
+     * gets its own result. The target may have fewer partitions than the source, so the index
+     * wraps, as it does for a batch. */
     for (int32_t i = 0; partitions > 0 && i < t->capacity; i++) {
         struct partition *p = t->partitions[i];
         if (!p || p->batch.channel)
@@ -428,7 +438,8 @@ void
 topics_prepare_targets(struct link *link)
 {
     /* Only a record that waits causes a lookup. If targets were created in advance, two links with
-     * prefixes would create topics for each other for ever. */
+     * prefixes would create topics for each other for ever. The lookup is due if the partition has
+     * failed or had no leader, or if the target's partition count is unknown (0). */
     int64_t now_ms = clock_mono_ms();
     bool is_needed = false;
     for (struct partition *p = link->partitions; p; p = p->next)

@@ -271,6 +271,7 @@ verifier_serve(struct link *link)
         return open_verifier(link);
 
     remote_poll(link, &v->committed);
+    /* The second consumer is opened only when a query needs it. */
     if (v->uncommitted.client)
         remote_poll(link, &v->uncommitted);
 
@@ -284,6 +285,7 @@ verifier_serve(struct link *link)
 
     bool is_done = true;
     for (struct query *q = v->queries; q < v->queries + v->count; q++) {
+        /* A query that has ended has no `topic`. */
         rd_kafka_message_t *m = q->topic ? rd_kafka_consume(q->topic, q->index, 0) : NULL;
         if (m) {
             if (link->is_inbound)
@@ -292,6 +294,9 @@ verifier_serve(struct link *link)
                 handle_message(link, q, m);
             rd_kafka_message_destroy(m);
         } else if (q->topic && now_ms - v->progress_ms >= 3 * remote_response_ms(link)) {
+            /* A read that cannot proceed returns no message, so only a timeout ends it. The limit
+             * allows for several responses, since a new consumer must connect and find the leader
+             * before it can fetch. */
             err_set(BUS_ERR_TIMED_OUT, "the partition has no leader, or an open transaction");
             fail_query(link, q);
         }

@@ -294,9 +294,12 @@ run_round(struct source *s)
     (void)cutoff_save(&s->cutoff, s->task.bus);
 
     /* If the commit fails, keep the consumer, and try again in the next round. A new consumer would
-     * start at the old offsets, and on a full disk would repeat the same commands for ever. */
+     * start at the old offsets, and on a full disk would repeat the same commands for ever. A
+     * member without partitions has nothing to commit. */
     if (s->needs_commit && s->partitions > 0) {
         s->needs_commit = bus_commit_sync(s->consumer, COMMIT_TIMEOUT_MS) < 0;
+        /* A failed read has reported its own problem, which neither this notice nor the one below
+         * must replace. */
         if (s->needs_commit && result == READ_DONE)
             report_set(&s->task.all->report, &s->notice, NOTICE_PROBLEM,
                 "cannot commit for group %s, so commands may be repeated: %s", s->group,

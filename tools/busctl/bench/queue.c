@@ -240,6 +240,8 @@ run_worker(struct bench_worker *worker)
     c.worker = worker;
     c.self = worker->context;
     const struct bench_producer_options producer = {.topic = c.self->topic.name, .acks = "1"};
+    /* The latency is measured between two workers, of which the first only sends. If it joined the
+     * group, it could be given jobs too. */
     bool only_sends = c.self->phase == LATENCY && worker->index == 0;
 
     int rc = bench_client_open(&c.client, worker, &producer, NULL);

@@ -122,9 +122,12 @@ fetch_disk_bytes(const struct ctl *ctl, int64_t *usable_bytes)
 static const char *
 find_obstacle(const struct bench *bench, const struct suite_case *c, int64_t disk_bytes)
 {
+    /* Both sides of this case spin, so on one CPU it would measure the scheduler. */
     if (c->kind == CACHE_LINE && !bench_may_spin(bench, 2))
         return "it needs two CPUs";
 
+    /* A round trip has a topic for each direction, and the two share the memory. A batch cannot
+     * span segments, so a segment must hold at least one record. */
     int64_t topics = c->kind == ROUND_TRIP ? 2 : 1;
     if (c->in_memory) {
         bool fits =
@@ -133,7 +136,8 @@ find_obstacle(const struct bench *bench, const struct suite_case *c, int64_t dis
         return fits ? NULL : "it needs more memory: enlarge /dev/shm or --memory";
     }
 
-    /* Cases with a size of 0 write no records. */
+    /* Cases with a size of 0 write no records. If the free space is unknown (-1), the case is
+     * tried. */
     int64_t needed =
         DISK_BYTES + (c->kind == PARTITIONS ? bench->partitions * PARTITION_DISK_BYTES : 0);
     if (c->size > 0 && disk_bytes >= 0 && disk_bytes / 2 < needed)

@@ -97,6 +97,8 @@ run_restore(struct ctl *ctl, struct opts *opts)
     if (bytes >= 0 && found.corrupt_files > 0)
         ctl_note(ctl, "all intact records are restored; consumers must seek past any others");
 
+    /* A negative `bytes` is an error, which print() reports. The hint is for a person, not for a
+     * script that reads JSON. */
     if (bytes >= 0 && !verifies && !ctl->json)
         ctl_note(ctl, "start the new bus with: busd --data %s", words[1]);
     code = print(&found, verifies ? "verified" : "data_directory", words[count - 1], bytes);

@@ -104,6 +104,8 @@ run(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK)
         return code;
 
+    /* `replaced` is -1 without --replace. --force concerns only the removal of the replaced
+     * broker. */
     if (replaced >= 0 && uses > 1)
         return ctl_usage(ctl, "only one broker can replace another: omit --uses");
     if (replaced < 0 && flags != 0)

@@ -245,6 +245,8 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
     if (reset->execute)
         code = commit(ctl, reset);
     put_moves(ctl, reset, reset->execute);
+    /* A dry run is the default. A user who has not requested one could take the table for a
+     * change. */
     if (!reset->execute && !reset->dry_run) {
         out_flush(ctl->out);
         ctl_note(ctl, "dry run; nothing was changed (use --execute to apply)");

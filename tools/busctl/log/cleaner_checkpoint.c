@@ -71,6 +71,7 @@ cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
     skip_blanks(&at);
     if (good && !*at)
         return 0;
+    /* An invalid file does not say how far the log was compacted, so any gap may be valid. */
     *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
     return err_set(BUS_ERR_INVALID_FORMAT, "not a valid %s file", file_name);
 }

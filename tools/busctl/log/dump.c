@@ -162,6 +162,8 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
     if (segment_file_open(&file, entry->path) < 0)
         return ctl_fail(ctl, "%s", bus_error());
 
+    /* The base is -1 if it is unknown. `position` becomes negative if no valid batch follows
+     * corrupt bytes. */
     int64_t position = 0, offset = entry->base < 0 ? 0 : entry->base;
     int code = CTL_OK;
     while (code == CTL_OK && position >= 0 && !reached_limit(dump)) {
@@ -183,6 +185,8 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
         }
 
         offset = batch_next_offset(&header);
+        /* `offset` is now the end of the batch, so the batch that contains `from` is printed
+         * too. */
         if (offset > dump->from && dump->records)
             code = print_records(ctl, dump, &file, bytes, &header);
         else if (offset > dump->from)

@@ -147,12 +147,13 @@ get_bytes(
     struct segment_file *file, int64_t position, size_t want, const uint8_t **bytes, size_t *avail)
 {
     int64_t end = file->window_at + (int64_t)file->window.length;
+    /* This is negative if the position is past the end of the file. */
     int64_t left = file->size - position;
     if (left < (int64_t)want)
         want = left > 0 ? (size_t)left : 0;
 
-    /* Read only if the window lacks these bytes. Then fill all of it, so that the following batches
-     * need no system call. */
+    /* Read only if the window is empty or lacks these bytes. Then fill all of it, so that the
+     * following batches need no system call. */
     if (position < file->window_at || position + (int64_t)want > end || file->window.length == 0) {
         size_t size = want > WINDOW_BYTES ? want : WINDOW_BYTES;
         if ((int64_t)size > left)
@@ -164,6 +165,7 @@ get_bytes(
 
     size_t skip = (size_t)(position - file->window_at);
     *bytes = file->window.data + skip;
+    /* The window is shorter than requested if the file has shrunk since it was opened. */
     *avail = file->window.length > skip ? file->window.length - skip : 0;
     return 0;
 }

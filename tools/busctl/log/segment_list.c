@@ -163,6 +163,8 @@ scan_path(struct segment_list *list, const char *path, int depth)
         return depth == 0 || is_segment_name(path) ? add_file(list, path, &status, depth > 0) : 0;
 
     list->from_scan = true;
+    /* A data directory has no segments below this depth. The limit also ends a loop of symbolic
+     * links. */
     if (depth > DEPTH_MAX)
         return 0;
     struct dirent **entries;

@@ -193,6 +193,8 @@ skip_corruption(struct segment_check *check, const char *problem)
 {
     int64_t next = segment_file_resync(
         check->file, check->position + 1, check->offset < 0 ? 0 : check->offset);
+    /* After earlier corruption, the expected offset may be unknown (-1), so a mismatch would prove
+     * nothing. */
     if (next < 0 && check->entry->next < 0 && check->intact) {
         uint8_t first[8] = {0};
         ssize_t got = pread(check->file->fd, first, sizeof first, (off_t)check->position);

@@ -80,7 +80,9 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
         }
 
         /* A directory is complete. Its index of aborted transactions covers all its segments, so it
-         * can be checked only if they were all listed and are all intact. */
+         * can be checked only if they were all listed and are all intact. `i` equals `first` while
+         * the first file of a directory is retried, and `from_scan` is false if the user has named
+         * a single file. */
         if (listed && i > first &&
             (i == list.count || !segment_list_is_same_dir(&list, first, i))) {
             if (list.from_scan && verify->corruptions == corruptions)

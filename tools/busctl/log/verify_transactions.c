@@ -172,7 +172,8 @@ verify_transactions(
 {
     struct txn_check check = {0};
 
-    /* A file without a base offset, such as an empty spare segment, has no place in the log. */
+    /* A file without a base offset, such as an empty spare segment, has no place in the log. The
+     * last file stays in any case, since its path locates the index. */
     while (first + 1 < end && list->files[first].base < 0)
         first++;
 

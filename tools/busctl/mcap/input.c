@@ -159,6 +159,7 @@ mcap_input_read_chunk(
         return rc;
     if (records->length != header->size)
         return mcap_input_corrupt(input, "the chunk is smaller than its header says");
+    /* In MCAP, a CRC of 0 means that the writer has computed none. */
     if (header->crc != 0 && header->crc != mcap_crc(0, slice_of_buf(records)))
         return mcap_input_corrupt(input, "CRC mismatch in a chunk");
     return 0;

@@ -102,6 +102,7 @@ static const uint8_t *
 skip_number(const uint8_t *start, const uint8_t *end)
 {
     start += is_at(start, end, '-');
+    /* JSON allows no leading zeros, so a 0 is the whole integer part. */
     const uint8_t *at = is_at(start, end, '0') ? start + 1 : skip_digits(start, end);
     const uint8_t *exponent = NULL;
 

@@ -525,6 +525,8 @@ read_in_file_order(struct mcap_reader *reader, struct mcap_item *item)
             rc = mcap_input_read(input, &body);
             rc = rc < 0 ? rc : parse_message(reader, body, item);
         } else if (input->opcode == MCAP_ATTACHMENT && reader->status.origin == MCAP_ORIGIN_OWN) {
+            /* Our files store their extras as attachments. Those of other programs are skipped,
+             * like any other kind of record. */
             rc = mcap_input_read_extras(input, &reader->link, &reader->extras);
             item->data = slice_of_buf(&reader->extras);
             rc = rc > 0 ? MCAP_GOT_EXTRAS : rc;

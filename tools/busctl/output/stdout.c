@@ -175,6 +175,8 @@ write_records(void)
     while (output.written < end && output.error == 0) {
         const uint8_t *bytes = output.buffer.data + (output.written - output.buffer_start);
         ssize_t n = write(STDOUT_FILENO, bytes, (size_t)(end - output.written));
+        /* The inherited descriptor may be non-blocking, so wait and finish the record. A result of
+         * 0 sets no errno, and retrying it could loop for ever. */
         if (n > 0)
             output.written += (uint64_t)n;
         else if (n < 0 && (errno == EAGAIN || errno == EINTR))

@@ -92,6 +92,7 @@ delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool c
         return group_fail(ctl, bus, rc, queue->name, "delete the queue");
     int code = ctl_done(ctl, "queue", queue->name, "deleted");
 
+    /* A topic that no longer exists needs neither an error nor a report. */
     for (size_t i = 0; code == CTL_OK && i < count; i++)
         if ((rc = bus_topic_delete(bus, topics[i])) != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             code = rc < 0 ? ctl_fail_bus(ctl, rc, topics[i])

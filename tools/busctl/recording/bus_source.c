@@ -254,6 +254,7 @@ handle_error(struct bus_source *source, struct partition *partition, int rc)
         return 0;
     }
 
+    /* A wrong offset on the command line is an error in any mode, and not a gap to skip. */
     if (source->mode == READ_ALL_OR_FAIL || is_at_users_offset(source, ahead))
         return rc;
 
@@ -390,6 +391,8 @@ report_deleted_start(struct bus_source *source, const char *topic, int32_t parti
     struct bus_partition_state state;
     int64_t oldest, oldest_ms;
 
+    /* The beginning and the end are relative to what the log has now. A log that starts at 0 has
+     * deleted nothing. This is only a notice, so a failed query omits it. */
     if (from->kind == START_BEGINNING || from->kind == START_END)
         return false;
     if (bus_partition_state_fetch(source->bus, topic, partition, &state) < 0 ||
@@ -397,7 +400,8 @@ report_deleted_start(struct bus_source *source, const char *topic, int32_t parti
         bus_offset_find(source->bus, topic, partition, 0, &oldest, &oldest_ms) < 0)
         return false;
 
-    /* Some records were deleted, but the range may start after them. */
+    /* Some records were deleted, but the range may start after them. `oldest` is -1 if no record is
+     * left. For START_TAIL, the value is the number of records before the end. */
     if (from->kind == START_TIME && oldest >= 0 && oldest_ms <= from->value)
         return false;
     if (from->kind == START_OFFSET && state.log_start_offset <= from->value)
@@ -556,7 +560,8 @@ begin_round(struct bus_source *source)
     source->round = interrupted() ? LAST_ROUND : LATER_ROUND;
 
     /* While busd is unreachable, a request would block and delay the notice to the user, so check
-     * the connection first. The last round does wait for busd. */
+     * the connection first. The last round does wait for busd. It also lists the topics even if
+     * that is not due, or it would miss one that was just created. */
     int rc = 0;
     if (source->round != LAST_ROUND && !bus_connected(source->bus))
         rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "busd cannot be reached");
@@ -565,7 +570,8 @@ begin_round(struct bus_source *source)
     if (rc == 0)
         rc = schedule_grown_partitions(source);
 
-    /* The next round retries after a temporary error, but the last round has no successor. */
+    /* The next round retries after a temporary error, but the last round has no successor. An
+     * outage gets only one notice. */
     if (rc < 0 && (source->round == LAST_ROUND || !bus_err_retriable(rc)))
         return rc;
     if (rc < 0 && !source->is_disconnected)
@@ -591,7 +597,8 @@ read_record(struct source *base, struct source_record *record)
     if (rc == SOURCE_END && source->mode == READ_AND_FOLLOW && source->round != LAST_ROUND)
         return begin_round(source);
 
-    /* At the final end, account for what could not be read. */
+    /* At the final end, account for what could not be read. With --uncommitted, open transactions
+     * hide nothing. Without a connection, the queries for that notice would only delay the exit. */
     if (rc == SOURCE_END && !source->selection->is_uncommitted && bus_connected(source->bus))
         report_open_transactions(source);
     for (size_t i = 0; rc == SOURCE_END && i < source->count; i++)
@@ -603,7 +610,8 @@ read_record(struct source *base, struct source_record *record)
     struct topic *topic = source->current->topic;
     if (!topic->has_records && source->round != FIRST_ROUND) {
         /* A replay stores the definition after it creates the topic, but before it sends the first
-         * record. So a topic's first record is the time to read its definition. */
+         * record. So a topic's first record is the time to read its definition. The topics of the
+         * first round were defined when the source was opened. */
         update_definitions(source);
         define_topic(source, topic);
     }

@@ -88,6 +88,7 @@ parse(struct opts *opts, struct exporter *exporter)
         else if (key == OPT_PER_KEY)
             exporter->channels.is_per_key = true;
         else if (key == OPT_ENCODING)
+            /* NULL is the default, with which each value is checked for being JSON. */
             exporter->channels.encoding = strcmp(opts->value, "json") == 0 ? NULL : opts->value;
         else
             selection_parse_option(&exporter->selection, opts, key);
@@ -96,6 +97,8 @@ parse(struct opts *opts, struct exporter *exporter)
     int code = opts_expect(opts, 1, -1, "topic name");
     if (code != CTL_OK)
         return code;
+    /* By convention, "-" is standard output. The writer can only create a file, and would give it
+     * that name. */
     if (!exporter->path || strcmp(exporter->path, "-") == 0)
         return ctl_usage(opts->ctl, "missing -O FILE: specify the file to create");
 

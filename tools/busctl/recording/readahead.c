@@ -123,7 +123,9 @@ copy_record(void *context, const struct bus_record *record)
         .has_key = record->key != NULL,
         .has_value = record->value != NULL};
 
-    /* Once one record does not fit, all later ones become stubs too, to keep the order. */
+    /* Once one record does not fit, all later ones become stubs too, to keep the order. Space is
+     * kept for the stubs. A record that is due must be copied whatever its size, or the partition
+     * would never advance. */
     bool fits =
         entries->length + entry_bytes(&entry) + STUB_COUNT * sizeof entry <= fill->max_bytes;
     if (fill->stubs > 0 || !(fits || fill->needs_first)) {
@@ -134,13 +136,16 @@ copy_record(void *context, const struct bus_record *record)
     fill->needs_first = false;
 
     int rc = put_entry(entries, entry, record);
+    /* With a spool, each entry moves to that file, so the buffer holds only one at a time. */
     if (rc == 0 && fill->spool) {
         if (fwrite(entries->data, entries->length, 1, fill->spool) != 1)
             rc = err_sys(errno, "cannot write a temporary file");
         buf_clear(entries);
     }
 
-    /* The scan continues past the stubs, but the next fill must start at the first of them. */
+    /* The scan continues past the stubs, but the next fill must start at the first of them. The
+     * same applies to a record that could not be stored. `resume_offset` is negative until either
+     * happens, and the result 1 ends the scan. */
     if ((rc < 0 || entry.is_stub) && fill->resume_offset < 0)
         fill->resume_offset = record->offset;
     return rc < 0 ? rc : fill->stubs == STUB_COUNT;

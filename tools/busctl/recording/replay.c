@@ -382,10 +382,12 @@ replay_source(struct ctl *ctl, struct replay *replay)
     pace_init(&replay->pace, replay->speed);
 
     int status = send_records(replay);
+    /* The error has been printed. A summary is needed only if some records were sent before it. */
     if (status < 0 && replay->totals.records == 0)
         return CTL_FAILED;
 
-    /* The summary counts the records that are known to be stored, not those that were sent. */
+    /* The summary counts the records that are known to be stored, not those that were sent. A dry
+     * run has no producer. */
     int code = status < 0 ? CTL_FAILED : CTL_OK;
     if (replay->targets.producer) {
         int rc = bus_flush(replay->targets.producer, -1);
@@ -402,6 +404,8 @@ replay_source(struct ctl *ctl, struct replay *replay)
     else if (code == CTL_OK && records == 0)
         ctl_note(ctl, "there are no records in this range: nothing to replay");
 
+    /* An interrupted replay prints the offsets at which to resume. A file cannot be read from an
+     * offset, so it gets none. */
     put_summary(ctl->out, replay, code == CTL_OK && !replay->is_dry_run,
         was_interrupted && !reads_files(replay));
     return code;

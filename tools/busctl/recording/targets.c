@@ -312,6 +312,7 @@ open_target(struct targets *targets, struct target *target)
 {
     const struct source_topic *topic = target->topic;
     int rc = 0;
+    /* A count of 0 means that the target does not exist. */
     if (target->partitions == 0) {
         rc = targets->is_from_bus ? create_like_topic(targets->bus, target)
                                   : create_for_file(targets, target);
@@ -323,10 +324,13 @@ open_target(struct targets *targets, struct target *target)
         rc = bus_topic_add_partitions(targets->bus, target->name, topic->needed_partitions);
     }
 
+    /* Only a replay that may create topics may change their settings, and a target that it has
+     * created has the needed limit already. */
     if (rc == 0 && targets->creates && !target->was_created)
         raise_message_limit(targets, target);
     if (rc == 0)
         rc = keep_definition(targets, target);
+    /* The handle exists if the target is opened again for a new version of its source. */
     if (rc == 0 && !target->handle)
         rc = bus_producer_topic(targets->producer, target->name, &target->handle);
     return rc;

@@ -156,12 +156,15 @@ parse_topics(struct opts *opts, struct consume *consume)
 {
     int code = opts_expect(opts, 1, -1, consume->group ? "topic names" : "topic name");
     bool waits = strcmp(bus_config_get(consume->config, missing_name), "true") == 0;
+    /* -w makes each name a pattern, and -p needs the partitions of a topic that exists. A group
+     * waits for missing topics without -w. */
     if (code == CTL_OK && waits && (consume->group || consume->partitions))
         return ctl_usage(opts->ctl, "-w cannot be used with -G or -p");
 
     for (char **name = opts_arguments(opts); code == CTL_OK && *name; name++)
         if (topic_check_name_or_pattern(*name) < 0)
             code = ctl_fail(opts->ctl, "%s", bus_error());
+    /* For a group, the coordinator matches the patterns. */
     if (code != CTL_OK || consume->group)
         return code;
 
@@ -193,10 +196,12 @@ parse(struct opts *opts, struct consume *consume)
     consume->format.for_terminal = isatty(STDOUT_FILENO);
 
     consume->is_latest = strcmp(bus_config_get(consume->config, "consume.mode"), "latest") == 0;
+    /* -l implies -o last, except in a group, which starts at its committed offsets. */
     if (consume->is_latest && !consume->has_start && !consume->group)
         consume->start_text = "last";
     if (range_parse(consume->start_text, clock_wall_ms(), &consume->spec) < 0)
         return ctl_usage(opts->ctl, "-o: %s", bus_error());
+    /* -l skips to the newest record, which may be past the end of a range. */
     if (consume->is_latest && (consume->spec.has_end || (consume->group && consume->exit_at_end)))
         return ctl_usage(opts->ctl, "-l cannot be used with a range, or with both -G and -e");
     consume->spec.isolation_level = bus_config_get(consume->config, "isolation.level");
@@ -221,15 +226,19 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
     struct consume_range *range = topic ? consume_ranges_find(topic, records[0].partition) : NULL;
 
     for (int i = 0; i < count && consume->count != 0; i++) {
-        /* Ignore records that were appended after the command started. */
+        /* Ignore records that were appended after the command started. With -l, such a record has
+         * superseded the earlier ones, so ignoring it would print nothing. */
         if (range && records[i].offset >= range->end && !consume->is_latest)
             break;
+        /* Timestamps need not increase, so the offsets of a range may include records of other
+         * times. */
         if (consume->spec.has_end && !range_has_time(&consume->spec, records[i].timestamp_ms))
             continue;
 
         if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK ||
             !stdout_wait(STDOUT_HAS_ROOM, -1))
             return CTL_FAILED;
+        /* A negative count means no limit. */
         consume->count -= consume->count > 0;
     }
     return CTL_OK;
@@ -300,7 +309,8 @@ consume_loop(struct ctl *ctl, struct consume *consume)
     const struct consume_topics *topics = &consume->topics;
 
     /* A partition whose latest value was deleted would count as finished at once. Only a poll
-     * reports that deletion, so poll at least once when reading the last records. */
+     * reports that deletion, so poll at least once when reading the last records. A range with an
+     * end does not request the latest value. */
     bool must_poll =
         consume->is_latest || (consume->spec.from.kind == START_TAIL && !consume->spec.has_end);
     bool finished = !must_poll && is_finished(consume, NULL);
@@ -315,6 +325,7 @@ consume_loop(struct ctl *ctl, struct consume *consume)
              * markers, or with batches that compaction has emptied. */
             if (is_finished(consume, NULL))
                 return CTL_OK;
+            /* Reaching the end without a record does not end a poll, so -e waits only briefly. */
             got =
                 poll_topics(consume, records, consume->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS);
         }
@@ -323,6 +334,7 @@ consume_loop(struct ctl *ctl, struct consume *consume)
             return ctl_fail_bus(ctl, got, topics->count == 1 ? topics->items[0].topic : NULL);
         if (got > 0 && print_records(ctl, consume, records, got) != CTL_OK)
             return CTL_FAILED;
+        /* Without records, no write fails to reveal that the reader of the output has exited. */
         finished =
             is_finished(consume, got > 0 ? records : NULL) || (got == 0 && stdout_is_closed());
     }

@@ -264,7 +264,8 @@ await_reader(struct group_consumer *g, enum stdout_goal goal)
                 g->request->group, STALL_MINUTES);
         }
 
-        /* A slow reader can keep this loop busy for long, so commit what it has taken so far. */
+        /* A slow reader can keep this loop busy for long, so commit what it has taken so far.
+         * Without a connection, a commit would wait for busd, and stop the output meanwhile. */
         if (clock_mono_ms() < g->commit_ms || !has_delivered(g) || !bus_connected(g->bus))
             continue;
         g->needs_commit = true;
@@ -431,12 +432,16 @@ consume_loop(struct group_consumer *g)
         /* Poll without waiting first, so that the output is flushed only before a wait. */
         code = poll_and_print(g, 0, &got);
         if (code == CTL_OK && got == 0 && !is_finished(g)) {
+            /* Without records, no write fails to reveal that the reader of the output has
+             * exited. */
             if (stdout_is_closed() || await_reader(g, STDOUT_WRITTEN) != CTL_OK)
                 return CTL_FAILED;
+            /* A poll may pass the last markers without returning, so -e waits only briefly. */
             code = poll_and_print(g, g->request->exit_at_end ? CONSUME_END_WAIT_MS : WAIT_MS, &got);
         }
 
-        /* Each commit waits for stable storage, so skip it when nothing has changed. */
+        /* Each commit waits for stable storage, so skip it when nothing has changed. Without a
+         * connection, it would block the loop until busd returns. */
         if (code == CTL_OK && clock_mono_ms() >= g->commit_ms && bus_connected(g->bus)) {
             g->needs_commit |= has_moved(g) || has_delivered(g);
             code = g->needs_commit ? commit(g, false) : CTL_OK;

@@ -61,6 +61,8 @@ add_styled_token(struct format *format, size_t *used, const char *at, size_t *le
     struct format_part part = {.token = at[2 + size] ? at[3 + size] : '\0', .from = *used};
     bool is_bytes = part.token == 'k' || part.token == 's' || part.token == 'h';
     *length = size + 4;
+    /* A style of a timestamp without any % would print only itself, so it is taken for a
+     * mistake. */
     if (is_bytes && strcmp(style, "hex") == 0)
         part.style = FORMAT_HEX;
     else if (is_bytes && strcmp(style, "base64") == 0)

@@ -146,6 +146,8 @@ parse(struct opts *opts, struct produce *produce)
     if (code != CTL_OK)
         return code;
 
+    /* With -J, each line gives its own key and value, including null ones. With -w, the whole file
+     * is one value, so there is nothing to split. */
     bool splits = produce->key_delimiter || produce->has_separator;
     if (produce->is_json && (splits || produce->key || produce->is_whole || produce->empty_is_null))
         return ctl_usage(opts->ctl, "-J cannot be used with -k, --key, -w, -D or -Z");
@@ -232,6 +234,8 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
         produce->bytes = 0;
         code = produce_file(ctl, produce, fd);
         progress_clear(&produce->progress);
+        /* A signal is the normal way to end a stream. Only a regular file has a known size, which
+         * shows that a part of it was not sent. */
         if (code == CTL_OK && interrupted() && S_ISREG(status.st_mode) &&
             produce->bytes < status.st_size)
             code = ctl_fail(ctl, "interrupted: %s was sent only up to byte %lld", path,

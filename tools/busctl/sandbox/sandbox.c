@@ -78,6 +78,8 @@ parse(struct ctl *ctl, struct opts *opts, struct sandbox *sandbox)
     if (code != CTL_OK)
         return code;
 
+    /* --restart creates no sandbox. It acts on a running one, which keeps its settings and which
+     * --socket may name. */
     if (sandbox->restarts && (sandbox->holds || sandbox->settings.count > 0))
         return ctl_usage(ctl, "--restart cannot be combined with --hold or -c");
     if (!sandbox->restarts && ctl->socket)

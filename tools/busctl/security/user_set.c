@@ -123,6 +123,8 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
         return code;
 
     const char *user = opts_arguments(opts)[0];
+    /* busd has one request for both commands. Without this check, `add` could replace a password,
+     * and a misspelled name in `passwd` would create a user. */
     code = check_user_exists(ctl, ctl->bus, user, &exists);
     if (code == CTL_OK && exists && is_new)
         code = ctl_fail(ctl, "user %s already exists: use '%s user passwd' to change the password",

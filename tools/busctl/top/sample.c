@@ -61,6 +61,7 @@ find_offsets(struct bus *bus, struct top_sample *sample, bool ends)
     for (size_t i = 0; i < snapshot->topic_count && rc == 0; i++) {
         const struct top_topic *topic = &snapshot->topics[i];
         for (size_t j = 0; j < topic->partitions; j++) {
+            /* A query to a leader that is down would be retried, and delay the whole sample. */
             if (bus_topics_replicas(sample->topics, i, (int32_t)j, &partition) < 0 ||
                 !replicas_leader_is_up(sample->cluster, &partition))
                 continue;

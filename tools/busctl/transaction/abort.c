@@ -103,6 +103,8 @@ run(struct ctl *ctl, struct opts *opts)
             return CTL_USAGE;
     }
 
+    /* The command has two forms: a transactional id as its argument, or a topic and a producer id,
+     * which is -1 if it was not given. Only the second has a check that --force overrides. */
     if ((topic != NULL) != (producer_id >= 0))
         return ctl_usage(ctl, "--topic and --producer-id must be used together");
     if (is_forced && !topic)
