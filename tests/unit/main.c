@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The unit test runner: selects suites, runs them with CUnit, and prints one line per case.
  */
+#include "record/codec.h"
 #include "unit/unit.h"
 
 #include <CUnit/TestRun.h>
@@ -18,6 +19,8 @@ static const struct {
 #include UNIT_SUITES
 #undef X
 };
+
+static const char *skip_reason; /* of the running case, or NULL */
 
 static void
 die(const char *what)
@@ -37,11 +40,30 @@ unit_register(const char *suite, const struct unit_case *cases)
             die(cases->name);
 }
 
+bool
+unit_require(bool condition, const char *reason)
+{
+    if (!condition)
+        skip_reason = reason;
+    return condition;
+}
+
+bool
+unit_require_codec(int codec)
+{
+    return unit_require(codec_available(codec), "this build lacks a compression codec");
+}
+
 /* Prints one line per case, in the format that tests/lib/driver.sh counts. */
 static void
 report_case(const CU_pTest test, const CU_pSuite suite, const CU_pFailureRecord failure)
 {
-    printf("%s - %s: %s\n", failure ? "not ok" : "ok", suite->pName, test->pName);
+    printf("%s - %s: %s", failure ? "not ok" : "ok", suite->pName, test->pName);
+    if (skip_reason && !failure)
+        printf(" # SKIP %s", skip_reason);
+    putchar('\n');
+    skip_reason = NULL;
+
     for (CU_pFailureRecord at = failure; at; at = at->pNext)
         printf("#   %s:%u: %s\n", at->strFileName, at->uiLineNumber, at->strCondition);
     fflush(stdout);

@@ -13,6 +13,7 @@
 #define UNIT_UNIT_H
 
 #include <CUnit/CUnit.h>
+#include <stdbool.h>
 
 /* Another program with the same main() names its own list. */
 #ifndef UNIT_SUITES
@@ -29,6 +30,16 @@ struct unit_case {
  * with an entry whose name is NULL. Exits if CUnit reports an error. Thread: main.
  */
 void unit_register(const char *suite, const struct unit_case *cases);
+
+/**
+ * Returns `condition`. If it is false, the running case is reported as skipped, unless it fails.
+ * `reason` must outlive the case; tests/lib/expected_skips lists those that CI accepts.
+ * Thread: main.
+ */
+bool unit_require(bool condition, const char *reason);
+
+/** Like unit_require(), for a codec that the build may lack. */
+bool unit_require_codec(int codec);
 
 /** Registers a module's suite. There is one such function for each line of suites.def. */
 #define X(module) void register_##module(void);

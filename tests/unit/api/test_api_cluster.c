@@ -132,13 +132,22 @@ test_assignments(void)
     CU_ASSERT_EQUAL(find("t")->partitions[0].leader, THIRD);
     CU_ASSERT_EQUAL(find("t")->partitions[0].replicas[1], SECOND);
 
-    /* No broker, one broker twice, an unknown broker, and too many brokers. */
-    int32_t wrong[CLUSTER_REPLICAS_MAX + 1] = {HERE, HERE, THIRD + 1};
+    /* No broker, one broker twice, and an unknown broker. */
+    int32_t wrong[] = {HERE, HERE, THIRD + 1};
     CU_ASSERT_EQUAL(create_on("u", wrong, 0), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     CU_ASSERT_EQUAL(create_on("u", wrong, 2), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     CU_ASSERT_EQUAL(create_on("u", wrong + 1, 2), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+
+    /* All these brokers exist, so only their number is wrong. */
+    int32_t many[CLUSTER_REPLICAS_MAX + 1];
+    for (int32_t i = 0; i <= CLUSTER_REPLICAS_MAX; i++) {
+        many[i] = HERE + i;
+        if (many[i] > THIRD)
+            propose((struct metadata_record){.type = METADATA_NODE_REGISTER, .node = many[i]});
+    }
     CU_ASSERT_EQUAL(
-        create_on("u", wrong, CLUSTER_REPLICAS_MAX + 1), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+        create_on("u", many, CLUSTER_REPLICAS_MAX + 1), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+    CU_ASSERT_EQUAL(create_on("widest", many + 1, CLUSTER_REPLICAS_MAX), 0);
 
     /* A new partition needs one broker that runs. */
     CU_ASSERT_EQUAL(create_on("single", (int32_t[]){HERE}, 1), 0);

@@ -126,7 +126,7 @@ test_crc_computed_once(void)
     (void)log_manager_maintain(f.manager, true);
 
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
 
         struct fetch_args a = from(0);
@@ -868,8 +868,10 @@ test_deletion_wakes_waiters(void)
     api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
 
+    /* Neither the append to partition 0 nor a timeout may be what ends this fetch. */
     struct fetch_args a = from(0);
-    a.wait_ms = 5000;
+    a.partition = 1;
+    a.wait_ms = 600000;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
 
     struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
@@ -883,6 +885,7 @@ test_deletion_wakes_waiters(void)
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_await(&f, 0);
+    CU_ASSERT_EQUAL(partition_result(0)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     api_fixture_await(&f, 1);
     tear_down();
 }

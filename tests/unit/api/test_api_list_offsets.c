@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ListOffsets, OffsetForLeaderEpoch, DeleteRecords, ResolveAppends.
  */
+#include "api/data/isolation.h"
 #include "api/request/request.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
@@ -131,14 +132,15 @@ static void
 test_durable_end(void)
 {
     set_up(NULL);
-    struct query q = {"t", 0, -1, -1, 2};
+    struct query q = {"t", 0, -1, -1, ISOLATION_READ_COMMITTED};
+    CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
+
+    q.isolation = ISOLATION_READ_DURABLE;
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 0);
 
     CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
 
-    q.isolation = 1;
-    CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
     q.isolation = 3;
     CU_ASSERT_EQUAL(list(0, 5, &q)->error_code, BUS_ERR_INVALID_REQUEST);
     tear_down();

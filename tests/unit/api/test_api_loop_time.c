@@ -148,7 +148,7 @@ test_lookup_in_large_batch(void)
     int64_t end_offset = 0;
     set_up(api_fixture_init_threads, NULL);
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
 
         int64_t ts = 1000 + 10 * codec;

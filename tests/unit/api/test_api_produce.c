@@ -95,7 +95,7 @@ test_codecs(void)
 {
     set_up(NULL);
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
         CU_ASSERT_EQUAL(
             api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 300, 1, codec), NULL), 0);

@@ -597,13 +597,16 @@ test_grow_rejects(void)
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_PARTITIONS);
 
     topic.name = "nope";
+    topic.count = 4;
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
 
     int32_t there = API_FIXTURE_NODE + 1;
     struct create_partitions_request_topic_assignment entry = {&there, 1};
     topic = (struct create_partitions_request_topic){"t", 4, &entry, 1};
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
-    topic.count = 5;
+    int32_t here = API_FIXTURE_NODE;
+    entry.broker_ids = &here;
+    topic.count = 5; /* two new partitions, but one assignment */
     CU_ASSERT_EQUAL(grow(0, 3, &topic, false)->error_code, BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
 
     struct create_partitions_request_topic two[] = {

@@ -241,7 +241,7 @@ test_codecs(void)
 {
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         struct cleaner_fixture fixture;
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
 
         cleaner_fixture_init(&fixture, 5);

@@ -152,7 +152,10 @@ static const struct {
 static void
 test_layout(void)
 {
-    for (size_t i = 0; sizeof(void *) == 8 && i < sizeof layout / sizeof layout[0]; i++) {
+    if (!unit_require(sizeof(void *) == 8, "the layout is pinned only for 64-bit systems"))
+        return;
+
+    for (size_t i = 0; i < sizeof layout / sizeof layout[0]; i++) {
         if (layout[i].actual != layout[i].expected)
             printf("# %s: %zu, not %zu\n", layout[i].name, layout[i].actual, layout[i].expected);
         CU_ASSERT_EQUAL(layout[i].actual, layout[i].expected);

@@ -433,20 +433,6 @@ test_pipelined(void)
     tear_down();
 }
 
-static void
-test_close_with_calls(void)
-{
-    set_up();
-    fake.hook = silent;
-    struct completions done = {0};
-    struct pending_call call = {&done, 0};
-    struct daemon_status_request request = {0};
-    CU_ASSERT_EQUAL(conn_start(conn, API_DAEMON_STATUS, &request, on_done, &call, NULL), 0);
-
-    tear_down();
-    CU_ASSERT_EQUAL(done.count, 0);
-}
-
 struct receipt {
     _Atomic uint32_t is_done;
     int rc;
@@ -461,6 +447,19 @@ on_receipt(void *context, int rc, struct conn_response *response)
     receipt->rc = rc;
     receipt->thread = pthread_self();
     wait_word_wake(&receipt->is_done);
+}
+
+static void
+test_close_with_calls(void)
+{
+    set_up();
+    fake.hook = silent;
+    struct receipt receipt = {0};
+    struct daemon_status_request request = {0};
+    CU_ASSERT_EQUAL(conn_start(conn, API_DAEMON_STATUS, &request, on_receipt, &receipt, NULL), 0);
+
+    tear_down();
+    CU_ASSERT_EQUAL(receipt.rc, -BUS_ERR_DAEMON_UNAVAILABLE);
 }
 
 static void

@@ -122,9 +122,14 @@ static void
 test_backoff(void)
 {
     set_up(true, reject_retriably,
-        SETTINGS("retry.backoff.ms", "60000", "delivery.timeout.ms", "200"));
-    CU_ASSERT(send_one(NULL) < 0);
-    CU_ASSERT(batches <= 1);
+        SETTINGS("retry.backoff.ms", "60000", "delivery.timeout.ms", "120000"));
+    CU_ASSERT_EQUAL(queue_batches(1), 0);
+    while (batches == 0)
+        CU_ASSERT_EQUAL_FATAL(bus_flush(producer, 10), -BUS_ERR_TIMED_OUT);
+
+    /* With the default backoff, this flush would see ten retries. */
+    CU_ASSERT_EQUAL(bus_flush(producer, 200), -BUS_ERR_TIMED_OUT);
+    CU_ASSERT_EQUAL(batches, 1);
     tear_down();
 }
 

@@ -103,16 +103,34 @@ parse(struct config_flags *flags, int argc, const char *const *args)
 }
 
 static void
+write_text(const char *path, const char *text)
+{
+    FILE *stream = fopen(path, "w");
+    CU_ASSERT_PTR_NOT_NULL_FATAL(stream);
+    fputs(text, stream);
+    fclose(stream);
+}
+
+static void
 test_flags(void)
 {
-    static const char *const args[] = {"busd", "--set", "num.partitions=3", "--data=/d", "--set",
-        "num.partitions=5", "--socket", "/s", "--check-config", "--config", "/dev/null"};
+    char file[] = "/tmp/shmbus-test-config-XXXXXX";
+    int fd = mkstemp(file);
+    CU_ASSERT_FATAL(fd >= 0);
+    close(fd);
+    write_text(file, "num.partitions = 2\ndata.dir = /x\nsocket.path = /y\nsocket.mode = 0600\n");
+
+    const char *const args[] = {"busd", "--set", "num.partitions=3", "--data=/d", "--set",
+        "num.partitions=5", "--socket", "/s", "--check-config", "--config", file};
     struct config_flags flags;
     struct config config;
     char path[CONFIG_PATH_BYTES_MAX];
 
     CU_ASSERT_EQUAL(parse(&flags, 11, args), CONFIG_CHECK);
     CU_ASSERT_EQUAL_FATAL(config_load(&flags, &config), 0);
+    unlink(file);
+
+    CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_SOCKET_MODE), 0600);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 5);
     CU_ASSERT_EQUAL(config_data_dir(&config.settings, path), 0);
     CU_ASSERT_STRING_EQUAL(path, "/d");
@@ -138,15 +156,6 @@ test_flags(void)
     flags.file = "/nowhere/busd.conf";
     CU_ASSERT(config_load(&flags, &config) < 0);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "/nowhere/busd.conf"));
-}
-
-static void
-write_text(const char *path, const char *text)
-{
-    FILE *stream = fopen(path, "w");
-    CU_ASSERT_PTR_NOT_NULL_FATAL(stream);
-    fputs(text, stream);
-    fclose(stream);
 }
 
 static void

@@ -184,14 +184,13 @@ test_partition(void)
     static const struct {
         const char *group;
         int64_t hash; /* as computed by Java */
-    } known[] = {{"", 0}, {"hello", 99162322}, {"group-1", 506361743},
+    } known[] = {{"", 0}, {"hello", 99162322}, {"group-1", 293427299},
         {"polygenelubricants", 0 /* |MIN_VALUE| */}, {"\xc3\xa9", 233}, {"\xe2\x82\xac", 8364},
         {"\xf0\x9f\x98\x80", 1772899}, {"a\xff", 97 * 31 + 0xfffd}};
 
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++)
-        if (strcmp(known[i].group, "group-1") != 0)
-            CU_ASSERT_EQUAL(
-                state_log_partition_for(offsets_fx_state_log(), known[i].group), known[i].hash % 3);
+        CU_ASSERT_EQUAL(
+            state_log_partition_for(offsets_fx_state_log(), known[i].group), known[i].hash % 3);
     offsets_fx_tear_down();
 }
 

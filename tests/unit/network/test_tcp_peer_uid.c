@@ -91,7 +91,8 @@ knows_own_user(void)
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         struct pair pair;
         uid_t uid = (uid_t)-1;
-        if (kinds[i].family == AF_INET6 && !has_v6())
+        if (kinds[i].family == AF_INET6 &&
+            !unit_require(has_v6(), "the host has no IPv6 loopback address"))
             continue;
 
         connect_pair(kinds[i].family, kinds[i].both, &pair);
@@ -124,7 +125,7 @@ knows_another_user(void)
     struct sockaddr_storage name;
     socklen_t bytes;
     int stay[2];
-    if (geteuid() != 0)
+    if (!unit_require(geteuid() == 0, "switching users requires root"))
         return;
 
     int listener = listen_at(AF_INET, false, &name, &bytes);

@@ -675,7 +675,7 @@ test_compressed(void)
     const size_t records_bytes = sizeof golden - BATCH_HEADER_BYTES;
 
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
 
         raw_compressed(&raw, codec);

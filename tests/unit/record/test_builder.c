@@ -362,7 +362,7 @@ test_compression(void)
     struct builder_record r = value_of(value, sizeof value);
 
     for (options.codec = CODEC_GZIP; options.codec < CODEC_COUNT; options.codec++) {
-        if (!codec_available(options.codec))
+        if (!unit_require_codec(options.codec))
             continue;
 
         builder_reset(&b, &options);

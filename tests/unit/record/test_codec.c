@@ -77,7 +77,7 @@ test_round_trip(void)
     fill_noise(noise, BYTES_MAX);
 
     for (int codec = 0; codec < CODEC_COUNT; codec++)
-        for (size_t i = 0; codec_available(codec) && i < sizeof sizes / sizeof sizes[0]; i++) {
+        for (size_t i = 0; unit_require_codec(codec) && i < sizeof sizes / sizeof sizes[0]; i++) {
             CU_ASSERT(round_trips(codec, 0, text, sizes[i]));
             CU_ASSERT(round_trips(codec, 0, noise, sizes[i]));
         }
@@ -93,7 +93,7 @@ test_levels(void)
     fill(text, sizeof text);
     static const int levels[] = {INT32_MIN, -1, 0, 1, 3, 9, 12, 17, 22, INT32_MAX};
     for (int codec = 0; codec < CODEC_COUNT; codec++)
-        for (size_t i = 0; codec_available(codec) && i < sizeof levels / sizeof levels[0]; i++)
+        for (size_t i = 0; unit_require_codec(codec) && i < sizeof levels / sizeof levels[0]; i++)
             CU_ASSERT(round_trips(codec, levels[i], text, sizeof text));
 }
 
@@ -105,7 +105,7 @@ test_level_check(void)
     } ranges[] = {{CODEC_GZIP, -1, 1, 9}, {CODEC_LZ4, -1, 1, 17}, {CODEC_ZSTD, -51, -50, 22}};
     for (size_t i = 0; i < sizeof ranges / sizeof ranges[0]; i++) {
         int codec = ranges[i].codec;
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
 
         CU_ASSERT_EQUAL(codec_level_check(codec, 0), 0);
@@ -132,7 +132,7 @@ test_limit(void)
     buf_init(&out);
 
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
 
         buf_clear(&compressed);
@@ -172,7 +172,7 @@ test_truncated(void)
     buf_init(&out);
 
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
         buf_clear(&compressed);
         CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &compressed), 0);
@@ -201,7 +201,7 @@ test_truncated(void)
 static void
 test_snappy_trailing_bytes(void)
 {
-    if (!codec_available(CODEC_SNAPPY))
+    if (!unit_require_codec(CODEC_SNAPPY))
         return;
 
     struct buf compressed;
@@ -242,7 +242,7 @@ test_corrupt(void)
     buf_init(&out);
 
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
-        if (!codec_available(codec))
+        if (!unit_require_codec(codec))
             continue;
         buf_clear(&compressed);
         CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &compressed), 0);
@@ -321,7 +321,7 @@ expect_text(int codec, const void *bytes, size_t n, const char *text)
 static void
 test_snappy_formats(void)
 {
-    if (!codec_available(CODEC_SNAPPY))
+    if (!unit_require_codec(CODEC_SNAPPY))
         return;
 
     static const char raw[] = "\x05\x10hello";
@@ -379,7 +379,7 @@ test_zstd_frames(void)
 static void
 test_gzip_members(void)
 {
-    if (!codec_available(CODEC_GZIP))
+    if (!unit_require_codec(CODEC_GZIP))
         return;
 
     struct buf compressed;
@@ -393,7 +393,7 @@ test_gzip_members(void)
 static void
 test_lz4_frame(void)
 {
-    if (!codec_available(CODEC_LZ4))
+    if (!unit_require_codec(CODEC_LZ4))
         return;
 
     struct buf compressed;

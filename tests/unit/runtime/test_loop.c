@@ -59,6 +59,14 @@ free_both(void *context)
 }
 
 static void
+stop_loop(void *context)
+{
+    struct loop_fixture *fixture = context;
+    fixture->count++;
+    loop_stop(fixture->loop);
+}
+
+static void
 test_timers(void)
 {
     struct loop_fixture fixture;
@@ -70,9 +78,12 @@ test_timers(void)
     loop_run(fixture.loop);
     CU_ASSERT_EQUAL(fixture.count, 3);
 
+    /* Run until a later timer fires, so that the stopped one would have been due. */
     loop_timer_stop(fixture.timer);
-    loop_run_once(fixture.loop);
-    CU_ASSERT_EQUAL(fixture.count, 3);
+    CU_ASSERT_EQUAL_FATAL(loop_timer_new(fixture.loop, stop_loop, &fixture, &fixture.other), 0);
+    loop_timer_start(fixture.other, 5, 0);
+    loop_run(fixture.loop);
+    CU_ASSERT_EQUAL(fixture.count, 4);
     tear_down(&fixture);
 }
 
@@ -143,14 +154,6 @@ send_async(void *arg)
 {
     loop_async_send(arg);
     return NULL;
-}
-
-static void
-stop_loop(void *context)
-{
-    struct loop_fixture *fixture = context;
-    fixture->count++;
-    loop_stop(fixture->loop);
 }
 
 static void

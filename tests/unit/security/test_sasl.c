@@ -194,8 +194,15 @@ test_invalid_messages(void)
         "n,,n=,r=abc", "n,,n=us=er,r=abc", "n,,n=us=2cer,r=abc", "n,,n=user=,r=abc",
         "n,,n=user,r=a b", "n,a=other,n=user,r=abc", "n,a=,n=user,r=abc", "n,a=user",
         "x,,n=user,r=abc"};
-    for (size_t i = 0; i < sizeof firsts / sizeof firsts[0]; i++)
-        CU_ASSERT_EQUAL(exchange(firsts[i], final_256), wrong);
+    for (size_t i = 0; i < sizeof firsts / sizeof firsts[0]; i++) {
+        begin();
+        CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
+        CU_ASSERT_EQUAL(step(firsts[i]), wrong);
+        CU_ASSERT_EQUAL(t.sasl.state, SASL_FAILED);
+        CU_ASSERT_FALSE(t.sasl.authenticated);
+        CU_ASSERT_EQUAL(step(final_256), -BUS_ERR_ILLEGAL_SASL_STATE);
+        end();
+    }
 }
 
 /** Changing any byte of the final message, or truncating either message, fails the exchange. */

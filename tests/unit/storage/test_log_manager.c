@@ -68,8 +68,8 @@ test_untrusted_memory_dir(void)
 static void
 test_untrusted_shm_object(void)
 {
-    if (geteuid() != 0)
-        return; /* only root can change a file's owner */
+    if (!unit_require(geteuid() == 0, "changing a file's owner requires root"))
+        return;
 
     struct storage_fixture fixture;
     fixture_init(&fixture);
