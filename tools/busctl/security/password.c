@@ -73,11 +73,12 @@ prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct pa
     /* Without ISIG, Ctrl-C is an ordinary character; it is detected below. */
     hidden.c_lflag &= ~(tcflag_t)(ECHO | ISIG);
 
+    /* Input that precedes the change is echoed and then discarded, so prompt only afterwards. */
+    sigprocmask(SIG_BLOCK, &all, &before);
+    tcsetattr(fileno(terminal), TCSAFLUSH, &hidden);
     fputs(prompt, terminal);
     fflush(terminal);
 
-    sigprocmask(SIG_BLOCK, &all, &before);
-    tcsetattr(fileno(terminal), TCSAFLUSH, &hidden);
     char *line = fgets(password->text, sizeof password->text, terminal);
     tcsetattr(fileno(terminal), TCSAFLUSH, &shown);
     sigprocmask(SIG_SETMASK, &before, NULL);
