@@ -4,6 +4,7 @@
 import os
 import re
 import shutil
+import signal
 
 import cluster_load
 import harness
@@ -84,6 +85,30 @@ def round_trip(bus, backup):
         assert bounds(new, "trimmed") == [(1, 2), (1, 2)] and bounds(bus, "trimmed") == before
         assert records(new, "prices") == records(bus, "prices")
         new.busctl("log", "verify", new.data / "topics")
+
+
+def deleted_topic():
+    """The backup is stopped in the first partition of a topic, which is then deleted."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        bus.start()
+        for topic in "doomed", "kept":
+            bus.busctl("topic", "create", topic, "-p", 2)
+            bus.busctl("produce", "-p", 0, topic, stdin="a\n")
+
+        backup = bus.directory / "backup"
+        command = [bus.program("busctl"), "--socket", bus.socket, "backup", backup]
+        env = bus.environment(fault=f"after:open@doomed-0/{FIRST_SEGMENT}:1:stop")
+        process = bus.spawn(command, "backup", env=env)
+        process.wait_stopped()
+        bus.busctl("topic", "delete", "doomed")
+        process.signal(signal.SIGCONT)
+        assert process.wait() == 0, process.tail()
+        assert not list(backup.glob("topics/doomed-*/*"))
+
+        new.busctl("restore", backup, new.data)
+        new.start()
+        assert [row["topic"] for row in new.json("topic", "list")] == ["kept"]
+        assert records(new, "kept") == records(bus, "kept") != []
 
 
 def corrupt_backup(bus, backup):
@@ -276,6 +301,7 @@ with harness.Bus(settings={"listeners": "127.0.0.1:0", "log.retention.ms": "90d"
     tap.run(f"kcat reads {HISTORY}", history_with_kcat, one, needs=["kcat"])
     tap.run("other users get no backup, and the history only with an ACL", unauthorized, one)
     tap.run("the history keeps only the newest changes", rotation, one)
+tap.run("a backup omits a topic that is deleted meanwhile", deleted_topic)
 tap.run("a backup omits and names what cannot be read", unreadable_records)
 tap.run("a restore keeps what is intact in a corrupt backup", partial_restore)
 tap.done()

@@ -54,6 +54,21 @@ def slow_reader():
     assert row["msgs_per_s"] > 0, row
 
 
+def pinned_runs():
+    short = ("bench", "throughput", "--memory", "4m", "--count", 100, "--runs", 3)
+    (row,) = bus.json(*short, "--pin", max(os.sched_getaffinity(0)))
+    assert row["msgs_per_s"] > 0, row
+
+    for cpus in "x", "-1", "0;1", "0,,1", "99999":
+        harness.expect_failure(bus.busctl(*short, f"--pin={cpus}", check=False), 2, "invalid --pin")
+
+
+def failed_worker():
+    bus.busctl("topic", "create", "keyed", "-c", "cleanup.policy=compact")
+    done = bus.busctl("bench", "throughput", "--topic", "keyed", "--count", 1, check=False)
+    harness.expect_failure(done, 1, "send: ", "every record needs a key")
+
+
 def time_limit():
     done = bus.busctl(*ENDLESS, "--time-limit", 1, check=False)
     harness.expect_failure(done, 1, "no run has finished", "--time-limit")
@@ -84,6 +99,8 @@ with bus:
         tap.run("the suite measures every case", suite)
     tap.run("the suite skips the cases that do not fit", skipped_cases)
     tap.run("producers wait for the readers of a memory topic", slow_reader)
+    tap.run("several runs on a chosen CPU", pinned_runs)
+    tap.run("the error of a worker ends the benchmark", failed_worker)
     tap.run("the time limit ends a run", time_limit)
     tap.run("a benchmark shows its progress, and cleans up after Ctrl-C", interrupt)
 tap.done()

@@ -20,6 +20,7 @@ BUSCTL = harness.BUILD / "tools/busctl/busctl"
 OLD_MS = 1_700_000_000_000
 DAY_MS = 86_400_000
 CHANNEL, CHUNK, MESSAGE_INDEX, ATTACHMENT = 4, 6, 7, 9
+ZSTD_MAGIC = bytes.fromhex("28b52ffd")
 
 bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.segment.bytes": "2m"})
 paths = (bus.directory / f"{i}.mcap" for i in itertools.count())
@@ -169,6 +170,14 @@ def pacing():
     assert process.stop() == 1
 
 
+def with_invalid_extras(data, start, end):
+    """Replaces the extras of an attachment with a valid zstd frame of nonsense, without a CRC."""
+    content = data.index(ZSTD_MAGIC, start) + len(ZSTD_MAGIC)
+    size = end - content - 9  # the headers of the frame and its raw block, and the CRC
+    headers = bytes([0x20, size]) + (size << 3 | 1).to_bytes(3, "little")
+    return data[:content] + headers + b"\xff" * size + bytes(4) + data[end:]
+
+
 def bad_files():
     texts = [random.Random(i).randbytes(250_000).hex() for i in range(3)]
     create("big", [{"key": "k", "value": text} for text in texts])
@@ -192,6 +201,7 @@ def bad_files():
         (flipped(end - 1000), 1, f"corrupt record at byte {chunk}"),
         (flipped(chunk - 6), 1, "CRC mismatch in an attachment"),
         (flipped(attachment), 1, "lacks the attachment"),
+        (with_invalid_extras(data, attachment, chunk), 1, "keys and headers is corrupt"),
         (flipped(len(data) - 40), 3, "summary section is corrupt"),
     )
     for i, (bad, records, words) in enumerate(cases):

@@ -243,6 +243,13 @@ def foreign_null_device(bus):
     subprocess.run(["sh", "-c", script], env=environment(bus), preexec_fn=enter, check=True)
 
 
+def unwritable_log(bus):
+    env = bus.environment(fault="before:open@/busd.log:1:EACCES", extra={"TMPDIR": bus.directory})
+    done = bus.run(TOOL, "sandbox", "--", "echo", "ran", env=env)
+    assert done.returncode == 1 and done.stdout == "", done
+    assert "exited with status 1" in done.stderr and "Permission denied" in done.stderr, done
+
+
 def leaving_nothing(function):
     with harness.Bus() as bus:
         function(bus)
@@ -252,6 +259,7 @@ def leaving_nothing(function):
 for title, case in (
     ("the command keeps its streams and its status", status_and_streams),
     ("errors name their cause", errors),
+    ("the command does not run if busd cannot be started", unwritable_log),
     ("an installation works without root, PATH or the host's settings", installation),
     ("an unusable TMPDIR is no obstacle", unusable_tmpdir),
     ("/dev/null may have another owner, as in a rootless container", foreign_null_device),

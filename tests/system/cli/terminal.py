@@ -214,14 +214,65 @@ def confirm_group_delete():
         bus.busctl("group", "reset", "--execute", "reader", "read", "--to", "end")
 
 
+def confirm_acl_remove():
+    bus.busctl("acl", "add", "-x", "anna", "-t", "guarded", "-o", "read")
+    acls = bus.json("acl", "list")
+    assert acls
+
+    for reply, code, left in ((b"n\n", 1, acls), (b"y\n", 0, [])):
+        terminal = Terminal("acl", "rm", "anna")
+        terminal.until(b"Remove all matching ACLs? [y/N]")
+        terminal.type(reply)
+        assert terminal.wait()[0] == code and bus.json("acl", "list") == left, terminal.shown
+
+
+def password_prompt():
+    for again, expected, words in (
+        (b"another secret\n", 1, b"do not match"),
+        (b"\x03\n", 1, b"interrupted"),
+        (b"a long secret\n", 0, b""),
+    ):
+        terminal = Terminal("user", "add", "anna", script='exec "$@"')
+        terminal.until(b"New password: ")
+        terminal.type(b"a long secret\n")
+        terminal.until(b"Retype new password: ")
+        terminal.type(again)
+
+        code, shown = terminal.wait()
+        assert code == expected and words in shown and b"secret" not in shown, shown
+        assert bool(bus.json("user", "list")) == (code == 0)
+
+
+def progress_of_file_replay():
+    """The replay of two files waits for the records of the second, which are a day younger."""
+    stamps = [1_700_000_000_000 + day * 86_400_000 for day in (0, 0, 1, 1, 1)]
+    rows = "".join(f'{{"timestamp": {stamp}, "value": "v"}}\n' for stamp in stamps)
+    bus.busctl("topic", "create", "recorded", "-c", "retention.ms=-1")
+    bus.busctl("produce", "-J", "recorded", stdin=rows)
+    bag = bus.directory / "bag"
+    bag.mkdir()
+    for i, offsets in enumerate(("0:2", "2:5")):
+        bus.busctl("export", "-O", bag / f"{i}.mcap", "recorded", "-o", offsets)
+
+    terminal = Terminal("replay", "--file", bag, "--prefix", "again.", "--create")
+    terminal.until(b", next in ")
+    terminal.popen.terminate()
+    code, shown = terminal.wait()
+    percent = int(re.findall(rb", (\d+) %, at ", shown)[-1])
+    assert code == 1 and 50 <= percent <= 100, shown
+
+
 with bus:
     bus.start()
     tap.run("progress of produce", progress_of_produce)
     tap.run("progress of log verify", progress_of_verify)
     tap.run("progress of topic compact", progress_of_compact)
+    tap.run("progress of a replay of files", progress_of_file_replay)
     tap.run("confirmation before deleting a topic", confirm_topic_delete)
     tap.run("confirmation before deleting records", confirm_records_delete)
     tap.run("confirmation before deleting groups and offsets", confirm_group_delete)
+    tap.run("confirmation before removing ACLs", confirm_acl_remove)
+    tap.run("a password is entered twice, and never shown", password_prompt)
     tap.run("group reset shows a preview first", reset_previews_first)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

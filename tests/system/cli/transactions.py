@@ -4,6 +4,7 @@ tests/unit/api/test_api_txn_health.c tests the health check that takes over a mi
 
 import contextlib
 import os
+import signal
 import sys
 
 import cluster
@@ -147,6 +148,31 @@ def rights(bus, client):
         assert begin(other, "theirs", "e").commit() == 0
 
 
+def backup_waits():
+    """The commit comes only after the backup has fetched in vain at the open transaction."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", stdin="plain\n")
+        path = bus.directory / "backup"
+        command = [bus.program("busctl"), "--socket", bus.socket, "backup", path]
+        armed = bus.directory / "armed"
+        env = bus.environment(fault="main:send:3:stop", when=armed)
+
+        with connection.Client(bus.socket) as client:
+            slow = begin(client, "slow", "t")
+            backup = bus.spawn(command, "backup", env=env)
+            harness.until((path / "topics/t-0").exists, "the backup to reach the transaction")
+            armed.touch()
+            backup.wait_stopped()
+
+            assert slow.commit() == 0
+            backup.signal(signal.SIGCONT)
+            assert backup.wait() == 0, backup.tail()
+
+        assert bus.json("log", "dump", "-r", path / "topics/t-0")[1]["value"] == "slow"
+
+
 def backs_up():
     with contextlib.ExitStack() as stack:
         bus, new = (stack.enter_context(harness.Bus()) for _ in range(2))
@@ -243,5 +269,6 @@ with harness.Bus(settings=SETTINGS) as one:
         tap.run("long lists", lists_many, one, wire)
     tap.case("busd shuts down cleanly", one.stop() == 0, one.busd.tail())
 tap.run("a backup has the committed records and offsets, and no transaction", backs_up)
+tap.run("a backup waits for a slow transaction", backup_waits)
 tap.run("the commands reach all brokers, and health reports a missing marker", in_a_cluster)
 tap.done()

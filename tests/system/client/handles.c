@@ -317,6 +317,36 @@ failed_commits(void)
     }
 }
 
+static void
+expect_transactions(size_t count)
+{
+    struct bus_transactions *transactions;
+    CHECK(bus_transactions_fetch(bus, NULL, &transactions) == 0);
+    CHECK(bus_transactions_count(transactions) == count);
+    bus_transactions_free(&transactions);
+}
+
+static void
+snapshots(void)
+{
+    CHECK(bus_open(NULL, &bus) == 0);
+    expect_transactions(0);
+    CHECK(open_handle(PRODUCER, CONFIG("transactional.id", "x")) == 0);
+    CHECK(bus_transaction_begin(producer) == 0);
+    expect_transactions(1);
+    CHECK(bus_transaction_abort(producer, NULL, WAIT_MS) == 0);
+
+    struct bus *other;
+    struct bus_clients *clients;
+    struct bus_client_info client;
+    CHECK(bus_open(NULL, &other) == 0 && bus_clients_fetch(other, &clients) == 0);
+    size_t count = bus_clients_count(clients);
+    CHECK(count > 0 && bus_clients_get(clients, count - 1, &client) == 0);
+    CHECK(bus_clients_get(clients, count, &client) < 0);
+    bus_clients_free(&clients);
+    bus_close(&other);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -325,7 +355,8 @@ main(int argc, char **argv)
         void (*run)(void);
     } scenarios[] = {{"orders", orders}, {"settings", settings}, {"wakeups", wakeups},
         {"interruption", interruption}, {"descriptor", descriptor},
-        {"failed_commits", failed_commits}, {"inherited_group", inherited_group}};
+        {"failed_commits", failed_commits}, {"inherited_group", inherited_group},
+        {"snapshots", snapshots}};
     CHECK(argc == 3);
     name = argv[2];
     size_t i = 0;

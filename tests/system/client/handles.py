@@ -66,6 +66,7 @@ def busctl_sets_connection():
 tap.run("handles may be closed in any order", run, "orders")
 tap.run("handles inherit settings, and reject those of the connection", run, "settings")
 tap.run("only a member commits automatically for an inherited group", run, "inherited_group")
+tap.run("snapshots count their clients and transactions", run, "snapshots")
 tap.run("a wake-up ends the next poll of a busy consumer", run, "wakeups")
 tap.run("a wake-up ends a request", run, "interruption")
 tap.run("a requester's descriptor reports replies and timeouts", run, "descriptor")

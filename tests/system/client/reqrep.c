@@ -162,6 +162,24 @@ failures(void)
     CHECK(strcmp(bus_error(), "too large") == 0);
 }
 
+/* The requester does not know the new limit, so it is the leader that rejects the request. */
+static void
+rejected(void)
+{
+    CHECK(bus_request_start(requester, &hello, WAIT_MS) > 0);
+    struct bus_record request = next_request();
+    echo(&request);
+    CHECK(next_result(requester).error == 0);
+
+    const struct bus_setting limit = {"max.message.bytes", "4096"};
+    CHECK(bus_topic_alter(server, service, &limit, 1) == 0);
+    await_metadata();
+
+    struct bus_record reply;
+    CHECK(bus_request(requester, &large, &reply, WAIT_MS) == -BUS_ERR_MESSAGE_TOO_LARGE);
+    CHECK(strstr(bus_error(), "has not run, and will not"));
+}
+
 /* The requester and its descriptor are older than the topics of the service. */
 static void
 early_requester(void)
@@ -613,6 +631,7 @@ main(int argc, char **argv)
     } scenarios[] = {
         {"many_in_flight", many_in_flight},
         {"failures", failures},
+        {"rejected", rejected},
         {"early_requester", early_requester},
         {"no_responders", no_responders},
         {"answered_once", answered_once},

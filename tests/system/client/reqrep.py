@@ -169,6 +169,7 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
         tap.run(f"nor one with a late reply, {where}", run, "late_reply", a, broker)
         tap.run(f"bursts of requests and replies wait, {where}", run, "bursts", a, broker)
         tap.run(f"a full buffer rejects a request, {where}", run, "full_buffer", a, broker)
+    tap.run("a request that the leader rejects has not run", run, "rejected", a, b)
     tap.run("a request is kept before it is acknowledged", run, "late_acknowledgement", a, b)
     tap.run("a requester opens before its service exists", run, "early_requester", a, b)
     await_known_readers(a)

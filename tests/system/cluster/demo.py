@@ -119,9 +119,23 @@ def foreign_record(bus):
             shutil.rmtree(directory, ignore_errors=True)
 
 
+def missing_busd(bus):
+    path = bus.directory / "stanzas"
+    path.write_text("Package: p\n\n")
+    done = bus.run(bus.program("demo"), "--cluster", "/nonexistent/busd", path)
+
+    logs = ""
+    for directory in re.findall(r"the busd log are in (/var/tmp/shmbus-demo-\w+)", done.stdout):
+        logs += "".join(log.read_text() for log in pathlib.Path(directory).glob("*.log"))
+        shutil.rmtree(directory)
+    assert done.returncode == 1 and "The demo FAILED" in done.stdout, done
+    assert "/nonexistent/busd: No such file" in logs, (logs, done)
+
+
 with harness.Bus() as one_bus:
     tap.run("the demo kills a leader and the controller, and cleans up", succeeds, one_bus)
     tap.run("the demo cleans up after Ctrl-C", interrupted, one_bus)
     tap.run("--keep leaves the cluster running, with traffic and consoles", kept, one_bus)
     tap.run("the demo fails if a record is wrong", foreign_record, one_bus)
+    tap.run("the demo fails if it cannot run busd", missing_busd, one_bus)
 tap.done()

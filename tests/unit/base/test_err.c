@@ -1,12 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of error codes and the thread-local error message.
  */
+#include "base/check.h"
 #include "base/err.h"
 #include "unit/unit.h"
 
 #include <errno.h>
 #include <pthread.h>
+#include <signal.h>
 #include <string.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 static void
 test_set(void)
@@ -14,6 +19,9 @@ test_set(void)
     CU_ASSERT_EQUAL(err_set(BUS_ERR_TIMED_OUT, "waited %d ms", 7), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_STRING_EQUAL(err_text(), "waited 7 ms");
     CU_ASSERT_STRING_EQUAL(bus_error(), "waited 7 ms");
+
+    CU_ASSERT_EQUAL(err_no_memory(), -BUS_ERR_NO_MEMORY);
+    CU_ASSERT_STRING_EQUAL(err_text(), "out of memory");
 }
 
 static void
@@ -189,6 +197,33 @@ test_table(void)
     }
 }
 
+static void
+test_failed_invariant(void)
+{
+    int ends[2];
+    CU_ASSERT_EQUAL_FATAL(pipe(ends), 0);
+    pid_t child = fork();
+    CU_ASSERT_FATAL(child >= 0);
+    if (child == 0) {
+        prctl(PR_SET_DUMPABLE, 0); /* leave no core file */
+        signal(SIGABRT, SIG_DFL);
+        dup2(ends[1], STDERR_FILENO);
+        MUST(getpid() == 0);
+        _exit(0);
+    }
+
+    int status = 0;
+    close(ends[1]);
+    CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
+    CU_ASSERT(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
+
+    char text[256] = "";
+    CU_ASSERT(read(ends[0], text, sizeof text - 1) > 0);
+    CU_ASSERT_PTR_NOT_NULL(strstr(text, "test_err.c:"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(text, "assertion failed: getpid() == 0\n"));
+    close(ends[0]);
+}
+
 static const struct unit_case cases[] = {
     {"err_set stores the message and negates the code", test_set},
     {"err_sys appends the description of errno", test_sys},
@@ -200,6 +235,7 @@ static const struct unit_case cases[] = {
     {"the unknown error is -1 on the wire", test_wire},
     {"each thread has its own message", test_a_text_per_thread},
     {"every error has a unique number and a description", test_table},
+    {"a failed MUST() names its condition and aborts", test_failed_invariant},
     {NULL, NULL},
 };
 

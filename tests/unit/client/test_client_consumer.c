@@ -369,6 +369,20 @@ test_headers(void)
 }
 
 static void
+test_too_many_partitions(void)
+{
+    enum { COUNT = 10001 };
+    static struct bus_assignment many[COUNT];
+    for (int32_t i = 0; i < COUNT; i++)
+        many[i] = (struct bus_assignment){.topic = "t", .partition = i};
+
+    set_up(NULL);
+    CU_ASSERT_EQUAL(bus_assign(consumer, many, COUNT), -BUS_ERR_LIMIT_REACHED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "at most 10000 partitions"));
+    tear_down();
+}
+
+static void
 test_bad_calls(void)
 {
     int64_t offset;
@@ -1050,6 +1064,7 @@ static const struct unit_case cases[] = {
     {"finds the end although its control page was replaced", test_seek_after_rebuild},
     {"returns record headers", test_headers},
     {"rejects invalid calls", test_bad_calls},
+    {"rejects too many partitions", test_too_many_partitions},
     {"aligns values on request", test_aligned_values},
     {"a hold keeps a record past later polls and the close", test_hold},
     {"applies auto.offset.reset", test_out_of_range},

@@ -463,6 +463,51 @@ test_mismatched_responses(void)
     tear_down();
 }
 
+static void
+test_missing_commit(void)
+{
+    set_up(faulty_busd);
+    fault = FAULT_NOTHING;
+    struct bus_consumer *consumer;
+    struct bus_config *config = bus_config_new();
+    CU_ASSERT_EQUAL(bus_config_set(config, "group.id", "a"), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
+    bus_config_free(&config);
+
+    int64_t offset;
+    CU_ASSERT_EQUAL(bus_committed(consumer, "t", 0, &offset), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "does not match the request"));
+
+    bus_consumer_close(&consumer, 0);
+    tear_down();
+}
+
+static bool
+omit_topic(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    if (request->api->key == API_CREATE_TOPICS)
+        fake_respond(request, &(struct create_topics_response){0}, NULL, 0);
+    else if (request->api->key == API_CREATE_PARTITIONS)
+        fake_respond(request, &(struct create_partitions_response){0}, NULL, 0);
+    else if (request->api->key == API_DELETE_TOPICS)
+        fake_respond(request, &(struct delete_topics_response){0}, NULL, 0);
+    else
+        return false;
+    return true;
+}
+
+static void
+test_missing_topic(void)
+{
+    set_up(omit_topic);
+    CU_ASSERT_EQUAL(bus_topic_create(bus, "u", NULL), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_EQUAL(bus_topic_add_partitions(bus, "t", 2), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_EQUAL(bus_topic_delete(bus, "t"), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "has no result for the topic"));
+    tear_down();
+}
+
 /* More results than requested, and nonsensical numbers. */
 static void
 test_extra_results(void)
@@ -641,6 +686,8 @@ static const struct unit_case cases[] = {
     {"malformed assignments are reported as unreadable", test_bad_assignments},
     {"retries while busd is loading", test_loading},
     {"rejects responses that do not match the request", test_mismatched_responses},
+    {"a consumer rejects a response without its group", test_missing_commit},
+    {"rejects a response without the topic", test_missing_topic},
     {"handles responses with extra results", test_extra_results},
     {"errors name the group and give a hint", test_rejected},
     {"lists offsets of many partitions, naming each once per request", test_many_partitions},

@@ -86,6 +86,24 @@ test_flush_raises_the_durable_offset(void)
     tear_down();
 }
 
+/* A thread with a loan holds an append lock, so it cannot take the flush lock as well. */
+static void
+test_flush_under_another_lock(void)
+{
+    set_up(0);
+    append_one(&writer);
+
+    _Atomic uint32_t other = 0;
+    (void)shm_lock_try(&other);
+    CU_ASSERT_NOT_EQUAL_FATAL(shm_lock_owner(&other), 0);
+    CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_DONE);
+    shm_unlock(&other);
+
+    CU_ASSERT_EQUAL(shm_durable_offset(&writer), 1);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 0);
+    tear_down();
+}
+
 static void
 test_flush_covers_rolled_segments(void)
 {
@@ -634,6 +652,7 @@ static const struct unit_case cases[] = {
     {"a flush does not count if the generation ends during it", test_end_during_a_flush},
     {"waiters are woken after the lock is released", test_woken_when_the_lock_is_free},
     {"a flush wakes readers of durable records", test_flush_wakes_readers},
+    {"a thread that holds another lock can flush", test_flush_under_another_lock},
     {"a memory topic needs no flush", test_memory_needs_no_flush},
     {"a waiter times out at its deadline", test_flush_waits_for_lock_holder},
     {"a stalled holder loses the flush lock", test_stalled_holder_loses_the_lock},
