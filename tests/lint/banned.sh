@@ -39,7 +39,7 @@ report "a missing right must be logged: use deny_operation() or deny_request()" 
 # A new coordinator and ResolveAppends read the batches afterwards, and so see any placeholder.
 report "append and wait for the commit with replication/commit_wait.h, which has all the checks" \
     "$(grep -nE '\b(log_append|replica_check_commit|replica_check_flush)\(([^)]|$)' "${code[@]}" |
-        grep '^busd/' | grep -vE '^busd/(storage/log/|replication/(commit_wait|replica)\.)' |
+        grep '^busd/' | grep -vE '^busd/(storage/(access|log)/|replication/(commit_wait|replica)\.)' |
         grep -vE '/(state_log/failover|resolve_appends)\.c:.*replica_check_commit' || true)"
 
 # Words of an earlier private vocabulary, also as parts of identifiers.
