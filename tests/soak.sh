@@ -4,7 +4,8 @@
 # until one fails or MINUTES have passed. A round takes about five minutes on two cores, and the
 # one in progress is completed. Runs in the build directory.
 #
-# SHMBUS_SEED sets the seed of the first round, to repeat it.
+# SHMBUS_SEED sets the seed of the first round, to repeat it. FUZZ_SECONDS=0 omits the fuzzers,
+# which need a build of their own.
 set -eu
 minutes=${1-}
 [[ $minutes =~ ^[1-9][0-9]*$ ]] ||
@@ -24,6 +25,6 @@ while ((SECONDS < minutes * 60)); do
 
     echo "soak: round $rounds; to repeat it: SHMBUS_SEED=$seed make soak SOAK_MINUTES=1"
     MAKEFLAGS='' SHMBUS_SEED=$seed SHMBUS_ROUNDS=12 make -s -j3 check TESTS="${tests[*]}"
-    MAKEFLAGS=s "$(dirname "$0")/sanitizers.sh" fuzz
+    [ "${FUZZ_SECONDS-}" = 0 ] || MAKEFLAGS=s "$(dirname "$0")/sanitizers.sh" fuzz
 done
 echo "soak: passed, after round $rounds and $((SECONDS / 60)) minutes"
