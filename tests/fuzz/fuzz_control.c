@@ -125,7 +125,7 @@ read_all(struct shm_partition *mapping, int64_t offset, enum cursor_isolation is
         MUST(bytes >= cursor.segment->bytes &&
              batch_bytes(&header) <=
                  cursor.segment->capacity - (size_t)(bytes - cursor.segment->bytes));
-        MUST(cursor.offset > seen || cursor.offset > header.base_offset);
+        MUST(cursor.offset > seen);
         seen = cursor.offset;
     }
 

@@ -74,16 +74,17 @@ int
 scenario_frames(void *unused)
 {
     (void)unused;
+    enum { FRAMES = 3 };
     static const uint8_t body[50000] = {7};
     struct frame_reader reader;
     struct buf stream;
     const uint8_t *frame;
     size_t n;
-    int rc = 0;
+    int rc = 0, received = 0;
     frame_reader_init(&reader, FRAME_BYTES_MAX);
     buf_init(&stream);
 
-    for (int i = 0; i < 3 && rc == 0; i++) {
+    for (int i = 0; i < FRAMES && rc == 0; i++) {
         size_t start = frame_begin(&stream);
         buf_put(&stream, body, sizeof body);
         rc = frame_end(&stream, start, 0);
@@ -92,9 +93,13 @@ scenario_frames(void *unused)
     for (size_t at = 0; at < stream.length && rc == 0; at += 1000) {
         size_t chunk = stream.length - at < 1000 ? stream.length - at : 1000;
         rc = frame_reader_feed(&reader, stream.data + at, chunk);
-        while (rc == 0 && frame_reader_next(&reader, &frame, &n) == FRAME_READY)
+        while (rc == 0 && frame_reader_next(&reader, &frame, &n) == FRAME_READY) {
             rc = n == sizeof body && memcmp(frame, body, n) == 0 ? 0 : 1;
+            received++;
+        }
     }
+    if (rc == 0 && received != FRAMES)
+        rc = 2;
 
     buf_fini(&stream);
     frame_reader_fini(&reader);

@@ -52,13 +52,17 @@ read_all(struct fixture *fixture)
     struct batch_header header;
     const uint8_t *bytes;
     int rc, seen = 0;
+    bool is_intact = true;
 
     cursor_init(&cursor, &fixture->reader, 0, CURSOR_UNCOMMITTED);
-    while ((rc = cursor_next(&cursor, &bytes, &header)) == CURSOR_BATCH)
+    while ((rc = cursor_next(&cursor, &bytes, &header)) == CURSOR_BATCH) {
         if (header.base_offset != seen++ || !batch_crc_ok(bytes, batch_bytes(&header)))
-            rc = 2;
+            is_intact = false;
+    }
     cursor_fini(&cursor);
 
+    if (!is_intact)
+        return 2;
     if (rc < 0)
         return rc;
     return rc == CURSOR_EMPTY && seen == fixture->appended ? 0 : 3;

@@ -12,6 +12,7 @@
 #include "unit/unit.h"
 
 #include <fcntl.h>
+#include <limits.h>
 #include <pthread.h>
 #include <sched.h>
 #include <sys/mman.h>
@@ -515,46 +516,41 @@ test_group_commit(void)
 }
 
 static void *
-append_later(void *go)
+append_later(void *unused)
 {
+    (void)unused;
     struct shm_partition mapping;
     if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
 
-    /* Wait until the reader has set the doorbell flag. */
-    while (atomic_load(&mapping.doorbell->sleeping) == 0) {
-    }
-
     append_one(&mapping);
-    atomic_store((_Atomic int *)go, 1);
     shm_partition_fini(&mapping);
     return NULL;
 }
 
+/* Sleeps on `count` partitions and a private word. Idle words stand in for all but the last. */
 static void
-wait_for_append(int partitions)
+wait_for_append(int count)
 {
     struct wait_set set;
-    static _Atomic uint32_t own;
+    static _Atomic uint32_t idle;
     struct shm_tail tail = {0};
-    _Atomic int done = 0;
     pthread_t thread;
 
     wait_init(&set);
-    for (int i = 0; i < partitions; i++)
-        CU_ASSERT(wait_add(&set, &writer));
-    CU_ASSERT(wait_add_word(&set, &own));
+    set.max_sleep_ms = INT_MAX; /* a timeout would hide a missing wakeup */
+    for (int i = 0; i < count - 1; i++)
+        CU_ASSERT(wait_add_word(&set, &idle));
+    CU_ASSERT_FATAL(wait_add(&set, &writer));
+    CU_ASSERT(wait_add_word(&set, &idle));
 
-    CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, append_later, (void *)&done), 0);
-    for (;;) {
-        wait_begin(&set);
-        CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
-        if (tail.end_offset > 0)
-            break;
-        wait_sleep(&set, in_ms(10000));
-    }
+    wait_begin(&set);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, append_later, NULL), 0);
+    wait_sleep(&set, INT64_MAX);
     pthread_join(thread, NULL);
 
+    CU_ASSERT_NOT_EQUAL(atomic_load(&writer.control->wake_seq), set.entries[count - 1].seen);
+    CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT_EQUAL(tail.end_offset, 1);
 }
 
@@ -563,7 +559,6 @@ test_sleeper_is_woken(void)
 {
     set_up(0);
     wait_for_append(1);
-    CU_ASSERT(atomic_load(&writer.control->wake_seq) > 0);
     tear_down();
 }
 

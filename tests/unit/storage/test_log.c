@@ -424,7 +424,8 @@ test_epochs(void)
     fixture_append(&fixture, 5, 10, 1);
     log_set_leader_epoch(fixture.log, 7);
 
-    for (int round = 0; round < 2; round++) {
+    /* The epochs come first from memory, then from the file, and then from the batches. */
+    for (int round = 0; round < 3; round++) {
         static const struct log_epoch_end ends[] = {
             {1, 0}, {2, 5}, {2, 5}, {4, 10}, {4, 10}, {4, 10}, {7, 10}, {-1, -1}};
         for (int epoch = 1; epoch <= 8; epoch++) {
@@ -445,10 +446,10 @@ test_epochs(void)
 
         fixture_maintain(&fixture);
         fixture_restart(&fixture);
+        if (round == 1)
+            CU_ASSERT_EQUAL(unlink(fixture_path(&fixture, "leader-epoch-checkpoint")), 0);
         fixture.options.leader_epoch = 7;
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-        if (round == 0)
-            unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
     }
 
     fixture_fini(&fixture);
@@ -881,6 +882,7 @@ test_memory_topic(void)
     CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 1000), 0);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 3);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 3);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
 
@@ -908,11 +910,12 @@ test_watch(void)
     struct log_watch *handle;
     wait_init(&set);
     CU_ASSERT_EQUAL_FATAL(log_watch(fixture.log, &set, &handle), 0);
+    CU_ASSERT_EQUAL_FATAL(set.count, 1);
 
+    /* A sleep would also end by its timeout, so check the futex word instead. */
     wait_begin(&set);
     fixture_append(&fixture, 1, 10, 1);
-    wait_sleep(&set, INT64_MAX);
-    CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 1);
+    CU_ASSERT_NOT_EQUAL(atomic_load(set.entries[0].word), set.entries[0].seen);
 
     log_unwatch(&handle);
     CU_ASSERT_PTR_NULL(handle);

@@ -324,7 +324,7 @@ test_unreadable(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** Compaction leaves offset gaps, also at the end of a segment. */
+/** Compaction leaves offset gaps. A scan must still report the batches between them. */
 static void
 test_gaps(void)
 {
@@ -334,11 +334,27 @@ test_gaps(void)
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_enable(&fixture, true);
     CU_ASSERT(cleaner_fixture_run(&fixture) > 0);
+    cleaner_fixture_check(&fixture, false);
 
     spy.scanned = 0;
+    memset(spy.reported, 0, sizeof spy.reported);
     cleaner_fixture_restart(&fixture);
     cleaner_fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(spy.scanned, fixture.count);
+    CU_ASSERT_EQUAL(spy.reported_losses, 0);
+
+    int gaps = 0, kept_after_gap = 0;
+    for (int64_t offset = 0; offset < fixture.count; offset++) {
+        if (spy.expected[offset] == 0)
+            continue;
+        if (fixture.records[offset].present) {
+            CU_ASSERT_EQUAL(spy.reported[offset], spy.expected[offset]);
+            kept_after_gap += gaps > 0;
+        } else if (spy.reported[offset] == 0) {
+            gaps++;
+        }
+    }
+    CU_ASSERT(kept_after_gap > 0);
 
     cleaner_fixture_fini(&fixture);
 }

@@ -969,7 +969,7 @@ static const struct unit_case cases[] = {
     {"a log whose directory is deleted continues in new files", test_deleted_while_open},
     {"an unreplicated log does not skip the lost end of a segment", test_lost_end_of_segment},
     {"the checkpoint does not pass epochs that may not be durable", test_unflushed_epochs},
-    {"writers of a lost control page keep the partition offline", test_writers_of_a_lost_page},
+    {"writers of a lost control page are fenced", test_writers_of_a_lost_page},
     {"a failed flush is permanent until a restart rewrites the data", test_failed_flush},
     {"a failed flush carries over to the next shm generation",
         test_failed_flush_of_previous_generation},
