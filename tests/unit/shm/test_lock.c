@@ -208,6 +208,8 @@ test_forked_child_holds_no_locks(void)
     CU_ASSERT_EQUAL(held, 0);
 }
 
+enum { EXIT_NO_SECCOMP = 77 };
+
 /* Makes get_robust_list() fail, as it does in some sandboxes and emulators. */
 static void
 block_get_robust_list(void)
@@ -222,7 +224,7 @@ block_get_robust_list(void)
 
     prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
     if (prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) < 0)
-        _exit(0); /* seccomp is unavailable: nothing to test */
+        _exit(EXIT_NO_SECCOMP);
 }
 
 static void
@@ -240,7 +242,9 @@ test_kernel_without_robust_lists(void)
     }
 
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
-    CU_ASSERT(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    CU_ASSERT_FATAL(WIFEXITED(status));
+    if (unit_require(WEXITSTATUS(status) != EXIT_NO_SECCOMP, "the kernel has no seccomp filters"))
+        CU_ASSERT_EQUAL(WEXITSTATUS(status), 0);
 }
 
 static const struct unit_case cases[] = {

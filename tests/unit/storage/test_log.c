@@ -712,7 +712,7 @@ test_stall_ends_a_bias(void)
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(!!(mapping.control->flags & SHM_FLAG_BIAS), bias_is_supported());
 
-    if (bias_register()) {
+    if (unit_require(bias_register(), "the kernel does not provide membarrier()")) {
         CU_ASSERT_EQUAL(shm_partition_bias(&mapping), 0);
         CU_ASSERT_EQUAL(shm_lock(&mapping.control->append_lock, 0), SHM_LOCK_TIMED_OUT);
         CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
