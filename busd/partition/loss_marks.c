@@ -3,6 +3,7 @@
  */
 #include "partition/loss_marks.h"
 
+#include "base/array.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/math.h"
@@ -32,7 +33,7 @@ struct row {
 
 struct loss_marks {
     struct row *rows;
-    size_t count;
+    size_t count, capacity;
     bool has_changed;
     struct task save_task;
     char path[PATH_MAX];
@@ -82,11 +83,10 @@ insert_row(struct loss_marks *marks, const struct row *row)
     if (marks->count == ROWS_MAX)
         remove_oldest_row(marks);
 
-    struct row *rows = realloc(marks->rows, (marks->count + 1) * sizeof *rows);
-    if (!rows)
+    if (!ARRAY_RESERVE(marks->rows, marks->capacity, marks->count + 1))
         return;
-    marks->rows = rows;
 
+    struct row *rows = marks->rows;
     size_t at = marks->count++;
     for (; at > 0 && compare_keys(&rows[at - 1], row) > 0; at--)
         rows[at] = rows[at - 1];

@@ -4,8 +4,10 @@
  */
 #include "api/request/request.h"
 #include "base/bytes.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "unit/fixture/api.h"
 
 #include <stdio.h>
@@ -636,6 +638,50 @@ test_access(void)
     api_fixture_fini(&f);
 }
 
+/** Returns the error code when client 1, which is no super user, changes a setting of the group. */
+static int16_t
+alter_dead_letters(void)
+{
+    struct incremental_alter_configs_request_resource_config config = {
+        "errors.deadletterqueue.copy.record.enable", SETTING_OP_SET, "true"};
+    struct incremental_alter_configs_request_resource resource = {RESOURCE_GROUP, "g", &config, 1};
+    const struct incremental_alter_configs_response *response = call(1,
+        API_INCREMENTAL_ALTER_CONFIGS, 1,
+        &(struct incremental_alter_configs_request){.resources = &resource, .resources_count = 1});
+    return response->responses[0].error_code;
+}
+
+static void
+test_settings_need_topics(void)
+{
+    const struct acl_binding acl = {.resource = ACL_GROUP,
+        .name = "g",
+        .pattern = ACL_LITERAL,
+        .principal = "User:*",
+        .host = "*",
+        .operation = ACL_ALTER_CONFIGS,
+        .permission = ACL_ALLOW};
+    const struct metadata_record grant = {.type = METADATA_ACL_ADD, .id = {{1}}, .acl = &acl};
+    set_up();
+    make_stable();
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &grant), 0);
+    CU_ASSERT_EQUAL(alter_dead_letters(), 0);
+
+    /* A client that may read every topic does not depend on the coordinator. */
+    struct state_log *log = f.broker.state_log;
+    struct state_log_partition *partition = &log->partitions[state_log_partition_for(log, "g")];
+    partition->ready = false;
+    partition->failed = true;
+    CU_ASSERT_EQUAL(alter_dead_letters(), 0);
+    partition->ready = true;
+    partition->failed = false;
+
+    /* The group has no offsets, so only the subscriptions name the topic. */
+    set_config(RESOURCE_TOPIC, "t", "access.read", "self");
+    CU_ASSERT_EQUAL(alter_dead_letters(), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+    api_fixture_fini(&f);
+}
+
 static void
 test_static(void)
 {
@@ -675,6 +721,26 @@ test_restart(void)
     CU_ASSERT_EQUAL(beat(0, joining(0)), 0);
     CU_ASSERT_EQUAL(members[0].epoch, epoch + 1);
     api_fixture_fini(&f);
+}
+
+/* A restore uses these numbers as indexes. */
+static void
+test_invalid_stored_group(void)
+{
+    int32_t owner = 0, epoch = 1;
+    struct consumer_group_value_subscription subscription = {0};
+    struct consumer_group_value_member member = {.member_id = "m", .principal = "User:anna"};
+    struct consumer_group_value_topic topic = {
+        .owners = &owner, .owners_count = 1, .epochs = &epoch, .epochs_count = 1};
+    const struct consumer_group_value value = {epoch, &subscription, 1, &member, 1, &topic, 1};
+    CU_ASSERT_EQUAL(consumer_group_format.check(&value), 0);
+
+    owner = 1;
+    CU_ASSERT_EQUAL(consumer_group_format.check(&value), -BUS_ERR_CORRUPT_MESSAGE);
+
+    owner = 0;
+    member.subscription = 1;
+    CU_ASSERT_EQUAL(consumer_group_format.check(&value), -BUS_ERR_CORRUPT_MESSAGE);
 }
 
 static void
@@ -847,6 +913,52 @@ test_conversion_awaits_metadata(void)
     api_fixture_fini(&f);
 }
 
+/* A single broker's metadata is always current, so a partition that it lacks does not exist. */
+static void
+test_conversion_drops_unknown(void)
+{
+    set_up();
+    api_fixture_fini(&f);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", PARTITIONS - 1, NULL);
+    set_config(RESOURCE_BROKER, "", "group.initial.rebalance.delay.ms", "0");
+    CU_ASSERT_EQUAL(join_classic(0, "range"), 0);
+    CU_ASSERT_EQUAL(sync_classic(0), ALL);
+
+    CU_ASSERT_EQUAL(beat(1, joining(1)), 0);
+    api_fixture_fini(&f);
+}
+
+static void
+test_described_as_classic(void)
+{
+    /* A subscription and an assignment both start with a version, and then list the topics. */
+    enum { TOPICS_AT = 2, COUNT_AT = 9, PARTITIONS_AT = 13 };
+    static const uint8_t topics[] = {0, 0, 0, 1, 0, 1, 't'};
+    const char *id = "g";
+    set_up();
+    make_stable();
+
+    const struct describe_groups_response *response = call(2, API_DESCRIBE_GROUPS, 5,
+        &(struct describe_groups_request){.groups = &id, .groups_count = 1});
+    const struct describe_groups_response_group *group = &response->groups[0];
+    CU_ASSERT_STRING_EQUAL(group->group_state, "Stable");
+    CU_ASSERT_STRING_EQUAL(group->protocol_type, "consumer");
+    CU_ASSERT_EQUAL_FATAL(group->members_count, 2);
+
+    for (int i = 0; i < 2; i++) {
+        const struct describe_groups_response_group_member *m = &group->members[i];
+        CU_ASSERT_STRING_EQUAL(m->member_id, members[i].id);
+        CU_ASSERT_FATAL(m->member_metadata.len >= COUNT_AT);
+        CU_ASSERT_EQUAL(memcmp(m->member_metadata.data + TOPICS_AT, topics, sizeof topics), 0);
+
+        CU_ASSERT_FATAL(m->member_assignment.len >= PARTITIONS_AT + 8);
+        CU_ASSERT_EQUAL(bytes_get_i32(m->member_assignment.data + COUNT_AT), 2);
+        CU_ASSERT_EQUAL(bytes_get_i32(m->member_assignment.data + PARTITIONS_AT), 2 * i);
+    }
+    api_fixture_fini(&f);
+}
+
 static void
 test_share_member_after_stall(void)
 {
@@ -890,12 +1002,18 @@ static const struct unit_case cases[] = {
     {"a pattern matches whole names of readable topics, also of new ones", test_patterns},
     {"rejects a pattern that is invalid or takes too much work", test_hostile_patterns},
     {"a member that loses access to its topic loses its partitions", test_access},
+    {"changing the dead-letter settings needs access to the subscribed topics",
+        test_settings_need_topics},
     {"a static member takes the partitions of its predecessor", test_static},
     {"a restart moves nothing, and keeps the epoch of an empty group", test_restart},
+    {"rejects a stored group with an unknown owner or subscription", test_invalid_stored_group},
     {"offsets expire only after the last member has left", test_expiration},
     {"deletes an empty group", test_delete},
     {"converts a stable classic group with a stock assignor", test_conversion},
     {"converts only with metadata as new as the assignment", test_conversion_awaits_metadata},
+    {"a single broker converts a group that has an unknown partition",
+        test_conversion_drops_unknown},
+    {"old versions of DescribeGroups show the group as a classic one", test_described_as_classic},
     {"a stall of busd does not expire a member of a share group", test_share_member_after_stall},
     {NULL, NULL},
 };

@@ -117,6 +117,29 @@ test_times(void)
     tear_down();
 }
 
+static const struct list_offsets_response_topic_partition *
+in_history(int64_t timestamp)
+{
+    const struct query q = {"__cluster_metadata", 0, timestamp, -1, 0};
+    const struct list_offsets_response_topic_partition *found = list(0, 7, &q);
+    CU_ASSERT_EQUAL(found->error_code, 0);
+    return found;
+}
+
+static void
+test_history_times(void)
+{
+    set_up(NULL);
+    int64_t start_offset = in_history(-2)->offset, first_ms = in_history(0)->timestamp;
+    CU_ASSERT(start_offset >= 0 && first_ms > 0);
+
+    CU_ASSERT_EQUAL(in_history(0)->offset, start_offset);
+    CU_ASSERT_EQUAL(in_history(first_ms)->offset, start_offset);
+    CU_ASSERT_NOT_EQUAL(in_history(first_ms + 1)->offset, start_offset);
+    CU_ASSERT_EQUAL(in_history(INT64_MAX)->offset, -1);
+    tear_down();
+}
+
 static void
 test_old_versions_know_less(void)
 {
@@ -300,6 +323,7 @@ test_resolves_appends(void)
 static const struct unit_case cases[] = {
     {"returns the start and end offsets in every version", test_ends},
     {"finds offsets by timestamp", test_times},
+    {"finds offsets by timestamp in __cluster_metadata", test_history_times},
     {"rejects special timestamps that the version lacks", test_old_versions_know_less},
     {"returns the durable end offset with read_durable", test_durable_end},
     {"rejects missing and unauthorized partitions", test_list_rejects},

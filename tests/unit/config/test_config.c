@@ -8,6 +8,7 @@
 #include "storage/manager/clock_monitor.h"
 #include "unit/unit.h"
 
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -215,6 +216,25 @@ test_long_paths(void)
     free(saved);
 }
 
+static void
+test_long_relative_path(void)
+{
+    struct settings settings;
+    char path[CONFIG_PATH_BYTES_MAX], dir[128], line[256];
+    snprintf(dir, sizeof dir, "/tmp/shmbus-test-%0100d-XXXXXX", 0);
+    snprintf(line, sizeof line, "data.dir=%0150d", 0);
+    CU_ASSERT_EQUAL(read_text(line, &settings), 0);
+    int previous = open(".", O_PATH | O_CLOEXEC);
+    CU_ASSERT_FATAL(previous >= 0 && mkdtemp(dir) && chdir(dir) == 0);
+
+    CU_ASSERT_EQUAL(config_data_dir(&settings, path), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_STRING_EQUAL(err_text(), "data.dir: the path is too long");
+
+    CU_ASSERT(fchdir(previous) == 0 && rmdir(dir) == 0);
+    close(previous);
+    settings_fini(&settings);
+}
+
 /** Every value is distinct and differs from its default, so that mix-ups are detected. */
 static void
 test_maintenance_settings(void)
@@ -250,6 +270,7 @@ static const struct unit_case cases[] = {
     {"flags override the file", test_flags},
     {"reloading applies only dynamic settings", test_reload},
     {"an overlong path is rejected", test_long_paths},
+    {"the working directory counts towards the length of a relative path", test_long_relative_path},
     {"retention and compaction settings reach the storage layer", test_maintenance_settings},
     {NULL, NULL},
 };

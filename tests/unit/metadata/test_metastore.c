@@ -336,6 +336,27 @@ test_corrupt_backup(void)
     remove_dir();
 }
 
+static void
+test_invalid_backup_lines(void)
+{
+    static const char *const lines[] = {
+        "row", "row 61", "row 61 zz", "instance 00", "cluster short", "unknown 1"};
+    struct metastore *metastore;
+    make_dir();
+
+    for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
+        char body[64], text[128];
+        snprintf(body, sizeof body, "shmbus-metadata 1\n%.20s\n", lines[i]);
+        snprintf(text, sizeof text, "%send %08x\n", body, (unsigned)crc32c(body, strlen(body)));
+        write_file("backup", (const uint8_t *)text, strlen(text));
+
+        CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "invalid line"));
+        metastore_close(&metastore);
+    }
+    remove_dir();
+}
+
 enum { LMDB_PAGE_BYTES_MAX = 32768, LARGE_BYTES_MAX = 256 * LMDB_PAGE_BYTES_MAX };
 
 static size_t
@@ -621,6 +642,25 @@ test_unwritten_last_pages(void)
     remove_dir();
 }
 
+/* LMDB stores the list of the pages that one commit frees in overflow pages if it is long. */
+static void
+test_long_free_list(void)
+{
+    static char large[3 << 19];
+    struct metastore *metastore;
+    memset(large, 'x', sizeof large - 1);
+    make_dir();
+    CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", large), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
+    metastore_close(&metastore);
+
+    CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
+    CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;");
+    metastore_close(&metastore);
+    remove_dir();
+}
+
 static const struct unit_case cases[] = {
     {"commits update the entries, and persist", test_entries},
     {"the identity is generated only once", test_identity},
@@ -630,6 +670,8 @@ static const struct unit_case cases[] = {
     {"a missing environment is restored from the backup", test_backup},
     {"a stale backup is updated on the next start", test_late_backup},
     {"a corrupt backup is rejected", test_corrupt_backup},
+    {"an invalid line in a backup is rejected despite a correct checksum",
+        test_invalid_backup_lines},
     {"flipped bits are rejected or harmless", test_bit_flips},
     {"a truncated file is rejected with recovery instructions", test_truncated_file},
     {"a file that is truncated while it is open causes errors", test_truncated_while_open},
@@ -638,6 +680,7 @@ static const struct unit_case cases[] = {
     {"logs without metadata are detected when meta is a symlink", test_linked_dir},
     {"recovery instructions are complete even for a long path", test_long_dir},
     {"a file that lacks only free pages is sound", test_unwritten_last_pages},
+    {"a file with a long list of free pages is accepted", test_long_free_list},
     {NULL, NULL},
 };
 

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "replication/replication.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
@@ -306,6 +307,34 @@ test_lost_shm_needs_epoch(void)
     tear_down();
 }
 
+static struct age_time
+read_age(void *now_ms)
+{
+    return (struct age_time){.now_ms = *(const int64_t *)now_ms};
+}
+
+static void
+test_loss_marks_are_limited(void)
+{
+    enum { MARKS_MAX = 16384, OLDEST = 5 };
+    int64_t now_ms;
+    set_up();
+    const struct age_clock original = f.manager->options.clock;
+    f.manager->options.clock = (struct age_clock){.read = read_age, .context = &now_ms};
+    const struct uuid id = api_fixture_topic_id(&f, "t");
+    struct loss_key key = {LOSS_MARK_GROUP, &id, 0, "g"};
+
+    for (key.partition = 0; key.partition <= MARKS_MAX; key.partition++) {
+        now_ms = key.partition == OLDEST ? 1000 : 2000;
+        CU_ASSERT(loss_marks_record(&f.broker.cache, key, 7));
+    }
+    for (key.partition = 0; key.partition <= MARKS_MAX; key.partition++)
+        CU_ASSERT_EQUAL(loss_marks_get(&f.broker.cache, key), key.partition == OLDEST ? 0 : 7);
+
+    f.manager->options.clock = original;
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"serves no log until a reboot is saved", test_reboot_needs_epoch},
     {"starts a new epoch if the shm directory has vanished", test_lost_shm_needs_epoch},
@@ -317,6 +346,7 @@ static const struct unit_case cases[] = {
     {"evicts flushed logs first", test_keeps_what_is_not_flushed},
     {"reopens logs after a restart", test_survives_restart},
     {"honours a flush.ms shorter than flush.interval.ms", test_flush_ms},
+    {"a full table of loss marks drops the oldest one", test_loss_marks_are_limited},
     {NULL, NULL},
 };
 

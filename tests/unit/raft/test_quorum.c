@@ -593,6 +593,23 @@ test_blocked_listener(void)
     end();
 }
 
+static void
+test_blames_itself(void)
+{
+    begin(3, 1);
+    const struct slow_node *found = &w.brokers[0].quorum->slow;
+    CU_ASSERT_EQUAL(found->delay_ms, 0);
+
+    w.brokers[1].report.slow = (struct slow_node){.node = 1, .delay_ms = 400};
+    run(SESSION_MS);
+    CU_ASSERT(found->node == 1 && found->delay_ms == 400);
+
+    w.brokers[1].report.slow = (struct slow_node){0};
+    run(SESSION_MS);
+    CU_ASSERT_EQUAL(found->delay_ms, 0);
+    end();
+}
+
 /** Cuts and restores random links. No connection closes, so every fence is for silence. */
 static void
 test_lease_ends_first(void)
@@ -1010,6 +1027,108 @@ test_random_faults(void)
     }
 }
 
+/* ---- a single server of Raft ----------------------------------------------------------------- */
+
+static struct broker lone_broker; /* only its disk is used */
+
+/** Prepares the only voter of a new cluster, without starting it. */
+static void
+lone_init(struct raft_node *n)
+{
+    const struct raft_member self = {.raft_id = 1, .is_voter = true};
+    const struct bytes state = {(const uint8_t *)"state", 5};
+    *n = (struct raft_node){.log.store = {read_disk, write_disk, &lone_broker}, .raft_id = 1};
+    raft_node_set_timeouts(n, 1000, 100);
+    CU_ASSERT_EQUAL_FATAL(metadata_log_load(&n->log), 0);
+    CU_ASSERT_EQUAL_FATAL(metadata_log_bootstrap(&n->log, &self, 1, state), 0);
+}
+
+static void
+lone_fini(struct raft_node *n)
+{
+    raft_node_stop(n);
+    metadata_log_fini(&n->log);
+    for (int i = 0; i < KEYS; i++)
+        buf_fini(&lone_broker.disk[i]);
+}
+
+/* A valid message with such a high term would depose the leader. */
+static void
+test_invalid_messages(void)
+{
+    static const struct peer_raft messages[] = {
+        {.type = RAFT_APPEND_ENTRIES, .raft_id = 2, .term = INT64_MAX, .index = 1, .log_term = 1},
+        {.type = RAFT_APPEND_ENTRIES, .raft_id = 1, .term = 9, .index = 1, .log_term = 1},
+        {.type = RAFT_APPEND_ENTRIES, .raft_id = 2, .term = 9, .index = 1, .log_term = 0},
+        {.type = RAFT_INSTALL_SNAPSHOT,
+            .raft_id = 2,
+            .term = 9,
+            .snapshot = {(const uint8_t *)"x", 1}},
+        {.type = 0, .raft_id = 2, .term = 9},
+    };
+    struct raft_node n;
+    lone_init(&n);
+    CU_ASSERT_EQUAL_FATAL(raft_node_start(&n), 0);
+    int64_t writes = lone_broker.writes;
+
+    for (size_t i = 0; i < sizeof messages / sizeof messages[0]; i++) {
+        CU_ASSERT_EQUAL(raft_node_receive(&n, 1, &messages[i], false), 0);
+        CU_ASSERT(raft_node_is_leader(&n));
+        CU_ASSERT_EQUAL(lone_broker.writes, writes);
+    }
+    lone_fini(&n);
+}
+
+static void
+test_truncated_values(void)
+{
+    struct raft_node n;
+    int count = 0;
+    lone_init(&n);
+
+    for (struct buf *value = lone_broker.disk; value < lone_broker.disk + KEYS; value++) {
+        size_t length = value->length;
+        if (length == 0)
+            continue;
+
+        value->length = 1;
+        CU_ASSERT_EQUAL(raft_node_start(&n), -BUS_ERR_CORRUPT_MESSAGE);
+        raft_node_stop(&n);
+        value->length = length;
+        count++;
+    }
+
+    CU_ASSERT_EQUAL(count, 2); /* the state and the snapshot */
+    CU_ASSERT_EQUAL(raft_node_start(&n), 0);
+    lone_fini(&n);
+}
+
+static void *
+fail_malloc(void *context, size_t bytes)
+{
+    (void)context;
+    (void)bytes;
+    return NULL;
+}
+
+static void
+test_library_without_memory(void)
+{
+    struct raft_node n;
+    struct raft_heap heap = *raft_heap_get();
+    heap.malloc = fail_malloc;
+    lone_init(&n);
+
+    raft_heap_set(&heap);
+    CU_ASSERT_EQUAL(raft_node_start(&n), -BUS_ERR_NO_MEMORY);
+    raft_node_stop(&n);
+    raft_heap_set_default();
+
+    CU_ASSERT_EQUAL(raft_node_start(&n), 0);
+    CU_ASSERT(raft_node_is_leader(&n));
+    lone_fini(&n);
+}
+
 static const struct unit_case cases[] = {
     {"a single broker batches, needs no timer, and reports a full disk", test_single},
     {"a proposal survives the death of the controller", test_killed_controller},
@@ -1020,6 +1139,7 @@ static const struct unit_case cases[] = {
         test_controller_misses_heartbeats},
     {"a blocked listener is a fault if most report it, and there is no other",
         test_blocked_listener},
+    {"a broker that reports itself as slow is believed on a fast network", test_blames_itself},
     {"a lease ends before any controller fences its holder for silence", test_lease_ends_first},
     {"the others keep their leases while a controller is replaced", test_lease_outlasts_election},
     {"a broker that cannot apply or store entries is fenced", test_unavailable},
@@ -1033,6 +1153,10 @@ static const struct unit_case cases[] = {
     {"a broker whose memory was rolled back stops", test_rolled_back_memory},
     {"a copy with the same metadata log is accepted", test_current_copy},
     {"all agree after random faults, and no proposal is applied twice", test_random_faults},
+    {"invalid Raft messages change nothing", test_invalid_messages},
+    {"a truncated value in the metadata log prevents the start", test_truncated_values},
+    {"a start can be repeated after the library has run out of memory",
+        test_library_without_memory},
     {NULL, NULL},
 };
 

@@ -5,9 +5,12 @@
 #include "security/sasl.h"
 #include "text/base64.h"
 
+#include "base/err.h"
+#include "security/crypto.h"
 #include "unit/unit.h"
 
 #include <bus/errors.h>
+#include <openssl/err.h>
 #include <string.h>
 
 static const char first_256[] = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
@@ -482,6 +485,19 @@ test_credentials(void)
     CU_ASSERT_EQUAL(user_check_name("x"), 0);
 }
 
+static void
+test_libcrypto_failure(void)
+{
+    static const uint8_t salt[16];
+    const struct crypto_password password = {
+        .text = "pencil", .bytes = 6, .salt = salt, .salt_bytes = sizeof salt, .iterations = 0};
+    uint8_t key[CRYPTO_BYTES_MAX];
+
+    CU_ASSERT_EQUAL(crypto_pbkdf2(CRYPTO_SHA256, &password, key), -BUS_ERR_SYSTEM);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "libcrypto: PBKDF2: "));
+    ERR_clear_error();
+}
+
 static const struct unit_case cases[] = {
     {"SCRAM-SHA-256 matches RFC 7677 and allows reauthentication", test_example},
     {"SCRAM-SHA-512", test_example_512},
@@ -496,6 +512,7 @@ static const struct unit_case cases[] = {
     {"messages out of order are rejected", test_order},
     {"only canonical Base64 is accepted", test_base64},
     {"credentials are validated", test_credentials},
+    {"a failure of libcrypto is reported", test_libcrypto_failure},
     {NULL, NULL},
 };
 

@@ -352,6 +352,30 @@ test_layers(void)
     share_partition_fini(&loaded);
 }
 
+static void
+test_invalid_layer(void)
+{
+    struct share_partition loaded = {0};
+    const struct share_time now = time_at(0, 1, 0, 0);
+    reset();
+    config.backoff_ms = 100;
+    for (int64_t offset = 0; offset < 8; offset++) {
+        acquire_as(ANNA, SHARE_RECORD_LIMIT, 1, offset, offset + 1);
+        config.backoff_ms *= 2;
+        CU_ASSERT_EQUAL(ack(ANNA, offset, offset + 1, SHARE_ACK_RELEASE), 0);
+    }
+
+    store(now);
+    store(now);
+    CU_ASSERT_EQUAL_FATAL(layers.count, 2);
+    CU_ASSERT_EQUAL(load(&loaded, now), 0);
+
+    layers.items[0] = layers.items[1];
+    layers.count = 1;
+    CU_ASSERT_EQUAL(load(&loaded, now), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(loaded.range_count, 0);
+}
+
 /** Opens a leader's log with one record for each digit, which is the epoch of that record. */
 static void
 open_log(struct follower_fixture *f, const char *epochs)
@@ -427,6 +451,7 @@ static const struct unit_case cases[] = {
     {"retention finishes all but dead records, and counts them", test_retention},
     {"the stored state has no locks, and no wall clock changes its delays", test_stored_state},
     {"layers restore the state, and their size follows the changes", test_layers},
+    {"a layer is rejected without the one from which it inherits", test_invalid_layer},
     {"forgets the epochs that a new leader lacks", test_diverged_log},
     {NULL, NULL},
 };

@@ -7,6 +7,7 @@
 #include "shm/flush.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/unit.h"
@@ -401,6 +402,58 @@ test_spare_creation_fails(void)
     fixture_fini(&fixture);
 }
 
+/* A direct writer that saw DELETED would give up, instead of looking for the new leader. */
+static void
+test_closed_log_moves(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+    struct shm_control *control = fixture_control(&fixture);
+    fixture_restart(&fixture);
+    CU_ASSERT_EQUAL(control->state, SHM_STATE_OPEN);
+
+    CU_ASSERT_EQUAL(log_fence_moved(fixture.manager, &fixture.options), 0);
+    CU_ASSERT_EQUAL(control->state, SHM_STATE_FENCED);
+    CU_ASSERT(log_exists(fixture.manager, &fixture.options));
+
+    CU_ASSERT_EQUAL(log_remove_moved(fixture.manager, &fixture.options), 0);
+    CU_ASSERT_EQUAL(control->state, SHM_STATE_FENCED);
+    CU_ASSERT_FALSE(log_exists(fixture.manager, &fixture.options));
+
+    munmap(control, SHM_PAGE_BYTES);
+    fixture_fini(&fixture);
+}
+
+static void
+expect_reopens(struct shm_source source, int64_t seq, uint64_t inode)
+{
+    struct stat status;
+    int fd = source.open_fd(source.context, seq);
+    CU_ASSERT(fstat(fd, &status) == 0 && status.st_ino == inode);
+    CU_ASSERT_EQUAL(fcntl(fd, F_GETFL) & O_ACCMODE, O_RDWR);
+    close(fd);
+
+    CU_ASSERT_EQUAL(source.open_fd(source.context, seq + 100), -BUS_ERR_RESOURCE_NOT_FOUND);
+}
+
+/* When descriptors are scarce, a mapped segment keeps none, and a write has to open the file. */
+static void
+test_reopens_segment(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+    int64_t seq = fixture_active_segment(&fixture)->seq;
+    uint64_t inode = fixture_inode(fixture.log, "00000000000000000000.log");
+
+    expect_reopens(log_source_unlocked(fixture.log), seq, inode);
+    WITH_LOCK(&fixture.log->mutex, expect_reopens(log_source_locked(fixture.log), seq, inode));
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"a memory directory planted by another user is not used", test_untrusted_memory_dir},
     {"a shared-memory object of another user is not used", test_untrusted_shm_object},
@@ -414,6 +467,8 @@ static const struct unit_case cases[] = {
     {"requests do not block on maintenance", test_maintenance_busy},
     {"a waiter that never retries does not stall maintenance", test_waiter_never_retries},
     {"appends continue if the spare cannot be created", test_spare_creation_fails},
+    {"the writers of a closed log that moves to another broker are fenced", test_closed_log_moves},
+    {"the file of a mapped segment can be opened again", test_reopens_segment},
     {NULL, NULL},
 };
 

@@ -576,8 +576,9 @@ test_evidence_of_a_loss(void)
     }
 }
 
+/** Opens a follower whose first segment has disappeared. */
 static void
-test_lost_start(void)
+lose_start(void)
 {
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 30);
@@ -591,11 +592,33 @@ test_lost_start(void)
     CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     CU_ASSERT(log_has_lost_start(f.storage.log) && !log_has_loss(f.storage.log));
+}
 
+static void
+test_lost_start(void)
+{
+    lose_start();
     CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0, NULL), 0);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     CU_ASSERT_FALSE(log_has_lost_start(f.storage.log));
 
+    follower_fixture_fini(&f);
+}
+
+static void
+test_accepted_start(void)
+{
+    lose_start();
+    int64_t start_offset = bounds().start_offset;
+
+    log_accept_start(f.storage.log);
+    CU_ASSERT_FALSE(log_has_lost_start(f.storage.log));
+
+    follower_fixture_fill(&f, 1);
+    follower_fixture_settle(&f);
+    follower_fixture_reopen(&f, FOLLOWER_REBOOT);
+    CU_ASSERT_FALSE(log_has_lost_start(f.storage.log));
+    CU_ASSERT_EQUAL(bounds().start_offset, start_offset);
     follower_fixture_fini(&f);
 }
 
@@ -686,6 +709,7 @@ static const struct unit_case cases[] = {
     {"a power loss leaves a prefix of a log with gaps", test_power_loss},
     {"a corrupt batch is evidence of a loss, and a torn one is not", test_evidence_of_a_loss},
     {"a log remembers missing old segments until it starts again", test_lost_start},
+    {"a log forgets missing old segments once its start is accepted", test_accepted_start},
     {"unflushed segments with gaps are flushed after a restart", test_flush_of_segments_with_gaps},
     {"a follower becomes the leader without touching the disk", test_election_changes_no_file},
     {"the checkpoint does not pass an unsaved epoch", test_unsaved_epoch_holds_the_checkpoint},
