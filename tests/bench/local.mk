@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Benchmarks. `make bench-programs` builds them; README.md says how to run them.
 
-BENCH_PROGRAMS = \
+BENCHMARKS = \
 	tests/bench/bench_baseline \
 	tests/bench/bench_clean \
 	tests/bench/bench_commit \
@@ -83,7 +83,7 @@ tests_bench_peers_bench_terms_SOURCES = \
 	tests/bench/lib/results.h \
 	tests/bench/peers/bench_terms.c
 if HAVE_RDKAFKA
-BENCH_PROGRAMS += tests/bench/bench_defaults tests/bench/bench_kafka
+BENCHMARKS += tests/bench/bench_defaults tests/bench/bench_kafka
 endif
 tests_bench_bench_defaults_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests $(RDKAFKA_CFLAGS)
 tests_bench_bench_defaults_LDADD = libbus.la $(RDKAFKA_LIBS)
@@ -109,9 +109,9 @@ EXTRA_DIST += \
 	tests/bench/latency/run.py
 
 # Only `./quickstart bench` installs the libraries of this program, so bench-programs omits it.
-EXTRA_PROGRAMS = $(BENCH_PROGRAMS) tests/bench/latency/client
+EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/latency/client
 tests_bench_latency_client_LDADD = libbus.la -lzmq -lhiredis
 tests_bench_latency_client_SOURCES = tests/bench/latency/client.c
 
-bench-programs: $(BENCH_PROGRAMS)
+bench-programs: $(BENCHMARKS)
 PHONY += bench-programs
