@@ -337,8 +337,9 @@ record_metrics(const struct api_request *r, int rc)
 int
 request_handle_result(struct api_request *r, int rc)
 {
-    if (rc >= 0)
-        throttle_end(r, rc != HANDLED_PARKED);
+    /* A failure closes the connection, so no response carries a throttle time. Charge the handler's
+     * time anyway, or a client could avoid its quota by failing and connecting again. */
+    throttle_end(r, rc >= 0 && rc != HANDLED_PARKED);
 
     if (rc == HANDLED_PARKED && park(r) < 0)
         rc = -BUS_ERR_LIMIT_REACHED;
