@@ -56,6 +56,9 @@ retain_records(struct api_request *r)
         lease.offset = request->offset == RETAIN_FROM_END ? out->end_offset : request->offset;
         lease.end_ms = clock_mono_ms() + RETAIN_LEASE_MS;
     }
+
+    /* Set the lease even if the offsets are withheld below. A new leader keeps all records only for
+     * RETAIN_LEASE_MS, and its followers may take longer to catch up. */
     rc = log_set_retention_lease(log->log, &lease);
 
     /* A new leader's high watermark may be below its predecessor's. The requester would take that

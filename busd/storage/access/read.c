@@ -84,8 +84,9 @@ static int
 add_batch(struct read_state *state)
 {
     struct log_slice *slice = state->slice;
-    /* With skip_empty, a slice that has only an empty batch so far starts again at this batch. */
     struct batch_reader *reader = &state->reader;
+
+    /* With skip_empty, a slice that has only an empty batch so far starts again at this batch. */
     bool first = slice->bytes == 0 || (state->options->skip_empty && !slice->has_records);
     size_t before = first ? 0 : slice->bytes;
     size_t bytes = (size_t)(reader->position - reader->batch_position);

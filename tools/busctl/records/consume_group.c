@@ -392,7 +392,7 @@ print_records(struct group_consumer *g, const struct bus_record *records, size_t
 
 /**
  * Polls once and prints the records. Polls no more than are needed, because everything that a poll
- * returns is committed.
+ * returns is printed.
  */
 static int
 poll_and_print(struct group_consumer *g, int timeout_ms, int *got)
