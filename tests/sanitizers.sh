@@ -29,7 +29,10 @@ esac
 export ASAN_OPTIONS=detect_leaks=1:abort_on_error=0:halt_on_error=1
 export UBSAN_OPTIONS=print_stacktrace=1
 export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1:suppressions=$top/tests/lib/tsan.supp
-export SHMBUS_TEST_LIMIT_S=${SHMBUS_TEST_LIMIT_S:-1800}
+
+# One test runs all fuzz targets in turn, so its time limit must grow with theirs.
+fuzzers=("$top"/tests/fuzz/fuzz_*.c)
+export SHMBUS_TEST_LIMIT_S=${SHMBUS_TEST_LIMIT_S:-$((1800 + ${#fuzzers[@]} * ${FUZZ_SECONDS:-0}))}
 
 # Debian 12's ThreadSanitizer cannot handle the address randomization of newer kernels.
 launcher=(setarch "$(uname -m)" --addr-no-randomize)
