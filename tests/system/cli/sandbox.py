@@ -200,6 +200,22 @@ def killed_supervisor(bus):
     live.finish()
 
 
+def interrupted_restart(bus):
+    """The test plays a supervisor that ends before it has responded."""
+    running = Running(bus)
+    path = running.directory / "restart.sock"
+    path.unlink()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        listener.settimeout(harness.TIMEOUT_S)
+        listener.bind(str(path))
+        listener.listen()
+        request = bus.spawn([TOOL, "sandbox", "--restart", "--socket", running.socket], "restart")
+        listener.accept()[0].close()
+
+    assert request.wait() == 1 and "the sandbox ended before" in request.err(), request.tail()
+    running.finish()
+
+
 def other_files(bus):
     if os.geteuid() != 0:
         raise tap.Skip("switching users requires root")
@@ -264,6 +280,7 @@ for title, case in (
     ("an unusable TMPDIR is no obstacle", unusable_tmpdir),
     ("/dev/null may have another owner, as in a rootless container", foreign_null_device),
     ("a restart keeps the data and the port", restart),
+    ("a restart fails if the sandbox ends meanwhile", interrupted_restart),
     ("a signal reaches the command once, and the bus outlasts it", signals),
     ("the supervisor removes the sandbox of a killed tool", killed_tool),
     ("the next sandbox removes that of a killed supervisor, but no live one", killed_supervisor),

@@ -11,6 +11,7 @@
 #include <err.h>
 #include <poll.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -561,6 +562,45 @@ abandoned(void)
     bus_requester_close(&patient);
 }
 
+static sem_t reported;
+
+static void
+report_delivery_and_post(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    report_delivery(context, opaque, delivery);
+    sem_post(&reported);
+}
+
+/* The second of three replies is deleted before the requester has read it. */
+static void
+deleted_reply(void)
+{
+    CHECK(sem_init(&reported, 0, 0) == 0);
+    report_delivery = requester->producer->delivered;
+    bus_producer_on_delivery(requester->producer, report_delivery_and_post, requester);
+    for (int id = 1; id <= 3; id++)
+        CHECK(bus_request_start(requester, &hello, -1) == id && sem_wait(&reported) == 0);
+    serve_in_order(&hello);
+
+    /* The lock keeps the requester's thread from reading. */
+    pthread_mutex_lock(&requester->poll_lock);
+    for (int i = 0; i < 2; i++) {
+        struct bus_record request = next_request();
+        echo(&request);
+    }
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0); /* all replies are in the log */
+    CHECK(bus_records_delete(server, requester->reply_topic, requester->reply_partition, 2, NULL) ==
+          0);
+    pthread_mutex_unlock(&requester->poll_lock);
+
+    /* The order of the results depends on the thread that reads the reply. */
+    for (int i = 0; i < 2; i++) {
+        struct bus_request_result result = next_result(requester);
+        CHECK(result.error == (result.id == 2 ? -BUS_ERR_TIMED_OUT : 0));
+        CHECK(result.id == 3 || strstr(bus_error(), "a range of replies was deleted"));
+    }
+}
+
 static int
 reply_to(const char *topic, const void *partition, size_t partition_size)
 {
@@ -645,6 +685,7 @@ main(int argc, char **argv)
         {"full_buffer", full_buffer},
         {"stopped", stopped},
         {"abandoned", abandoned},
+        {"deleted_reply", deleted_reply},
         {"reply_topics", reply_topics},
     };
     size_t i = 0;

@@ -196,6 +196,22 @@ def retention():
         edge.wait_problem(check, present=False)
 
 
+def retention_in_outage():
+    """The forwarder opens its cursor at once, but reads only when it has reached the center."""
+    with forwarding.link() as link:
+        link.center.stop()
+        create(link.edge, "t")
+        send(link.edge, "t", "abc")
+        forwarder = link.forward("--to", "t")
+        link.wait_lag(t=3)
+
+        link.edge.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 2)
+        link.center.start()
+        expect(link.center, "t", "c")
+        forwarder.wait_for_line("t-0: skipped 2 records from offset 0")
+        link.wait_health("link_records_skipped", "t-0 has 2 skipped")
+
+
 def corrupt_source():
     """Changes a batch that the center has verified, so that only the forwarder can notice."""
     with forwarding.link() as link:
@@ -240,6 +256,7 @@ forwarding.run("--exactly-once merges partitions", few_partitions)
 forwarding.run("a record that makes the target disconnect", oversized_request)
 forwarding.run("health warns before a memory topic overtakes a link", memory_retention)
 forwarding.run("health warns of retention, and skipped records are counted", retention)
+forwarding.run("records that are deleted under an open cursor are counted", retention_in_outage)
 forwarding.run("--from counts skipped records", remote_retention)
 forwarding.run("--from stops at a corrupt batch", corrupt_source)
 tap.done()

@@ -427,6 +427,30 @@ def truncated_with_same_times():
         link.wait_health(SKIPPED, LOST)
 
 
+def position_of_later_epoch():
+    """The log is restored, but the position is not. Only timestamps show where the logs diverge."""
+    with forwarding.link() as link:
+        edge, backup = link.edge, link.directory / "backup"
+        create(edge, "t")
+        send_at_start_time(edge, "a")
+        copy_files(edge, backup)
+        for _ in range(2):  # each reboot starts a leader epoch, and the restore starts only one
+            edge.kill()
+            edge.remove_shared_memory()
+            edge.start()
+        send_at_start_time(edge, "bc")
+        assert forward_all(link, "--to", "abc").stop() == 0
+        position = forwarding.stored_positions(edge)[-1]
+
+        restore(edge, backup)
+        create(edge, GROUP, "-c", "cleanup.policy=compact")
+        forwarding.store_position(edge, "t-0", position.value)
+        send(edge, "t", [json.dumps({"value": v, "timestamp": START_MS + 1}) for v in "def"], "-J")
+        forwarder = link.forward("--to", "t")
+        expect(link.center, "t", "abcdef")
+        forwarder.wait_for_line("t-0: skipped 1 records from offset 0, .* no newer than")
+
+
 def recreated_with_same_records():
     with forwarding.link() as link:
         create(link.center, "t")
@@ -558,6 +582,20 @@ def compacted_doubt():
         link.wait_health(SKIPPED, "t-0 may have repeated")
 
 
+def unreadable_doubt():
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        leave_in_doubt(link)
+        send(link.edge, "t", "b")
+        link.deny(link.center, "t", "read")
+        forwarder = link.forward("--to", ONCE, "t")
+        forwarder.wait_for_line("t-0 waits: cannot find the result of its last transaction")
+        assert values(link.center, "t") == ["a"]
+
+        link.center.busctl("acl", "remove", "--deny", "-y", "-t", "t")
+        expect(link.center, "t", "ab")
+
+
 def aborted_doubt():
     with forwarding.link() as link, connection.Client(link.center.socket) as client:
         create(link.edge, "t")
@@ -604,4 +642,6 @@ forwarding.run("--to: other records in the target are no repeats", shared_target
 forwarding.run("--from: the commit of another link stops nothing", shared_group)
 forwarding.run("--to: a transaction in doubt is reported if it was compacted", compacted_doubt)
 forwarding.run("--to: a transaction in doubt is not reported if it was aborted", aborted_doubt)
+forwarding.run("--to: a transaction in doubt waits until it can be read", unreadable_doubt)
+forwarding.run("--to: a restored log lacks the epoch of the position", position_of_later_epoch)
 tap.done()

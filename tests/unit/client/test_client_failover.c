@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "lib/fake_busd.h"
 #include "producer/append_outcome.h"
+#include "producer/partition_writer.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/broker_page.h"
@@ -456,6 +457,27 @@ test_becomes_replicated(void)
     tear_down();
 }
 
+/* A partition with one replica moves between an append and its flush. */
+static void
+test_flush_after_move(void)
+{
+    start_cluster(0, false);
+    open_producer(SETTINGS("acks", "1"));
+    CU_ASSERT_EQUAL(send_one(NULL), 0);
+    CU_ASSERT_EQUAL(send_one(NULL), 0);
+
+    /* The new leader has only the first record. */
+    state.epoch_end = 1;
+    depose_local_leader(1);
+
+    struct partition_writer *writer = topic_writer(topic, 0);
+    int64_t deadline_ns = clock_mono_ns() + WAIT_MS * NS_PER_MS;
+    CU_ASSERT_EQUAL(writer_flush(writer, 1, deadline_ns), 0);
+    CU_ASSERT_EQUAL(writer_flush(writer, 2, deadline_ns), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "truncated before the records were flushed"));
+    tear_down();
+}
+
 /* ---- batches in doubt ------------------------------------------------------------------------ */
 
 static void
@@ -613,6 +635,7 @@ static const struct unit_case cases[] = {
     {"acknowledges what is flushed and replicated", test_waits_for_replicas},
     {"names the cause when a direct append fails", test_direct_errors},
     {"waits for replicas once the partition has them", test_becomes_replicated},
+    {"fails the flush of a record that the new leader lacks", test_flush_after_move},
     {"resolves batches in doubt across two fail-overs", test_two_failovers},
     {"ignores the replicated offset of a later epoch", test_later_epoch},
     {"resends nothing after a new shm generation in the same epoch", test_same_epoch},

@@ -1,13 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests for a group member whose coordinator rejects its requests for a while: it keeps reading,
- * and still commits on leaving.
+ * and still commits on leaving. Also tests for a worker whose jobs cannot be read or acknowledged.
  */
+#include "base/clock.h"
 #include "consumer/commit.h"
 #include "lib/fake_busd.h"
+#include "protocol/share.h"
+#include "shm/broker_page.h"
 #include "unit/unit.h"
 
 #include <bus/bus.h>
+#include <poll.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { RECORDS = 5 };
 
@@ -117,16 +122,12 @@ read_records(void)
     }
 }
 
-/* Sets up a member that has not polled yet. */
+/* Starts the fake busd, opens the consumer, and writes the records. */
 static void
-subscribe(void)
+open_consumer(fake_hook *hook)
 {
-    const char *const topics[] = {"t"};
-    rejections = commits = retries = 0;
-    committed = -1;
-    left = is_loading = false;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
-    fake.hook = coordinate;
+    fake.hook = hook;
 
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "socket.path", fake.path);
@@ -137,6 +138,18 @@ subscribe(void)
     bus_config_free(&config);
 
     write_records();
+}
+
+/* Sets up a member that has not polled yet. */
+static void
+subscribe(void)
+{
+    const char *const topics[] = {"t"};
+    rejections = commits = retries = 0;
+    committed = -1;
+    left = is_loading = false;
+
+    open_consumer(coordinate);
     CU_ASSERT_EQUAL_FATAL(bus_subscribe(consumer, topics, 1), 0);
 }
 
@@ -298,6 +311,150 @@ test_error_in_retry(void)
     tear_down();
 }
 
+/* ---- workers --------------------------------------------------------------------------------- */
+
+enum { WAIT_MS = 60000, IDLE_FETCH_MS = 10 };
+
+/* The leader's state of a queue whose only job is at offset 0. */
+static struct {
+    _Atomic int stale_fetches; /* remaining; their location is in another shm generation */
+    _Atomic int16_t accept_error;
+    _Atomic bool is_taken;
+    _Atomic int unseen_releases, failed_deliveries;
+} queue;
+
+static struct shm_broker_page *page;
+static int page_fd;
+
+/* Applies the acknowledgement in a request, if it has one. Returns its error code. */
+static int16_t
+apply_ack(const struct share_fetch_request *body)
+{
+    if (body->topics_count == 0 || body->topics->partitions->acknowledgement_batches_count == 0)
+        return 0;
+
+    const struct share_fetch_request_topic_partition_batch *ack =
+        body->topics->partitions->acknowledgement_batches;
+    if (ack->acknowledge_types[0] == SHARE_ACK_RELEASE) {
+        queue.is_taken = false;
+        queue.unseen_releases += ack->unseen;
+        queue.failed_deliveries += !ack->unseen;
+    }
+    if (ack->acknowledge_types[0] == SHARE_ACK_ACCEPT)
+        return queue.accept_error;
+    return 0;
+}
+
+static void
+handle_share_fetch(const struct fake_request *request)
+{
+    const struct share_fetch_request *body = request->message;
+    struct share_fetch_response_topic_partition_current_leader leader = {0};
+    struct share_fetch_response_topic_partition_range range = {.delivery_count = 1};
+    struct share_fetch_response_topic_partition_location location = {
+        .generation = (int32_t)fake.generation};
+    struct share_fetch_response_topic_partition item = {.acknowledge_error_code = apply_ack(body),
+        .current_leader = &leader,
+        .acquired_records = &range,
+        .location = &location};
+
+    if (body->max_records > 0 && !queue.is_taken) {
+        queue.is_taken = true;
+        item.acquired_records_count = 1;
+        if (queue.stale_fetches > 0) {
+            queue.stale_fetches--;
+            location.generation++;
+        }
+    } else if (body->max_wait_ms > 0) { /* the worker sends the next fetch at once */
+        poll(&(struct pollfd){.fd = request->fd, .events = POLLIN}, 1, IDLE_FETCH_MS);
+    }
+
+    struct share_fetch_response_topic topic = {.partitions = &item, .partitions_count = 1};
+    memcpy(topic.topic_id.b, fake.topic_id, sizeof fake.topic_id);
+    struct share_fetch_response response = {.acquisition_lock_timeout_ms = INT32_MAX,
+        .responses = &topic,
+        .responses_count = 1,
+        .acks_stored = true};
+    fake_respond(request, &response, NULL, 0);
+}
+
+static bool
+lead_queue(struct fake_busd *busd, const struct fake_request *request)
+{
+    const struct share_group_heartbeat_response joined = {
+        .member_epoch = 1, .heartbeat_interval_ms = WAIT_MS};
+    (void)busd;
+    switch (request->api->key) {
+    case API_ATTACH_BROKER:
+        fake_respond(
+            request, &(struct attach_broker_response){.clock_ms = clock_mono_ms()}, &page_fd, 1);
+        return true;
+    case API_SHARE_GROUP_HEARTBEAT:
+        fake_respond(request, &joined, NULL, 0);
+        return true;
+    case API_SHARE_FETCH:
+        handle_share_fetch(request);
+        return true;
+    default:
+        return false;
+    }
+}
+
+/* Sets up a worker that has not polled yet. */
+static void
+set_up_worker(void)
+{
+    memset(&queue, 0, sizeof queue);
+    page_fd = shm_broker_page_create(&page);
+    CU_ASSERT_FATAL(page_fd >= 0);
+    page->lease_ms = INT64_MAX;
+
+    open_consumer(lead_queue);
+    fake.unreachable = -1; /* a worker routes its connections even to broker 0 */
+    CU_ASSERT_EQUAL_FATAL(bus_subscribe_shared(consumer, (const char *[]){"t"}, 1), 0);
+}
+
+static void
+tear_down_worker(void)
+{
+    tear_down();
+    shm_broker_page_unmap(page);
+    close(page_fd);
+}
+
+/* In another log, the job's location may have a different record. */
+static void
+test_job_of_other_log(void)
+{
+    struct bus_record job;
+    set_up_worker();
+    queue.stale_fetches = 2;
+
+    CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &job, 1, WAIT_MS), 1);
+    CU_ASSERT(queue.unseen_releases >= 2);
+    CU_ASSERT_EQUAL(queue.failed_deliveries, 0);
+
+    CU_ASSERT_EQUAL(bus_ack(consumer, &job, BUS_ACCEPT), 0);
+    CU_ASSERT_EQUAL(bus_consumer_close(&consumer, WAIT_MS), 0);
+    tear_down_worker();
+}
+
+static void
+test_rejected_ack(void)
+{
+    struct bus_record job;
+    set_up_worker();
+    queue.accept_error = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
+
+    CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &job, 1, WAIT_MS), 1);
+    CU_ASSERT_EQUAL(bus_ack(consumer, &job, BUS_ACCEPT), 0);
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, WAIT_MS), -BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0: acknowledged records may be delivered again"));
+
+    CU_ASSERT_EQUAL(bus_consumer_close(&consumer, WAIT_MS), 0);
+    tear_down_worker();
+}
+
 static const struct unit_case cases[] = {
     {"keeps reading while its coordinator loads the group", test_reads_on},
     {"retries the final commit until the group accepts it", test_rejected_temporarily},
@@ -305,6 +462,8 @@ static const struct unit_case cases[] = {
     {"backs off after a rejected automatic commit", test_rejected_with_each_poll},
     {"does not resend a position that is in flight", test_in_flight_with_each_poll},
     {"reports a new error of a missing partition, once", test_error_in_retry},
+    {"a worker releases a job of another log unseen", test_job_of_other_log},
+    {"a worker reports a rejected acknowledgement, once", test_rejected_ack},
     {NULL, NULL},
 };
 

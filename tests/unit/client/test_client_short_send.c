@@ -8,6 +8,7 @@
 #include "unit/unit.h"
 
 #include <bus/bus.h>
+#include <unistd.h>
 
 enum { WARM_UP_MAX = 50, THREADS = BIAS_THREADS_MAX + 2, RECORDS = 4000 };
 
@@ -444,6 +445,31 @@ test_wakes(void)
     tear_down();
 }
 
+/* A client that is short of descriptors closes those of its segments. */
+static void
+test_closed_descriptor(void)
+{
+    set_up();
+    struct client client = open_client(false);
+    send_until_short(client, &small);
+    struct partition_writer *writer = topic_writer(client.topic, 0);
+    struct shm_partition *mapping = &writer->attachment.mapping;
+
+    writer_lock(writer);
+    struct shm_segment *segment = mapping->segments[0];
+    shm_segment_close_fd(segment);
+    int fd = shm_partition_get_fd(mapping, segment);
+
+    uint8_t bytes[64] = {0};
+    CU_ASSERT_EQUAL(pread(fd, bytes, sizeof bytes, 0), (ssize_t)sizeof bytes);
+    CU_ASSERT_EQUAL(memcmp(bytes, segment->bytes, sizeof bytes), 0);
+    shm_segment_put_fd(segment, fd);
+    writer_unlock(writer);
+
+    bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"batches and reports have the same fields as on the general path", test_fields},
     {"the topic's rules apply at once", test_rules},
@@ -454,6 +480,7 @@ static const struct unit_case cases[] = {
         test_callback_threads},
     {"bus_send_many() checks a message that differs from those before it", test_similar},
     {"every append wakes a sleeping reader", test_wakes},
+    {"busd replaces the closed descriptor of a segment", test_closed_descriptor},
     {NULL, NULL},
 };
 
