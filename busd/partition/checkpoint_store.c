@@ -6,11 +6,9 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/math.h"
-#include "base/trace.h"
 #include "metastore/metastore.h"
 #include "storage/log/checkpoint.h"
 
-#include <inttypes.h>
 #include <string.h>
 
 enum { CHECKPOINTS_PER_TXN = 256 };
@@ -45,12 +43,6 @@ checkpoint_store_load(struct metastore *metastore, const uint8_t topic_id[STORAG
         rc = log_checkpoint_decode((struct bytes){value.data, (int32_t)value.length}, checkpoint);
     buf_fini(&value);
 
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        trace(TRACE_WARNING,
-            "the checkpoint of partition %" PRId32 " is corrupt; its log will be scanned",
-            partition);
-        return CHECKPOINT_NONE;
-    }
     return rc == METASTORE_CHECKPOINT_NONE ? CHECKPOINT_NONE : rc;
 }
 

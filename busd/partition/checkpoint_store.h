@@ -13,10 +13,7 @@ struct metastore;
 /** Returns DATA_VERSION if a newer busd has written one of the checkpoints, and otherwise 0. */
 int checkpoint_store_check_versions(struct metastore *metastore);
 
-/**
- * Loads a checkpoint. Returns 0, CHECKPOINT_NONE, DATA_VERSION or another error. A corrupt
- * checkpoint is logged and counts as missing, so its log will be scanned.
- */
+/** Returns 0, CHECKPOINT_NONE, CORRUPT_MESSAGE, DATA_VERSION or another error. */
 int checkpoint_store_load(struct metastore *metastore, const uint8_t topic_id[STORAGE_ID_BYTES],
     int32_t partition, struct log_checkpoint *checkpoint);
 

@@ -11,7 +11,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/lock_check.h"
+#include "base/trace.h"
 #include "protocol/messages.h"
 #include "storage/log/age.h"
 #include "storage/log/directory.h"
@@ -25,6 +27,7 @@
 #include <string.h>
 
 static const char memory_file_name[] = "recovery-checkpoint";
+static const char start_file_name[] = "start-offset";
 
 /* ---- the stored form ------------------------------------------------------------------------- */
 
@@ -108,6 +111,93 @@ log_checkpoint_decode(struct bytes encoded, struct log_checkpoint *checkpoint)
     return rc;
 }
 
+/* ---- the copy of the start offset ------------------------------------------------------------ */
+
+/*
+ * If the checkpoint is lost, the segments do not show that the log starts inside one of them, and
+ * deleted records would return. So such a start offset is also kept in a file next to them. The
+ * copy may be behind the real start. It must never be ahead, or it would hide records.
+ */
+
+void
+log_write_start_copy(const struct log *log, int64_t offset)
+{
+    MUST_HOLD(&log->maintenance_lock);
+
+    struct stored_checkpoint stored = {
+        .partition = log->options.partition, .log_start_offset = offset};
+    memcpy(stored.topic_id.b, log->options.topic_id, STORAGE_ID_BYTES);
+
+    char *path = files_path(log->dir, start_file_name);
+    int rc =
+        path ? stored_file_write(path, &stored_checkpoint_schema, 0, &stored) : err_no_memory();
+    free(path);
+    if (rc < 0)
+        trace(TRACE_NOTICE, "%s: start offset %" PRId64 " is saved, but has no second copy: %s",
+            log->name, offset, err_text());
+}
+
+/* Returns 0 or an error. Sets *offset to 0 if the file is missing, corrupt or of another log. */
+static int
+read_start_copy(const struct log *log, int64_t *offset)
+{
+    *offset = 0;
+    char *path = files_path(log->dir, start_file_name);
+    if (!path)
+        return err_no_memory();
+
+    struct stored_checkpoint stored;
+    struct arena arena;
+    arena_init(&arena, STORED_FILE_ARENA_BYTES);
+    int rc = stored_file_read(path, &stored_checkpoint_schema, &stored, &arena);
+    arena_fini(&arena);
+    free(path);
+
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
+        trace(
+            TRACE_WARNING, "%s: ignoring the copy of the start offset: %s", log->name, err_text());
+        return 0;
+    }
+    if (rc != 0)
+        return rc == -BUS_ERR_RESOURCE_NOT_FOUND ? 0 : rc;
+
+    bool is_own = stored.partition == log->options.partition &&
+                  memcmp(stored.topic_id.b, log->options.topic_id, STORAGE_ID_BYTES) == 0;
+    if (is_own && stored.log_start_offset > 0)
+        *offset = stored.log_start_offset;
+    return 0;
+}
+
+int
+log_load_start_copy(struct log *log)
+{
+    /* Generations count from 1, so this log has its checkpoint. */
+    if (log->checkpoint.generation > 0)
+        return 0;
+
+    int64_t offset;
+    int rc = read_start_copy(log, &offset);
+    if (offset > log->start_offset) {
+        log->start_offset = log->checkpoint.log_start_offset = offset;
+        log->high_watermark = log->replicated_offset = offset;
+    }
+    return rc;
+}
+
+int
+log_truncate_start_copy(const struct log *log, int64_t offset)
+{
+    MUST_HOLD(&log->maintenance_lock);
+
+    int64_t start_offset;
+    int rc = read_start_copy(log, &start_offset);
+    if (rc < 0 || start_offset <= offset)
+        return rc;
+
+    rc = files_remove(log->dir, start_file_name);
+    return rc < 0 ? rc : file_sync_dir(log->dir);
+}
+
 /* ---- loading and saving ---------------------------------------------------------------------- */
 
 /* Returns true if `next` differs from `saved` only in what a reboot discards with the records. */
@@ -154,6 +244,8 @@ log_read_checkpoint(const struct log_manager *manager, const struct log_options 
     const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     int rc =
         checkpoints->load(checkpoints->context, options->topic_id, options->partition, checkpoint);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        return CHECKPOINT_NONE; /* log_load_checkpoint() reports it */
 
     char *dir = rc == 0 && options->flags & SHM_FLAG_MEMORY ? log_dir(manager, options) : NULL;
     int found = dir ? read_memory_checkpoint(dir, checkpoint) : 0;
@@ -169,16 +261,31 @@ loss_of(const struct log_checkpoint *checkpoint)
     return checkpoint->flags & CHECKPOINT_LOSS ? LOG_LOSS_POSSIBLE : LOG_LOSS_NONE;
 }
 
-int
-log_load_checkpoint(struct log *log)
+/* Reads log->checkpoint. Returns 0, an error, or CHECKPOINT_NONE if it is missing or corrupt. */
+static int
+load_from_disk(struct log *log)
 {
     const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
     int rc = checkpoints->load(
         checkpoints->context, log->options.topic_id, log->options.partition, &log->checkpoint);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        trace(TRACE_WARNING,
+            "%s: the recovery checkpoint is corrupt; the start and the end of the log are taken "
+            "from the files in %s",
+            log->name, log->dir);
+    else if (rc != CHECKPOINT_NONE)
+        return rc;
+
+    log->checkpoint = (struct log_checkpoint){0};
+    return CHECKPOINT_NONE;
+}
+
+int
+log_load_checkpoint(struct log *log)
+{
+    int rc = load_from_disk(log);
     if (rc < 0)
         return rc;
-    if (rc == CHECKPOINT_NONE)
-        log->checkpoint = (struct log_checkpoint){0};
 
     /* A memory topic may have a later checkpoint next to its segments. That file only updates the
      * one on disk, so it is ignored if there is none. */

@@ -54,6 +54,21 @@ struct log_checkpoint log_first_checkpoint(struct log *log);
 /** Loads log->checkpoint and initializes the fields derived from it. Returns 0 or an error. */
 int log_load_checkpoint(struct log *log);
 
+/**
+ * Copies a start offset that the checkpoint already has to the log's directory, without a flush. A
+ * failure is only logged, since deletion must work on a full disk. Requires maintenance_lock.
+ */
+void log_write_start_copy(const struct log *log, int64_t offset);
+
+/** Applies that copy if log_load_checkpoint() has found no checkpoint. Returns 0 or an error. */
+int log_load_start_copy(struct log *log);
+
+/**
+ * Durably removes that copy if it is above `offset`, from where the log is about to reuse offsets.
+ * Returns 0 or an error. Requires maintenance_lock.
+ */
+int log_truncate_start_copy(const struct log *log, int64_t offset);
+
 struct buf;
 
 /** Appends the stored form of a checkpoint to `out`. Returns 0 or NO_MEMORY. Thread: any. */

@@ -157,6 +157,8 @@ log_truncate_files(struct log *log, struct segment **active)
     int rc = has_name ? generation_unlink(log, log->generation_number) : 0;
 
     if (rc == 0)
+        rc = log_truncate_start_copy(log, offset);
+    if (rc == 0)
         rc = remove_files(log, offset, restarts, &has_remainder);
     if (rc == 0)
         rc = cleaner_state_truncate(log, offset);

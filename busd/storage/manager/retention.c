@@ -119,6 +119,17 @@ log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
 
 /* ---- the log start offset -------------------------------------------------------------------- */
 
+/* Returns true if the segment that holds `offset` begins before it. */
+static bool
+is_inside_segment(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_inside =
+        log->count > 0 && log->segments[segments_find(log, offset)]->base_offset < offset;
+    pthread_mutex_unlock(&log->mutex);
+    return is_inside;
+}
+
 /*
  * Saves the start offset in the checkpoint, before any segment is deleted. A crash can then leave
  * extra segments, but never a start offset that refers to deleted records.
@@ -134,6 +145,9 @@ save_start_offset(struct log *log, int64_t offset)
     checkpoint.log_start_offset = offset;
     int rc = log_write_checkpoint(log, &checkpoint);
     pthread_mutex_unlock(&manager->checkpoint_lock);
+
+    if (rc == 0 && is_inside_segment(log, offset))
+        log_write_start_copy(log, offset);
     return rc;
 }
 

@@ -590,6 +590,8 @@ load_saved_state(struct log *log)
     producer_scan_recover(log);
     int rc = log_load_checkpoint(log);
     if (rc == 0)
+        rc = log_load_start_copy(log);
+    if (rc == 0)
         rc = cleaner_state_load(log);
     if (rc == 0)
         rc = txns_detect(log);

@@ -291,6 +291,29 @@ def flipped_version():
         bus.busd.wait_for_line("cleaner-checkpoint is corrupt")
 
 
+def lost_checkpoint():
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", stdin="a\nb\nc\n")
+        bus.busctl("topic", "delete-records", "-y", "t", "--before", "offset", 2)
+        assert bus.stop() == 0, bus.busd.tail()
+
+        def expect_trimmed():
+            bus.start()
+            assert bus.busctl("consume", "-e", "t").stdout == "c\n"
+            assert bus.stop() == 0, bus.busd.tail()
+
+        path = bus.data / "meta/data.mdb"
+        for value in tables(bus)["checkpoints"].values():
+            path.write_bytes(path.read_bytes().replace(value, bytes([value[0] ^ 1]) + value[1:]))
+        expect_trimmed()
+        assert "t-0: the recovery checkpoint is corrupt" in bus.busd.err(), bus.busd.tail()
+
+        path.unlink()
+        expect_trimmed()
+
+
 if "SHMBUS_ARCHIVE" in os.environ:
     tap.run("write the archive", write_archive, os.environ["SHMBUS_ARCHIVE"])
 else:
@@ -304,4 +327,5 @@ else:
     tap.run("a newer record of any kind is an error, and is kept", rejects_newer_records)
     tap.run("so is a newer backup of the metadata", keeps_newer_backup)
     tap.run("a flipped bit in a version is only corruption", flipped_version)
+    tap.run("deleted records stay deleted without the checkpoint", lost_checkpoint)
 tap.done()

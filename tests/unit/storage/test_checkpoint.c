@@ -8,6 +8,8 @@
 #include "unit/unit.h"
 
 #include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 static struct storage_fixture f;
 
@@ -103,10 +105,70 @@ test_memory_topic(void)
     fixture_fini(&f);
 }
 
+/** Opens a log with the offsets 0 to 9 in one segment, and deletes those below 5. */
+static void
+open_trimmed_log(uint32_t flags)
+{
+    fixture_init(&f);
+    f.options.flags |= flags;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&f), 0);
+    CU_ASSERT_EQUAL(fixture_append(&f, 10, 10, 1), 0);
+
+    int64_t start_offset;
+    CU_ASSERT_EQUAL(log_delete_records(f.log, 5, &start_offset), 0);
+}
+
+/** Opens that log again without its checkpoint, and returns its start offset. */
+static int64_t
+start_without_checkpoint(void (*restart)(struct storage_fixture *))
+{
+    restart(&f);
+    f.checkpoint_count = 0;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&f), 0);
+
+    int64_t start_offset = fixture_bounds(&f).start_offset;
+    CU_ASSERT_EQUAL(fixture_read_all(&f, start_offset), 10);
+    return start_offset;
+}
+
+static void
+test_start_copy(void)
+{
+    open_trimmed_log(0);
+    CU_ASSERT_EQUAL(start_without_checkpoint(fixture_restart), 5);
+    CU_ASSERT_EQUAL(start_without_checkpoint(fixture_reboot), 5);
+    fixture_fini(&f);
+
+    open_trimmed_log(SHM_FLAG_MEMORY);
+    CU_ASSERT_EQUAL(start_without_checkpoint(fixture_restart), 5);
+    fixture_fini(&f);
+}
+
+static void
+test_start_copy_faults(void)
+{
+    int64_t start_offset;
+    open_trimmed_log(0);
+
+    /* A directory in the place of the temporary file makes the write fail. */
+    CU_ASSERT_EQUAL(mkdir(fixture_path(&f, "start-offset.new"), 0700), 0);
+    CU_ASSERT_EQUAL(log_delete_records(f.log, 7, &start_offset), 0);
+    CU_ASSERT_EQUAL(start_offset, 7);
+    CU_ASSERT_EQUAL(rmdir(fixture_path(&f, "start-offset.new")), 0);
+    CU_ASSERT_EQUAL(start_without_checkpoint(fixture_reboot), 5);
+
+    fixture_flip_bit(&f, "start-offset", 8);
+    CU_ASSERT_EQUAL(start_without_checkpoint(fixture_reboot), 0);
+
+    fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"a save is due by bytes appended, or by time and the size of the state", test_schedule},
     {"every pass flushes, but few save the checkpoint", test_follows_bytes},
     {"a memory topic keeps its checkpoint in memory until busd stops", test_memory_topic},
+    {"deleted records do not return if the checkpoint is lost", test_start_copy},
+    {"an unwritable or corrupt copy of the start offset stops nothing", test_start_copy_faults},
     {NULL, NULL},
 };
 

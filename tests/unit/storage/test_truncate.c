@@ -99,6 +99,30 @@ test_below_the_start(void)
     tear_down();
 }
 
+static void
+test_start_copy(void)
+{
+    static const struct {
+        int64_t truncate_offset, start_offset;
+    } examples[] = {{24, 21}, {10, 10}};
+
+    for (size_t i = 0; i < sizeof examples / sizeof examples[0]; i++) {
+        int64_t start;
+        set_up();
+        fill();
+        CU_ASSERT_EQUAL(log_delete_records(f->storage.log, 21, &start), 0);
+        CU_ASSERT_EQUAL(log_truncate(f->storage.log, examples[i].truncate_offset), 0);
+
+        fixture_reboot(&f->storage);
+        f->storage.checkpoint_count = 0;
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&f->storage), 0);
+        CU_ASSERT_EQUAL(fixture_bounds(&f->storage).start_offset, examples[i].start_offset);
+        CU_ASSERT_EQUAL(fixture_bounds(&f->storage).end_offset, examples[i].truncate_offset);
+
+        tear_down();
+    }
+}
+
 /* An operation that the tests interrupt. */
 struct operation {
     int64_t offset;
@@ -360,6 +384,7 @@ test_random_histories(void)
 static const struct unit_case cases[] = {
     {"a log is truncated at the end of a batch", test_truncation_offsets},
     {"a truncation below the start restarts the log", test_below_the_start},
+    {"only such a truncation removes the copy of the start offset", test_start_copy},
     {"a crash leaves the old log or the truncated one", test_crash_at_every_call},
     {"a failed call leaves the old log or the truncated one", test_failure_of_every_call},
     {"a crash in a later eviction brings no batch back",
