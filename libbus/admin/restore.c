@@ -124,6 +124,23 @@ read_file(const struct restore *restore, struct source *source)
     return rc;
 }
 
+/** Returns the number after the first word of a manifest, or 0 if there is none. */
+static long
+manifest_version(const char *text)
+{
+    return strtol(text + strcspn(text, " "), NULL, 10);
+}
+
+static int
+version_error(const struct restore *restore, const char *manifest)
+{
+    long version = manifest_version(manifest), supported = manifest_version(BACKUP_MAGIC);
+    return err_set(BUS_ERR_DATA_VERSION,
+        "the backup in %s has format version %ld, but this program supports only %ld: restore it "
+        "with the %s version of shmbus that made it",
+        restore->dir, version, supported, version > supported ? "newer" : "older");
+}
+
 /** Reads and verifies a manifest, and ends its text before the last line. */
 static int
 read_manifest(const struct restore *restore, const char *name, struct buf *text)
@@ -143,10 +160,7 @@ read_manifest(const struct restore *restore, const char *name, struct buf *text)
 
     text->data[text->length] = '\0';
     if (memcmp(text->data, BACKUP_MAGIC, strlen(BACKUP_MAGIC)) != 0)
-        return err_set(BUS_ERR_DATA_VERSION,
-            "the backup in %s has the format of another version of shmbus: restore it with the "
-            "version that made it",
-            restore->dir);
+        return version_error(restore, (const char *)text->data);
     return 0;
 }
 
