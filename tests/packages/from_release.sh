@@ -51,7 +51,8 @@ SECONDS=0
 echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/50yes
 install_packages=$(commands docs/how-to/install.md 'apt-get install ./{')
 env -C "$release" bash -ec "${install_packages/sudo/}"
-follow_readme packages ''
+# shellcheck disable=SC2016 # the user's shell expands it
+follow_readme packages 'PATH=$PATH:/usr/sbin'
 
 tests/packages/lifecycle.sh "$release" ./build/newer
 
