@@ -66,7 +66,17 @@ class DeclarationTest(BusTest):
             producer.send(self.topic, frame)
         self.assertEqual(reader.poll(TIMEOUT).value(), b"small")
 
+        def is_accepted():
+            try:
+                producer.send(self.topic, frame)
+            except shmbus.Error as error:
+                self.assertEqual(error.name, "RECORD_LIST_TOO_LARGE")
+                return False
+            return True
+
         self.admin.alter_topic(self.topic, memory_bytes="16m")
+        harness.until(is_accepted, "the larger segment, which busd makes afterwards")
+        self.assertEqual(len(reader.poll(TIMEOUT).value()), len(frame))
         for _ in range(6):
             producer.send(self.topic, frame)
             self.assertEqual(len(reader.poll(TIMEOUT).value()), len(frame))
