@@ -32,7 +32,12 @@ replies_on_reset(void *context, const char *topic, int32_t partition, int64_t fr
     struct bus_requester *self = context;
     (void)topic, (void)partition;
     pthread_mutex_lock(&self->lock);
-    self->has_skipped_replies |= self->reply_offset >= 0 && to > from;
+
+    /* The skipped replies may belong to requests of any partition. */
+    if (self->reply_offset >= 0 && to > from)
+        for (int32_t i = 0; i < self->partition_count; i++)
+            self->partitions[i].has_skipped_replies = true;
+
     self->reply_offset = to;
     pthread_mutex_unlock(&self->lock);
 }
@@ -50,10 +55,10 @@ apply_receipt(struct bus_requester *self, const struct envelope *reply)
 
     /* Replies were deleted before this requester read them. The requests before this receipt have
      * been taken, so their replies may be among those, and would then never arrive. */
-    if (self->has_skipped_replies)
+    if (partition->has_skipped_replies)
         in_flight_fail_range(
             &self->table, receipt.partition, 0, receipt.offset, "a range of replies");
-    self->has_skipped_replies = false;
+    partition->has_skipped_replies = false;
 }
 
 static enum replies_status

@@ -32,6 +32,7 @@ struct request_partition {
      * which is old enough for the lease to pass it. */
     int64_t answered_offset, marked_offset, taken_offset;
     int64_t marked_ns;
+    bool has_skipped_replies; /* since the last receipt for this partition */
 };
 
 struct bus_requester {
@@ -74,7 +75,6 @@ struct bus_requester {
     size_t finished_bytes;                /* of requests and replies, since the last renewal */
     int64_t result_ns; /* when the descriptor becomes readable at the latest; 0 without one */
     bool has_leases, is_stopping;
-    bool has_skipped_replies; /* since the last receipt */
     bool must_assign_replies; /* the reply topic was missing, or has been deleted */
 };
 
