@@ -12,6 +12,7 @@
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/trusted_path.h"
+#include "protocol/stored.h"
 #include "record/crc32c.h"
 
 #include <bus/cluster.h>
@@ -353,6 +354,26 @@ write_meta(const struct restore *restore, const void *text, size_t bytes)
     return rc < 0 ? rc : file_replace(path, text, bytes, FILE_SYNC_ALL);
 }
 
+/*
+ * busd gives a directory without the file "format" its own version. The first busd to start here
+ * may be of another release than this library, so state which version the restored files have.
+ */
+static int
+write_format(const struct restore *restore)
+{
+    uint8_t instance[ID_BYTES];
+    if (getrandom(instance, sizeof instance, 0) != (ssize_t)sizeof instance)
+        return err_sys(errno, "getrandom");
+
+    char hex[HEX_BYTES(ID_BYTES)], text[128];
+    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", STORED_DIRECTORY_VERSION,
+        hex_format(hex, instance, ID_BYTES));
+
+    char path[PATH_MAX];
+    int rc = backup_path(path, restore->data_dir, "format");
+    return rc < 0 ? rc : file_replace(path, text, strlen(text), FILE_SYNC_ALL);
+}
+
 static int
 begin_data_dir(const struct restore *restore)
 {
@@ -369,6 +390,8 @@ begin_data_dir(const struct restore *restore)
         rc = backup_make_dir(dir, "meta");
     if (rc == 0)
         rc = write_meta(restore, unfinished, strlen(unfinished));
+    if (rc == 0)
+        rc = write_format(restore);
     return rc < 0 ? rc : backup_make_dir(dir, "topics");
 }
 

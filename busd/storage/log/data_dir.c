@@ -9,6 +9,7 @@
 #include "base/hex.h"
 #include "base/trace.h"
 #include "process/bias.h"
+#include "protocol/stored.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/trash.h"
@@ -64,6 +65,9 @@ corrupt_format_error(const struct log_manager *manager, const char *why)
         "format.corrupt, then restart busd to recreate it",
         why, manager->data_dir);
 }
+
+_Static_assert((int)STORED_DIRECTORY_VERSION == (int)DATA_FORMAT_VERSION,
+    "adapt bus_restore() and `log verify` to the new format");
 
 /** Parses "shmbus-data <version>\ninstance <32 hex digits>\n". Returns 0 or an error. */
 static int

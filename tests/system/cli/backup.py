@@ -59,6 +59,14 @@ def round_trip(bus, backup):
     assert backup.stat().st_mode & 0o077 == 0
     with harness.Bus() as new:
         new.busctl("restore", backup, new.data)
+
+        # The directory states its version before any busd has opened it.
+        stamp = (new.data / "format").read_text()
+        assert stamp.split()[:2] == (bus.data / "format").read_text().split()[:2], stamp
+        (new.data / "format").write_text("shmbus-data 99\n")
+        harness.expect_failure(new.busctl("log", "verify", new.data, check=False), 1, "version 99")
+        (new.data / "format").write_text(stamp)
+
         new.start()
         for topic in ("plain", "prices", "trimmed"):
             assert records(new, topic) == records(bus, topic) != [], topic

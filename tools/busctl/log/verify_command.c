@@ -4,6 +4,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
+#include "protocol/stored.h"
 
 #include <libgen.h>
 #include <stdio.h>
@@ -45,6 +46,24 @@ verify_file(struct verify *verify, const struct segment_list *list, size_t i)
     return segment_list_is_stale(list, i) ? FILE_MOVED : verify_segment(verify, &list->files[i]);
 }
 
+/** Returns the format version of `path`, or 0 if that is not a data directory. */
+static int
+read_directory_version(const char *path)
+{
+    char format[PATH_MAX];
+    if (snprintf(format, sizeof format, "%s/format", path) >= PATH_MAX)
+        return 0;
+    FILE *file = fopen(format, "re");
+    if (!file)
+        return 0;
+
+    int version;
+    if (fscanf(file, "shmbus-data %9d", &version) != 1)
+        version = 0;
+    fclose(file);
+    return version;
+}
+
 /** Checks everything under `path`. An index can only be checked together with its segments. */
 static int
 verify_path(struct ctl *ctl, struct verify *verify, const char *path)
@@ -52,6 +71,14 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
     struct segment_list list;
     char segment[PATH_MAX];
     int code = CTL_OK;
+
+    /* The sound files of another version could be reported as corrupt. */
+    int version = read_directory_version(path);
+    if (version != 0 && version != STORED_DIRECTORY_VERSION)
+        return ctl_fail(ctl,
+            "%s has format version %d, but this program reads only version %d: verify it with the "
+            "version of shmbus that wrote it",
+            path, version, STORED_DIRECTORY_VERSION);
 
     /* The index of aborted transactions belongs to its whole directory, and any other index to the
      * segment of the same name. */
