@@ -104,10 +104,13 @@ def full_disk_is_freed(kind, restart, *command):
     with bus_on_disk(kind, 96 * MIB) as (bus, disk):
         bus.busctl("topic", "create", "other", "-p", "1")
         bus.busctl("topic", "create", "t", "-p", "1")
-        bus.busctl("produce", "t", stdin="x\n")
+
+        # How much still fits after the disk is filled varies. Write enough beforehand, so that the
+        # deletion always makes room for the last write below.
+        bus.busctl("produce", "t", stdin=lines(2 * MIB))
         disk.fill()
-        done = bus.busctl("produce", *NO_WAIT, "t", stdin=lines(8 * MIB), check=False)
-        assert done.returncode == 1 and "full" in done.stderr, done
+        done = bus.busctl("produce", *NO_WAIT, "t", stdin=lines(64 * MIB), check=False)
+        assert done.returncode == 1 and "full" in done.stderr, done.stderr
         if restart:
             bus.kill()
         disk.fill()
