@@ -12,8 +12,8 @@
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/trusted_path.h"
-#include "protocol/stored.h"
 #include "record/crc32c.h"
+#include "text/stored_text.h"
 
 #include <bus/cluster.h>
 #include <errno.h>

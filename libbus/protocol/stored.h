@@ -12,9 +12,6 @@
 /** No format will get a higher version, so text and most other foreign bytes count as corrupt. */
 enum { STORED_VERSION_MAX = 255 };
 
-/** The version of the data directory that bus_restore() writes, and that `log verify` reads. */
-enum { STORED_DIRECTORY_VERSION = 3 };
-
 /** Appends a message to `out`, which must be discarded after an error. Fails like wire_encode(). */
 int stored_encode(
     const struct schema *schema, int16_t version, const void *message, struct buf *out);

@@ -9,10 +9,10 @@
 #include "base/hex.h"
 #include "base/trace.h"
 #include "process/bias.h"
-#include "protocol/stored.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/trash.h"
+#include "text/stored_text.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -4,7 +4,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
-#include "protocol/stored.h"
+#include "text/stored_text.h"
 
 #include <libgen.h>
 #include <stdio.h>
