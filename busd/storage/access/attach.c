@@ -80,6 +80,7 @@ lock_writers_file(const struct log *log, int *fd)
     return rc;
 }
 
+/* Sets *fd, which may be open even after a failure. */
 static int
 open_control(struct log *log, bool writable, int *fd)
 {
@@ -90,8 +91,15 @@ open_control(struct log *log, bool writable, int *fd)
         return log_mark_corrupt(log, "a shared-memory object was deleted");
     if (rc < 0)
         return rc;
-
     *fd = rc;
+
+    /* A writer may have shortened the object by less than a page. No mapping faults then, so busd
+     * would not notice, but every new client would reject the page. Start a new shm generation. */
+    struct stat status;
+    if (fstat(*fd, &status) < 0)
+        return err_sys(errno, "cannot stat the control page");
+    if (status.st_size < SHM_PAGE_BYTES)
+        return log_mark_corrupt(log, "the control page was truncated");
     return 0;
 }
 

@@ -559,6 +559,23 @@ test_high_watermark(void)
 }
 
 static void
+test_attach_to_short_control_page(void)
+{
+    struct storage_fixture fixture;
+    struct log_attachment writer;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer), 0);
+
+    CU_ASSERT_EQUAL(ftruncate(writer.control, SHM_PAGE_BYTES - 1), 0);
+    log_attachment_close(&writer);
+
+    CU_ASSERT(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer) < 0);
+    CU_ASSERT(fixture.log->corrupt);
+    fixture_fini(&fixture);
+}
+
+static void
 test_attach(void)
 {
     struct storage_fixture fixture;
@@ -1094,6 +1111,7 @@ static const struct unit_case cases[] = {
     {"a durable read stops at the durable offset", test_durable_and_isolation},
     {"reads stop at the high watermark", test_high_watermark},
     {"readers get read-only descriptors", test_attach},
+    {"an attach notices a control page that is one byte short", test_attach_to_short_control_page},
     {"a direct writer appends and rolls", test_direct_writer},
     {"segments are opened by offset and by sequence number", test_segment_by_offset_and_number},
     {"a stalled writer is evicted and its late write is never visible", test_evicts_a_stuck_writer},
