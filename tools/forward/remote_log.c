@@ -337,8 +337,15 @@ start_search(struct link *link, struct partition *p)
 
     /* The last record is missing although the log covers its offset. Only compaction does that
      * to the same log. */
-    if (!is_replaced && p->read.last_offset >= c->start_offset &&
-        !topics_is_compacted(link, p->topic))
+    bool is_missing = !is_replaced && p->read.last_offset >= c->start_offset &&
+                      !topics_is_compacted(link, p->topic);
+
+    /* A recreated topic looks like that if it was still empty during the fetch, and has grown
+     * since. All its records are newer, so none is passed over, and an alarm here would be false.
+     * finish_search() reports what was unread in the old log. */
+    if (is_missing && c->query == c->start_offset)
+        is_replaced = c->is_different = true;
+    else if (is_missing)
         partition_record_incident(p, INCIDENT_LOG_LOST);
 
     /* A record that an operator has skipped may be newer than all forwarded ones, and must not

@@ -171,6 +171,7 @@ update_partitions(struct link *link, struct topic *t, int32_t count, const struc
             p->is_deleted = true;
             p->has_commit = false;
             p->topic_hash = 0;
+            p->sample.offset = -1;
         }
     }
 }
