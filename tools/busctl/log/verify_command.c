@@ -64,6 +64,22 @@ read_directory_version(const char *path)
     return version;
 }
 
+/**
+ * Returns the path of the segments that `path` stands for, which may be stored in `buffer`. The
+ * index of aborted transactions belongs to its whole directory, and any other index to the segment
+ * of the same name.
+ */
+static const char *
+find_segments(const char *path, char buffer[PATH_MAX])
+{
+    if (index_file_kind(path) == INDEX_FILE_TXN &&
+        snprintf(buffer, PATH_MAX, "%s", path) < PATH_MAX)
+        return dirname(buffer);
+    if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", buffer))
+        return buffer;
+    return path;
+}
+
 /** Checks everything under `path`. An index can only be checked together with its segments. */
 static int
 verify_path(struct ctl *ctl, struct verify *verify, const char *path)
@@ -80,15 +96,7 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
             "version of shmbus that wrote it",
             path, version, STORED_DIRECTORY_VERSION);
 
-    /* The index of aborted transactions belongs to its whole directory, and any other index to the
-     * segment of the same name. */
-    if (index_file_kind(path) == INDEX_FILE_TXN &&
-        snprintf(segment, PATH_MAX, "%s", path) < PATH_MAX)
-        path = dirname(segment);
-    else if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", segment))
-        path = segment;
-
-    if (segment_list_init(&list, path) < 0)
+    if (segment_list_init(&list, find_segments(path, segment)) < 0)
         code = ctl_fail(ctl, "%s", bus_error());
     for (size_t i = 0; i < list.count; i++)
         verify->progress.total += list.files[i].size;
