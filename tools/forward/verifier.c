@@ -255,8 +255,10 @@ handle_message(struct link *link, struct query *q, const rd_kafka_message_t *m)
 static void
 finish_audit(struct link *link, struct query *q, const rd_kafka_message_t *m)
 {
-    /* After an incident, both samples may be from a log whose loss is already reported. */
-    bool is_current = q->partition->incident_ms == q->incident_ms;
+    /* After an incident, both samples may be from a log whose loss is already reported. A link
+     * that had caught up records no incident for a new log, but drops its sample. */
+    const struct partition *p = q->partition;
+    bool is_current = p->incident_ms == q->incident_ms && p->sample.offset == q->offset;
     if (is_current && remote_log_audit(link, q->partition, m, q->next_sample) < 0)
         fail_query(link, q);
     end_query(q);
