@@ -130,6 +130,7 @@ check-quick:
 # `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
 # Before a test becomes a slow one, try to move its rounds to SHMBUS_ROUNDS.
 SLOW_TESTS = \
+	tests/system/forward/slow_link.py \
 	tests/interop/kafka_clients.py \
 	tests/system/cli/slow_reader.py \
 	tests/system/fault/kill_steps.py \
@@ -147,7 +148,6 @@ SLOW_TESTS = \
 	tests/system/daemon/installed.py \
 	tests/interop/segment_read.py \
 	tests/system/fault/single_step \
-	tests/system/forward/slow_link.py \
 	tests/system/fault/hostile.py \
 	tests/interop/wire_bad_data.py \
 	tests/system/fault/compaction_faults.py \
