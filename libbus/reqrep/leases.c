@@ -7,7 +7,6 @@
 #include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
-#include "producer/producer.h"
 #include "reqrep/replies.h"
 
 enum {
@@ -70,13 +69,7 @@ limit_deleted_requests(struct bus_requester *self, int32_t index, int64_t start_
             continue;
         if (each->offset >= start_offset)
             break;
-        if (each->timeout_ms >= 0)
-            continue;
-
-        each->timeout_ms = (int)min_i64(self->producer->settings.max_job_duration_ms, INT32_MAX);
-        heap_set(&self->table.deadlines, &each->deadline,
-            clock_mono_ns() + each->timeout_ms * NS_PER_MS);
-        requester_notify(self);
+        replies_limit_wait(self, each);
     }
 }
 

@@ -3,8 +3,10 @@
  */
 #include "reqrep/replies.h"
 
+#include "base/clock.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "producer/producer.h"
 
 #include <string.h>
 
@@ -27,13 +29,43 @@ remote_error(const struct envelope_value *error)
 }
 
 void
+replies_limit_wait(struct bus_requester *self, struct pending *pending)
+{
+    MUST_HOLD(&self->lock);
+
+    if (pending->timeout_ms >= 0)
+        return;
+
+    pending->timeout_ms = (int)min_i64(self->producer->settings.max_job_duration_ms, INT32_MAX);
+    heap_set(&self->table.deadlines, &pending->deadline,
+        clock_mono_ns() + pending->timeout_ms * NS_PER_MS);
+    requester_notify(self);
+}
+
+/*
+ * Unread replies may have been lost, and nothing shows whose they were. Failing all requests would
+ * also fail those that are still running, but one without a timeout could now wait for ever. So
+ * each gets a timeout.
+ */
+static void
+limit_all_waits(struct bus_requester *self)
+{
+    for (struct pending *each = in_flight_oldest(&self->table); each; each = each->hh.next)
+        replies_limit_wait(self, each);
+}
+
+void
 replies_on_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
 {
     struct bus_requester *self = context;
     (void)topic, (void)partition;
     pthread_mutex_lock(&self->lock);
 
-    /* The skipped replies may belong to requests of any partition. */
+    /* The log has lost its start or its end. */
+    limit_all_waits(self);
+
+    /* If replies were skipped, a later receipt can end the wait sooner; see apply_receipt(). They
+     * may belong to requests of any partition. */
     if (self->reply_offset >= 0 && to > from)
         for (int32_t i = 0; i < self->partition_count; i++)
             self->partitions[i].has_skipped_replies = true;
@@ -101,9 +133,12 @@ replies_read(struct bus_requester *self, struct bus_request_result *result, int 
     struct bus_record record;
     int rc = bus_poll(self->consumer, &record, 1, timeout_ms);
     pthread_mutex_lock(&self->lock);
-    self->must_assign_replies |= rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    if (rc > 0)
+    if (rc > 0) {
         rc = (int)take_reply(self, &record, result);
+    } else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
+        self->must_assign_replies = true;
+        limit_all_waits(self);
+    }
     pthread_mutex_unlock(&self->lock);
     return rc;
 }

@@ -22,6 +22,12 @@ bool replies_hold_lent(struct bus_requester *self);
 /** Saves the replies that have arrived, or an error, for the application. Blocks: briefly. */
 void replies_drain(struct bus_requester *self);
 
+/**
+ * Gives a request whose reply may never arrive a timeout of max.job.duration.ms, unless it has one.
+ * Unlike the other functions, this requires `lock`, and does not require `poll_lock`.
+ */
+void replies_limit_wait(struct bus_requester *self, struct pending *pending);
+
 /** The consumer's callback, whose context is the requester. */
 bus_reset_callback replies_on_reset;
 

@@ -601,6 +601,53 @@ deleted_reply(void)
     }
 }
 
+/* Starts a request without a timeout. If the requester gives it one, that ends at once. */
+static void
+start_unlimited_request(void)
+{
+    struct bus_config *config = config_new("max.job.duration.ms", "1");
+    bus_requester_close(&requester);
+    CHECK(bus_requester_open(client, service, config, &requester) == 0);
+    bus_config_free(&config);
+
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+}
+
+/* No later reply shows the requester that its request has been answered. */
+static void
+deleted_last_reply(void)
+{
+    start_unlimited_request();
+
+    /* The lock keeps the requester's thread from reading. */
+    pthread_mutex_lock(&requester->poll_lock);
+    struct bus_record request = next_request();
+    echo(&request);
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0); /* the reply is in the log */
+    CHECK(bus_records_delete(server, requester->reply_topic, requester->reply_partition, 1, NULL) ==
+          0);
+    pthread_mutex_unlock(&requester->poll_lock);
+
+    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT);
+    CHECK(strstr(bus_error(), "may or may not have run"));
+}
+
+static void
+recreated_reply_topic(void)
+{
+    start_unlimited_request();
+    next_request();
+
+    CHECK(bus_topic_delete(server, requester->reply_topic) == 0);
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
+
+    /* The poll reports the deletion, but the request must get a result of its own too. */
+    struct bus_request_result result;
+    CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT);
+}
+
 static int
 reply_to(const char *topic, const void *partition, size_t partition_size)
 {
@@ -686,6 +733,8 @@ main(int argc, char **argv)
         {"stopped", stopped},
         {"abandoned", abandoned},
         {"deleted_reply", deleted_reply},
+        {"deleted_last_reply", deleted_last_reply},
+        {"recreated_reply_topic", recreated_reply_topic},
         {"reply_topics", reply_topics},
     };
     size_t i = 0;

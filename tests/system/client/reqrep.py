@@ -179,6 +179,8 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
     tap.run("a long request neither stops the others nor counts as lost", long_request, a)
     tap.run("a deleted request ends even without a timeout", run, "abandoned", a, a)
     tap.run("so does one whose reply is deleted", run, "deleted_reply", a, a)
+    tap.run("even if no reply follows the deleted one", run, "deleted_last_reply", a, a)
+    tap.run("or if the reply topic is deleted", run, "recreated_reply_topic", a, a)
     tap.run("a new leader epoch repeats no answered request", new_epoch, a)
     tap.run("nor does a late delivery", run, "late_delivery", a, a)
     tap.run("a request that may have been answered is logged", run, "overwritten_reply", a, a)
