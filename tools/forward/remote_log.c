@@ -97,7 +97,9 @@ finish_search(struct partition *p, int64_t offset)
         c->alarm_end = c->checked_end = 0;
     }
 
-    /* No record of this log is known to precede the new position. */
+    /* From now on, this is the log that is forwarded. None of its records is known to precede the
+     * new position. */
+    c->is_different = false;
     p->read.offset = offset;
     p->read.last_offset = -1;
     p->read.reset_offset = min_i64(p->read.reset_offset, offset);
