@@ -272,6 +272,20 @@ def rejects_newer_records():
     )
 
 
+def verify_distrusts_checkpoint():
+    with unpacked(ARCHIVES[-1]) as bus:
+        path = bus.data / "topics/ledger-0/transaction-checkpoint"
+        content = path.read_bytes()
+
+        path.write_bytes(newer_binary(content, 7, 8))
+        done = bus.busctl("log", "verify", path.parent, check=False)
+        assert done.returncode == 1 and "needs a newer busctl" in done.stderr, done
+
+        # With this count of entries, the sound index would seem to lack its aborts.
+        path.write_bytes(content[:16] + bytes(8) + content[24:])
+        assert "was not checked" in bus.busctl("log", "verify", path.parent).stderr
+
+
 def keeps_newer_backup():
     with unpacked(ARCHIVES[-1]) as bus:
         path, content = bus.data / "meta/backup", b"shmbus-metadata %d\n" % NEWER
@@ -328,4 +342,5 @@ else:
     tap.run("so is a newer backup of the metadata", keeps_newer_backup)
     tap.run("a flipped bit in a version is only corruption", flipped_version)
     tap.run("deleted records stay deleted without the checkpoint", lost_checkpoint)
+tap.run("log verify uses no newer or corrupt transaction checkpoint", verify_distrusts_checkpoint)
 tap.done()

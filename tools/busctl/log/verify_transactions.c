@@ -13,13 +13,20 @@
 #include "base/math.h"
 #include "busctl/log/cleaner_checkpoint.h"
 #include "busctl/log/index_file.h"
+#include "record/crc32c.h"
 #include "record/transactions.h"
 
 #include <stdio.h>
 #include <string.h>
 
 /* The fields of the transaction checkpoint that are needed here; see shmbus-format(7). */
-enum { CHECKPOINT_AT_OFFSET = 8, CHECKPOINT_AT_COUNT = 16, CHECKPOINT_BYTES_MIN = 24 };
+enum {
+    CHECKPOINT_VERSION = 0,
+    CHECKPOINT_AT_OFFSET = 8,
+    CHECKPOINT_AT_COUNT = 16,
+    CHECKPOINT_CRC_BYTES = 8, /* at the end */
+    CHECKPOINT_BYTES_MIN = 32,
+};
 
 struct txn_check {
     struct index_file index;
@@ -134,19 +141,43 @@ read_sibling(const struct segment_entry *segment, const char *name, struct index
 }
 
 /**
+ * Checks that the checkpoint's fields can be believed; otherwise they would make a sound index look
+ * wrong. Returns like index_file_open(). A corrupt checkpoint counts as missing, as it does in
+ * busd.
+ */
+static int
+check_checkpoint(struct ctl *ctl, const struct index_file *checkpoint)
+{
+    size_t crc_at = checkpoint->used - CHECKPOINT_CRC_BYTES;
+    if (checkpoint->used < CHECKPOINT_BYTES_MIN ||
+        bytes_get_i64(checkpoint->bytes + crc_at) != crc32c(checkpoint->bytes, crc_at)) {
+        ctl_note(ctl,
+            "%s is corrupt, so " TXN_INDEX_FILE " was not checked; busd rebuilds both from the log",
+            checkpoint->path);
+        return INDEX_FILE_MISSING;
+    }
+
+    long long version = bytes_get_i64(checkpoint->bytes);
+    if (version != CHECKPOINT_VERSION)
+        return err_set(BUS_ERR_DATA_VERSION, "%s: format version %lld needs a newer busctl",
+            checkpoint->path, version);
+    return INDEX_FILE_READ;
+}
+
+/**
  * Reads the entries that the checkpoint counts, and finds the first that has a segment. Returns
  * like index_file_open(). Without one of the two files, busd reads the log instead.
  */
 static int
-open_index(struct txn_check *check, const struct segment_entry *first)
+open_index(struct ctl *ctl, struct txn_check *check, const struct segment_entry *first)
 {
     struct index_file checkpoint;
     struct cleaner_checkpoint cleaner;
     int rc = read_sibling(first, "transaction-checkpoint", &checkpoint);
     if (rc == INDEX_FILE_READ)
-        rc = checkpoint.used < CHECKPOINT_BYTES_MIN
-                 ? INDEX_FILE_MISSING
-                 : read_sibling(first, TXN_INDEX_FILE, &check->index);
+        rc = check_checkpoint(ctl, &checkpoint);
+    if (rc == INDEX_FILE_READ)
+        rc = read_sibling(first, TXN_INDEX_FILE, &check->index);
     if (rc == INDEX_FILE_READ) {
         size_t count = (size_t)bytes_get_i64(checkpoint.bytes + CHECKPOINT_AT_COUNT);
         check->index.used = min_size(check->index.used, count * ABORTED_TXN_BYTES);
@@ -177,7 +208,7 @@ verify_transactions(
     while (first + 1 < end && list->files[first].base < 0)
         first++;
 
-    int rc = open_index(&check, &list->files[first]);
+    int rc = open_index(verify->ctl, &check, &list->files[first]);
     for (size_t i = first; rc == 0 && i < end && !check.found.problem; i++)
         rc = list->files[i].base < 0 ? 0 : check_segment(&check, &list->files[i]);
 
