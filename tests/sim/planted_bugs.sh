@@ -205,7 +205,7 @@ plant "ignore the leader epoch of a commit" busd/coordinator/offsets/record.c \
     'the group skips'
 plant "expect no truncation after an election" busd/metadata/election.c \
     'p->truncation_epoch = p->leader_epoch + 1;' '(void)p;' \
-    'the group skips'
+    'the group skips' lost-batch
 plant "read durable records before the followers flush" busd/storage/log/tail.c \
     'log_is_replicated(log) && log->replicated_offset < end' 'false' \
     'durability: '
