@@ -554,17 +554,21 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
         if (timeout_ms != 0 && take_wakeup(self))
             return 0;
 
+        /* A read that fails may fail in every poll, as after the deletion of the reply topic. If
+         * its error came first, no request would ever time out. */
+        checks_timers |= self->poll_error.rc < 0;
+
         int64_t due_ns = until_ns;
         /* With the time 0, no deadline has passed, so only a saved result is taken. The poll's own
          * timeout also waits for `checks_timers`, so that even a timeout of 0 reads once. */
         if (take_result(self, checks_timers ? now_ns : 0, result, &due_ns))
             return 1;
-        if (checks_timers && now_ns >= until_ns)
-            return 0;
 
         int rc = saved_error_take(&self->poll_error);
         if (rc < 0)
             return rc;
+        if (checks_timers && now_ns >= until_ns)
+            return 0;
 
         /* Replies come first, but a stream of them must not defer the timeouts for ever. */
         if (++self->reads % READS_PER_TIMER_CHECK == 0 &&
@@ -573,10 +577,12 @@ await_result(struct bus_requester *self, struct bus_request_result *result, int 
 
         rc = replies_read(self, result, wait_ms(now_ns, due_ns));
         /* A reply proves that a server runs, which saves the next requests a query. */
-        if (rc == REPLIES_OWN)
+        if (rc == REPLIES_OWN) {
             set_served_until(self, now_ns + RECHECK_MS * NS_PER_MS);
-        if (rc < 0 || rc == REPLIES_OWN)
-            return rc;
+            return 1;
+        }
+
+        saved_error_set(&self->poll_error, rc);
         checks_timers = rc == REPLIES_NONE || self->reads % READS_PER_TIMER_CHECK == 0;
     }
 }

@@ -62,7 +62,7 @@ struct bus_requester {
     struct bus_consumer *consumer;
     struct bus_record lent; /* the application's reply, if the next poll would invalidate it */
     struct bus_hold *hold;  /* owned: keeps that reply valid instead */
-    struct saved_error poll_error; /* of the thread's poll, for the application */
+    struct saved_error poll_error; /* of a read, until the application takes it */
 
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes the thread */

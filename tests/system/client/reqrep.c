@@ -605,7 +605,7 @@ deleted_reply(void)
 static void
 start_unlimited_request(void)
 {
-    struct bus_config *config = config_new("max.job.duration.ms", "1");
+    struct bus_config *config = config_new("max.job.duration.ms", "0");
     bus_requester_close(&requester);
     CHECK(bus_requester_open(client, service, config, &requester) == 0);
     bus_config_free(&config);
@@ -642,10 +642,10 @@ recreated_reply_topic(void)
     CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
     CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
 
-    /* The poll reports the deletion, but the request must get a result of its own too. */
+    /* Polls report the deletion again and again, so the request's result must come first. */
+    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT);
     struct bus_request_result result;
     CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT);
 }
 
 static int
