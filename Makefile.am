@@ -9,6 +9,7 @@ AM_CPPFLAGS = -D_GNU_SOURCE -I$(builddir)/libbus -I$(srcdir)/libbus -I$(srcdir)/
 AM_CFLAGS = -std=c11 -fvisibility=default $(WARN_CFLAGS) $(HARDENING_CFLAGS) $(MODE_CFLAGS) \
 	$(LOCK_CHECK_CFLAGS)
 AM_LDFLAGS = $(HARDENING_LDFLAGS) $(MODE_LDFLAGS)
+ARFLAGS = cr
 
 bin_PROGRAMS =
 sbin_PROGRAMS =
@@ -16,6 +17,7 @@ check_PROGRAMS =
 noinst_DATA =
 noinst_PROGRAMS =
 check_LTLIBRARIES =
+noinst_LIBRARIES =
 noinst_LTLIBRARIES =
 lib_LTLIBRARIES =
 pkgconfig_DATA = libbus.pc

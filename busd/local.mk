@@ -1,14 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 # busd, from the lowest layer to the highest.
 
-noinst_LTLIBRARIES += libbusd.la
-libbusd_la_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS) \
+# No shared object contains this code, so it is a plain archive, which is much faster to update than
+# one of libtool. An archive does not record its dependencies, so programs link with LIBBUSD.
+noinst_LIBRARIES += libbusd.a
+libbusd_a_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS) \
 	$(PCRE2_CFLAGS)
-libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS) $(RAFT_LIBS) $(NNG_LIBS) \
-	$(PCRE2_LIBS)
-libbusd_la_SOURCES =
+LIBBUSD = libbusd.a libconsole.a $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS) $(RAFT_LIBS) \
+	$(NNG_LIBS) $(PCRE2_LIBS) $(JANSSON_LIBS)
+libbusd_a_SOURCES =
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/runtime/async_job.c \
 	busd/runtime/async_job.h \
 	busd/runtime/clock_source.c \
@@ -32,12 +34,12 @@ libbusd_la_SOURCES += \
 	busd/runtime/worker.c \
 	busd/runtime/worker.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/metrics/metrics.c \
 	busd/metrics/metrics.def \
 	busd/metrics/metrics.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/metastore/backup.c \
 	busd/metastore/btrfs_reserve.c \
 	busd/metastore/btrfs_reserve.h \
@@ -54,7 +56,7 @@ libbusd_la_SOURCES += \
 	busd/metastore/raft_store.c \
 	busd/metastore/raft_store.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/config/broker.def \
 	busd/config/config_file.c \
 	busd/config/config_file.h \
@@ -70,7 +72,7 @@ libbusd_la_SOURCES += \
 	busd/config/settings.h \
 	busd/config/topic.def
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/transport/connection.c \
 	busd/transport/dialer.c \
 	busd/transport/dialer.h \
@@ -98,7 +100,7 @@ libbusd_la_SOURCES += \
 	busd/transport/transport.c \
 	busd/transport/transport.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/storage/segment/batch_reader.c \
 	busd/storage/segment/batch_reader.h \
 	busd/storage/segment/file_pool.c \
@@ -126,7 +128,7 @@ libbusd_la_SOURCES += \
 	busd/storage/txn/recent.h \
 	busd/storage/txn/state.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/raft/broker_fault.c \
 	busd/raft/broker_fault.def \
 	busd/raft/broker_fault.h \
@@ -149,7 +151,7 @@ libbusd_la_SOURCES += \
 	busd/raft/rollback.c \
 	busd/raft/wall_clocks.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/quota/fair_quota.c \
 	busd/quota/fair_quota.h \
 	busd/quota/limit_usage.h \
@@ -158,7 +160,7 @@ libbusd_la_SOURCES += \
 	busd/quota/token_bucket.c \
 	busd/quota/token_bucket.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/storage/cleaner/arrivals.c \
 	busd/storage/cleaner/arrivals.h \
 	busd/storage/cleaner/compact.c \
@@ -184,7 +186,7 @@ libbusd_la_SOURCES += \
 	busd/storage/cleaner/writer.c \
 	busd/storage/cleaner/writer.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/security/acl.c \
 	busd/security/acl.h \
 	busd/security/acl_internal.h \
@@ -204,7 +206,7 @@ libbusd_la_SOURCES += \
 	busd/security/user_cache.c \
 	busd/security/user_cache.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/storage/access/append.c \
 	busd/storage/access/append.h \
 	busd/storage/access/attach.c \
@@ -264,7 +266,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/truncate.c \
 	busd/storage/log/truncate.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/metadata/apply.c \
 	busd/metadata/apply_node.c \
 	busd/metadata/apply_node.h \
@@ -306,7 +308,7 @@ libbusd_la_SOURCES += \
 	busd/metadata/shared_static.h \
 	busd/metadata/settings_map.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/storage/recovery/loss_segments.c \
 	busd/storage/recovery/loss_segments.h \
 	busd/storage/recovery/lost_markers.c \
@@ -322,7 +324,7 @@ libbusd_la_SOURCES += \
 	busd/storage/recovery/torn_write.h \
 	busd/storage/recovery/verify_tail.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/storage/manager/background_flush.c \
 	busd/storage/manager/clock_monitor.c \
 	busd/storage/manager/clock_monitor.h \
@@ -343,7 +345,7 @@ libbusd_la_SOURCES += \
 	busd/storage/manager/stats.h \
 	busd/storage/manager/zero_fill.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/controller/apply.c \
 	busd/controller/balancer.c \
 	busd/controller/controller.c \
@@ -364,7 +366,7 @@ libbusd_la_SOURCES += \
 	busd/controller/version.c \
 	busd/controller/version.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/partition/append_watcher.c \
 	busd/partition/append_watcher.h \
 	busd/partition/data_loss.c \
@@ -390,7 +392,7 @@ libbusd_la_SOURCES += \
 	busd/partition/topic_stats.c \
 	busd/partition/topic_stats.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/replication/broker_page.c \
 	busd/replication/broker_page.h \
 	busd/replication/call.c \
@@ -443,7 +445,7 @@ libbusd_la_SOURCES += \
 	busd/replication/scrub/scrub.c \
 	busd/replication/scrub/scrub.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/coordinator/offsets/cache.c \
 	busd/coordinator/offsets/cache.h \
 	busd/coordinator/offsets/expiration.c \
@@ -501,7 +503,7 @@ libbusd_la_SOURCES += \
 	busd/coordinator/txn/txns.h \
 	busd/coordinator/state_log/state_log_internal.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/coordinator/group/assignment_check.c \
 	busd/coordinator/group/assignment_check.h \
 	busd/coordinator/group/assignor.c \
@@ -533,7 +535,7 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/summary.h \
 	busd/coordinator/group/sync.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/share/append.c \
 	busd/share/append.h \
 	busd/share/confirmation.c \
@@ -574,7 +576,7 @@ libbusd_la_SOURCES += \
 	busd/share/stats.c \
 	busd/share/stats.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/request/attachments.c \
 	busd/api/request/attachments.h \
 	busd/api/request/authorize.c \
@@ -616,7 +618,7 @@ libbusd_la_SOURCES += \
 	busd/api/request/unsupported.c \
 	busd/api/request/unsupported.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/data/attach_broker.c \
 	busd/api/data/duplicate.c \
 	busd/api/data/duplicate.h \
@@ -636,7 +638,7 @@ libbusd_la_SOURCES += \
 	busd/api/data/retain_records.c \
 	busd/api/data/shm_attach.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/share/share_acknowledge.c \
 	busd/api/share/share_fetch.c \
 	busd/api/share/share_request.c \
@@ -644,7 +646,7 @@ libbusd_la_SOURCES += \
 	busd/api/share/share_session.c \
 	busd/api/share/share_session.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/group/committed_offset.c \
 	busd/api/group/committed_offset.h \
 	busd/api/group/consumer_heartbeat.c \
@@ -665,7 +667,7 @@ libbusd_la_SOURCES += \
 	busd/api/group/share_offset_alter.c \
 	busd/api/group/share_offset_describe.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/admin/alter_configs.c \
 	busd/api/admin/alter_topics.c \
 	busd/api/admin/client_quotas.c \
@@ -690,7 +692,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/partition_info.c \
 	busd/api/admin/partition_info.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/cluster/balance.c \
 	busd/api/cluster/cluster_status.c \
 	busd/api/cluster/departure.c \
@@ -700,7 +702,7 @@ libbusd_la_SOURCES += \
 	busd/api/cluster/reassign.c \
 	busd/api/cluster/recover_cluster.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/security/alter_acls.c \
 	busd/api/security/describe_acls.c \
 	busd/api/security/password_check.c \
@@ -743,7 +745,7 @@ libbusd_la_SOURCES += \
 	busd/api/txn/write_markers.c \
 	busd/api/security/scram_credentials.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/api/api.c \
 	busd/api/api.h \
 	busd/api/api_versions.c \
@@ -751,7 +753,7 @@ libbusd_la_SOURCES += \
 	busd/api/handlers.c \
 	busd/api/route.c
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/network/socket/address.c \
 	busd/network/socket/address.h \
 	busd/network/socket/peer_cred.c \
@@ -763,7 +765,7 @@ libbusd_la_SOURCES += \
 	busd/network/socket/tls.c \
 	busd/network/socket/tls.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/network/connection.c \
 	busd/network/connection.h \
 	busd/network/fd_passing.c \
@@ -786,7 +788,7 @@ libbusd_la_SOURCES += \
 	busd/network/watchdog.c \
 	busd/network/watchdog.h
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/http/connection.c \
 	busd/http/head.c \
 	busd/http/head.h \
@@ -803,9 +805,8 @@ libbusd_la_SOURCES += \
 	busd/http/server.c \
 	busd/http/server.h
 
-libbusd_la_CFLAGS += $(JANSSON_CFLAGS)
-libbusd_la_LIBADD += $(JANSSON_LIBS) libconsole.la
-libbusd_la_SOURCES += \
+libbusd_a_CFLAGS += $(JANSSON_CFLAGS)
+libbusd_a_SOURCES += \
 	busd/console/brokers.c \
 	busd/console/console.c \
 	busd/console/console.h \
@@ -834,14 +835,14 @@ CONSOLE_FILES = \
 	busd/console/web/records.js \
 	busd/console/web/scan.js
 EXTRA_DIST += $(CONSOLE_FILES) busd/console/no_chart.js
-noinst_LTLIBRARIES += libconsole.la
-libconsole_la_CPPFLAGS = $(AM_CPPFLAGS) -DWEB_DIR='"$(srcdir)/busd/console/web"' \
+noinst_LIBRARIES += libconsole.a
+libconsole_a_CPPFLAGS = $(AM_CPPFLAGS) -DWEB_DIR='"$(srcdir)/busd/console/web"' \
 	-DCHART_JS='"$(CHART_JS)"'
-libconsole_la_SOURCES = busd/console/files.c
+libconsole_a_SOURCES = busd/console/files.c
 # Chart.js may be installed after a build, with an old time stamp. The Makefile then changes.
-$(libconsole_la_OBJECTS): $(CONSOLE_FILES) $(CHART_JS) Makefile
+$(libconsole_a_OBJECTS): $(CONSOLE_FILES) $(CHART_JS) Makefile
 
-libbusd_la_SOURCES += \
+libbusd_a_SOURCES += \
 	busd/broker.c \
 	busd/broker_calls.c \
 	busd/broker.h \
@@ -868,7 +869,7 @@ libbusd_la_SOURCES += \
 	busd/sd_notify.h
 
 # The libraries to link into a program that uses busd's code.
-BUSD_LAYERS = libbusd.la libshm.la libprotocol.la librecord.la libbase.la
+BUSD_LAYERS = $(LIBBUSD) libshm.la libprotocol.la librecord.la libbase.la
 
 sbin_PROGRAMS += busd/busd
 busd_busd_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)

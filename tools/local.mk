@@ -4,13 +4,13 @@
 # ---- busctl -------------------------------------------------------------------------------------
 
 # Everything except main.c, so that the unit tests can link it.
-noinst_LTLIBRARIES += libbusctl.la
-libbusctl_la_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
-libbusctl_la_CFLAGS = $(AM_CFLAGS) $(CRYPTO_CFLAGS) $(ISAL_CFLAGS) $(JANSSON_CFLAGS) $(NCURSES_CFLAGS)
-libbusctl_la_LIBADD = $(CRYPTO_LIBS) $(ISAL_LIBS) $(JANSSON_LIBS) $(NCURSES_LIBS)
-libbusctl_la_SOURCES =
+noinst_LIBRARIES += libbusctl.a
+libbusctl_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
+libbusctl_a_CFLAGS = $(AM_CFLAGS) $(CRYPTO_CFLAGS) $(ISAL_CFLAGS) $(JANSSON_CFLAGS) $(NCURSES_CFLAGS)
+LIBBUSCTL = libbusctl.a $(CRYPTO_LIBS) $(ISAL_LIBS) $(JANSSON_LIBS) $(NCURSES_LIBS)
+libbusctl_a_SOURCES =
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/output/out.c \
 	tools/busctl/output/out.h \
 	tools/busctl/output/out_json.c \
@@ -24,7 +24,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/output/text.c \
 	tools/busctl/output/text.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/cli/command.h \
 	tools/busctl/cli/context.c \
 	tools/busctl/cli/context.h \
@@ -45,7 +45,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cli/timeparse.c \
 	tools/busctl/cli/timeparse.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/topic/alter.c \
 	tools/busctl/topic/compact.c \
 	tools/busctl/topic/create.c \
@@ -55,7 +55,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/topic/list.c \
 	tools/busctl/topic/offsets.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/group/delete.c \
 	tools/busctl/group/delete_offsets.c \
 	tools/busctl/group/describe.c \
@@ -65,7 +65,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/group/remove_member.c \
 	tools/busctl/group/reset.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/transaction/abort.c \
 	tools/busctl/transaction/describe.c \
 	tools/busctl/transaction/list.c \
@@ -73,7 +73,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/transaction/transaction.c \
 	tools/busctl/transaction/transaction.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/queue/create.c \
 	tools/busctl/queue/delete.c \
 	tools/busctl/queue/describe.c \
@@ -81,7 +81,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/queue/queue.h \
 	tools/busctl/queue/retry.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/records/consume.c \
 	tools/busctl/records/consume.h \
 	tools/busctl/records/consume_group.c \
@@ -106,7 +106,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/supervisor.h \
 	tools/busctl/records/work.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/mcap/format.c \
 	tools/busctl/mcap/format.h \
 	tools/busctl/mcap/input.c \
@@ -118,7 +118,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/mcap/writer.c \
 	tools/busctl/mcap/writer.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/recording/bus_source.c \
 	tools/busctl/recording/bus_source.h \
 	tools/busctl/recording/channels.c \
@@ -144,7 +144,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/recording/targets.c \
 	tools/busctl/recording/targets.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/sandbox/daemon.c \
 	tools/busctl/sandbox/daemon.h \
 	tools/busctl/sandbox/directory.c \
@@ -153,7 +153,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/sandbox/supervisor.c \
 	tools/busctl/sandbox/supervisor.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/log/cleaner_checkpoint.c \
 	tools/busctl/log/cleaner_checkpoint.h \
 	tools/busctl/log/dump.c \
@@ -169,7 +169,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/log/verify_index.c \
 	tools/busctl/log/verify_transactions.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/security/acl.c \
 	tools/busctl/security/acl.h \
 	tools/busctl/security/acl_add.c \
@@ -181,7 +181,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/security/user_list.c \
 	tools/busctl/security/user_set.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/config/explain.c \
 	tools/busctl/config/list.c \
 	tools/busctl/config/resource.c \
@@ -190,7 +190,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/config/settings.c \
 	tools/busctl/config/settings.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/cluster/backup.c \
 	tools/busctl/cluster/client_list.c \
 	tools/busctl/cluster/cluster_status.c \
@@ -206,7 +206,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cluster/status.c \
 	tools/busctl/cluster/upgrade.c
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/bench/baseline.c \
 	tools/busctl/bench/bench.c \
 	tools/busctl/bench/bench.h \
@@ -222,7 +222,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/bench/workers.c \
 	tools/busctl/bench/workers.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/top/batch_mode.c \
 	tools/busctl/top/frame.c \
 	tools/busctl/top/frame.h \
@@ -237,7 +237,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/top/top.c \
 	tools/busctl/top/top.h
 
-libbusctl_la_SOURCES += \
+libbusctl_a_SOURCES += \
 	tools/busctl/commands.c \
 	tools/busctl/commands.def \
 	tools/busctl/complete.c \
@@ -245,7 +245,7 @@ libbusctl_la_SOURCES += \
 
 bin_PROGRAMS += tools/busctl/busctl
 tools_busctl_busctl_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
-tools_busctl_busctl_LDADD = libbusctl.la $(LIBBUS_LAYERS)
+tools_busctl_busctl_LDADD = $(LIBBUSCTL) $(LIBBUS_LAYERS)
 tools_busctl_busctl_SOURCES = tools/busctl/main.c
 
 # The documents use the installed name.

@@ -58,7 +58,7 @@ tests_fuzz_fuzz_config_SOURCES = tests/fuzz/fuzz_config.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_mcap_CPPFLAGS = $(FUZZ_CPPFLAGS) -I$(srcdir)/tools
 tests_fuzz_fuzz_mcap_LDFLAGS = $(FUZZ_LINK_FLAGS)
-tests_fuzz_fuzz_mcap_LDADD = libbusctl.la $(LIBBUS_LAYERS)
+tests_fuzz_fuzz_mcap_LDADD = $(LIBBUSCTL) $(LIBBUS_LAYERS)
 tests_fuzz_fuzz_mcap_SOURCES = tests/fuzz/fuzz_mcap.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_meta_CPPFLAGS = $(FUZZ_CPPFLAGS)
@@ -78,7 +78,7 @@ tests_fuzz_fuzz_http_SOURCES = tests/fuzz/fuzz_http.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_index_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_index_LDFLAGS = $(FUZZ_LINK_FLAGS)
-tests_fuzz_fuzz_index_LDADD = libbusd.la libshm.la librecord.la libbase.la
+tests_fuzz_fuzz_index_LDADD = $(LIBBUSD) libshm.la librecord.la libbase.la
 tests_fuzz_fuzz_index_SOURCES = tests/fuzz/fuzz_index.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_peer_CPPFLAGS = $(FUZZ_CPPFLAGS)

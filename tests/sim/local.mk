@@ -133,7 +133,7 @@ EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds
 planted-bugs: $(BUILT_SOURCES)
 	$(MAKE) $(AM_MAKEFLAGS) all-for-check
 	$(AM_TESTS_ENVIRONMENT) \
-	COMPILE='$(CC) $(DEFS) $(DEFAULT_INCLUDES) $(AM_CPPFLAGS) $(CPPFLAGS) $(libbusd_la_CFLAGS) $(CFLAGS) -w' \
+	COMPILE='$(CC) $(DEFS) $(DEFAULT_INCLUDES) $(AM_CPPFLAGS) $(CPPFLAGS) $(libbusd_a_CFLAGS) $(CFLAGS) -w' \
 	LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(tests_sim_sim_LDFLAGS) $(LDFLAGS)' \
 	INPUTS='$(tests_sim_sim_OBJECTS) $(tests_sim_sim_LDADD) $(LIBS)' \
 	LIBBUS_LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(LDFLAGS)' \

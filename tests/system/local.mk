@@ -243,7 +243,7 @@ next_sources = \
 nodist_tests_system_versions_busd_next_SOURCES += $(next_sources)
 EXTRA_DIST += tests/system/versions/next_sources.py
 CLEANFILES += $(next_sources)
-$(next_sources): tests/system/versions/next_sources.py libbusd.la
+$(next_sources): tests/system/versions/next_sources.py libbusd.a
 	$(AM_V_GEN)$(MKDIR_P) tests/system/versions && \
 	$(PYTHON) $(srcdir)/tests/system/versions/next_sources.py $(srcdir) $@ >$@.made && mv $@.made $@
 

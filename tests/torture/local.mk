@@ -17,7 +17,7 @@ check_PROGRAMS += tests/torture/torture
 TESTS += tests/torture/torture
 tests_torture_torture_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_torture_torture_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
-tests_torture_torture_LDADD = libbusd.la $(LIBBUS_LAYERS)
+tests_torture_torture_LDADD = $(LIBBUSD) $(LIBBUS_LAYERS)
 tests_torture_torture_LDFLAGS = $(AM_LDFLAGS) $(TORTURE_WRAPS)
 tests_torture_torture_SOURCES = \
 	tests/lib/fake_busd.c \
