@@ -18,6 +18,8 @@ static_assert(!std::is_move_constructible_v<Record> && !std::is_move_constructib
 static_assert(std::forward_iterator<Records::iterator>);
 static_assert(!Plain<std::string> && !Plain<int *>);
 static_assert(!std::is_convertible_v<std::vector<int>, Bytes>);
+constexpr Header constant_header{"key", "value"};
+static_assert(constant_header.key == "key" && constant_header.value.size() == 5);
 static_assert(Timeout(1ns).milliseconds() == 1 && Timeout(-5s).milliseconds() == 0);
 static_assert(Timeout(2s).milliseconds() == 2000);
 static_assert(Timeout(std::chrono::hours::max()).milliseconds() == -1);
@@ -322,6 +324,86 @@ TEST_F(Binding, Loans)
     CHECK(record.header("type")->text() == "pose");
     FAILS(INVALID_ARGUMENT, record.value_as<int>());
     CHECK(first(consumer).value == "short");
+}
+
+// Returns a string that is too long to be stored within its object.
+std::string
+long_text()
+{
+    return std::string(40, 'x');
+}
+
+// A container that is no range, and can be neither copied nor moved.
+struct Pinned {
+    const std::unique_ptr<std::string> text = std::make_unique<std::string>(long_text());
+
+    const char *data() const
+    {
+        return text->data();
+    }
+
+    std::size_t size() const
+    {
+        return text->size();
+    }
+};
+
+// AddressSanitizer detects any use of a destroyed temporary.
+TEST_F(Binding, MessagesKeepTheirTemporaries)
+{
+    std::vector<Message> messages;
+    messages.push_back({.value = long_text()});
+    messages.push_back({.value = std::vector<char>(40, 'x')});
+    messages.push_back({.value = static_cast<const std::string>(long_text())});
+    messages.push_back({.value = *std::optional(long_text())});
+    messages.push_back({.value = Pinned()});
+    messages.push_back({.value = []() -> Bytes {
+        std::string local = long_text();
+        return local;
+    }()});
+    messages.push_back({.value = [] {
+        std::array<char, 40> local;
+        local.fill('x');
+        return Bytes::of(local);
+    }()});
+
+    // Each copy keeps the bytes, also after the original is assigned or destroyed.
+    {
+        Message original{.value = long_text()};
+        messages.push_back(original);
+        original.value = long_text();
+        messages.emplace_back() = original;
+    }
+
+    Header array[] = {{long_text(), long_text()}};
+    messages[0].headers = array;
+    messages[1].headers = {{long_text(), long_text()}};
+    messages[2].headers = std::vector<Header>{{long_text(), long_text()}};
+    messages[3].headers = std::array{Header{.key = long_text(), .value = long_text()}};
+    CHECK(topic.send_many(messages) == messages.size());
+    producer.flush();
+
+    Consumer consumer = reader();
+    Records records = consumer.poll(patience);
+    CHECK(records.size() == messages.size());
+    for (const Record &record : records) {
+        CHECK(record.value().text() == long_text());
+        CHECK(record.headers().size() == (record.offset() < 4));
+        for (const Header &header : record.headers())
+            CHECK(header.key == long_text() && header.value.text() == long_text());
+    }
+}
+
+TEST_F(Binding, MessagesBorrowVariablesAndViews)
+{
+    std::string text = long_text();
+    Header headers[] = {{text, text}, {std::string_view(text), std::span(text)}};
+    Message message{.key = text.c_str(), .headers = std::span(headers)};
+
+    CHECK(message.key.text().data() == text.data() && message.headers.data() == headers);
+    for (const Header &header : headers)
+        CHECK(header.key.data() == text.data() && header.value.text().data() == text.data());
+    CHECK(!Bytes(std::vector<char>()).is_null());
 }
 
 TEST_F(Binding, MisalignedValuesThrow)

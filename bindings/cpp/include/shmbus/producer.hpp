@@ -14,13 +14,13 @@
 namespace shmbus {
 
 /**
- * A record to send, such as `{.key = "k", .value = text}`. Like a string_view, it borrows its data.
- * The send calls copy the data before they return.
+ * A record to send, such as `{.key = "k", .value = text}`. It borrows the data of variables, and
+ * keeps that of temporaries; see Bytes. The send calls copy the data before they return.
  */
 struct Message {
     Bytes key{};                             ///< Null by default.
     Bytes value{};                           ///< Null by default, which is a tombstone.
-    std::span<const Header> headers{};       ///< None by default.
+    Headers headers{};                       ///< None by default.
     std::optional<std::int32_t> partition{}; ///< By default, chosen by the key as in Kafka.
     std::optional<Timestamp> timestamp{};    ///< The current time by default.
     std::uintptr_t opaque = 0;               ///< Identifies the record in its DeliveryReport.
@@ -30,6 +30,12 @@ struct Message {
      * more report, with the error and an `opaque` of 0.
      */
     bool defers_flush = false;
+
+    /// @cond
+    // gcc would call the destructor on the path of an exception. It would then build each message
+    // in memory, which makes a send a tenth slower.
+    [[gnu::always_inline, gnu::flatten]] ~Message() = default;
+    /// @endcond
 };
 
 /** Where a record was written. */

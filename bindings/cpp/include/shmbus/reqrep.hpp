@@ -356,7 +356,8 @@ private:
     void serve(const Record &request, Handler &handler)
     {
         try {
-            responder_.reply(request, {.value = handler(request)});
+            const auto &reply = handler(request); // Bytes would allocate to keep a temporary
+            responder_.reply(request, {.value = reply});
         } catch (const std::exception &error) {
             try {
                 responder_.reply_error(request, error.what());

@@ -9,16 +9,23 @@
 #include <bus/bus.h>
 #pragma GCC diagnostic pop
 
+#include <atomic>
 #include <chrono>
 #include <climits>
+#include <concepts>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
+#include <initializer_list>
+#include <memory>
 #include <optional>
 #include <span>
 #include <stdexcept>
 #include <string>
 #include <string_view>
 #include <type_traits>
+#include <utility>
+#include <vector>
 
 /** Lets clang warn when a result outlives the argument or the object that it refers to. */
 #if __has_cpp_attribute(clang::lifetimebound)
@@ -111,7 +118,104 @@ inline constexpr std::int32_t all_partitions = BUS_PARTITION_ALL;      ///< See 
 template <class T>
 concept Plain = std::is_trivially_copyable_v<T> && !std::is_pointer_v<T> && !std::is_array_v<T>;
 
-/** A borrowed key or value. As in Kafka, it may be null, which differs from empty. */
+/// @cond
+namespace detail {
+
+// Keeps a former temporary alive for as long as a view of it, or a copy of that view, exists. It is
+// usually empty. Unlike a std::shared_ptr, it then costs one word, and is a literal type.
+class Owner {
+public:
+    constexpr Owner() noexcept = default;
+
+    constexpr Owner(const Owner &other) noexcept : block_(other.block_)
+    {
+        // Relaxed: `other` keeps the block alive meanwhile.
+        if (block_)
+            block_->references.fetch_add(1, std::memory_order_relaxed);
+    }
+
+    constexpr Owner &operator=(Owner other) noexcept
+    {
+        std::swap(block_, other.block_);
+        return *this;
+    }
+
+    [[gnu::always_inline]] constexpr ~Owner()
+    {
+        if (block_) [[unlikely]]
+            block_->release();
+    }
+
+    // Constructs a `T` that this owner, which must be empty, keeps at a fixed address.
+    template <class T, class... Arguments>
+    T &emplace(Arguments &&...arguments)
+    {
+        auto *block = new BlockOf<T>(std::forward<Arguments>(arguments)...);
+        block_ = block;
+        return block->value;
+    }
+
+private:
+    struct Block {
+        std::atomic<std::size_t> references = 1;
+
+        virtual ~Block() = default;
+
+        [[gnu::noinline]] void release() noexcept
+        {
+            // Acquire and release: pairs with the other owners' calls, whose reads come first.
+            if (references.fetch_sub(1, std::memory_order_acq_rel) == 1)
+                delete this;
+        }
+    };
+
+    template <class T>
+    struct BlockOf final : Block {
+        template <class... Arguments>
+        explicit BlockOf(Arguments &&...arguments) : value(std::forward<Arguments>(arguments)...)
+        {
+        }
+
+        T value;
+    };
+
+    Block *block_ = nullptr;
+};
+
+// The bytes of an object, including its padding, which a copy of the object need not preserve.
+template <class T>
+struct CopyOf {
+    explicit CopyOf(const T &object) noexcept
+    {
+        std::memcpy(bytes, std::addressof(object), sizeof object);
+    }
+
+    std::byte bytes[sizeof(T)];
+};
+
+template <class Range>
+concept ByteRange = requires(const Range &range)
+{
+    requires sizeof(*range.data()) == 1;
+    range.size();
+};
+
+// Whether a parameter `T &&` is a temporary, or a moved variable, whose elements end with it. That
+// excludes views such as std::string_view and std::span.
+template <class T>
+concept TemporaryContainer =
+    !std::is_reference_v<T> && !std::ranges::enable_borrowed_range<std::remove_cv_t<T>>;
+
+} // namespace detail
+/// @endcond
+
+/**
+ * A key or a value. As in Kafka, it may be null, which differs from empty.
+ *
+ * It takes over a temporary container, such as the std::string that a function returns, and keeps
+ * that until its last copy is destroyed. It borrows the bytes of a variable, a pointer or a view,
+ * which must then remain valid for as long as it is used.
+ */
 class Bytes {
 public:
     /** Creates a null value. */
@@ -135,18 +239,35 @@ public:
     }
 
     /** Borrows a string, string_view, span, vector or array of one-byte elements. Never null. */
-    template <class Range>
+    template <detail::ByteRange Range>
     constexpr Bytes(const Range &range SHMBUS_LIFETIMEBOUND) noexcept
-        requires(sizeof(*range.data()) == 1 && sizeof(range.size()) > 0)
         : data_(range.size() ? static_cast<const void *>(range.data()) : ""), size_(range.size())
     {
     }
 
-    /** Borrows the bytes of an object. */
-    template <Plain T>
-    static constexpr Bytes of(const T &object SHMBUS_LIFETIMEBOUND) noexcept
+    /** Takes over a temporary container of one-byte elements, with one allocation. Never null. */
+    template <detail::ByteRange Range>
+    Bytes(Range &&range) requires(
+        detail::TemporaryContainer<Range> && !std::same_as<std::remove_cv_t<Range>, Bytes>)
     {
-        return {&object, sizeof object};
+        using Container = std::remove_cv_t<Range>;
+        if constexpr (std::is_constructible_v<Container, Range>)
+            borrow(owner_.emplace<Container>(std::move(range)));
+        else
+            borrow(owner_.emplace<std::string>(Bytes(range).text()));
+    }
+
+    /**
+     * Copies the bytes of an object, so that the result may outlive it. `Bytes(&object, sizeof
+     * object)` borrows them instead, which saves an allocation.
+     */
+    template <Plain T>
+    static Bytes of(const T &object)
+    {
+        Bytes copy;
+        copy.data_ = &copy.owner_.emplace<detail::CopyOf<T>>(object);
+        copy.size_ = sizeof object;
+        return copy;
     }
 
     /** Returns true for a missing key or a tombstone. */
@@ -186,14 +307,88 @@ public:
     }
 
 private:
+    void borrow(const auto &range) noexcept
+    {
+        const Bytes view(range);
+        data_ = view.data_;
+        size_ = view.size_;
+    }
+
     const void *data_ = nullptr;
     std::size_t size_ = 0;
+    detail::Owner owner_;
 };
 
-/** A borrowed header of a record. */
+/** The key of a header: a std::string_view that, like Bytes, keeps the text of a temporary. */
+class HeaderKey : public std::string_view {
+public:
+    /** Creates an empty key. */
+    constexpr HeaderKey() noexcept = default;
+
+    /** Borrows `size` characters. */
+    constexpr HeaderKey(const char *text SHMBUS_LIFETIMEBOUND, std::size_t size) noexcept
+        : std::string_view(text, size)
+    {
+    }
+
+    /** Borrows a literal, a pointer, a view or a variable, and copies a temporary string. */
+    template <std::convertible_to<std::string_view> Text>
+    constexpr HeaderKey(Text &&text) requires(!std::same_as<std::remove_cvref_t<Text>, HeaderKey>)
+    {
+        std::string_view &view = *this;
+        view = text;
+        if constexpr (detail::TemporaryContainer<Text> && !std::is_pointer_v<Text>)
+            view = owner_.emplace<std::string>(view);
+    }
+
+private:
+    detail::Owner owner_;
+};
+
+/** A header of a record. */
 struct Header {
-    std::string_view key; ///< UTF-8. A producer rejects a key that contains NUL.
-    Bytes value{};        ///< May be null.
+    HeaderKey key; ///< UTF-8. A producer rejects a key that contains NUL.
+    Bytes value{}; ///< May be null.
+};
+
+/**
+ * The headers of a Message: a std::span that, like Bytes, keeps the elements of a temporary. It can
+ * also be written as a list, such as `{{"unit", "kelvin"}, {"id", make_id()}}`.
+ */
+class Headers : public std::span<const Header> {
+public:
+    /** Creates an empty list. */
+    constexpr Headers() noexcept = default;
+
+    /** Borrows `count` headers. */
+    constexpr Headers(const Header *first SHMBUS_LIFETIMEBOUND, std::size_t count) noexcept
+        : span(first, count)
+    {
+    }
+
+    /** Copies a list. */
+    Headers(std::initializer_list<Header> list)
+    {
+        keep(list);
+    }
+
+    /** Borrows an array, a vector or a span, and copies a temporary array or vector. */
+    template <std::convertible_to<std::span<const Header>> Range>
+    constexpr Headers(Range &&range) requires(!std::same_as<std::remove_cvref_t<Range>, Headers>)
+        : span(range)
+    {
+        if constexpr (detail::TemporaryContainer<Range>)
+            keep(*this);
+    }
+
+private:
+    void keep(std::span<const Header> headers)
+    {
+        std::span<const Header> &view = *this;
+        view = owner_.emplace<std::vector<Header>>(headers.begin(), headers.end());
+    }
+
+    detail::Owner owner_;
 };
 
 /** A partition and a position in it. */
