@@ -453,6 +453,9 @@ int bus_unsubscribe(struct bus_consumer *consumer);
  * when the offsets are on stable storage. Also works after bus_assign(), provided that the group
  * has no members.
  *
+ * Fails with INVALID_CONFIG unless `enable.auto.commit` was set for the consumer or its connection.
+ * Set it to false if only the program's commits may count; with true, automatic commits continue.
+ *
  * Fails with REBALANCE_IN_PROGRESS (the member's epoch was stale: poll, then commit again); with
  * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); with TIMED_OUT (the commit may
  * still take effect); with DAEMON_UNAVAILABLE; or with another error from busd.

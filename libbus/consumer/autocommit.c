@@ -25,6 +25,9 @@ autocommit_scope(const struct bus_consumer *consumer)
 void
 autocommit_init(struct bus_consumer *consumer, const struct bus_config *config)
 {
+    consumer->autocommit.is_chosen = settings_is_given(config, "enable.auto.commit") ||
+                                     settings_is_given(consumer->bus->config, "enable.auto.commit");
+
     if (!consumer->settings.enable_auto_commit || !*consumer->settings.group_id)
         consumer->autocommit.mode = AUTOCOMMIT_OFF;
     else if (settings_is_given(config, "group.id") ||

@@ -23,6 +23,7 @@ enum autocommit_mode {
 
 struct autocommit {
     enum autocommit_mode mode;
+    bool is_chosen;  /* the program has set enable.auto.commit, to either value */
     int64_t next_ms; /* when the next commit is due */
 };
 

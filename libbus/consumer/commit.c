@@ -176,6 +176,26 @@ commit_check_group(const struct bus_consumer *consumer)
                : err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
 }
 
+/*
+ * Checks that the program may commit. One that commits after its work expects that a failure leaves
+ * the records uncommitted. Automatic commits, which are the default, would commit them anyway.
+ * Ending those here would be too late, because a run that fails never gets here. So the commit
+ * fails, and the author of the program learns of the choice in the first test.
+ */
+static int
+check_manual_commit(const struct bus_consumer *consumer)
+{
+    int rc = commit_check_group(consumer);
+    if (rc < 0 || consumer->autocommit.is_chosen)
+        return rc;
+
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "cannot commit for group %s unless enable.auto.commit is set, because by default the "
+        "consumer also commits by itself, even records whose processing then fails. Set it to "
+        "false so that only the program commits, or to true to keep both kinds of commits",
+        consumer->settings.group_id);
+}
+
 /* ---- the response ---------------------------------------------------------------------------- */
 
 /* Returns the first error code in the response, and the partition that it applies to. */
@@ -362,7 +382,7 @@ bus_commit_sync(struct bus_consumer *consumer, int timeout_ms)
     if (consumer->worker)
         return shared_commit(consumer, deadline_ns);
 
-    int rc = commit_check_group(consumer);
+    int rc = check_manual_commit(consumer);
     if (rc == 0)
         rc = commit_positions(consumer, consumer->readers, consumer->count, COMMIT_ALL,
             CONN_WAIT_RESTART, deadline_ns);
@@ -374,7 +394,7 @@ bus_commit_offsets(struct bus_consumer *consumer, const struct bus_assignment *o
     size_t count, int timeout_ms)
 {
     struct filtered_offsets filtered;
-    int rc = commit_check_group(consumer);
+    int rc = check_manual_commit(consumer);
     if (rc < 0)
         return rc;
 
@@ -678,7 +698,7 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
     bus_commit_callback *callback, void *context)
 {
     struct filtered_offsets filtered;
-    int rc = commit_check_group(consumer);
+    int rc = check_manual_commit(consumer);
     if (rc == 0 && !offsets)
         return commit_positions_async(consumer, COMMIT_ALL, callback, context);
 

@@ -697,7 +697,7 @@ TEST_F(Binding, Idioms)
     for (const Idiom &idiom : idioms) {
         SCOPED_TRACE(idiom.name);
         auto run = [&](const std::string &group) {
-            Consumer consumer = reader({{"group.id", group}});
+            Consumer consumer = reader({{"group.id", group}, {"enable.auto.commit", "true"}});
             fails_with(BUS_ERR_INVALID_FORMAT, [&] { idiom.use(consumer, consumer.poll()); });
             return consumer;
         };

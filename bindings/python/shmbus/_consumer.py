@@ -150,7 +150,7 @@ class Consumer:
         self._native.stop()
 
     def close(self, timeout: float | None = None) -> None:
-        """Commits if `enable.auto.commit` is set, leaves the group, and closes the consumer.
+        """Commits unless `enable.auto.commit` is false, leaves the group, and closes the consumer.
 
         Ends iterations on other threads and tasks; their other calls raise WRONG_STATE. Does
         nothing if the consumer is closed. Raises like commit() if the last commit has failed; the
@@ -503,6 +503,9 @@ class Consumer:
         Returns when they are on stable storage, or with `asynchronous` at once; a later poll then
         calls `on_commit`. Within a callback, or while 1000 commits are in flight, every commit is
         synchronous and does not call `on_commit`.
+
+        Raises INVALID_CONFIG unless `enable.auto.commit` is set: to false if only the program's
+        commits may count, or to true if automatic commits are to continue beside them.
 
         Raises REBALANCE_IN_PROGRESS (poll, then commit again) and the other errors of
         bus_commit_sync(3). Raises TIMED_OUT after the timeout or, without one, after

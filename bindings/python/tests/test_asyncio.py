@@ -159,7 +159,8 @@ class AsyncioTest(BusTest):
         self.assertEqual(loan.delivery.offset, 1)
 
         with self.assertRaises(ZeroDivisionError):
-            async with self.member() as consumer, producer.loan(self.topic, 1):
+            consumer = self.member({"enable.auto.commit": True})
+            async with consumer, producer.loan(self.topic, 1):
                 await consumer.poll_async()
                 await consumer.commit_async()
                 await consumer.poll_async()

@@ -14,7 +14,7 @@ class CloseTest(BusTest):
         return member
 
     def test_a_failed_commit_is_raised(self):
-        member = self.busy_member({"default.api.timeout.ms": "1h"})
+        member = self.busy_member({"enable.auto.commit": True, "default.api.timeout.ms": "1h"})
 
         with self.bus.paused():
             for call in (member.commit, member.close):

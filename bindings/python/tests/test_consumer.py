@@ -60,7 +60,8 @@ class ConsumerTest(BusTest):
 
     def test_a_missing_topic_is_awaited(self):
         self.fill(b"a", b"b")
-        consumer = self.consumer({"allow.missing.topics": True, "group.id": self.topic})
+        group = {"group.id": self.topic, "enable.auto.commit": False}
+        consumer = self.consumer({"allow.missing.topics": True, **group})
         consumer.commit(offsets=[self.at(1)])
 
         consumer.assign([shmbus.TopicPartition("awaited"), shmbus.TopicPartition(self.topic)])
@@ -162,7 +163,8 @@ class ConsumerTest(BusTest):
 
     def test_an_exception_commits_no_more_than_the_application_has(self):
         self.fill(b"0", b"1", b"2", b"3")
-        with self.raises("WRONG_STATE", "not assigned"), self.member() as consumer:
+        consumer = self.member({"enable.auto.commit": True})
+        with self.raises("WRONG_STATE", "not assigned"), consumer:
             messages = consumer.consume(4, TIMEOUT)
             self.assertEqual(len(messages), 4)
             consumer.commit(messages[0])
@@ -265,7 +267,7 @@ class ConsumerTest(BusTest):
         self.assertTrue(consumer.closed)
 
     def test_threads_take_turns_until_the_close(self):
-        consumer, offsets = self.member(), []
+        consumer, offsets = self.member({"enable.auto.commit": True}), []
 
         def read(messages):
             for message in messages:

@@ -147,7 +147,7 @@ class LoopTest(BusTest):
             self.reader().subscribe([self.topic])
 
     def test_a_commit_or_a_seek_prevents_the_repeat(self):
-        with self.member() as consumer:
+        with self.member({"enable.auto.commit": True}) as consumer:
             by_break(consumer)
             consumer.commit()
 

@@ -110,7 +110,7 @@ class PollTest(BusTest):
             self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, offset)
 
         self.fill(*[b"x"] * 10)
-        consumer = self.member()
+        consumer = self.member({"enable.auto.commit": True})
         await consumer.poll_async()
 
         await interrupt_at(2)

@@ -22,7 +22,7 @@ class ProcessTest(BusTest):
             producer = shmbus.Producer(
                 {"direct": "never", "buffer.memory": "64k", "max.block.ms": 900000, **limits}
             )
-            consumer = shmbus.Consumer({"group.id": "g", **limits})
+            consumer = shmbus.Consumer({"group.id": "g", "enable.auto.commit": True, **limits})
             admin = shmbus.AdminClient(limits)
             consumer.assign([shmbus.TopicPartition(topic, 0, 0)])
             producer.send(topic)

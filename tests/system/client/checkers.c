@@ -99,6 +99,7 @@ main(int argc, char **argv)
     if (argc == 4)
         check(bus_config_set(config, argv[2], argv[3]));
     check(bus_config_set(config, "group.id", "g"));
+    check(bus_config_set(config, "enable.auto.commit", "true"));
     check(bus_config_set(config, "auto.offset.reset", "earliest"));
     check(bus_open(config, &bus));
     check(bus_producer_open(bus, config, &producer));

@@ -288,7 +288,8 @@ static void
 failed_commits(void)
 {
     struct bus_consumer *all[2 * ROLES];
-    open_all(CONFIG("auto.commit.interval.ms", "1h", "reconnect.backoff.max.ms", "200"));
+    open_all(CONFIG("enable.auto.commit", "true", "auto.commit.interval.ms", "1h",
+        "reconnect.backoff.max.ms", "200"));
     close_handle(RESPONDER);
     close_handle(REQUESTER);
     close_handle(CONSUMER);

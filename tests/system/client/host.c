@@ -203,6 +203,7 @@ interrupted(void)
     CHECK(setitimer(ITIMER_REAL, &timer, NULL) == 0);
     CHECK(bus_config_set(config, "linger.ms", "1") == 0);
     CHECK(bus_config_set(config, "group.id", "g") == 0);
+    CHECK(bus_config_set(config, "enable.auto.commit", "true") == 0);
     CHECK(bus_config_set(config, "auto.offset.reset", "earliest") == 0);
     open_producer();
     CHECK(bus_consumer_open(bus, config, &consumer) == 0);

@@ -741,11 +741,38 @@ static void
 test_own_timeout(void)
 {
     struct bus_assignment three = {.topic = "t", .partition = 0, .offset = 3};
-    set_up((const char *const[]){
-        "group.id", "g", "request.timeout.ms", "1", "default.api.timeout.ms", "600000", NULL});
+    set_up((const char *const[]){"group.id", "g", "enable.auto.commit", "false",
+        "request.timeout.ms", "1", "default.api.timeout.ms", "600000", NULL});
     fake.hook = respond_after_20_ms;
 
     CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &three, 1, -1), 0);
+    tear_down();
+}
+
+static void
+test_commit_needs_choice(void)
+{
+    struct bus_assignment three = {.topic = "t", .partition = 0, .offset = 3};
+    set_up((const char *const[]){"group.id", "g", NULL});
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &three, 1, -1), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(bus_commit_async(consumer, NULL, 0, NULL, NULL), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(bus_commit_async(consumer, &three, 1, NULL, NULL), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "or to true to keep both kinds of commits"));
+
+    /* The default value is a choice too, in the consumer's settings or in the connection's. */
+    const char *const chosen[] = {"group.id", "g", "enable.auto.commit", "true", NULL};
+    struct bus_config *config = configure(chosen);
+    bus_consumer_close(&consumer, -1);
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
+    bus_config_free(&config);
+    tear_down();
+
+    set_up(chosen);
+    bus_consumer_close(&consumer, -1);
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
+    CU_ASSERT_EQUAL(bus_commit_sync(consumer, -1), 0);
     tear_down();
 }
 
@@ -765,7 +792,7 @@ test_close_waits_for_commits(void)
 {
     struct bus_assignment three = {.topic = "t", .partition = 0, .offset = 3};
     int stored = 0;
-    set_up((const char *const[]){"group.id", "g", NULL});
+    set_up((const char *const[]){"group.id", "g", "enable.auto.commit", "false", NULL});
     closing = gettid();
     fake.hook = respond_late;
 
@@ -1076,6 +1103,7 @@ static const struct unit_case cases[] = {
     {"rejects an offset after a gap that has no checksum", test_unchecked_offset_after_gap},
     {"bus_consumer_wakeup() interrupts a poll", test_wakeup},
     {"default.api.timeout.ms overrides request.timeout.ms", test_own_timeout},
+    {"a commit needs a choice of who commits", test_commit_needs_choice},
     {"closing waits for commits in flight", test_close_waits_for_commits},
     {"the fd signals new records", test_event_fd},
     {"the fd signals after a seek, resume or assignment", test_event_fd_after_changes},

@@ -693,6 +693,9 @@ public:
      * BUS_ERR_TIMED_OUT after the timeout or, without one, after `request.timeout.ms`.
      *
      * Within a loop, or after leaving one, this includes the current record, but no later one.
+     *
+     * Every kind of commit throws BUS_ERR_INVALID_CONFIG unless `enable.auto.commit` is set: to
+     * false if only the program's commits may count, or to true to keep the automatic ones too.
      */
     void commit(Timeout timeout = forever)
     {

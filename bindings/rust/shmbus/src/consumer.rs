@@ -661,6 +661,9 @@ impl Consumer {
     /// Fails with `TIMED_OUT` after the timeout or, with `None`, after `request.timeout.ms`.
     ///
     /// Within a loop, or after leaving one, this includes the current record, but no later one.
+    ///
+    /// Every kind of commit fails with `INVALID_CONFIG` unless `enable.auto.commit` is set: to
+    /// false if only the program's commits may count, or to true to keep the automatic ones too.
     pub fn commit(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
         Raw(self.for_commit()?).commit(timeout.into())
     }

@@ -745,7 +745,9 @@ const IDIOMS: &[(&str, i64, i64, fn(Records))] = &[
 #[test]
 fn idioms() -> Result<()> {
     let f = Fixture::with_three("idioms")?;
-    let open = |group| Consumer::new(&f.bus, &Config::new().set("group.id", group));
+    let open = |group| {
+        Consumer::new(&f.bus, &Config::new().set("group.id", group).set("enable.auto.commit", true))
+    };
 
     for &(name, next_polled, committed, use_records) in IDIOMS {
         let run = |group| -> Result<Consumer> {
@@ -762,6 +764,18 @@ fn idioms() -> Result<()> {
         drop(run(name)?);
         assert_eq!(open(name)?.committed(f.name, 0)?.unwrap_or(0), committed, "{name}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_commit_needs_a_choice_of_who_commits() -> Result<()> {
+    let f = Fixture::new("choice")?;
+    let consumer = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
+    let offsets = [TopicPartition::new(f.name, 0, 0)];
+
+    fails(ErrorCode::INVALID_CONFIG, consumer.commit(PATIENCE));
+    fails(ErrorCode::INVALID_CONFIG, consumer.commit_offsets(&offsets, PATIENCE));
+    fails(ErrorCode::INVALID_CONFIG, consumer.start_commit(None, |_, _| unreachable!()));
     Ok(())
 }
 
