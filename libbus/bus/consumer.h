@@ -216,7 +216,8 @@ int bus_try_poll(struct bus_consumer *consumer, struct bus_record *records, int 
  *
  * The position of the partition, and so every commit of positions, then stops before `first`, and
  * the next poll returns that record again. The records stay valid, and a later call replaces the
- * mark; NULL removes it. `first` may be a copy of the struct.
+ * mark; NULL removes it. `first` may be a copy of the struct. The consumer logs one warning if it
+ * returns to the same record ten times in a row.
  *
  * Records that the program has committed since the poll remain handled. The call does nothing if
  * the program has since sought the partition, aborted a transaction or lost the partition, nor for

@@ -63,6 +63,7 @@ struct bus_consumer {
     const struct partition_reader *last_failed; /* valid just after a read has failed */
     uint64_t polls;                             /* number of polls so far */
     struct unhandled_limit unhandled_limit;
+    bool logged_repeats; /* see unhandled_on_repeat() */
 
     struct membership *membership;  /* owned; NULL: not subscribed */
     struct worker *worker;          /* owned; NULL: not subscribed to a share group */

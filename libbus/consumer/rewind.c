@@ -138,6 +138,7 @@ rewind_to_unhandled(struct bus_consumer *consumer)
     reader->unhandled_offset = NO_UNHANDLED_OFFSET;
     if (offset >= reader->position)
         return;
+    unhandled_on_repeat(consumer, reader, offset);
 
     /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
     fd_watcher_lock(&consumer->watcher);

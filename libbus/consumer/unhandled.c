@@ -8,6 +8,8 @@
 #include "process/fork.h"
 #include "reader/partition_reader.h"
 
+enum { REPEATS_BEFORE_WARNING = 10 };
+
 int
 bus_mark_unhandled(struct bus_consumer *consumer, const struct bus_record *first)
 {
@@ -49,4 +51,26 @@ unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader
 {
     /* The highest possible limit removes the mark, and allows no other until the next poll. */
     unhandled_on_commit(consumer, reader, NO_UNHANDLED_OFFSET);
+    reader->repeats = 0;
+}
+
+/*
+ * A function that returns the first record from within its loop gets that record at every call. The
+ * bindings cannot distinguish this from a loop that an error has ended, whose record must be
+ * repeated. Each reader has its own count, because polls serve the partitions in turn.
+ */
+void
+unhandled_on_repeat(struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset)
+{
+    reader->repeats = offset == reader->repeated_offset ? reader->repeats + 1 : 1;
+    reader->repeated_offset = offset;
+    if (reader->repeats < REPEATS_BEFORE_WARNING || consumer->logged_repeats)
+        return;
+
+    consumer->logged_repeats = true;
+    client_warn(consumer->bus,
+        "%s-%d: polls keep returning the record at offset %lld, because the program leaves it "
+        "unhandled, as by a return, a break or an error in its loop: let the loop move on from the "
+        "record or, to take one record at a time, use records[0] instead of a loop",
+        reader->topic, reader->partition, (long long)offset);
 }

@@ -30,4 +30,11 @@ void unhandled_on_commit(
 /** Records that the program has chosen another position, which no mark may undo. */
 void unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *reader);
 
+/**
+ * Records that a poll returns to the mark at `offset`. Logs a warning, at most once for a consumer,
+ * if that keeps happening at one record.
+ */
+void unhandled_on_repeat(
+    struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset);
+
 #endif

@@ -115,6 +115,8 @@ struct partition_reader {
     bool is_match;            /* it is assigned only while its topic exists; see assign.c */
     int64_t checked_position; /* when the idle readers were last parked */
     int64_t unhandled_offset; /* or NO_UNHANDLED_OFFSET; see consumer/unhandled.h */
+    int64_t repeated_offset;  /* the last mark to which a poll has returned */
+    int64_t repeats;          /* how often in a row polls have returned to it */
 };
 
 /** Returns the position that the program sees and commits: the end of its handled records. */

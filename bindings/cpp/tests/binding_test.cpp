@@ -712,6 +712,29 @@ TEST_F(Binding, Idioms)
     }
 }
 
+TEST_F(Binding, ACommitNeedsAChoiceOfWhoCommits)
+{
+    Consumer consumer = reader({{"group.id", name}});
+    FAILS(INVALID_CONFIG, consumer.commit());
+    FAILS(INVALID_CONFIG, consumer.commit({{name, 0, 0}}));
+    FAILS(INVALID_CONFIG, consumer.commit_async());
+}
+
+TEST_F(Binding, ARecordThatKeepsReturningGetsOneWarning)
+{
+    std::atomic<int> warnings = 0;
+    Bus logging({}, [&](bus_log_level, std::string_view message) {
+        warnings += message.find("keep returning the record at offset 1") != message.npos;
+    });
+    send_three();
+
+    Consumer consumer(logging);
+    consumer.assign({{name}});
+    for (int i = 0; i < 30; i++)
+        leave_at_b(consumer.poll(patience), [] {});
+    CHECK(warnings == 1);
+}
+
 TEST_F(Binding, StopRepeatsNothing)
 {
     send_three();

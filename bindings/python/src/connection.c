@@ -21,6 +21,12 @@ on_log(void *context, enum bus_log_level level, const char *message)
     pthread_mutex_unlock(&self->log_lock);
 }
 
+void
+connection_warn(struct connection *self, const char *message)
+{
+    on_log(self, BUS_LOG_WARNING, message);
+}
+
 /* Removes the oldest message, and returns it as (level, text). Returns None if there is none. */
 static PyObject *
 connection_next_log(struct connection *self, PyObject *Py_UNUSED(args))

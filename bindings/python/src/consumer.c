@@ -141,7 +141,7 @@ consumer_assign(struct consumer *self, PyObject *tuple)
         /* The call may commit the positions, so return to the current records of all loops first.
          * The records of a poll outside a loop count as handled only after a success, because the
          * exception of a failure may still abandon them. */
-        unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
+        unhandled_rewind(self, REWIND_LOOPS);
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_assign(self->handle, assignments, count);
         PyEval_RestoreThread(thread);
@@ -546,7 +546,7 @@ static void
 rewind_unclosed(struct consumer *self)
 {
     unhandled_abandon(&self->unhandled, NO_LOOP);
-    unhandled_rewind(&self->unhandled, self->handle, REWIND_LOOPS);
+    unhandled_rewind(self, REWIND_LOOPS);
 }
 
 /* Returns the group for which an open consumer commits automatically, or NULL. */
@@ -610,7 +610,7 @@ consumer_dealloc(struct consumer *self)
     }
 
     Py_XDECREF(self->connection);
-    free(self->unhandled.ranges);
+    unhandled_fini(&self->unhandled);
     free(self->records);
     object_free(self);
 }

@@ -217,7 +217,7 @@ dispatch_call(struct consumer *self, PyObject *listener, const struct call *call
     /* Each of these calls may commit the positions. Only a poll lets running loops continue. */
     unhandled_finish(&self->unhandled, NO_LOOP);
     bool is_poll = call->function == TRY_POLL || call->function == POLL;
-    unhandled_rewind(&self->unhandled, self->handle, is_poll ? REWIND_ABANDONED : REWIND_LOOPS);
+    unhandled_rewind(self, is_poll ? REWIND_ABANDONED : REWIND_LOOPS);
     consumer_drop_kept(self);
 
     /* Beside a thread that computes, getting the GIL back takes 5 ms. So a call keeps the GIL

@@ -38,7 +38,7 @@ take_kept(struct consumer *self, int max_records)
     /* The kept records are no longer the next ones if an abandoned loop has moved the consumer
      * back. Nor are they returned after stop() or their expiry. The poll that follows drops
      * them. */
-    bool has_moved = unhandled_rewind(&self->unhandled, self->handle, REWIND_ABANDONED);
+    bool has_moved = unhandled_rewind(self, REWIND_ABANDONED);
     if (has_moved || self->is_stopped || now_ms() >= self->kept_until_ms)
         return 0;
 

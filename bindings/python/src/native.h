@@ -147,6 +147,9 @@ struct connection {
     } log[LOG_MESSAGES_MAX];
 };
 
+/** Queues a copy of a warning for the logger "shmbus", like those of libbus. Raises nothing. */
+void connection_warn(struct connection *self, const char *message);
+
 /* ---- message.c ------------------------------------------------------------------------------- */
 
 /**

@@ -3,7 +3,9 @@
  */
 #include "unhandled.h"
 
-enum { ABANDONED = -1, TOPIC_BYTES_MAX = 256 };
+#include "consumer.h"
+
+enum { ABANDONED = -1, TOPIC_BYTES_MAX = 256, REPEATS_BEFORE_WARNING = 10 };
 
 struct unhandled_range {
     long long loop; /* or NO_LOOP, or ABANDONED */
@@ -11,6 +13,18 @@ struct unhandled_range {
     int32_t partition;
     char topic[TOPIC_BYTES_MAX];
 };
+
+struct repeat {
+    struct unhandled_range range; /* the last of its partition to which a poll has returned */
+    int count;                    /* how often in a row polls have returned to its first record */
+};
+
+void
+unhandled_fini(struct unhandled *self)
+{
+    free(self->ranges);
+    free(self->repeats);
+}
 
 bool
 unhandled_reserve(struct unhandled *self)
@@ -64,13 +78,24 @@ unhandled_abandon(struct unhandled *self, long long loop)
             self->ranges[i].loop = ABANDONED;
 }
 
+static bool
+is_in_partition(const struct unhandled_range *range, const char *topic, int32_t partition)
+{
+    bool has_partition = partition == BUS_PARTITION_ALL || partition == range->partition;
+    return has_partition && strcmp(topic, range->topic) == 0;
+}
+
 void
 unhandled_forget(struct unhandled *self, const char *topic, int32_t partition, int64_t end)
 {
+    /* A program that seeks may well leave its loop at the same record again. */
+    for (size_t i = 0; end == INT64_MAX && i < self->repeat_count; i++)
+        if (is_in_partition(&self->repeats[i].range, topic, partition))
+            self->repeats[i].count = 0;
+
     for (size_t i = self->count; i-- > 0;) {
         struct unhandled_range *range = &self->ranges[i];
-        bool has_partition = partition == BUS_PARTITION_ALL || partition == range->partition;
-        if (!has_partition || strcmp(topic, range->topic) != 0)
+        if (!is_in_partition(range, topic, partition))
             continue;
 
         if (end >= range->end)
@@ -92,9 +117,53 @@ unhandled_commit(struct unhandled *self, const struct bus_assignment *offsets, s
         unhandled_forget(self, offsets[i].topic, offsets[i].partition, offsets[i].offset);
 }
 
-bool
-unhandled_rewind(struct unhandled *self, struct bus_consumer *consumer, enum rewind_scope scope)
+/* Returns the entry for the partition of `range`, which it adds if necessary, or NULL. */
+static struct repeat *
+find_repeat(struct unhandled *self, const struct unhandled_range *range)
 {
+    for (size_t i = 0; i < self->repeat_count; i++)
+        if (is_in_partition(&self->repeats[i].range, range->topic, range->partition))
+            return &self->repeats[i];
+
+    struct repeat *repeats = realloc(self->repeats, (self->repeat_count + 1) * sizeof *repeats);
+    if (!repeats)
+        return NULL;
+    self->repeats = repeats;
+    repeats[self->repeat_count] = (struct repeat){.range = *range};
+    return &repeats[self->repeat_count++];
+}
+
+/*
+ * Each call of `next(iter(consumer))` returns the same record. libbus warns of such a program, but
+ * only if it uses bus_mark_unhandled(). A seek looks deliberate, so count those here.
+ */
+static void
+count_repeat(struct consumer *consumer, const struct unhandled_range *range)
+{
+    struct unhandled *self = &consumer->unhandled;
+    struct repeat *repeat = self->logged_repeats ? NULL : find_repeat(self, range);
+    if (!repeat)
+        return;
+
+    repeat->count = repeat->range.first == range->first ? repeat->count + 1 : 1;
+    repeat->range.first = range->first;
+    if (repeat->count < REPEATS_BEFORE_WARNING)
+        return;
+
+    char message[TOPIC_BYTES_MAX + 512];
+    snprintf(message, sizeof message,
+        "%s-%d: polls keep returning the message at offset %lld, because the program leaves its "
+        "loop there, as by return, break, an exception or next(iter(consumer)): let the loop move "
+        "on from the message or, to take one message at a time, use poll() instead of a loop",
+        range->topic, range->partition, (long long)range->first);
+    connection_warn((struct connection *)consumer->connection, message);
+    self->logged_repeats = true;
+}
+
+bool
+unhandled_rewind(struct consumer *consumer, enum rewind_scope scope)
+{
+    struct unhandled *self = &consumer->unhandled;
     size_t count = self->count;
     for (size_t i = self->count; i-- > 0;) {
         const struct unhandled_range *range = &self->ranges[i];
@@ -104,9 +173,12 @@ unhandled_rewind(struct unhandled *self, struct bus_consumer *consumer, enum rew
         /* The consumer may have gone further back for another loop. A seek would then skip records.
          * It cannot fail for an offset in an assigned partition. */
         int64_t position;
-        if (bus_position(consumer, range->topic, range->partition, &position) == 0 &&
-            position > range->first)
-            (void)bus_seek(consumer, range->topic, range->partition, range->first);
+        if (bus_position(consumer->handle, range->topic, range->partition, &position) == 0 &&
+            position > range->first) {
+            (void)bus_seek(consumer->handle, range->topic, range->partition, range->first);
+            if (scope == REWIND_ABANDONED)
+                count_repeat(consumer, range);
+        }
         remove_range(self, i);
     }
     return self->count < count;

@@ -16,14 +16,22 @@
 
 #include "native.h"
 
+struct consumer;
+
 /** Loops have positive ids. The records of the last poll outside a loop have this one. */
 enum { NO_LOOP = 0 };
 
-/** Empty when zeroed. The owner frees `ranges`. */
+/** Empty when zeroed. */
 struct unhandled {
-    struct unhandled_range *ranges;
+    struct unhandled_range *ranges; /* owned */
     size_t count, capacity;
+    struct repeat *repeats; /* owned; one for each partition in which a poll has gone back */
+    size_t repeat_count;
+    bool logged_repeats;
 };
+
+/** Frees the memory of `self`. */
+void unhandled_fini(struct unhandled *self);
 
 /** Makes space for one unhandled_add(), which after a poll must not fail. */
 bool unhandled_reserve(struct unhandled *self);
@@ -48,15 +56,14 @@ void unhandled_forget(struct unhandled *self, const char *topic, int32_t partiti
 void unhandled_commit(struct unhandled *self, const struct bus_assignment *offsets, size_t count);
 
 enum rewind_scope {
-    REWIND_ABANDONED,
-    REWIND_LOOPS, /* also the records of the loops that have not ended */
+    REWIND_ABANDONED, /* for a poll */
+    REWIND_LOOPS,     /* also the records of the loops that have not ended */
 };
 
 /**
  * Moves the consumer back to those records, and forgets them. Returns true if there were any. The
- * caller must have its turn.
+ * caller must have its turn. Logs one warning if polls keep returning to the same record.
  */
-bool unhandled_rewind(
-    struct unhandled *self, struct bus_consumer *consumer, enum rewind_scope scope);
+bool unhandled_rewind(struct consumer *consumer, enum rewind_scope scope);
 
 #endif

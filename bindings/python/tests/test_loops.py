@@ -68,6 +68,27 @@ class LoopTest(BusTest):
                 leave(consumer := self.reader())
                 self.assertEqual([each.offset() for each in self.read(consumer, 2)], [3, 4])
 
+    def test_a_message_that_keeps_returning_gets_one_warning(self):
+        first, self.topic = self.topic, self.create_topic()
+        self.fill(b"x")
+        consumer = self.consumer()
+        consumer.assign([shmbus.TopicPartition(name) for name in (first, self.topic)])
+
+        # The polls alternate between the two topics.
+        with self.warns(r"keep returning the message at offset 0.*use poll\(\)"):
+            self.assertEqual({next(iter(consumer)).offset() for _ in range(50)}, {0})
+
+    def test_loops_that_advance_or_seek_get_no_warning(self):
+        self.fill(*[b"x"] * 10)
+        consumer = self.reader()
+        with self.warns():
+            for _ in range(15):
+                list(itertools.islice(consumer, 2))
+            for _ in range(15):
+                consumer.seek(self.at(0))
+                by_break(consumer)
+                self.assertEqual(consumer.poll(TIMEOUT).offset(), 3)
+
     def test_loops_that_have_not_ended(self):
         with self.member() as consumer:
             first, second = iter(consumer), iter(consumer)

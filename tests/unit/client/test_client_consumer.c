@@ -210,6 +210,48 @@ test_unhandled(void)
     tear_down();
 }
 
+static void
+count_repeat_warnings(void *context, enum bus_log_level level, const char *message)
+{
+    if (level == BUS_LOG_WARNING && strstr(message, "keep returning the record at offset 12"))
+        ++*(int *)context;
+}
+
+/* Polls for the record at `offset`, and leaves it unhandled. */
+static void
+leave_unhandled(int64_t offset)
+{
+    expect(offset, 1, 1);
+    CU_ASSERT_EQUAL(bus_mark_unhandled(consumer, records), 0);
+}
+
+static void
+test_repeats(void)
+{
+    int warnings = 0;
+    set_up(NULL);
+    bus_on_log(bus, count_repeat_warnings, &warnings);
+    append(20, 0, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
+    /* Neither repeats of different records nor those that seeks separate add up. */
+    for (int64_t offset = 0; offset <= 12; offset++) {
+        leave_unhandled(offset);
+        expect(offset, 1, 1);
+    }
+    for (int i = 0; i < 12; i++) {
+        CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 12), 0);
+        leave_unhandled(12);
+        leave_unhandled(12);
+    }
+    CU_ASSERT_EQUAL(warnings, 0);
+
+    for (int i = 0; i < 30; i++)
+        leave_unhandled(12);
+    CU_ASSERT_EQUAL(warnings, 1);
+    tear_down();
+}
+
 static void *
 stop_consumer(void *stopped)
 {
@@ -1084,6 +1126,7 @@ static const struct unit_case cases[] = {
     {"the short and the general path agree on every flipped bit", test_paths_agree},
     {"returns at most max.poll.records", test_max_poll_records},
     {"returns unhandled records again", test_unhandled},
+    {"warns once if polls keep returning one record", test_repeats},
     {"returns nothing after a stop", test_stop},
     {"a stop ends a poll, and signals the descriptor", test_stop_from_another_thread},
     {"starts in the middle of a batch", test_middle_of_a_batch},
