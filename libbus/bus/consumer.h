@@ -168,7 +168,8 @@ int bus_assign(
  *
  * The markers that end transactions have offsets, but are never returned. With
  * isolation.level=read_committed, neither are aborted records, and a partition waits at the first
- * record of an open transaction. A call that returns 0 may therefore advance positions.
+ * record of an open transaction. A consumer with a `group.id` also skips the copy of a job that
+ * `queue retry` has sent for a queue. A call that returns 0 may therefore advance positions.
  *
  * With consume.mode=latest, a call skips to the newest record of a partition and returns only that
  * record. For a fetched partition, that is the newest as of the leader's last response. With

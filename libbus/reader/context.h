@@ -27,7 +27,8 @@ struct reader_context {
     struct bus *bus;                 /* borrowed */
     const struct settings *settings; /* borrowed */
     enum cursor_isolation isolation;
-    bool must_not_wait; /* the owner is in bus_try_poll() */
+    bool must_not_wait;    /* the owner is in bus_try_poll() */
+    bool saw_retry_header; /* in a record that the current read has decoded; see decode.c */
     struct fetcher fetcher;
     struct reader_counters counters;
     _Atomic uint64_t lost_sessions; /* times that a worker has lost a partition of a session */

@@ -16,6 +16,9 @@
  * A truncated or unreadable file shows zeros in a mapping, and zeros can look like valid data. That
  * is the reason for the tests of a batch's last byte; see mapping_fault.h.
  *
+ * A consumer with a group does not get the jobs that `queue retry` has sent back. The first decoder
+ * leaves such records to the other two, whose results drop_retried_jobs() filters.
+ *
  * See docs/design/libbus.md.
  */
 #include "reader/decode.h"
@@ -33,6 +36,7 @@
 #include "reader/reader_errors.h"
 #include "reader/reader_report.h"
 #include "reader/reader_source.h"
+#include "text/retry_header.h"
 
 #include <string.h>
 
@@ -368,6 +372,68 @@ advance(struct partition_reader *reader, struct reader_context *context)
     return reader_refill(reader, context);
 }
 
+/* ---- retried jobs ---------------------------------------------------------------------------- */
+
+/*
+ * Returns true if the first header of a record is RETRY_HEADER. Every poll runs this for each
+ * record, so it compares the encoding: the key's length as a varint of one byte, and then the key.
+ */
+static inline bool
+starts_with_retry_header(const struct record *record)
+{
+    enum { KEY_BYTES = sizeof RETRY_HEADER - 1 };
+    return record->header_count > 0 && once_u8(record->headers) == 2 * KEY_BYTES &&
+           record->headers_bytes > KEY_BYTES &&
+           retry_header_matches(record->headers + 1, KEY_BYTES);
+}
+
+/* Returns true if the record repeats an earlier one of its topic, for the sake of a queue. */
+static bool
+is_retried_job(const struct bus_record *record)
+{
+    const struct record encoded = {.headers = record->headers,
+        .headers_bytes = record->headers_size,
+        .header_count = record->header_count};
+    struct record_header first;
+
+    return starts_with_retry_header(&encoded) &&
+           record_header_next(&encoded, &(struct record_header_cursor){0}, &first) == 1 &&
+           first.value_bytes > 0 &&
+           retry_header_topic_bytes(first.value, (size_t)first.value_bytes, record->topic) > 0;
+}
+
+/*
+ * Works like reader_finish_read(), but first removes the retried jobs if the consumer has a group.
+ * The reader is already past them, so its position is committed as it is after a marker.
+ */
+static __attribute__((noinline)) int
+drop_retried_jobs(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int count, uint64_t bytes)
+{
+    context->saw_retry_header = false;
+
+    int kept = 0;
+    for (int i = 0; i < count; i++) {
+        if (*context->settings->group_id && is_retried_job(&records[i]))
+            bytes -= (uint64_t)records[i].key_size + records[i].value_size;
+        else
+            records[kept++] = records[i];
+    }
+
+    reader->has_progressed |= kept == 0;
+    return reader_finish_read(reader, context, records, kept, bytes);
+}
+
+/* Ends a read that has decoded `count` records. Returns how many of them remain, or NO_MEMORY. */
+static inline int
+finish_decoding(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int count, uint64_t bytes)
+{
+    if (__builtin_expect(context->saw_retry_header, 0))
+        return drop_retried_jobs(reader, context, records, count, bytes);
+    return reader_finish_read(reader, context, records, count, bytes);
+}
+
 /* ---- decoding -------------------------------------------------------------------------------- */
 
 /*
@@ -375,8 +441,8 @@ advance(struct partition_reader *reader, struct reader_context *context)
  * *bytes. Returns their number, which is lower only if the next record is malformed.
  */
 static __attribute__((noinline)) int
-decode_records(const struct partition_reader *reader, struct batch_iter *iter,
-    struct bus_record *restrict records, int count, uint64_t *bytes)
+decode_records(const struct partition_reader *reader, struct reader_context *context,
+    struct batch_iter *iter, struct bus_record *restrict records, int count, uint64_t *bytes)
 {
     struct batch_iter it = *iter; /* a copy can stay in registers */
     struct bus_record *to = records;
@@ -386,6 +452,8 @@ decode_records(const struct partition_reader *reader, struct batch_iter *iter,
     for (; to < records + count && batch_iter_decode(&it, &record); to++) {
         reader_export_record(reader, &record, to);
         sum += (uint64_t)to->key_size + to->value_size;
+        if (__builtin_expect(starts_with_retry_header(&record), 0))
+            context->saw_retry_header = true;
     }
 
     iter->at = it.at;
@@ -400,7 +468,7 @@ decode_records(const struct partition_reader *reader, struct batch_iter *iter,
  * if the batch is exhausted) or a negative error.
  */
 static int
-take_records(struct partition_reader *reader, const struct reader_context *context,
+take_records(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max, uint64_t *bytes)
 {
     struct batch_iter *it = &reader->iter;
@@ -415,8 +483,10 @@ take_records(struct partition_reader *reader, const struct reader_context *conte
     if (taken > 0) {
         reader_export_record(reader, &first, records);
         *bytes = (uint64_t)records->key_size + records->value_size;
-        taken += decode_records(
-            reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
+        if (__builtin_expect(starts_with_retry_header(&first), 0))
+            context->saw_retry_header = true;
+        taken += decode_records(reader, context, it, records + 1,
+            it->remaining < max - 1 ? it->remaining : max - 1, bytes);
     }
 
     /* Test for zeros before `rc`: if the file has lost pages, that is the cause of any malformed
@@ -528,8 +598,9 @@ follows_valid_gap(const struct batch_range *range, const struct batch_iter *it)
  * or corrupt in any way, and leaves it to read_one_batch(), which has the error handling.
  */
 static struct taken
-take_batches(const struct partition_reader *reader, struct batch_range *range, bool has_gaps,
-    int64_t verify_end, struct bus_record *records, int max)
+take_batches(const struct partition_reader *reader, struct reader_context *context,
+    struct batch_range *range, bool has_gaps, int64_t verify_end, struct bus_record *records,
+    int max)
 {
     struct taken taken = {0};
     size_t size = (size_t)(range->end - range->at);
@@ -551,7 +622,8 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
             break;
 
         uint64_t bytes = taken.bytes;
-        if (decode_records(reader, &it, &records[taken.records], it.count, &bytes) < it.count ||
+        if (decode_records(reader, context, &it, &records[taken.records], it.count, &bytes) <
+                it.count ||
             it.at != it.end)
             break;
 
@@ -641,6 +713,9 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     uint32_t bytes = 0; /* of one segment */
     while ((next = batch_read_simple(
                 range.at, range.end, range.offset, reader->min_last_byte, &record))) {
+        if (__builtin_expect(starts_with_retry_header(&record), 0))
+            break;
+
         reader_export_record(reader, &record, to);
         to->value_size = (uint32_t)record.value_bytes; /* saves the test for a null value */
         bytes += to->key_size + to->value_size;
@@ -674,8 +749,8 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
 
 /* Works like take_batches(), on a verified copy of the start of `range`. */
 static __attribute__((noinline)) struct taken
-take_copies(
-    struct partition_reader *reader, struct batch_range *range, struct bus_record *records, int max)
+take_copies(struct partition_reader *reader, struct reader_context *context,
+    struct batch_range *range, struct bus_record *records, int max)
 {
     /* Find the batches that fit in both the buffer and the array, so that no more is copied. */
     const uint8_t *end = range->at;
@@ -696,8 +771,8 @@ take_copies(
         return (struct taken){0};
 
     struct batch_range copy = {start, start + size, range->offset, range->end_offset};
-    struct taken taken =
-        take_batches(reader, &copy, cursor_has_gaps(&reader->cursor), INT64_MAX, records, max);
+    struct taken taken = take_batches(
+        reader, context, &copy, cursor_has_gaps(&reader->cursor), INT64_MAX, records, max);
     range->at += copy.at - start;
     range->offset = copy.offset;
     return taken;
@@ -719,10 +794,10 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     if (count > 0)
         return count;
 
-    struct taken taken =
-        reader_copies_batches(reader, context->settings)
-            ? take_copies(reader, &range, records, max)
-            : take_batches(reader, &range, cursor_has_gaps(cursor), verify_end, records, max);
+    struct taken taken = reader_copies_batches(reader, context->settings)
+                             ? take_copies(reader, context, &range, records, max)
+                             : take_batches(reader, context, &range, cursor_has_gaps(cursor),
+                                   verify_end, records, max);
     if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
         return 0;
 
@@ -730,7 +805,7 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     reader->epoch = taken.epoch;
     if (taken.batches > 1)
         plan_pause(reader, context);
-    return reader_finish_read(reader, context, records, taken.records, taken.bytes);
+    return finish_decoding(reader, context, records, taken.records, taken.bytes);
 }
 
 /* Like read_mapped(), for fetched batches, whose offsets the fetcher has checked. */
@@ -747,14 +822,14 @@ read_fetched(struct partition_reader *reader, struct reader_context *context,
         .offset = reader->position,
         .end_offset = fetch->offset};
     struct taken taken =
-        take_batches(reader, &range, true, verify_below(reader, context), records, max);
+        take_batches(reader, context, &range, true, verify_below(reader, context), records, max);
     if (taken.records == 0)
         return 0;
 
     fetch->at = (size_t)(range.at - fetch->batches);
     reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
-    return reader_finish_read(reader, context, records, taken.records, taken.bytes);
+    return finish_decoding(reader, context, records, taken.records, taken.bytes);
 }
 
 /* The general path: reads from one batch of any kind, and handles every event and error. */
@@ -789,12 +864,14 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
                 continue;
         }
 
-        /* A batch may have no record at or after the position. The loop then goes on to the
-         * next. */
+        /* A batch may have no record at or after the position, or only retried jobs. The loop then
+         * goes on. */
         uint64_t bytes = 0;
         int taken = take_records(reader, context, records, max, &bytes);
+        if (taken > 0)
+            taken = finish_decoding(reader, context, records, taken, bytes);
         if (taken != 0)
-            return taken < 0 ? taken : reader_finish_read(reader, context, records, taken, bytes);
+            return taken;
     }
 }
 

@@ -255,10 +255,10 @@ apply_retry_header(const struct read *read, struct record *record)
     record->headers_bytes -= next.at;
     record->header_count--;
 
-    /* The value is "TOPIC QUEUE". It has no effect on a copy of the record in another topic. */
-    const char *topic = read->partition->topic, *group = read->context->readers->settings->group_id;
-    size_t bytes = (size_t)header.value_bytes, at = strlen(topic) + 1;
-    if (bytes < at || memcmp(header.value, topic, at - 1) != 0 || header.value[at - 1] != ' ')
+    const char *group = read->context->readers->settings->group_id;
+    size_t bytes = (size_t)header.value_bytes;
+    size_t at = retry_header_topic_bytes(header.value, bytes, read->partition->topic);
+    if (at == 0)
         return true;
     return bytes - at == strlen(group) && memcmp(header.value + at, group, bytes - at) == 0;
 }

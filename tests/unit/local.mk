@@ -92,6 +92,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/client/test_client_member.c \
 	tests/unit/client/test_client_partition_writer.c \
 	tests/unit/client/test_client_producer.c \
+	tests/unit/client/test_client_retried_jobs.c \
 	tests/unit/client/test_client_retries.c \
 	tests/unit/client/test_client_router.c \
 	tests/unit/client/test_client_settings.c \

@@ -219,6 +219,23 @@ skip_if_too_old(struct source *s, const struct bus_record *record)
     return true;
 }
 
+/*
+ * A poll passes markers and retried jobs without returning them. If no command follows, the group
+ * would keep its lag, and the health checks would report unread records. So commit such moves too.
+ */
+static void
+detect_skipped_records(struct source *s)
+{
+    for (int32_t i = 0; (size_t)i < s->cutoff.count; i++) {
+        int64_t position, known = cutoff_get_offset(&s->cutoff, i);
+        if (known < 0 || bus_position(s->consumer, s->topic, i, &position) < 0 || position <= known)
+            continue;
+
+        (void)cutoff_set_offset(&s->cutoff, i, position); /* the partition has its entry */
+        s->needs_commit = true;
+    }
+}
+
 enum read_result {
     READ_DONE,
     READ_FAILED,  /* the batch ends at the failure, and can be published and committed */
@@ -234,6 +251,8 @@ read_batch(struct source *s, struct command **batch)
         int rc = bus_poll(s->consumer, &record, 1, count == 0 ? TASK_POLL_MS : 0);
         if (s->lacks_start)
             return READ_INVALID;
+        if (rc == 0 && count == 0)
+            detect_skipped_records(s);
         if (rc == 0)
             break;
         if (rc < 0) {

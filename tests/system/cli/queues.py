@@ -11,6 +11,7 @@ import cluster
 import harness
 import tap
 import web
+import wire_member
 from harness import expect_failure
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -22,6 +23,7 @@ HOUR_MS = 3600 * 1000
 STATES = ("waiting", "running", "delayed", "dead")
 SETTINGS = {
     **web.LISTENER,
+    **wire_member.SETTINGS,
     "group.share.record.lock.duration.ms": HOUR_MS,
     "group.share.session.timeout.ms": HOUR_MS,
 }
@@ -176,7 +178,9 @@ def retries_exactly(bus):
     produce(bus, "exact.dead", read(bus, "exact.dead")[:2])  # as after a fail-over
     assert bus.busctl("queue", "retry", "exact").stdout == "queue exact: 4 jobs sent back\n"
     assert bus.busctl("queue", "retry", "exact").stdout == "queue exact: 0 jobs sent back\n"
-    assert read(bus, "exact", 4) == read(bus, "exact")[:4], read(bus, "exact")
+    first, marker = read(bus, "exact")[:4], ("bus_retry", b"exact exact")
+    expected = [(key, value, [marker, *headers]) for key, value, headers in first]
+    assert read(bus, "exact", 4) == expected, read(bus, "exact")
     assert counts(describe(bus, "exact")) == (4, 0, 0, 0)
     assert "exact.dead.retry" not in bus.busctl("group", "list").stdout
 
@@ -224,11 +228,82 @@ def retries_for_one_queue(bus):
         wait_counts(bus, name, 0, 0, 0, 0)
 
 
+def spawn_member(bus, group, topic):
+    """Starts a consumer of libbus that has read the first job, and commits nothing."""
+    command = [BUSCTL, "--socket", bus.socket, "consume", "-G", group, topic]
+    member = bus.spawn([*command, "-X", "enable.auto.commit=false"], group)
+    member.wait_for_line("job 0")
+    return member
+
+
+def retries_for_no_consumer_group(bus):
+    create(bus, "sales", 1)
+    assert bus.busctl("consume", "-e", "-G", "stopped", "sales").stdout == "job 0\n"
+    running = spawn_member(bus, "running", "sales")
+    kafka = wire_member.Member(bus, "one", "classic", "sales", session_ms=60000)
+    kafka.start_join()
+    assert kafka.read_join()[0] == 0
+    kafka.send_sync({kafka.id: ""})
+    assert kafka.read_sync() == kafka.commit(1) == 0
+    assert wire_member.Member(bus, "link", "shmbus-forward.up", "sales").commit(1) == 0
+
+    reject_all(bus, "sales", 1)
+    notes = bus.busctl("queue", "retry", "sales").stderr
+    named = dict(re.findall(r"group (\S+) also reads topic sales, .* again(.*)", notes))
+    perhaps = " if it uses a Kafka client"
+    assert named == {"classic": "", "shmbus-forward.up": "", "stopped": perhaps}, notes
+
+    # A group commits past the copy, even if no record follows.
+    assert bus.busctl("consume", "-e", "-G", "stopped", "sales").stdout == ""
+    assert bus.json("group", "describe", "stopped")[0]["partitions"][0]["lag"] == 0
+
+    bus.busctl("produce", "sales", stdin="next\n")
+    running.wait_for_line("next")
+    assert running.stop() == 0 and running.lines() == ["job 0", "next"], running.tail()
+    assert bus.busctl("consume", "-e", "-G", "later", "sales").stdout == "job 0\nnext\n"
+    everything = bus.busctl("consume", "-e", "-X", "group.id=later", "sales").stdout
+    assert everything == "job 0\njob 0\nnext\n", everything
+
+
+def retries_largest_job(bus):
+    job = (None, b"x" * 4900, [])
+    limit = len(batches.build([(0, *job)])) + 10
+    bus.busctl("queue", "create", "tight", "-c", f"max.message.bytes={limit}")
+    produce(bus, "tight", [job])
+    reject_all(bus, "tight", 1)
+    bus.busctl("queue", "retry", "tight")
+    assert read(bus, "tight") == [job, job]
+
+    bus.busctl("consume", "-e", "-G", "audit", "tight")
+    reject_all(bus, "tight", 1)
+    expect_failure(bus.busctl("queue", "retry", "tight", check=False), 1, "max.message.bytes")
+    assert len(read(bus, "tight")) == 2
+
+
+def retry_ends_despite_skipped_record(bus):
+    create(bus, "skips", 1)
+    reject_all(bus, "skips", 1)
+    produce(bus, "skips.dead", [(None, b"forged", [("bus_retry", b"skips.dead other")])])
+    assert bus.busctl("queue", "retry", "skips").stdout == "queue skips: 1 job sent back\n"
+
+
 def keeps_shared_topic(bus):
     create(bus, "photos", 3)
     bus.busctl("queue", "create", "faces", "-t", "photos")
-    assert "another queue" in bus.busctl("queue", "delete", "photos").stderr
+    assert "topic photos, which queue faces" in bus.busctl("queue", "delete", "photos").stderr
     assert counts(describe(bus, "faces")) == (3, 0, 0, 0)
+
+    create(bus, "paid", 2)
+    bus.busctl("consume", "-c", 1, "-G", "billing", "paid")
+    done = bus.busctl("queue", "delete", "paid")
+    assert "topic paid, which group billing" in done.stderr, done
+    assert "topic paid.dead: deleted" in done.stdout, done
+    assert bus.busctl("consume", "-e", "-G", "billing", "paid").stdout == "job 1\n"
+
+    create(bus, "new", 1)
+    member = spawn_member(bus, "uncommitted", "new")
+    assert "topic new, which group uncommitted" in bus.busctl("queue", "delete", "new").stderr
+    assert member.stop() == 0, member.tail()
 
 
 def copies_largest_job(bus):
@@ -494,7 +569,10 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("queue retry takes no original from a new topic of that name", retries_after_recreation),
         ("queue retry stops at a forged letter, and repeats nothing", retry_stops),
         ("queue retry repeats no job in another queue", retries_for_one_queue),
-        ("queue delete keeps a topic that another queue reads", keeps_shared_topic),
+        ("queue retry repeats no job in a group of libbus", retries_for_no_consumer_group),
+        ("queue retry omits its header only if no group needs it", retries_largest_job),
+        ("queue retry ends although its group skips a record", retry_ends_despite_skipped_record),
+        ("queue delete keeps a topic that another group reads", keeps_shared_topic),
         ("the letter of a job of the largest size has its copy", copies_largest_job),
         ("busctl work says why it waits", work_prints_warnings),
         ("queue create protects the dead letters like the jobs", protects_letters),

@@ -92,6 +92,16 @@ def now_ms():
     return int(time.time() * 1000)
 
 
+def retried_job():
+    with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
+        broker.wait_log(READY)
+        device = broker.subscribe("d/#")
+        bus.busctl("produce", "-k", "k", "-H", "bus_retry=c queue", "c", stdin="again\n")
+        wait_committed(bus, 1)
+        send(bus, "next")
+        assert device.receive() == ("d/k", "next")
+
+
 def added_partition():
     """The new partition's first command is no newer than one that was already published."""
     with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
@@ -298,6 +308,7 @@ def per_listener():
 mqtt.run("a new group skips old commands, and a known one continues", positions)
 mqtt.run("the loss of its group repeats no command of a running Mosquitto", lost_group)
 mqtt.run("a running Mosquitto reads an added partition from its beginning", added_partition)
+mqtt.run("a job that was retried for a queue is committed, but not published", retried_job)
 mqtt.run("old commands that arrive later are skipped, but not those of an outage", late_arrivals)
 mqtt.run("an expired group loses no command after a future timestamp", expiry_after_wrong_clock)
 mqtt.run("what the plug-in stores may have more fields, but no newer format", formats)

@@ -58,17 +58,29 @@ static bool
 may_delete_topic(
     const struct ctl *ctl, struct bus *bus, const struct queue *queue, const char *topic)
 {
-    if (!queue_may_share_topic(bus, queue, topic))
-        return true;
-    ctl_note(ctl, "keeping topic %s, which may have the jobs of another queue; see 'topic delete'",
-        topic);
-    return false;
+    struct bus_groups *groups;
+    if (bus_groups_fetch(bus, NULL, &groups) < 0) {
+        ctl_note(ctl, "keeping topic %s, because its readers are unknown: %s; see 'topic delete'",
+            topic, bus_error());
+        return false;
+    }
+
+    struct bus_group_state state;
+    bool is_shared = false;
+    for (size_t i = 0; !is_shared && bus_groups_get(groups, i, &state) == 0; i++)
+        is_shared = queue_may_share_topic(bus, queue, topic, groups, i);
+
+    if (is_shared)
+        ctl_note(ctl, "keeping topic %s, which %s %s may still need; see 'topic delete'", topic,
+            strcmp(state.type, "share") == 0 ? "queue" : "group", state.group);
+    bus_groups_free(&groups);
+    return !is_shared;
 }
 
 static int
 delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm)
 {
-    /* Delete only the topics that are named after the queue, and that no other queue reads. */
+    /* Delete only the topics that are named after the queue, and that no other group reads. */
     const char *topics[2];
     size_t count = 0;
     if (queue_reads_topic(queue->commits, queue->name) &&

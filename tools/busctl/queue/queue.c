@@ -64,24 +64,34 @@ queue_reads_topic(const struct bus_commits *commits, const char *topic)
     return false;
 }
 
-bool
-queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *topic)
+/* A new group has members for some time before it has offsets. */
+static bool
+is_assigned_topic(const struct bus_groups *groups, size_t index, const char *topic)
 {
-    struct bus_groups *groups = NULL;
-    struct bus_group_state state;
-    bool may_share = bus_groups_fetch(bus, NULL, &groups) < 0;
-    for (size_t i = 0; !may_share && bus_groups_get(groups, i, &state) == 0; i++) {
-        /* A group whose coordinator is loading has no known type, and so may be a queue. */
-        bool may_be_queue = state.error != 0 || strcmp(state.type, "share") == 0;
-        if (!may_be_queue || strcmp(state.group, queue->name) == 0)
-            continue;
+    struct bus_member_state member;
+    struct bus_topic_partition assigned;
+    for (size_t i = 0; bus_groups_member(groups, index, i, &member) == 0; i++)
+        for (size_t j = 0; bus_groups_assigned(groups, index, i, j, &assigned) == 0; j++)
+            if (strcmp(assigned.topic, topic) == 0)
+                return true;
+    return false;
+}
 
-        struct bus_commits *commits;
-        may_share = bus_commits_fetch(bus, &state.group, 1, &commits) < 0 ||
-                    queue_reads_topic(commits, topic);
-        bus_commits_free(&commits);
-    }
-    bus_groups_free(&groups);
+bool
+queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *topic,
+    const struct bus_groups *groups, size_t index)
+{
+    struct bus_group_state state;
+    bus_groups_get(groups, index, &state);
+    if (strcmp(state.group, queue->name) == 0)
+        return false;
+    if (is_assigned_topic(groups, index, topic))
+        return true;
+
+    struct bus_commits *commits;
+    bool may_share =
+        bus_commits_fetch(bus, &state.group, 1, &commits) < 0 || queue_reads_topic(commits, topic);
+    bus_commits_free(&commits);
     return may_share;
 }
 

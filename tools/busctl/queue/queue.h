@@ -34,8 +34,12 @@ void queue_fini(struct queue *queue);
 /** Returns true if `commits` has an offset for the topic. */
 bool queue_reads_topic(const struct bus_commits *commits, const char *topic);
 
-/** Returns true if another queue reads the topic, or if that cannot be determined. */
-bool queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *topic);
+/**
+ * Returns true if the group at `index` is not this queue, and has offsets or an assignment in the
+ * topic, or if that cannot be determined.
+ */
+bool queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *topic,
+    const struct bus_groups *groups, size_t index);
 
 /**
  * Looks up BUS_OFFSET_BEGINNING or BUS_OFFSET_END in all partitions of a topic. Returns their

@@ -16,6 +16,7 @@
 #include "busctl/cli/number.h"
 #include "busctl/queue/queue.h"
 #include "record/crc32c.h"
+#include "text/link_status.h"
 #include "text/retry_header.h"
 
 #include <inttypes.h>
@@ -50,6 +51,13 @@ struct sent_job {
     char id[];
 };
 
+/** A topic to which this run sends jobs. */
+struct destination {
+    struct destination *next;
+    bool is_shared; /* other groups may read it */
+    char topic[TEXT_BYTES];
+};
+
 struct retry {
     struct ctl *ctl;
     struct queue queue;
@@ -59,15 +67,95 @@ struct retry {
     struct bus_producer *producer;
     struct bus_offset_query *ends; /* owned; later letters may be of the jobs that this run sends */
     int end_count;
-    struct sent_job *sent; /* owned; hash table */
-    char last_topic[TEXT_BYTES];
-    char retry_header[2 * TEXT_BYTES]; /* for last_topic; empty if that has no other queue */
+    struct sent_job *sent;            /* owned; hash table */
+    struct destination *destinations; /* owned; list */
 };
 
 static const char *const examples[] = {
     "$0 queue retry jobs",
     NULL,
 };
+
+/* ---- the other readers of a topic ------------------------------------------------------------ */
+
+/** Returns true if the group has members, and all are on a Unix socket, as those of libbus are. */
+static bool
+has_only_local_members(const struct bus_groups *groups, size_t index)
+{
+    struct bus_member_state member;
+    size_t count = 0;
+    for (; bus_groups_member(groups, index, count, &member) == 0; count++)
+        if (strncmp(member.host, "unix:", strlen("unix:")) != 0 ||
+            strcmp(member.type, "classic") == 0)
+            return false;
+    return count > 0;
+}
+
+/** Names a group that reads `topic`, unless it is certain to skip the jobs that are sent back. */
+static void
+report_other_reader(
+    const struct retry *r, const struct bus_groups *groups, size_t index, const char *topic)
+{
+    struct bus_group_state state;
+    bus_groups_get(groups, index, &state);
+
+    /* The plug-in for Mosquitto stores a copy of its offsets in a group that reads nothing. */
+    if (strncmp(state.group, LINK_MOSQUITTO_PREFIX, strlen(LINK_MOSQUITTO_PREFIX)) == 0)
+        return;
+
+    /* A forwarder only reports its progress in its group. libbus never joins a classic group. The
+     * offsets of any other group do not show which library has committed them. */
+    bool is_kafka = strcmp(state.type, "classic") == 0 && *state.protocol_type;
+    if (link_is_name(state.group) || is_kafka)
+        ctl_note(r->ctl, "group %s also reads topic %s, and will get these jobs again", state.group,
+            topic);
+    else if (!has_only_local_members(groups, index))
+        ctl_note(r->ctl,
+            "group %s also reads topic %s, and will get these jobs again if it uses a Kafka client",
+            state.group, topic);
+}
+
+/** Reports the other groups that read a topic. Returns true if there may be any. */
+static bool
+report_other_readers(const struct retry *r, const char *topic)
+{
+    /* A group without a coordinator must not keep the jobs from being sent. */
+    struct bus_groups *groups;
+    if (bus_groups_fetch(r->ctl->bus, NULL, &groups) < 0) {
+        ctl_note(r->ctl,
+            "any Kafka clients of topic %s will get these jobs again; cannot list their groups: %s",
+            topic, bus_error());
+        return true;
+    }
+
+    bool is_shared = false;
+    for (size_t i = 0; i < bus_groups_count(groups); i++) {
+        if (!queue_may_share_topic(r->ctl->bus, &r->queue, topic, groups, i))
+            continue;
+        report_other_reader(r, groups, i, topic);
+        is_shared = true;
+    }
+    bus_groups_free(&groups);
+    return is_shared;
+}
+
+/** Returns the entry of a topic, or NULL if out of memory. Its first use reports the readers. */
+static const struct destination *
+find_destination(struct retry *r, const char *topic)
+{
+    struct destination *to;
+    for (to = r->destinations; to; to = to->next)
+        if (strcmp(to->topic, topic) == 0)
+            return to;
+
+    if (!(to = malloc(sizeof *to)))
+        return NULL;
+    snprintf(to->topic, sizeof to->topic, "%s", topic);
+    to->is_shared = report_other_readers(r, topic);
+    to->next = r->destinations;
+    r->destinations = to;
+    return to;
+}
 
 /* ---- one letter ------------------------------------------------------------------------------ */
 
@@ -145,19 +233,26 @@ read_original(struct retry *r, const struct letter *letter, struct bus_record *j
     return rc < 0 ? rc : job->offset == letter->offset;
 }
 
-/*
- * Sets the retry header for jobs of `topic`. If other queues read that topic too, they would all
- * run the job again. The header names this queue, and libbus skips the job in the others.
- */
-static void
-update_retry_header(struct retry *r, const char *topic)
+/** Sends a message whose first header is RETRY_HEADER. */
+static int
+send_marked(struct retry *r, const char *name, struct bus_message message)
 {
-    if (strcmp(topic, r->last_topic) == 0)
-        return;
-    snprintf(r->last_topic, sizeof r->last_topic, "%s", topic);
-    r->retry_header[0] = '\0';
-    if (queue_may_share_topic(r->ctl->bus, &r->queue, topic))
-        snprintf(r->retry_header, sizeof r->retry_header, "%s %s", topic, r->queue.name);
+    const struct destination *to = find_destination(r, name);
+    struct bus_topic *topic;
+    int rc = to ? bus_producer_topic(r->producer, name, &topic) : err_no_memory();
+    if (rc < 0)
+        return rc;
+
+    rc = bus_send(topic, &message, NULL);
+    bool is_too_large = rc == -BUS_ERR_MESSAGE_TOO_LARGE ||
+                        (rc == -BUS_ERR_INVALID_ARGUMENT && message.header_count > HEADERS_MAX);
+    if (!is_too_large || to->is_shared)
+        return rc;
+
+    /* A job near a limit has no room for the header. No group needs it so far, so omit it. */
+    message.headers++;
+    message.header_count--;
+    return bus_send(topic, &message, NULL);
 }
 
 /** Sends a job with its headers from number `first` on. */
@@ -167,7 +262,6 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
     if (job->header_count - first > HEADERS_MAX)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "its job has more than %d headers", HEADERS_MAX);
 
-    struct bus_topic *topic;
     struct bus_record unread = *job;
     struct bus_record_header h;
     struct bus_header *headers = calloc((size_t)job->header_count + 1, sizeof *headers);
@@ -181,10 +275,11 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
     if (!headers)
         return err_no_memory();
 
-    update_retry_header(r, letter->headers[TOPIC]);
-    if (r->retry_header[0])
-        headers[message.header_count++] =
-            (struct bus_header){RETRY_HEADER, r->retry_header, strlen(r->retry_header)};
+    /* Every other group of the topic, even a future one, gets the original. This header names the
+     * queue, and libbus skips the copy in the others. */
+    char marker[2 * TEXT_BYTES];
+    snprintf(marker, sizeof marker, "%s %s", letter->headers[TOPIC], r->queue.name);
+    headers[message.header_count++] = (struct bus_header){RETRY_HEADER, marker, strlen(marker)};
 
     /* Copy the job's own headers, except for the retry header of an earlier retry. */
     size_t first_copied = message.header_count;
@@ -197,8 +292,8 @@ send_job(struct retry *r, const struct letter *letter, const struct bus_record *
         rc = key ? 0 : err_no_memory();
     }
 
-    if (rc == 0 && (rc = bus_producer_topic(r->producer, letter->headers[TOPIC], &topic)) == 0)
-        rc = bus_send(topic, &message, NULL);
+    if (rc == 0)
+        rc = send_marked(r, letter->headers[TOPIC], message);
 
     for (size_t i = first_copied; i < message.header_count; i++)
         free((char *)headers[i].key);
@@ -327,6 +422,18 @@ retry_letters(struct retry *r, const struct bus_record *records, int count)
     return code;
 }
 
+/*
+ * Returns true if this run has read a partition up to its end. The last records are not deleted
+ * then if the poll has skipped them, as it does those with RETRY_HEADER.
+ */
+static bool
+has_read_all(const struct retry *r, int32_t partition)
+{
+    int64_t position;
+    return bus_position(r->letters, r->queue.dead_letter_topic, partition, &position) == 0 &&
+           position >= r->ends[partition].offset;
+}
+
 /** Returns 1 if letters remain for this run or for a concurrent one, 0 if not, or an error. */
 static int
 has_letters(const struct retry *r)
@@ -336,7 +443,7 @@ has_letters(const struct retry *r)
         queue_find_offsets(r->ctl->bus, r->queue.dead_letter_topic, BUS_OFFSET_BEGINNING, &starts);
     bool found = false;
     for (int i = 0; i < rc && i < r->end_count; i++)
-        found = found || starts[i].offset < r->ends[i].offset;
+        found |= starts[i].offset < r->ends[i].offset && !has_read_all(r, i);
     free(starts);
     return rc < 0 ? rc : found;
 }
@@ -438,6 +545,8 @@ retry_fini(struct retry *r)
         (void)bus_group_delete(r->ctl->bus, r->group); /* fails while another run uses it */
     for (struct sent_job *sent; (sent = r->sent); free(sent))
         HASH_DEL(r->sent, sent);
+    for (struct destination *to; (to = r->destinations); free(to))
+        r->destinations = to->next;
     free(r->ends);
     queue_fini(&r->queue);
 }

@@ -344,8 +344,8 @@ consume_loop(struct ctl *ctl, struct consume *consume)
 static int
 run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
 {
-    /* Without -G, never commit offsets, even if the settings include a group.id. */
-    int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
+    /* Without -G, print all records and commit none, even if the settings include a group.id. */
+    int code = opts_config(opts, consume->config, "group.id", "");
     if (code != CTL_OK)
         return code;
 
