@@ -155,10 +155,13 @@ topic_warn_of_differences(struct bus *bus, const char *topic,
     if (size)
         snprintf(preset, sizeof preset, " (with " BUS_SETTING_MEMORY "=%s)", size);
 
-    client_warn(bus,
-        "topic %s is not as declared%s, and keeps %s: change the declaration, or run `" BUSCTL
-        " topic alter`",
-        topic, preset, differences->text);
+    const char *hint = "run `" BUSCTL " topic alter`";
+    if (strstr(differences->text, "storage.type="))
+        hint = "run `" BUSCTL " topic delete` and declare the topic again, because its "
+               "storage.type cannot be altered";
+
+    client_warn(bus, "topic %s is not as declared%s, and keeps %s: change the declaration, or %s",
+        topic, preset, differences->text, hint);
 }
 
 int

@@ -22,8 +22,15 @@ check_name(const struct missing_topics *check, const char *name, bool create)
 {
     struct metadata_topic found;
     int rc = metadata_find(check->bus, name, create, check->deadline_ns, &found);
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_POLICY_VIOLATION ||
-        rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
+
+    /* The usual advice is to create the topic. A reader should leave that to the writer, which may
+     * need settings that cannot be changed later, such as those of a memory topic. */
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        client_warn(check->bus,
+            "the consumer waits for a topic: topic %s does not exist: start the program that "
+            "creates it, or see " BUSCTL " topic list",
+            name);
+    else if (rc == -BUS_ERR_POLICY_VIOLATION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         client_warn(check->bus, "the consumer waits for a topic: %s", err_text());
 }
 

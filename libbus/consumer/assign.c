@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
+#include "base/programs.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/missing_topics.h"
@@ -317,6 +318,46 @@ add_selectors(const struct bus_consumer *consumer, const struct bus_assignment *
 }
 
 /*
+ * Explains the error `rc` of an entry, if its topic does not exist. The usual advice is to create
+ * the topic. But the reader has probably just started before the writer, which may need settings
+ * that cannot be changed later, such as those of a memory topic.
+ */
+static int
+explain_missing_topic(const struct bus_consumer *consumer, const char *topic, int rc)
+{
+    if (rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        return rc;
+
+    /* A missing partition has the same code, and keeps its message. */
+    struct saved_error error = {0};
+    struct metadata_topic found;
+    saved_error_set(&error, rc);
+    if (metadata_find(consumer->bus, topic, false, reader_deadline_ns(consumer->bus), &found) != rc)
+        return saved_error_take(&error);
+
+    return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+        "topic %s does not exist: start the program that creates it first, set "
+        "allow.missing.topics=true to wait for it, or see " BUSCTL " topic list",
+        topic);
+}
+
+/* Opens the readers for an entry that is not a selector. `sorted` has all `count` entries. */
+static int
+add_named(const struct bus_consumer *consumer, struct new_assignment *to,
+    const struct bus_assignment *entry, const struct bus_assignment *sorted, size_t count)
+{
+    if (entry->partition != BUS_PARTITION_ALL)
+        return add_partition(consumer, to, entry, entry->partition);
+
+    /* A partition that also has an entry of its own starts at the offset of that entry. */
+    int rc = add_whole_topic(consumer->bus, to, entry->topic, consumer_deadline_ns(consumer));
+    for (int32_t partition = 0; rc == 0 && partition < to->whole_topics->partitions; partition++)
+        if (!is_listed(sorted, count, entry->topic, partition))
+            rc = add_partition(consumer, to, entry, partition);
+    return rc;
+}
+
+/*
  * Opens the readers for the entries of bus_assign(). The caller frees `to`, also after a failure.
  */
 static int
@@ -334,17 +375,8 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
     for (size_t i = 0; rc == 0 && i < count; i++) {
         if (is_selector(consumer, &list[i]))
             continue;
-        if (list[i].partition != BUS_PARTITION_ALL) {
-            rc = add_partition(consumer, to, &list[i], list[i].partition);
-            continue;
-        }
-
-        /* A partition that also has an entry of its own starts at the offset of that entry. */
-        rc = add_whole_topic(consumer->bus, to, list[i].topic, consumer_deadline_ns(consumer));
-        for (int32_t partition = 0; rc == 0 && partition < to->whole_topics->partitions;
-             partition++)
-            if (!is_listed(sorted, count, list[i].topic, partition))
-                rc = add_partition(consumer, to, &list[i], partition);
+        rc = add_named(consumer, to, &list[i], sorted, count);
+        rc = explain_missing_topic(consumer, list[i].topic, rc);
     }
 
     free(sorted);

@@ -38,7 +38,7 @@ from ._client import (
     to_timeout_ms,
     to_tuples,
 )
-from ._errors import QueueFullError
+from ._errors import NotFoundError, QueueFullError
 from ._native import Error, Message
 
 T = TypeVar("T")
@@ -631,8 +631,10 @@ class Consumer:
             if partition == PARTITION_ALL and is_selector:
                 missing += [each for each in stored if each[0] == topic and each not in named]
             elif partition == PARTITION_ALL:
-                count = len(_native.fetch_topics(connection, topic)[0][1])
-                missing += [(topic, i) for i in range(count) if (topic, i) not in named]
+                # bus_assign() reports a missing topic, with advice that suits a reader.
+                with contextlib.suppress(NotFoundError):
+                    count = len(_native.fetch_topics(connection, topic)[0][1])
+                    missing += [(topic, i) for i in range(count) if (topic, i) not in named]
 
         if group and connection.setting("isolation.level") == "read_committed":
             for each in missing:  # this call waits for the offsets of an open transaction

@@ -41,6 +41,31 @@ class ConsumerTest(BusTest):
         successor = self.consumer({"group.id": self.topic})
         self.assertEqual(successor.committed([self.at()])[0].offset, 1010)
 
+    def test_a_commit_needs_a_choice_of_who_commits(self):
+        self.fill(b"a")
+        consumer = self.member()
+        message = consumer.poll(TIMEOUT)
+
+        for commit in (
+            consumer.commit,
+            lambda: consumer.commit(message),
+            lambda: consumer.commit(offsets=[self.at(1)], asynchronous=True),
+            lambda: asyncio.run(consumer.commit_async()),
+        ):
+            with self.raises("INVALID_CONFIG", "unless enable.auto.commit is set"):
+                commit()
+        self.assertEqual(consumer.committed([self.at()]), [self.at()])
+
+    def test_the_advice_for_a_missing_topic_suits_a_reader(self):
+        consumer = self.consumer()
+        for partition in shmbus.PARTITION_ALL, 0:
+            with self.raises("UNKNOWN_TOPIC_OR_PARTITION", "absent .*allow.missing.topics=true"):
+                consumer.assign([shmbus.TopicPartition("absent", partition)])
+
+        with self.raises("UNKNOWN_TOPIC_OR_PARTITION") as caught:
+            consumer.assign([self.at(partition=7)])
+        self.assertNotIn("allow.missing.topics", str(caught.exception))
+
     def test_saved_positions(self):
         self.fill(b"a", b"b")
         reader = self.reader()

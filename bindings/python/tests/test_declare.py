@@ -48,7 +48,7 @@ class DeclarationTest(BusTest):
 
         with self.warns("flush.on.ack=false"):
             self.declare()
-        with self.warns("storage.type=disk"):
+        with self.warns("storage.type=disk.*topic delete"):
             self.declare(memory_bytes="4m")
 
         self.topic = self.create_topic(memory_bytes="4m")
@@ -152,7 +152,7 @@ class MissingTopicTest(BusTest):
 
     def test_each_missing_topic_gets_one_warning(self):
         for read in self.subscribe, self.assign:
-            with self.warns("topic ordres does not exist"):
+            with self.warns("topic ordres does not exist: start the program that creates it"):
                 read(self.topic, "ordres")
             with self.warns(r"no topic matches \^ordres"):
                 read("^topic", "^ordres")
