@@ -338,6 +338,8 @@ libclient_la_SOURCES += \
 	libbus/worker/member.h \
 	libbus/worker/partition.c \
 	libbus/worker/partition.h \
+	libbus/worker/service_topics.c \
+	libbus/worker/service_topics.h \
 	libbus/worker/session.c \
 	libbus/worker/session.h \
 	libbus/worker/unread.c \

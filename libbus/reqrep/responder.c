@@ -4,24 +4,18 @@
  */
 #include "base/bytes.h"
 #include "base/err.h"
-#include "client/metadata.h"
 #include "client/reserved.h"
 #include "process/fork.h"
 #include "producer/producer.h"
 #include "producer/send_general.h"
 #include "reqrep/send.h"
 #include "service/registry.h"
+#include "worker/service_topics.h"
 
-#include <bus/admin.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* A quiet service returns its memory. Replies outlast their requests, as the proof of an answer. */
-#define REQUEST_RETENTION "5m"
-#define REPLY_RETENTION "20m"
-
 enum {
-    SERVICE_REPLICAS = 3,
     CORRELATION_ID_BYTES_MAX = 256,
     ERROR_BYTES_MAX = 500,
     PRIVATE_TOPICS_MAX = 64, /* that stay open; each keeps descriptors and mappings */
@@ -38,38 +32,6 @@ struct bus_responder {
     struct bus_topic *private_topics[PRIVATE_TOPICS_MAX]; /* references to S.replies.NAME */
     size_t next_replaced;
 };
-
-static int
-create_topic(struct bus *bus, const char *topic, const char *retention)
-{
-    const struct bus_setting settings[] = {{BUS_SETTING_MEMORY, "4m"},
-        {"segment.preallocate.bytes", "256k"}, {"segment.ms", REQUEST_RETENTION},
-        {"retention.ms", retention}};
-    struct bus_topic_options options = {.partitions = 1,
-        .replication_factor = SERVICE_REPLICAS,
-        .settings = settings,
-        .setting_count = sizeof settings / sizeof *settings};
-
-    int rc = bus_topic_create(bus, topic, &options);
-    if (rc != -BUS_ERR_INVALID_REPLICATION_FACTOR)
-        return rc;
-
-    /* Too few brokers hold replicas. The default of a memory topic is one, on the local broker. */
-    options.replication_factor = 0;
-    return bus_topic_create(bus, topic, &options);
-}
-
-static int
-create_if_missing(struct bus *bus, const char *topic, const char *retention)
-{
-    struct metadata_topic found;
-    /* The user may lack the right to create a topic that exists. */
-    int rc = metadata_find(bus, topic, false, bus_request_deadline_ns(bus), &found);
-    /* An existing reply topic has the ACLs of its service only once that exists too. */
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = create_topic(bus, topic, retention);
-    return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
-}
 
 static int
 open_producer(struct bus *bus, const struct bus_config *config, struct bus_producer **producer)
@@ -104,12 +66,8 @@ bus_responder_open(struct bus *bus, const char *service, const struct bus_config
     int rc = service_get_reply_topic(service, self->default_name);
     if (rc == 0)
         rc = open_producer(bus, config, &self->producer);
-
-    /* In this order, a requester that finds the service also finds its reply topic. */
     if (rc == 0)
-        rc = create_if_missing(bus, self->default_name, REPLY_RETENTION);
-    if (rc == 0)
-        rc = create_if_missing(bus, service, REQUEST_RETENTION);
+        rc = service_create_topics(bus, service);
 
     if (rc == 0)
         rc = bus_producer_topic(self->producer, self->default_name, &self->default_topic);

@@ -16,6 +16,7 @@
 #include "reader/partition_reader.h"
 #include "service/registry.h"
 #include "shm/wait.h"
+#include "worker/service_topics.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -58,12 +59,19 @@ struct share_member {
     bool logged_dead_letter_topic;
     struct backoff heartbeat;  /* when the next one is due */
     struct metadata_etag etag; /* that on_topic() has been given */
+    uint32_t restored_epoch;   /* of the connection; see restore_service_topics() */
 };
 
 const char *
 share_member_id(const struct share_member *member)
 {
     return member->id;
+}
+
+bool
+share_member_is_server(const struct share_member *member)
+{
+    return member->purpose == SHARE_PURPOSE_SERVICE;
 }
 
 int32_t
@@ -159,6 +167,48 @@ send_heartbeat(struct share_member *member)
 
 /* ---- metadata -------------------------------------------------------------------------------- */
 
+static void
+warn_of_missing_topic(const struct share_member *member, const char *topic)
+{
+    /* The usual hint, `topic create`, would put a service on disk. */
+    if (service_is_served(topic)) {
+        client_warn(member->bus,
+            "the server waits, because topic %s does not exist: restart the server, which creates "
+            "its topics",
+            topic);
+        return;
+    }
+
+    metadata_unknown_topic_error(topic);
+    client_warn(member->bus, "the worker waits, because %s", err_text());
+}
+
+/*
+ * busd may return without its data, as in a container without a volume. So after each reconnection,
+ * a server creates its missing topics, as it has done when it opened. It does not undo an
+ * operator's deletion before that. Returns false if the attempt must be repeated.
+ */
+static bool
+restore_service_topics(struct share_member *member)
+{
+    uint32_t epoch = conn_epoch(member->bus->conn);
+    if (epoch == member->restored_epoch)
+        return true;
+
+    for (int32_t i = 0; i < member->topic_count; i++) {
+        const char *topic = member->topics[i];
+        int rc = service_is_served(topic) ? service_create_topics(member->bus, topic) : 0;
+        if (err_is_in(rc, ERRS_TRANSIENT))
+            return false;
+        if (rc < 0)
+            client_warn(
+                member->bus, "cannot create the topics of service %s again: %s", topic, err_text());
+    }
+
+    member->restored_epoch = epoch;
+    return true;
+}
+
 /* Passes the metadata of topic `i` to the worker. Fails if it must be requested again. */
 static int
 pass_topic(struct share_member *member, int32_t i, const struct metadata_response_topic *found)
@@ -166,10 +216,8 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
     const char *topic = member->topics[i];
     int rc = conn_server_error(found->error_code, NULL);
     bool is_missing = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    if (is_missing && !member->is_missing[i]) {
-        metadata_unknown_topic_error(topic);
-        client_warn(member->bus, "the worker waits, because %s", err_text());
-    }
+    if (is_missing && !member->is_missing[i])
+        warn_of_missing_topic(member, topic);
     member->is_missing[i] = is_missing;
 
     if (rc == 0 || is_missing)
@@ -208,6 +256,9 @@ update_metadata(struct share_member *member)
 {
     /* Read the etag first, so that a change during the request causes another one. */
     struct metadata_etag etag = local_broker_get_etag(member->bus, call_deadline_ns(member));
+    if (!restore_service_topics(member))
+        etag = (struct metadata_etag){0};
+
     struct metadata_request request = {.topics = member->queries,
         .topics_count = member->topic_count,
         .allow_auto_topic_creation = member->settings->allow_auto_create_topics};
@@ -329,6 +380,7 @@ share_member_new(struct bus *bus, const struct settings *settings, const char *c
         return err_no_memory();
     created->bus = bus;
     created->settings = settings;
+    created->restored_epoch = conn_epoch(bus->conn);
 
     created->purpose = SHARE_PURPOSE_SERVICE;
     for (size_t i = 0; i < count; i++)

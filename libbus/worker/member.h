@@ -44,6 +44,9 @@ void share_member_free(struct share_member *member);
 /** Returns the member id, which is valid as long as the member. Thread: any. */
 const char *share_member_id(const struct share_member *member);
 
+/** Returns true if this process serves all topics of the member as services. Thread: any. */
+bool share_member_is_server(const struct share_member *member);
+
 /** Returns the member epoch, or 0 if it is not in the group. Thread: any. */
 int32_t share_member_epoch(const struct share_member *member);
 
