@@ -187,6 +187,8 @@ libshm_la_SOURCES = \
 	libbus/shm/append.h \
 	libbus/shm/broker_page.c \
 	libbus/shm/broker_page.h \
+	libbus/shm/channel.c \
+	libbus/shm/channel.h \
 	libbus/shm/control.c \
 	libbus/shm/control.h \
 	libbus/shm/cursor.c \

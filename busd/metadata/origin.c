@@ -19,12 +19,18 @@ origin_queue_length(const char *name)
     return dot && strcmp(dot, dead_suffix) == 0 ? (size_t)(dot - name) : 0;
 }
 
-bool
-origin_is_service(const struct metadata_image *image, const struct topic_image *topic)
+const struct topic_image *
+origin_find_replies(const struct metadata_image *image, const struct topic_image *topic)
 {
     char name[CLUSTER_TOPIC_NAME_MAX + sizeof replies_suffix];
     snprintf(name, sizeof name, "%s%s", topic->name, replies_suffix);
-    return image_find_topic(image, name) != NULL;
+    return image_find_topic(image, name);
+}
+
+bool
+origin_is_service(const struct metadata_image *image, const struct topic_image *topic)
+{
+    return origin_find_replies(image, topic) != NULL;
 }
 
 const struct topic_image *
@@ -56,6 +62,15 @@ is_reply_suffix(const char *rest)
 {
     size_t n = strlen(replies_suffix);
     return strncmp(rest, replies_suffix, n) == 0 && (rest[n] == '\0' || rest[n] == '.');
+}
+
+bool
+origin_has_reply_name(const char *name)
+{
+    for (const char *at = name; (at = strstr(at, replies_suffix)); at++)
+        if (is_reply_suffix(at))
+            return true;
+    return false;
 }
 
 /** Returns the topic's own value of a setting, or "" if it has none or `topic` is NULL. */

@@ -53,6 +53,13 @@ size_t origin_queue_length(const char *name);
 /** Returns true if the topic has a default reply topic. */
 bool origin_is_service(const struct metadata_image *image, const struct topic_image *topic);
 
+/** Returns true if `name` is S.replies or S.replies.NAME, whether or not a topic S exists. */
+bool origin_has_reply_name(const char *name);
+
+/** Returns the default reply topic of a topic (borrowed), or NULL. */
+const struct topic_image *origin_find_replies(
+    const struct metadata_image *image, const struct topic_image *topic);
+
 /** Returns true if the topic has the requests or the replies of a service. */
 bool origin_belongs_to_service(const struct metadata_image *image, const struct topic_image *topic);
 

@@ -184,6 +184,8 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
         .segment_jitter_ms = settings_int(settings, TOPIC_SEGMENT_JITTER_MS),
         .is_state_log = strcmp(topic->name, OFFSETS_TOPIC) == 0,
     };
+    if (origin_has_reply_name(topic->name))
+        options.flags |= SHM_FLAG_CHANNELS;
     options.cleanup = retention_config_of(settings);
     options.cleanup.expects_leases = origin_belongs_to_service(cache->image, topic);
 

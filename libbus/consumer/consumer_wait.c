@@ -25,6 +25,7 @@
 #include "reader/fetcher.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_errors.h"
+#include "shm/channel.h"
 
 enum {
     SPIN_MIN_NS = 1000,         /* long enough that a spin can still succeed */
@@ -391,8 +392,38 @@ lower_to_fetcher(const struct fetcher *fetcher, int64_t *next_ns)
         *next_ns = fetcher->due_ns;
 }
 
-bool
-consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns)
+/* Returns true if a reader that waits for its page sleeps on the consumer's channel. */
+static bool
+uses_channel(const struct bus_consumer *consumer, const struct partition_reader *reader)
+{
+    const struct shm_partition *mapping = &reader->attachment.mapping;
+    /* A flush wakes no channel, and neither does a writer that cannot see the doorbell. Relaxed: a
+     * late value only delays one wake-up. */
+    return consumer->wait.has_channel && channels_are_enabled(mapping->control) &&
+           reader->cursor.isolation != CURSOR_DURABLE &&
+           !atomic_load_explicit(&mapping->has_private_doorbell, memory_order_relaxed);
+}
+
+/* Like reader_ready(), but returns false if a poll would find only the replies to others. */
+static bool
+is_ready_for_channel(
+    const struct bus_consumer *consumer, const struct partition_reader *reader, int64_t now_ns)
+{
+    if (!reader_ready(reader, now_ns))
+        return false;
+
+    bool waits_for_batch = consumer->wait.has_channel && waits_for_page(reader) &&
+                           reader->iter_state == ITER_BETWEEN_BATCHES;
+    return !waits_for_batch || !uses_channel(consumer, reader) || !reader_is_current(reader) ||
+           !channel_is_quiet(&reader->cursor, consumer->wait.channel);
+}
+
+enum readiness { ANY_RECORD, OWN_CHANNEL };
+
+/* Implements consumer_ready(). */
+static inline bool
+has_work(
+    const struct bus_consumer *consumer, enum readiness readiness, int64_t now_ns, int64_t *next_ns)
 {
     const struct fetcher *fetcher = &consumer->context.fetcher;
     if (consumer_is_notified(consumer))
@@ -404,11 +435,18 @@ consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *nex
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
-        if (reader_ready(reader, now_ns))
+        if (readiness == OWN_CHANNEL ? is_ready_for_channel(consumer, reader, now_ns)
+                                     : reader_ready(reader, now_ns))
             return true;
         lower_to_retry(reader, next_ns);
     }
     return false;
+}
+
+bool
+consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns)
+{
+    return has_work(consumer, OWN_CHANNEL, now_ns, next_ns);
 }
 
 /* A cheap readiness check that does not read the clock. */
@@ -418,11 +456,21 @@ any_ready(const struct bus_consumer *consumer)
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
-        if (reader->retry_ns == 0 && reader_ready(reader, 0))
+        if (reader->retry_ns == 0 && is_ready_for_channel(consumer, reader, 0))
             return true;
     }
     return pool_has_reports(consumer) ||
            (consumer->context.fetcher.is_active && fetcher_is_notified(&consumer->context.fetcher));
+}
+
+/* Returns like wait_add(). */
+static bool
+add_reader(const struct bus_consumer *consumer, const struct partition_reader *reader,
+    struct wait_set *set)
+{
+    if (uses_channel(consumer, reader))
+        return wait_add_channel(set, &reader->attachment.mapping, consumer->wait.channel);
+    return wait_add(set, &reader->attachment.mapping);
 }
 
 void
@@ -462,7 +510,7 @@ consumer_wait_begin(
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
-        if (waits_for_page(reader) && !wait_add(set, &reader->attachment.mapping))
+        if (waits_for_page(reader) && !add_reader(consumer, reader, set))
             set->max_sleep_ms = SHORT_SLEEP_MS;
     }
 
@@ -480,8 +528,10 @@ consumer_wait_begin(
 static int
 read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max, int64_t *next_ns)
 {
+    /* The thread is awake anyway, so a requester also reads the replies to others. Its leases thus
+     * advance at least after each SHM_SLEEP_MAX_MS. */
     int64_t now_ns = clock_mono_ns();
-    if (!consumer_ready(consumer, now_ns, next_ns))
+    if (!has_work(consumer, ANY_RECORD, now_ns, next_ns))
         return 0;
 
     int rc = consumer_read_next(consumer, records, max);

@@ -25,6 +25,9 @@ struct consumer_wait {
     struct wait_pool *pool;     /* owned; NULL until a reader is parked */
     _Atomic uint32_t pool_word; /* bumped when the pool has a changed item */
     uint32_t pool_seen;
+    /* A requester waits only for the records of one channel; see shm/channel.h. */
+    bool has_channel;
+    uint8_t channel;
     int64_t check_second; /* wall-clock second of the last consumer_check_readers() */
 
     /* For park_unused_readers(), as of its last call. */
@@ -74,7 +77,10 @@ void consumer_prefetch(struct bus_consumer *consumer);
 void consumer_wait_begin(
     struct bus_consumer *consumer, const _Atomic uint32_t *word, struct wait_set *set);
 
-/** Returns true if a poll may make progress. Otherwise lowers `next_ns` to the next retry. */
+/**
+ * Returns true if a poll may make progress, other than by reading the records of another channel.
+ * Otherwise lowers `next_ns` to the next retry.
+ */
 bool consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns);
 
 #endif

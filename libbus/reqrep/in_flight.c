@@ -31,6 +31,7 @@ in_flight_add(struct in_flight *table, int64_t deadline_ns)
 
     *pending = (struct pending){.id = ++table->last_id, .partition = -1};
     siphash128(table->secret, &pending->id, sizeof pending->id, pending->tag);
+    memcpy(pending->tag, &table->channel, sizeof table->channel);
     if (!insert_pending(table, pending)) {
         free(pending);
         return NULL;
@@ -51,7 +52,7 @@ struct pending *
 in_flight_match(const struct in_flight *table, const struct envelope *reply)
 {
     const struct envelope_value *id = &reply->fields[ENVELOPE_CORRELATION_ID];
-    if (id->size != CORRELATION_ID_BYTES)
+    if (id->size != CORRELATION_ID_BYTES || *(const uint8_t *)id->bytes != table->channel)
         return NULL;
     struct pending *pending =
         in_flight_find(table, bytes_get_i64((const uint8_t *)id->bytes + TAG_BYTES));

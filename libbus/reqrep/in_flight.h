@@ -2,7 +2,8 @@
  * The requests of one requester, from their start until the application takes their results.
  *
  * A correlation id is a tag and the number of the request. The tag is the SipHash of that number
- * under the requester's random secret, so earlier ids reveal nothing about the next. The first
+ * under the requester's random secret, so earlier ids reveal nothing about the next. Only its first
+ * byte is always the same: that is the requester's wake-up channel (shm/channel.h). The first
  * result removes the request from the table. So other requesters' replies, repeated ones and late
  * ones match nothing.
  *
@@ -41,9 +42,10 @@ struct saved_result {
     _Alignas(16) char bytes[]; /* the value, the key, the headers and the text */
 };
 
-/** Starts zeroed, except for the secret. Must not move. */
+/** Starts zeroed, except for the secret and the channel. Must not move. */
 struct in_flight {
     uint64_t secret[2];
+    uint8_t channel;
     int64_t last_id;
     struct pending *by_id;   /* owned; a hash table: the sentinel, then the oldest first */
     struct pending sentinel; /* id 0; an empty table would be freed, after almost every request */

@@ -175,6 +175,7 @@ static void
 skip_replies(struct bus_requester *self, int64_t end)
 {
     int64_t position;
+    self->polled.count = 0;
     if (bus_position(self->consumer, self->reply_topic, self->reply_partition, &position) == 0 &&
         position < end && replies_hold_lent(self))
         (void)bus_seek(self->consumer, self->reply_topic, self->reply_partition, end);

@@ -11,8 +11,8 @@
 #include <string.h>
 
 enum {
-    OVERHEAD_BYTES = 200,      /* of a request in the log, roughly */
-    DRAIN_RECORDS_MAX = 32768, /* the application may be waiting for the lock */
+    OVERHEAD_BYTES = 200,    /* of a request in the log, roughly */
+    DRAIN_READS_MAX = 32768, /* the application may be waiting for the lock */
 };
 
 /* The text goes to logs and terminals, so it loses its control characters. */
@@ -130,11 +130,18 @@ replies_read(struct bus_requester *self, struct bus_request_result *result, int 
 {
     MUST_HOLD(&self->poll_lock);
 
-    struct bus_record record;
-    int rc = bus_poll(self->consumer, &record, 1, timeout_ms);
+    int rc = REPLIES_OTHER;
+    if (!replies_are_polled(self)) {
+        rc = bus_poll(self->consumer, self->polled.records, POLLED_REPLIES_MAX, timeout_ms);
+        self->polled.next = 0;
+        self->polled.count = rc > 0 ? rc : 0;
+    }
+
     pthread_mutex_lock(&self->lock);
     if (rc > 0) {
-        rc = (int)take_reply(self, &record, result);
+        do
+            rc = (int)take_reply(self, &self->polled.records[self->polled.next++], result);
+        while (rc == REPLIES_OTHER && replies_are_polled(self));
     } else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
         self->must_assign_replies = true;
         limit_all_waits(self);
@@ -162,12 +169,12 @@ replies_drain(struct bus_requester *self)
     /* Do not read past an error that the application has yet to see, or if a poll would invalidate
      * the application's last reply. */
     int rc = self->poll_error.rc == 0 && replies_hold_lent(self);
-    for (int i = 0; i < DRAIN_RECORDS_MAX && rc > 0; i++)
+    for (int i = 0; i < DRAIN_READS_MAX && rc > 0; i++)
         rc = replies_read(self, NULL, 0);
     saved_error_set(&self->poll_error, rc);
 
     pthread_mutex_lock(&self->lock);
-    if (rc < 0 || self->table.results)
+    if (rc < 0 || self->table.results || replies_are_polled(self))
         requester_signal_at(self, 0);
     pthread_mutex_unlock(&self->lock);
 }

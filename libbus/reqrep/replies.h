@@ -11,10 +11,18 @@
 enum replies_status { REPLIES_NONE, REPLIES_OWN, REPLIES_OTHER };
 
 /**
- * Reads one record. If that ends a request, sets `result` or, if that is NULL, saves a copy for a
- * later poll. Returns an enum replies_status, or fails and blocks as bus_poll() does.
+ * Reads a few records, and stops at one that ends a request. Then sets `result` or, if that is
+ * NULL, saves a copy for a later poll. Returns an enum replies_status, or fails and blocks as
+ * bus_poll() does.
  */
 int replies_read(struct bus_requester *self, struct bus_request_result *result, int timeout_ms);
+
+/** Returns true if the consumer has returned records that replies_read() has yet to match. */
+static inline bool
+replies_are_polled(const struct bus_requester *self)
+{
+    return self->polled.next < self->polled.count;
+}
 
 /** Keeps the application's last reply valid across polls and seeks. Returns false if it cannot. */
 bool replies_hold_lent(struct bus_requester *self);

@@ -99,6 +99,7 @@ assign_replies(struct bus_requester *self)
     const struct bus_assignment replies = {
         .topic = self->reply_topic, .partition = self->reply_partition, .offset = BUS_OFFSET_END};
     if (rc == 0 && (rc = bus_assign(self->consumer, &replies, 1)) == 0) {
+        self->polled.count = 0;
         self->poll_error.rc = 0;
         pthread_mutex_lock(&self->lock);
         self->must_assign_replies = self->has_leases = false;
@@ -165,6 +166,8 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
         return rc;
 
     self->producer->append_wait_ns = 0; /* a request has its own timeout */
+    self->consumer->wait.has_channel = true;
+    self->consumer->wait.channel = self->table.channel;
     bus_producer_on_delivery(self->producer, on_delivery, self);
     bus_consumer_on_reset(self->consumer, replies_on_reset, self);
 
@@ -246,8 +249,9 @@ bus_requester_open(struct bus *bus, const char *service, const struct bus_config
     if (rc == 0)
         rc = choose_reply_topic(self, service, settings.reply_topic);
     /* Requesters may share a reply topic, so each needs correlation ids and a lease id that no
-     * other one has. */
+     * other one has. Two of them may get the same channel, and then wake for each other. */
     if (rc == 0 && (getrandom(self->table.secret, sizeof self->table.secret, 0) < 0 ||
+                       getrandom(&self->table.channel, sizeof self->table.channel, 0) < 0 ||
                        getrandom(&self->lease_id, sizeof self->lease_id, 0) < 0))
         rc = err_sys(errno, "getrandom");
 
@@ -597,7 +601,7 @@ reset_fd(struct bus_requester *self)
     const struct heap_node *first = heap_first(&self->table.deadlines);
     self->has_fd = true;
     self->result_ns = first ? first->key : INT64_MAX;
-    if (self->table.results || self->poll_error.rc < 0)
+    if (self->table.results || self->poll_error.rc < 0 || replies_are_polled(self))
         self->result_ns = 0;
     fd_watcher_expect_result(&self->consumer->watcher, self->result_ns);
     pthread_mutex_unlock(&self->lock);

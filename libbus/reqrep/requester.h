@@ -35,6 +35,9 @@ struct request_partition {
     bool has_skipped_replies; /* since the last receipt for this partition */
 };
 
+/** A requester reads the replies to all others too, which costs much less in batches. */
+enum { POLLED_REPLIES_MAX = 32 };
+
 struct bus_requester {
     /* Constant. */
     unsigned fork_depth; /* of the process that opened the handle */
@@ -60,6 +63,11 @@ struct bus_requester {
 
     pthread_mutex_t poll_lock;
     struct bus_consumer *consumer;
+    /* The records of the last poll. Those from `next` on have not been matched yet. */
+    struct {
+        struct bus_record records[POLLED_REPLIES_MAX];
+        int next, count;
+    } polled;
     struct bus_record lent; /* the application's reply, if the next poll would invalidate it */
     struct bus_hold *hold;  /* owned: keeps that reply valid instead */
     struct saved_error poll_error; /* of a read, until the application takes it */

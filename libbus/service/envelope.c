@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "record/batch_iter.h"
 #include "record/crc32c.h"
+#include "shm/channel.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -21,7 +22,7 @@ static const struct {
     const char *name;
     size_t size;
 } keys[ENVELOPE_FIELDS] = {
-    [ENVELOPE_CORRELATION_ID] = KEY("kafka_correlationId"),
+    [ENVELOPE_CORRELATION_ID] = KEY(CHANNEL_HEADER),
     [ENVELOPE_REPLY_TOPIC] = KEY("kafka_replyTopic"),
     [ENVELOPE_REPLY_PARTITION] = KEY("kafka_replyPartition"),
     [ENVELOPE_DEADLINE] = KEY("bus_deadline"),

@@ -28,6 +28,7 @@
 #include "record/crc32c.h"
 #include "record/size_error.h"
 #include "record/transactions.h"
+#include "shm/channel.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
 #include "shm/window.h"
@@ -382,10 +383,13 @@ request_follower_flush(struct shm_control *control, int64_t end_offset)
 
 /* Wakes the readers of a published batch. Returns true if busd must be kicked instead. */
 static bool
-announce(struct shm_partition *mapping)
+announce(
+    struct shm_partition *mapping, const struct shm_segment *segment, size_t position, size_t bytes)
 {
     struct shm_control *control = mapping->control;
     if (!(atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED)) {
+        if (channels_are_enabled(control))
+            channels_wake(mapping, segment->bytes + position, bytes, position);
         shm_wake(mapping);
         return false;
     }
@@ -636,7 +640,7 @@ shm_append(struct shm_partition *mapping, const struct append_batch *batch, int6
     if (rc != 0)
         return rc;
 
-    result->must_kick = announce(mapping);
+    result->must_kick = announce(mapping, point.segment, point.position, batch->size_bytes);
     prepare_ahead(mapping, &point, batch->size_bytes, !write);
     return APPEND_DONE;
 }
@@ -695,7 +699,7 @@ shm_loan_commit(struct shm_partition *mapping, struct append_loan *loan, uint32_
     if (rc != 0)
         return rc;
 
-    loan->must_kick = announce(mapping);
+    loan->must_kick = announce(mapping, point.segment, point.position, loan->size_bytes);
     prepare_ahead(mapping, &point, loan->size_bytes, true);
     return 0;
 }
@@ -797,9 +801,10 @@ shm_window_lock(struct shm_partition *mapping)
 }
 
 void
-shm_window_announce(struct shm_partition *mapping)
+shm_window_announce(struct shm_partition *mapping, const struct shm_segment *segment,
+    const uint8_t *batch, uint32_t bytes)
 {
-    if (announce(mapping) && mapping->source.kick)
+    if (announce(mapping, segment, (size_t)(batch - segment->bytes), bytes) && mapping->source.kick)
         mapping->source.kick(mapping->source.context);
 }
 
@@ -827,6 +832,8 @@ seal_all(struct shm_control *control)
     seal_slots(control);
 
     wait_word_wake(&control->wake_seq);
+    if (channels_are_enabled(control))
+        channels_wake_all(control);
     wait_word_wake(&control->durable_seq);
     wait_word_wake(&control->replicated_seq);
 }

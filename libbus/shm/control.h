@@ -27,6 +27,7 @@ enum {
     SHM_LAYOUT_VERSION = 1,
     SHM_PAGE_BYTES = 4096,
     SHM_SLOTS = 8,         /* segments tracked per page: slot = seq % SHM_SLOTS */
+    SHM_CHANNELS = 256,    /* one for each value of a byte; see channel.h */
     SHM_ID_BYTES = 16,     /* topic id, boot id */
     SHM_SLEEP_MAX_MS = 50, /* longest sleep before rechecking */
 };
@@ -59,6 +60,7 @@ enum shm_flag {
     SHM_FLAG_BELOW_MIN_ISR = 128, /* acks=all fails with NOT_ENOUGH_REPLICAS */
     SHM_FLAG_MIRROR = 256,        /* a copy of only the newest records */
     SHM_FLAG_NO_TXNS = 512,       /* the log has never had a transactional batch */
+    SHM_FLAG_CHANNELS = 1024,     /* a reply topic, whose writers wake channels; see channel.h */
     SHM_FLAG_BIAS = 0x8000,       /* busd can revoke a bias of the append lock; see lock.h */
 };
 
@@ -145,10 +147,13 @@ struct shm_control {
     uint8_t unused7[48];
 
     struct shm_slot slots[SHM_SLOTS];
+
+    /* The futexes on which requesters wait for their replies (channel.h). */
+    _Atomic uint32_t channel_seqs[SHM_CHANNELS];
 };
 
 /**
- * The doorbell page, writable by every client. Overwriting it can at worst cause one
+ * The doorbell page, writable by every client. Overwriting a flag can at worst cause one
  * spurious wakeup or one delay of SHM_SLEEP_MAX_MS.
  */
 struct shm_doorbell {
@@ -157,6 +162,8 @@ struct shm_doorbell {
     uint64_t magic;
     uint8_t unused[56];
     _Atomic uint32_t sleeping; /* not 0 if a reader may be sleeping on wake_seq */
+    uint8_t unused1[60];
+    _Atomic uint32_t channel_sleeping[SHM_CHANNELS]; /* likewise, for each of channel_seqs */
 };
 
 static_assert(ATOMIC_INT_LOCK_FREE == 2 && ATOMIC_LLONG_LOCK_FREE == 2,
@@ -170,6 +177,8 @@ static_assert(offsetof(struct shm_control, durable_offset) == 320, "layout of ve
 static_assert(offsetof(struct shm_control, high_watermark) == 384, "layout of version 1");
 static_assert(offsetof(struct shm_control, prealloc_trigger) == 448, "layout of version 1");
 static_assert(offsetof(struct shm_control, slots) == 512, "layout of version 1");
+static_assert(offsetof(struct shm_control, channel_seqs) == 1024, "layout of version 1");
+static_assert(offsetof(struct shm_doorbell, channel_sleeping) == 128, "layout of version 1");
 static_assert(offsetof(struct shm_control, replicated_offset) == 400, "layout of version 2");
 static_assert(offsetof(struct shm_control, replicated_seq) == 408, "layout of version 2");
 static_assert(offsetof(struct shm_control, armed) == 452, "layout of version 2");

@@ -194,7 +194,11 @@ shm_partition_replace_doorbell(struct shm_partition *mapping, int fd)
 
     /* Another thread may be sleeping, with its flag in the old page, and no writer may clear the
      * flag during the change. Relaxed: the system call orders the stores. */
-    atomic_store_explicit(&((struct shm_doorbell *)page)->sleeping, 1, memory_order_relaxed);
+    struct shm_doorbell *doorbell = page;
+    atomic_store_explicit(&doorbell->sleeping, 1, memory_order_relaxed);
+    for (int i = 0; i < SHM_CHANNELS && !is_private; i++)
+        if (atomic_load_explicit(&mapping->doorbell->channel_sleeping[i], memory_order_relaxed))
+            atomic_store_explicit(&doorbell->channel_sleeping[i], 1, memory_order_relaxed);
     bool was_private =
         atomic_exchange_explicit(&mapping->has_private_doorbell, true, memory_order_relaxed);
 

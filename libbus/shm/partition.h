@@ -35,6 +35,13 @@ struct shm_flush_holder {
     int64_t since_ns; /* when this owner and number were first seen together */
 };
 
+/** Where busd continues to search for the channels of replicated batches; see channel.c. */
+struct shm_channel_mark {
+    int64_t seq;
+    uint32_t position;     /* in that segment; 0 before the first search */
+    int64_t unscanned_end; /* the search has left out batches below this offset */
+};
+
 struct shm_partition {
     struct shm_control *control; /* mapped read-only in readers */
     struct shm_doorbell *doorbell;
@@ -55,6 +62,7 @@ struct shm_partition {
     uint32_t added;                          /* total number of segments ever added */
     int64_t first_held;                      /* no slot holds a segment with a lower number */
     int64_t held_until; /* durable offset at which the next one can be released; 0 if unknown */
+    struct shm_channel_mark channel_mark;
     struct shm_source source;
     /* The word in writers.lock: the last shm generation that busd has ended without access to its
      * control page. Borrowed; NULL except in direct producers. */

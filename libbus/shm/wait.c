@@ -41,26 +41,40 @@ wait_word_wake(_Atomic uint32_t *word)
     syscall(SYS_futex, word, FUTEX_WAKE, INT_MAX, NULL, NULL, 0);
 }
 
-void
-shm_wake(struct shm_partition *mapping)
+/* Wakes the sleepers of `word`, if their flag in the doorbell is set. */
+static inline void
+wake_if_flagged(const struct shm_partition *mapping, _Atomic uint32_t *flag, _Atomic uint32_t *word)
 {
     /* Seq_cst: totally ordered with the preceding publish() or raise_durable(), and with a reader's
      * setting of the flag and its subsequent check. */
-    if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) == 0)
+    if (atomic_load_explicit(flag, memory_order_seq_cst) == 0)
         return;
 
     /* The flag stays set until the wakeup is sent, so if this writer dies or is stopped first, the
      * next one sends it. Seq_cst: a reader's store in wait_begin() makes the exchange fail. */
     uint32_t waking = DOORBELL_WAKING;
-    atomic_store_explicit(&mapping->doorbell->sleeping, waking, memory_order_seq_cst);
-    wait_word_wake(&mapping->control->wake_seq);
+    atomic_store_explicit(flag, waking, memory_order_seq_cst);
+    wait_word_wake(word);
 
     /* No reader can set the flag of a private doorbell, so it must stay set. Relaxed: the system
      * call orders the load after the store above. */
     if (atomic_load_explicit(&mapping->has_private_doorbell, memory_order_relaxed))
         return;
     atomic_compare_exchange_strong_explicit(
-        &mapping->doorbell->sleeping, &waking, 0, memory_order_seq_cst, memory_order_seq_cst);
+        flag, &waking, 0, memory_order_seq_cst, memory_order_seq_cst);
+}
+
+void
+shm_wake(struct shm_partition *mapping)
+{
+    wake_if_flagged(mapping, &mapping->doorbell->sleeping, &mapping->control->wake_seq);
+}
+
+void
+shm_wake_channel(struct shm_partition *mapping, uint8_t channel)
+{
+    wake_if_flagged(mapping, &mapping->doorbell->channel_sleeping[channel],
+        &mapping->control->channel_seqs[channel]);
 }
 
 void
@@ -78,7 +92,18 @@ wait_add(struct wait_set *set, const struct shm_partition *mapping)
         return false;
     set->entries[set->count].word = &mapping->control->wake_seq;
     set->entries[set->count].mapping = mapping;
+    set->entries[set->count].channel = -1;
     set->count++;
+    return true;
+}
+
+bool
+wait_add_channel(struct wait_set *set, const struct shm_partition *mapping, uint8_t channel)
+{
+    if (!wait_add(set, mapping))
+        return false;
+    set->entries[set->count - 1].word = &mapping->control->channel_seqs[channel];
+    set->entries[set->count - 1].channel = channel;
     return true;
 }
 
@@ -120,8 +145,13 @@ wait_begin(struct wait_set *set)
         set->entries[i].seen = atomic_load_explicit(set->entries[i].word, memory_order_acquire);
         if (!mapping)
             continue;
-        /* Seq_cst: pairs with shm_wake(). The caller checks the log afterwards. */
-        atomic_store_explicit(&mapping->doorbell->sleeping, 1, memory_order_seq_cst);
+
+        int channel = set->entries[i].channel;
+        struct shm_doorbell *doorbell = mapping->doorbell;
+        /* Seq_cst: pairs with wake_if_flagged(). The caller checks the log afterwards. */
+        atomic_store_explicit(
+            channel < 0 ? &doorbell->sleeping : &doorbell->channel_sleeping[channel], 1,
+            memory_order_seq_cst);
         is_biased |= shm_is_biased(mapping->control);
     }
 

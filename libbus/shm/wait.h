@@ -15,6 +15,9 @@ enum { WAIT_WORDS_MAX = 127 }; /* futex_waitv takes 128; one is reserved for a p
  */
 void shm_wake(struct shm_partition *mapping);
 
+/** Like shm_wake(), for the readers that sleep on a channel; see channel.h. */
+void shm_wake_channel(struct shm_partition *mapping, uint8_t channel);
+
 /**
  * The futex words that one thread waits on. Checking after wait_begin() prevents lost wakeups:
  *
@@ -30,6 +33,7 @@ struct wait_set {
         const _Atomic uint32_t *word;
         const struct shm_partition *mapping; /* NULL for a private word */
         uint32_t seen;
+        int channel; /* of the mapping, or -1 for all of its records */
     } entries[WAIT_WORDS_MAX + 1];
     int count;
     int max_sleep_ms; /* SHM_SLEEP_MAX_MS, unless the caller changes it */
@@ -44,6 +48,9 @@ void wait_init(struct wait_set *set);
  * may go unnoticed for up to SHM_SLEEP_MAX_MS. The mapping must be valid during wait_begin().
  */
 bool wait_add(struct wait_set *set, const struct shm_partition *mapping);
+
+/** Like wait_add(), but of the new records, only those for `channel` need end the sleep. */
+bool wait_add_channel(struct wait_set *set, const struct shm_partition *mapping, uint8_t channel);
 
 /** Adds a private word, through which another thread of this process can interrupt the wait. */
 bool wait_add_word(struct wait_set *set, const _Atomic uint32_t *word);

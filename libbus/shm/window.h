@@ -49,8 +49,12 @@ bool shm_window_open(struct shm_partition *mapping, bool acks_all, struct shm_wi
 /** Takes the append lock for shm_window_enter(), if that needs no sleep. Returns true if so. */
 bool shm_window_lock(struct shm_partition *mapping);
 
-/** Wakes the readers after an append, or kicks busd if it waits to replicate the log. */
-void shm_window_announce(struct shm_partition *mapping);
+/**
+ * Wakes the readers after the append of `bytes` at `batch`, or kicks busd if it waits to replicate
+ * the log.
+ */
+void shm_window_announce(struct shm_partition *mapping, const struct shm_segment *segment,
+    const uint8_t *batch, uint32_t bytes);
 
 /** Returns true if busd has ended the shm generation through writers.lock. */
 static inline bool
@@ -201,8 +205,8 @@ shm_window_commit(struct shm_partition *mapping, const struct shm_window *window
 
     /* Seq_cst: as in shm_wake(). With the bias, the barrier in wait_begin() orders it. */
     if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) != 0 ||
-        (window->flags & SHM_FLAG_REPLICATED))
-        shm_window_announce(mapping);
+        (window->flags & (SHM_FLAG_REPLICATED | SHM_FLAG_CHANNELS)))
+        shm_window_announce(mapping, window->segment, append->bytes, bytes);
     return APPEND_DONE;
 }
 

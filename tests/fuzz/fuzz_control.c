@@ -20,7 +20,7 @@
 enum {
     SEGMENT_BYTES = 64 * 1024,
     PATCH_BYTES = 9,
-    PAGE_WORDS = sizeof(struct shm_control) / 8,
+    PAGE_WORDS = offsetof(struct shm_control, channel_seqs) / 8, /* those can have any value */
     DEADLINE_NS = 1000000,
     BATCHES_MAX = SEGMENT_BYTES, /* more than a cursor can possibly see */
 };

@@ -233,7 +233,7 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
     memcpy(mirror->name, topic->name, strlen(topic->name));
     partition_key(topic->id.b, partition, mirror->key);
 
-    int rc = mirror_log_open(&mirror->log, topic->id.b, partition, position,
+    int rc = mirror_log_open(&mirror->log, topic, partition, position,
         settings_int(settings, BROKER_MIRROR_BYTES), &r->mirrors.held_segments);
     if (rc == 0)
         HASH_ADD(hh, r->mirrors.table, key, sizeof mirror->key, mirror);

@@ -5,8 +5,11 @@
 
 #include "base/array.h"
 #include "base/err.h"
+#include "metadata/image.h"
+#include "metadata/origin.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
+#include "shm/channel.h"
 #include "shm/wait.h"
 #include "storage/segment/files.h"
 
@@ -173,16 +176,19 @@ int
 mirror_log_append(struct mirror_log *log, const uint8_t *batches, size_t n)
 {
     for (size_t at = 0; at < n;) {
+        size_t position = log->segments[log->active_seq % MIRROR_SEGMENTS].bytes;
         ssize_t size = fill_segment(log, batches + at, n - at);
         if (size < 0)
             return (int)size;
         /* The next batch does not even fit into an empty segment, so rolling would not help. */
-        if (size == 0 && log->segments[log->active_seq % MIRROR_SEGMENTS].bytes == 0)
+        if (size == 0 && position == 0)
             return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
                 "the batch at offset %" PRId64 " does not fit into the mirror", log->end.offset);
 
-        at += (size_t)size;
         publish_end(log);
+        if (channels_are_enabled(log->mapping.control))
+            channels_wake(&log->mapping, batches + at, (size_t)size, position);
+        at += (size_t)size;
         int rc = at < n ? roll(log) : 0;
         if (rc < 0)
             return rc;
@@ -210,7 +216,7 @@ map_pages(struct mirror_log *log, const struct shm_control_options *options)
 }
 
 int
-mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partition,
+mirror_log_open(struct mirror_log *log, const struct topic_image *topic, int32_t partition,
     struct mirror_position start, int64_t bytes, struct held_segments *held)
 {
     *log = (struct mirror_log){.fds = {-1, -1},
@@ -237,7 +243,9 @@ mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partiti
         .max_message_bytes = log->segment_bytes,
         .segment_bytes = log->segment_bytes,
         .log_start_offset = start.offset};
-    memcpy(options.topic_id, topic_id, sizeof options.topic_id);
+    memcpy(options.topic_id, topic->id.b, sizeof options.topic_id);
+    if (origin_has_reply_name(topic->name))
+        options.flags |= SHM_FLAG_CHANNELS;
 
     int rc = map_pages(log, &options);
     if (rc == 0)

@@ -53,8 +53,10 @@ struct mirror_log {
     struct mirror_segment segments[MIRROR_SEGMENTS]; /* by seq % MIRROR_SEGMENTS */
 };
 
+struct topic_image;
+
 /** Creates an empty log at `start` that takes at most `bytes`. Returns 0 or an error. */
-int mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partition,
+int mirror_log_open(struct mirror_log *log, const struct topic_image *topic, int32_t partition,
     struct mirror_position start, int64_t bytes, struct held_segments *held);
 
 /** Sets the state that the readers see, FENCED or DELETED, and releases the memory. */

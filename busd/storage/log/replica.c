@@ -21,6 +21,7 @@
 #include "base/math.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
+#include "shm/channel.h"
 #include "shm/wait.h"
 #include "storage/log/deferred.h"
 #include "storage/log/generation_roll.h"
@@ -138,17 +139,21 @@ wake_writers(struct log *log)
 }
 
 static void
-raise_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_offset)
+raise_watermarks(
+    struct log *log, const struct shm_tail *tail, int64_t high_watermark, int64_t replicated_offset)
 {
     struct shm_partition *mapping = &log->generation->mapping;
     high_watermark = min_i64(high_watermark, log->end_offset);
     bool has_moved = high_watermark > log->high_watermark;
     if (has_moved) {
+        int64_t previous = log->high_watermark;
         log->high_watermark = high_watermark;
         /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with the
          * flag in wait.c ensures that shm_wake() sees a sleeping reader. */
         atomic_store_explicit(
             &mapping->control->high_watermark, high_watermark, memory_order_seq_cst);
+        if (log->options.flags & SHM_FLAG_CHANNELS)
+            channels_wake_range(mapping, tail, previous, high_watermark);
     }
 
     replicated_offset = min_i64(replicated_offset, log->high_watermark);
@@ -172,7 +177,7 @@ log_set_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_o
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log) && log_tail(log, &tail) == 0)
-        raise_watermarks(log, high_watermark, replicated_offset);
+        raise_watermarks(log, &tail, high_watermark, replicated_offset);
     pthread_mutex_unlock(&log->mutex);
 }
 

@@ -3,6 +3,9 @@
  *
  * Usage: reqrep SCENARIO SERVICE SERVER_SOCKET CLIENT_SOCKET
  */
+#include "base/clock.h"
+#include "base/math.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "reqrep/requester.h"
 
@@ -11,10 +14,12 @@
 #include <err.h>
 #include <poll.h>
 #include <pthread.h>
+#include <sched.h>
 #include <semaphore.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/resource.h>
 
 #define CHECK(condition)                                                                           \
     ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
@@ -709,6 +714,186 @@ reply_topics(void)
     CHECK(next_result(requester).error == 0);
 }
 
+/* ---- wake-ups -------------------------------------------------------------------------------- */
+
+enum { CALLS = 200 };
+
+/* A requester that waits for one slow reply, in a poll or on its descriptor. */
+struct sleeper {
+    struct bus_requester *requester;
+    bool uses_fd;
+    pthread_t thread;
+    struct bus_record request;
+    struct bus_hold *hold;
+    long wakeups, timeouts; /* of its thread, and how many of them the limit of a sleep explains */
+};
+
+static void
+call_once(struct bus_requester *from, const struct bus_message *reply)
+{
+    CHECK(bus_request_start(from, &hello, WAIT_MS) > 0);
+    struct bus_record request = next_request();
+    CHECK(bus_reply(responder, &request, reply) == 0);
+    struct bus_request_result result = next_result(from);
+    CHECK(result.error == 0 && result.reply.value_size == reply->value_size);
+}
+
+/* Calls until the requester reads its replies in place, and returns their pages. */
+static const struct shm_partition *
+map_replies(struct bus_requester *from)
+{
+    for (bool is_mapped = false; !is_mapped;) {
+        call_once(from, &hello);
+        pthread_mutex_lock(&from->poll_lock);
+        is_mapped = from->consumer->readers[0]->source != SOURCE_LEADER;
+        pthread_mutex_unlock(&from->poll_lock);
+    }
+    return &from->consumer->readers[0]->attachment.mapping;
+}
+
+static void *
+run_sleeper(void *arg)
+{
+    struct sleeper *self = arg;
+    struct bus_request_result result;
+    int64_t start_ms = clock_mono_ms();
+
+    if (self->uses_fd) {
+        struct pollfd readable = {.fd = bus_requester_fd(self->requester), .events = POLLIN};
+        while (bus_request_poll(self->requester, &result, 0) == 0) {
+            CHECK(poll(&readable, 1, WAIT_MS) == 1);
+            self->wakeups++;
+        }
+    } else {
+        struct rusage usage;
+        result = next_result(self->requester);
+        CHECK(getrusage(RUSAGE_THREAD, &usage) == 0);
+        self->wakeups = usage.ru_nvcsw;
+        self->timeouts = (clock_mono_ms() - start_ms) / SHM_SLEEP_MAX_MS;
+    }
+
+    CHECK(result.error == 0 && result.reply.value_size == hello.value_size);
+    return NULL;
+}
+
+static void
+start_sleeper(struct sleeper *self)
+{
+    do {
+        bus_requester_close(&self->requester);
+        CHECK(bus_requester_open(client, service, NULL, &self->requester) == 0);
+    } while (self->requester->table.channel == requester->table.channel);
+    map_replies(self->requester);
+
+    CHECK(bus_request_start(self->requester, &hello, WAIT_MS) > 0);
+    self->request = next_request();
+    CHECK(bus_record_hold(consumer, &self->request, &self->hold) == 0);
+    CHECK(pthread_create(&self->thread, NULL, run_sleeper, self) == 0);
+}
+
+static void
+join_sleeper(struct sleeper *self)
+{
+    pthread_join(self->thread, NULL);
+    bus_hold_release(&self->hold);
+    bus_requester_close(&self->requester);
+}
+
+/* Returns the most wake-ups that a sleeper has had while others got `count` replies. */
+static long
+call_beside_sleepers(int count, const struct bus_message *reply)
+{
+    struct sleeper sleepers[] = {{.uses_fd = false}, {.uses_fd = true}};
+    for (int i = 0; i < 2; i++)
+        start_sleeper(&sleepers[i]);
+    for (int i = 0; i < count; i++) {
+        call_once(requester, reply);
+        sched_yield(); /* a sleeper that was woken gets to sleep again */
+    }
+
+    long wakeups = 0;
+    for (int i = 0; i < 2; i++) {
+        echo(&sleepers[i].request);
+        join_sleeper(&sleepers[i]);
+        wakeups = max_i64(wakeups, sleepers[i].wakeups - sleepers[i].timeouts);
+    }
+    return wakeups;
+}
+
+/* Checks that `count` replies wake `channel`. A requester would find them even without that. */
+static void
+expect_wakeup(uint8_t channel, int count, const struct bus_message *reply)
+{
+    const struct shm_partition *pages = map_replies(requester);
+    uint32_t seen = atomic_load(&pages->control->channel_seqs[channel]);
+    atomic_store(&pages->doorbell->channel_sleeping[channel], 1);
+
+    for (int i = 0; i < count; i++)
+        call_once(requester, reply);
+    int64_t end_ms = clock_mono_ms() + WAIT_MS;
+    while (atomic_load(&pages->control->channel_seqs[channel]) == seen) {
+        CHECK(clock_mono_ms() < end_ms);
+        sched_yield();
+    }
+}
+
+static void
+wakeups(void)
+{
+    uint8_t own = requester->table.channel, other = (uint8_t)(own + 1);
+    for (int i = 0; i < 10; i++)
+        expect_wakeup(own, 1, &hello);
+
+    long count = call_beside_sleepers(CALLS, &hello);
+    if (count > CALLS / 8)
+        errx(1, "%d replies to others have woken a requester %ld times", CALLS, count);
+
+    /* A megabyte of replies wakes every requester, which then loses none of its own although
+     * they fill the topic three times. */
+    expect_wakeup(other, 4, &large);
+    call_beside_sleepers(BURST, &large);
+
+    /* The channel of a compressed reply is unknown. */
+    struct bus_config *config = config_new("compression.type", "zstd");
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    CHECK(bus_responder_open(server, service, config, &responder) == 0);
+    bus_config_free(&config);
+    expect_wakeup(own, 1, &large);
+}
+
+/* The server appends its replies but wakes no reader, as if it had died just before that. */
+static void
+missed_wakeup(void)
+{
+    static struct shm_doorbell unseen;
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+    CHECK(bus_producer_open(server, NULL, &producer) == 0);
+    CHECK(bus_producer_topic(producer, requester->reply_topic, &topic) == 0);
+    CHECK(bus_send(topic, &hello, NULL) == 0);
+    struct shm_partition *pages = &topic_writer(topic, 0)->attachment.mapping;
+    struct shm_doorbell *doorbell = pages->doorbell;
+    pages->doorbell = &unseen;
+
+    for (int uses_fd = 0; uses_fd <= 1; uses_fd++) {
+        struct sleeper sleeper = {.uses_fd = uses_fd};
+        start_sleeper(&sleeper);
+        while (atomic_load(&doorbell->channel_sleeping[sleeper.requester->table.channel]) == 0)
+            sched_yield();
+
+        struct bus_record_header id;
+        CHECK(bus_record_get_header(&sleeper.request, 0, &id) == 0);
+        struct bus_message reply = hello;
+        reply.headers = &(struct bus_header){"kafka_correlationId", id.value, id.value_size};
+        reply.header_count = 1;
+        CHECK(bus_send(topic, &reply, NULL) == 0);
+        join_sleeper(&sleeper);
+    }
+
+    pages->doorbell = doorbell;
+    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -736,6 +921,8 @@ main(int argc, char **argv)
         {"deleted_last_reply", deleted_last_reply},
         {"recreated_reply_topic", recreated_reply_topic},
         {"reply_topics", reply_topics},
+        {"wakeups", wakeups},
+        {"missed_wakeup", missed_wakeup},
     };
     size_t i = 0;
     CHECK(argc == 5);

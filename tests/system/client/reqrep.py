@@ -31,6 +31,14 @@ def run(scenario, server, client):
     server.busctl("topic", "delete", *created)
 
 
+def wakeups(name, leader, replicas, server, client):
+    names = f"{name}.replies", name
+    leader.busctl("topic", "create", *names, "-p", 1, "-r", replicas, "--memory", "4m")
+    done = client.run(PROGRAM, "wakeups", name, server.socket, client.socket)
+    assert done.returncode == 0, done
+    leader.busctl("topic", "delete", *names)
+
+
 def serve(broker, *arguments, env=None):
     command = [broker.program("busctl"), "--socket", broker.socket, "reply", *arguments]
     server = broker.spawn(command, "reply", env=env)
@@ -158,6 +166,8 @@ def bench(bus):
     before = topics(bus)
     (row,) = bus.json("bench", "request", "--count", 20, "--runs", 1)
     assert row["sleeping_p99_ns"] >= row["sleeping_p50_ns"] > 0 and topics(bus) == before, row
+    (row,) = bus.json("bench", "request", "--callers", 3, "--count", 20, "--runs", 1)
+    assert row["callers"] == 3 and row["requests_per_s"] > 0 and topics(bus) == before, row
 
 
 with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
@@ -172,6 +182,15 @@ with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers
     tap.run("a request that the leader rejects has not run", run, "rejected", a, b)
     tap.run("a request is kept before it is acknowledged", run, "late_acknowledgement", a, b)
     tap.run("a requester opens before its service exists", run, "early_requester", a, b)
+    for name, where, *setup in (
+        ("direct", "locally", a, 1, a, a),
+        ("produced", "if the server writes via the broker", a, 1, b, a),
+        ("mirrored", "on a broker without a replica", a, 1, a, b),
+        ("copied-a", "on one replica", a, 2, a, a),
+        ("copied-b", "on the other", a, 2, a, b),
+    ):
+        tap.run(f"a reply wakes only its requester, {where}", wakeups, name, *setup)
+    tap.run("a reply arrives even without its wake-up", run, "missed_wakeup", a, a)
     await_known_readers(a)
     for where, broker in ("locally", a), ("between brokers", b):
         tap.run(f"no responders, {where}", run, "no_responders", a, broker)

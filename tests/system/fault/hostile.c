@@ -355,7 +355,7 @@ attack_words(struct attached_partition *a)
     static size_t next;
     if (!a->maps[FD_CONTROL])
         return;
-    size_t words = sizeof(struct shm_control) / 8;
+    size_t words = offsetof(struct shm_control, channel_seqs) / 8; /* those can have any value */
     size_t values = sizeof boundary_values / sizeof boundary_values[0];
     for (int i = 0; i < 8; i++, next++)
         ((volatile uint64_t *)a->maps[FD_CONTROL])[next / values % words] =

@@ -79,6 +79,8 @@ parse_option(struct bench *bench, struct opts *opts, int key)
         return opts_number(opts, "--producers", 1, WORKERS_MAX / 2, &bench->producers);
     case 'R':
         return opts_number(opts, "--readers", 0, WORKERS_MAX / 2, &bench->readers);
+    case BENCH_CALLERS:
+        return opts_number(opts, "--callers", 1, WORKERS_MAX - 1, &bench->callers);
     case 'r':
         return opts_number(opts, "-r", 1, REPLICAS_MAX, &bench->replication_factor);
     case BENCH_ACKS:

@@ -28,6 +28,7 @@ enum {
     BENCH_ACKS,
     BENCH_EXCLUSIVE,
     BENCH_LOAN,
+    BENCH_CALLERS,
     BENCH_TIME_LIMIT,
 };
 
@@ -68,6 +69,7 @@ struct bench {
     bool has_callback; /* the producers count their delivery reports */
     int64_t producers; /* processes */
     int64_t readers;   /* processes */
+    int64_t callers;   /* processes */
     int64_t runs;
     int64_t replication_factor; /* of the temporary topic; 0: one replica */
     const char *acks;           /* of `bench throughput` */

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `bench request`: the time of bus_request() to one server in another process.
+ * `bench request`: the time of bus_request() to one server in another process, and the rate of
+ * all callers together. The server is worker 0.
  */
 #include "base/clock.h"
+#include "base/math.h"
 #include "busctl/bench/bench.h"
 
 #include <stdlib.h>
@@ -22,31 +24,35 @@ struct request_bench {
     struct bench bench; /* must be first: the workers' context */
     struct bench_topic requests, replies;
     enum wait_mode mode;
+    double requests_per_s[BENCH_RUNS_MAX]; /* of sleeping callers */
     double p50[WAIT_MODES][BENCH_RUNS_MAX], p99[WAIT_MODES][BENCH_RUNS_MAX];
 };
 
 static const struct opt_def options[] = {
     {'s', "size", "BYTES", "size of a request and of a reply; default: 32", OPT_NOTHING},
-    {'n', "count", "N", "requests per run; default: 200000", OPT_NOTHING},
+    {BENCH_CALLERS, "callers", "N", "processes that send requests; default: 1", OPT_NOTHING},
+    {'n', "count", "N", "requests per run, of all callers; default: 200000", OPT_NOTHING},
     {'t', "seconds", "N", "end a run after N seconds; default: 2, or never with -n", OPT_NOTHING},
     {BENCH_RUNS, "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
     BENCH_TIME_LIMIT_OPTION,
     {BENCH_PIN, "pin", "none|CPU,CPU",
-        "pin the two processes to these CPUs; default: the first two", OPT_NOTHING},
+        "pin the processes to these CPUs; default: one CPU each, if there are enough", OPT_NOTHING},
     {0},
 };
 
 static const char *const examples[] = {
     "$0 bench request",
+    "$0 bench request --callers 64",
     "$0 bench request --size 1k --json",
     NULL,
 };
 
-/** Echoes the requests, until one has no value. */
+/** Echoes the requests, until each caller has sent one without a value. */
 static int
 serve(struct bench_worker *worker, struct bus_consumer *consumer, struct bus_responder *responder)
 {
-    for (int64_t round = 0; !worker_should_stop(worker);) {
+    const struct bench *bench = worker->context;
+    for (int64_t round = 0, callers = bench->callers; callers > 0 && !worker_should_stop(worker);) {
         struct bus_record request;
         int rc = bus_poll(consumer, &request, 1, WAIT_MS);
         if (rc > 0 && ++round == PIN_ROUND)
@@ -57,8 +63,9 @@ serve(struct bench_worker *worker, struct bus_consumer *consumer, struct bus_res
                 &(struct bus_message){.value = request.value, .value_size = request.value_size});
         else if (rc == 0)
             continue;
-        if (rc < 0 || !request.value)
+        if (rc < 0)
             return rc;
+        callers -= !request.value;
     }
     return 0;
 }
@@ -85,6 +92,13 @@ run_server(
     return rc;
 }
 
+/** Returns each caller's part of `count` requests, which is at least one. */
+static int64_t
+count_per_caller(const struct bench *bench, int64_t count)
+{
+    return max_i64(count / bench->callers, 1);
+}
+
 /** Sends the requests of the warm-up, and then those that count. */
 static int
 send_requests(struct bench_worker *worker, struct bus_requester *requester, const char *value)
@@ -97,7 +111,9 @@ send_requests(struct bench_worker *worker, struct bus_requester *requester, cons
     int64_t round = 0, before = clock_mono_ns();
 
     for (int is_warm = 0; is_warm <= 1; is_warm++) {
-        int64_t end = round + (is_warm || bench->count < WARM_ROUNDS ? bench->count : WARM_ROUNDS);
+        int64_t count = is_warm ? bench->count : min_i64(bench->count, WARM_ROUNDS);
+        int64_t end = round + count_per_caller(bench, count);
+        worker->report->start_ns = before;
         for (int64_t end_ns = bench_end_ns(bench, before); round < end && before < end_ns;) {
             if (++round == PIN_ROUND)
                 worker_pin(worker);
@@ -112,7 +128,9 @@ send_requests(struct bench_worker *worker, struct bus_requester *requester, cons
         }
     }
 
-    /* A request without a value ends the server. */
+    worker->report->end_ns = before;
+
+    /* A request without a value is the last of this caller. */
     return bus_request(requester, &last, &reply, TIMEOUT_MS);
 }
 
@@ -148,7 +166,7 @@ run_worker(struct bench_worker *worker)
     if (rc < 0)
         worker_fail(worker, "connect");
     else
-        rc = (worker->index == 0 ? run_client : run_server)(worker, &client, config);
+        rc = (worker->index == 0 ? run_server : run_client)(worker, &client, config);
 
     bench_client_close(&client);
     bus_config_free(&config);
@@ -159,16 +177,32 @@ run_worker(struct bench_worker *worker)
 static int
 count_modes(const struct bench *bench)
 {
-    return bench_may_spin(bench, 2) ? WAIT_MODES : SPINNING;
+    return bench_may_spin(bench, (int)bench->callers + 1) ? WAIT_MODES : SPINNING;
+}
+
+/** Returns the requests per second of all callers together. */
+static double
+measure_rate(const struct workers *workers)
+{
+    int64_t start_ns = INT64_MAX, end_ns = 0;
+    size_t requests = 0;
+    for (int i = 1; i < workers->count; i++) {
+        const struct worker_report *report = &workers->shared->reports[i];
+        start_ns = min_i64(start_ns, report->start_ns);
+        end_ns = max_i64(end_ns, report->end_ns);
+        requests += report->samples;
+    }
+    return (double)requests * 1e9 / (double)max_i64(end_ns - start_ns, 1);
 }
 
 static int
 run_once(struct bench *bench, int64_t run)
 {
     struct request_bench *self = (struct request_bench *)bench;
-    const struct workers_options workers_options = {.count = 2,
-        .cpus = bench_cpus(bench, 2),
-        .samples_max = (size_t)bench->count,
+    int processes = (int)bench->callers + 1;
+    const struct workers_options workers_options = {.count = processes,
+        .cpus = bench_cpus(bench, processes),
+        .samples_max = (size_t)count_per_caller(bench, bench->count),
         .run_worker = run_worker,
         .context = self};
 
@@ -178,8 +212,10 @@ run_once(struct bench *bench, int64_t run)
         uint32_t *sorted;
         self->mode = (enum wait_mode)mode;
         code = bench_run(bench, &workers, &workers_options);
+        if (code == CTL_OK && mode == SLEEPING)
+            self->requests_per_s[run] = measure_rate(&workers);
         if (code == CTL_OK) {
-            size_t count = workers_sort_samples(&workers, 0, &sorted);
+            size_t count = workers_sort_samples(&workers, 1, &sorted);
             self->p50[mode][run] = bench_percentile(sorted, count, 0.5);
             self->p99[mode][run] = bench_percentile(sorted, count, 0.99);
         }
@@ -223,6 +259,8 @@ print_results(struct request_bench *self)
     out_object(out, NULL);
     out_text(out, "bench", "request");
     out_integer(out, "size", self->bench.size);
+    out_integer(out, "callers", self->bench.callers);
+    out_integer(out, "requests_per_s", (int64_t)bench_median(self->requests_per_s, runs));
     for (int mode = 0; mode < count_modes(&self->bench); mode++) {
         out_integer(out, keys[mode][0], (int64_t)bench_median(self->p50[mode], runs));
         out_integer(out, keys[mode][1], (int64_t)bench_median(self->p99[mode], runs));
@@ -233,7 +271,8 @@ print_results(struct request_bench *self)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct request_bench self = {.bench = {.ctl = ctl, .size = 32, .seconds = 2, .runs = 5}};
+    struct request_bench self = {
+        .bench = {.ctl = ctl, .size = 32, .callers = 1, .seconds = 2, .runs = 5}};
     struct bench *bench = &self.bench;
     int code = bench_parse(bench, opts);
     if (bench->count == 0 || bench->count == BENCH_ANY_COUNT)
@@ -256,8 +295,7 @@ const struct command command_bench_request = {
     .group = "bench",
     .name = "request",
     .arguments = "",
-    .text =
-        "Measure a request and its reply between two processes, both sleeping and both spinning.",
+    .text = "Measure the requests of one or more callers to a server in another process.",
     .options = options,
     .examples = examples,
     .run = run,
