@@ -50,8 +50,9 @@ class Requester:
         self._native = interruptible(_native.Requester, connection, service)
 
         self._results: dict[int, Message | Error] = {}  # polled, and not yet taken
-        self._poller = threading.Lock()  # held by the one waiting thread that polls for all
-        self._changed = threading.Condition()  # notified after a poll; protects the fields below
+        self._lock = threading.RLock()  # protects the fields below
+        self._poller: object = None  # identifies the one call of _poll_until() that polls for all
+        self._waiters: dict[threading.Condition, Callable[[], object]] = {}  # and their `is_done`
         self._futures: dict[int, Future[Message]] = {}
         self._is_completing = False
         self._worker = Worker(lingers=True)  # completes the futures
@@ -195,10 +196,10 @@ class Requester:
         )
 
     def _complete_later(self, number: int, future: Future[Message]) -> None:
-        with self._changed:
+        with self._lock:
             self._futures[number] = future
             was_completing, self._is_completing = self._is_completing, True
-            self._changed.notify_all()
+            self._wake_finished()
 
         if not was_completing:
             self._worker.submit(self._complete_futures)
@@ -209,29 +210,48 @@ class Requester:
         return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout), True)
 
     def _poll_until(self, is_done: Callable[[], object]) -> None:
-        # One thread polls for all, and stores each result in `_results`. The others sleep until its
-        # poll returns. One of them then takes over, unless its own result has arrived.
-        while True:
-            forward_logs(self._connection)
-            with self._changed:
-                if is_done():
-                    return
-                if self._poller.locked():
-                    self._changed.wait(WAIT_SLICE_MS / 1000)
-                    continue
+        # One thread polls for all, and stores each result in `_results`. Each of the others sleeps
+        # until its own result has arrived, or until it must take over the polling.
+        caller = object()
+        try:
+            while True:
+                forward_logs(self._connection)
+                with self._lock:
+                    if self._poller is caller:
+                        self._wake_finished()
+                    if is_done():
+                        return
+                    if self._poller not in (None, caller):
+                        self._sleep(is_done)
+                        continue
+                    self._poller = caller
 
-            try:
-                with self._poller:
-                    # Another thread may have polled the result since the check above.
-                    if not is_done():
-                        self._native.poll(self._results, WAIT_SLICE_MS)
-            finally:
-                with self._changed:
-                    self._changed.notify_all()
+                self._native.poll(self._results, WAIT_SLICE_MS)
+        finally:
+            with self._lock:
+                if self._poller is caller:
+                    self._poller = None
+                if self._poller is None and self._waiters:
+                    next(iter(self._waiters)).notify()
+
+    def _sleep(self, is_done: Callable[[], object]) -> None:
+        """Waits for a notification, at most for one slice. Requires `_lock`."""
+        waiter = threading.Condition(self._lock)
+        try:
+            self._waiters[waiter] = is_done
+            waiter.wait(WAIT_SLICE_MS / 1000)
+        finally:
+            self._waiters.pop(waiter, None)
+
+    def _wake_finished(self) -> None:
+        """Wakes the sleeping threads whose results have arrived. Requires `_lock`."""
+        for waiter, is_done in list(self._waiters.items()):
+            if is_done():
+                waiter.notify()
 
     def _complete(self, number: int, result: Message | Error) -> None:
         """Completes a future, unless another thread has."""
-        with self._changed:
+        with self._lock:
             future = self._futures.pop(number, None)
             self._results.pop(number, None)
 
@@ -247,7 +267,7 @@ class Requester:
             return [each for each in self._results.copy().items() if each[0] in self._futures]
 
         while True:
-            with self._changed:
+            with self._lock:
                 self._is_completing = bool(self._futures)
                 if not self._is_completing:
                     return

@@ -2,6 +2,8 @@
 """Tests request/reply: servers, futures, threads, asyncio and closing."""
 
 import asyncio
+import functools
+from unittest import mock
 
 from support import TIMEOUT, BusTest, in_thread, shmbus
 
@@ -62,6 +64,21 @@ class RequestTest(BusTest):
         threads = [in_thread(call, each) for each in values[1:]]
         first = asyncio.run(call_async(values[0]))
         self.assertEqual([first] + [thread.result(TIMEOUT) for thread in threads], values)
+
+    def test_a_reply_wakes_only_its_own_thread(self):
+        responder, consumer, requester = self.responder(), self.reader(), self.requester()
+        count, call = 16, functools.partial(requester.request, timeout=None)
+        sleeps = mock.patch.object(requester, "_sleep", wraps=requester._sleep)
+
+        # With so long a slice, only a notification ends a sleep.
+        with mock.patch("shmbus._reqrep.WAIT_SLICE_MS", int(TIMEOUT * 2000)), sleeps as sleep:
+            calls = [in_thread(call, str(n)) for n in range(count)]
+            for request in self.read(consumer, count):
+                responder.reply(request, request.value())
+                reply = calls[int(request.value())].result(TIMEOUT)
+                self.assertEqual(reply.value(), request.value())
+
+        self.assertLess(sleep.call_count, 3 * count)
 
     def test_replies_in_any_order(self):
         responder, consumer, requester = self.responder(), self.reader(), self.requester()
