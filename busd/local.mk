@@ -561,6 +561,7 @@ libbusd_a_SOURCES += \
 	busd/share/leader_memory.c \
 	busd/share/leader_problems.c \
 	busd/share/leader_requests.c \
+	busd/share/leader_service.c \
 	busd/share/leader_state.h \
 	busd/share/leader_store.c \
 	busd/share/partition.c \

@@ -264,6 +264,7 @@ share_layers_decode(struct share_partition *p, struct share_time now,
     /* During a reboot, the local workers have ended, and the others have given up their jobs. The
      * boots can be compared only if this broker wrote the layer, which the clock's id shows. */
     bool has_rebooted = layer.clock_id == now.age.clock_id && layer.boot != now.boot;
+    p->had_workers = layer.workers > 0;
     p->workers = has_rebooted ? 0 : layer.workers;
     p->worker_sum = has_rebooted ? 0 : (uint32_t)layer.worker_sum;
 

@@ -5,6 +5,7 @@
  *     leader.c           the table, the task of each share-partition, and its handles
  *     leader_requests.c  acquiring and acknowledging
  *     leader_store.c     the calls to the coordinator
+ *     leader_service.c   deferring the Stores of a service in memory
  *     leader_memory.c    the charge for the state
  *     leader_problems.c  what health reports
  *
@@ -22,7 +23,8 @@
  * sent_serial + 1. The numbers continue across loads.
  *
  * Invariants:
- * - An acknowledgement is confirmed only after a Store that includes it.
+ * - An acknowledgement is confirmed only after a Store that includes it, unless the receipt in a
+ *   reply stands for it.
  * - A Store counts only once the records that it shows as acknowledged or dead are durable.
  * - In each load, a session waits for one Store before it acquires records.
  * - A record is stored as dead before its dead letter is written.
@@ -58,7 +60,6 @@
 #include <string.h>
 
 enum {
-    STORE_DELAY_MS = 100, /* of changes for which no request waits */
     JITTER_PERCENT = 25,
     AGE_CLOCK_POLL_MS = 1000,
     LOSS_REPORT_MS = 3600000,
@@ -138,10 +139,12 @@ share_leader_trim(struct share_leader *l, const struct log_bounds *bounds)
 {
     l->log_start_offset = bounds->start_offset;
 
-    /* The jobs that an operator has deleted, or whose loss was acknowledged, do not count. */
+    /* The jobs that an operator has deleted, or whose loss was acknowledged, do not count. Nor do
+     * the requests that the servers have probably answered before this load. */
     const struct loss_key key = {LOSS_MARK_ACKNOWLEDGED, &l->key.topic_id, l->key.partition, ""};
     int64_t known_offset = max_i64(loss_marks_get(l->table->deps->cache, key),
         share_deleted_offset(l->table->deps, &l->key, bounds->start_offset));
+    known_offset = max_i64(known_offset, l->outdated_end);
     int64_t expired = l->state.expired;
     share_partition_trim(&l->state, min_i64(known_offset, bounds->start_offset));
     l->state.expired = expired;
@@ -251,6 +254,7 @@ run_state(struct share_leader *l)
         l->store_ms = min_i64(l->store_ms, now_ms(l) + STORE_DELAY_MS);
     p->dropped = p->expired = 0;
     p->has_changed = false;
+    due_ms = min_i64(due_ms, share_leader_run_deferred(l));
 
     if (l->grace_end_ms != 0)
         due_ms = min_i64(due_ms, l->grace_end_ms);
@@ -271,6 +275,13 @@ free_leader(struct share_leader *l)
     free(l);
 }
 
+/** Returns true if the state has changes that no Store has been sent for. */
+static bool
+has_unsent_changes(const struct share_leader *l)
+{
+    return l->state.has_changed || l->store_ms != INT64_MAX || l->deferred.records > 0;
+}
+
 /** Returns true if the share-partition has something to finish, even without sessions. */
 static bool
 has_work(const struct share_leader *l)
@@ -278,7 +289,7 @@ has_work(const struct share_leader *l)
     if (l->phase != LOADED)
         return l->is_for_letters;
 
-    bool is_unstored = l->state.has_changed || l->call.calls || l->store_ms != INT64_MAX;
+    bool is_unstored = has_unsent_changes(l) || l->call.calls;
     bool awaits_workers = l->grace_end_ms != 0 || l->state.counts[SHARE_ACQUIRED] > 0;
     return is_unstored || awaits_workers || dead_letters_are_selected(&l->dead_letters);
 }
@@ -388,7 +399,7 @@ prepare_to_leave(struct share_leader *l)
     /* Only the changes so far need this wait. From now on, each request waits for the Store of its
      * own acknowledgements; see share_must_confirm(). */
     if (!l->is_leaving)
-        l->final_serial = l->sent_serial + (l->state.has_changed || l->store_ms != INT64_MAX);
+        l->final_serial = l->sent_serial + has_unsent_changes(l);
     l->is_leaving = true;
 
     /* A write that is known to fail must not delay the stop or the handover. */
@@ -463,13 +474,21 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
 
     /* The coordinator still has this load's token, so the group was not reset. Postpone the Store
      * that would check the token until after the next poll is due. */
-    if (response.is_loaded && request->token == l->token)
+    bool is_current = response.is_loaded && request->token == l->token;
+    if (is_current)
         l->check_ms = now_ms(l) + request->interval_ms + CHECK_DELAY_MS;
+
+    int64_t offset = request->offset;
+    if (is_current && l->deferred.has_begun) {
+        share_leader_describe_progress(l, &response);
+        offset = response.first_unfinished;
+    }
+    if (offset != request->offset)
+        response.timestamp = -1;
 
     response.acquired = l ? l->state.counts[SHARE_ACQUIRED] : 0;
     if (rc == 0)
-        share_describe_log(
-            leaders->deps, &key, max_i64(request->offset, log.start_offset), &response);
+        share_describe_log(leaders->deps, &key, max_i64(offset, log.start_offset), &response);
     peer_call_respond(leaders->calls, caller, rc, &response);
 }
 

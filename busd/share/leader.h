@@ -41,6 +41,7 @@ struct share_handle {
     struct share_holder worker;
     uint32_t member_crc;
     bool may_claim;    /* see struct share_origin */
+    bool is_server;    /* likewise */
     bool has_returned; /* it is a worker of the previous load, and has no further claims */
 };
 
@@ -60,6 +61,13 @@ bool share_leaders_prepare_handover(
 /** Serves SHARE_CALL_DESCRIBE. Loads the share-partition if it has dead letters to write. */
 void share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
     const struct share_describe_call *request);
+
+/**
+ * Returns true if the leader that wrote a stored state may have finished many more records, as that
+ * of a service does. If the log has deleted records since, they then do not count as lost.
+ */
+bool share_may_be_outdated(const struct share_deps *deps, const struct share_key *key,
+    const struct share_partition *stored);
 
 /** Ends the reports of SHARE_PROBLEM_EXPIRED and SHARE_PROBLEM_DROPPED. */
 void share_leaders_acknowledge_losses(struct share_leaders *leaders);
@@ -105,6 +113,7 @@ struct share_origin {
     const char *user;       /* charged for the stored state; see quota/fair_quota.h */
     bool may_claim;         /* the next load is to wait for this worker's claims */
     const char *member_id;
+    bool is_server; /* the worker skips the requests that have been answered */
 };
 
 /**

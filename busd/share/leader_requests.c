@@ -34,6 +34,7 @@ share_prepare(
         return l->phase == LOADING ? PEER_CALL_PENDING : share_leader_start_load(l, origin);
 
     handle->may_claim = origin->may_claim;
+    handle->is_server = origin->is_server;
     l->is_leaving &= l->table->is_stopping; /* any handover has ended */
 
     /* The group may have been reset or deleted since the load, which only a fenced Store reveals. A
@@ -265,6 +266,7 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
 
     const struct share_config config = share_leader_config(l);
     const struct share_acks acks = {items, count, handle->holder, l->log_start_offset};
+    bool had_changed = l->state.has_changed;
     int rc = share_partition_acknowledge(&l->state, &config, now_ms(l), &acks);
     if (rc < 0)
         return rc;
@@ -272,6 +274,12 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
     share_holder_add_acks(&handle->worker, &acks, is_slowed(handle), now_ms(l));
     if (!is_at_lock_limit(l, &config))
         l->progress_ms = now_ms(l);
+    task_wake(&l->task);
+
+    if (share_leader_defer_acks(handle, &acks)) {
+        l->state.has_changed = had_changed;
+        return 0;
+    }
 
     /* A renewal changes only a lock, and locks are not stored. Any other acknowledgement is
      * confirmed by the next Store. */
@@ -284,7 +292,6 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
                 share_leader_keep_reason(l, &items[i]);
         }
 
-    task_wake(&l->task);
     return 0;
 }
 

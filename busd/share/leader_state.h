@@ -13,9 +13,21 @@
 #include "share/dead_letter.h"
 #include "share/leader.h"
 
-enum { CHECK_DELAY_MS = 5000 }; /* of the Store that checks an unconfirmed token */
+enum {
+    STORE_DELAY_MS = 100,  /* of changes for which no request waits */
+    CHECK_DELAY_MS = 5000, /* of the Store that checks an unconfirmed token */
+};
 
 enum phase { UNLOADED, LOADING, LOADED };
+
+/** The acceptances of a service's servers that no Store has yet; see leader_service.c. */
+struct deferred_store {
+    int64_t records;
+    int64_t since_ms;    /* of the first one */
+    int64_t check_ms;    /* when to decide again whether they must be stored */
+    int64_t reply_bytes; /* the growth of the reply topic at the last Store */
+    bool has_begun;      /* there have been some in this load */
+};
 
 struct share_leader {
     struct share_leaders *table;
@@ -37,6 +49,7 @@ struct share_leader {
     struct share_partition state; /* empty unless it is LOADED */
     struct quota_charge memory;   /* of the state */
     int64_t log_start_offset;
+    int64_t outdated_end;  /* an earlier load may have finished the records below this offset */
     int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
     bool awaits_age_clock; /* it could still leap when last read */
     int64_t report_expiry_until_ms, report_drop_until_ms;
@@ -56,6 +69,7 @@ struct share_leader {
     int64_t final_serial; /* then: of the last Store with changes for which no request waits */
     int64_t base_serial;  /* stored_serial, or 0 if this load has stored nothing */
     int64_t store_ms;     /* when the next Store is due; INT64_MAX if there is no need */
+    struct deferred_store deferred;
     int64_t retry_ms, backoff_ms;
     int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
 
@@ -124,6 +138,22 @@ int share_leader_start_load(struct share_leader *l, const struct share_origin *o
 
 /** Advances the Load or the Store. Returns when to do so again, or INT64_MAX. */
 int64_t share_leader_run_call(struct share_leader *l);
+
+/* ---- leader_service.c ------------------------------------------------------------------------ */
+
+/** Returns true, and counts them, if applied acknowledgements are final without a Store. */
+bool share_leader_defer_acks(const struct share_handle *handle, const struct share_acks *acks);
+
+/** Makes the Store due once it can no longer be deferred. Returns when to continue, or INT64_MAX.
+ */
+int64_t share_leader_run_deferred(struct share_leader *l);
+
+/** Records that a Store is starting, which includes the deferred acknowledgements. */
+void share_leader_end_deferral(struct share_leader *l);
+
+/** Adds the counts that the coordinator cannot get from the stored state. */
+void share_leader_describe_progress(
+    const struct share_leader *l, struct share_describe_result *response);
 
 /* ---- leader_memory.c ------------------------------------------------------------------------- */
 

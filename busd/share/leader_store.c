@@ -66,6 +66,7 @@ share_leader_unload(struct share_leader *l)
     l->phase = UNLOADED;
     l->is_leaving = l->is_for_letters = false;
     l->store_ms = l->calling_since_ms = INT64_MAX;
+    l->deferred = (struct deferred_store){0};
 
     wait_list_wake(&l->record_waiters);
     wait_list_wake(&l->store_waiters);
@@ -187,6 +188,9 @@ complete_load(struct share_leader *l)
     if (has_missed_jobs)
         share_leader_report_expiry(l, missed);
 
+    bool is_outdated = share_may_be_outdated(l->table->deps, &l->key, &l->state);
+    l->outdated_end = is_outdated ? bounds.end_offset : 0;
+
     /* restore() may have forgotten the dead records. Without a Store, the coordinator would still
      * see them, and request one load after another. */
     l->state.has_changed |= l->is_for_letters;
@@ -279,6 +283,7 @@ call_store(struct share_leader *l, int32_t node)
                 .kept_layers = l->state.layer_count - 1,
                 .layer = {layer.data, (int32_t)layer.length}}};
         l->store_ms = INT64_MAX;
+        share_leader_end_deferral(l);
         start_flush(l);
         rc = peer_call_start(l->table->calls, &l->call, node, &request, &l->task);
     }

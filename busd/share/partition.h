@@ -80,6 +80,7 @@ struct share_partition {
     /* See layers.h. */
     int32_t layer_count;
     int32_t workers;     /* that may claim records after a load; the caller maintains it */
+    bool had_workers;    /* when the decoded state was stored, even if a reboot has ended them */
     uint32_t worker_sum; /* of their member_crc, which identifies them as a set */
     int64_t origin_ms;   /* when the first layer was encoded */
     int64_t restored_age_offset_ms; /* the age clock minus ours, if it may still leap; or 0 */

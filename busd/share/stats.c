@@ -9,6 +9,7 @@
 #include "coordinator/state_log/object.h"
 #include "metadata/group_settings.h"
 #include "runtime/clock_source.h"
+#include "share/leader.h"
 #include "share/partition.h"
 
 enum { INTERVAL_MS_MIN = 2000 };
@@ -29,6 +30,27 @@ share_find_dead_letter_topic(const struct metadata_image *image, const char *gro
 {
     struct settings settings = image_group_layer(image, group);
     return image_find_topic(image, settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME));
+}
+
+/* Counts with the stored state `p`, unless the leader has reported that it is further. */
+static void
+count_unfinished(const struct share_partition *p, const struct share_describe_result *leader,
+    struct share_stats *stats)
+{
+    int64_t next = p->next, unfinished = share_partition_unfinished(p);
+    stats->start_offset = share_partition_start(p);
+    stats->delayed = p->counts[SHARE_DELAYED];
+    if (leader->has_progress) {
+        next = leader->next_offset;
+        unfinished = leader->unfinished;
+        stats->start_offset = leader->first_unfinished;
+        stats->delayed = leader->delayed;
+    }
+
+    stats->lag = unfinished + max_i64(leader->end_offset - next, 0);
+    stats->acquired = leader->acquired;
+    stats->waiting = max_i64(stats->lag - stats->acquired - stats->delayed - stats->dead, 0);
+    stats->oldest_timestamp = stats->lag > 0 ? leader->timestamp : -1;
 }
 
 int
@@ -52,16 +74,15 @@ share_stats_count(const struct share_monitor *m, const struct share_describe_res
         p.expired = 0;
         share_partition_trim(&p, leader->start_offset);
 
-        stats->lag = share_partition_unfinished(&p) + max_i64(leader->end_offset - p.next, 0);
-        stats->acquired = leader->acquired;
-        stats->delayed = p.counts[SHARE_DELAYED];
-        stats->waiting = max_i64(stats->lag - stats->acquired - stats->delayed - stats->dead, 0);
+        count_unfinished(&p, leader, stats);
         /* A loaded leader may have finished them since its last Store, and reports the others. */
-        stats->expired = leader->is_loaded ? 0 : p.expired;
-        stats->oldest_timestamp = stats->lag > 0 ? leader->timestamp : -1;
+        bool may_be_finished =
+            leader->is_loaded || share_may_be_outdated(m->all->deps, &m->key, &p);
+        stats->expired = may_be_finished ? 0 : p.expired;
+    } else {
+        stats->start_offset = share_partition_start(&p);
     }
 
-    stats->start_offset = share_partition_start(&p);
     share_partition_fini(&p);
     return 0;
 }

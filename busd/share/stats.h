@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The unfinished records of a share-partition, as its coordinator counts them: from the stored
- * state, and from what the leader reports about its log and its locks.
+ * state, and from what the leader reports about its log and its locks. The stored state of a
+ * service may be a minute old, so its leader reports its progress too.
  *
  * The metrics, the console and the health checks cannot wait for a leader, and a leader knows
  * nothing of a group without workers. So each entry has a monitor, which counts every two seconds,

@@ -21,6 +21,7 @@ struct worker_context {
     const pthread_mutex_t *lock;    /* constant; the worker's, for MUST_HOLD() */
     struct reader_context *readers; /* constant; borrowed */
     const char *member_id;          /* constant; borrowed */
+    bool is_server;                 /* constant; all of its topics are services */
     _Atomic uint32_t *poll_word;    /* constant; bumped when a poll may make progress */
 
     struct worker_partition **partitions; /* owned; only grows */

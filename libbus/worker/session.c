@@ -235,7 +235,8 @@ start_request(struct session *session, enum session_request kind, int max_record
         .start_at = settings->auto_offset_reset == SETTING_RESET_EARLIEST ? SHARE_START_EARLIEST
                                                                           : SHARE_START_LATEST,
         .in_place = !attachment_layout_differs(session->context->readers->bus),
-        .may_claim = true};
+        .may_claim = true,
+        .is_server = session->context->is_server};
 
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);

@@ -715,6 +715,7 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     int rc = share_member_new(readers->bus, readers->settings, topics, count, &created->member);
     if (rc == 0) {
         created->context.member_id = share_member_id(created->member);
+        created->context.is_server = share_member_is_server(created->member);
         rc = start_threads(created);
     }
 

@@ -164,7 +164,7 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
     bool is_earliest =
         r->session->listener_kind == API_LISTENER_UNIX && request->start_at == SHARE_START_EARLIEST;
     const struct share_origin origin = {is_earliest ? SHARE_START_EARLIEST : SHARE_START_LATEST,
-        r->session->account, may_claim(r), request->member_id};
+        r->session->account, may_claim(r), request->member_id, may_claim(r) && request->is_server};
     const struct topic_image *topic;
     struct cached_log *log;
 

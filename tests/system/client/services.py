@@ -2,6 +2,7 @@
 """A service outlives any one host of three, and no failure makes an answered request run again."""
 
 import re
+import shutil
 import signal
 
 import cluster
@@ -108,10 +109,134 @@ def power_loss():
     assert server.stop() == 0 and runs.read_text().split() == before + after
 
 
+def count_stores(broker):
+    return sum(each["end_offset"] for each in broker.partitions("__consumer_offsets"))
+
+
+def wait_backlog(broker, service, jobs):
+    def counts():
+        rows = broker.json("queue", "list", check=False)
+        return [(row["waiting"], row["running"]) for row in rows if row["queue"] == service]
+
+    harness.until(lambda: counts() == [(jobs, 0)], f"{jobs} waiting requests", detail=counts)
+
+
+def serve_and_record(broker, service, padding=0):
+    """Returns a server, and the file to which it appends each request that it runs."""
+    runs = broker.directory / f"{service}.runs"
+    script = f"head -n 1 | xargs echo | tee -a {runs}; head -c {padding} /dev/zero | tr -c x ' '"
+    return serve(broker, service, "--", "sh", "-c", script), runs
+
+
+def call_without_stores(broker, service, values):
+    """Each count is right, although the leader stores nothing."""
+    assert ask(broker, service, values[:1]) == values[:1]
+    wait_backlog(broker, service, 0)
+
+    before = count_stores(broker)
+    for value in values[1:]:
+        assert ask(broker, service, [value]) == [value]
+        wait_backlog(broker, service, 0)
+    assert count_stores(broker) - before < len(values) / 2
+
+
+def no_stores(bus):
+    server, runs = serve_and_record(bus, "spare")
+    values = [f"v{n}" for n in range(10)]
+    call_without_stores(bus, "spare", values)
+
+    server.signal(signal.SIGSTOP)
+    bus.kill()
+    bus.start()
+    server.signal(signal.SIGCONT)
+    assert ask(bus, "spare", ["last"]) == ["last"]
+    wait_backlog(bus, "spare", 0)
+    assert server.stop() == 0 and runs.read_text().split() == values + ["last"], server.tail()
+
+    wait_backlog(bus, "spare", 0)
+    bus.busctl("produce", "spare", stdin="a\nb\n")
+    wait_backlog(bus, "spare", 2)
+
+
+def overwritten_receipts(bus):
+    """The replies fill their topic, so only a Store can show that the first requests have run."""
+    server, _ = serve_and_record(bus, "wordy", padding=600000)
+    assert ask(bus, "wordy", ["first"]) == ["first"]
+    before = count_stores(bus)
+    values = [f"v{n}" for n in range(8)]
+    assert ask(bus, "wordy", values) == values
+    harness.until(lambda: count_stores(bus) > before, "a Store", seconds=30)
+    assert server.stop() == 0
+
+
+def overwritten_requests(bus):
+    """The stored state lacks answered requests that the log has deleted, which is no loss."""
+    server, runs = serve_and_record(bus, "large")
+    bus.busctl("request", "-t", "60s", "-f", "%o", "large", stdin=("x" * 100000 + "\n") * 50)
+    assert bus.partitions("large")[0]["start_offset"] > 0
+    bus.busd.signal(signal.SIGSTOP)
+    server.kill()
+    bus.kill()
+    bus.start()
+
+    def has_counted():
+        return "large" in bus.busctl("queue", "list", check=False).stdout
+
+    harness.until(has_counted, "the coordinator")
+    server, runs = serve_and_record(bus, "large")
+    assert ask(bus, "large", ["last"]) == ["last"]
+    wait_backlog(bus, "large", 0)
+    assert server.stop() == 0 and len(runs.read_text().split()) == 51
+    assert "were deleted" not in bus.busd.err() + bus.busctl("health", check=False).stdout
+
+
+def empty_directory(bus):
+    server = serve(bus, "again")
+    assert ask(bus, "again", ["before"]) == ["before"]
+    bus.stop()
+    bus.remove_shared_memory()
+    shutil.rmtree(bus.data)
+    bus.start()
+
+    def is_served():
+        return bus.busctl("request", "again", "after", check=False).stdout == "after\n"
+
+    harness.until(is_served, "a reply", detail=server.tail)
+    assert all(bus.memory_partition_dir(name).exists() for name in ("again", "again.replies"))
+
+    bus.busctl("topic", "delete", "again", "again.replies")
+    server.wait_for_line("restart the server")
+    assert "topic create" not in server.err() and server.stop() == 0, server.tail()
+
+
+def no_stores_in_cluster():
+    create("spare")
+    brokers.wait_healthy()
+    leader = brokers.leader("spare")
+    host, client = brokers.others(leader)
+    server, runs = serve_and_record(host, "spare")
+    values = [f"v{n}" for n in range(10)]
+    call_without_stores(client, "spare", values)
+
+    leader.kill()
+    assert ask(client, "spare", ["last"]) == ["last"]
+    wait_backlog(client, "spare", 0)
+    leader.start()
+    assert server.stop() == 0 and runs.read_text().split() == values + ["last"], server.tail()
+
+
+with harness.Bus() as single:
+    single.start()
+    tap.run("a service stores nothing for a request, and a kill repeats none", no_stores, single)
+    tap.run("it stores its progress as the replies are overwritten", overwritten_receipts, single)
+    tap.run("answered requests are not reported as lost after a kill", overwritten_requests, single)
+    tap.run("a server creates its topics again if busd has lost them", empty_directory, single)
+
 with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
     a, b = brokers
     tap.run("a new service has one replica with two brokers, and then three", replication_factor)
     tap.run("the guide chooses one replica, and converts a running service", guide)
+    tap.run("a fail-over repeats no request that was not stored", no_stores_in_cluster)
     tap.run("a burst outlives the leader of the requests", burst, "q", "q", signal.SIGKILL)
     tap.run("and a frozen leader of the replies", burst, "r", "r.replies", signal.SIGSTOP)
     tap.run("after a power loss of all hosts, only new requests run", power_loss)
