@@ -4,6 +4,7 @@
 #include "directories.h"
 
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trusted_path.h"
 #include "config/config_file.h"
 #include "storage/segment/files.h"
@@ -11,6 +12,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <libgen.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -180,6 +182,57 @@ restrict_if_empty(const char *path, const struct stat *st, enum directories_mode
     return chmod(path, 0700) == 0 ? 0 : err_sys(errno, "cannot change the mode of %s", path);
 }
 
+static bool
+has_entry(const char *dir, const char *name)
+{
+    char path[PATH_MAX];
+    struct stat st;
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    return lstat(path, &st) == 0;
+}
+
+/**
+ * Returns the name of an entry that busd would take for its own, or NULL. A crash in the first
+ * start leaves "lock", "format.new" and perhaps the socket, so those do not count.
+ */
+static const char *
+find_reserved_name(const char *dir)
+{
+    static const char *const names[] = {"topics", "meta", "raft", "deleted", "trash", "stray",
+        "reserve", "probe", "clock", "clock.new", "cluster.key", "cluster.key.new",
+        "cluster.members", "cluster.members.new"};
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+        if (has_entry(dir, names[i]))
+            return names[i];
+    return NULL;
+}
+
+/**
+ * Checks that busd would not replace or delete the files of others in a directory. It creates
+ * "format" before anything else, so without that file, no other entry is its own.
+ */
+static int
+check_contents(const char *path)
+{
+    if (has_entry(path, "manifest.copy") && has_entry(path, "metadata.copy"))
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "%s contains a backup, from which busd cannot start: keep the backup in another "
+            "directory, and make an empty data directory of it with `" BUSCTL " restore`",
+            path);
+
+    /* Look for "format" last, because another busd may be making its first start here. To repair a
+     * corrupt one, the operator renames it; see storage/log/data_dir.c. */
+    const char *name = find_reserved_name(path);
+    if (!name || has_entry(path, "format") || has_entry(path, "format.corrupt"))
+        return 0;
+
+    return err_set(BUS_ERR_INVALID_ARGUMENT,
+        "%s has no file \"format\", so it is not a data directory, and busd would take over its "
+        "\"%s\": choose an empty directory with --data. If it is one that has lost only that file, "
+        "create an empty file \"format.corrupt\" in it, and start busd again",
+        path, name);
+}
+
 int
 directories_prepare_data(const char *path, enum directories_mode mode)
 {
@@ -198,8 +251,10 @@ directories_prepare_data(const char *path, enum directories_mode mode)
     if (rc == WOULD_SET_UP)
         return 0;
 
-    if (access(path, R_OK | W_OK | X_OK) == 0)
-        return err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
+    if (access(path, R_OK | W_OK | X_OK) == 0) {
+        rc = err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
+        return rc < 0 ? rc : check_contents(path);
+    }
 
     if (errno == EROFS)
         return err_hint(err_sys(errno, "cannot write to data directory %s", path),

@@ -13,7 +13,8 @@ enum directories_mode {
 
 /**
  * Creates the data directory with mode 0700, and its parents, and checks that it is writable
- * and that no other user controls it or its entries. Returns 0, or PERMISSION or SYSTEM with a hint
+ * and that no other user controls it or its entries. Rejects a backup, and a directory whose files
+ * busd would mistake for its own. Returns 0, or PERMISSION, INVALID_ARGUMENT or SYSTEM with a hint
  * in the message. Blocks on disk I/O.
  */
 int directories_prepare_data(const char *path, enum directories_mode mode);

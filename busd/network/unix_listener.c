@@ -26,6 +26,7 @@ enum { BACKLOG = 128 };
 struct unix_listener {
     struct server *server;
     const char *path;
+    struct stat bound; /* of the socket file that this listener has created */
     struct loop_fd *watch;
     int fd;
 };
@@ -278,6 +279,8 @@ unix_listener_open(struct server *server, const char *path, struct unix_listener
     l->path = path;
     l->fd = listen_at(path, (mode_t)settings_int(server->options.settings, BROKER_SOCKET_MODE));
     int rc = l->fd;
+    if (rc >= 0 && lstat(path, &l->bound) < 0)
+        rc = err_sys(errno, "cannot stat socket path %s", path);
     if (rc >= 0)
         rc = loop_fd_new(server->options.loop, l->fd, on_accept, l, &l->watch);
     if (rc < 0) {
@@ -296,6 +299,19 @@ unix_listener_quiesce(struct unix_listener *listener)
     loop_fd_free(&listener->watch);
 }
 
+/*
+ * Removes the socket file. If that was deleted while busd ran, the path may by now have another
+ * file, such as the socket of another busd, which must stay.
+ */
+static void
+remove_own_socket(const struct unix_listener *listener)
+{
+    struct stat st;
+    if (lstat(listener->path, &st) == 0 && st.st_dev == listener->bound.st_dev &&
+        st.st_ino == listener->bound.st_ino)
+        unlink(listener->path);
+}
+
 void
 unix_listener_close(struct unix_listener **listener)
 {
@@ -304,7 +320,7 @@ unix_listener_close(struct unix_listener **listener)
         return;
     loop_fd_free(&l->watch);
     if (l->fd >= 0) {
-        unlink(l->path);
+        remove_own_socket(l);
         close(l->fd);
     }
     free(l);

@@ -189,7 +189,15 @@ close_shm_dir(struct log_manager *manager)
 
 /* ---- subdirectories -------------------------------------------------------------------------- */
 
-/* Finishes deletions that a crash interrupted. */
+/* Returns true for "<topic>-<partition>". */
+static bool
+is_partition_name(const char *name)
+{
+    const char *dash = strrchr(name, '-');
+    return dash && dash[1] != '\0' && dash[1 + strspn(dash + 1, "0123456789")] == '\0';
+}
+
+/* Finishes deletions that a crash interrupted. An entry with another name is not busd's. */
 static int
 remove_dir_contents(const char *path)
 {
@@ -200,7 +208,7 @@ remove_dir_contents(const char *path)
     int rc = 0;
     struct dirent *entry;
     while (rc == 0 && (entry = readdir(stream))) {
-        if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0)
+        if (!is_partition_name(entry->d_name))
             continue;
         char *dir = files_path(path, entry->d_name);
         rc = dir ? files_remove_dir(dir) : err_no_memory();

@@ -12,6 +12,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -190,6 +191,11 @@ static int
 visit_trash_file(void *context, int trash, const char *name)
 {
     struct pass *pass = context;
+
+    /* busd names its files here by their inode numbers, and must not delete any other. */
+    if (name[strspn(name, "0123456789")] != '\0')
+        return 0;
+
     if (!release_file(pass->manager, trash, name)) {
         pass->files_remain = true;
         return 0;

@@ -331,6 +331,55 @@ def newer_format(bus):
     assert bus.busctl("consume", "-e", "t").stdout == "kept\n"
 
 
+def foreign_directory(bus):
+    """An entry with one of busd's names, in a directory without "format", is not busd's."""
+    for name in "trash/1", "deleted/photos-2", "topics/a", "meta/a", "raft/a", "probe", "clock":
+        path = bus.data / name
+        path.parent.mkdir(parents=True)
+        path.write_text("mine")
+        before = set(bus.data.rglob("*"))
+        for option in (), ("--check-config",):
+            done = bus.run(*bus.command(*option))
+            assert done.returncode != 0 and "is not a data directory" in done.stderr, done
+        assert set(bus.data.rglob("*")) == before and path.read_text() == "mine"
+        shutil.rmtree(bus.data)
+
+    # A crash in the first start leaves the first two.
+    bus.data.mkdir()
+    for name in "lock", "format.new", "notes":
+        (bus.data / name).touch()
+    bus.start()
+    bus.busctl("topic", "create", "t")
+    bus.busctl("produce", "t", stdin="kept\n")
+    assert bus.stop() == 0
+
+    # The hint repairs a data directory that has lost the file.
+    bus.remove_shared_memory()
+    (bus.data / "format").unlink()
+    expect_error(bus.run(*bus.command()), 1, 'create an empty file "format.corrupt"')
+    (bus.data / "format.corrupt").touch()
+
+    # Even in its own directories, busd deletes only names of the form that it gives.
+    (bus.data / "trash").mkdir(exist_ok=True)
+    foreign = [bus.data / name for name in ("trash/notes", "deleted/notes", "notes")]
+    own = [bus.data / name for name in ("trash/4711", "deleted/old-0")]
+    for path in foreign + own:
+        path.touch()
+    bus.start()
+    assert bus.busctl("consume", "-e", "t").stdout == "kept\n"
+    harness.until(lambda: not any(path.exists() for path in own), "busd to delete its files")
+    assert bus.stop() == 0
+    assert all(path.exists() for path in foreign)
+
+
+def replaced_socket(bus):
+    bus.start()
+    bus.socket.unlink()
+    bus.socket.write_text("mine")
+    assert bus.stop() == 0
+    assert bus.socket.read_text() == "mine"
+
+
 # ---- a service manager --------------------------------------------------------------------------
 
 
@@ -517,6 +566,8 @@ for name, function in (
     ("the socket is created with its final mode", initial_socket_mode),
     ("a regular file at the socket path is not replaced", regular_file_at_socket_path),
     ("a data directory in a newer format is rejected", newer_format),
+    ("busd leaves the files of others in its directory alone", foreign_directory),
+    ("a file that has replaced the socket stays", replaced_socket),
     ("the service manager is notified", service_manager),
     ("SIGINT shuts down without losing records", clean_shutdown),
     ("log lines have a timestamp and a level, or a priority", log_priorities),

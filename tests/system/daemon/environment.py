@@ -7,6 +7,7 @@ import errno
 import os
 import platform
 import resource
+import shutil
 import struct
 import subprocess
 import sys
@@ -192,8 +193,10 @@ def mounts(bus):
 def large_pages(bus):
     """LMDB keeps the page size of the machine that created a file: that of its memory, up to 32
     KiB. These are the two meta pages of an empty file."""
-    bus.data.mkdir(0o700)
+    bus.start()
+    assert bus.stop() == 0
     for name, page_bytes in (("meta", 32768), ("raft", 16384)):
+        shutil.rmtree(bus.data / name)
         (bus.data / name).mkdir(0o700)
         with open(bus.data / name / "data.mdb", "wb") as file:
             for number in range(2):
