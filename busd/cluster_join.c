@@ -163,8 +163,8 @@ join(struct local_member *m, const char *token_path)
             m->data_dir);
     if (m->controller->image.topic_count > 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "cannot join: %s already has topics, such as %s; use an empty data directory, or "
-            "start busd without the token in %s and delete them",
+            "cannot join: %s already has topics, such as %s. To keep them, as after a restore, "
+            "start busd without the token in %s; to join, use an empty data directory",
             m->data_dir, image_topic_at(&m->controller->image, 0)->name, token_path);
 
     rc = join_cluster(&token, &self, controller_omitted_roles(m->controller),
@@ -229,7 +229,7 @@ check_single_broker(const struct config *config, bool is_joining)
     if (is_joining && settings_text(settings, BROKER_CLUSTER_LISTENER)[0] == '\0')
         return err_set(BUS_ERR_INVALID_CONFIG,
             "joining with the token in %s needs the address at which the other brokers reach this "
-            "one: set cluster.listener=HOST:PORT",
+            "one: set cluster.listener=HOST:PORT, or remove the token to stay a single broker",
             config->token);
     return 0;
 }

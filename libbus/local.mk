@@ -33,6 +33,8 @@ libbase_la_SOURCES = \
 	libbus/base/clock.h \
 	libbus/base/counter.h \
 	libbus/base/cpu.h \
+	libbus/base/disk.c \
+	libbus/base/disk.h \
 	libbus/base/err.c \
 	libbus/base/err.h \
 	libbus/base/err_class.h \

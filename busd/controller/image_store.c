@@ -190,7 +190,9 @@ image_store_export(const struct metadata_image *image, struct buf *out)
 {
     *out = (struct buf){0};
     int rc = snapshot_encode(image, out);
-    return rc < 0 ? rc : append_progress(1, image->nodes[0].raft_id, out);
+
+    /* The index 0 marks a first start, at which the controller expects no metadata log. */
+    return rc < 0 ? rc : append_progress(0, image->nodes[0].raft_id, out);
 }
 
 static int

@@ -53,8 +53,8 @@ bootstrap(struct controller *controller, struct metadata_log *log)
     struct raft_member self = {controller->store.raft_id, controller_node_id(controller), true};
     int rc = image_find_node(&controller->image, self.node) ? 0 : add_local_node(controller);
 
-    /* On the first start, save the image before the log is created. If busd stops in between, the
-     * next start finds the log missing, and creates it from that image. */
+    /* On the first start, also of a restored bus, save the image before the log is created. If busd
+     * stops in between, the next start finds the log missing, and creates it from that image. */
     if (rc == 0 && controller->applied_index == 0) {
         controller->applied_index = 1;
         controller->store.is_all_changed = true;

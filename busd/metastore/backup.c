@@ -5,6 +5,7 @@
  *     cluster <22 characters>
  *     instance <hex>
  *     node <number>
+ *     origin restore                         only if `busctl restore` has written the file
  *     row <key in hex> <value in hex>        one line per entry
  *     end <CRC-32C of all lines above, 8 hex digits>
  */
@@ -249,6 +250,8 @@ parse_line(struct metastore *metastore, MDB_txn *txn, char *line)
         return parse_entry(metastore, txn, value);
     if (strcmp(line, "instance") == 0)
         return parse_instance(metastore, value);
+    if (strcmp(line, "origin") == 0)
+        return 0;
     if (strcmp(line, "node") == 0) {
         metastore->identity.node_id = (int32_t)strtol(value, NULL, 10);
         return 0;
@@ -273,7 +276,18 @@ restore(struct metastore *metastore, MDB_txn *txn, struct buf *content)
 {
     char *lines;
     int rc = check_frame(content, &lines);
-    return rc < 0 ? rc : parse_lines(metastore, txn, lines);
+    if (rc < 0)
+        return rc;
+
+    /* `busctl restore` writes no data.mdb, so its absence is then no reason for a warning. */
+    bool is_expected = strstr(lines, "\norigin restore\n") != NULL;
+    rc = parse_lines(metastore, txn, lines);
+    if (rc == 0 && is_expected)
+        trace(TRACE_INFO, "starting a new bus from a restored backup");
+    else if (rc == 0)
+        trace(TRACE_WARNING, "%s/data.mdb was missing: restored the metadata from %s/backup",
+            metastore->env.dir, metastore->env.dir);
+    return rc;
 }
 
 int
@@ -284,12 +298,8 @@ backup_restore(struct metastore *metastore, MDB_txn *txn)
     snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
     buf_init(&content);
     int rc = read_all(path, &content);
-    if (rc == 0) {
+    if (rc == 0)
         rc = err_prefix(restore(metastore, txn, &content), "%s", path);
-        if (rc == 0)
-            trace(TRACE_WARNING, "%s/data.mdb was missing: restored the metadata from %s",
-                metastore->env.dir, path);
-    }
     buf_fini(&content);
     return rc;
 }

@@ -7,7 +7,7 @@
  * metadata comes last, so it knows every leader epoch in the logs.
  *
  * Whatever cannot be read is omitted and reported. Only a failure to write the backup, or to get
- * the metadata, ends it.
+ * the metadata, ends it. The backup then removes its files; see backup_file.h.
  *
  * The copy of a partition first queries the bounds of the log, and then fetches until it reaches
  * the end. What follows an error depends on its kind:
@@ -22,14 +22,15 @@
  */
 #include "admin/backup_file.h"
 #include "admin/backup_filter.h"
+#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
-#include "base/file.h"
 #include "base/math.h"
 #include "base/programs.h"
 #include "client/list_offsets.h"
 #include "client/router.h"
+#include "protocol/stored.h"
 #include "protocol/wire.h"
 #include "record/batch.h"
 #include "record/crc32c.h"
@@ -46,9 +47,11 @@
 
 enum {
     FETCH_BYTES = 4 << 20,
-    SEGMENT_BYTES = 64 << 20, /* small, because retention deletes whole segments */
-    STALL_MINUTES_MAX = 20,   /* above the default of transaction.max.timeout.ms */
-    NAME_BYTES = 320,         /* of a path within the backup */
+    SEGMENT_BYTES = 64 << 20,   /* small, because retention deletes whole segments */
+    METADATA_BYTES = 256 << 10, /* an estimate for the metadata, the manifest and their copies */
+    PARTITION_FILES = 4,        /* an estimate too: the directory, two segments and the ages */
+    STALL_MINUTES_MAX = 20,     /* above the default of transaction.max.timeout.ms */
+    NAME_BYTES = 320,           /* of a path within the backup */
     SHORT_PATIENCE_MS =
         2000,         /* once an error has lasted; a leader notices corruption in a second */
     ATTEMPTS_MAX = 5, /* for a partition that retention or a truncation overtakes */
@@ -56,9 +59,8 @@ enum {
 
 struct backup {
     struct bus *bus;
-    const char *dir;
-    bus_backup_callback *callback; /* may be NULL */
-    void *context;
+    const struct bus_backup_options *options;
+    struct backup_target target;
     int64_t patience_ms; /* how long an error that may pass is retried */
     struct buf manifest;
     struct buf copied; /* an array of struct export_metadata_request_copied */
@@ -73,6 +75,9 @@ struct copy {
     int32_t partition;
     struct backup_file segment;
     int64_t base_offset;   /* of that segment */
+    int64_t source_offset; /* the base offset of the leader's segment that it is a copy of */
+    int64_t age_ms;        /* of its last record */
+    struct buf ages;       /* an array of struct stored_ages_row, for the finished segments */
     int64_t stored_end;    /* the offset after the last batch */
     int32_t leader_epoch;  /* of the last batch, or -1 */
     int64_t offset;        /* the next one to fetch */
@@ -80,8 +85,8 @@ struct copy {
     int64_t resume_offset; /* after a failed fetch: the end of the unreadable range, or 0 */
     int64_t progress_ms;   /* when `offset` last advanced */
     bool has_gaps;
-    bool has_write_error;
-    bool may_restart; /* if the log no longer continues the copy */
+    bool has_write_error; /* also if the space is short, or the caller has cancelled the backup */
+    bool may_restart;     /* if the log no longer continues the copy */
 };
 
 /* ---- files ----------------------------------------------------------------------------------- */
@@ -93,7 +98,7 @@ finish_file(struct backup *backup, struct backup_file *file, int rc)
     if (file->fd < 0)
         return rc;
     buf_printf(&backup->manifest, "%08" PRIx32 " %" PRId64 " %s\n", file->crc, file->bytes,
-        file->path + strlen(backup->dir) + 1);
+        file->path + strlen(backup->target.dir) + 1);
     backup->bytes += file->bytes;
     rc = backup_file_close(file, rc);
     return rc == 0 && buf_failed(&backup->manifest) ? err_no_memory() : rc;
@@ -115,7 +120,7 @@ discard_files(struct backup *backup, size_t from)
         /* A line is either an omission, which has no file, or "CRC SIZE NAME". */
         if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
             continue;
-        if (backup_path(path, backup->dir, strrchr(line, ' ') + 1) == 0)
+        if (backup_path(path, backup->target.dir, strrchr(line, ' ') + 1) == 0)
             unlink(path);
         backup->bytes -= strtoll(strchr(line, ' '), NULL, 10);
     }
@@ -128,9 +133,9 @@ create_file(const struct copy *copy, const char *file_name, struct backup_file *
     char name[NAME_BYTES];
     file->fd = -1;
     int n = snprintf(name, sizeof name, "topics/%.249s-%d", copy->topic->name, copy->partition);
-    int rc = backup_make_dir(copy->backup->dir, name);
+    int rc = backup_make_dir(&copy->backup->target, name);
     snprintf(name + n, sizeof name - (size_t)n, "/%s", file_name);
-    return rc < 0 ? rc : backup_file_create(file, copy->backup->dir, name);
+    return rc < 0 ? rc : backup_file_create(file, &copy->backup->target, name);
 }
 
 /** Ends a segment before a gap with an empty batch, so that it does not look truncated. */
@@ -147,6 +152,12 @@ fill_gap(struct copy *copy, int64_t end)
 static int
 roll_segment(struct copy *copy, int64_t base_offset)
 {
+    if (copy->age_ms > 0) {
+        const struct stored_ages_row row = {.end_offset = base_offset, .age_ms = copy->age_ms};
+        buf_put(&copy->ages, &row, sizeof row);
+        copy->age_ms = 0;
+    }
+
     char name[32];
     snprintf(name, sizeof name, "%020" PRId64 ".log", base_offset);
     int rc = finish_file(copy->backup, &copy->segment, fill_gap(copy, base_offset));
@@ -154,12 +165,41 @@ roll_segment(struct copy *copy, int64_t base_offset)
     return rc < 0 ? rc : create_file(copy, name, &copy->segment);
 }
 
-/** Ends the log with an empty segment, whose name is the end offset, and declares any gaps. */
+/** Writes the ages of the segments, from which the restored busd dates their records. */
+static int
+write_ages(struct copy *copy)
+{
+    const struct stored_ages ages = {.rows = (void *)copy->ages.data,
+        .rows_count = (int32_t)(copy->ages.length / sizeof *ages.rows)};
+    struct buf content = {0};
+    int rc = stored_encode(&stored_ages_schema, 0, &ages, &content);
+
+    uint8_t crc[4];
+    bytes_put_u32(crc, crc32c(content.data, content.length));
+    buf_put(&content, crc, sizeof crc);
+    if (buf_failed(&copy->ages) || buf_failed(&content))
+        rc = err_no_memory();
+
+    struct backup_file file = {.fd = -1};
+    if (rc == 0)
+        rc = create_file(copy, BACKUP_AGES, &file);
+    if (rc == 0)
+        rc = backup_file_write(&file, content.data, content.length);
+    buf_fini(&content);
+    return finish_file(copy->backup, &file, rc);
+}
+
+/**
+ * Ends the log with an empty segment, whose name is the end offset. Then writes the ages, and
+ * declares any gaps.
+ */
 static int
 finish_log(struct copy *copy)
 {
     int64_t end = copy->offset;
     int rc = end > 0 ? roll_segment(copy, end) : 0;
+    if (rc == 0 && copy->ages.length > 0)
+        rc = write_ages(copy);
     if (rc < 0 || !copy->has_gaps)
         return rc;
 
@@ -203,20 +243,37 @@ take_batches(struct copy *copy, uint8_t *data, size_t size)
     return at;
 }
 
+/** Returns true if a batch from the leader's segment at `source_offset` needs a new segment. */
+static bool
+needs_roll(const struct copy *copy, const struct batch_header *batch, int64_t source_offset)
+{
+    if (copy->segment.fd < 0 || copy->segment.bytes >= SEGMENT_BYTES)
+        return true;
+
+    /* A segment is as young as its last record. If the copy joined two segments of the leader, the
+     * restored bus would keep the records of the first one for too long. */
+    if (copy->segment.bytes > 0 && source_offset != copy->source_offset)
+        return true;
+    return batch_next_offset(batch) - 1 - copy->base_offset > INT32_MAX;
+}
+
 /**
  * Appends batches to the copy. If not all fit into the segment, the next request fetches the
  * remaining ones again. Returns INVALID_RECORD if there is no usable batch.
  */
 static int
-store_batches(struct copy *copy, uint8_t *data, size_t size)
+store_batches(struct copy *copy, const struct fetch_response_topic_partition *fetched,
+    uint8_t *data, size_t size)
 {
     struct batch_header first;
     if (size > 0 && batch_header_read(data, size, &first) == BATCH_OK) {
-        bool rolls = copy->segment.fd < 0 || copy->segment.bytes >= SEGMENT_BYTES ||
-                     batch_next_offset(&first) - 1 - copy->base_offset > INT32_MAX;
+        bool rolls = needs_roll(copy, &first, fetched->segment_offset);
         int rc = rolls ? roll_segment(copy, first.base_offset) : 0;
-        if (rc == 0 && (size = take_batches(copy, data, size)) > 0)
+        if (rc == 0 && (size = take_batches(copy, data, size)) > 0) {
+            copy->source_offset = fetched->segment_offset;
+            copy->age_ms = fetched->age_ms;
             rc = backup_file_write(&copy->segment, data, size);
+        }
         copy->has_write_error = rc < 0;
         if (rc < 0 || size > 0)
             return rc;
@@ -248,7 +305,7 @@ store_fetched(struct copy *copy, struct fetch_response_topic_partition *fetched)
     /* If a later batch cannot be decoded, store those before it. The next fetch then begins with
      * the bad batch, and fails for that one alone. */
     if (rc == 0 || (rc != -BUS_ERR_NO_MEMORY && kept.length > 0))
-        rc = store_batches(copy, kept.data, kept.length);
+        rc = store_batches(copy, fetched, kept.data, kept.length);
 
     if (rc < 0 && has_batch)
         copy->resume_offset = batch_next_offset(&first);
@@ -291,6 +348,7 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
     request.max_wait_ms = 500;
     request.min_bytes = 1;
     request.isolation_level = ISOLATION_LEVEL_COMMITTED;
+    request.wants_ages = true;
     request.topics = &topic;
     request.topics_count = 1;
 
@@ -388,7 +446,11 @@ continue_patiently(struct copy *copy)
     struct backup *backup = copy->backup;
     int64_t start_ns = clock_mono_ns();
     for (;;) {
-        int rc = continue_copy(copy);
+        /* A copy that only waits, as for a transaction, must also give its space back in time. */
+        int rc = backup_target_check(&backup->target, 0);
+        copy->has_write_error = rc < 0;
+        if (rc == 0)
+            rc = continue_copy(copy);
 
         /* The leader has sent a corrupt batch. If the partition has other replicas, the leader soon
          * verifies the batch again and repairs it, so retry for a short time. */
@@ -423,7 +485,7 @@ omit_records(struct copy *copy)
     }
 
     /* A caller without a callback would not learn of the omission, so its backup fails. */
-    if (!copy->backup->callback)
+    if (!copy->backup->options->on_problem)
         return -BUS_ERR_CORRUPT_MESSAGE;
 
     buf_printf(&copy->backup->manifest, BACKUP_OMITTED "%s-%d: %.*s\n", copy->topic->name,
@@ -473,6 +535,7 @@ copy_partition(
             .may_restart = attempt < ATTEMPTS_MAX};
         discard_files(backup, listed);
         rc = finish_file(backup, &copy.segment, copy_log(&copy));
+        buf_fini(&copy.ages);
         if (copy.leader_epoch > backup->leader_epoch)
             backup->leader_epoch = copy.leader_epoch;
     }
@@ -567,7 +630,7 @@ copy_metadata(struct backup *backup)
         const struct export_metadata_response *body = response->message;
         struct backup_file file;
         rc = backup_file_create(
-            &file, backup->dir, i == 0 ? BACKUP_METADATA : BACKUP_METADATA BACKUP_COPY);
+            &file, &backup->target, i == 0 ? BACKUP_METADATA : BACKUP_METADATA BACKUP_COPY);
         if (rc == 0)
             rc = backup_file_write(&file, body->entries.data, (size_t)body->entries.len);
         rc = finish_file(backup, &file, rc);
@@ -581,13 +644,11 @@ static int
 write_manifest(struct backup *backup)
 {
     struct buf *text = &backup->manifest;
-    char path[PATH_MAX];
     buf_printf(text, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
     int rc = buf_failed(text) ? err_no_memory() : 0;
     for (int i = 0; rc == 0 && i < 2; i++) {
-        rc = backup_path(path, backup->dir, i == 0 ? BACKUP_MANIFEST : BACKUP_MANIFEST BACKUP_COPY);
-        if (rc == 0)
-            rc = file_replace(path, text->data, text->length, FILE_SYNC_ALL);
+        const char *name = i == 0 ? BACKUP_MANIFEST : BACKUP_MANIFEST BACKUP_COPY;
+        rc = backup_replace_file(&backup->target, name, text->data, text->length);
     }
     return rc;
 }
@@ -603,26 +664,58 @@ report_omissions(struct backup *backup)
     lines[backup->manifest.length - 1] = '\0';
     for (const char *line; (line = strsep(&lines, "\n"));)
         if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
-            backup->callback(backup->context, BUS_BACKUP_OMITTED, line + strlen(BACKUP_OMITTED));
+            backup->options->on_problem(
+                backup->options->context, BUS_BACKUP_OMITTED, line + strlen(BACKUP_OMITTED));
+}
+
+static bool
+is_memory_topic(const struct export_metadata_response *listing, const char *name)
+{
+    for (int32_t i = 0; i < listing->topics_count; i++)
+        if (listing->topics[i].is_in_memory && strcmp(listing->topics[i].name, name) == 0)
+            return true;
+    return false;
+}
+
+/** Returns about how many bytes the backup of these topics will occupy. */
+static int64_t
+estimate_bytes(struct bus *bus, const struct export_metadata_response *listing)
+{
+    /* A backup is needed most when the bus is failing, so it goes on without the sizes. The check
+     * before each write still protects the disk. */
+    struct bus_sizes *sizes;
+    int64_t bytes = METADATA_BYTES;
+    if (bus_sizes_fetch(bus, &sizes) < 0)
+        return bytes;
+
+    struct bus_size size;
+    for (size_t i = 0; bus_sizes_get(sizes, i, &size) == 0; i++)
+        if (size.bytes > 0 && !is_memory_topic(listing, size.topic))
+            bytes += size.bytes + PARTITION_FILES * BACKUP_FILE_OVERHEAD_BYTES;
+    bus_sizes_free(&sizes);
+    return bytes;
 }
 
 int64_t
-bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void *context)
+bus_backup(struct bus *bus, const char *dir, const struct bus_backup_options *options)
 {
-    struct backup backup = {
-        bus, dir, callback, context, .patience_ms = bus->settings.request_timeout_ms};
-    struct conn_response *response;
+    static const struct bus_backup_options no_options;
+    if (!options)
+        options = &no_options;
+
+    struct backup backup = {.bus = bus,
+        .options = options,
+        .target = {.dir = dir, .options = options},
+        .patience_ms = bus->settings.request_timeout_ms};
     buf_printf(&backup.manifest, BACKUP_MAGIC);
 
     /* Query the metadata before anything is created, so that a client that is not authorized leaves
      * no directory. */
+    struct conn_response *response;
     int rc = export_metadata(bus, &(struct export_metadata_request){.copied_count = -1}, &response);
+    if (rc == 0)
+        rc = backup_target_open(&backup.target, bus, estimate_bytes(bus, response->message), false);
     conn_response_free(&response);
-
-    if (rc == 0)
-        rc = backup_make_empty_dir(dir);
-    if (rc == 0)
-        rc = backup_make_dir(dir, "topics");
 
     /* The offsets, the other topics, then the metadata: the head of the file explains the order. */
     if (rc == 0)
@@ -634,9 +727,10 @@ bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void
 
     if (rc == 0)
         rc = write_manifest(&backup);
-    if (rc == 0 && callback)
+    if (rc == 0 && options->on_problem)
         report_omissions(&backup);
 
+    rc = backup_target_close(&backup.target, rc);
     buf_fini(&backup.manifest);
     buf_fini(&backup.copied);
     return rc < 0 ? err_prefix(rc, "cannot make a backup") : backup.bytes;

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Creates the directories and files of a backup, and those of a restored data directory.
+ * Creates the directories and files of a backup, and those of a restored data directory, and
+ * removes them again after a failure.
  */
 #include "admin/backup_file.h"
 
+#include "base/disk.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
 #include "base/trusted_path.h"
 #include "process/fd.h"
 #include "record/crc32c.h"
@@ -12,11 +15,14 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <libgen.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+enum { MIB = 1 << 20 };
 
 int
 backup_path(char path[PATH_MAX], const char *dir, const char *name)
@@ -26,66 +32,234 @@ backup_path(char path[PATH_MAX], const char *dir, const char *name)
     return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %.100s is too long", dir);
 }
 
+/* ---- what was created ------------------------------------------------------------------------ */
+
+/*
+ * Adds a path to the list. Call it before the creation, so that a lack of memory cannot leave a
+ * file that is not listed. Returns 0 or NO_MEMORY.
+ */
 static int
-make_dir(const char *path)
+list_path(struct backup_target *target, const char *path)
 {
-    if (mkdir(path, 0700) == 0)
-        return file_sync_parent(path);
-    return errno == EEXIST ? 0 : err_sys(errno, "cannot create directory %s", path);
+    size_t length = strlen(path);
+    if (buf_reserve(&target->created, 1 + length + 1) < 0)
+        return err_no_memory();
+
+    buf_put(&target->created, "", 1);
+    buf_put(&target->created, path, length);
+    return 0;
+}
+
+/* Takes the last path off the list. Returns it, valid until the list changes. Preserves errno. */
+static const char *
+unlist_last_path(struct backup_target *target)
+{
+    struct buf *list = &target->created;
+    uint8_t *separator = memrchr(list->data, '\0', list->length);
+    list->data[list->length] = '\0'; /* list_path() has reserved this byte */
+    list->length = (size_t)(separator - list->data);
+    return (const char *)separator + 1;
+}
+
+/* Returns true if all is removed. A directory to which another program has added a file stays. */
+static bool
+remove_created(struct backup_target *target)
+{
+    bool is_removed = true;
+    while (target->created.length > 0)
+        if (remove(unlist_last_path(target)) < 0 && errno != ENOENT && errno != ENOTEMPTY)
+            is_removed = false;
+    return is_removed;
 }
 
 int
-backup_make_dir(const char *dir, const char *name)
+backup_target_close(struct backup_target *target, int rc)
 {
-    char path[PATH_MAX];
-    int rc = backup_path(path, dir, name);
-    return rc < 0 ? rc : make_dir(path);
+    if (rc < 0 && target->created.length > 0) {
+        if (remove_created(target))
+            err_hint(rc, "the incomplete copy was removed");
+        else
+            err_hint(rc, "remove the incomplete copy in %s", target->dir);
+    }
+
+    buf_fini(&target->created);
+    return rc;
+}
+
+/* ---- free space ------------------------------------------------------------------------------ */
+
+static int64_t
+mib_rounded_up(int64_t bytes)
+{
+    return (bytes + MIB - 1) / MIB;
+}
+
+/* Sets the headroom for the file system of the existing `path`, and checks that `bytes` fit. */
+static int
+check_fit(struct backup_target *target, const char *path, struct bus *bus, int64_t bytes,
+    bool is_data_dir)
+{
+    int64_t headroom = bus ? bus_disk_headroom(bus, path) : 0;
+    if (headroom < 0)
+        return (int)headroom;
+
+    /* All that is free now will be the capacity of a restored bus. It needs only its reserve, not
+     * the headroom of a running one: a bus that had filled its disk must fit on that again. */
+    int64_t free_bytes = disk_free_bytes(path);
+    target->headroom = max_i64(headroom, is_data_dir ? disk_reserve_bytes(free_bytes) : 0);
+    if (bytes + target->headroom <= free_bytes)
+        return 0;
+
+    char for_bus[80] = "";
+    if (target->headroom > 0)
+        snprintf(for_bus, sizeof for_bus, ", and the bus on that disk needs %" PRId64 " MiB more",
+            mib_rounded_up(target->headroom));
+    return err_set(BUS_ERR_DISK_FULL,
+        "not enough space for %s: the copy needs %" PRId64 " MiB%s, but only %" PRId64
+        " MiB are free: choose a directory on another disk, or free some space",
+        target->dir, mib_rounded_up(bytes), for_bus, free_bytes / MIB);
 }
 
 int
-backup_make_empty_dir(const char *dir)
+backup_target_check(const struct backup_target *target, size_t bytes)
 {
-    /* The first check keeps mkdir() from following another user's link. After the second, no other
-     * user can change anything in the directory or on the way to it. */
-    char parent[PATH_MAX];
-    int rc = backup_path(parent, dir, "");
-    if (rc == 0)
-        rc = trusted_path_check(dirname(parent), TRUSTED_FILE);
-    if (rc == 0)
-        rc = make_dir(dir);
-    if (rc == 0)
-        rc = trusted_path_check(dir, TRUSTED_PRIVATE);
+    const struct bus_backup_options *options = target->options;
+    if (options->is_cancelled && options->is_cancelled(options->context))
+        return err_set(BUS_ERR_INTERRUPTED, "interrupted");
+
+    /* The size was only an estimate, and producers and other programs keep writing. */
+    int64_t free_bytes = disk_free_bytes(target->dir);
+    if ((int64_t)bytes + target->headroom <= free_bytes)
+        return 0;
+    return err_set(BUS_ERR_DISK_FULL,
+        "the disk of %s has filled up during the copy, and has only %" PRId64
+        " MiB free%s: choose a directory on another disk",
+        target->dir, free_bytes / MIB, target->headroom > 0 ? ", which the bus needs" : "");
+}
+
+/* ---- directories ----------------------------------------------------------------------------- */
+
+/* Returns 0, 1 if the directory exists already, or a failure. */
+static int
+make_dir(struct backup_target *target, const char *path)
+{
+    int rc = list_path(target, path);
     if (rc < 0)
         return rc;
+    if (mkdir(path, 0700) == 0)
+        return file_sync_parent(path);
 
+    unlist_last_path(target);
+    return errno == EEXIST ? 1 : err_sys(errno, "cannot create directory %s", path);
+}
+
+int
+backup_make_dir(struct backup_target *target, const char *name)
+{
+    char path[PATH_MAX];
+    int rc = backup_path(path, target->dir, name);
+    if (rc == 0)
+        rc = make_dir(target, path);
+    return rc < 0 ? rc : 0;
+}
+
+static int
+not_empty_error(const char *dir)
+{
+    return err_set(BUS_ERR_INVALID_ARGUMENT, "%s is not empty: choose a new directory", dir);
+}
+
+static int
+check_empty(const char *dir)
+{
     DIR *stream = opendir(dir);
     if (!stream)
         return err_sys(errno, "cannot open directory %s", dir);
+
+    int rc = 0;
     for (const struct dirent *entry; rc == 0 && (entry = readdir(stream));)
         if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0 &&
             strcmp(entry->d_name, "lost+found") != 0)
-            rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%s is not empty: choose a new directory", dir);
+            rc = not_empty_error(dir);
     closedir(stream);
     return rc;
 }
 
 int
-backup_file_create(struct backup_file *file, const char *dir, const char *name)
+backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes, bool is_data_dir)
 {
-    *file = (struct backup_file){.fd = -1};
-    int rc = backup_path(file->path, dir, name);
+    const char *dir = target->dir;
+    char copy[PATH_MAX], topics[PATH_MAX];
+    int rc = backup_path(topics, dir, "topics");
+    if (rc < 0)
+        return rc;
+    snprintf(copy, sizeof copy, "%s", dir);
+    const char *parent = dirname(copy);
+
+    /* The first check of the path keeps mkdir() from following another user's link. After the
+     * second, no other user can change anything in the directory or on the way to it. */
+    bool is_new = access(dir, F_OK) < 0;
+    rc = trusted_path_check(parent, TRUSTED_FILE);
+    if (rc == 0 && is_new)
+        rc = check_fit(target, parent, bus, bytes, is_data_dir);
+    if (rc == 0)
+        rc = make_dir(target, dir);
+    if (rc >= 0)
+        rc = trusted_path_check(dir, TRUSTED_PRIVATE);
+    if (rc == 0)
+        rc = check_empty(dir);
+
+    /* An existing directory may be a mount point, so the space of its parent says nothing. */
+    if (rc == 0 && !is_new)
+        rc = check_fit(target, dir, bus, bytes, is_data_dir);
+
+    /* If two commands have both found the directory empty, only one creates this subdirectory. */
+    if (rc == 0)
+        rc = make_dir(target, topics);
+    return rc == 1 ? not_empty_error(dir) : rc;
+}
+
+/* ---- files ----------------------------------------------------------------------------------- */
+
+int
+backup_replace_file(struct backup_target *target, const char *name, const void *data, size_t bytes)
+{
+    char path[PATH_MAX];
+    int rc = backup_path(path, target->dir, name);
+    if (rc == 0)
+        rc = backup_target_check(target, bytes);
+    if (rc == 0)
+        rc = list_path(target, path);
+    return rc < 0 ? rc : file_replace(path, data, bytes, FILE_SYNC_ALL);
+}
+
+int
+backup_file_create(struct backup_file *file, struct backup_target *target, const char *name)
+{
+    *file = (struct backup_file){.target = target, .fd = -1};
+    int rc = backup_path(file->path, target->dir, name);
+    if (rc == 0)
+        rc = list_path(target, file->path);
     if (rc < 0)
         return rc;
 
     fd_begin();
     file->fd = fd_adopt(open(file->path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
     fd_end();
-    return file->fd < 0 ? err_sys(errno, "cannot create %s", file->path) : 0;
+    if (file->fd >= 0)
+        return 0;
+
+    unlist_last_path(target);
+    return err_sys(errno, "cannot create %s", file->path);
 }
 
 int
 backup_file_write(struct backup_file *file, const void *data, size_t bytes)
 {
+    int rc = backup_target_check(file->target, bytes);
+    if (rc < 0)
+        return rc;
+
     for (size_t done = 0; done < bytes;) {
         ssize_t n = write(file->fd, (const uint8_t *)data + done, bytes - done);
         if (n < 0 && errno != EINTR)

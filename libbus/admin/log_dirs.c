@@ -1,13 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Admin API: partition sizes and disk space (DescribeLogDirs).
+ * Admin API: partition sizes (DescribeLogDirs) and disk space.
  */
 #include "admin/group_request.h"
 #include "base/array.h"
+#include "base/disk.h"
 #include "base/err.h"
+#include "base/math.h"
 
 #include <bus/admin.h>
+#include <bus/cluster.h>
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
+
+/*
+ * With less than two reserves free, busd reports that space is short, and with less than one and a
+ * half, data.full.policy=delete takes effect. The third is for what producers write between two
+ * checks of the free space.
+ */
+enum { HEADROOM_RESERVES = 3 };
+
+enum { TOLERANCE_BYTES = 256 << 10 }; /* for a file that comes and goes between two readings */
 
 struct bus_sizes {
     struct response_list responses; /* the names point into these */
@@ -140,4 +154,47 @@ bus_sizes_disk(const struct bus_sizes *sizes, int64_t *total_bytes, int64_t *usa
 {
     *total_bytes = sizes->total_bytes;
     *usable_bytes = sizes->usable_bytes;
+}
+
+/*
+ * Returns true if `path`, which is on `device`, shares its space with the data directory. It had
+ * `free_before` bytes free just before the broker took its reading.
+ */
+static bool
+shares_space(const struct daemon_status_response *broker, const char *path, dev_t device,
+    int64_t free_before)
+{
+    if ((int64_t)device == broker->disk_device)
+        return true;
+
+    /* Subvolumes of Btrfs, datasets of ZFS and the overlay of a container have device numbers of
+     * their own, but report the free space of the pool that they share. The broker's reading then
+     * lies between ours. If another disk happens to match, it merely keeps a needless margin. */
+    int64_t free_after = disk_free_bytes(path);
+    return broker->disk_free_bytes >= min_i64(free_before, free_after) - TOLERANCE_BYTES &&
+           broker->disk_free_bytes <= max_i64(free_before, free_after) + TOLERANCE_BYTES;
+}
+
+int64_t
+bus_disk_headroom(struct bus *bus, const char *path)
+{
+    struct stat status;
+    if (stat(path, &status) < 0)
+        return err_sys(errno, "cannot access %s", path);
+
+    int64_t free_before = disk_free_bytes(path);
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_DAEMON_STATUS, &(struct daemon_status_request){0},
+        CONN_WAIT_RESTART | CONN_RETRY, bus_request_deadline_ns(bus), &response);
+    if (rc < 0)
+        return err_prefix(rc, "cannot get the disk space of the broker");
+
+    const struct daemon_status_response *broker = response->message;
+    rc = conn_server_error(broker->error_code, broker->error_message);
+    int64_t reserve = 0;
+    if (rc == 0 && shares_space(broker, path, status.st_dev, free_before))
+        reserve = broker->disk_reserve_bytes;
+    conn_response_free(&response);
+
+    return rc < 0 ? rc : HEADROOM_RESERVES * reserve;
 }

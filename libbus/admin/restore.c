@@ -3,14 +3,16 @@
  * meta/backup, with a new identity, from which busd creates its databases when it first starts.
  *
  * Until all files are copied, meta/backup has a text with which busd does not start, so an
- * interrupted restore is never taken for a complete one. See docs/design/administration.md.
+ * restore that was killed is never taken for a complete one. After any other failure, it removes
+ * its files; see backup_file.h and docs/design/administration.md.
  */
 #include "admin/backup_file.h"
 #include "base/buf.h"
 #include "base/bytes.h"
+#include "base/disk.h"
 #include "base/err.h"
-#include "base/file.h"
 #include "base/hex.h"
+#include "base/math.h"
 #include "base/trusted_path.h"
 #include "record/crc32c.h"
 #include "text/stored_text.h"
@@ -33,9 +35,9 @@ enum {
 };
 
 struct restore {
-    const char *dir, *data_dir;
-    bus_backup_callback *callback; /* may be NULL */
-    void *context;
+    const char *dir;
+    const struct bus_backup_options *options;
+    struct backup_target target; /* its `dir` is NULL if the backup is only verified */
     struct buf manifest, metadata;
     int64_t bytes;
 };
@@ -54,9 +56,9 @@ corrupt(const struct restore *restore, const char *name, const char *problem)
 static int
 report(const struct restore *restore, enum bus_backup_problem problem, int rc)
 {
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE || !restore->callback)
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE || !restore->options->on_problem)
         return rc;
-    restore->callback(restore->context, problem, err_text());
+    restore->options->on_problem(restore->options->context, problem, err_text());
     return 0;
 }
 
@@ -172,6 +174,23 @@ is_missing(const struct restore *restore, const char *name)
     return backup_path(path, restore->dir, name) == 0 && access(path, F_OK) < 0 && errno == ENOENT;
 }
 
+static int
+check_exists(const char *dir)
+{
+    struct stat status;
+    if (stat(dir, &status) == 0 && S_ISDIR(status.st_mode))
+        return 0;
+
+    if (access(dir, F_OK) == 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "%s is not a directory: specify the directory of a backup, and unpack an archive first",
+            dir);
+    if (errno == ENOENT)
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
+            "the directory %s does not exist: check its name, and that its disk is mounted", dir);
+    return err_sys(errno, "cannot access %s", dir);
+}
+
 /** Loads the manifest or else its copy, and verifies both. */
 static int
 load_manifest(struct restore *restore)
@@ -197,26 +216,29 @@ load_manifest(struct restore *restore)
     return rc;
 }
 
-/** Returns true for the name of a segment or a cleaner checkpoint in "topics/<topic>-<number>". */
+/** Returns true for the name of a file that a backup can have in "topics/<topic>-<number>". */
 static bool
 is_log_file(const char *name)
 {
     char dir[NAME_MAX + 1];
     int file = 0, segment_end = 0;
     sscanf(name, "topics/%255[A-Za-z0-9._-]/%n%*20[0-9].log%n", dir, &file, &segment_end);
-    return file > 0 && strchr(dir, '-') &&
-           (segment_end > 0 ? name[segment_end] == '\0'
-                            : strcmp(name + file, "cleaner-checkpoint") == 0);
+    if (file == 0 || !strchr(dir, '-'))
+        return false;
+
+    if (segment_end > 0)
+        return name[segment_end] == '\0';
+    return strcmp(name + file, "cleaner-checkpoint") == 0 || strcmp(name + file, BACKUP_AGES) == 0;
 }
 
 static int
-create_copy(const struct restore *restore, char *name, struct backup_file *file)
+create_copy(struct restore *restore, char *name, struct backup_file *file)
 {
     char *slash = strrchr(name, '/');
     *slash = '\0';
-    int rc = backup_make_dir(restore->data_dir, name);
+    int rc = backup_make_dir(&restore->target, name);
     *slash = '/';
-    return rc < 0 ? rc : backup_file_create(file, restore->data_dir, name);
+    return rc < 0 ? rc : backup_file_create(file, &restore->target, name);
 }
 
 /* What the manifest says about one file. */
@@ -282,7 +304,7 @@ restore_file(struct restore *restore, char *line)
     struct backup_file file = {.fd = -1};
     struct source source = {.name = entry.name,
         .text = entry.is_metadata && restore->metadata.length == 0 ? &restore->metadata : NULL,
-        .file = entry.is_metadata || !restore->data_dir ? NULL : &file};
+        .file = entry.is_metadata || !restore->target.dir ? NULL : &file};
     int rc = source.file ? create_copy(restore, entry.name, &file) : 0;
     if (rc == 0)
         rc = read_and_verify(restore, &source, &entry);
@@ -319,7 +341,7 @@ put_identity(struct buf *text)
     for (int i = 0; i < CLUSTER_ID_BYTES; i++)
         buf_put(text, &digits[random[i] % (sizeof digits - 1)], 1);
     put_hex(text, "\ninstance ", random + CLUSTER_ID_BYTES, ID_BYTES);
-    buf_printf(text, "\nnode 1\n");
+    buf_printf(text, "\nnode 1\norigin restore\n");
     return 0;
 }
 
@@ -347,19 +369,17 @@ put_entries(const struct restore *restore, struct buf *text)
 }
 
 static int
-write_meta(const struct restore *restore, const void *text, size_t bytes)
+write_meta(struct restore *restore, const void *text, size_t bytes)
 {
-    char path[PATH_MAX];
-    int rc = backup_path(path, restore->data_dir, "meta/backup");
-    return rc < 0 ? rc : file_replace(path, text, bytes, FILE_SYNC_ALL);
+    return backup_replace_file(&restore->target, "meta/backup", text, bytes);
 }
 
 /*
- * busd gives a directory without the file "format" its own version. The first busd to start here
- * may be of another release than this library, so state which version the restored files have.
+ * The first busd to start here may be of another release than this library, so state which version
+ * the restored files have.
  */
 static int
-write_format(const struct restore *restore)
+write_format(struct restore *restore)
 {
     uint8_t instance[ID_BYTES];
     if (getrandom(instance, sizeof instance, 0) != (ssize_t)sizeof instance)
@@ -369,34 +389,48 @@ write_format(const struct restore *restore)
     snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", STORED_DIRECTORY_VERSION,
         hex_format(hex, instance, ID_BYTES));
 
-    char path[PATH_MAX];
-    int rc = backup_path(path, restore->data_dir, "format");
-    return rc < 0 ? rc : file_replace(path, text, strlen(text), FILE_SYNC_ALL);
+    return backup_replace_file(&restore->target, "format", text, strlen(text));
+}
+
+/** Returns about how many bytes the files in the manifest will occupy in the data directory. */
+static int64_t
+estimate_bytes(const char *manifest)
+{
+    /* The two copies of the metadata take as much as the one that is written, in hexadecimal. The
+     * first line and those of omissions have no size. */
+    int64_t bytes = 0;
+    for (const char *line = manifest; (line = strchr(line, '\n')); line++) {
+        char *size;
+        (void)strtoul(line, &size, 16);
+        int64_t file_bytes = strtoll(size, NULL, 10);
+        if (file_bytes >= 0 && file_bytes < DISK_UNLIMITED_BYTES)
+            bytes = min_i64(bytes + file_bytes + BACKUP_FILE_OVERHEAD_BYTES, DISK_UNLIMITED_BYTES);
+    }
+    return bytes;
 }
 
 static int
-begin_data_dir(const struct restore *restore)
+begin_data_dir(struct restore *restore, struct bus *bus)
 {
     static const char unfinished[] = "unfinished restore\n"; /* busd does not start with this */
-    const char *dir = restore->data_dir;
+    const char *dir = restore->target.dir;
     struct stat status;
     if (stat(dir, &status) == 0 && status.st_uid != geteuid())
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s belongs to uid %u: restore as that user, so that its busd can read the files", dir,
             (unsigned)status.st_uid);
 
-    int rc = backup_make_empty_dir(dir);
+    int64_t bytes = estimate_bytes((const char *)restore->manifest.data);
+    int rc = backup_target_open(&restore->target, bus, bytes, true);
     if (rc == 0)
-        rc = backup_make_dir(dir, "meta");
+        rc = backup_make_dir(&restore->target, "meta");
     if (rc == 0)
         rc = write_meta(restore, unfinished, strlen(unfinished));
-    if (rc == 0)
-        rc = write_format(restore);
-    return rc < 0 ? rc : backup_make_dir(dir, "topics");
+    return rc < 0 ? rc : write_format(restore);
 }
 
 static int
-finish_data_dir(const struct restore *restore)
+finish_data_dir(struct restore *restore)
 {
     struct buf text = {0};
     int rc = put_identity(&text);
@@ -411,13 +445,23 @@ finish_data_dir(const struct restore *restore)
 
 /* Without `data_dir`, the backup is only verified. */
 int64_t
-bus_restore(const char *dir, const char *data_dir, bus_backup_callback *callback, void *context)
+bus_restore(struct bus *bus, const char *dir, const char *data_dir,
+    const struct bus_backup_options *options)
 {
-    struct restore restore = {dir, data_dir, callback, context, .manifest.limit = TEXT_BYTES_MAX,
+    static const struct bus_backup_options no_options;
+    if (!options)
+        options = &no_options;
+
+    struct restore restore = {.dir = dir,
+        .options = options,
+        .target = {.dir = data_dir, .options = options},
+        .manifest.limit = TEXT_BYTES_MAX,
         .metadata.limit = TEXT_BYTES_MAX};
-    int rc = load_manifest(&restore);
+    int rc = check_exists(dir);
+    if (rc == 0)
+        rc = load_manifest(&restore);
     if (rc == 0 && data_dir)
-        rc = begin_data_dir(&restore);
+        rc = begin_data_dir(&restore, bus);
 
     char *lines = rc == 0 ? (char *)restore.manifest.data + strlen(BACKUP_MAGIC) : NULL;
     for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
@@ -429,6 +473,7 @@ bus_restore(const char *dir, const char *data_dir, bus_backup_callback *callback
     if (rc == 0 && data_dir)
         rc = finish_data_dir(&restore);
 
+    rc = backup_target_close(&restore.target, rc);
     buf_fini(&restore.manifest);
     buf_fini(&restore.metadata);
     return rc < 0 ? rc : restore.bytes;

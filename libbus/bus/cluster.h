@@ -126,31 +126,52 @@ enum bus_backup_problem {
     BUS_BACKUP_CORRUPT = 1, /* a file of the backup is missing, corrupt or unreadable */
 };
 
-/** Receives one line, borrowed for the call, that names the records or the file, and the cause. */
-typedef void bus_backup_callback(void *context, enum bus_backup_problem problem, const char *text);
+/** The callbacks of a backup or a restore. They run on the calling thread, and may be NULL. */
+struct bus_backup_options {
+    /** Receives one line, borrowed for the call, that names the records or file, and the cause. */
+    void (*on_problem)(void *context, enum bus_backup_problem problem, const char *text);
+    /** Polled while files are written. If it returns true, the call fails with INTERRUPTED. */
+    bool (*is_cancelled)(void *context);
+    void *context;
+};
+
+/**
+ * Returns the bytes that must stay free in the file system of `path`, an existing file or
+ * directory, so that the local broker neither rejects records nor deletes any early. Returns 0 if
+ * that broker keeps its data in another file system, or a negative error. Blocks: for a request.
+ */
+int64_t bus_disk_headroom(struct bus *bus, const char *path);
 
 /**
  * Copies the topics, settings, ACLs, users and committed offsets of the whole bus into the
  * directory `dir`, which must be empty or missing. The copy has every record that was visible
  * before the call, except aborted ones and those that cannot be read. Each unreadable range is
- * passed to `callback`; if that is NULL, the call fails with CORRUPT_MESSAGE instead. Returns the
- * number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super
- * user, and with PERMISSION if a user other than the caller or root could modify or replace `dir`.
- * After a failure, bus_restore() rejects the directory. Blocks: until the transactions that are
- * open in each partition have ended, and the copy is on stable storage.
+ * passed to `on_problem`; without that, the call fails with CORRUPT_MESSAGE instead. `options` may
+ * be NULL. Returns the number of bytes written.
+ *
+ * Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super user, and with PERMISSION if
+ * a user other than the caller or root could modify or replace `dir`. Fails with DISK_FULL, before
+ * or during the copy, if that would not leave bus_disk_headroom() free. After a failure, removes
+ * the files and directories that it has created. Blocks: until the transactions that are open in
+ * each partition have ended, and the copy is on stable storage.
  */
-int64_t bus_backup(struct bus *bus, const char *dir, bus_backup_callback *callback, void *context);
+int64_t bus_backup(struct bus *bus, const char *dir, const struct bus_backup_options *options);
 
 /**
  * Verifies the backup in `dir` and, unless `data_dir` is NULL, makes that empty or missing
- * directory the data directory of a new bus with one broker. Needs no busd. Returns the size of the
- * backup in bytes. Passes what the backup lacks to `callback`, and restores all else. Fails with
- * CORRUPT_MESSAGE if that is NULL then, or if the backup has no intact manifest or metadata, and
- * with PERMISSION if a user other than the caller or root could modify either directory. Thread:
- * any. Blocks: for the disk.
+ * directory the data directory of a new bus with one broker. Needs no busd: `bus` is NULL, or a
+ * running bus of this host, whose bus_disk_headroom() then stays free. Passes what the backup lacks
+ * to `on_problem`, and restores all else. `options` may be NULL. Returns the size of the backup in
+ * bytes.
+ *
+ * Fails with CORRUPT_MESSAGE if the backup has no intact manifest or metadata, or if it lacks
+ * anything and there is no `on_problem`. Fails with RESOURCE_NOT_FOUND if `dir` does not exist,
+ * with PERMISSION if a user other than the caller or root could modify either directory, and with
+ * DISK_FULL if the new bus would have no space for its reserve. After a failure, removes the files
+ * and directories that it has created. Thread: any. Blocks: for the disk.
  */
-int64_t bus_restore(
-    const char *dir, const char *data_dir, bus_backup_callback *callback, void *context);
+int64_t bus_restore(struct bus *bus, const char *dir, const char *data_dir,
+    const struct bus_backup_options *options);
 
 /* ---- moving partitions ----------------------------------------------------------------------- */
 

@@ -2,7 +2,7 @@
 """Hosts that boot systemd in containers, on a private network.
 
 They share this machine's /usr, read-only, so nothing is downloaded. Each has its own /etc, /var and
-/usr/local, and a second disk on /mnt/ssd. Their addresses, processes and mounts exist only in the
+/usr/local, and a small second disk on /mnt/ssd. Their addresses, processes and mounts exist only in the
 namespaces of the test, and so end with it."""
 
 import os
@@ -59,7 +59,8 @@ class Host:
 
     def create_files(self):
         self.disk.mkdir()
-        for path in "usr", "local", "root", "var/backups", "var/log/journal":
+        shell(f"mount -t tmpfs -o size=256m,mode=755 disk '{self.disk}'")
+        for path in "usr", "local", "root", "mnt/backup", "var/log/journal":
             (self.root / path).mkdir(parents=True)
         for path in "bin", "sbin", "lib", "lib64":
             (self.root / path).symlink_to(f"usr/{path}")
@@ -96,6 +97,7 @@ class Host:
         if kind and self.init:
             print(self.run("journalctl -n 60 -u 'shmbus*' -u 'app-*'", check=False).stdout)
         self.shut_down()
+        shell(f"umount '{self.disk}'")
 
     def boot(self):
         self.cgroup.mkdir()

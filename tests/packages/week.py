@@ -177,6 +177,29 @@ class Week:
     def move_the_data(self):
         self.follow("Moving the data to another disk")
 
+    def back_up_on_a_full_disk(self):
+        """The bus is on /mnt/ssd by now, and may delete records. Its backup does not fit there."""
+        self.a.run(
+            """shmbusctl config set data.full.policy=delete
+            shmbusctl topic create scans
+            head -c 45M /dev/urandom | base64 -w 65536 | shmbusctl produce scans
+            fallocate -l $(($(df --output=avail -m /mnt/ssd | tail -n 1) - 50))M /mnt/ssd/photos"""
+        )
+        self.verify()
+
+        done = self.a.run("shmbusctl backup /mnt/ssd/monday", check=False)
+        harness.expect_failure(done, 1, "the copy needs", "another disk")
+        assert self.a.run("ls /mnt/ssd").stdout.split() == ["photos", "shmbus"]
+        self.verify()
+
+        self.a.run("shmbusctl backup /mnt/backup/sunday")
+        assert self.a.run("shmbusctl consume -e scans | wc -l").stdout == "960\n"
+        self.a.run(
+            """rm -r /mnt/ssd/photos /mnt/backup/sunday
+            shmbusctl topic delete --yes scans
+            shmbusctl config unset data.full.policy"""
+        )
+
     def reboot(self):
         self.a.shut_down()
         self.a.boot()
@@ -233,6 +256,7 @@ CHORES = (
     Week.admit_a_client,
     Week.change_a_setting,
     Week.move_the_data,
+    Week.back_up_on_a_full_disk,
     Week.reboot,
     Week.form_a_cluster,
     Week.restart_in_turn,

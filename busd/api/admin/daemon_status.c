@@ -5,9 +5,11 @@
 #include "controller/controller.h"
 #include "metastore/metastore.h"
 #include "partition/log_cache.h"
+#include "storage/manager/reclaim.h"
 
 #include <fcntl.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 /**
@@ -31,6 +33,19 @@ memory_bytes(void)
     return (int64_t)(resident - shared) * sysconf(_SC_PAGESIZE);
 }
 
+/** Adds the figures from which a client computes bus_disk_headroom(). */
+static void
+describe_disk(const struct api_deps *deps, struct daemon_status_response *out)
+{
+    struct stat status;
+    if (stat(deps->data_dir, &status) == 0)
+        out->disk_device = (int64_t)status.st_dev;
+
+    struct space_status space = log_manager_disk_report(deps->manager).space;
+    out->disk_free_bytes = space.free;
+    out->disk_reserve_bytes = space.reserve;
+}
+
 int
 handle_daemon_status(struct api_request *r)
 {
@@ -46,5 +61,6 @@ handle_daemon_status(struct api_request *r)
     out->connections = w->ops->connections(w->context);
     out->listeners = w->ops->listeners(w->context);
     out->memory_bytes = memory_bytes();
+    describe_disk(w, out);
     return HANDLED_DONE;
 }

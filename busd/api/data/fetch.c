@@ -37,6 +37,7 @@
 #include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
+#include "storage/log/replica.h"
 #include "storage/segment/files.h"
 
 #include <stdlib.h>
@@ -360,8 +361,14 @@ read_isolated(struct api_request *r, struct cached_log *log,
     else
         rc = read_records(r, log, requested, NULL, slice);
 
-    if (r->session->listener_kind == API_LISTENER_UNIX)
-        out->resume_offset = slice->resume_offset;
+    if (r->session->listener_kind != API_LISTENER_UNIX)
+        return rc;
+
+    out->resume_offset = slice->resume_offset;
+    if (request->wants_ages && slice->bytes > 0) {
+        out->segment_offset = slice->segment_offset;
+        out->age_ms = log_min_age_ms(log->log, slice->next_offset - 1);
+    }
     return rc;
 }
 

@@ -17,4 +17,14 @@ void log_record_arrivals(struct log *log);
 /** Forgets the arrivals of records that the log no longer has. Requires log->mutex. */
 void log_trim_arrivals(struct log *log);
 
+/**
+ * Dates the records of a restored log by the ages that they had at the backup, if its directory has
+ * those. Call it after the checkpoint is loaded. Returns 1 if there is such a file, 0 if there is
+ * none, or an error. Requires log->mutex. Blocks: on disk I/O.
+ */
+int log_load_restored_ages(struct log *log);
+
+/** Deletes that file. Call it once a checkpoint has the arrivals. A failure is only logged. */
+void log_remove_restored_ages(const struct log *log);
+
 #endif

@@ -24,6 +24,7 @@
 #include "process/bias.h"
 #include "shm/append.h"
 #include "shm/flush.h"
+#include "storage/log/age.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"
@@ -623,19 +624,12 @@ detect_new_log(struct log *log)
  * Tries the shm generation in the checkpoint and then the previous one, because the checkpoint is
  * saved before the new pages are created.
  */
-int
-log_recover(struct log *log)
+static int
+recover_generation(struct log *log)
 {
-    MUST_HOLD(&log->maintenance_lock);
-    MUST_HOLD(&log->mutex);
-
-    int rc = load_saved_state(log);
-    if (rc < 0)
-        return rc;
-
     /* Generations count from 1. A log can have its first one without any checkpoint. */
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
-    rc = saved_page_restore(log, newest);
+    int rc = saved_page_restore(log, newest);
     if (rc < 0)
         return rc;
 
@@ -674,6 +668,26 @@ log_recover(struct log *log)
     }
 
     return recover_without_control_page(log);
+}
+
+int
+log_recover(struct log *log)
+{
+    MUST_HOLD(&log->maintenance_lock);
+    MUST_HOLD(&log->mutex);
+
+    int rc = load_saved_state(log);
+    if (rc == 0)
+        rc = log_load_restored_ages(log);
+    if (rc < 0)
+        return rc;
+    bool is_restored = rc == 1;
+
+    /* The first shm generation of a restored log saves a checkpoint, which has the ages. */
+    rc = recover_generation(log);
+    if (rc == 0 && is_restored)
+        log_remove_restored_ages(log);
+    return rc;
 }
 
 /* Recreates the directory of a log, and handles the loss of the files that writers were using. */

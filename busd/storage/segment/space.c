@@ -7,6 +7,7 @@
 #include "storage/segment/space.h"
 
 #include "base/clock.h"
+#include "base/disk.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "storage/segment/files.h"
@@ -23,9 +24,8 @@
 enum {
     MIB = 1 << 20,
     LIMIT_BYTES_MIN = 16 * MIB,
-    RESERVE_MIB_MAX = 4096, /* twice the largest segment */
-    PARTITION_DEPTH = 2,    /* <data>/topics/<partition> */
-    SCAN_DEPTH_MAX = 4,     /* ends a loop of symbolic links */
+    PARTITION_DEPTH = 2, /* <data>/topics/<partition> */
+    SCAN_DEPTH_MAX = 4,  /* ends a loop of symbolic links */
     SAMPLE_INTERVAL_MS = 3600 * 1000,
     SAMPLE_AGE_MS_MIN = 60 * 1000,
 };
@@ -176,17 +176,6 @@ space_scan(struct space *space, void (*yield)(void *context), void *context)
     pthread_mutex_unlock(&space->mutex);
 }
 
-/*
- * Returns the size of the reserve. A small disk keeps a larger part, because segments do not get
- * smaller than 1 MiB.
- */
-static int64_t
-reserve_of(int64_t capacity)
-{
-    int64_t bytes = max_i64(capacity / 16, min_i64(capacity / 8, 4 * MIB));
-    return min_i64(bytes, (int64_t)RESERVE_MIB_MAX * MIB);
-}
-
 static int64_t
 time_until_full_ms(struct space_sample sample, int64_t available)
 {
@@ -224,7 +213,7 @@ space_read(struct space *space)
     struct space_sample sample = space->older;
     pthread_mutex_unlock(&space->mutex);
 
-    status.reserve = reserve_of(status.capacity);
+    status.reserve = disk_reserve_bytes(status.capacity);
     status.available =
         (status.is_limited ? status.capacity - status.used : status.free) - status.reserve;
     status.full_in_ms = time_until_full_ms(sample, status.available);

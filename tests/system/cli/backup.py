@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests `busctl backup`, `restore` and `cluster log` with a single broker."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -8,12 +9,14 @@ import signal
 
 import cluster_load
 import harness
+import small_disk
 import tap
 
 HISTORY = "__cluster_metadata"
 PASSWORD = "a long password"
 WORDS = ["first", "middle", "last"]
 FIRST_SEGMENT = f"{0:020}.log"
+MIB = 1 << 20
 
 
 def records(bus, topic):
@@ -68,6 +71,8 @@ def round_trip(bus, backup):
         (new.data / "format").write_text(stamp)
 
         new.start()
+        assert "restored backup" in new.busd.err(), new.busd.tail()
+        assert "was missing" not in new.busd.err(), new.busd.tail()
         for topic in ("plain", "prices", "trimmed"):
             assert records(new, topic) == records(bus, topic) != [], topic
             assert bounds(new, topic) == bounds(bus, topic), topic
@@ -92,6 +97,25 @@ def round_trip(bus, backup):
         assert len(new.partitions("fresh")) == 5
         assert bounds(new, "trimmed") == [(1, 2), (1, 2)] and bounds(bus, "trimmed") == before
         assert records(new, "prices") == records(bus, "prices")
+        new.busctl("log", "verify", new.data / "topics")
+
+
+def segments():
+    """The copy has the segments of the original, also with gaps between them."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        bus.start()
+        settings = "cleanup.policy=compact", "segment.bytes=1m", "max.message.bytes=100k"
+        bus.busctl("topic", "create", "sparse", *(f"-c{setting}" for setting in settings))
+        lines = "".join(f"{i if i % 50 < 40 else 'again'}:{'x' * 20000}\n" for i in range(200))
+        bus.busctl("produce", "-k", ":", "sparse", stdin=lines)
+        bus.busctl("topic", "compact", "sparse")
+        bus.busctl("backup", bus.directory / "backup")
+        new.busctl("restore", bus.directory / "backup", new.data)
+        assert len(list(new.partition_dir("sparse").glob("0*.log"))) > 3
+
+        new.start()
+        assert records(new, "sparse") == records(bus, "sparse")
+        assert len(records(new, "sparse")) == 161 and not new.problem("missing_records")
         new.busctl("log", "verify", new.data / "topics")
 
 
@@ -150,11 +174,131 @@ def corrupt_backup(bus, backup):
             flip(path)
         done = new.busctl("restore", copy, new.data, check=False)
         assert done.returncode == 1 and "no intact copy" in done.stderr, done
+        assert not new.data.exists()
+
+        killed = new.environment(fault=f"after:open@data/{segment}:1:kill")
+        assert new.busctl("restore", backup, new.data, check=False, env=killed).returncode == -9
         new.launch()
         assert new.busd.wait() == 1 and "did not finish" in new.busd.err(), new.busd.tail()
     for path in copy.glob("manifest*"):
         path.unlink()
-    harness.expect_failure(bus.busctl("restore", "--verify", copy, check=False), 1, "incomplete")
+    for path, words in (
+        (copy, "incomplete"),
+        (bus.directory / "mnoday", "mnoday does not exist"),
+        (backup / "manifest", "is not a directory"),
+    ):
+        done = bus.busctl("restore", "--verify", path, check=False)
+        harness.expect_failure(done, 1, words)
+        assert "log verify" not in done.stderr, done
+
+
+def backup_as_data_directory(backup):
+    with harness.Bus() as new:
+        shutil.copytree(backup, new.data)
+        before = listing(new.data)
+        harness.expect_failure(new.run(*new.command()), 1, "contains a backup", "busctl restore")
+        assert listing(new.data) == before
+
+
+def listing(directory):
+    return sorted(str(path.relative_to(directory)) for path in directory.rglob("*"))
+
+
+def start_stopped(bus, *arguments):
+    """Starts a copy to the last argument, which stops when it has created its first segment."""
+
+    def allow_signals():
+        for number in signal.SIGINT, signal.SIGHUP:
+            signal.signal(number, signal.SIG_DFL)
+
+    command = [bus.program("busctl"), "--socket", bus.socket, *arguments]
+    env = bus.environment(fault=f"after:open@{arguments[-1]}/topics/:2:stop")
+    process = bus.spawn(command, arguments[0], env=env, preexec=allow_signals)
+    process.wait_stopped()
+    return process
+
+
+def failed_copies(bus, backup):
+    target = bus.directory / "target"
+    for command in ("backup", target), ("restore", backup, target):
+        for fault in f"write@{target}/topics:3:ENOSPC", f"rename@{target}:2:EIO":
+            done = bus.busctl(*command, check=False, env=bus.environment(fault=f"before:{fault}"))
+            harness.expect_failure(done, 1, "copy was removed")
+            assert not target.exists(), listing(target)
+
+        # The directory was there before, and another program adds a file during the copy.
+        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+            (target / "lost+found").mkdir(0o700, parents=True)
+            process = start_stopped(bus, *command)
+            (target / "topics/notes").touch()
+            process.signal(number)
+            process.signal(signal.SIGCONT)
+            assert process.wait() == 1 and "interrupted" in process.err(), process.tail()
+            assert listing(target) == ["lost+found", "topics", "topics/notes"]
+            shutil.rmtree(target)
+
+
+def produce_mib(bus, count):
+    bus.busctl("produce", "readings", stdin=("x" * 65535 + "\n") * 16 * count)
+
+
+def leave_free(disk, mib):
+    with open(disk.ballast, "ab") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk.path).free - mib * MIB)
+
+
+def too_little_space():
+    settings = {"data.full.policy": "delete"}
+    with small_disk.bus_on_disk("tmpfs", 96 * MIB, settings) as (bus, disk):
+        bus.busctl("topic", "create", "readings")
+        produce_mib(bus, 36)
+
+        def expect_no_space(*arguments):
+            done = bus.busctl(*arguments, check=False)
+            harness.expect_failure(done, 1, "the copy needs 37 MiB", "the bus on that disk needs")
+            assert not arguments[-1].exists()
+
+        # The records would fit a second time, but the bus would then have no space to go on.
+        leave_free(disk, 40)
+        expect_no_space("backup", disk.path / "monday")
+
+        # A disk without a bus may be filled.
+        (bus.directory / "other").mkdir()
+        other = small_disk.Disk(bus.directory / "other", "tmpfs", 38 * MIB)
+        with contextlib.closing(other):
+            backup = other.path / "monday"
+            bus.busctl("backup", backup)
+            done = bus.busctl("backup", other.path / "tuesday", check=False)
+            harness.expect_failure(done, 1, "the copy needs 37 MiB, but only 1 MiB are free")
+
+            # A restore leaves space for the running bus, and else only for the new one.
+            disk.empty()
+            leave_free(disk, 44)
+            expect_no_space("restore", backup, disk.path / "new")
+            assert bounds(bus, "readings") == [(0, 36 * 16)]
+            bus.kill()
+            bus.busctl("restore", backup, disk.path / "new")
+
+            shutil.rmtree(disk.path / "new")
+            disk.empty()
+            leave_free(disk, 39)
+            expect_no_space("restore", backup, disk.path / "new")
+
+
+def producers_need_the_space():
+    """The backup fits at its start. Finishing it later would make busd delete records."""
+    settings = {"data.full.policy": "delete"}
+    with small_disk.bus_on_disk("tmpfs", 96 * MIB, settings) as (bus, disk):
+        bus.busctl("topic", "create", "readings")
+        produce_mib(bus, 24)
+        process = start_stopped(bus, "backup", disk.path / "monday")
+        produce_mib(bus, 32)
+
+        process.signal(signal.SIGCONT)
+        assert process.wait() == 1 and "which the bus needs" in process.err(), process.tail()
+        assert not (disk.path / "monday").exists()
+        produce_mib(bus, 8)
+        assert bounds(bus, "readings") == [(0, 64 * 16)]
 
 
 def flip_word(path, word):
@@ -305,11 +449,16 @@ with harness.Bus(settings={"listeners": "127.0.0.1:0", "log.retention.ms": "90d"
     directory = one.directory / "backup"
     tap.run("a restored bus has the records, offsets and metadata", round_trip, one, directory)
     tap.run("an incomplete or corrupt backup is recognized", corrupt_backup, one, directory)
+    tap.run("busd does not start on a copy of a backup", backup_as_data_directory, directory)
+    tap.run("a failed copy removes what it wrote, and nothing else", failed_copies, one, directory)
     tap.run("cluster log shows the changes, also after a crash", history, one)
     tap.run(f"kcat reads {HISTORY}", history_with_kcat, one, needs=["kcat"])
     tap.run("other users get no backup, and the history only with an ACL", unauthorized, one)
     tap.run("the history keeps only the newest changes", rotation, one)
+tap.run("a backup keeps the boundaries of segments", segments)
 tap.run("a backup omits a topic that is deleted meanwhile", deleted_topic)
 tap.run("a backup omits and names what cannot be read", unreadable_records)
 tap.run("a restore keeps what is intact in a corrupt backup", partial_restore)
+small_disk.run_on("tmpfs", "a copy that does not fit is rejected at once", too_little_space)
+small_disk.run_on("tmpfs", "a backup gives way to producers", producers_need_the_space)
 tap.done()

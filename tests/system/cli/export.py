@@ -2,6 +2,8 @@
 """Tests `export`, `replay` of files and of several topics, and wrong timestamps in a range.
 tests/interop/mcap has the tests with another implementation of MCAP."""
 
+import base64
+import contextlib
 import itertools
 import json
 import os
@@ -13,6 +15,7 @@ import shutil
 import signal
 
 import harness
+import small_disk
 import tap
 from harness import expect_failure
 
@@ -392,6 +395,27 @@ def many_partitions():
         assert int(re.search(r"VmHWM:\s*(\d+)", status)[1]) < 32 << 10, status
 
 
+def full_disks():
+    """The recording is on another disk, and then on that of the bus, which may delete records."""
+    settings = {"data.full.policy": "delete"}
+    with small_disk.bus_on_disk("tmpfs", 64 << 20, settings) as (source, disk):
+        source.busctl("topic", "create", "noise")
+        lines = "".join(base64.b64encode(os.urandom(49_000)).decode() + "\n" for _ in range(512))
+        source.busctl("produce", "noise", stdin=lines)
+
+        (source.directory / "other").mkdir()
+        other = small_disk.Disk(source.directory / "other", "tmpfs", 8 << 20)
+        with contextlib.closing(other):
+            for path, words in (other.path / "a.mcap", "free:"), (disk.path / "a.mcap", "bus needs"):
+                done = source.busctl("export", "-O", path, "noise", check=False)
+                expect_failure(done, 1, words, "another disk", "is valid, but incomplete")
+                replayed = copy("unused.", "--file", path, "-n")
+                assert 0 < json.loads(replayed.stdout)["records"] < 512, replayed
+
+        source.busctl("produce", "noise", stdin=lines[: 2 << 20])
+        assert source.partitions("noise")[0]["start_offset"] == 0
+
+
 with bus:
     bus.start()
     tap.run("keys, headers, partitions and tombstones survive a round trip", round_trip)
@@ -409,5 +433,6 @@ with bus:
     tap.run("--follow continues in a truncated log", truncation)
     tap.run("--follow writes what it has while busd hangs", hung_busd)
     tap.run("memory does not grow with the partitions", many_partitions)
+    small_disk.run_on("tmpfs", "an export finishes its file before a disk is full", full_disks)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

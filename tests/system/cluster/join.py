@@ -160,7 +160,7 @@ def former_single_broker():
     b.busctl("topic", "create", "own", wait=False)
     assert b.stop() == 0
     give(b, invite())
-    expect_failure(b, "already has topics, such as own")
+    expect_failure(b, "already has topics, such as own. To keep them")
     token, b.token = b.token, None
     b.start()
     b.busctl("topic", "delete", "own")

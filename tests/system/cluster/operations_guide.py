@@ -48,7 +48,7 @@ class Host:
             ("/etc/shmbus", self.etc),
             ("/var/lib/shmbus", self.broker.data),
             ("/run/shmbus/bus.sock", self.broker.socket),
-            ("/srv/backup", shared.directory),
+            ("/mnt/backup", shared.directory),
             (f"{self.name}:", f"{self.broker.address}:"),
             (" -o shmbus", ""),
         ):

@@ -3,6 +3,7 @@
 group rebalances."""
 
 import json
+import shutil
 import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -225,14 +226,75 @@ def one_wrong_clock(brokers):
     brokers.until(lambda: not any(map(clock_warning, brokers)), "the warning to end")
 
 
+def reboot(bus, days):
+    harness.until(lambda: has_saved_the_time(bus), "the saved time")
+    assert bus.stop() == 0
+    bus.remove_shared_memory()
+    boot(bus, days)
+
+
+def back_up_ages(bus, *topics):
+    """Makes backups until one has ages for these topics. busd dates a record within a second."""
+    backup = bus.directory / "backup"
+
+    def has_ages():
+        shutil.rmtree(backup, ignore_errors=True)
+        bus.busctl("backup", backup)
+        return all((backup / f"topics/{topic}-0/ages").exists() for topic in topics)
+
+    harness.until(has_ages, "a backup with ages")
+    return backup
+
+
+def ages_from_other_brokers(brokers):
+    leader, other, _ = brokers
+    leader.busctl("topic", "create", "remote", "-r", 1)
+    assert leader.partitions("remote")[0]["leader"] == leader.node
+    leader.busctl("produce", "remote", stdin="x\n")
+    back_up_ages(other, "remote")
+
+
+def restored_ages():
+    """The backup has a record that is five days old and a new one. It is restored a month later."""
+    with harness.Bus(settings=SETTINGS) as bus, harness.Bus(settings=SETTINGS) as new:
+        boot(bus, 0)
+        for topic, retention in ("week", "7d"), ("shorter", "132h"):
+            limits = "-c", f"retention.ms={retention}", "-c", "segment.ms=1d"
+            bus.busctl("topic", "create", topic, *limits)
+            bus.busctl("produce", topic, stdin="old\n")
+        back_up_ages(bus, "week", "shorter")
+
+        reboot(bus, 5)
+        for topic in "week", "shorter":
+            harness.until(lambda: segment_bases(bus, topic) == [0, 1], "a new segment")
+            bus.busctl("produce", topic, stdin="new\n")
+        new.busctl("restore", back_up_ages(bus, "week", "shorter"), new.data)
+
+        def values(topic):
+            return new.busctl("consume", "-e", topic, check=False).stdout.split()
+
+        boot(new, 35)
+        assert values("week") == values("shorter") == ["old", "new"]
+        assert not list(new.data.glob("topics/*/ages"))
+
+        reboot(new, 36)
+        harness.until(lambda: values("shorter") == ["new"], "the end of five and a half days")
+        assert values("week") == ["old", "new"]
+
+        reboot(new, 38)
+        harness.until(lambda: values("week") == ["new"], "the end of the week")
+
+
 with cluster.Cluster(3, settings=SETTINGS) as shared:
     for member in shared:  # the clock of this machine need not be synchronized
         member.kill()
         boot(member, 0)
     shared.wait_healthy()
     shared.node(1).busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
+    tap.run("a backup has the ages from other brokers too", ages_from_other_brokers, shared)
     tap.run("downtime counts if the clocks agree, also for a later copy", downtime_counts, shared)
     tap.run("one host boots a month ahead", one_wrong_clock, shared)
 tap.run("nothing expires when the wall clock jumps", nothing_expires)
+tap.run("restored records have the age that they had at the backup", restored_ages)
 tap.run("no group rebalances when the wall clock jumps", nothing_rebalances)
 tap.done()

@@ -2,6 +2,7 @@
  * `backup` and `restore`: copy a running bus into a directory, and make a new bus of that copy.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cli/interrupt.h"
 
 #include <bus/cluster.h>
 
@@ -23,11 +24,22 @@ on_problem(void *context, enum bus_backup_problem problem, const char *text)
     ctl_note(found->ctl, "%s%s", problem == BUS_BACKUP_OMITTED ? "not in the backup: " : "", text);
 }
 
+static bool
+is_interrupted(void *context)
+{
+    (void)context;
+    return interrupted();
+}
+
 /* Prints the result. `bytes` is what bus_backup() or bus_restore() returned, perhaps an error. */
 static int
 print(const struct problems *found, const char *key, const char *dir, int64_t bytes)
 {
     struct ctl *ctl = found->ctl;
+
+    /* The usual hint for corruption is about the logs of a bus, and not about a backup. */
+    if (bytes == -BUS_ERR_CORRUPT_MESSAGE)
+        return ctl_fail(ctl, "%s", bus_error());
     if (bytes < 0)
         return ctl_fail_bus(ctl, (int)bytes, NULL);
 
@@ -50,7 +62,12 @@ run_backup(struct ctl *ctl, struct opts *opts)
 
     const char *dir = opts_arguments(opts)[0];
     struct problems found = {.ctl = ctl};
-    code = print(&found, "backup", dir, bus_backup(ctl->bus, dir, on_problem, &found));
+    const struct bus_backup_options options = {on_problem, is_interrupted, &found};
+    interrupt_catch(NULL);
+    int64_t bytes = bus_backup(ctl->bus, dir, &options);
+    interrupt_release();
+
+    code = print(&found, "backup", dir, bytes);
     if (code != CTL_OK || found.omitted_ranges == 0)
         return code;
 
@@ -61,7 +78,7 @@ run_backup(struct ctl *ctl, struct opts *opts)
     return EXIT_INCOMPLETE;
 }
 
-static const char *const backup_examples[] = {"$0 backup /var/tmp/bus-monday", NULL};
+static const char *const backup_examples[] = {"$0 backup /mnt/backup/monday", NULL};
 
 const struct command command_backup = {
     .name = "backup",
@@ -71,6 +88,21 @@ const struct command command_backup = {
     .first = OPT_FILE,
     .run = run_backup,
 };
+
+/*
+ * Returns a connection to the bus of this host, or NULL. A restore needs no bus, but one that is
+ * running may use the same disk.
+ */
+static struct bus *
+connect_if_running(const struct ctl *ctl)
+{
+    struct bus *bus = NULL;
+    struct bus_config *config = bus_config_new();
+    if (config && bus_config_set(config, "daemon.wait.ms", "1") == 0)
+        (void)ctl_open_bus(ctl, config, &bus);
+    bus_config_free(&config);
+    return bus;
+}
 
 static int
 run_restore(struct ctl *ctl, struct opts *opts)
@@ -86,9 +118,17 @@ run_restore(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK)
         return code;
 
-    /* With --verify, words[1] is NULL, so bus_restore() writes nothing. */
+    /* With --verify, words[1] is NULL, so bus_restore() writes nothing. A signal then has nothing
+     * to remove, and ends the program as usual. */
     struct problems found = {.ctl = ctl};
-    int64_t bytes = bus_restore(words[0], words[1], on_problem, &found);
+    const struct bus_backup_options options = {on_problem, is_interrupted, &found};
+    if (!verifies) {
+        ctl->bus = connect_if_running(ctl);
+        interrupt_catch(NULL);
+    }
+    int64_t bytes = bus_restore(ctl->bus, words[0], words[1], &options);
+    if (!verifies)
+        interrupt_release();
 
     /* A corrupt file fails a verification, because the user can still make another backup. A
      * restore keeps all intact records, and only reports that it is incomplete. */
@@ -111,8 +151,8 @@ static const struct opt_def restore_options[] = {
 };
 
 static const char *const restore_examples[] = {
-    "$0 restore --verify /var/tmp/bus-monday",
-    "$0 restore /var/tmp/bus-monday /srv/new-bus",
+    "$0 restore --verify /mnt/backup/monday",
+    "$0 restore /mnt/backup/monday /srv/new-bus",
     NULL,
 };
 

@@ -450,6 +450,15 @@ mcap_writer_file_bytes(const struct mcap_writer *writer)
     return (int64_t)writer->offset;
 }
 
+int64_t
+mcap_writer_summary_bytes(const struct mcap_writer *writer)
+{
+    int64_t bytes = (int64_t)writer->channel_count * COUNT_ENTRY_BYTES;
+    for (int i = 0; i < GROUP_COUNT; i++)
+        bytes += ftello(writer->groups[i]);
+    return bytes;
+}
+
 void
 mcap_writer_free(struct mcap_writer *writer)
 {

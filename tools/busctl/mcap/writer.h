@@ -38,6 +38,9 @@ int mcap_writer_finish(struct mcap_writer *writer);
 /** Returns the size of the file so far. */
 int64_t mcap_writer_file_bytes(const struct mcap_writer *writer);
 
+/** Returns about how many bytes mcap_writer_finish() would add to the file now. */
+int64_t mcap_writer_summary_bytes(const struct mcap_writer *writer);
+
 /** Closes the file and frees the writer, which may be NULL. */
 void mcap_writer_free(struct mcap_writer *writer);
 

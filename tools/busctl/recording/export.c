@@ -3,10 +3,12 @@
  *
  * The values become the messages of a chunk, and everything else becomes its extras. A chunk is
  * written when it is full and, with --follow, at least about once a second, so that a killed export
- * loses little. See docs/design/recordings.md.
+ * loses little. Before each chunk, the export checks that the disk has space for it, and for
+ * finishing the file. See docs/design/recordings.md.
  */
 #include "base/array.h"
 #include "base/clock.h"
+#include "base/disk.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "busctl/cli/command.h"
@@ -17,6 +19,7 @@
 #include "busctl/recording/extras.h"
 #include "process/thread.h"
 
+#include <bus/cluster.h>
 #include <signal.h>
 #include <stdlib.h>
 
@@ -24,12 +27,15 @@ enum {
     CHUNK_BYTES = 768 << 10, /* with its extras; a larger record has a chunk of its own */
     CHUNK_INTERVAL_MS = 1000,
     CHUNK_OVERDUE_MS = 250,
+    HEADROOM_BYTES_MIN = 1 << 20, /* stays free on a disk that the bus does not use */
     /* This leaves space for data that grows when it is compressed. */
     RECORD_BYTES_MAX = MCAP_RECORD_BYTES_MAX - (6 << 20),
 };
 
 /* The viewer Lichtblick does not preload a recording that spans more time than this. */
 #define VIEWER_SPAN_MAX_MS (INT64_C(93) * 86400000)
+
+enum { NO_SPACE = 1 }; /* a result of write_record() */
 
 enum { OPT_PER_KEY = OPT_AFTER_SELECTION, OPT_ENCODING };
 
@@ -44,6 +50,7 @@ struct exporter {
     bool follows;
     struct selection selection;
 
+    struct bus *bus;
     struct source *source;
     struct mcap_writer *writer;
     struct channels channels;
@@ -51,10 +58,12 @@ struct exporter {
     struct exported_topic *topics; /* like those of the source */
     size_t topic_count, topic_capacity;
     int64_t next_chunk_ms;
+    int64_t headroom;     /* the bytes that must stay free on the disk of the file */
+    bool chunk_has_space; /* check_space() has succeeded for the current chunk */
     struct totals totals;
 
     /* With --follow, the main thread holds the lock except while it reads the source. */
-    pthread_mutex_t lock; /* for writer, extras, next_chunk_ms and is_finished */
+    pthread_mutex_t lock; /* for writer, extras, next_chunk_ms, chunk_has_space, is_finished */
     pthread_cond_t finished;
     bool is_finished;
 };
@@ -166,6 +175,7 @@ write_chunk(struct exporter *exporter)
     int rc = extras->length > 0 ? mcap_writer_end_chunk(exporter->writer, slice_of_buf(extras)) : 0;
     buf_clear(extras);
     exporter->extras.timestamp_ms = 0;
+    exporter->chunk_has_space = false;
     exporter->next_chunk_ms = clock_mono_ms() + CHUNK_INTERVAL_MS;
     return rc;
 }
@@ -190,6 +200,35 @@ message_time_ns(const struct exporter *exporter, int64_t timestamp_ms)
     return (uint64_t)(min_i64(timestamp_ms, INT64_MAX / NS_PER_MS) * NS_PER_MS);
 }
 
+/*
+ * Returns true if the disk has space for a chunk that begins with a record of `size` bytes, and for
+ * the summary after it. Otherwise reports that the export ends here.
+ */
+static bool
+check_space(struct exporter *exporter, size_t size)
+{
+    /* With the indexes of its messages, a chunk can take more than CHUNK_BYTES. */
+    int64_t needed = (int64_t)size + 2 * CHUNK_BYTES + mcap_writer_summary_bytes(exporter->writer);
+    int64_t free_bytes = disk_free_bytes(exporter->path);
+
+    /* The headroom is a part of the space that the bus has, and so falls as the file grows. */
+    if (exporter->headroom > 0 && needed + exporter->headroom > free_bytes) {
+        int64_t headroom = bus_disk_headroom(exporter->bus, exporter->path);
+        if (headroom > 0)
+            exporter->headroom = headroom;
+    }
+    if (needed + max_i64(exporter->headroom, HEADROOM_BYTES_MIN) <= free_bytes)
+        return true;
+
+    source_note(exporter->source,
+        "stopped, because the disk has only %lld MiB free%s: export the remaining records to "
+        "another disk",
+        (long long)(free_bytes >> 20), exporter->headroom > 0 ? ", which the bus needs" : "");
+    exporter->source->is_incomplete = true;
+    return false;
+}
+
+/* Returns 0, NO_SPACE if the export must end before this record, or an error. */
 static int
 write_record(struct exporter *exporter, const struct source_record *record)
 {
@@ -205,6 +244,9 @@ write_record(struct exporter *exporter, const struct source_record *record)
 
     size_t used = mcap_writer_chunk_bytes(exporter->writer) + exporter->extras.bytes.length;
     int rc = used + size > CHUNK_BYTES ? end_chunk(exporter) : 0;
+    if (rc == 0 && !exporter->chunk_has_space && !check_space(exporter, size))
+        return NO_SPACE;
+    exporter->chunk_has_space = true;
 
     bool is_declared =
         index < exporter->topic_count && exporter->topics[index].version == record->topic->version;
@@ -261,7 +303,7 @@ write_file(struct exporter *exporter)
     }
 
     /* Also declare the topics that have appeared or changed without any further record. */
-    if (rc == 0)
+    if (rc == 0 || rc == NO_SPACE)
         rc = declare_topics(exporter);
     if (rc == 0)
         rc = end_chunk(exporter);
@@ -342,6 +384,10 @@ export_source(struct ctl *ctl, struct exporter *exporter)
     progress_init(&source->progress, "exported", 0);
     if (mcap_writer_open(exporter->path, choose_profile(source), &exporter->writer) < 0)
         return ctl_fail(ctl, "%s", bus_error());
+
+    /* If busd does not respond, reading the records fails too, and reports that. */
+    exporter->bus = ctl->bus;
+    exporter->headroom = max_i64(bus_disk_headroom(ctl->bus, exporter->path), 0);
 
     exporter->channels.writer = exporter->writer;
     exporter->channels.source = source;
