@@ -6,6 +6,8 @@
 #include "base/err.h"
 #include "base/hex.h"
 #include "base/trusted_path.h"
+#include "shm/append.h"
+#include "shm/guard.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -15,6 +17,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
+#include <sys/mman.h>
 #include <sys/random.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -42,6 +45,48 @@ is_private_dir(const char *path)
     if (lstat(path, &status) < 0 || !S_ISDIR(status.st_mode))
         return false;
     return status.st_uid == geteuid() && (status.st_mode & 022) == 0;
+}
+
+/**
+ * Marks the partition of a control page as deleted. A client takes the end of busd for a restart.
+ * One that a test has kept would go on appending, with success, to a log that no longer exists.
+ */
+static void
+fence_partition(const char *path)
+{
+    int fd = open(path, O_RDWR | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0)
+        return;
+
+    void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    close(fd);
+    if (page == MAP_FAILED)
+        return;
+
+    /* The file may be truncated. The guard keeps the SIGBUS from ending the removal. */
+    struct shm_partition mapping = {.control = page, .writable = true};
+    if (guard_add(page, SHM_PAGE_BYTES, &mapping.corrupt) == 0) {
+        shm_fence(&mapping, SHM_STATE_DELETED);
+        guard_remove(page);
+    }
+    munmap(page, SHM_PAGE_BYTES);
+}
+
+static void
+fence_partitions(const char *shm_dir)
+{
+    DIR *entries = opendir(shm_dir);
+    if (!entries)
+        return;
+
+    for (const struct dirent *entry; (entry = readdir(entries));) {
+        char path[PATH_MAX];
+        const char *suffix = strrchr(entry->d_name, '.');
+        int length = snprintf(path, sizeof path, "%s/%s", shm_dir, entry->d_name);
+        if (suffix && strcmp(suffix, ".ctl") == 0 && length < (int)sizeof path)
+            fence_partition(path);
+    }
+    closedir(entries);
 }
 
 static int
@@ -92,8 +137,10 @@ remove_shared_memory(const struct sandbox_dir *dir)
     for (const struct dirent *entry; rc == 0 && (entry = readdir(entries));) {
         char path[PATH_MAX];
         snprintf(path, sizeof path, SHM_PARENT "/%s", entry->d_name);
-        if (is_private_dir(path) && owns_shm_dir(dir, entry->d_name))
+        if (is_private_dir(path) && owns_shm_dir(dir, entry->d_name)) {
+            fence_partitions(path);
             rc = remove_private_dir(path);
+        }
     }
     closedir(entries);
     return rc;

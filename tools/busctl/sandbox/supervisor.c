@@ -206,6 +206,7 @@ supervise(const struct ctl *ctl, struct sandbox_daemon *daemon, int owner_fd)
     /* A signal that ends the test, or all processes named busctl, must not prevent the removal. */
     sigset_t all;
     sigfillset(&all);
+    sigdelset(&all, SIGBUS); /* a blocked fault would bypass the guard in sandbox_dir_remove() */
     pthread_sigmask(SIG_BLOCK, &all, NULL);
     setsid();
     prctl(PR_SET_NAME, "bus-supervisor");
