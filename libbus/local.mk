@@ -332,6 +332,8 @@ libclient_la_SOURCES += \
 
 libclient_la_SOURCES += \
 	libbus/worker/context.h \
+	libbus/worker/handlers.c \
+	libbus/worker/handlers.h \
 	libbus/worker/job_limit.c \
 	libbus/worker/job_limit.h \
 	libbus/worker/jobs.c \

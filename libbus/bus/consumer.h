@@ -602,6 +602,28 @@ int bus_reject(struct bus_consumer *consumer, const struct bus_record *record, c
  */
 int bus_record_lock_ms(struct bus_consumer *consumer, const struct bus_record *record);
 
+/** What libbus does about a handler that hangs. */
+enum bus_hang_action {
+    BUS_HANG_IGNORE = 0, /* nothing: this ends an earlier watch */
+    BUS_HANG_LOG = 1,    /* it logs a warning */
+    BUS_HANG_EXIT = 2,   /* it also calls _exit(1), so that a supervisor can restart the process */
+};
+
+/**
+ * Watches the handler that is about to run a worker's record. A job that hangs once usually hangs
+ * in each attempt, and would stop one worker after the other.
+ *
+ * The handler hangs if `max.job.duration.ms` has passed since this call or since BUS_RENEW, the
+ * record has lost its lock, and it has no answer five seconds later. A thread of libbus then takes
+ * `action`. The watch ends with an attempt to accept, release or reject the record, or with the
+ * subscription.
+ *
+ * Fails with WRONG_STATE if the consumer is not a worker, INVALID_ARGUMENT or NO_MEMORY.
+ * Thread: like bus_ack(). Blocks: like bus_ack().
+ */
+int bus_watch_handler(
+    struct bus_consumer *consumer, const struct bus_record *record, enum bus_hang_action action);
+
 /**
  * Returns how often a worker's record has been delivered to its group, starting at 1; or 0 for the
  * record of another consumer. A count may repeat after a fail-over. Thread: any. Blocks: no.

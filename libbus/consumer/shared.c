@@ -199,6 +199,19 @@ bus_record_lock_ms(struct bus_consumer *consumer, const struct bus_record *recor
     return worker_lock_ms(consumer->worker, record);
 }
 
+int
+bus_watch_handler(
+    struct bus_consumer *consumer, const struct bus_record *record, enum bus_hang_action action)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (!consumer->worker)
+        return err_set(BUS_ERR_WRONG_STATE, "the consumer is not subscribed to a share group");
+    if ((unsigned)action > BUS_HANG_EXIT)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid action %d for a handler", (int)action);
+    return worker_watch_handler(consumer->worker, record, action);
+}
+
 int32_t
 bus_record_deliveries(const struct bus_record *record)
 {

@@ -24,6 +24,7 @@
 #include "process/thread.h"
 #include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
+#include "worker/handlers.h"
 #include "worker/job_limit.h"
 #include "worker/locks.h"
 #include "worker/member.h"
@@ -44,6 +45,7 @@ struct worker {
     struct session *sessions;  /* one for each broker that leads a partition */
     struct session *receiving; /* a poll is reading its connection without the lock; or NULL */
     struct job_limit job_limit;
+    struct handlers handlers;
     int64_t release_deleted_ns;
     pthread_t thread;
     bool is_stopping;
@@ -468,8 +470,26 @@ worker_ack(struct worker *worker, const struct bus_record *record, struct job_ac
 {
     pthread_mutex_lock(&worker->lock);
     int rc = set_ack(&worker->context, record, ack);
+
+    /* Even an answer that comes too late shows that the handler does not hang. */
+    if (ack.type != SHARE_ACK_RENEW)
+        handlers_forget(&worker->handlers, record);
+    else if (rc == 0)
+        handlers_renew(&worker->handlers, &worker->context, record);
+
     if (ack.type != SHARE_ACK_RENEW && job_limit_on_answer(&worker->job_limit))
         wait_word_wake(worker->context.poll_word);
+    pthread_mutex_unlock(&worker->lock);
+    return rc;
+}
+
+int
+worker_watch_handler(
+    struct worker *worker, const struct bus_record *record, enum bus_hang_action action)
+{
+    /* The thread needs no wake-up: it runs again for the job's lock, or after IDLE_SLEEP_MS. */
+    pthread_mutex_lock(&worker->lock);
+    int rc = handlers_watch(&worker->handlers, &worker->context, record, action);
     pthread_mutex_unlock(&worker->lock);
     return rc;
 }
@@ -592,6 +612,7 @@ run_overdue(struct worker *worker, int64_t now_ns)
 
     for (size_t i = 0; i < context->count; i++)
         due_ns = min_i64(due_ns, locks_maintain(context, context->partitions[i], now_ns));
+    due_ns = min_i64(due_ns, handlers_check(&worker->handlers, context, now_ns));
 
     bool is_isolating = isolate_job(worker, now_ns);
     for (struct worker_partition *partition = context->unread, *next; partition; partition = next) {
@@ -672,6 +693,7 @@ worker_free(struct worker *worker)
         next = session->next;
         session_free(session);
     }
+    handlers_fini(&worker->handlers);
     worker_partitions_free(&worker->context);
     pthread_mutex_unlock(&worker->lock);
 

@@ -4,7 +4,7 @@
  * Only polls fetch. What a poll has not picked up within WORKER_LINGER_MS is left to the worker's
  * thread: it sends the acknowledgements, and releases unread records as unseen. So an application
  * that is busy or hangs keeps no records but those that it has got. The thread also keeps the
- * locks of those; see locks.h.
+ * locks of those; see locks.h. It notices a handler that hangs; see handlers.h.
  *
  * One lock protects the worker. It is taken before the locks of connections.
  */
@@ -60,6 +60,10 @@ int worker_ack(struct worker *worker, const struct bus_record *record, struct jo
 
 /** Returns like bus_record_lock_ms(). Thread: any. Blocks: for the worker's lock. */
 int worker_lock_ms(struct worker *worker, const struct bus_record *record);
+
+/** Implements bus_watch_handler(). Thread: any. Blocks: for the worker's lock. */
+int worker_watch_handler(
+    struct worker *worker, const struct bus_record *record, enum bus_hang_action action);
 
 /**
  * Waits until the acknowledgements so far are stored. Returns the first failure of any since the

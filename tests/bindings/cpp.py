@@ -24,13 +24,25 @@ def suite(tools):
     program = tools.compile(
         source, "-g1", *flags, "-lgtest_main", "-lgtest", "-ldl", compiler=compiler
     )
+
+    # These mostly wait, so they run beside the others.
+    hanging = {
+        name: tools.spawn(program, "--gtest_also_run_disabled_tests", f"--gtest_filter=*.{name}")
+        for name in re.findall(r"TEST_F\(DISABLED_Hang, (\w+)", source.read_text())
+    }
     done = tools.attempt(program)
     output = (done.stdout + done.stderr).decode(errors="replace")
     results = toolchain.report(output, r"^\[ +(?P<result>OK|FAILED) +\] (?P<name>\w+\.\w+)")
     failures = re.findall(r"(?m)^.*/(.*: Failure\n.*\n.*)", output)
     assert not failures, failures  # on one line, which the summary of the run repeats
-    assert done.returncode == 0 and len(results) == source.read_text().count("\nTEST"), output
+    expected = source.read_text().count("\nTEST") - len(hanging)
+    assert done.returncode == 0 and len(results) == expected, output
     assert "shmbus: Jobs-0: the job at offset 0 has failed: thrown by the test" in output, output
+
+    for name, process in hanging.items():
+        ends = name.endswith("EndsProcess")
+        assert process.wait() == int(ends), process.tail()
+        assert (f"{name}-0: the handler of offset 0 hangs" in process.err()) == ends, process.tail()
 
 
 def readme(tools):

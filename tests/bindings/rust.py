@@ -2,6 +2,7 @@
 """Runs `cargo test` on the Rust crates, and compares shmbus-sys with libbus."""
 
 import runpy
+import signal
 import types
 
 import harness
@@ -91,9 +92,46 @@ def cargo_test(tools):
     assert "loans" in results and any("compile fail" in name for name in results), output
 
 
+HANGING_SERVER = """use shmbus::*;
+use std::{env, thread};
+fn serve(name: &str) -> Result<()> {
+    let config = Config::new().set("max.job.duration.ms", 0);
+    Server::new(&Bus::open(&config)?, name, &config)?.run::<&str>(|_| loop {
+        thread::park();
+    })
+}
+fn main() -> Result<()> {
+    match env::args().nth(1).unwrap().as_str() {
+        "main" => serve("main"),
+        _ => thread::spawn(|| serve("other")).join().unwrap(),
+    }
+}
+"""
+
+
+def hanging_server(tools):
+    source = tools.directory / "hang.rs"
+    source.write_text(HANGING_SERVER)
+    program = tools.compile_rust(source)
+
+    servers = []
+    for name in "other", "main":
+        tools.bus.busctl("queue", "create", name, "-c", "share.record.lock.duration.ms=300")
+        tools.bus.busctl("produce", name, stdin="request\n")
+        servers.append(tools.spawn(program, name))
+
+    other, main = servers
+    assert main.wait() == 1 and "the handler of offset 0 hangs" in main.err(), main.tail()
+    other.wait_for_line("the handler of offset 0 hangs")
+    other.signal(signal.SIGTERM)
+    assert other.wait() == -signal.SIGTERM, other.tail()
+
+
 tap.run("the generated files match the C headers", is_generated)
 with toolchain.started() as started:
     needs = {"cargo": toolchain.CARGO}
     toolchain.case("cargo test", cargo_test, started, needs=needs)
     toolchain.case("shmbus-sys matches libbus", layouts_and_symbols, started, needs=needs)
+    title = "a handler that hangs ends the process only on the main thread"
+    toolchain.case(title, hanging_server, started, needs=needs)
 tap.done()

@@ -933,6 +933,63 @@ TEST_F(Binding, JobsOutliveTheirQueueAndTheHoldLimit)
     CHECK(admin.group_offsets(name).at(0).lag == 0 && admin.describe_group(name).members.empty());
 }
 
+// tests/bindings/cpp.py runs each test of this class in a process of its own, and checks its end.
+struct DISABLED_Hang : Binding {
+    const Config no_renewal{{"max.job.duration.ms", "0"}};
+
+    void SetUp() override
+    {
+        TopicOptions options;
+        options.settings.set("share.record.lock.duration.ms", "300");
+        admin.ensure_queue(name, options);
+        topic.send({});
+    }
+};
+
+TEST_F(DISABLED_Hang, QueueEndsProcess)
+{
+    Queue(bus, name, no_renewal).run([](Job &) { std::this_thread::sleep_for(patience); });
+}
+
+TEST_F(DISABLED_Hang, ServerEndsProcess)
+{
+    Server(bus, name, no_renewal).run([](const Record &) {
+        std::this_thread::sleep_for(patience);
+        return "";
+    });
+}
+
+// The main thread's handlers come first. If one of them were still watched, it would end the
+// process.
+TEST_F(DISABLED_Hang, OtherThreadIsLogged)
+{
+    std::counting_semaphore<> hangs(0);
+    Bus logged({}, [&](bus_log_level, std::string_view message) {
+        if (message.find("hangs") != message.npos)
+            hangs.release();
+    });
+    std::optional<Job> passed_on;
+    Queue queue(bus, name, no_renewal);
+    queue.run([&](Job &job) {
+        passed_on = std::move(job);
+        queue.stop();
+    });
+
+    Server server(bus, name, no_renewal);
+    try {
+        server.run([](const Record &) -> std::string { throw 0; });
+    } catch (int) {
+    }
+
+    std::thread([&] {
+        Queue other(logged, name, no_renewal);
+        other.run([&](Job &) {
+            CHECK(hangs.try_acquire_for(patience));
+            other.stop();
+        });
+    }).join();
+}
+
 TEST_F(Binding, ServerKeepsItsGroup)
 {
     send_three();

@@ -6,6 +6,7 @@
 #include <shmbus/consumer.hpp>
 
 #include <condition_variable>
+#include <unistd.h>
 
 namespace shmbus {
 
@@ -24,6 +25,14 @@ open_worker(const Bus &bus, const std::string &name, const Config &config)
     Consumer consumer(bus, settings);
     consumer.subscribe_shared({name});
     return consumer;
+}
+
+// run() cannot fail while its own thread hangs, so only the end of the process frees the worker. On
+// another thread than the main one, the worker may be a small part of the program, which goes on.
+inline bus_hang_action
+hang_action_of_this_thread() noexcept
+{
+    return ::gettid() == ::getpid() ? BUS_HANG_EXIT : BUS_HANG_LOG;
 }
 
 // What a Queue shares with its jobs. Closing the worker would give the running jobs to other
@@ -54,6 +63,15 @@ struct Worker {
         idle.notify_all();
     }
 
+    // Ends the watch of a handler that has passed its job on. Without unanswered jobs, that has
+    // happened already, and `raw` may be closed.
+    void end_watch(const bus_record &job) noexcept
+    {
+        std::lock_guard lock(mutex);
+        if (unanswered > 0)
+            bus_watch_handler(raw, &job, BUS_HANG_IGNORE);
+    }
+
     bool wait_until_idle(Timeout timeout)
     {
         std::unique_lock lock(mutex);
@@ -64,6 +82,25 @@ struct Worker {
         idle.wait(lock, is_idle);
         return true;
     }
+};
+
+// The scope of a handler of Queue::run(), which libbus watches.
+class JobWatch {
+public:
+    JobWatch(Worker &worker, const bus_record &job, bus_hang_action action)
+        : worker_(worker), job_(job)
+    {
+        check(bus_watch_handler(worker.raw, &job, action));
+    }
+    JobWatch(const JobWatch &) = delete;
+    ~JobWatch()
+    {
+        worker_.end_watch(job_);
+    }
+
+private:
+    Worker &worker_;
+    const bus_record &job_;
 };
 
 struct JobState : Resource {
@@ -82,6 +119,7 @@ struct JobState : Resource {
             return;
 
         Call call;
+        bus_watch_handler(worker->raw, &raw(), BUS_HANG_IGNORE); // a lost lock needs no answer
         retry_dropped_job(*worker->bus, worker->raw, raw());
         worker->end_job();
     }
@@ -264,6 +302,10 @@ public:
      * A return accepts the job. A std::exception is logged and retries the job, and the loop
      * continues. Neither answers a job that the handler has answered or moved from. Throws the
      * errors of poll(), and the handler's exceptions of other types.
+     *
+     * A handler hangs if it has not answered five seconds after it has both exceeded
+     * `max.job.duration.ms` and lost its lock. That is logged. On the main thread, the process then
+     * ends with _exit(1), so that a supervisor can restart it.
      */
     template <class Handler>
     void run(Handler &&handler)
@@ -271,15 +313,17 @@ public:
         static_assert(std::is_void_v<std::invoke_result_t<Handler &, Job &>>,
             "the handler must return void: any return accepts the job, even of false or a future");
 
-        auto bus = state().worker->bus;
+        auto worker = state().worker;
+        bus_hang_action action = detail::hang_action_of_this_thread();
         while (std::optional<Job> job = poll()) {
             HeldRecord record = job->state_->record; // the handler may move the job
+            detail::JobWatch watch(*worker, record.state_->raw, action);
             try {
                 handler(*job);
                 if (job->needs_answer())
                     job->accept();
             } catch (const std::exception &error) {
-                detail::warn_about(*bus, record.state_->raw, "has failed: ", error.what());
+                detail::warn_about(*worker->bus, record.state_->raw, "has failed: ", error.what());
                 retry_failed_job(*job);
             }
         }

@@ -299,12 +299,16 @@ public:
      * Replies to each request with `handler(request)`, which returns a std::string or anything else
      * that converts to Bytes. If it throws a std::exception, the requester gets what() as an error.
      * Skips expired requests. Returns after stop(), and throws the errors of a poll.
+     *
+     * A handler that hangs is logged and, on the main thread, ends the process; see Queue::run().
      */
     template <class Handler>
     void run(Handler &&handler)
     {
+        bus_hang_action action = detail::hang_action_of_this_thread();
         while (Records requests = consumer_.poll_up_to(1, forever)) {
             const Record &request = requests[0];
+            Watch watch(consumer_.state_, action);
             serve(request, handler);
             accept(request);
         }
@@ -341,6 +345,27 @@ public:
     }
 
 private:
+    // The scope of the handler of the last poll's request, which libbus watches. The handler may
+    // throw, or close the server.
+    class Watch {
+    public:
+        Watch(std::shared_ptr<detail::ConsumerState> consumer, bus_hang_action action)
+            : consumer_(std::move(consumer)), request_(consumer_->records[0])
+        {
+            detail::check(bus_watch_handler(consumer_->raw, &request_, action));
+        }
+        Watch(const Watch &) = delete;
+        ~Watch()
+        {
+            if (consumer_->raw)
+                bus_watch_handler(consumer_->raw, &request_, BUS_HANG_IGNORE);
+        }
+
+    private:
+        std::shared_ptr<detail::ConsumerState> consumer_;
+        bus_record request_;
+    };
+
     void accept(const Record &request)
     {
         try {

@@ -5,6 +5,8 @@ use crate::client::timeout_ms;
 use crate::context::permit_call;
 use crate::error::{c_string, check_unit};
 use crate::{sys, Ack, Bus, Record, Result};
+use std::os::raw::c_int;
+use std::process;
 use std::ptr::null;
 
 /// A consumer that its user keeps open, and whose subscription does not change during a call. The
@@ -46,6 +48,13 @@ impl Answers {
         permit_call().is_ok() && unsafe { sys::bus_record_lock_ms(self.0, &job.0) } > 0
     }
 
+    /// Has libbus watch the handler of a job until the result is dropped.
+    pub fn watch(self, job: &Record, action: sys::bus_hang_action) -> Result<Watch<'_>> {
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe { sys::bus_watch_handler(self.0, &job.0, action) })?;
+        Ok(Watch { answers: self, job })
+    }
+
     /// Releases a job that the program can no longer answer, unless its lock has ended.
     pub fn retry_dropped(self, job: &Record, bus: &Bus) {
         if self.is_locked(job) && self.ack(job, Ack::Retry(Default::default())).is_ok() {
@@ -55,5 +64,33 @@ impl Answers {
                  and will be retried: accept, retry or reject each job"
             ));
         }
+    }
+}
+
+/// The scope of a handler, which may also end by a panic.
+pub(crate) struct Watch<'a> {
+    answers: Answers,
+    job: &'a Record,
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        // SAFETY: The borrowed record keeps the consumer open.
+        unsafe { sys::bus_watch_handler(self.answers.0, &self.job.0, sys::BUS_HANG_IGNORE) };
+    }
+}
+
+/// A run cannot fail while its own thread hangs, so only the end of the process frees the server.
+/// On another thread than the main one, the server may be a small part of a program that goes on.
+pub(crate) fn hang_action_of_this_thread() -> sys::bus_hang_action {
+    extern "C" {
+        fn gettid() -> c_int;
+    }
+
+    // SAFETY: The call has no preconditions.
+    if unsafe { gettid() } as u32 == process::id() {
+        sys::BUS_HANG_EXIT
+    } else {
+        sys::BUS_HANG_LOG
     }
 }

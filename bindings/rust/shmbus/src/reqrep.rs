@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Request/reply; see that section of `libbus(3)`.
 
+use crate::answer::{hang_action_of_this_thread, Answers};
 use crate::client::{timeout_ms, Owned};
 use crate::context::{debug_as_name, Context, Resource};
 use crate::error::{c_string, check, check_unit};
@@ -206,10 +207,15 @@ impl Server {
 
     /// Replies to each request with the value or the error that `handler` returns. Skips expired
     /// requests. Returns after a stop, or when a poll fails.
+    ///
+    /// A handler hangs if it has not returned five seconds after it has both exceeded
+    /// `max.job.duration.ms` and lost its lock. That is logged. On the main thread, the process
+    /// then exits with status 1 and without destructors, so that a supervisor can restart it.
     pub fn run<T: AsRef<[u8]>>(
         &mut self,
         mut handler: impl FnMut(&Record) -> Result<T, Box<dyn std::error::Error>>,
     ) -> Result<()> {
+        let (answers, action) = (Answers(self.consumer.raw()?), hang_action_of_this_thread());
         loop {
             let requests = self.consumer.poll_up_to(1, None)?;
             let request = match requests.first() {
@@ -217,6 +223,7 @@ impl Server {
                 None => return Ok(()),
             };
 
+            let _watch = answers.watch(request, action)?;
             let reply = |value| self.responder.reply(request, &Message::new().value(&value));
             if let Err(error) = handler(request).and_then(|value: T| Ok(reply(value)?)) {
                 // A malformed request must not end the server.
