@@ -14,8 +14,10 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \
 	bindings/python/shmbus/_queue.py \
+	bindings/python/shmbus/_reopen.py \
 	bindings/python/shmbus/_reqrep.py \
 	bindings/python/shmbus/_runner.py \
+	bindings/python/shmbus/_watchdog.py \
 	bindings/python/shmbus/py.typed \
 	bindings/python/shmbus/pytest_plugin.py \
 	bindings/python/shmbus/testing.py
@@ -35,6 +37,8 @@ EXTRA_DIST += \
 	bindings/python/tests/test_consumer.py \
 	bindings/python/tests/test_declare.py \
 	bindings/python/tests/test_exit.py \
+	bindings/python/tests/test_fork.py \
+	bindings/python/tests/test_hang.py \
 	bindings/python/tests/test_loops.py \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \

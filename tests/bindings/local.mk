@@ -6,6 +6,7 @@ BINDING_TESTS = \
 	tests/bindings/examples.py \
 	tests/bindings/exchange.py \
 	tests/bindings/rust.py \
-	tests/bindings/shop.py
+	tests/bindings/shop.py \
+	tests/bindings/web.py
 TESTS += $(BINDING_TESTS)
 EXTRA_DIST += $(BINDING_TESTS) tests/bindings/peers tests/bindings/toolchain.py

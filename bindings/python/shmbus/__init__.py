@@ -16,9 +16,10 @@ Conventions:
   It connects when it is created, to `socket.path`, $BUS_SOCKET or the default socket.
 - Timeouts are in seconds; None or a negative number means no limit. Timestamps are milliseconds
   since the Unix epoch.
-- Failures raise Error, or a subclass such as TimedOutError. A call on a closed client, or on one
-  that a forked child has inherited, raises it with the code WRONG_STATE. A wrong argument raises
-  TypeError or ValueError.
+- Failures raise Error, or a subclass such as TimedOutError. A call on a closed client raises it
+  with the code WRONG_STATE. A wrong argument raises TypeError or ValueError.
+- In a forked child, a Producer without a transactional.id, a Requester and an AdminClient open
+  themselves again at their first use. The other inherited clients raise WRONG_STATE.
 - Any thread may call any method. A call that blocks releases the GIL.
 - libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes,
   and after each call of an AdminClient. Unless logging is configured, warnings go to standard error.

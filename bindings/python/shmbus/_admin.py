@@ -13,13 +13,12 @@ from ._client import (
     PARTITION_ANY,
     TopicPartition,
     closed_error,
-    connect,
     forward_logs,
     interruptible,
-    is_connected,
     setting_text,
     to_tuples,
 )
+from ._reopen import ReopeningClient
 
 T = TypeVar("T")
 
@@ -100,15 +99,16 @@ def _name(name: str) -> str:
     return name
 
 
-class AdminClient:
+class AdminClient(ReopeningClient):
     """Manages topics, settings and groups.
 
     Each method blocks until busd has responded, for at most `request.timeout.ms`, and raises the
-    errors of the corresponding function in libbus(3).
+    errors of the corresponding function in libbus(3). In a forked child, the client opens itself
+    again at its first use.
     """
 
     def __init__(self, config: Mapping[str, Any] | None = None) -> None:
-        self._connection: _native.Connection | None = connect(dict(config or {}))
+        super().__init__("admin client", config or {})
 
     def __enter__(self) -> AdminClient:
         return self
@@ -119,17 +119,17 @@ class AdminClient:
     @property
     def connected(self) -> bool:
         """Whether the client is open and connected to busd. It reconnects by itself."""
-        return is_connected(self._connection)
+        return self._is_connected()
 
     @property
     def closed(self) -> bool:
         """Whether close() was called."""
-        return self._connection is None
+        return self._is_closed
 
     def close(self) -> None:
         """Closes the connection, once the calls of other threads have returned."""
-        connection, self._connection = self._connection, None
-        forward_logs(connection)
+        if self._mark_closed():
+            self._release()
 
     # ---- topics ---------------------------------------------------------------------------------
 
@@ -288,7 +288,15 @@ class AdminClient:
 
     # ---- internals ------------------------------------------------------------------------------
 
+    def _open(self, connection: _native.Connection) -> None:
+        self._connection = connection
+
+    def _release(self) -> None:
+        connection, self._connection = self._connection, None
+        forward_logs(connection)
+
     def _call(self, function: Callable[..., T], *arguments: Any) -> T:
+        self._ensure_open()
         connection = self._connection
         if connection is None:
             raise closed_error("admin client")

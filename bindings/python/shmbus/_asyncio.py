@@ -10,13 +10,14 @@ import collections
 import contextlib
 import functools
 import math
-import os
 import queue
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar
 
 from ._client import logger, slice_ms
+from ._native import fork_count
+from ._reopen import ProcessLock
 
 if TYPE_CHECKING:
     import asyncio
@@ -28,6 +29,8 @@ T = TypeVar("T")
 
 # Seconds for which a Worker may keep its idle thread, because starting one costs more than a send.
 LINGER = 0.01
+
+_reset_lock = ProcessLock()
 
 
 def new_future() -> Future[Any]:
@@ -89,6 +92,11 @@ class LoopResult(Generic[T]):
             raise result
         return result
 
+    def abandon(self) -> None:
+        """Has an error logged, because the task will not call get()."""
+        if not self._future.cancel():
+            self._log_failure(self._future.result())
+
     def _set_in_loop(self, result: T | BaseException) -> None:
         self._thread = threading.get_ident()  # a loop can move to another thread
         self.set(result)
@@ -102,15 +110,17 @@ class Worker:
     """Makes blocking calls for coroutines, in order, on a thread that runs while there are any.
 
     The executors of concurrent.futures would reject calls as soon as the main thread has ended.
+    With `is_daemon`, the process does not wait for the calls when it exits.
     """
 
-    def __init__(self, *, lingers: bool = False) -> None:
+    def __init__(self, *, lingers: bool = False, is_daemon: bool = False) -> None:
+        self._is_daemon = is_daemon
         self._linger = LINGER if lingers else 0
         self._reset()
 
     def __len__(self) -> int:
         """Returns the number of calls that have not returned. A forked child inherits none."""
-        return len(self._calls) if self._calls and self._pid == os.getpid() else 0
+        return len(self._calls) if self._calls and self._forks == fork_count() else 0
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Queues a call, and returns a future like that of new_future()."""
@@ -151,12 +161,14 @@ class Worker:
         self._calls: collections.deque[Call] = collections.deque()
         self._arrivals: queue.SimpleQueue[None] = queue.SimpleQueue()  # one item for each call
         self._has_thread = False
-        self._pid = os.getpid()
+        self._forks = fork_count()
 
     def _add_call(self, future: Future[Any] | None, call: Callable[[], Any]) -> None:
         # A forked child lacks the thread, and must not repeat the calls of its parent.
-        if self._pid != os.getpid():
-            self._reset()
+        if self._forks != fork_count():
+            with _reset_lock.get():
+                if self._forks != fork_count():  # a second reset would drop another thread's call
+                    self._reset()
 
         with self._lock:
             self._calls.append((future, call))
@@ -166,7 +178,7 @@ class Worker:
             self._has_thread = True
 
         try:
-            threading.Thread(target=self._run, name="shmbus", daemon=False).start()
+            threading.Thread(target=self._run, name="shmbus", daemon=self._is_daemon).start()
         except RuntimeError:  # the interpreter is exiting, or the limit on threads is reached
             self._run()
 

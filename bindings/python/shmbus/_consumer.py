@@ -40,6 +40,7 @@ from ._client import (
 )
 from ._errors import NotFoundError, QueueFullError
 from ._native import Error, Message
+from ._reopen import RELEASE_TIMEOUT, Client
 
 T = TypeVar("T")
 RebalanceCallback = Callable[["Consumer", list[TopicPartition]], object]
@@ -58,7 +59,7 @@ def _is_selector(connection: _native.Connection, name: str) -> bool:
     return name.startswith("^") or connection.setting("allow.missing.topics") == "true"
 
 
-class Consumer:
+class Consumer(Client):
     """Reads records, from assigned partitions or as a member of a group.
 
     `config` holds the settings of libbus(3), such as `group.id` and `auto.offset.reset`, and
@@ -109,6 +110,10 @@ class Consumer:
         self._next_yield = 0.0
         self._worker = Worker(lingers=True)
         self._poll_error: BaseException | None = None  # of the worker, for the next coroutine
+        self._register(settings)
+
+    def _close_for_test_broker(self) -> None:
+        self.close(RELEASE_TIMEOUT)
 
     def __enter__(self) -> Consumer:
         return self

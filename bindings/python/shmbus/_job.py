@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import math
+import time
 from typing import Any, Callable
 
 from . import _native
@@ -42,13 +43,14 @@ class Job:
     A job that the program drops without an answer is retried, and a warning is logged.
     """
 
-    __slots__ = ("_consumer", "_is_running", "_unanswered", "message")
+    __slots__ = ("_consumer", "_is_running", "_renewed_time", "_unanswered", "message")
 
     def __init__(
         self, consumer: _native.Consumer, message: Message, unanswered: UnansweredJobs | None = None
     ) -> None:
         self._consumer = consumer
         self._is_running = True
+        self._renewed_time = -math.inf  # time.monotonic() at the last renew()
         self.message = message
         self._unanswered = unanswered
         if unanswered:
@@ -134,6 +136,7 @@ class Job:
     def renew(self) -> None:
         """Restarts max.job.duration.ms (30 minutes), for which the lock is renewed."""
         self._consumer.ack(self.message, RENEW, 0, None)
+        self._renewed_time = time.monotonic()
 
     def _finish(self, kind: int, delay_ms: int = 0, reason: str | None = None) -> None:
         self._is_running = False

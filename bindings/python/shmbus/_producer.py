@@ -20,11 +20,9 @@ from ._client import (
     Path,
     TopicPartition,
     check_callback,
-    connect,
     deadline_of,
     forward_logs,
     interruptible,
-    is_connected,
     keeping_exception,
     logger,
     slice_ms,
@@ -32,7 +30,8 @@ from ._client import (
     to_tuples,
 )
 from ._consumer import Consumer
-from ._native import Error, Message
+from ._native import Error, Message, fork_count
+from ._reopen import RELEASE_TIMEOUT, ReopeningClient
 
 if TYPE_CHECKING:
     import asyncio
@@ -96,7 +95,7 @@ def _check_consumer(consumer: object) -> None:
         raise TypeError(f"expected a Consumer, not {type(consumer).__name__}")
 
 
-class Producer:
+class Producer(ReopeningClient):
     """Writes records to topics.
 
     `config` holds the settings of libbus(3), such as `acks`, `linger.ms` and `compression.type`,
@@ -111,6 +110,9 @@ class Producer:
     Close the producer, or use it in a `with` or `async with` statement. If it is collected, or open
     when the process exits, calls os._exit() or is ended by SIGTERM, it waits up to 10 seconds for
     its records, runs no callbacks, and reports a failure on standard error.
+
+    In a forked child, the producer opens itself again at its first use, unless it has a
+    transactional.id. The parent keeps the records and the callbacks from before the fork.
     """
 
     def __init__(
@@ -120,15 +122,18 @@ class Producer:
         settings = dict(config or {})
         self._on_delivery = check_callback("on_delivery", settings.pop("on_delivery", None))
 
-        connection = connect(settings)
-        self._connection: _native.Connection | None = connection
-        self._native = _native.Producer(connection)
+        self._worker = Worker(lingers=True)
 
-        self._topics: set[str] = set()
+        # Two processes with the same transactional.id would fence each other.
+        super().__init__("producer", settings, may_reopen=not settings.get("transactional.id"))
+
+    def _open(self, connection: _native.Connection) -> None:
+        self._native = _native.Producer(connection)
+        self._connection = connection
+
         self._tokens = itertools.count(1)
         self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any]] = {}
         self._reports: collections.deque[_native._Report] = collections.deque()
-        self._worker = Worker(lingers=True)
         self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
         self._yield_time = 0.0  # when send_async() must next let the other tasks run
         self._max_block = int(connection.setting("max.block.ms") or 0) / 1000
@@ -164,7 +169,7 @@ class Producer:
         A record without a callback stops counting once it is in the log. Only flush() and close()
         wait until it is on the disk too.
         """
-        return self._native.pending()
+        return len(self._worker) if self._is_stale() else self._native.pending()
 
     def __bool__(self) -> bool:
         # Because of __len__(), a producer without pending records would otherwise be false.
@@ -173,12 +178,12 @@ class Producer:
     @property
     def connected(self) -> bool:
         """Whether the client is open and connected to busd. It reconnects by itself."""
-        return is_connected(self._connection)
+        return self._is_connected()
 
     @property
     def closed(self) -> bool:
         """Whether close() was called."""
-        return self._native.is_closed()
+        return self._is_closed
 
     def produce(
         self,
@@ -208,8 +213,9 @@ class Producer:
         raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of
         bus_send_async(3).
         """
-        # Opening a topic waits for busd. In partitions(), Ctrl-C can end that wait.
-        if topic not in self._topics:
+        # Opening a topic waits for busd. In partitions(), Ctrl-C can end that wait. A stale
+        # producer has no topics, so this one test also leads to _ensure_open().
+        if not self._native.has_topic(topic):
             self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
@@ -249,7 +255,7 @@ class Producer:
             raise ValueError(f"there are {len(keys)} keys for {len(values)} values")
 
         try:
-            if topic not in self._topics:
+            if not self._native.has_topic(topic):
                 self.partitions(topic)
         except Error as error:
             error.accepted = 0
@@ -282,7 +288,7 @@ class Producer:
 
         After REQUEST_TIMED_OUT or KeyboardInterrupt, the record may or may not be in the log.
         """
-        if topic not in self._topics:
+        if not self._native.has_topic(topic):
             self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
@@ -313,7 +319,7 @@ class Producer:
         this producer. In this thread, its methods raise WRONG_STATE. busd revokes a loan that keeps
         a writer waiting for longer than its append.lock.timeout.ms (default 100 ms).
         """
-        if topic not in self._topics:
+        if not self._native.has_topic(topic):
             self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
@@ -331,6 +337,7 @@ class Producer:
             forward_logs(self._connection)
             return 0
 
+        self._ensure_open()
         deadline = deadline_of(timeout)
         count = self._run_callbacks(0)
         while count == 0 and not self.closed and (wait_ms := slice_ms(deadline)):
@@ -344,6 +351,11 @@ class Producer:
         records without a callback that have failed since the last flush.
         """
         deadline = deadline_of(timeout)
+        if self._is_stale():
+            self._worker.join(deadline)  # it opens the producer for a send_async()
+            if self._is_stale():
+                return len(self)
+
         while True:
             wait_ms = slice_ms(deadline)
 
@@ -368,6 +380,18 @@ class Producer:
         Records that are still pending after the timeout fail with TIMED_OUT. Raises like flush();
         the producer is closed in any case. An open transaction is aborted.
         """
+        self._close(timeout, self._begin_close)
+
+    def _begin_close(self) -> bool:
+        return self._mark_closed() and self._native.begin_close()
+
+    def _release(self) -> None:
+        self._close(RELEASE_TIMEOUT, self._native.begin_close)
+
+    def _close_for_test_broker(self) -> None:
+        self.close(RELEASE_TIMEOUT)
+
+    def _close(self, timeout: float | None, begin: Callable[[], bool]) -> None:
         deadline = deadline_of(timeout)
         try:
             self._worker.join(deadline)
@@ -376,7 +400,7 @@ class Producer:
             raise
         finally:
             # Of several calls, only the first closes the producer and reports the result.
-            if is_closing := self._native.begin_close():
+            if is_closing := begin():
                 self._finish_close(deadline)
 
         if is_closing:
@@ -408,6 +432,10 @@ class Producer:
             position = message.partition(), message.offset(), message.timestamp()[1]
             delivery.set(error or Delivery(*position))
 
+        if self._opened_in != fork_count():
+            record = topic, value, key, partition, on_delivery, timestamp, pairs
+            return await self._open_and_send(loop, delivery, record)
+
         # The record must not overtake those that are waiting for the worker's thread. try_send()
         # returns False if it has not queued the record, True if a report follows, or else the
         # report itself.
@@ -433,6 +461,17 @@ class Producer:
         if self._callbacks or time.monotonic() >= self._yield_time:
             await self._yield_to_loop(loop, fd)
         return Delivery(*sent[2:])
+
+    async def _open_and_send(
+        self, loop: asyncio.AbstractEventLoop, delivery: LoopResult[Delivery], record: Any
+    ) -> Delivery:
+        """Has the thread open a stale producer, which waits for busd, and queue the record."""
+        try:
+            await result_of(self._worker.submit(self.produce, *record), f"a send to {record[0]}")
+        except BaseException:
+            delivery.abandon()
+            raise
+        return await self._await_report(loop, self._native.reports_fd(), delivery)
 
     async def _yield_to_loop(self, loop: asyncio.AbstractEventLoop, fd: int) -> None:
         import asyncio
@@ -484,6 +523,9 @@ class Producer:
 
         deadline = deadline_of(timeout)
         is_queued = await self._worker.wait(deadline)
+        if self._is_stale():
+            return len(self)
+
         while True:
             wait_ms = slice_ms(deadline)
             is_done = await asyncio.wrap_future(Worker().submit(self._native.flush, wait_ms))
@@ -499,7 +541,7 @@ class Producer:
         """Like close(), but waits in the asyncio event loop. Cancelling it loses no record."""
         deadline = deadline_of(timeout)
         await self._worker.wait(deadline)
-        if self._native.begin_close():
+        if self._begin_close():
             await result_of(self._worker.submit(self._finish_close, deadline), "closing a producer")
             self._report_close()
 
@@ -523,6 +565,7 @@ class Producer:
 
         Call it before Consumer.assign(): if they commit later, the first transaction is aborted.
         """
+        self._ensure_open()
         _repeat(timeout, self._native.init_transactions)
 
     def begin_transaction(self, consumer: Consumer | None = None) -> None:
@@ -581,22 +624,23 @@ class Producer:
         if not isinstance(topic, str):
             raise TypeError(f"the topic must be a str, not {type(topic).__name__}")
 
+        self._ensure_open()
         self._native.check_usable()
-        count = interruptible(self._native.partitions, topic)
-        self._topics.add(topic)
-        return count
+        return interruptible(self._native.partitions, topic)
 
     def close_topic(self, topic: str) -> None:
         """Releases a topic's descriptors and mappings once its records have been delivered."""
+        self._ensure_open()
         self._native.close_topic(topic)
-        self._topics.discard(topic)
 
     def path(self, topic: str, partition: int) -> Path:
         """Returns whether records are appended to a partition in place, or sent to a broker."""
+        self._ensure_open()
         return to_path(*self._native.path(topic, partition))
 
     def counters(self) -> dict[str, int]:
         """Returns the fields of libbus's struct bus_producer_counters."""
+        self._ensure_open()
         return self._native.counters()
 
     def _choose_partition(self, topic: str, key: Data) -> int:
@@ -614,6 +658,8 @@ class Producer:
         return chosen
 
     def _end_transaction(self, commits: bool, timeout: float | None) -> None:
+        self._ensure_open()
+
         # A closed consumer needs no rewind, and must not prevent the abort. A commit must not omit
         # its offsets silently, so it passes the consumer even then.
         consumer, offsets = None, None

@@ -126,6 +126,11 @@ class Queue:
 
         On the main thread, SIGTERM acts like stop() for all runs of the process, unless the program
         has its own handler. Raises the errors of poll() and close(), after the running jobs.
+
+        A handler that has exceeded max.job.duration.ms and lost its lock is logged with its stack,
+        and cancelled if it is `async`. If it has not ended 5 seconds later, it hangs, and the run
+        no longer waits for it. When all handlers hang, the run raises TimedOutError. If one blocks
+        the caller's thread, and that is the main thread, the process exits with status 1.
         """
         self._runner.run(handler, concurrency)
 

@@ -27,6 +27,7 @@ from ._job import Job
 from ._native import Error, Message
 from ._producer import header_pairs
 from ._queue import open_worker
+from ._reopen import RELEASE_TIMEOUT, Client, ReopeningClient
 from ._runner import Runner, call_on_thread
 
 if TYPE_CHECKING:
@@ -38,16 +39,22 @@ CLOSE_TIMEOUT = 10  # seconds for which a responder waits for its queued replies
 REPORT_DELAY = 0.25  # seconds after its timeout for which a coroutine waits for libbus's result
 
 
-class Requester:
+class Requester(ReopeningClient):
     """The client of one service. Any number of threads and tasks may have requests in flight.
 
-    `config` holds the settings of libbus(3). The service need not exist yet.
+    `config` holds the settings of libbus(3). The service need not exist yet. In a forked child, the
+    requester opens itself again at its first use; the requests in flight remain the parent's.
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
-        connection = connect({"check.crcs": "true", **(config or {})})
-        self._connection: _native.Connection | None = connection
-        self._native = interruptible(_native.Requester, connection, service)
+        self._service = service
+        self._worker = Worker(lingers=True)  # completes the futures
+        self._starter = Worker(lingers=True)  # sends the requests of coroutines
+        super().__init__("requester", {"check.crcs": "true", **(config or {})})
+
+    def _open(self, connection: _native.Connection) -> None:
+        self._native = interruptible(_native.Requester, connection, self._service)
+        self._connection = connection
 
         self._results: dict[int, Message | Error] = {}  # polled, and not yet taken
         self._lock = threading.RLock()  # protects the fields below
@@ -55,9 +62,6 @@ class Requester:
         self._waiters: dict[threading.Condition, Callable[[], object]] = {}  # and their `is_done`
         self._futures: dict[int, Future[Message]] = {}
         self._is_completing = False
-        self._worker = Worker(lingers=True)  # completes the futures
-        self._starter = Worker(lingers=True)  # sends the requests of coroutines
-        self._service = service
 
     def __enter__(self) -> Requester:
         return self
@@ -74,7 +78,7 @@ class Requester:
     @property
     def connected(self) -> bool:
         """Whether the client is open and connected to busd. It reconnects by itself."""
-        return is_connected(self._connection)
+        return self._is_connected()
 
     async def close_async(self) -> None:
         """Like close(), but waits in the asyncio event loop."""
@@ -82,6 +86,14 @@ class Requester:
 
     def close(self) -> None:
         """Closes the requester. Its requests in flight fail with WRONG_STATE."""
+        if self._mark_closed():
+            self._close_native()
+
+    def _release(self) -> None:
+        self._close_native()
+        self._worker.join(deadline_of(RELEASE_TIMEOUT))  # _open() will replace what it is using
+
+    def _close_native(self) -> None:
         self._native.close()
         connection, self._connection = self._connection, None
         forward_logs(connection)
@@ -156,7 +168,7 @@ class Requester:
         # If starting the request has to wait for busd or for a server, a thread does it. Later
         # requests must not overtake it.
         number = 0
-        if not self._starter:
+        if not self._starter and not self._is_stale():
             number = self._native.start(value, key, pairs, to_timeout_ms(timeout), False)
         if number:
             self._complete_later(number, future)
@@ -207,6 +219,7 @@ class Requester:
             self._complete(number, result)  # the thread has passed over it, and is polling again
 
     def _start(self, value: Data, key: Data, headers: Headers, timeout: float | None) -> int:
+        self._ensure_open()
         return self._native.start(value, key, header_pairs(headers), to_timeout_ms(timeout), True)
 
     def _poll_until(self, is_done: Callable[[], object]) -> None:
@@ -284,7 +297,7 @@ class Requester:
                 self._complete(number, result)
 
 
-class Responder:
+class Responder(Client):
     """Replies to the requests that a Queue of a service has taken, in any order. Prefer Server.
 
     Creates the topics of the service unless they exist. `config` holds the settings of libbus(3).
@@ -295,6 +308,10 @@ class Responder:
         connection = connect(config or {})
         self._connection: _native.Connection | None = connection
         self._native = interruptible(_native.Responder, connection, service)
+        self._register(config or {})
+
+    def _close_for_test_broker(self) -> None:
+        self.close(RELEASE_TIMEOUT)
 
     def __enter__(self) -> Responder:
         return self
@@ -413,7 +430,7 @@ class Server:
 
         An Exception of the handler is logged, and reaches the requester as REMOTE_ERROR; the
         request is not retried. Expired requests are skipped. `concurrency`, `async` handlers,
-        SIGTERM and errors are as for Queue.run().
+        SIGTERM, errors and handlers that hang are as for Queue.run().
         """
         self._runner.run(handler, concurrency)
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import abc
 import contextlib
 import contextvars
+import functools
 import os
 import signal
 import threading
@@ -23,6 +24,7 @@ from ._asyncio import Worker
 from ._client import WAIT_SLICE_MS, closed_error, deadline_of, keeping_exception, slice_ms
 from ._consumer import Consumer
 from ._job import Job
+from ._watchdog import GRACE, Call, Watchdog
 
 if TYPE_CHECKING:
     import asyncio
@@ -39,12 +41,15 @@ _current_runner: contextvars.ContextVar[Runner | None] = contextvars.ContextVar(
 class Runner(abc.ABC):
     """Runs the jobs of one worker. A subclass defines what a handler gets, and what follows it."""
 
+    _watchdog: Watchdog  # from the start of the run
+
     def __init__(self, consumer: Consumer, name: str) -> None:
         self.consumer = consumer
         self._name = name  # "queue" or "server"
         self._thread: int | None = None  # of run(), or of the event loop
         self._has_ended = threading.Event()
         self._close_timeout: float | None = None
+        self._owns_loop = False  # run() has made the event loop
 
     @abc.abstractmethod
     def argument(self, job: Job) -> object:
@@ -92,9 +97,11 @@ class Runner(abc.ABC):
         with contextlib.suppress(_native.Error):
             self.consumer._native.set_concurrency(concurrency)
         self._thread = threading.get_ident()
+        self._watchdog = Watchdog(self.consumer, self._name, concurrency)
         _active_runners.add(self)
 
     def _end(self, kind: type[BaseException] | None) -> None:
+        self._watchdog.stop()
         try:
             with keeping_exception(kind):
                 self.close_clients(self._close_timeout)
@@ -112,24 +119,45 @@ class Runner(abc.ABC):
 
     def run(self, handler: Handler, concurrency: int) -> None:
         """Implements Queue.run() and Server.run()."""
-        import asyncio
-
         if _is_in_event_loop():
             raise RuntimeError("run() would block the event loop: await run_async() instead")
 
         with _SigtermHandler(self.consumer):
             if _is_coroutine_function(handler):
-                asyncio.run(self.run_async(handler, concurrency))
+                self._run_event_loop(handler, concurrency)
                 return
 
             self._begin(handler, concurrency)
             try:
+                self._watchdog.start()
                 with contextlib.closing(_LoopThread()) as loop:
                     self._run_threads(handler, concurrency, loop)
             except BaseException as error:
                 self._end(type(error))
                 raise
             self._end(None)
+
+    def _run_event_loop(self, handler: Handler, concurrency: int) -> None:
+        import asyncio
+
+        # asyncio.run() waits for the remaining tasks, and for the threads of to_thread(). Those of
+        # a hung handler would keep it from ever raising the error of the run.
+        timer = threading.Timer(GRACE, lambda: self._watchdog.on_blocked_run())
+        timer.daemon = True
+
+        async def main() -> None:
+            try:
+                await self.run_async(handler, concurrency)
+            except _native.Error as error:
+                if self._thread and error is self._watchdog.error:
+                    timer.start()
+                raise
+
+        self._owns_loop = True
+        try:
+            asyncio.run(main())
+        finally:
+            timer.cancel()
 
     def _run_threads(self, handler: Handler, concurrency: int, loop: _LoopThread) -> None:
         polling = threading.Lock()  # so that idle threads sleep, instead of waking each other
@@ -158,31 +186,47 @@ class Runner(abc.ABC):
             contextvars.copy_context().run(work)
             return
 
-        # These are daemon threads, so that a second Ctrl-C ends a program whose handler hangs.
+        # These are daemon threads, so that a handler that hangs does not keep the process alive.
         ends: list[threading.Event] = []
         try:
             for _ in range(concurrency):
                 ended, context = threading.Event(), contextvars.copy_context()
                 threading.Thread(target=context.run, args=(run_thread, ended), daemon=True).start()
                 ends.append(ended)
-            _wait_for_all(ends)
+            self._wait_for_threads(ends)
         finally:
             # Closing releases the jobs. Other workers would start those that are still running.
             self.consumer.stop()
-            _wait_for_all(ends)
+            self._wait_for_threads(ends)
 
         if errors:
             raise errors[0]
+        if self._watchdog.error:
+            raise self._watchdog.error
+
+    def _wait_for_threads(self, ends: list[threading.Event]) -> None:
+        """Returns when each thread has ended or hangs."""
+        while running := [ended for ended in ends if not ended.is_set()]:
+            if len(self._watchdog.check_run()) >= len(running):
+                return
+
+            # A signal that another thread receives does not end the wait either.
+            running[0].wait(WAIT_SLICE_MS / 1000)
 
     def _run_job(self, handler: Handler, job: Job, loop: _LoopThread) -> None:
-        with job:
+        call = self._watchdog.watch(job)
+        with job, call:
             try:
                 result = handler(self.argument(job))
                 if isinstance(result, Awaitable):
-                    result = loop.wait_for(result)
+                    result = loop.wait_for(result, call)
                 _check_has_run(result)
             except Exception as error:
-                self.finish(job, None, error)
+                # A cancelled request gets no error as its reply, since another server has it now.
+                if call.is_cancelled:
+                    job.__exit__(type(error))
+                else:
+                    self.finish(job, None, error)
             else:
                 self.finish(job, result, None)
 
@@ -205,25 +249,56 @@ class Runner(abc.ABC):
         import asyncio
 
         is_async = _is_coroutine_function(handler)
-        tasks: set[asyncio.Task[None]] = set()
+        tasks: dict[Job, asyncio.Task[None]] = {}
+        has_fewer_tasks = asyncio.Event()
+
+        def remove(job: Job, _: object = None) -> None:
+            tasks.pop(job, None)
+            has_fewer_tasks.set()
+
+        async def wait_until_fewer_than(count: int) -> None:
+            while len(tasks) >= count:
+                has_fewer_tasks.clear()
+                await has_fewer_tasks.wait()
+
+        def abandon_hung_tasks() -> None:
+            for call in self._watchdog.check_run():
+                if self.consumer.stopped and call.job in tasks:
+                    call.is_cancelled = True
+                    _abandon(tasks[call.job])
+                    remove(call.job)
+
+        def cancel_tasks() -> None:
+            for task in tasks.values():
+                task.cancel()
+
+        self._watchdog.start(abandon_hung_tasks, self._owns_loop)
         try:
             while jobs := await self._poll_async(concurrency - len(tasks)):
                 for job in jobs:
-                    task = asyncio.create_task(self._run_job_async(handler, is_async, job))
-                    task.add_done_callback(tasks.discard)
-                    tasks.add(task)
-
-                while len(tasks) >= concurrency:
-                    await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                    tasks[job] = asyncio.create_task(self._run_job_async(handler, is_async, job))
+                    tasks[job].add_done_callback(_ignore_result)
+                    tasks[job].add_done_callback(functools.partial(remove, job))
+                await wait_until_fewer_than(concurrency)
         except asyncio.CancelledError:
-            self.consumer.stop()
-            for task in tasks:
-                task.cancel()
+            cancel_tasks()
             raise
         finally:
-            # Closing releases the jobs. Other workers would start those that are still running.
-            if tasks:
-                await asyncio.gather(*tasks, return_exceptions=True)
+            # Closing releases the jobs. Other workers would start those that are still running, so
+            # even a cancellation only passes on to their tasks.
+            self.consumer.stop()
+            cancellation = None
+            while tasks:
+                try:
+                    await wait_until_fewer_than(1)
+                except asyncio.CancelledError as error:
+                    cancellation = error
+                    cancel_tasks()
+            if cancellation:
+                raise cancellation
+
+        if self._watchdog.error:
+            raise self._watchdog.error
 
     async def _poll_async(self, count: int) -> list[Job]:
         if self.consumer.stopped:
@@ -235,13 +310,15 @@ class Runner(abc.ABC):
         import asyncio
 
         _current_runner.set(self)
-        with job:
+        call, argument = self._watchdog.watch(job), self.argument(job)
+        with job, call:
             try:
                 if is_async:
-                    result = handler(self.argument(job))
+                    result = handler(argument)
                 else:
-                    result = await call_on_thread(handler, self.argument(job))
+                    result = await call_on_thread(call.run_here, handler, argument, is_daemon=True)
                 if isinstance(result, Awaitable):
+                    call.enter_task()
                     result = await result
                 _check_has_run(result)
             except asyncio.CancelledError as error:
@@ -249,11 +326,13 @@ class Runner(abc.ABC):
                 await asyncio.sleep(0)
 
                 # The error also reaches a handler that has awaited a cancelled task of its own.
-                # Unless the run is ending, it is a failure like any other.
-                if self.consumer.stopped:
+                # Unless the run is ending or the job is overdue, it is a failure like any other.
+                if self.consumer.stopped or call.is_cancelled:
                     raise
                 await self.finish_async(job, None, error)
             except Exception as error:
+                if call.is_cancelled:
+                    raise
                 await self.finish_async(job, None, error)
             else:
                 await self.finish_async(job, result, None)
@@ -265,11 +344,11 @@ def _check_has_run(result: object) -> None:
         raise TypeError("the handler has not run, because it is a generator: remove its `yield`")
 
 
-def _wait_for_all(events: list[threading.Event]) -> None:
-    # A signal that another thread receives does not end the wait, so it needs a timeout.
-    for event in events:
-        while not event.wait(WAIT_SLICE_MS / 1000):
-            pass
+def close_runs(socket: str, timeout: float) -> None:
+    """Ends the runs on the bus of a test broker, after their running jobs."""
+    for runner in list(_active_runners):
+        if runner.consumer._socket == socket:
+            runner.close(timeout)
 
 
 # ---- coroutines ---------------------------------------------------------------------------------
@@ -292,7 +371,21 @@ def _is_in_event_loop() -> bool:
     return True
 
 
-async def call_on_thread(function: Callable[..., T], *arguments: Any) -> T:
+def _ignore_result(task: asyncio.Task[None]) -> None:
+    """Keeps asyncio from logging an exception that has ended the run, or follows a cancellation."""
+    if not task.cancelled():
+        task.exception()
+
+
+def _abandon(task: asyncio.Task[None]) -> None:
+    """Ends a task that ignores its cancellation, for which asyncio.run() would wait for ever."""
+    coroutine: Any = task.get_coro()
+    with contextlib.suppress(Exception):
+        coroutine.close()
+    task.cancel()
+
+
+async def call_on_thread(function: Callable[..., T], *arguments: Any, is_daemon: bool = False) -> T:
     """Makes a blocking call on a new thread. A cancellation takes effect when that has returned.
 
     A thread cannot be interrupted. If a cancelled task did not wait for it, the task would release
@@ -308,7 +401,7 @@ async def call_on_thread(function: Callable[..., T], *arguments: Any) -> T:
         except StopIteration as error:  # a future rejects it, and would then never complete
             raise RuntimeError("the function has raised StopIteration") from error
 
-    future = asyncio.wrap_future(Worker().submit(call))
+    future = asyncio.wrap_future(Worker(is_daemon=is_daemon).submit(call))
     try:
         return await asyncio.shield(future)
     except asyncio.CancelledError:
@@ -329,11 +422,12 @@ class _LoopThread:
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    def wait_for(self, awaitable: Awaitable[T]) -> T:
+    def wait_for(self, awaitable: Awaitable[T], call: Call) -> T:
         """Returns the result of `awaitable`. The first call starts the loop."""
         import asyncio
 
         async def result() -> T:
+            call.enter_task()
             return await awaitable
 
         with self._lock:

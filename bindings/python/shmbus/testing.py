@@ -9,6 +9,7 @@ shmbus.pytest_plugin offers the same as a fixture, and `shmbusctl sandbox` for o
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 import json
 import os
@@ -19,6 +20,8 @@ import threading
 from typing import Iterator, Mapping
 
 from ._client import logger, setting_text
+from ._reopen import RELEASE_TIMEOUT, add_test_broker, remove_test_broker
+from ._runner import close_runs
 
 __all__ = ["Broker"]
 
@@ -28,8 +31,11 @@ class Broker:
 
     Within the statement, os.environ points to this broker, so new clients and child processes use
     it. If several brokers run, it points to the newest; `config` and `environment` select another.
-    Close the clients before the broker. Its process, files and shared memory are removed even if
-    this process is killed.
+    Its process, files and shared memory are removed even if this process is killed.
+
+    A Producer, Requester or AdminClient that the program keeps between tests moves to each new
+    broker, unless it has a socket.path or a transactional.id, or the broker for which it was
+    created is still running. The broker closes its other clients when it ends.
 
     `settings` are those of busd.conf(5), except data.dir, socket.path and listeners. The host's
     configuration files and BUSD_* variables are ignored.
@@ -62,16 +68,23 @@ class Broker:
 
         self._sandbox = _Sandbox(self._options)
         _overrides.add(self, self.environment)
+        add_test_broker(self.socket_path)
 
     def close(self) -> None:
-        """Restores os.environ, and blocks until the bus and its data are removed.
+        """Disconnects the clients, restores os.environ, and blocks until the bus is removed.
 
         Does nothing if the broker is not running. In a forked child, leaves the bus to the parent.
         """
         sandbox, self._sandbox = self._sandbox, None
-        if sandbox:
-            _overrides.remove(self)
-            sandbox.close()
+        if not sandbox:
+            return
+
+        # The steps run in the reverse order, and each even if Ctrl-C has interrupted the others.
+        with contextlib.ExitStack() as steps:
+            steps.callback(sandbox.close)
+            steps.callback(_overrides.remove, self)
+            steps.callback(remove_test_broker, sandbox.socket_path)
+            steps.callback(close_runs, sandbox.socket_path, RELEASE_TIMEOUT)
 
     def restart(self) -> None:
         """Shuts busd down cleanly, starts it again, and blocks until it accepts clients.

@@ -227,6 +227,20 @@ consumer_is_locked(struct consumer *self, PyObject *args)
     return PyBool_FromLong(job && !self->is_closing && bus_record_lock_ms(self->handle, job) > 0);
 }
 
+/* watch_handler(message, action) needs no turn. It does nothing if the worker is closed. */
+static PyObject *
+consumer_watch_handler(struct consumer *self, PyObject *args)
+{
+    PyObject *message;
+    int action;
+    if (!PyArg_ParseTuple(args, "O!i", message_type, &message, &action))
+        return NULL;
+    const struct bus_record *job = message_job(message);
+    if (!job || self->is_closing)
+        return new_reference(Py_None);
+    return none_or_error(bus_watch_handler(self->handle, job, (enum bus_hang_action)action));
+}
+
 static PyObject *
 consumer_unsubscribe(struct consumer *self, PyObject *listener)
 {
@@ -633,6 +647,7 @@ static PyMethodDef methods[] = {
     METHOD("subscribe_shared", consumer_subscribe_shared, METH_O, NULL),
     METHOD("ack", consumer_ack, METH_VARARGS, NULL),
     METHOD("is_locked", consumer_is_locked, METH_VARARGS, NULL),
+    METHOD("watch_handler", consumer_watch_handler, METH_VARARGS, NULL),
     METHOD("unsubscribe", consumer_unsubscribe, METH_O, NULL),
     METHOD("commit", consumer_commit, METH_VARARGS, NULL),
     METHOD("seek", consumer_seek, METH_VARARGS, NULL),

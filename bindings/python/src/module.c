@@ -187,6 +187,12 @@ library_version(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
     return text_new(bus_version());
 }
 
+static PyObject *
+get_fork_count(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
+{
+    return PyLong_FromUnsignedLong(fork_count);
+}
+
 /* is_retriable(code, message) */
 static PyObject *
 error_is_retriable(PyObject *Py_UNUSED(module), PyObject *args)
@@ -257,6 +263,7 @@ PyInit__native(void)
     static PyMethodDef functions[] = {
         METHOD("library_version", library_version, METH_NOARGS,
             "library_version()\n--\n\nReturns the version of the libbus that is loaded."),
+        METHOD("fork_count", get_fork_count, METH_NOARGS, NULL),
         METHOD("is_retriable", error_is_retriable, METH_VARARGS, NULL),
         METHOD("exit_after_delivery", exit_after_delivery, METH_VARARGS, NULL),
         METHOD("watch_sigterm", exit_watch_sigterm, METH_NOARGS, NULL),

@@ -748,6 +748,22 @@ producer_check_usable(struct producer *self, PyObject *Py_UNUSED(args))
     return new_reference(Py_None);
 }
 
+/* has_topic(name): returns whether the producer is open in this process, and has opened a topic. */
+static PyObject *
+producer_has_topic(struct producer *self, PyObject *name)
+{
+    if (self->forks != fork_count || self->state != PRODUCER_OPEN || !PyUnicode_Check(name))
+        return PyBool_FromLong(false);
+
+    /* A subclass of str could run Python code in the lookup. */
+    PyObject *exact = PyUnicode_FromObject(name);
+    if (!exact)
+        return NULL;
+    bool is_open = PyDict_GetItem(self->topics, exact) != NULL;
+    Py_DECREF(exact);
+    return PyBool_FromLong(is_open);
+}
+
 static PyObject *
 producer_partitions(struct producer *self, PyObject *name)
 {
@@ -920,7 +936,8 @@ static void
 producer_dealloc(struct producer *self)
 {
     /* In a forked child, the records belong to the parent, so they are neither flushed nor reported
-     * as lost. */
+     * as lost. The eventfd stays open: a daemon closes all its descriptors after the fork, so the
+     * number may have another owner by now. */
     if (self->forks == fork_count) {
         while (has_users(self)) /* the thread of a loan that has ended */
             yield_briefly();
@@ -942,10 +959,10 @@ producer_dealloc(struct producer *self)
         free(self->first_error_text);
         sem_destroy(&self->has_reports);
         pthread_mutex_destroy(&self->lock);
+        if (self->reports_fd >= 0)
+            close(self->reports_fd);
     }
 
-    if (self->reports_fd >= 0)
-        close(self->reports_fd);
     Py_XDECREF(self->topics);
     Py_XDECREF(self->connection);
     object_free(self);
@@ -966,6 +983,7 @@ static PyMethodDef methods[] = {
     METHOD("pending", producer_pending, METH_NOARGS, NULL),
     METHOD("count_deferred", producer_count_deferred, METH_VARARGS, NULL),
     METHOD("check_usable", producer_check_usable, METH_NOARGS, NULL),
+    METHOD("has_topic", producer_has_topic, METH_O, NULL),
     METHOD("partitions", producer_partitions, METH_O, NULL),
     METHOD("path", producer_path, METH_VARARGS, NULL),
     METHOD("close_topic", producer_close_topic, METH_O, NULL),

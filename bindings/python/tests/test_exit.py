@@ -145,16 +145,15 @@ class ExitTest(BusTest):
     def test_a_child_leaves_the_records_of_its_parent_alone(self):
         said = self.run_code("""
             begin(); work()
-            for target, status in ((work, 1), (terminate, -signal.SIGTERM)):
+            for target, status in ((work, 0), (terminate, -signal.SIGTERM)):
                 child = multiprocessing.get_context("fork").Process(target=target)
                 child.start()
                 child.join()
                 assert child.exitcode == status
         """)
 
-        self.assertIn("create a new client in the child", said)
-        self.assertNotIn("lost", said)
-        self.assertEqual(self.values(), [b"0"])
+        self.assertEqual(said, "")
+        self.assertEqual(self.values(), [b"0", b"0"])  # one of each process
 
     def test_sigterm_does_not_need_the_interpreter(self):
         code = """

@@ -75,7 +75,7 @@ class ProcessTest(BusTest):
         child.signal(signal.SIGTERM)
         self.assertEqual(child.wait(), 0, child.tail())
 
-    def test_a_forked_child_keeps_views_but_not_clients(self):
+    def test_a_forked_child_keeps_views_but_not_consumers_or_loans(self):
         self.fill(b"first")
         self.run_script("""
             import os, sys, threading
@@ -91,7 +91,7 @@ class ProcessTest(BusTest):
             if os.fork() == 0:
                 assert view == b"first"
                 lent[:] = b"child!"
-                for call in (consumer.poll, producer.flush, loan.commit, admin.list_topics):
+                for call in (consumer.poll, loan.commit):
                     try:
                         call()
                         sys.exit(f"{call} returned")

@@ -123,21 +123,19 @@ class RequestTest(BusTest):
                 responder.close(0.01)
         responder.close()
 
-    def test_a_forked_child_cannot_use_them(self):
+    def test_a_forked_child_cannot_reply(self):
         self.run_program(
             *self.script(
                 """
                 import os
-                responder, requester = shmbus.Responder(topic), shmbus.Requester(topic)
+                responder = shmbus.Responder(topic)
                 if os.fork() == 0:
-                    for call in requester.request, lambda: responder.reply(shmbus.Message(topic)):
-                        try:
-                            call()
-                        except shmbus.Error as error:
-                            assert error.name == "WRONG_STATE"
-                        else:
-                            raise AssertionError(call)
-                    requester.close()
+                    try:
+                        responder.reply(shmbus.Message(topic))
+                    except shmbus.Error as error:
+                        assert error.name == "WRONG_STATE"
+                    else:
+                        raise AssertionError("the child has replied")
                     responder.close()
                 else:
                     assert os.wait()[1] == 0

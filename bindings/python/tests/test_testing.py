@@ -37,6 +37,83 @@ class BrokerTest(BusTest):
             socket.create_connection(broker.kafka_address.split(":")).close()
         self.assertFalse(directory.exists())
 
+    def test_kept_clients_move_to_each_broker_and_never_to_the_host(self):
+        def use_clients():
+            admin.create_topic(self.topic)
+            self.assertEqual(producer.send(self.topic).offset, 0)
+            with shmbus.AdminClient() as own, shmbus.Server("echo") as server:
+                self.assertEqual(own.watermarks(self.topic, 0), (0, 1))
+                in_thread(server.run, lambda _: b"here")
+                self.assertEqual(requester.submit(timeout=None).result().value(), b"here")
+
+        with mock.patch.dict(os.environ, BUS_SOCKET=str(self.bus.socket)):
+            with Broker():
+                producer, admin = shmbus.Producer(), shmbus.AdminClient()
+                requester = shmbus.Requester("echo")
+                use_clients()
+
+            for call in lambda: producer.send(self.topic), admin.list_topics, requester.request:
+                with self.raises("WRONG_STATE", "test broker that has ended"):
+                    call()
+            with Broker(), producer, admin, requester:
+                use_clients()
+
+        self.assertEqual(self.values(), [])
+
+    def test_a_client_of_the_host_spends_the_test_on_its_bus(self):
+        with mock.patch.dict(os.environ, BUS_SOCKET=str(self.bus.socket)):
+            producer, chosen = shmbus.Producer({"linger.ms": 600000}), self.producer()
+            producer.produce(self.topic, "before")
+
+            with Broker(), shmbus.AdminClient() as outer:
+                outer.create_topic(self.topic)
+                producer.send(self.topic, "during")
+                chosen.send(self.topic, "chosen")
+                with Broker():
+                    self.assertEqual(outer.watermarks(self.topic, 0), (0, 1))
+
+            with producer:
+                producer.send(self.topic, "after")
+
+        self.assertEqual(self.values(), [b"before", b"chosen", b"after"])
+
+    def test_the_other_clients_end_with_their_broker(self):
+        with self.warns(), Broker() as broker:
+            producer, responder = shmbus.Producer(broker.config), shmbus.Responder("t")
+            transactional = shmbus.Producer({"transactional.id": "id"})
+            consumer, queue, server = shmbus.Consumer(), shmbus.Queue("t"), shmbus.Server("s")
+            running = in_thread(server.run, lambda _: None)
+            shmbus.Requester("s").request(timeout=None)
+
+        running.result(harness.TIMEOUT_S)
+        with Broker():
+            sends = lambda: producer.send("t"), lambda: responder.reply(shmbus.Message("t"))
+            for call in *sends, transactional.begin_transaction, consumer.poll, queue.poll:
+                with self.raises("WRONG_STATE"):
+                    call()
+
+    def test_no_send_of_another_process_succeeds_after_its_end(self):
+        code = """
+            import sys
+            shmbus.AdminClient().create_topic("t")
+            limits = {"max.block.ms": 100, "request.timeout.ms": 100, "delivery.timeout.ms": 200}
+            producer = shmbus.Producer({"acks": 1, **limits})
+            producer.send("t")
+            print("sent", flush=True)
+            sys.stdin.read()
+            try:
+                producer.send("t")
+            except shmbus.Error as error:
+                print("failed:", error)
+        """
+        with Broker() as broker:
+            env = {**self.environment(), **broker.environment}
+            process = self.bus.spawn(self.script(code), "test", env=env, stdin=subprocess.PIPE)
+            process.wait_for_line("sent")
+
+        process.popen.stdin.close()
+        process.wait_for_line("failed")
+
     def test_brokers_end_in_any_order(self):
         with mock.patch.dict(os.environ, BUS_SOCKET="/of/the/host"):
             original = dict(os.environ)

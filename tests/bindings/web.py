@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the programs of docs/how-to/web.md under the real servers, with the guide's commands."""
+
+import concurrent.futures
+import contextlib
+import http.client
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+
+import harness
+import tap
+import toolchain
+
+PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
+GUIDE = (harness.SOURCE / "docs/how-to/web.md").read_text()
+REQUESTS = 16
+
+# What a Django project has besides the view of the guide.
+PROJECT = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.urls import path
+
+import views
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:", "ATOMIC_REQUESTS": True}
+settings.configure(
+    ALLOWED_HOSTS=["*"], DATABASES={"default": database}, ROOT_URLCONF=__name__, SECRET_KEY="test"
+)
+urlpatterns = [path("signup", views.sign_up)]
+application = get_wsgi_application()
+"""
+
+
+def write_programs(directory):
+    for name, code in re.findall(r"```python\n# (\S+)\n(.*?)```", GUIDE, re.S):
+        (directory / name).write_text(code)
+    (directory / "mysite").mkdir()
+    (directory / "mysite/wsgi.py").write_text(PROJECT)
+
+
+def connect(path):
+    with contextlib.ExitStack() as on_failure:
+        connection = on_failure.enter_context(socket.socket(socket.AF_UNIX))
+        connection.connect(str(path))
+        connection.settimeout(harness.TIMEOUT_S)
+        on_failure.pop_all()
+    return connection
+
+
+def is_listening(path):
+    with contextlib.suppress(OSError), connect(path):
+        return True
+    return False
+
+
+def sign_up(path, address):
+    with contextlib.closing(http.client.HTTPConnection("localhost")) as client:
+        client.sock = connect(path)
+        client.request("POST", "/signup", address)
+        return client.getresponse().status
+
+
+def serve(tools, number, line):
+    """Sends concurrent requests, so that several threads make the first use of the producer."""
+    path = tools.bus.directory / f"web{number}.sock"
+    env = {**tools.env, "PYTHONPATH": f"{tools.directory}:{tools.env['PYTHONPATH']}"}
+    if line.startswith("gunicorn"):
+        command = [PYTHON, "-m", *line.replace("127.0.0.1:8000", f"unix:{path}").split()]
+    else:
+        command = line.replace("127.0.0.1:8000", str(path)).split()
+
+    server = tools.bus.spawn(command, "web", env=env)
+    worker = tools.bus.spawn([PYTHON, "-m", "worker"], "worker", env=env)
+    try:
+        server.until(lambda _: is_listening(path), "the socket of the web server")
+        addresses = [f"user{n}@site{number}" for n in range(REQUESTS)]
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            statuses = set(pool.map(lambda address: sign_up(path, address), addresses))
+        assert statuses == {202}, server.tail()
+
+        for address in addresses:
+            worker.wait_for_line(re.escape(address))
+        stored = tools.bus.busctl("consume", "-e", "mail").stdout.split()
+        assert sorted(each for each in stored if each in addresses) == sorted(addresses), stored
+    finally:
+        server.signal(signal.SIGINT)
+        worker.signal(signal.SIGTERM)
+        server.wait()
+    assert worker.wait() == 0, worker.tail()
+
+
+def has_module(name):
+    code = f"import importlib.util, sys; sys.exit(not importlib.util.find_spec({name!r}))"
+    return os.path.exists(PYTHON) and subprocess.run([PYTHON, "-c", code]).returncode == 0
+
+
+toolchain.skip_if_sanitized()
+MODULES = "django", "fastapi", "flask", "gunicorn", "uvicorn"
+NEEDS = {f"python3-{name}": has_module(name) for name in MODULES}
+NEEDS["uwsgi-plugin-python3"] = shutil.which("uwsgi_python3")
+NEEDS["python3-dev"] = toolchain.HAVE_PYTHON
+
+COMMANDS = re.findall(r"(?m)^    ((?:gunicorn|uwsgi) .*)", GUIDE)
+assert len(COMMANDS) == 5, COMMANDS
+with toolchain.started() as started:
+    write_programs(started.directory)
+    for index, text in enumerate(COMMANDS):
+        title = f"{text.split()[-1]} under {text.split()[0]}"
+        toolchain.case(title, serve, started, index, text, needs=NEEDS)
+tap.done()
