@@ -45,6 +45,7 @@ struct link {
     int64_t max_outage_ms; /* a longer outage is a problem */
     bool is_inbound;       /* --from */
     bool is_exactly_once;  /* always with --from */
+    bool from_beginning;   /* a new link ignores the commits of other links */
     char name[250];        /* "shmbus-forward.NAME" */
 
     /* The direction. */

@@ -27,6 +27,8 @@ static const char usage[] =
     "      --name NAME        keep the positions under this name (default: made\n"
     "                         of the direction, the address and the prefix)\n"
     "      --exactly-once     use transactions, so that no failure repeats a record\n"
+    "      --from-beginning   start a new link of --from at the oldest records,\n"
+    "                         even if another link has committed in its group\n"
     "      --rate BYTES       transfer at most this much per second, such as 200k\n"
     "      --dead-letters TOPIC\n"
     "                         move rejected records to this local topic\n"
@@ -64,6 +66,9 @@ complete_link(struct arguments *a)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "expected either --to or --from, with an address");
     if (link->selector_count == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "expected a topic or a pattern");
+    if (a->to && link->from_beginning)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "--from-beginning needs --from: a new link of --to always starts there");
 
     /* The name is also that of a topic, so the characters that a topic cannot have are replaced. */
     if (a->name)
@@ -97,7 +102,7 @@ parse_arguments(int argc, char **argv, struct arguments *a)
         {"properties", 1, NULL, 'F'}, {"prefix", 1, NULL, 'p'}, {"name", 1, NULL, 'n'},
         {"exactly-once", 0, NULL, 'e'}, {"rate", 1, NULL, 'r'}, {"socket", 1, NULL, 's'},
         {"dead-letters", 1, NULL, 'd'}, {"max-outage", 1, NULL, 'o'}, {"help", 0, NULL, 'h'},
-        {"version", 0, NULL, 'v'}, {0}};
+        {"from-beginning", 0, NULL, 'b'}, {"version", 0, NULL, 'v'}, {0}};
 
     for (int key; (key = getopt_long(argc, argv, ":F:h", options, NULL)) != -1;) {
         switch (key) {
@@ -121,6 +126,9 @@ parse_arguments(int argc, char **argv, struct arguments *a)
             break;
         case 'e':
             a->link.is_exactly_once = true;
+            break;
+        case 'b':
+            a->link.from_beginning = true;
             break;
         case 'r':
             if (!units_parse(optarg, "bytes", &a->link.rate) || a->link.rate < RATE_MIN)

@@ -90,7 +90,7 @@ partition_get(struct link *link, struct topic *t, int32_t index)
     p->read = p->position;
     p->doubt.target_offset = p->published_offset = p->sample.offset = -1;
     p->leader_epoch = p->checked_epoch = -1;
-    p->is_new = link->is_new;
+    p->is_new = link->is_new || t->is_new;
     p->is_outdated = link->has_lost_positions;
     p->is_dirty = true;
 

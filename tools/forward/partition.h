@@ -140,7 +140,8 @@ struct partition {
     bool is_dirty;
 
     /* Reading. */
-    bool is_new; /* as old as the link, and unread: what is deleted by now is no loss */
+    bool is_new;    /* as old as the link, and unread: what is deleted by now is no loss */
+    bool has_start; /* remote: the group has shown where a new partition starts */
     int32_t leader, leader_epoch; /* at the source, or -1 */
     int64_t end_offset;
     int64_t listed_end;        /* see partition_set_end() */
@@ -171,6 +172,7 @@ struct topic {
     int32_t target_partitions; /* 0 until the next lookup */
     struct failure read_failure, write_failure;
     bool is_suspect; /* one batch must arrive before it may use the main channel again */
+    bool is_new;     /* a new link of --from could not list it, and its partitions will be new */
 
     /* Private to topics.c. */
     enum { LOOKUP_DONE, LOOKUP_PENDING, LOOKUP_MISSING, LOOKUP_CREATED } lookup;

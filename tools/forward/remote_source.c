@@ -8,14 +8,15 @@
  * While the sink does not take its records, it is on neither.
  *
  * The positions are stored locally, but are also committed to a remote group. That group shows the
- * lag, takes an operator's resets, and reveals that the local positions were restored. No record is
- * fetched before an attempt to read the group, and each commit is read before it is replaced.
- * See docs/design/forwarding.md.
+ * lag, takes an operator's resets, reveals that the local positions were restored, and gives a new
+ * link its start. No record is fetched before an attempt to read the group, and each commit is read
+ * before it is replaced. See docs/design/forwarding.md.
  */
 #include "forward/remote_log.h"
 
 #include "base/backoff.h"
 #include "forward/store.h"
+#include "forward/topics.h"
 #include "text/stored_text.h"
 
 #include <inttypes.h>
@@ -53,7 +54,9 @@ struct reader {
     int64_t arrival_ms;                  /* when a record last arrived, or the link was last idle */
     int64_t renewal_ms, renewal_interval_ms;      /* of the commits */
     int64_t commits_retry_ms, commits_backoff_ms; /* after check_commits() has failed */
+    char group[NAME_BYTES];
     bool has_read_group;
+    bool may_inherit; /* a new partition starts at the commit of another link, if there is one */
     struct saved_error error; /* of check_versions(); ends the session */
 };
 
@@ -218,13 +221,22 @@ belongs_to(struct partition *p, enum fetcher_kind kind, int64_t now_ms)
     return kind == FETCHER_TAIL ? is_calm : !is_calm || !c->is_on_tail;
 }
 
+/* Returns true if a new partition may not be read yet, since a predecessor may have committed. */
+static bool
+awaits_start(const struct link *link, const struct partition *p)
+{
+    const struct reader *r = link->reader;
+    return r->may_inherit && p->is_new && partition_exists(p) && !p->has_start;
+}
+
 /* Closes, opens and locates the cursors, according to which partitions may be read. */
 static void
 update_cursors(struct link *link, int64_t now_ms)
 {
     for (struct partition *p = link->partitions; p; p = p->next) {
         struct remote_cursor *c = remote_cursor(p);
-        if (!partition_may_read(p, now_ms))
+        bool may_read = partition_may_read(p, now_ms) && !awaits_start(link, p);
+        if (!may_read)
             c->state = LOG_CLOSED;
         if (*link->outage && is_paused(p)) /* no fetcher would notice a lost connection */
             c->broker = -1;
@@ -236,7 +248,7 @@ update_cursors(struct link *link, int64_t now_ms)
         for (enum fetcher_kind kind = 0; kind < FETCHERS; kind++)
             stop_fetching(link->reader, p, kind);
         c->is_heard = false;
-        if (c->state == LOG_CLOSED && partition_may_read(p, now_ms))
+        if (c->state == LOG_CLOSED && may_read)
             remote_log_open(p);
     }
 
@@ -567,6 +579,33 @@ publish(struct link *link)
     rd_kafka_topic_partition_list_destroy(list);
 }
 
+/*
+ * Starts a new partition at the commit of another link. This gateway probably replaces that one,
+ * and must not execute its commands again. It may also just share the group, and then misses
+ * records. The two cases look alike, so report the choice, but do not wait.
+ */
+static void
+choose_start(struct link *link, struct partition *p, int64_t offset)
+{
+    int is_compacted = topics_check_compacted(link, p->topic);
+    if (is_compacted < 0)
+        return; /* the next refresh tries again */
+
+    p->has_start = true;
+    p->read_failure = (struct failure){0};
+    partition_record_incident(p, INCIDENT_POSITION_LOST);
+
+    /* A compacted topic has a state instead of commands, and the new gateway needs all of it. */
+    if (is_compacted)
+        return;
+
+    trace(TRACE_WARNING,
+        "%s-%d: skipping the offsets 0 to %" PRId64 ", which another link of the group %s has "
+        "forwarded; to fetch them too, start a link with a new --name and --from-beginning",
+        p->topic->name, p->index, offset - 1, ((struct reader *)link->reader)->group);
+    partition_reset(p, offset);
+}
+
 /* Checks whether a forwarder's commit shows that the link has been past its position. */
 static void
 compare_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
@@ -579,11 +618,6 @@ compare_commit(const struct link *link, struct partition *p, const rd_kafka_topi
      * valid position, that position was restored. */
     if (is_own && records > p->position.records && p->position.offset >= 0 && !p->is_outdated)
         p->is_outdated = p->is_dirty = true;
-    /* We have no position, but another forwarder has committed here. This gateway may replace that
-     * one, and repeat its records. It may also just share the group, so report this, but do not
-     * wait. */
-    else if (!is_own && p->is_new && e->offset > 0)
-        partition_record_incident(p, INCIDENT_POSITION_LOST);
 }
 
 /*
@@ -606,15 +640,12 @@ accept_position(struct partition *p)
 static void
 pause_outdated(struct link *link)
 {
+    const struct reader *r = link->reader;
     for (struct partition *p = link->partitions; p; p = p->next) {
         remote_cursor(p)->is_queried = p->is_outdated && partition_exists(p);
         remote_cursor(p)->query = RD_KAFKA_OFFSET_END;
     }
     remote_log_query(link, remote_query_ms(link));
-
-    char group[NAME_BYTES] = "";
-    rd_kafka_conf_get(
-        rd_kafka_conf(remote_client(link)), "group.id", group, &(size_t){sizeof group});
 
     for (struct partition *p = link->partitions; p; p = p->next) {
         const struct remote_cursor *c = p->cursor;
@@ -631,7 +662,7 @@ pause_outdated(struct link *link)
                 "%s-%d waits at offset %" PRId64
                 ": its position was restored or deleted, so records "
                 "could arrive again: reset the remote group %s to the offset at which to continue",
-                p->topic->name, p->index, p->position.offset, group);
+                p->topic->name, p->index, p->position.offset, r->group);
     }
 }
 
@@ -650,8 +681,18 @@ needs_reset_check(const struct reader *r, const struct partition *p)
 }
 
 static void
-apply_commit(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
+apply_commit(struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
 {
+    bool is_foreign = e->metadata_size > 0 && parse_commit(link, e) < 0;
+    if (awaits_start(link, p) && is_foreign && e->offset > 0 && !p->is_outdated) {
+        choose_start(link, p, e->offset);
+        return;
+    }
+
+    if (awaits_start(link, p))
+        p->read_failure = (struct failure){0};
+    p->has_start = true;
+
     if (e->metadata_size > 0) {
         compare_commit(link, p, e);
         return;
@@ -682,8 +723,9 @@ apply_resets(struct link *link)
     rd_kafka_resp_err_t code =
         list->cnt > 0 ? rd_kafka_committed(remote_client(link), list, timeout_ms) : 0;
 
-    /* If only the coordinator is unavailable, the link continues without the group. If the whole
-     * cluster is, try again before fetching, or an outage at the start would hide a reset. */
+    /* If only the coordinator is unavailable, the partitions that have a position continue without
+     * the group. If the whole cluster is, try again before fetching, or an outage at the start
+     * would hide a reset. */
     if (kafka_code(code, NULL) < 0)
         trace(TRACE_WARNING, "cannot read the group that shows the lag: %s", err_text());
     r->has_read_group = r->has_read_group || !code || remote_cluster.probe(link);
@@ -697,6 +739,26 @@ apply_resets(struct link *link)
             apply_commit(link, p, e);
     }
     rd_kafka_topic_partition_list_destroy(list);
+}
+
+/* Reports the new partitions that do not know their start yet. Returns true if there are any. */
+static bool
+report_missing_starts(struct link *link)
+{
+    const struct reader *r = link->reader;
+    bool has_any = false;
+
+    for (struct partition *p = link->partitions; p; p = p->next) {
+        if (!awaits_start(link, p))
+            continue;
+
+        has_any = true;
+        failure_record(&p->read_failure, 0,
+            "%s-%d waits: cannot read from the remote group %s where to start: check that its "
+            "coordinator runs and that the link has Read on it, or use --from-beginning",
+            p->topic->name, p->index, r->group);
+    }
+    return has_any;
 }
 
 /* ---- refreshing ------------------------------------------------------------------------------ */
@@ -805,9 +867,22 @@ check_progress(struct link *link)
     remote_log_check_idle(link);
 }
 
+static void
+identify_group(struct link *link)
+{
+    struct reader *r = link->reader;
+    rd_kafka_conf_get(
+        rd_kafka_conf(remote_client(link)), "group.id", r->group, &(size_t){sizeof r->group});
+
+    /* The default name includes the id of the local cluster, so no other link uses that group. */
+    char id[NAME_BYTES];
+    r->may_inherit = !link->from_beginning && strcmp(r->group, kafka_default_id(link, id)) != 0;
+}
+
 static int
 refresh_source(struct link *link)
 {
+    identify_group(link);
     apply_resets(link);
     pause_outdated(link);
     release_deleted(link);
@@ -816,7 +891,9 @@ refresh_source(struct link *link)
     if (!((struct reader *)link->reader)->has_read_group)
         return -BUS_ERR_NETWORK_EXCEPTION;
     remote_compare_topic_ids(link);
-    return 0;
+
+    /* This error only makes the next refresh come early. */
+    return report_missing_starts(link) ? -BUS_ERR_NETWORK_EXCEPTION : 0;
 }
 
 static int

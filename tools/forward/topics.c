@@ -186,6 +186,7 @@ visit_source(struct link *link, const char *name, int32_t partitions, const stru
     t->lookup = LOOKUP_DONE;
     if (partitions < 0) {
         t->source_partitions = 0;
+        t->is_new |= link->is_new && link->is_inbound;
         failure_record(&t->read_failure, 0, "%s waits: cannot read it: %s", name, err_text());
         return;
     }
@@ -197,6 +198,7 @@ visit_source(struct link *link, const char *name, int32_t partitions, const stru
     else
         t->read_failure = (struct failure){0};
     update_partitions(link, t, partitions, leaders);
+    t->is_new = false;
 }
 
 int
@@ -268,6 +270,17 @@ topics_is_compacted(struct link *link, struct topic *t)
     if (!strstr(t->settings[CLEANUP_POLICY], "compact"))
         link->source_cluster->describe(link, (const char *[]){t->name}, 1, visit_source_setting);
     return strstr(t->settings[CLEANUP_POLICY], "compact");
+}
+
+int
+topics_check_compacted(struct link *link, struct topic *t)
+{
+    const char *policy = t->settings[CLEANUP_POLICY];
+    int rc = 0;
+    if (!*policy)
+        rc = link->source_cluster->describe(
+            link, (const char *[]){t->name}, 1, visit_source_setting);
+    return rc < 0 ? rc : strstr(policy, "compact") != NULL;
 }
 
 static int64_t

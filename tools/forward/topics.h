@@ -22,4 +22,10 @@ void topics_prepare_targets(struct link *link);
 /** Returns true if a source is known to be compacted. Blocks: for one request, unless it was. */
 bool topics_is_compacted(struct link *link, struct topic *t);
 
+/**
+ * Returns 1 if a source is compacted, 0 if it is not or the link may not read its settings, or the
+ * error of the request. Blocks: for one request, unless the settings are known.
+ */
+int topics_check_compacted(struct link *link, struct topic *t);
+
 #endif

@@ -552,13 +552,50 @@ def recreated_after_markers(direction):
 
 
 def shared_group():
+    """Another link's commit is the start, except in a compacted topic or with the option."""
+    with forwarding.link() as link:
+
+        def forward(name, *options):
+            arguments = "--from", "--prefix", f"{name}.", *options, "t", "state"
+            return link.forward(*arguments, name=name, properties={"group.id": "g"})
+
+        create(link.center, "t")
+        create(link.center, "state", "-c", "cleanup.policy=compact")
+        for topic in "t", "state":
+            send(link.center, topic, "a", "--key", "k")
+        forward("first")
+        link.wait_remote_offset(2)
+
+        forward("new").wait_for_line("t-0: skipping the offsets 0 to 0")
+        link.wait_health(SKIPPED, "new: .* may have repeated")
+        complete = forward("complete", "--from-beginning")
+        send(link.center, "t", "b")
+        for topic, expected in ("first.t", "ab"), ("new.t", "b"), ("complete.t", "ab"):
+            expect(link.edge, topic, expected)
+        expect(link.edge, "new.state", "a")
+        assert "may have" not in complete.err(), complete.tail()
+
+
+def replaced_gateway(resource, problem):
+    """The new gateway gets its right to the group or to the topic only after its start."""
     with forwarding.link() as link:
         create(link.center, "t")
-        send(link.center, "t", "a")
-        forward_all(link, "--from", "a", properties={"group.id": "g"})
-        link.forward("--from", "--prefix", "p.", "t", name="new", properties={"group.id": "g"})
-        expect(link.edge, "p.t", "a")
-        link.wait_health(SKIPPED, "new: t-0 may have repeated")
+        send(link.center, "t", "ab")
+        assert forward_all(link, "--from", "ab", properties={"group.id": "g"}).stop() == 0
+
+        link.edge.stop()
+        link.edge.remove_shared_memory()
+        shutil.rmtree(link.edge.data)
+        link.edge.start()
+        send(link.center, "t", "c")
+
+        link.center.busctl("acl", "add", "site", "--deny", *resource, "-o", "all")
+        link.forward("--from", "t", properties={"group.id": "g"})
+        link.wait_health("link_stuck", problem)
+        link.center.busctl("acl", "remove", "site", "--deny", *resource)
+        expect(link.edge, "t", "c")
+        link.wait_remote_offset(3)
+        link.edge.wait_problem("link_stuck", present=False)
 
 
 def leave_in_doubt(link):
@@ -639,7 +676,12 @@ forwarding.run("--to: a shared target needs no group", restarts_with_shared_targ
 forwarding.run("--to: a power loss takes a backlog in memory", power_loss_in_outage)
 forwarding.run("--to: the target is recreated", recreated_target)
 forwarding.run("--to: other records in the target are no repeats", shared_target)
-forwarding.run("--from: the commit of another link stops nothing", shared_group)
+forwarding.run("--from: a new link starts at the commit of another", shared_group)
+for what, *case in (
+    ("group", ("-g", "g"), "t-0 waits: cannot read from the remote group g"),
+    ("topic", ("-t", "t"), "t waits: cannot read it"),
+):
+    forwarding.run(f"--from: a replaced gateway cannot read its {what}", replaced_gateway, *case)
 forwarding.run("--to: a transaction in doubt is reported if it was compacted", compacted_doubt)
 forwarding.run("--to: a transaction in doubt is not reported if it was aborted", aborted_doubt)
 forwarding.run("--to: a transaction in doubt waits until it can be read", unreadable_doubt)
