@@ -29,6 +29,12 @@ boot_is_known(const struct uuid *stamp)
     return !uuid_equal(stamp, &(struct uuid){0});
 }
 
+int32_t
+boot_node(const struct uuid *stamp)
+{
+    return bytes_get_i32(stamp->b);
+}
+
 /**
  * Returns true if the stamp is from an earlier boot than the one with `boots` and `id`. Neither
  * value suffices alone: the id also differs if the image is older than the stamp, and the count
@@ -47,8 +53,8 @@ boot_has_ended(const struct metadata_image *image, const struct uuid *stamp)
     if (!boot_is_known(stamp))
         return false;
 
-    if (bytes_get_i32(stamp->b) == image->local_node)
+    if (boot_node(stamp) == image->local_node)
         return is_before(stamp, image->local_boots, &image->local_boot);
-    const struct node_info *node = image_find_node(image, bytes_get_i32(stamp->b));
+    const struct node_info *node = image_find_node(image, boot_node(stamp));
     return node && is_before(stamp, node->boots, &node->boot);
 }

@@ -16,6 +16,9 @@ struct uuid boot_stamp(const struct metadata_image *image);
 /** Returns true if the stamp is not zero. */
 bool boot_is_known(const struct uuid *stamp);
 
+/** Returns the id of the broker that has made a stamp, which must not be zero. */
+int32_t boot_node(const struct uuid *stamp);
+
 /** Returns true only if the host of the stamp has certainly booted again. */
 bool boot_has_ended(const struct metadata_image *image, const struct uuid *stamp);
 

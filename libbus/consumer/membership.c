@@ -31,6 +31,7 @@
 
 enum {
     RETRY_MS_MIN = 10,       /* avoids a busy loop when busd rejects at once */
+    RETRY_MS_MAX = 1000,     /* a restarted coordinator waits only five seconds for a member */
     LEAVE_TIMEOUT_MS = 2000, /* for the response to the last heartbeat */
     HEARTBEAT_BYTES_MAX = 256 << 20,
 };
@@ -429,7 +430,7 @@ init_member(struct membership *membership)
         .assignor = *settings->group_remote_assignor ? settings->group_remote_assignor : NULL,
         .session_ms = (int32_t)settings->session_timeout_ms,
         .poll_ms = (int32_t)settings->max_poll_interval_ms,
-        .retry_ms = max_i64(settings->retry_backoff_ms, RETRY_MS_MIN)};
+        .retry_ms = min_i64(max_i64(settings->retry_backoff_ms, RETRY_MS_MIN), RETRY_MS_MAX)};
     member_init(&membership->member, &config);
     return 0;
 }
@@ -443,9 +444,10 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
 
     /* While a single busd is down, each failed attempt to connect proves that the partitions have
      * not been reassigned, and extends the lease. So several attempts must fit in one session. */
-    int64_t quarter_session_ms = membership->settings.session_timeout_ms / 4;
-    membership->settings.reconnect_backoff_max_ms =
-        min_i64(consumer->settings.reconnect_backoff_max_ms, quarter_session_ms);
+    struct settings *settings = &membership->settings;
+    int64_t max_ms = min_i64(settings->session_timeout_ms / 4, RETRY_MS_MAX);
+    settings->reconnect_backoff_max_ms = min_i64(settings->reconnect_backoff_max_ms, max_ms);
+    settings->reconnect_backoff_ms = min_i64(settings->reconnect_backoff_ms, RETRY_MS_MAX);
 
     membership->applied_epoch = -1;
     atomic_init(&membership->retry_ms, INT64_MAX);

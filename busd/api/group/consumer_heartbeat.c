@@ -257,6 +257,7 @@ read_request(struct api_request *r, struct heartbeat *h)
                    (request->subscribed_topic_names_count >= 0 || request->subscribed_topic_regex),
         .may_wait = uses_private_tags(r) && request->wait_ms > 0,
         .replaces = uses_private_tags(r) && request->replaces,
+        .leaves_on_disconnect = uses_private_tags(r) && request->leave_on_disconnect,
     };
 
     /* In version 0, the coordinator chooses the id of a new member. */
@@ -420,7 +421,7 @@ submit(struct api_request *r, struct heartbeat *h)
 
     /* libbus can ask to leave the group when its connection closes. A heartbeat with a negative
      * epoch is itself a leave, so there is nothing left to do for it then. */
-    if (rc == 0 && uses_private_tags(r) && message->leave_on_disconnect && request->epoch >= 0)
+    if (rc == 0 && request->leaves_on_disconnect && request->epoch >= 0)
         rc = membership_leave_on_disconnect(r->session, request->group_id, request->identity.id);
     if (rc < 0)
         return rc;

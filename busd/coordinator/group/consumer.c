@@ -75,6 +75,7 @@ update_member(
     member->session_timeout_ms = request->session_timeout_ms;
 
     member->credentials = request->credentials;
+    member->is_restored = false;
     session_timer_start(&member->session, time_ms, member->session_timeout_ms);
 }
 
@@ -157,6 +158,7 @@ consumer_join(struct consumer_group *group, int64_t time_ms, struct consumer_wai
     if (!member)
         return err_no_memory();
     member->assignor = request->assignor;
+    member->leaves_on_disconnect = request->leaves_on_disconnect;
 
     if (old)
         inherit(member, old, time_ms);

@@ -102,11 +102,13 @@ struct consumer_member {
     int32_t epoch;
     int32_t previous_epoch; /* the one that it still has if it has missed the last response */
     int32_t session_timeout_ms, rebalance_timeout_ms;
-    bool has_left; /* a static member, with CONSUMER_EPOCH_STATIC_LEAVE */
+    bool has_left;             /* a static member, with CONSUMER_EPOCH_STATIC_LEAVE */
+    bool leaves_on_disconnect; /* as its join has requested */
 
     /* The rest is not stored, except as the owners of the partitions. */
     struct consumer_partition *owned, *target; /* lists, in no particular order */
     bool has_confirmed; /* its last report lists exactly its present assignment */
+    bool is_restored;   /* it was loaded, and has sent no heartbeat since */
     struct session_timer session;
     int64_t revoke_by_ms;           /* INT64_MAX unless the group waits for a revocation */
     uint64_t changed_in;            /* the version of the group in which it last changed */
@@ -176,9 +178,10 @@ struct consumer_heartbeat {
     int32_t session_timeout_ms;
     const char *user; /* charged for the memory; see quota/fair_quota.h */
     struct group_credentials credentials;
-    bool is_full;  /* the member may have missed a response, and needs its assignment */
-    bool may_wait; /* for a new epoch or assignment, until consumer_end_wait() */
-    bool replaces; /* a static member fences a predecessor that has not left */
+    bool is_full;              /* the member may have missed a response, and needs its assignment */
+    bool may_wait;             /* for a new epoch or assignment, until consumer_end_wait() */
+    bool replaces;             /* a static member fences a predecessor that has not left */
+    bool leaves_on_disconnect; /* the tag LeaveOnDisconnect */
 };
 
 enum consumer_stage {
@@ -273,5 +276,8 @@ extern const struct state_log_format consumer_group_format;
  */
 int consumer_restore(struct groups *groups, int64_t now_ms, int64_t grace_ms, const char *id,
     const struct consumer_group_value *value);
+
+/** Makes the session of a member end within `span_ms`, unless it sends a heartbeat by then. */
+void consumer_shorten_session(struct consumer_member *member, int64_t now_ms, int64_t span_ms);
 
 #endif

@@ -13,7 +13,7 @@
 /* Upper bounds of the encoded sizes, without the strings. */
 enum {
     GROUP_BYTES = 32,
-    MEMBER_BYTES = 58,
+    MEMBER_BYTES = 61,
     TOPIC_BYTES = 32,
     PARTITION_BYTES = 12,
 };
@@ -149,6 +149,7 @@ encode_member(const struct consumer_member *m)
         .rebalance_timeout_ms = m->rebalance_timeout_ms,
         .has_left = m->has_left,
         .boot = m->identity.boot,
+        .leave_on_disconnect = m->leaves_on_disconnect,
     };
 }
 
@@ -333,6 +334,8 @@ restore_member(struct consumer_group *group, const struct consumer_group_value *
     member->session_timeout_ms = from->session_timeout_ms;
     member->rebalance_timeout_ms = from->rebalance_timeout_ms;
     member->has_left = from->has_left;
+    member->leaves_on_disconnect = from->leave_on_disconnect;
+    member->is_restored = true;
     return 0;
 }
 
@@ -400,4 +403,16 @@ consumer_restore(struct groups *groups, int64_t now_ms, int64_t grace_ms, const 
 
     consumer_finish(group);
     return 0;
+}
+
+void
+consumer_shorten_session(struct consumer_member *member, int64_t now_ms, int64_t span_ms)
+{
+    struct consumer_group *group = member->group;
+    int64_t time_ms = groups_time(group->groups, now_ms);
+    if (member->session.deadline_ms <= time_ms + span_ms)
+        return;
+
+    session_timer_start(&member->session, time_ms, span_ms);
+    groups_arm(group->groups, group->base);
 }

@@ -13,6 +13,7 @@
 #include "coordinator/group/coordinator.h"
 
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/group/assignment_check.h"
@@ -31,13 +32,18 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* How long a member may take to return after a restart. libbus tries at least once a second. */
+enum { RETURN_MS = 5000 };
+
 struct coordinator {
     struct coordinator_options options;
     struct groups groups;
     struct state_log_owner owner; /* of the entries of consumer groups */
     struct task task;             /* handles the time-outs of the groups */
-    bool is_loading;              /* some stored groups are not loaded yet */
-    bool must_check_boots;        /* a group was loaded, or a broker has registered */
+    int64_t started_ms;
+    int64_t check_returns_ms; /* when to call limit_returns(), or INT64_MAX */
+    bool is_loading;          /* some stored groups are not loaded yet */
+    bool must_check_boots;    /* a group was loaded, or a broker has registered */
 };
 
 static int64_t
@@ -277,6 +283,8 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
         rc = consumer_restore(&c->groups, now_ms(c), grace_ms, key->name, &value);
     arena_fini(&arena);
 
+    /* By the end of the grace period, the controller has fenced each broker that is down. */
+    c->check_returns_ms = now_ms(c) + grace_ms;
     coordinator_check_boots(c);
     coordinator_schedule(c);
     return rc;
@@ -447,6 +455,46 @@ coordinator_check_boots(struct coordinator *c)
     task_wake(&c->task);
 }
 
+/** Returns true if a restored member would reach this coordinator within seconds, if it runs. */
+static bool
+is_expected_soon(const struct coordinator *c, const struct consumer_member *member)
+{
+    const struct metadata_image *image = image_of(c);
+    const struct member_identity *identity = &member->identity;
+
+    /* Only libbus requests this, and not for a static member, which keeps its partitions for its
+     * successor. A Kafka client may wait long before it connects again. */
+    if (!member->leaves_on_disconnect)
+        return false;
+
+    /* After a restore, the member's stamp may name a broker of the former cluster. */
+    if (image->node_count == 1)
+        return true;
+
+    /* A broker that has been running for long has the group because of a fail-over. The member may
+     * then still be waiting for a response from the previous coordinator. */
+    if (now_ms(c) - c->started_ms > member->session_timeout_ms || !boot_is_known(&identity->boot))
+        return false;
+
+    /* A member whose broker is down or disconnected cannot return, but may still be reading. */
+    const struct node_info *node = image_find_node(image, boot_node(&identity->boot));
+    return node && !node->is_fenced;
+}
+
+/**
+ * A member that ends while busd is down can neither leave its group, nor be seen to close its
+ * connection. Its partitions would be unread for a whole session, so give it only a few seconds.
+ */
+static void
+limit_returns(struct coordinator *c)
+{
+    c->check_returns_ms = INT64_MAX;
+    for (struct group *g = groups_next(&c->groups, NULL); g; g = groups_next(&c->groups, g))
+        for (struct consumer_member *m = g->consumer ? g->consumer->first : NULL; m; m = m->next)
+            if (m->is_restored && is_expected_soon(c, m))
+                consumer_shorten_session(m, now_ms(c), RETURN_MS);
+}
+
 static void
 coordinator_tick(void *context)
 {
@@ -454,6 +502,8 @@ coordinator_tick(void *context)
     if (c->must_check_boots)
         remove_ended_members(c);
     groups_tick(&c->groups, now_ms(c));
+    if (now_ms(c) >= c->check_returns_ms)
+        limit_returns(c);
     coordinator_schedule(c);
 }
 
@@ -464,6 +514,8 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
     if (!c)
         return err_no_memory();
     c->options = *options;
+    c->started_ms = now_ms(c);
+    c->check_returns_ms = INT64_MAX;
 
     const struct group_ops ops = {
         .joined = options->joined,
@@ -565,7 +617,7 @@ coordinator_configure(struct coordinator *c)
 void
 coordinator_schedule(struct coordinator *c)
 {
-    int64_t ms = groups_deadline_ms(&c->groups);
+    int64_t ms = min_i64(groups_deadline_ms(&c->groups), c->check_returns_ms);
     task_set_deadline(&c->task, ms == INT64_MAX ? -1 : ms);
 }
 

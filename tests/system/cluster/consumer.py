@@ -285,6 +285,30 @@ def killed_members(brokers):
     brokers.until(lambda: brokers.node(1).json(*describe)[0]["state"] == "Empty", "an empty group")
 
 
+def restart_of_everything(brokers):
+    """Each broker has a member that ends while the cluster is down, and one that does not."""
+    create(brokers, "restart", 3, partitions=6)
+    settings = "group.id=restart", "session.timeout.ms=1800000"
+    members = [group_member.subscribed(b, *settings, topics="restart") for b in [*brokers] * 2]
+    poll_until(lambda: all(len(member.owned) == 1 for member in members), *members)
+
+    ended, survivors = members[:3], members[3:]
+    for broker in brokers:
+        broker.busd.signal(signal.SIGSTOP)
+    for broker in brokers:
+        broker.kill()
+    for member in ended:
+        member.process.kill()
+    for broker in brokers:
+        broker.start()
+
+    poll_until(lambda: all(len(member.owned) == 2 for member in survivors), *survivors)
+    for member in survivors:
+        assert member.counters()["lost_partitions"] == 0, member.events
+        member.end()
+    brokers.wait_healthy()
+
+
 def fetching_consumer_reports_reset(brokers):
     leader, _, (other, _) = create(brokers, "cut", 1)
     send(leader, "cut", 5)
@@ -301,6 +325,7 @@ with cluster.Cluster(3, settings=SETTINGS) as shared:
     tap.run("every broker reports a topic that was deleted and recreated", deleted_topic, shared)
     tap.run("a fetching consumer reports a reset", fetching_consumer_reports_reset, shared)
     tap.run("a killed member on any broker is removed at once", killed_members, shared)
+    tap.run("after a restart of all brokers, only live members stay", restart_of_everything, shared)
     tap.run("a consumer on any broker loses its access", revoked_access, shared)
     tap.run("consumers continue when the leader is killed", killed_leader, shared)
     tap.run("a consumer leaves a stalled follower, and returns", stalled_follower, shared)

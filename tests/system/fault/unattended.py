@@ -27,7 +27,8 @@ BUSY_CLIENTS = """
 import shmbus, signal, sys
 config, clients = {"socket.path": sys.argv[1]}, []
 for name in sys.argv[2]:
-    member = shmbus.Consumer({**config, "group.id": name, "session.timeout.ms": 600000})
+    static = {"group.instance.id": name, "session.timeout.ms": 600000}
+    member = shmbus.Consumer({**config, "group.id": name, **static})
     member.subscribe(["t"])
     assert member.poll(60) is not None
     worker = shmbus.Queue("t", group="queue-" + name, config=config)

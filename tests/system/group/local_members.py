@@ -4,6 +4,7 @@ their process. The initial delay and the sessions are far longer than the test."
 
 import os
 import pathlib
+import shutil
 
 import harness
 import tap
@@ -73,6 +74,36 @@ def restart_is_no_death(bus):
     one.end()
 
 
+def ended_while_busd_is_down(is_restored):
+    """The survivor's heartbeats must ignore its long delays, or it would be removed too."""
+    slow = [f"{name}=60000" for name in ("reconnect.backoff.ms", "reconnect.backoff.max.ms")]
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, partitions=2)
+        ended, survivor = start_pair(bus, "g", *slow, "retry.backoff.ms=60000")
+        static = subscribed(bus, SESSION, "group.id=static", "group.instance.id=a")
+        poll_until(lambda: static.owned, static)
+        bus.busctl("backup", bus.directory / "backup")
+
+        bus.kill()
+        for member in ended, static, *([survivor] if is_restored else []):
+            member.process.kill()
+        if is_restored:
+            bus.remove_shared_memory()
+            shutil.rmtree(bus.data)
+            bus.busctl("restore", bus.directory / "backup", bus.data)
+        bus.start()
+
+        if is_restored:
+            successor = subscribed(bus, SESSION)
+            poll_until(lambda: successor.partitions() == [0, 1], successor)
+        else:
+            poll_until(lambda: len(describe(bus, "g")["members"]) == 1, survivor)
+            survivor.do("poll 0")
+            assert survivor.owned and survivor.counters()["lost_partitions"] == 0, survivor.events
+        assert len(describe(bus, "static")["members"]) == 1
+
+
 def sockets_of(member):
     links = set()
     for fd in pathlib.Path(f"/proc/{member.process.pid}/fd").iterdir():
@@ -124,4 +155,6 @@ with harness.Bus() as shared:
     tap.run("a restart of busd removes no member", restart_is_no_death, shared)
     tap.run("a member that closes its connection after a timeout stays", timeout_is_no_death, shared)
     tap.run("a busy member stops no other in a rebalance", busy_member_stops_no_other, shared)
+tap.run("a member that ends while busd is down is soon removed", ended_while_busd_is_down, False)
+tap.run("the members in a restored backup are soon removed", ended_while_busd_is_down, True)
 tap.done()
