@@ -23,7 +23,7 @@ x-settings: &settings
 
 x-joining: &joining
   <<: *broker
-  command: [busd, --join, /etc/shmbus/token]
+  command: [busd, --join, /tmp/token]
   depends_on:
     invite: {condition: service_completed_successfully}
 
@@ -40,13 +40,14 @@ services:
     healthcheck: {test: [CMD, shmbusctl, status], interval: 5s}
 
   # Writes the token, once. Later, broker1 alone has no quorum, and could not issue another.
+  # The volume is at /tmp, because the image's user cannot write to /etc/shmbus.
   invite:
     <<: *image
     command:
       - sh
       - -c
-      - test -s /etc/shmbus/token || shmbusctl cluster invite --uses 2 >/etc/shmbus/token
-    volumes: ["socket1:/run/shmbus", "token:/etc/shmbus"]
+      - test -s /tmp/token || shmbusctl cluster invite --uses 2 >/tmp/token
+    volumes: ["socket1:/run/shmbus", "token:/tmp"]
     depends_on:
       broker1: {condition: service_healthy}
 
@@ -57,7 +58,7 @@ services:
       BUSD_CLUSTER_LISTENER: broker2:9192
       BUSD_ADVERTISED_LISTENERS: broker2:9092,127.0.0.1:19093
     ports: ["127.0.0.1:19093:19092"]
-    volumes: ["data2:/var/lib/shmbus", "socket2:/run/shmbus", "token:/etc/shmbus"]
+    volumes: ["data2:/var/lib/shmbus", "socket2:/run/shmbus", "token:/tmp"]
 
   broker3:
     <<: *joining
@@ -66,6 +67,6 @@ services:
       BUSD_CLUSTER_LISTENER: broker3:9192
       BUSD_ADVERTISED_LISTENERS: broker3:9092,127.0.0.1:19094
     ports: ["127.0.0.1:19094:19092"]
-    volumes: ["data3:/var/lib/shmbus", "socket3:/run/shmbus", "token:/etc/shmbus"]
+    volumes: ["data3:/var/lib/shmbus", "socket3:/run/shmbus", "token:/tmp"]
 
 volumes: {data1: {}, data2: {}, data3: {}, socket1: {}, socket2: {}, socket3: {}, token: {}}

@@ -21,6 +21,9 @@ ldd /bin/sh "$bundle/sbin/busd" "$bundle/bin/shmbusctl" "$bundle"/lib/shmbus/bin
 cp --parents -t . /usr/share/doc/{libc6,dash}/copyright /lib/terminfo/x/xterm
 printf '%s\n' root:x:0:0::/:/bin/sh "shmbus:x:$uid:$uid::/var/lib/shmbus:/bin/sh" >etc/passwd
 printf '%s\n' root:x:0: "shmbus:x:$uid:" >etc/group
-# A new volume takes the owner of the directory at which it is mounted.
-chown "$uid:$uid" etc/shmbus run/shmbus var/lib/shmbus
+# A new volume takes the owner and the mode of the directory at which it is mounted.
+chown "$uid:$uid" var/lib/shmbus
 chmod 700 var/lib/shmbus
+# busd trusts only the directories of root and of its own user, and may run as any user. So root owns
+# the others, and each user may create a socket, but not replace that of another.
+chmod 1777 run/shmbus

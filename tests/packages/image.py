@@ -273,6 +273,74 @@ def one_docker_run(bus):
             how_to.follow(bus, text, bus.environment())
 
 
+class Engine:
+    """Runs the guide's commands of docker, for one container that has no network."""
+
+    def __init__(self, bus):
+        self.bus, self.root = bus, image_root(bus)
+        self.prefix = self.busd = None
+
+    def prepare(self, words):
+        """Returns the command that enters the image with these options of `docker run`."""
+        options, mounts = list(zip(words, words[1:])), []
+        for source, path, *_ in (value.split(":") for name, value in options if name == "-v"):
+            target = pathlib.Path(f"{self.root}{path}")
+            if os.path.isdir(source):
+                target.mkdir(exist_ok=True)
+            else:
+                target.touch()
+            mounts += source, path
+
+        command = ["unshare", "--mount", "--ipc", "sh", "-ec", ENTER, "sh", self.root, *mounts]
+        command += "--", "env", "-i", *(f"{key}={value}" for key, value in IMAGE_ENVIRONMENT.items())
+        return [*command, "/usr/sbin/chroot", f"--userspec={dict(options)['--user']}", self.root]
+
+    def start(self):
+        command = ["unshare", "--net", *self.prefix, *IMAGE_COMMAND]
+        self.busd = self.bus.spawn(command, "container")
+        self.busd.wait_for_line("ready in")
+
+    def docker(self, verb, *words, stdin=None):
+        """Returns the result of a command that runs in the foreground, or None."""
+        if verb == "exec":
+            return self.bus.run(*self.prefix, *words[words.index("bus") + 1 :], stdin=stdin)
+        if verb == "run" and "--rm" in words:
+            image = words.index("shmbus")
+            return self.bus.run(*self.prepare(words[:image]), *words[image + 1 :])
+
+        if verb == "stop":
+            assert self.busd.stop() == 0, self.busd.tail()
+        else:
+            self.prefix = self.prepare(words) if verb == "run" else self.prefix
+            self.start()
+        return None
+
+
+def own_user(bus, uid):
+    engine, home = Engine(bus), bus.directory / f"home-{uid}"
+    (home / "disk").mkdir(parents=True)
+    run("chown", "-R", f"{uid}:{uid}", home)
+    bus.directory.chmod(0o755)
+
+    def shell(line):
+        return run("bash", "-c", line, env={"HOME": home}, user=uid, group=uid, cwd=home)
+
+    sections = how_to.sections(how_to.read("containers"))
+    text = sections["Your own user and files"] + sections["Backups"]
+    for _, line, shown in how_to.commands(text.replace("/mnt/backup", f"{home}/disk")):
+        before, is_docker, arguments = line.partition("docker ")
+        output = shell(before.rstrip("| "))
+        if not is_docker:
+            continue
+        if done := engine.docker(*shell(f"printf '%s\\n' {arguments}").splitlines(), stdin=output):
+            how_to.check_output(done, shown)
+
+    settings = engine.docker("exec", "bus", "shmbusctl", "config", "list", "--busd").stdout
+    assert re.search(r"(?m)^log.retention.ms +(30d|2592000000)", settings), settings
+    engine.docker("stop")
+    (engine.root / "etc/shmbus/busd.conf").unlink()
+
+
 def three_brokers(bus):
     with contextlib.ExitStack() as cleanup:
         compose = Compose(bus, cleanup, services_of_compose_file())
@@ -321,6 +389,8 @@ with harness.Bus() as one_bus:
         ("the image forwards over TLS and SCRAM", forwarder_in_image, ["openssl"]),
         ("a bundle that needs a newer glibc is rejected", newer_glibc, []),
         ("the guide's docker run serves Kafka clients", one_docker_run, ["ip", "kcat", "nft"]),
+        ("the image runs as another user, with a backup", lambda bus: own_user(bus, 61000), []),
+        ("the image runs as root, with a backup", lambda bus: own_user(bus, 0), []),
         ("compose.yaml forms a cluster, and restarts it", three_brokers, ["ip", "kcat", "nft"]),
     ):
         tap.run(case, function, one_bus, needs=["patchelf", *programs])
