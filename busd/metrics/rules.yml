@@ -4,12 +4,16 @@ groups:
   - name: shmbus
     rules:
       # The coordinator of a group may have no replica of a partition, so this joins two brokers.
+      # Deleted records are no lag, so it counts from the start of the log if that is later.
       - record: shmbus:group_lag_records
         expr: >
           clamp_min(
             max by (job, topic, partition) (shmbus_partition_high_watermark)
-            - on (job, topic, partition) group_right
-            max by (job, group, topic, partition) (shmbus_group_committed_offset),
+            - on (job, topic, partition) group_right () (
+              max by (job, topic, partition) (shmbus_partition_start_offset)
+              > on (job, topic, partition) group_right
+              max by (job, group, topic, partition) (shmbus_group_committed_offset)
+              or max by (job, group, topic, partition) (shmbus_group_committed_offset)),
           0)
 
       - record: shmbus:share_dead_letters
@@ -152,20 +156,6 @@ groups:
         annotations:
           summary: "The link {{ $labels.group }} is connected, but its lag keeps growing."
           description: "Raise its --rate, forward fewer topics, or get a faster connection."
-
-      - alert: ShmbusGroupMissesRecords
-        expr: >
-          max by (job, group, topic, partition) (shmbus_group_committed_offset)
-          < on (job, topic, partition) group_left
-          min by (job, topic, partition) (shmbus_partition_start_offset)
-          and on (job, group) shmbus_group_members > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            Records of {{ $labels.topic }}-{{ $labels.partition }} were deleted before the group
-            {{ $labels.group }} read them.
-          description: "Add consumers, or raise retention.bytes or retention.ms."
 
       - alert: ShmbusOldJobs
         expr: max by (job, group) (shmbus_share_oldest_record_age_seconds) > 3600

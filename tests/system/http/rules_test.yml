@@ -94,15 +94,21 @@ tests:
       - {series: 'shmbus_group_members{instance="3",group="b"}', values: 1x20}
       - {series: 'shmbus_group_committed_offset{instance="3",group="c",topic="t"}', values: 40x20}
       - {series: 'shmbus_group_members{instance="3",group="c"}', values: 0x20}
+      # The group has read all but a marker, and retention has emptied the topic.
+      - {series: 'shmbus_partition_high_watermark{topic="empty"}', values: 9x20}
+      - {series: 'shmbus_partition_start_offset{topic="empty"}', values: 9x20}
+      - {series: 'shmbus_group_committed_offset{group="b",topic="empty"}', values: 8x20}
     promql_expr_test:
-      - expr: shmbus:group_lag_records{group="b"}
+      - expr: shmbus:group_lag_records{group!="c"}
         eval_time: 15m
-        exp_samples: [{labels: 'shmbus:group_lag_records{group="b",topic="t"}', value: 185}]
+        exp_samples:
+          - {labels: 'shmbus:group_lag_records{group="a",topic="t"}', value: 200}
+          - {labels: 'shmbus:group_lag_records{group="b",topic="t"}', value: 185}
+          - {labels: 'shmbus:group_lag_records{group="b",topic="empty"}', value: 0}
       - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="ShmbusGroupStalled",group="a"}', value: 1}
-          - {labels: '{alertname="ShmbusGroupMissesRecords",group="a"}', value: 1}
 
   - name: links
     interval: 1m
