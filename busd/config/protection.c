@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Safe values, the checks of lists of users, and the settings that AlterConfigs keeps. Topic and
+ * Safe values, the checks of new values, and the settings that AlterConfigs keeps. Topic and
  * group settings are identified by the id of the broker setting that provides their default.
  */
 #include "config/protection.h"
@@ -8,7 +8,10 @@
 #include "config/setting_value.h"
 
 #include <ctype.h>
+#include <inttypes.h>
 #include <string.h>
+
+enum { DATA_LIMIT_MIB_MIN = 16 }; /* storage cannot work with less; see space_set_limit() */
 
 static const char *const safe_values[BROKER_SETTINGS] = {
     [BROKER_SUPER_USERS] = "",
@@ -65,7 +68,7 @@ topic_setting_is_own(unsigned id)
            setting_controls_rights(setting_table_topic.defs[id].name);
 }
 
-/* ---- lists of users -------------------------------------------------------------------------- */
+/* ---- checks of values ------------------------------------------------------------------------ */
 
 /**
  * Returns the length of the first list entry. A comma ends it only if another principal follows,
@@ -138,6 +141,18 @@ check_access_list(const char *setting, const char *list)
     return 0;
 }
 
+/** So small a limit most likely lacks its unit, and could make busd delete nearly all records. */
+static int
+check_data_limit(int64_t bytes)
+{
+    if (bytes <= 0 || bytes >= DATA_LIMIT_MIB_MIN << 20)
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "data.max.bytes=%" PRId64 " is less than %d MiB: give a size with its unit, such as 12g, "
+        "or -1 for no limit",
+        bytes, DATA_LIMIT_MIB_MIN);
+}
+
 int
 settings_check_value(const struct settings *settings, unsigned id)
 {
@@ -152,6 +167,8 @@ settings_check_value(const struct settings *settings, unsigned id)
 
     if (settings->table->parent_first + id == BROKER_SUPER_USERS)
         return check_super_users(settings_text(settings, id));
+    if (settings->table->parent_first + id == BROKER_DATA_MAX_BYTES)
+        return check_data_limit(settings_int(settings, id));
     if (strcmp(def->unit, "access") == 0)
         return check_access_list(def->name, settings_text(settings, id));
     return 0;

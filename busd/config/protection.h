@@ -15,9 +15,9 @@
 const char *setting_safe_value(const struct setting_table *table, unsigned id);
 
 /**
- * Checks that the layer's own value, if any, is not set aside, and names no user that no client can
- * be. A new value must pass. A stored or committed one is only reported by the health checks, since
- * an older busd may have accepted it. Returns 0 or INVALID_CONFIG.
+ * Checks that the layer's own value, if any, is not set aside, names no user that no client can be,
+ * and is no unusably small limit. A new value must pass. A stored or committed one is only reported
+ * by the health checks, since an older busd may have accepted it. Returns 0 or INVALID_CONFIG.
  */
 int settings_check_value(const struct settings *settings, unsigned id);
 

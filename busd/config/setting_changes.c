@@ -44,6 +44,16 @@ check_heartbeat(const struct settings *settings, unsigned interval, unsigned ses
         settings->table->defs[session].name, settings_int(settings, session));
 }
 
+/** The built-in default follows the minimum. A value that a user has chosen is not raised. */
+static int
+check_default_session(const struct settings *settings)
+{
+    const unsigned id = BROKER_GROUP_CONSUMER_SESSION_TIMEOUT_MS;
+    if (settings_source(settings, id) == SETTING_FROM_DEFAULT)
+        return 0;
+    return check_order(settings, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS, id);
+}
+
 static int
 check_group(const struct settings *settings)
 {
@@ -156,6 +166,8 @@ settings_check_broker(const struct settings *settings)
     if (rc == 0)
         rc = check_heartbeat(settings, BROKER_GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
             BROKER_GROUP_CONSUMER_SESSION_TIMEOUT_MS);
+    if (rc == 0)
+        rc = check_default_session(settings);
     if (rc == 0)
         rc = check_advertised_listeners(settings);
     if (rc == 0)
