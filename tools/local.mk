@@ -176,6 +176,8 @@ libbusctl_a_SOURCES += \
 	tools/busctl/security/acl_defaults.c \
 	tools/busctl/security/acl_defaults.h \
 	tools/busctl/security/acl_list.c \
+	tools/busctl/security/acl_removal.c \
+	tools/busctl/security/acl_removal.h \
 	tools/busctl/security/password.c \
 	tools/busctl/security/password.h \
 	tools/busctl/security/user_list.c \

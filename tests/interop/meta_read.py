@@ -71,7 +71,7 @@ class Fixture:
         bus = self.bus
         bus.busctl("acl", "add", "-x", "anna", "-t", "orders-*", "-o", "read", "-H", "10.0.0.1")
         bus.busctl("acl", "add", "-x", "*", "-d", "-g", "g", "-o", "delete")
-        bus.busctl("acl", "remove", "*", "-d", "-g", "g")
+        bus.busctl("acl", "remove", "--open", "*", "-d", "-g", "g")
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
         bus.busctl("user", "add", "gone", "-m", "scram-sha-256", stdin="x\n")
         bus.busctl("user", "delete", "gone")

@@ -265,7 +265,7 @@ def confirmations():
 def aliases():
     for group in ("topic", "group", "acl", "user", "config"):
         assert bus.busctl(group, "ls").stdout == bus.busctl(group, "list").stdout
-    assert len(bus.json("acl", "rm", "anna")) == 2
+    assert len(bus.json("acl", "rm", "--open", "anna")) == 2
     assert "Alias: cluster rm" in bus.busctl("help", "cluster", "rm").stdout
     expect_failure(bus.busctl("ls", check=False), 2, "did you mean 'topic list' or")
 

@@ -220,7 +220,7 @@ def confirm_acl_remove():
     assert acls
 
     for reply, code, left in ((b"n\n", 1, acls), (b"y\n", 0, [])):
-        terminal = Terminal("acl", "rm", "anna")
+        terminal = Terminal("acl", "rm", "--open", "anna")
         terminal.until(b"Remove all matching ACLs? [y/N]")
         terminal.type(reply)
         assert terminal.wait()[0] == code and bus.json("acl", "list") == left, terminal.shown

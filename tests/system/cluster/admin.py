@@ -59,7 +59,7 @@ def security(brokers):
     a.busctl("acl", "add", "-x", *rule)
     b.busctl("user", "add", "anna", "-f", "-", stdin="a long password\n")
     brokers.until(lambda: c.json("acl", "list") and c.json("user", "list"), "the ACL and the user")
-    c.busctl("acl", "remove", *rule)
+    c.busctl("acl", "remove", "--open", *rule)
     a.busctl("user", "delete", "anna")
     assert a.json("acl", "list") == a.json("user", "list") == []
 

@@ -190,7 +190,7 @@ def set_aside(bus):
     assert "config set --topic t access.read=VALUE" in report, report
     assert "Deny user:bert" in report, report
     bus.busctl("config", "set", "--topic", "t", "access.read=*", "retention.ms=1h")
-    bus.busctl("acl", "remove", "user:bert", "-t", "u", "--deny", "--yes")
+    bus.busctl("acl", "remove", "--open", "user:bert", "-t", "u", "--deny", "--yes")
     bus.wait_problem("config_unusable", present=False, text="stored settings")
     bus.wait_problem("config_unusable", present=False, text="ACLs that match no")
 

@@ -67,7 +67,7 @@ def missing_rights(*mode):
         def grant(*arguments):
             link.center.busctl("acl", "add", "-x", "site", *arguments)
 
-        link.center.busctl("acl", "remove", "-y")
+        link.center.busctl("acl", "remove", "--open", "-y")
         for topic in "free", "new", "old":
             create(link.edge, topic)
             send(link.edge, topic, "ab")

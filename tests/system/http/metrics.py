@@ -213,7 +213,7 @@ def follows_the_acls(bus):
     scrape = Scrape(bus, login=ANNA)
     assert "hidden" not in scrape.text and scrape("has_controller") == 1
     assert visible("partition_end_offset", "topic") >= {"t", "private"}
-    bus.busctl("acl", "remove", "anna", "-C", "-o", "describe")
+    bus.busctl("acl", "remove", "--open", "anna", "-C", "-o", "describe")
     scrape = Scrape(bus, login=ANNA)
     assert not scrape.values("broker_info") and not scrape.values("disk_size_bytes")
     assert scrape("partition_end_offset", topic="t") == 304

@@ -56,7 +56,7 @@ def run_command(fixture, line):
 
 
 def remove_acls(fixture):
-    fixture.broker.busctl("acl", "remove", "-y", check=False)
+    fixture.broker.busctl("acl", "remove", "--open", "-y", check=False)
 
 
 def check_request(fixture, client, api, variant):

@@ -109,8 +109,8 @@ def acls_persist():
         bus.busctl("acl", "add", "-x", "anna", "-d", "-g", "team", "-o", "read")
         assert len(bus.json("acl", "remove", "anna", "-g", "team", "-o", "read")) == 1
         assert len(bus.json("acl", "list", "-d")) == 2
-        assert len(bus.json("acl", "remove", "anna", "-d", "-g", "team", "-o", "read")) == 1
-        assert len(bus.json("acl", "remove", "-y")) == 4
+        assert len(bus.json("acl", "remove", "--open", "anna", "-d", "-g", "team")) == 1
+        assert len(bus.json("acl", "remove", "--open", "-y")) == 4
         assert bus.json("acl", "list") == []
         for wrong in (
             ["-t", "t"],
@@ -145,12 +145,12 @@ def logs_only_completed_acl_changes():
         bus.start(env=bus.environment(fault="before:fdatasync@data.mdb:1+:ENOSPC", when=armed))
         bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read")
         armed.touch()
-        assert bus.busctl("acl", "remove", "-y", check=False).returncode == 1
+        assert bus.busctl("acl", "remove", "--open", "-y", check=False).returncode == 1
         assert not re.search("remove. the ACL", bus.busd.err()), bus.busd.err()
         armed.unlink()
         assert bus.stop() == 0, bus.busd.tail()
         bus.start()
-        bus.busctl("acl", "remove", "-y")
+        bus.busctl("acl", "remove", "--open", "-y")
         bus.busd.wait_for_line('removed the ACL "Allow User:anna Read on topic t"')
 
 
@@ -207,14 +207,72 @@ def defaults_are_kept_exactly():
         add("bert -t t -o write --exclusive")
         assert not writes("t")
 
-        (warning,) = bus.busctl("acl", "remove", "anna").stderr.splitlines()
-        assert "topic closed has no ACL left" in warning and writes("closed"), warning
+        expect_denied(bus.busctl("acl", "remove", "anna", check=False), "topic closed", "--open")
+        assert not writes("closed")
+        bus.busctl("acl", "remove", "--open", "anna")
+        assert writes("closed")
         assert [acl["principal"] for acl in bus.json("acl", "list")] == ["User:bert"]
 
         # An `acl add` for another topic has kept the defaults, and has yet to add its ACL.
         add("Users:keep-defaults -t other -o all --keep-defaults")
-        bus.busctl("acl", "remove", "bert")
+        bus.busctl("acl", "remove", "--open", "bert")
         assert [acl["principal"] for acl in bus.json("acl", "list")] == ["Users:keep-defaults"]
+
+
+# The ACLs, the arguments of `acl remove`, and the resources on which clients would gain rights.
+REMOVALS = (
+    (["anna -g g -T i -C"], "anna", "cluster kafka-cluster,group g,transactional-id i"),
+    (["anna -t a"], "anna", "topic a"),
+    (["anna -t a", "bert -t a"], "anna", ""),
+    (["anna -t a", "bert -t a"], "-t a", "topic a"),
+    (["anna -t a", "bert -t b"], "-y", "topic a,topic b"),
+    (["anna -t a -k"], "anna", ""),
+    (["* -t a -o all"], "-t a", ""),
+    # Only a wider pattern of the same type, which does not keep the defaults, closes a resource.
+    (["anna -t ab -t ac*", "bert -t a*"], "anna", ""),
+    (["anna -t a*", "bert -t *"], "anna", ""),
+    (["anna -t a*", "bert -t a -t ab* -g *"], "anna", "topic a*"),
+    (["anna -t *", "bert -t a*"], "anna", "topic *"),
+    (["anna -t a", "bert -t * -k"], "anna", "topic a"),
+    # A deny ACL closes a resource too. Its own denial counts unless --deny names it.
+    (["anna -d -t a"], "anna -d -t a", "topic a"),
+    (["anna -d -t a -k"], "anna -d -t a", ""),
+    (["anna -d -t a -k"], "anna", "topic a"),
+    (["anna -d -t a", "* -t a*"], "anna", "topic a"),
+    (["anna -d -t * -o describe", "bert -t *", "* -t a"], "anna", "topic *"),
+    (["anna -d -t a", "anna -t a", "bert -t a", "* -t a -o write"], "anna", ""),
+    (["anna -d -t a", "* -t a", "* -d -t a*"], "anna", ""),
+)
+REMOVALS_WITHOUT_DEFAULTS = (
+    (["anna -t a -t b*"], "anna", ""),
+    (["anna -d -t a", "* -t a"], "anna", "topic a"),
+    (["anna -t a.replies -t letters", "bert -t a"], "anna", "topic a.replies,topic letters"),
+)
+
+
+def removal_needs_a_choice():
+    with running_bus() as bus:
+
+        def check(acls, arguments, expected):
+            for acl in map(str.split, acls):
+                acl += [] if "-o" in acl else ["-o", "read"]
+                bus.busctl("acl", "add", *acl, *([] if "-k" in acl else ["-x"]))
+            before = bus.json("acl", "list")
+
+            done = bus.busctl("acl", "remove", *arguments.split(), check=False)
+            named = ",".join(sorted(re.findall(r"(?m)^  (\S+ \S+): ", done.stderr)))
+            assert (named, done.returncode) == (expected, bool(expected)), (acls, done)
+            assert (bus.json("acl", "list") == before) == bool(expected), (acls, done)
+            bus.busctl("acl", "remove", "--open", "-y")
+
+        for removal in REMOVALS:
+            check(*removal)
+
+        bus.busctl("topic", "create", "a")
+        bus.busctl("topic", "create", "letters", "-c", "access.parent=a")
+        bus.busctl("config", "set", "allow.everyone.if.no.acl.found=false")
+        for removal in REMOVALS_WITHOUT_DEFAULTS:
+            check(*removal)
 
 
 def acls_apply_to_local_users():
@@ -232,7 +290,7 @@ def acls_apply_to_local_users():
         bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "*", "-o", "describe")
         assert expect_allowed(as_nobody(bus, "topic", "list", "--json")) == ""
         assert "other" in bus.busctl("topic", "list").stdout
-        bus.busctl("acl", "remove", "-y")
+        bus.busctl("acl", "remove", "--open", "-y")
         expect_allowed(as_nobody(bus, "produce", "t", stdin="two\n"))
         expect_denied(
             as_nobody(bus, "topic", "create", "mine"), "not authorized to create topic mine"
@@ -502,7 +560,7 @@ def requests_over_tls():
             with c.client(ssl_address, "anna") as client:
                 assert client.produce("t", wire.batch(values)) == 0
                 assert client.fetch("t", 0).raw.count(values[0]) == 0  # write access only
-            bus.busctl("acl", "remove", "-y")
+            bus.busctl("acl", "remove", "--open", "-y")
             bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read,write")
             with c.client(sasl_address) as client:
                 assert handshake(client, "PLAIN") == (0, ["SCRAM-SHA-256", "PLAIN"])
@@ -745,6 +803,7 @@ tap.run("the removal of an ACL is logged only if it succeeded", logs_only_comple
 tap.run("an ACL that would end default rights needs an option", first_acl_needs_a_choice)
 if os.geteuid() == 0:
     tap.run("--keep-defaults neither takes nor adds rights", defaults_are_kept_exactly)
+    tap.run("a removal that gives clients rights needs --open", removal_needs_a_choice)
     tap.run("ACLs apply to local users by login name", acls_apply_to_local_users)
     tap.run("a group without access does not hide other groups", denied_group_hides_no_other)
     tap.run("access without an ACL is denied if so configured", deny_without_acls)

@@ -7,25 +7,39 @@
 #include <string.h>
 #include <strings.h>
 
-const struct opt_def acl_options[] = {
+enum { OPTION_OPEN = OPT_LONG };
+
+/* clang-format off */
+#define COMMON_OPTIONS \
+    {'t', "topic", "NAME", "the resource is this topic; '*' means all, 'orders-*' is a prefix", \
+        OPT_TOPIC}, \
+    {'g', "group", "NAME", "the resource is this consumer group", OPT_GROUP}, \
+    {'T', "transactional-id", "NAME", "the resource is this transactional id", \
+        OPT_TRANSACTIONAL_ID}, \
+    {'C', "cluster", NULL, \
+        "the resource is the cluster (creating topics, managing ACLs and users)", OPT_NOTHING}, \
+    {'o', "operation", "LIST", \
+        "comma-separated operations: read, write, create, delete, alter, describe, " \
+        "alter-configs, describe-configs, idempotent-write, cluster-action, all", OPT_NOTHING}, \
+    {'H', "host", "ADDRESS", "only for clients at this address; local clients are 127.0.0.1", \
+        OPT_NOTHING}, \
+    {'d', "deny", NULL, "deny ACLs instead of allow ACLs", OPT_NOTHING}, \
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING}
+/* clang-format on */
+
+const struct opt_def acl_add_options[] = {
     {'k', "keep-defaults", NULL, "clients that use the resource without an ACL keep their rights",
         OPT_NOTHING},
     {'x', "exclusive", NULL, "close the resource to clients without an ACL", OPT_NOTHING},
-    {'t', "topic", "NAME", "the resource is this topic; '*' means all, 'orders-*' is a prefix",
-        OPT_TOPIC},
-    {'g', "group", "NAME", "the resource is this consumer group", OPT_GROUP},
-    {'T', "transactional-id", "NAME", "the resource is this transactional id",
-        OPT_TRANSACTIONAL_ID},
-    {'C', "cluster", NULL, "the resource is the cluster (creating topics, managing ACLs and users)",
-        OPT_NOTHING},
-    {'o', "operation", "LIST",
-        "comma-separated operations: read, write, create, delete, alter, describe, alter-configs, "
-        "describe-configs, idempotent-write, cluster-action, all",
-        OPT_NOTHING},
-    {'H', "host", "ADDRESS", "only for clients at this address; local clients are 127.0.0.1",
-        OPT_NOTHING},
-    {'d', "deny", NULL, "deny ACLs instead of allow ACLs", OPT_NOTHING},
-    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
+    COMMON_OPTIONS,
+    {0},
+};
+
+const struct opt_def acl_list_options[] = {COMMON_OPTIONS, {0}};
+
+const struct opt_def acl_remove_options[] = {
+    {OPTION_OPEN, "open", NULL, "remove the ACLs even if clients gain rights by that", OPT_NOTHING},
+    COMMON_OPTIONS,
     {0},
 };
 
@@ -48,8 +62,8 @@ static const struct {
 
 enum { OPERATIONS = sizeof operations / sizeof operations[0] };
 
-static const char *
-operation_word(enum bus_acl_operation operation)
+const char *
+acl_operation_word(enum bus_acl_operation operation)
 {
     for (int i = 0; i < OPERATIONS; i++)
         if (operations[i].operation == operation)
@@ -151,6 +165,9 @@ parse_option(struct opts *opts, struct acl_args *plan, int key)
     case 'x':
         plan->exclusive = true;
         return CTL_OK;
+    case OPTION_OPEN:
+        plan->open = true;
+        return CTL_OK;
     default:
         plan->yes = true;
         return CTL_OK;
@@ -195,7 +212,7 @@ acl_print(struct out *out, const struct bus_acls *acls)
         out_text(out, "principal", acl.principal);
         out_text(out, "permission", acl.permission == BUS_ACL_DENY ? "deny" : "allow");
         out_text(out, "operation",
-            acl_keeps_defaults(&acl) ? "defaults" : operation_word(acl.operation));
+            acl_keeps_defaults(&acl) ? "defaults" : acl_operation_word(acl.operation));
         out_text(out, "resource", acl_resource_word(acl.resource));
         out_text(out, "name", name);
         out_text(out, "host", acl.host);

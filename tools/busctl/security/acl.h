@@ -24,16 +24,16 @@ struct acl_args {
     const char *host; /* NULL if not specified */
     enum bus_acl_permission permission;
     bool keep_defaults, exclusive; /* `acl add` only */
+    bool open;                     /* `acl remove` only */
     bool yes;
 };
 
-/**
- * The options of `acl add`. Those from ACL_FIRST_COMMON_OPTION on select resources, operations,
- * host and permission, and belong to all ACL commands.
+/** The options of the three commands, which all select resources, operations, host and permission.
  */
-extern const struct opt_def acl_options[];
+extern const struct opt_def acl_add_options[], acl_list_options[], acl_remove_options[];
 
-enum { ACL_FIRST_COMMON_OPTION = 2 };
+/** Returns a static word such as "read". */
+const char *acl_operation_word(enum bus_acl_operation operation);
 
 /** Returns a static word such as "topic". */
 const char *acl_resource_word(enum bus_acl_resource resource);

@@ -123,7 +123,7 @@ const struct command command_acl_add = {
     .name = "add",
     .arguments = "PRINCIPAL...",
     .text = "Add ACLs. A principal is a user name, or '*' for all users.",
-    .options = acl_options,
+    .options = acl_add_options,
     .examples = examples,
     .run = run,
 };

@@ -13,9 +13,6 @@ struct resource_state {
     bool is_closed;      /* its own ACLs, or wider ones, have ended all default rights */
 };
 
-/** The clients that have default rights, by allow.everyone.if.no.acl.found. */
-enum default_clients { NO_CLIENTS, CLIENTS_WITHOUT_LOGIN, ALL_CLIENTS };
-
 static struct bus_acl
 keep_entry(const struct acl_resource *resource)
 {
@@ -73,9 +70,8 @@ fetch_state(struct ctl *ctl, const struct acl_resource *resource, struct resourc
     return CTL_OK;
 }
 
-/** A user may be allowed to manage ACLs, but not to read settings. The default is assumed then. */
-static enum default_clients
-fetch_default_clients(struct ctl *ctl)
+enum default_clients
+acl_defaults_fetch_clients(struct ctl *ctl)
 {
     enum default_clients clients = CLIENTS_WITHOUT_LOGIN;
     struct bus_settings *settings;
@@ -133,7 +129,7 @@ acl_defaults_check(struct ctl *ctl, const struct acl_args *plan)
     if (count == 0)
         return CTL_OK;
 
-    enum default_clients clients = fetch_default_clients(ctl);
+    enum default_clients clients = acl_defaults_fetch_clients(ctl);
     if (clients == NO_CLIENTS)
         return CTL_OK;
 
@@ -184,30 +180,4 @@ acl_defaults_prune(struct ctl *ctl, const struct acl_resource *resource)
         return code;
 
     return acl_defaults_end(ctl, resource);
-}
-
-void
-acl_defaults_warn_of_return(struct ctl *ctl, const struct bus_acls *removed)
-{
-    if (fetch_default_clients(ctl) == NO_CLIENTS)
-        return;
-
-    struct bus_acl acl, previous = {.name = ""};
-    for (size_t i = 0; bus_acls_get(removed, i, &acl) == 0; i++, previous = acl) {
-        /* busd lists the ACLs of a resource together. */
-        if (acl.resource == previous.resource && has_pattern(&previous, acl.pattern, acl.name))
-            continue;
-
-        struct resource_state state;
-        const struct acl_resource resource = {acl.resource, acl.pattern, acl.name};
-        if (fetch_state(ctl, &resource, &state) != CTL_OK)
-            return;
-        if (state.is_closed || state.keeps_defaults)
-            continue;
-
-        ctl_note(ctl,
-            "warning: %s %s%s has no ACL left, so clients have their default rights on it; to keep "
-            "it closed, add an ACL for root with --exclusive",
-            acl_resource_word(acl.resource), acl.name, acl.pattern == BUS_ACL_PREFIXED ? "*" : "");
-    }
 }

@@ -2,12 +2,22 @@
  * What the ACL commands do about default rights, which clients have on a resource without ACLs.
  *
  * The first ACL on a resource ends them for all clients, unless the same name or prefix also has an
- * entry for BUS_ACL_KEEP_DEFAULTS. All functions block, report errors and return an exit code.
+ * entry for BUS_ACL_KEEP_DEFAULTS. All functions block. An int is an exit code, and its error has
+ * been reported.
  */
 #ifndef BUSCTL_SECURITY_ACL_DEFAULTS_H
 #define BUSCTL_SECURITY_ACL_DEFAULTS_H
 
 #include "busctl/security/acl.h"
+
+/** The clients that have default rights, by allow.everyone.if.no.acl.found. */
+enum default_clients { NO_CLIENTS, CLIENTS_WITHOUT_LOGIN, ALL_CLIENTS };
+
+/**
+ * Returns the clients that have default rights. A user may be allowed to manage ACLs, but not to
+ * read settings. The default of the setting is assumed then.
+ */
+enum default_clients acl_defaults_fetch_clients(struct ctl *ctl);
 
 /** Fails if the planned ACLs would end default rights, and explains the user's two options. */
 int acl_defaults_check(struct ctl *ctl, const struct acl_args *plan);
@@ -23,8 +33,5 @@ int acl_defaults_end(struct ctl *ctl, const struct acl_resource *resource);
  * choice would otherwise apply to an ACL that is added much later.
  */
 int acl_defaults_prune(struct ctl *ctl, const struct acl_resource *resource);
-
-/** Warns of each resource that is open since these ACLs were removed. Call it before pruning. */
-void acl_defaults_warn_of_return(struct ctl *ctl, const struct bus_acls *removed);
 
 #endif

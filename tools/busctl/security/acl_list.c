@@ -3,6 +3,7 @@
  */
 #include "busctl/security/acl.h"
 #include "busctl/security/acl_defaults.h"
+#include "busctl/security/acl_removal.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -19,6 +20,7 @@ static const char *const list_examples[] = {
 static const char *const remove_examples[] = {
     "$0 acl remove anna -t orders -o write",
     "$0 acl remove anna --yes",
+    "$0 acl remove anna -t orders --open",
     NULL,
 };
 
@@ -109,7 +111,7 @@ const struct command command_acl_list = {
     .name = "list",
     .arguments = "[PRINCIPAL]",
     .text = "List all ACLs, or those that match a filter.",
-    .options = acl_options + ACL_FIRST_COMMON_OPTION,
+    .options = acl_list_options,
     .examples = list_examples,
     .run = run_list,
 };
@@ -134,9 +136,8 @@ has_resource_of(const struct bus_acls *acls, const struct bus_acl *entry)
 }
 
 /**
- * Warns of the resources that are open again, and removes the entries of --keep-defaults that have
- * no ACL left. Users that have just removed their own right to manage ACLs cannot list them, which
- * is no failure of the command.
+ * Removes the entries of --keep-defaults that have no ACL left. Users that have just removed their
+ * own right to manage ACLs cannot list them, which is no failure of the command.
  */
 static int
 update_defaults(struct ctl *ctl, const struct bus_acls *removed)
@@ -145,8 +146,6 @@ update_defaults(struct ctl *ctl, const struct bus_acls *removed)
     if (bus_acls_fetch(ctl->bus, &(struct bus_acl){.principal = BUS_ACL_KEEP_DEFAULTS}, &entries) <
         0)
         return CTL_OK;
-
-    acl_defaults_warn_of_return(ctl, removed);
 
     /* Leave the entries of other resources. One without ACLs may belong to a concurrent `acl add`,
      * whose ACL would then end the default rights. */
@@ -174,13 +173,16 @@ run_remove(struct ctl *ctl, struct opts *opts)
      * prompted, so it must confirm that with --yes. */
     if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_interactive())
         code = ctl_usage(ctl, "specify a principal or a resource, or use --yes to remove all ACLs");
-    if (code == CTL_OK && !plan.yes && ctl_is_interactive() && !confirmed())
-        return ctl_fail(ctl, "cancelled; nothing was removed (confirm with y, or use --yes)");
 
     if (code == CTL_OK)
         code = ctl_connect(ctl);
+    if (code == CTL_OK && !plan.open)
+        code = acl_removal_check(ctl, &filter);
     if (code != CTL_OK)
         return code;
+
+    if (!plan.yes && ctl_is_interactive() && !confirmed())
+        return ctl_fail(ctl, "cancelled; nothing was removed (confirm with y, or use --yes)");
 
     int rc = bus_acl_remove(ctl->bus, &filter, &acls);
     if (rc < 0)
@@ -197,7 +199,7 @@ const struct command command_acl_remove = {
     .name = "remove",
     .arguments = "[PRINCIPAL]",
     .text = "Remove the ACLs that match a filter, and list them.",
-    .options = acl_options + ACL_FIRST_COMMON_OPTION,
+    .options = acl_remove_options,
     .examples = remove_examples,
     .run = run_remove,
 };
