@@ -180,7 +180,7 @@ get_producer(struct producer_state *p, int64_t id, int16_t epoch)
 static const struct recent_batch *
 find_duplicate(const struct producer *producer, const struct batch_metadata *batch)
 {
-    /* Newest first: a direct producer that was resumed from a snapshot uses numbers twice. */
+    /* Newest first: a producer may have used the numbers twice; see api/data/duplicate.h. */
     for (int i = producer->count - 1; i >= 0; i--) {
         const struct recent_batch *recent = &producer->window[i];
         if (producer->epoch == batch->epoch && recent->first_sequence == batch->first_sequence &&
@@ -190,12 +190,31 @@ find_duplicate(const struct producer *producer, const struct batch_metadata *bat
     return NULL;
 }
 
-/** Returns the sequence number expected in the producer's next batch. */
+/** Returns the sequence number that follows a batch. */
 static int32_t
-next_sequence(const struct producer *producer)
+sequence_after(const struct recent_batch *recent)
 {
-    const struct recent_batch *last = last_batch(producer);
-    return sequence_add(sequence_add(last->first_sequence, last->last_delta), 1);
+    return sequence_add(sequence_add(recent->first_sequence, recent->last_delta), 1);
+}
+
+/**
+ * Returns true if `sequence` follows a batch after which the producer went back to earlier numbers.
+ *
+ * Suppose that the log has the batches 0, 1 and 2, and then another batch 0. The producer may now
+ * retry 1 and 2, which are acknowledged without being appended. Its batch 3 must then be accepted,
+ * although it does not follow the last batch in the log.
+ */
+static bool
+resumes_numbering(const struct producer *producer, int32_t sequence)
+{
+    for (int i = 0; i + 1 < producer->count; i++) {
+        /* The numbers wrap around, so a step back is one of less than half their range. */
+        int32_t step_back = sequence_add(sequence, -producer->window[i + 1].first_sequence);
+        if (sequence == sequence_after(&producer->window[i]) && step_back > 0 &&
+            step_back < INT32_MAX / 2)
+            return true;
+    }
+    return false;
 }
 
 int
@@ -226,8 +245,10 @@ producer_state_check(const struct producer_state *state, const struct batch_meta
             batch->producer_id, producer->epoch, batch->epoch);
 
     /* Each epoch starts with sequence number 0. */
-    int32_t expected =
-        producer == &unknown || batch->epoch > producer->epoch ? 0 : next_sequence(producer);
+    bool is_new_epoch = producer == &unknown || batch->epoch > producer->epoch;
+    int32_t expected = is_new_epoch ? 0 : sequence_after(last_batch(producer));
+    if (!is_new_epoch && resumes_numbering(producer, batch->first_sequence))
+        return PRODUCER_STATE_NEW;
     if (batch->first_sequence != expected)
         return err_set(BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
             "out-of-order sequence number from producer %" PRId64 " in epoch %d: got %" PRId32

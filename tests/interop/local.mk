@@ -5,6 +5,7 @@ INTEROP_TESTS = \
 	tests/interop/consumer_protocol.py \
 	tests/interop/fail_over/applications.py \
 	tests/interop/fail_over/responses.py \
+	tests/interop/fail_over/retries.py \
 	tests/interop/follower_fetch.py \
 	tests/interop/kafka_clients.py \
 	tests/interop/kcat.py \

@@ -3,28 +3,21 @@
  */
 #include "api/data/duplicate.h"
 
-#include "api/data/produce_validate.h"
 #include "api/request/request.h"
+#include "api/request/request_job.h"
 #include "base/bytes.h"
 #include "base/err.h"
-#include "base/trace.h"
-#include "metrics/metrics.h"
-#include "partition/data_loss.h"
+#include "metadata/image.h"
 #include "partition/producer_state.h"
 #include "record/batch_iter.h"
-#include "record/codec.h"
 #include "record/crc32c.h"
 #include "storage/log/log.h"
 
 #include <inttypes.h>
+#include <stdlib.h>
 #include <string.h>
 
-static bool
-copy_header(void *copy, const struct batch_header *header)
-{
-    *(struct batch_header *)copy = *header;
-    return true;
-}
+/* ---- comparing the bytes --------------------------------------------------------------------- */
 
 /* Compares the CRCs, after the changes that the log has made to the header of the original. */
 static bool
@@ -46,6 +39,21 @@ has_same_bytes(const struct bytes *batch, const struct batch_header *stored)
            stored->crc;
 }
 
+/* ---- comparing the records ------------------------------------------------------------------- */
+
+struct duplicate_comparison {
+    struct request_job job;    /* must be first */
+    struct log_slice original; /* released once it has been read */
+    int64_t original_offset;
+    uint32_t original_crc;
+    size_t decompressed_max; /* bytes */
+    bool is_collected;       /* the event loop has seen that the job is done */
+    int rc;                  /* an enum producer_state_result, or an error with the next field */
+    char error[ERR_TEXT_BYTES_MAX];
+    size_t size;     /* bytes */
+    uint8_t batch[]; /* a copy, since the request may be cancelled first */
+};
+
 static uint32_t
 hash_field(uint32_t hash, const uint8_t *bytes, int32_t length)
 {
@@ -55,47 +63,126 @@ hash_field(uint32_t hash, const uint8_t *bytes, int32_t length)
 
 /*
  * Hashes the keys and values. A client that encodes its retry again may change the timestamps, the
- * headers and the compression. Returns false if the batch is unreadable or too large for the loop.
+ * headers and the compression. With hashes, only one of the two batches is decompressed at a time.
  */
-static bool
-hash_records(const uint8_t *batch, size_t size, uint32_t *hash)
+static int
+hash_records(const uint8_t *batch, size_t size, size_t decompressed_max, uint32_t *hash)
 {
     struct batch_header header;
-    if (size > PRODUCE_INLINE_BYTES_MAX || batch_header_read(batch, size, &header) != BATCH_OK ||
-        (batch_codec(&header) != CODEC_NONE && size > PRODUCE_INLINE_COMPRESSED_BYTES_MAX))
-        return false;
+    if (batch_header_read(batch, size, &header) != BATCH_OK)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the header of a batch is corrupt");
 
     struct buf scratch = {0};
     struct batch_iter it;
     struct record record;
-    *hash = 0;
-    int rc = batch_iter_init(&it, batch, size, &header, &scratch, PRODUCE_INLINE_BYTES_MAX);
+    int rc = batch_iter_init(&it, batch, size, &header, &scratch, decompressed_max);
     while (rc >= 0 && (rc = batch_iter_next(&it, &record)) == 1) {
         *hash = hash_field(*hash, record.key, record.key_bytes);
         *hash = hash_field(*hash, record.value, record.value_bytes);
     }
 
     buf_fini(&scratch);
-    return rc == 0;
+    return rc;
 }
 
-/* Returns true only if a key or a value is known to differ. */
-static bool
-has_other_records(const struct bytes *batch, const struct log_slice *original)
+/* Returns an enum producer_state_result, or an error. Thread: validator. */
+static int
+compare_records(const struct duplicate_comparison *c)
 {
-    struct buf copy = {0};
-    uint32_t hash, original_hash;
-    bool differs = original->bytes <= PRODUCE_INLINE_BYTES_MAX &&
-                   hash_records(batch->data, (size_t)batch->len, &hash) &&
-                   log_slice_copy(original, &copy) == 0 &&
-                   hash_records(copy.data, copy.length, &original_hash) && hash != original_hash;
-    buf_fini(&copy);
-    return differs;
+    uint32_t hash = 0, original_hash = 0;
+    int rc = hash_records(c->batch, c->size, c->decompressed_max, &hash);
+    if (rc < 0)
+        return rc;
+
+    struct buf original = {0};
+    rc = log_slice_copy(&c->original, &original);
+    if (rc == 0)
+        rc = hash_records(original.data, original.length, c->decompressed_max, &original_hash);
+    buf_fini(&original);
+    if (rc == -BUS_ERR_NO_MEMORY || rc == -BUS_ERR_SYSTEM)
+        return rc;
+
+    /* Direct producers are not validated, so the original may be malformed, or exceed the limit.
+     * The batch has passed the same checks, and is therefore not a retry of it. */
+    return rc == 0 && hash == original_hash ? PRODUCER_STATE_DUPLICATE : PRODUCER_STATE_NEW;
+}
+
+static void
+run_comparison(struct async_job *job)
+{
+    struct duplicate_comparison *c = (struct duplicate_comparison *)job;
+    c->rc = compare_records(c);
+    err_save(c->error, sizeof c->error);
+    log_slice_release(&c->original);
+}
+
+static void
+free_comparison(struct async_job *job)
+{
+    struct duplicate_comparison *c = (struct duplicate_comparison *)job;
+    log_slice_release(&c->original);
+    free(c);
+}
+
+/* Returns a comparison that has taken over the slice of the original, or NULL without memory. */
+static struct duplicate_comparison *
+comparison_new(const struct api_request *r, const struct bytes *batch,
+    const struct batch_header *stored, struct log_slice *original)
+{
+    struct duplicate_comparison *c = malloc(sizeof *c + (size_t)batch->len);
+    if (!c)
+        return NULL;
+
+    const struct settings *settings = &request_cluster(r)->settings;
+    *c = (struct duplicate_comparison){.job.job = {.run = run_comparison, .free = free_comparison},
+        .original = *original,
+        .original_offset = stored->base_offset,
+        .original_crc = stored->crc,
+        .decompressed_max = (size_t)settings_int(settings, BROKER_SOCKET_REQUEST_MAX_BYTES),
+        .size = (size_t)batch->len};
+    memcpy(c->batch, batch->data, c->size);
+    *original = (struct log_slice){.fd = -1};
+    return c;
+}
+
+/*
+ * Starts or continues the comparison. Returns like duplicate_check(). Even a small batch is left to
+ * the validator thread, because its original may decompress to many megabytes.
+ */
+static int
+await_comparison(struct api_request *r, const struct bytes *batch,
+    const struct batch_header *stored, struct log_slice *original,
+    struct duplicate_comparison **comparison)
+{
+    /* While the request was parked, another batch may have become the original. */
+    struct duplicate_comparison *c = *comparison;
+    if (!c || c->original_offset != stored->base_offset || c->original_crc != stored->crc) {
+        duplicate_check_end(comparison);
+        c = *comparison = comparison_new(r, batch, stored, original);
+        if (!c)
+            return err_no_memory();
+    }
+
+    int rc = c->is_collected ? 0 : request_job_run(r, &c->job);
+    if (rc != 0)
+        return rc < 0 ? rc : DUPLICATE_PENDING;
+
+    c->is_collected = true;
+    return c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : c->rc;
+}
+
+/* ---- entry points ---------------------------------------------------------------------------- */
+
+static bool
+copy_header(void *copy, const struct batch_header *header)
+{
+    *(struct batch_header *)copy = *header;
+    return true;
 }
 
 int
-duplicate_check(const struct api_request *r, struct log *log, const struct bytes *batch,
-    int64_t original_offset)
+duplicate_check(struct api_request *r, struct log *log, const struct bytes *batch,
+    int64_t original_offset, struct duplicate_comparison **comparison)
 {
     /* Read the original. It can be compared only if it is still there, and compaction has neither
      * removed records from it nor given it a delete horizon. */
@@ -111,23 +198,24 @@ duplicate_check(const struct api_request *r, struct log *log, const struct bytes
                     stored.count > stored.last_offset_delta &&
                     !(stored.attributes & BATCH_ATTR_DELETE_HORIZON);
 
-    bool differs = is_whole && !has_same_bytes(batch, &stored);
-    int rc = PRODUCER_STATE_DUPLICATE;
-    if (differs && r->session->library == CLIENT_LIBBUS) {
+    int rc;
+    if (!is_whole || has_same_bytes(batch, &stored))
+        rc = PRODUCER_STATE_DUPLICATE;
+    else if (r->session->library == CLIENT_LIBBUS)
         rc = err_set(BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
             "the producer has used this sequence number for other records, at offset %" PRId64,
             original_offset);
-    } else if (differs && has_other_records(batch, &slice)) {
-        metrics_add(METRIC_FALSE_DUPLICATES, 1);
-        data_loss_report(r->api->deps.cache, log_options(log)->topic_id,
-            log_options(log)->partition, DATA_LOSS_FALSE_DUPLICATE);
-        trace_failure(r->session->account,
-            "%s-%d: dropped a batch from %s as a duplicate of offset %" PRId64
-            ", although it has other records; restart a producer that was resumed from a snapshot",
-            log_options(log)->topic, log_options(log)->partition, r->session->name,
-            original_offset);
-    }
+    else
+        rc = await_comparison(r, batch, &stored, &slice, comparison);
 
     log_slice_release(&slice);
     return rc;
+}
+
+void
+duplicate_check_end(struct duplicate_comparison **comparison)
+{
+    if (*comparison)
+        request_job_release(&(*comparison)->job);
+    *comparison = NULL;
 }

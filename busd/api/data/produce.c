@@ -3,7 +3,7 @@
  *
  * Each partition of a request advances independently: it is validated, appended and, with acks=all,
  * committed. The request is parked while any partition waits for the append lock, its admission to
- * a transaction, or its commit.
+ * a transaction, a comparison with an earlier batch, or its commit.
  *
  *   CHECK  -> APPEND   the client is authorized, and the batch is valid
  *   APPEND -> COMMIT   the batch is in the log, and acks=all or flush.messages requires a wait
@@ -24,6 +24,7 @@
 #include "api/request/placement.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
+#include "base/trace.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
@@ -38,6 +39,7 @@
 #include "storage/log/transactions.h"
 #include "storage/manager/manager.h"
 
+#include <inttypes.h>
 #include <string.h>
 
 enum {
@@ -60,6 +62,7 @@ struct produce_partition {
     int64_t flush_messages;         /* flush when this many records are unflushed */
     struct batch_metadata producer; /* producer_id is -1 if not idempotent */
     struct txn_question *admission; /* in the arena; NULL unless the batch is transactional */
+    struct duplicate_comparison *comparison; /* owned; usually NULL */
     enum partition_step step;
     struct commit_wait commit; /* of the batch, or of the original of a duplicate */
     struct produce_response_topic_partition *out;
@@ -444,7 +447,8 @@ static int
 check_txn_duplicate(struct log *log, const struct batch_metadata *original)
 {
     struct open_txn open;
-    if (log_find_open_txn(log, original->producer_id, &open))
+    if (log_find_open_txn(log, original->producer_id, &open) &&
+        open.first_offset <= original->base_offset)
         return PRODUCER_STATE_DUPLICATE;
     return err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
         "an earlier transaction has used this epoch and sequence number: abort the transaction");
@@ -483,7 +487,7 @@ append_to_log(struct api_request *r, struct produce_partition *partition, struct
 /**
  * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
  * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up,
- * or that the batch is not admitted yet.
+ * that the batch is not admitted yet, or that it is being compared with its original.
  */
 static int
 append_once(struct api_request *r, struct produce_partition *partition, struct cached_log *log,
@@ -505,8 +509,10 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     rc = check_sequence(r, partition, log, &original);
     if (rc == PRODUCER_STATE_DUPLICATE && partition->admission)
         rc = check_txn_duplicate(log->log, &original);
-    if (rc == PRODUCER_STATE_DUPLICATE)
-        rc = duplicate_check(r, log->log, &partition->records, original.base_offset);
+    bool has_original = rc == PRODUCER_STATE_DUPLICATE;
+    if (has_original)
+        rc = duplicate_check(
+            r, log->log, &partition->records, original.base_offset, &partition->comparison);
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;
@@ -517,12 +523,20 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         return rc < 0 ? rc : LOG_APPEND_BUSY;
 
     rc = append_to_log(r, partition, log, result);
-    if (rc == LOG_APPENDED) {
-        partition->producer.base_offset = result->base_offset;
-        partition->producer.append_time_ms = result->log_append_time_ms;
-        trackers_record_append(r->api->deps.trackers, log, &partition->producer);
-    }
-    return rc;
+    if (rc != LOG_APPENDED)
+        return rc;
+
+    partition->producer.base_offset = result->base_offset;
+    partition->producer.append_time_ms = result->log_append_time_ms;
+    trackers_record_append(r->api->deps.trackers, log, &partition->producer);
+
+    if (has_original)
+        trace_failure(r->session->account,
+            "%s-%d: stored a batch from %s that has the sequence numbers of offset %" PRId64
+            ", but other records; kafkajs reuses the numbers of a failed send(), and may then "
+            "repeat the records of that call",
+            partition->topic, log->partition, r->session->name, original.base_offset);
+    return LOG_APPENDED;
 }
 
 /** Tries to append. Returns 0 or a negative error; `step` shows whether it must be retried. */
@@ -568,6 +582,15 @@ commit_partition(struct api_request *r, struct produce_partition *partition)
     return rc < 0 ? rc : 0;
 }
 
+/** Releases what a partition needs only until its append has succeeded or failed. */
+static void
+end_append(struct produce_partition *partition)
+{
+    if (partition->admission)
+        txn_question_end(partition->admission);
+    duplicate_check_end(&partition->comparison);
+}
+
 /** Takes a validated partition through as many steps as it can go without waiting. */
 static void
 advance_partition(struct api_request *r, struct produce_partition *partition)
@@ -582,14 +605,14 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
     if (rc == 0 && partition->step != PARTITION_DONE && request_now_ms(r) >= p->expires_ms)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             partition->step == PARTITION_APPEND
-                ? "timed out waiting for the append lock or the transaction coordinator"
+                ? "timed out waiting for the append lock, the transaction coordinator or the "
+                  "comparison with an earlier batch"
                 : "the records were appended, but their flush or replication timed out");
     if (rc < 0)
         fail_partition(r, partition, rc);
 
-    /* The admission to the transaction is needed only until the append has succeeded or failed. */
-    if (partition->admission && partition->step != PARTITION_APPEND)
-        txn_question_end(partition->admission);
+    if (partition->step != PARTITION_APPEND)
+        end_append(partition);
     if (partition->step == PARTITION_DONE)
         commit_wait_end(&partition->commit);
 }
@@ -680,8 +703,7 @@ end_produce(struct api_request *r)
     struct produce *p = r->state;
     for (size_t i = 0; i < p->count; i++) {
         commit_wait_end(&p->partitions[i].commit);
-        if (p->partitions[i].admission)
-            txn_question_end(p->partitions[i].admission);
+        end_append(&p->partitions[i]);
     }
     produce_validate_end(&p->validation);
 }

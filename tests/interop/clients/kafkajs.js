@@ -95,6 +95,15 @@ async function tick(work) {
   }
 }
 
+// Concurrent calls, as a web server makes them.
+async function scatter(work) {
+  const producer = open(work).producer({ idempotent: true, retry: work.retry });
+  await producer.connect();
+  const send = (value) => producer.send({ topic: work.topic, messages: [{ value }] });
+  await Promise.all(work.values.map(send));
+  await producer.disconnect();
+}
+
 // A repeated header name maps to a list of values.
 function headersOf(record) {
   const headers = {};
@@ -426,5 +435,15 @@ async function administer(work) {
   await admin.disconnect();
 }
 
-const operations = { produce, tick, consume, time, group, transact, transform, admin: administer };
+const operations = {
+  produce,
+  tick,
+  scatter,
+  consume,
+  time,
+  group,
+  transact,
+  transform,
+  admin: administer,
+};
 zstd.init().then(() => run(operations));

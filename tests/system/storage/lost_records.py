@@ -3,6 +3,7 @@
 
 import os
 import re
+import shutil
 import struct
 
 import cluster
@@ -12,7 +13,6 @@ import tap
 import web
 
 import reader
-from wire_client import batches, connection, fixture
 
 DAY_MS = 24 * 3600 * 1000
 ROW = struct.Struct(">16siBqx")  # of StoredLosses, after a version and a count of one byte
@@ -185,20 +185,18 @@ def queue_state():
     delete("jobs")
 
 
-def false_duplicate():
-    """The file cannot be written at first."""
-    create("reused", a)
+def unwritable_file():
+    """The report is kept in memory until its file can be written."""
+    a.busctl("topic", "create", "volatile", "-r", 1, "-c", "storage.type=memory")
+    move("volatile", a)
+    a.busctl("produce", "volatile", stdin="lost\n")
     path = a.data / "meta" / "data-loss"
     path.unlink(missing_ok=True)
     path.mkdir()
-    producer = {"ProducerId": 7, "ProducerEpoch": 0, "BaseSequence": 0}
-    with connection.Client(a.socket) as client:
-        for value, topics in (b"one", []), (b"one", []), (b"two", ["reused"]):
-            batch = batches.build([(fixture.NOW, None, value, [])], **producer)
-            assert fixture.produce(client, "reused", batch, acks=-1)["BaseOffset"] == 2
-            assert reported(a) == topics
+    shutil.rmtree(a.memory_partition_dir("volatile"))
+    brokers.until(lambda: reported(a) == ["volatile"], "the report")
     path.rmdir()
-    assert "reused-0 (a producer has reused sequence numbers" in report(a)
+    assert "volatile-0 (another program has deleted its records" in report(a)
     brokers.until(path.exists, "the file")
     assert re.search(r"^shmbus_data_loss_events_total [1-9]", web.get(a, "/metrics").text, re.M)
 
@@ -215,5 +213,5 @@ with cluster.Cluster(3, settings=web.LISTENER) as brokers:
     for how in "corrupt", "truncated":
         tap.run(f"the copy of a {how} log reports the loss, as do its readers", copied_loss, how)
     tap.run("a queue that repeats finished jobs is reported", queue_state)
-    tap.run("new records that are dropped as duplicates are reported", false_duplicate)
+    tap.run("a loss is reported although its file cannot be written", unwritable_file)
 tap.done()

@@ -8,6 +8,7 @@ release, and keep the checks true for all of them."""
 import contextlib
 import os
 import re
+import shutil
 import struct
 import subprocess
 import sys
@@ -38,7 +39,10 @@ def fill(bus):
     bus.busctl("produce", "trimmed", stdin="".join(f"{n}\n" for n in range(100)))
     bus.busctl("consume", "-G", "slow", "-c", 1, "trimmed")
     bus.busctl("topic", "delete-records", "-y", "trimmed", "--before", "offset", 60)
-    assert produce_once(bus, b"first") == produce_once(bus, b"a false duplicate") == 0
+    assert produce_once(bus, b"first") == 0
+    bus.busctl("topic", "create", "volatile", "-c", "storage.type=memory")
+    bus.busctl("produce", "volatile", stdin="lost\n")
+    shutil.rmtree(bus.memory_partition_dir("volatile"))
     bus.wait_problem("data_loss")
     bus.busctl("produce", "events", stdin="a\nb\n")
     bus.busctl("consume", "-G", "billing", "-e", "events")
@@ -128,7 +132,7 @@ def opens(archive, program, new_formats=False):
             assert words("consume", "-e", "-f", "%o:%k:%s\n", "prices") == ["1:cake:4", "2:tea:3"]
             assert words("consume", "-e", "jobs.dead") == ["dead"]
             assert "anna" in words("user", "list") and "events" in words("acl", "list")
-            assert "once-0" in bus.problem("data_loss")
+            assert "volatile-0 (another program" in bus.problem("data_loss")
             assert produce_once(bus, b"first") == 0
 
         def stop():

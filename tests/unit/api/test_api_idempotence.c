@@ -739,8 +739,6 @@ test_reused_sequence(void)
         batch_seal(changed, (size_t)batch.len);
 
         CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", other, NULL), 0);
-        CU_ASSERT(produce(5, 0, 0, 3, &offset) == 0 && offset == 0); /* as in Kafka */
-
         f.clients[0].session.library = CLIENT_LIBBUS;
         CU_ASSERT(api_fixture_produce(&f, 0, "t", other, &offset) == 0 && offset == 0);
         CU_ASSERT_EQUAL(produce(5, 0, 0, 3, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -751,29 +749,38 @@ test_reused_sequence(void)
     }
 }
 
-/** A retry with other timestamps and compression is no false duplicate. */
-static void
-test_false_duplicate(void)
+/** Sends 100 records with the sequence number 0, and returns their offset. */
+static int64_t
+produce_variant(int64_t timestamp, int codec, bool has_other_value)
 {
-    int64_t offset, count = metrics_get(METRIC_FALSE_DUPLICATES);
+    uint8_t copy[4096];
+    struct bytes batch = api_fixture_batch(&builder, 100, timestamp, codec);
+    batch.data = memcpy(copy, batch.data, (size_t)batch.len);
+    bytes_put_i64(copy + BATCH_AT_PRODUCER_ID, 5);
+    bytes_put_i16(copy + BATCH_AT_PRODUCER_EPOCH, 0);
+    bytes_put_i32(copy + BATCH_AT_BASE_SEQUENCE, 0);
+    if (has_other_value)
+        copy[batch.len - 2]++;
+    batch_seal(copy, (size_t)batch.len);
+
+    int64_t offset;
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, &offset), 0);
+    return offset;
+}
+
+static void
+test_other_records(void)
+{
     set_up(NULL);
-    CU_ASSERT_EQUAL(produce(5, 0, 0, 100, NULL), 0);
+    CU_ASSERT_EQUAL(produce_variant(1, CODEC_NONE, false), 0);
+    CU_ASSERT_EQUAL(produce_variant(7, CODEC_ZSTD, false), 0);
 
-    for (int is_changed = 0; is_changed <= 1; is_changed++) {
-        struct bytes batch =
-            api_fixture_batch(&builder, 100, 7, is_changed ? CODEC_NONE : CODEC_ZSTD);
-        uint8_t copy[4096];
-        batch.data = memcpy(copy, batch.data, (size_t)batch.len);
-        bytes_put_i64(copy + BATCH_AT_PRODUCER_ID, 5);
-        bytes_put_i16(copy + BATCH_AT_PRODUCER_EPOCH, 0);
-        bytes_put_i32(copy + BATCH_AT_BASE_SEQUENCE, 0);
-        if (is_changed)
-            copy[batch.len - 2]++; /* in the last value */
-        batch_seal(copy, (size_t)batch.len);
+    CU_ASSERT_EQUAL(produce_variant(1, CODEC_NONE, true), 100);
+    CU_ASSERT_EQUAL(produce_variant(7, CODEC_NONE, true), 100);
 
-        CU_ASSERT(api_fixture_produce(&f, 0, "t", batch, &offset) == 0 && offset == 0);
-        CU_ASSERT_EQUAL(metrics_get(METRIC_FALSE_DUPLICATES), count + is_changed);
-    }
+    api_fixture_restart(&f);
+    CU_ASSERT_EQUAL(produce_variant(9, CODEC_NONE, true), 100);
+    CU_ASSERT_EQUAL(produce(5, 0, 100, 1, NULL), 0);
     tear_down();
 }
 
@@ -983,7 +990,7 @@ static const struct unit_case cases[] = {
     {"a recreated topic has no producer state", test_topic_recreated},
     {"duplicates are detected with LogAppendTime", test_log_append_time},
     {"other records of libbus with a used sequence number are rejected", test_reused_sequence},
-    {"other records of a Kafka client are counted", test_false_duplicate},
+    {"other records of a Kafka client are stored, but its retries are not", test_other_records},
     {"the check bits of an offset are not a producer's", test_offset_check},
     {"a state that does not fit is reported when its records go", test_skipped_snapshot},
     {NULL, NULL},

@@ -79,6 +79,34 @@ test_window(void)
 }
 
 static void
+test_reused_numbers(void)
+{
+    const int32_t starts[] = {0, INT32_MAX - 1};
+    for (size_t i = 0; i < sizeof starts / sizeof starts[0]; i++) {
+        int32_t start = starts[i];
+        producer_state_init(&state);
+        for (int j = 0; j < 3; j++)
+            apply(7, 0, sequence_add(start, j), 1, 100 + j);
+        apply(7, 0, start, 1, 103);
+
+        CU_ASSERT(check(7, 0, start, 1) == PRODUCER_STATE_DUPLICATE && original.base_offset == 103);
+        CU_ASSERT_EQUAL(check(7, 0, sequence_add(start, 2), 1), PRODUCER_STATE_DUPLICATE);
+
+        /* The producer may continue after either numbering, but nowhere else. */
+        CU_ASSERT_EQUAL(check(7, 0, sequence_add(start, 1), 5), PRODUCER_STATE_NEW);
+        CU_ASSERT_EQUAL(check(7, 0, sequence_add(start, 3), 5), PRODUCER_STATE_NEW);
+        CU_ASSERT(check(7, 0, sequence_add(start, 2), 5) < 0);
+        CU_ASSERT(check(7, 0, sequence_add(start, 4), 5) < 0);
+        CU_ASSERT(check(7, 1, sequence_add(start, 3), 5) < 0);
+
+        /* A gap, as compaction leaves it, is no step back. */
+        apply(7, 0, sequence_add(start, 9), 1, 104);
+        CU_ASSERT(check(7, 0, sequence_add(start, 1), 5) < 0);
+        producer_state_fini(&state);
+    }
+}
+
+static void
 test_epochs(void)
 {
     producer_state_init(&state);
@@ -409,6 +437,7 @@ static const struct unit_case cases[] = {
     {"sequence numbers must be consecutive", test_order},
     {"an unknown producer may start at any sequence", test_unknown},
     {"the last five batches are recognized", test_window},
+    {"a producer can continue after it has reused numbers", test_reused_numbers},
     {"a newer epoch fences older ones", test_epochs},
     {"sequences wrap around", test_wraps},
     {"applying a batch twice has no effect", test_applied_twice},
