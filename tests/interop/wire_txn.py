@@ -274,6 +274,37 @@ def isolation(bus, client):
 
 
 @with_bus()
+def unflushed_marker(bus, client):
+    """Two aborted transactions overlap, and only the marker of the first is flushed."""
+
+    def fetch_offsets(offset, **values):
+        row = txn.fetch(reader, t, offset=offset, IsolationLevel=1, **values)
+        return [entry.offset for entry in txn.entries(row["Records"])]
+
+    t, switch = new_topic(client), bus.directory / "switch"
+    env = bus.environment(fault=f"before:fdatasync@{t}-0:1+:hold", when=switch)
+    fixture.restart(bus, client, env=env)
+    committed, first, second = (txn.start(client, name, V1) for name in "abc")
+    committed.send(t, "committed")
+    expect_equal((committed.commit(), len(txn.stable_log(client, t))), (0, 2))
+    first.send(t, "aborted")
+    second.send(t, "aborted")
+    expect_equal(first.abort(), 0)
+    harness.until(lambda: list_offset(client, t, 0) == 5, "the first marker")
+    second.send(t, "aborted, and flushed with that marker")
+
+    with connection.Client(bus.kafka()[0], transport="tcp") as reader:
+        expect_equal(fetch_offsets(0), [0, 1, 2])  # as in Kafka, up to the open transaction
+
+        switch.touch()
+        expect_equal((second.abort(), len(txn.stable_log(client, t))), (0, 7))
+        expect_equal([fetch_offsets(offset) for offset in (0, 2, 5)], [[0, 1], [], []])
+
+        switch.unlink()
+        expect_equal(fetch_offsets(2, MinBytes=1, MaxWaitMs=600000), [2, 3, 4, 5, 6])
+
+
+@with_bus()
 def require_stable(bus, client):
     def fetch_offset(version):
         with connect(bus) as own:
@@ -589,6 +620,21 @@ def reused_epoch(bus, client):
 
 
 @with_bus()
+def reused_sequence(bus, client):
+    """With V1, the epoch and the sequence numbers continue from one transaction to the next."""
+    t = new_topic(client)
+    producer = txn.start(client, t, V1)
+    producer.send(t, "aborted")
+    expect_equal((producer.abort(), read_committed(client, t)), (0, []))
+    producer.send(t, "tea")
+    expect_equal(producer.produce(t, "aborted", {"BaseSequence": 0}), INVALID_EPOCH)
+    for value in "tea", "coffee", "coffee":
+        expect_equal(producer.produce(t, value, {"BaseSequence": 1}), 0)
+    producer.send(t, "cake")
+    expect_equal((producer.commit(), read_committed(client, t)), (0, ["tea", "coffee", "cake"]))
+
+
+@with_bus()
 def orphan(bus, client):
     """The next transaction of the same producer id must not commit the forgotten record."""
     t = new_topic(client)
@@ -653,6 +699,7 @@ fixture.run("WriteTxnMarkers: every version, and only aborts", write_txn_markers
 fixture.run("transactions and their producers are listed and described", descriptions)
 fixture.run("only a local client's disconnect aborts its transaction", disconnect)
 tap.run("an open transaction holds back read_committed", isolation, "tcp")
+tap.run("an aborted record waits for the flush of its marker", unflushed_marker, "tcp")
 tap.run("RequireStable reports a pending offset", require_stable, "tcp")
 tap.run("a fenced producer changes nothing", fenced_producer, "tcp")
 tap.run("an expired transaction is aborted, and its producer can continue", timeout, "tcp")
@@ -667,6 +714,7 @@ tap.run("without an ACL, an id belongs to its first user", another_user, "tcp")
 tap.run("open and decided transactions survive a kill of busd", restart, "unix")
 tap.run("an id expires unless its transaction is open", expiry, "unix")
 tap.run("a batch in an epoch that is issued again is no duplicate", reused_epoch, "unix")
+tap.run("a batch with a used sequence number is stored or rejected", reused_sequence, "tcp")
 tap.run("an orphan is aborted", orphan, "unix")
 tap.run("a marker that cannot be written does not prevent the next abort", stalled_chain, "unix")
 if os.environ.get("SHMBUS_ALL_EPOCHS") == "yes":

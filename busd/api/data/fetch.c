@@ -38,6 +38,7 @@
 #include "replication/replica.h"
 #include "storage/log/log.h"
 #include "storage/log/replica.h"
+#include "storage/log/transactions.h"
 #include "storage/segment/files.h"
 
 #include <stdlib.h>
@@ -50,6 +51,7 @@ enum {
     FETCH_CONFIRM_MS = 25,      /* retry interval until the leadership is confirmed */
     FETCH_BACKOFF_FACTOR = 50,  /* a request spends at most 1/50 of its time reading */
     EMPTY_READS_PER_MS = 500,   /* about how many partitions without records can be read */
+    ABORT_CHAIN_MAX = 32,       /* overlapping aborted transactions that are withheld together */
     ERROR_FROM_VERSION = 7,     /* first version with a top-level error code */
     ZSTD_FROM_VERSION = 10,
     FOLLOWER_FROM_VERSION = 11,
@@ -202,6 +204,51 @@ read_records(struct api_request *r, const struct cached_log *log,
     return 0;
 }
 
+/** A search for the aborted transactions that a response would separate from their markers. */
+struct split_search {
+    int64_t end_offset;    /* of the response */
+    int64_t stable_offset; /* no flush makes a marker readable that is at or after this offset */
+    int64_t first_offset;  /* of the oldest such transaction; `end_offset` if there is none */
+};
+
+static void
+find_split_txn(void *context, const struct aborted_txn *txn)
+{
+    struct split_search *search = context;
+    if (txn->last_offset >= search->end_offset && txn->last_offset < search->stable_offset)
+        search->first_offset = min_i64(search->first_offset, txn->first_offset);
+}
+
+/**
+ * Returns the offset at which a response with only durable records ends.
+ *
+ * The records of an aborted transaction are usually flushed before its marker. Some clients
+ * (@platformatic/kafka up to 2.9) deliver them unless the same response has the marker. So the
+ * response ends before such a transaction. That may in turn separate an overlapping one from its
+ * marker. The number of these steps is limited, or constant aborts could hold a consumer for ever.
+ */
+static int64_t
+find_durable_end(struct cached_log *log, const struct log_bounds *bounds, int64_t fetch_offset)
+{
+    int64_t durable_end = replica_durable_end(log, bounds);
+    if (durable_end >= bounds->stable_offset || bounds->state != SHM_STATE_OPEN)
+        return durable_end; /* no flush is to come */
+
+    int64_t end = durable_end;
+    for (int step = 0; step < ABORT_CHAIN_MAX; step++) {
+        if (end <= fetch_offset)
+            return end;
+
+        /* If an error concerns the requested records, their read reports it. */
+        struct split_search search = {end, bounds->stable_offset, end};
+        if (log_each_aborted_txn(log->log, end - 1, end, find_split_txn, &search) < 0 ||
+            search.first_offset == end)
+            return end;
+        end = search.first_offset;
+    }
+    return durable_end;
+}
+
 /**
  * Like read_records(), but withholds the records that are not durable, and requests their flush.
  * The last stable offset still includes them, or the client would report the end of the partition.
@@ -218,7 +265,7 @@ read_durable_records(struct api_request *r, struct cached_log *log,
 
     /* No flush is needed yet if durable records remain to be read, or if nothing that the client
      * could otherwise see was withheld. */
-    int64_t end_offset = replica_durable_end(log, &bounds);
+    int64_t end_offset = find_durable_end(log, &bounds, requested->fetch_offset);
     rc = read_records(r, log, requested, &end_offset, slice);
     if (rc < 0 || slice->has_more ||
         bounds.stable_offset <= max_i64(end_offset, requested->fetch_offset))

@@ -150,9 +150,12 @@ def stable_log(client, topic, partition=0):
 def read_committed(client, topic):
     """Waits until no transaction is open. Returns the values that a Kafka client would deliver,
     and checks them against the markers."""
-    expected = txn_checker.committed(stable_log(client, topic))
+    log = stable_log(client, topic)
+    expected = txn_checker.committed(log)
     delivered, offset = [], 0
-    while (row := fetch(client, topic, offset=offset, IsolationLevel=1))["Records"]:
+    while offset < len(log):
+        row = fetch(client, topic, offset=offset, IsolationLevel=1, MinBytes=1, MaxWaitMs=600000)
+        assert row["ErrorCode"] == 0, row
         aborted = {(a["ProducerId"], a["FirstOffset"]) for a in row["AbortedTransactions"]}
         for entry in entries(row["Records"]):
             begun = {a for a in aborted if a[0] == entry.producer and a[1] <= entry.offset}
