@@ -540,6 +540,8 @@ def consumer_heartbeats(bus, client):
         expect_fields(heartbeat(MemberEpoch=1, ServerAssignor="mine"), {"ErrorCode": 112})
         expect_fields(heartbeat(MemberEpoch=-1), {"ErrorCode": 0, "MemberEpoch": -1})
         expect_fields(heartbeat(MemberEpoch=1), {"ErrorCode": 25})
+        expect_fields(heartbeat(MemberEpoch=0), {"ErrorCode": 42})
+    bus.busd.wait_for_line("rejected ConsumerGroupHeartbeat request .*needs a RebalanceTimeoutMs")
 
 
 @with_bus(**FAST)

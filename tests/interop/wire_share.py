@@ -81,6 +81,7 @@ def members(bus, client):
     ):
         response = heartbeat(client, *request)
         assert response["ErrorCode"] == error and response["ErrorMessage"], (request, response)
+    bus.busd.wait_for_line("rejected ShareGroupHeartbeat request from .*MemberId")
     for _, own in each_version(bus, "ShareGroupDescribe"):
         group = describe(own, "g")
         expect_fields(group, {"ErrorCode": 0, "GroupState": "Stable", "AssignorName": "simple"})

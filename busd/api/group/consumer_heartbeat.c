@@ -69,7 +69,8 @@ reject(struct api_request *r, int rc)
 {
     struct consumer_group_heartbeat_response *out = r->response;
     out->error_message = request_error_text(r);
-    if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED)
+    /* librdkafka shows only the name of these errors, so the operator needs the log. */
+    if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED || rc == -BUS_ERR_INVALID_REQUEST)
         request_log_bad_data(r);
     out->error_code = coordinator_error_code(r, coordinator_error(rc));
     return HANDLED_DONE;

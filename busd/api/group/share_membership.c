@@ -196,7 +196,7 @@ handle_share_group_heartbeat(struct api_request *r)
     }
 
     out->error_message = request_error_text(r);
-    if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED)
+    if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED || rc == -BUS_ERR_INVALID_REQUEST)
         request_log_bad_data(r);
     out->error_code = coordinator_error_code(r, coordinator_error(rc));
     return HANDLED_DONE;
