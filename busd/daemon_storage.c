@@ -229,7 +229,8 @@ run_maintenance(void *context)
     }
 
     size_t remaining = log_manager_maintain(d->manager, all);
-    if (log_manager_reclaim(d->manager) || remaining > 0)
+    bool is_zero_filling = log_manager_take_zero_fill_request(d->manager);
+    if (log_manager_reclaim(d->manager) || remaining > 0 || is_zero_filling)
         worker_wake_in(
             atomic_load_explicit(&d->maintenance, memory_order_acquire), MAINTENANCE_RETRY_MS);
 

@@ -116,6 +116,7 @@ struct log_manager {
     int64_t next_selection_ms;        /* when to select the next job; maintenance thread only */
     _Atomic int64_t last_prealloc_ms; /* last pass over logs that need space */
     atomic_bool prealloc_urgent;      /* a writer has requested space since then */
+    atomic_bool zero_fill_due;        /* see log_manager_take_zero_fill_request() */
     atomic_bool stopping;             /* tells the cleaner and the deleter to stop */
     atomic_bool compaction_requested; /* select the next job without delay */
     _Atomic int64_t full_until_ms[2]; /* writers are rejected; indexed by log->in_memory */

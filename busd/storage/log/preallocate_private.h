@@ -16,7 +16,7 @@ struct zero_fill_state {
     uint32_t flush_seq;     /* flush sequence at the last count */
     int64_t flush_seq_ns;   /* time of the last count */
     int64_t appended_bytes; /* appended since the last count */
-    bool frequent_flushes;  /* the last count found many small flushes */
+    int64_t bytes_per_s;    /* at the last count; 0 unless it found many small flushes */
 };
 
 /** How much space a log gets, and whether it lacks some. Guarded by log->mutex. */

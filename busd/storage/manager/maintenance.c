@@ -236,14 +236,13 @@ maintain_tail(struct log *log, bool *more)
     if (rc == 0)
         rc = prealloc_rename_spares(log);
 
-    bool zero_filling = rc == 0 && log_zero_fill(log);
     if (rc == 0)
         rc = roll_if_due(log, &rolled);
 
     /* Retention waits for the indexer, so it runs even after an error. */
     int indexed = index_within_budget(log, more);
     rc = rc < 0 ? rc : indexed;
-    *more |= zero_filling || rolled;
+    *more |= rolled;
 
     return rc == 0 ? epochs_save(log) : rc;
 }
@@ -371,6 +370,7 @@ log_maintain(struct log *log, bool *more)
     *more = false;
     pthread_mutex_lock(&log->maintenance_lock);
     int rc = run_maintenance(log, more);
+    bool fills_again = rc == 0 && log_zero_fill(log);
     close_idle_files(log);
     prune_quarantine(log);
 
@@ -383,7 +383,9 @@ log_maintain(struct log *log, bool *more)
     /* Relaxed: hints for the next pass, which finds the work under the locks. A waiting thread
      * either finds the lock free now, or does not retry because this pass preallocated its space.
      */
-    atomic_store_explicit(&log->maintenance.pending, *more, memory_order_relaxed);
+    atomic_store_explicit(&log->maintenance.pending, *more || fills_again, memory_order_relaxed);
+    if (fills_again)
+        atomic_store_explicit(&log->manager->zero_fill_due, true, memory_order_relaxed);
     atomic_store_explicit(&log->maintenance.contended, false, memory_order_relaxed);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;

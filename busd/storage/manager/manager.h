@@ -180,6 +180,13 @@ bool log_is_waiting_for_maintenance(const struct log *log);
 size_t log_manager_maintain(struct log_manager *manager, bool all);
 
 /**
+ * Returns true if, since the last call, a log has requested another pass within milliseconds in
+ * order to zero-fill. That is not counted as work left, because it lasts as long as the writers
+ * continue. Thread: any. Blocks: no.
+ */
+bool log_manager_take_zero_fill_request(struct log_manager *manager);
+
+/**
  * Signals that a writer is waiting for preallocation, so that a running maintenance pass handles
  * that first. Thread: any.
  */

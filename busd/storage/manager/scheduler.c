@@ -108,6 +108,13 @@ log_manager_maintain(struct log_manager *manager, bool all)
 }
 
 bool
+log_manager_take_zero_fill_request(struct log_manager *manager)
+{
+    /* Relaxed: only a hint. Pairs with log_maintain(). */
+    return atomic_exchange_explicit(&manager->zero_fill_due, false, memory_order_relaxed);
+}
+
+bool
 log_manager_is_full(struct log_manager *manager, bool in_memory)
 {
     enum { FREE_BYTES_MIN = 2 << 20 };

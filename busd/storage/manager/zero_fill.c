@@ -3,12 +3,16 @@
  *
  * Flushing space that was only preallocated takes 50% longer, because the file system must also
  * mark the extents as written. Zeros cost memory and disk writes, so other logs get none.
+ *
+ * The next flush writes the zeros, and a producer waits for it. So a log is filled only as far as
+ * it will grow in the next seconds, and never by much.
  */
 #include "shm/zero_fill.h"
 #include "base/lock_check.h"
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/math.h"
 #include "storage/log/preallocate_private.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -20,15 +24,16 @@
 
 enum {
     APPEND_LOCK_TIMEOUT_MS = 5,
-    FLUSH_AHEAD_BYTES = 8 * 1024 * 1024, /* fill distance for a frequently flushed log */
-    FLUSHES_PER_S = 20,                  /* threshold for "frequently"; cf. flush.interval.ms */
-    FLUSH_SAMPLE_MS = 100,               /* minimum window for counting flushes */
-    FLUSH_BYTES_MAX = 256 * 1024,        /* larger flushes gain little and double the writes */
-    FLUSH_CHUNK_BYTES = 64 * 1024,       /* a flush writes whole folios of a mapped file */
-    FILL_ALIGN_BYTES = 256 * 1024,       /* a fill ends at a multiple of this */
+    FLUSHES_PER_S = 20,            /* threshold for "frequently"; cf. flush.interval.ms */
+    FLUSH_SAMPLE_MS = 100,         /* minimum window for counting flushes */
+    FLUSH_BYTES_MAX = 64 * 1024,   /* larger flushes gain little and double the writes */
+    FLUSH_CHUNK_BYTES = 64 * 1024, /* a flush writes whole folios of a mapped file */
+    AHEAD_S = 3, /* half of this must outlast the interval between two maintenance passes */
+    AHEAD_BYTES_MIN = 2 * FLUSH_CHUNK_BYTES,
+    AHEAD_BYTES_MAX = 512 * 1024, /* takes about 50 ms on an SD card */
 };
 
-/* Detects many small flushes, which means that producers are waiting for them. */
+/* Measures the rate of a log with many small flushes, which show that producers wait for them. */
 static void
 count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
 {
@@ -42,8 +47,9 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
     uint32_t flush_seq =
         atomic_load_explicit(&log->generation->mapping.control->flush_seq, memory_order_relaxed);
     int32_t count = (int32_t)(flush_seq - fill->flush_seq);
-    fill->frequent_flushes = INT64_C(1000) * count >= ms * FLUSHES_PER_S &&
-                             fill->appended_bytes <= count * (int64_t)FLUSH_BYTES_MAX;
+    bool is_frequent = INT64_C(1000) * count >= ms * FLUSHES_PER_S &&
+                       fill->appended_bytes <= count * (int64_t)FLUSH_BYTES_MAX;
+    fill->bytes_per_s = is_frequent ? 1000 * fill->appended_bytes / ms : 0;
 
     fill->appended_bytes = 0;
     fill->flush_seq = flush_seq;
@@ -62,13 +68,13 @@ needs_fill(struct log *log, const struct shm_tail *tail)
     count_flushes(log, clock_mono_ns(), appended_bytes);
     fill->seq = tail->seq;
     fill->position = tail->position;
-    return appended_bytes > 0 && fill->frequent_flushes &&
-           (log->options.flags & SHM_FLAG_FLUSH_ON_ACK);
+    return fill->bytes_per_s > 0 && (log->options.flags & SHM_FLAG_FLUSH_ON_ACK);
 }
 
 /*
  * Plans the next fill. If there is one, sets *path to its file, which the caller frees. Returns
- * true if the log needs zero-filling and should be checked again soon. Requires log->mutex.
+ * true if the log grows so fast that the zeros will not last until the next periodic pass. Requires
+ * log->mutex.
  */
 static bool
 plan_fill(struct log *log, struct zero_fill_range *range, char **path)
@@ -81,22 +87,24 @@ plan_fill(struct log *log, struct zero_fill_range *range, char **path)
     if (!needs_fill(log, &tail))
         return false;
 
+    const struct zero_fill_state *fill = &log->prealloc->zero_fill;
+    bool is_fast = AHEAD_S * fill->bytes_per_s > AHEAD_BYTES_MAX;
+    int64_t ahead =
+        is_fast ? AHEAD_BYTES_MAX : max_i64(AHEAD_S * fill->bytes_per_s, AHEAD_BYTES_MIN);
+
     struct segment *active = segments_active(log);
-    int64_t from = log->prealloc->zero_fill.until > tail.position ? log->prealloc->zero_fill.until
-                                                                  : tail.position;
-    int64_t until = tail.position + FLUSH_AHEAD_BYTES;
-    if (until > active->allocated)
-        until = active->allocated;
-    until &= -(int64_t)FILL_ALIGN_BYTES;
+    int64_t from = max_i64(fill->until, tail.position);
+    int64_t until = min_i64(tail.position + ahead, active->allocated);
+    until &= -(int64_t)FLUSH_CHUNK_BYTES;
 
     /* Refill only when half is used up, because each fill delays a flush. */
-    if (log->prealloc->zero_fill.until - tail.position >= FLUSH_AHEAD_BYTES / 2 || from >= until)
-        return true;
+    if (fill->until - tail.position >= ahead / 2 || from >= until)
+        return is_fast;
 
     *range = (struct zero_fill_range){
         .seq = tail.seq, .from = (size_t)from, .until = (size_t)until, .fd = -1};
     *path = segment_path(log, active);
-    return true;
+    return is_fast;
 }
 
 /*

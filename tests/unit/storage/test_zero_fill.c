@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Tests of which logs are zero-filled ahead of their tail.
+ * Tests of which logs are zero-filled ahead of their tail, and how far.
  */
 #include "base/clock.h"
 #include "shm/control.h"
@@ -16,8 +16,9 @@
 
 enum {
     SEGMENT_BYTES = 16 * 1024 * 1024,
-    MARK = 1024 * 1024, /* position of a garbage byte past the tail */
-    FREQUENT = 100,     /* flushes per second */
+    MARK = 64 * 1024, /* position of a garbage byte past the tail */
+    SAMPLE_S = 1000,
+    FREQUENT = 100, /* flushes per second */
 };
 
 static const char segment_name[] = "00000000000000000000.log";
@@ -29,7 +30,7 @@ set_up(uint32_t flags)
 {
     fixture_init(&fixture);
     fixture.options.segment_bytes = fixture.options.preallocate_bytes = SEGMENT_BYTES;
-    fixture.options.max_message_bytes = MARK;
+    fixture.options.max_message_bytes = 1024 * 1024;
     fixture.options.flags = flags;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
@@ -67,11 +68,39 @@ test_flushed_log(void)
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(FREQUENT);
 
-    CU_ASSERT_TRUE(maintain_once());
+    maintain_once();
     CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), -1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
 
     fixture_fini(&fixture);
+}
+
+/* The next flush writes the zeros, so their amount is a producer's delay. */
+static void
+test_distance(void)
+{
+    static const struct {
+        int64_t bytes_per_s, until;
+        bool needs_early_pass;
+    } rates[] = {
+        {1000, 128 * 1024, false}, {100 * 1024, 256 * 1024, false}, {100 << 20, 512 * 1024, true}};
+
+    for (size_t i = 0; i < sizeof rates / sizeof rates[0]; i++) {
+        set_up(SHM_FLAG_FLUSH_ON_ACK);
+        fixture_corrupt(&fixture, segment_name, rates[i].until - 1, 2);
+
+        /* The sample is so long that the duration of the test does not change its result. */
+        struct zero_fill_state *fill = &fixture.log->prealloc->zero_fill;
+        append_and_flush(10000 * SAMPLE_S);
+        fill->flush_seq_ns = clock_mono_ns() - SAMPLE_S * INT64_C(1000000000);
+        fill->appended_bytes = rates[i].bytes_per_s * SAMPLE_S;
+
+        CU_ASSERT_FALSE(maintain_once()); /* or a shutdown would wait for the writers */
+        CU_ASSERT_EQUAL(
+            log_manager_take_zero_fill_request(fixture.manager), rates[i].needs_early_pass);
+        CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), rates[i].until);
+        fixture_fini(&fixture);
+    }
 }
 
 static void
@@ -129,7 +158,7 @@ test_log_that_does_not_flush(void)
 static void
 test_failure_is_harmless(void)
 {
-    struct rlimit old, small = {.rlim_cur = 64 * 1024};
+    struct rlimit old, small = {.rlim_cur = MARK / 2};
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(FREQUENT);
 
@@ -149,6 +178,7 @@ test_failure_is_harmless(void)
 
 static const struct unit_case cases[] = {
     {"a frequently flushed log is filled", test_flushed_log},
+    {"the distance follows the rate of the log, up to a limit", test_distance},
     {"a slowly growing log is not filled", test_slow_log},
     {"a log with large flushes is not filled", test_large_flushes},
     {"a rarely flushed log is not filled", test_rarely_flushed_log},
