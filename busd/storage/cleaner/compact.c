@@ -40,6 +40,7 @@ cleaner_job_free(struct cleaner_job **job)
         close(old->dir_fd);
     offset_map_fini(&old->map);
     cleaner_filter_fini(&old->filter);
+    open_txns_clear(&old->group.start);
     free(old->sources);
     free(old);
 }
@@ -273,16 +274,15 @@ check_space(struct cleaner_job *job, const struct cleaner_source *source)
     struct cleaner_filter *filter = &job->filter;
     struct cleaner_reader reader;
     struct cleaner_batch batch;
-    int64_t available = job->group.free_bytes, bytes = 0, dropped = filter->dropped,
-            kept = filter->kept;
+    int64_t available = job->group.free_bytes, bytes = 0, dropped = filter->dropped;
     if (source->bytes <= available)
         return 0;
 
-    int rc = txn_filter_rewind(&filter->txns);
+    int rc = txn_filter_rewind(&filter->txns, &job->group.start);
     if (rc < 0)
         return rc;
 
-    /* Filter the source without writing, and undo the effect on the counters afterwards. */
+    /* Filter the source without writing, and undo the effect on the counter afterwards. */
     rc = open_source_for_filter(&reader, job, source);
     while (rc >= 0 && bytes <= available && !cleaner_should_stop(job) &&
            cleaner_reader_next(&reader, &batch) == CLEANER_READER_BATCH) {
@@ -293,7 +293,6 @@ check_space(struct cleaner_job *job, const struct cleaner_source *source)
 
     cleaner_reader_close(&reader);
     filter->dropped = dropped;
-    filter->kept = kept;
 
     if (bytes <= available)
         return 0;
@@ -322,6 +321,47 @@ fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
            source->next_offset - job->sources[job->group.first].base_offset <= INT32_MAX;
 }
 
+/* Returns true if filtering changes no batch. On an error, build_group() will hit and report it. */
+static bool
+is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
+{
+    struct cleaner_reader reader;
+    struct cleaner_batch batch;
+    int64_t dropped = job->filter.dropped;
+
+    int rc = open_source_for_filter(&reader, job, source);
+    bool unchanged = rc == 0;
+    while (unchanged && (rc = cleaner_reader_next(&reader, &batch)) != CLEANER_READER_END)
+        unchanged = rc > 0 && !cleaner_should_stop(job) &&
+                    cleaner_filter_batch(&job->filter, &batch) == FILTER_UNCHANGED;
+    cleaner_reader_close(&reader);
+    cleaner_filter_shrink(&job->filter);
+
+    if (!unchanged)
+        job->filter.dropped = dropped;
+    return unchanged;
+}
+
+/*
+ * Returns 1 if a group must end before `source`, because that is large and unchanged. Otherwise
+ * returns 0, or NO_MEMORY. The filter stays at the start of the source.
+ */
+static int
+ends_group(struct cleaner_job *job, const struct cleaner_source *source)
+{
+    if (source->bytes <= CLEANER_LARGE_SEGMENT_BYTES)
+        return 0;
+
+    struct open_txns mark = {0};
+    int rc = txn_filter_mark(&job->filter.txns, &mark);
+    bool unchanged = rc == 0 && is_unchanged(job, source);
+
+    if (rc == 0)
+        rc = txn_filter_rewind(&job->filter.txns, &mark);
+    open_txns_clear(&mark);
+    return rc < 0 ? rc : unchanged;
+}
+
 /*
  * Writes as many sources from [group->first, limit) as fit into one new segment. If a source is
  * corrupt, group->end is its index.
@@ -332,20 +372,24 @@ build_group(struct cleaner_job *job, size_t limit)
     MUST(job->group.first < limit && limit <= job->source_count);
     struct cleaner_group *group = &job->group;
     struct cleaner_writer writer;
-    int64_t dropped = job->filter.dropped, kept = job->filter.kept;
+    int64_t dropped = job->filter.dropped;
 
     int rc = cleaner_writer_open(&writer, job, job->sources[group->first].base_offset);
     group->end = group->first;
     group->read_failed = false;
     if (rc == 0)
-        rc = txn_filter_rewind(&job->filter.txns);
+        rc = txn_filter_rewind(&job->filter.txns, &group->start);
 
     while (rc == 0 && group->end < limit && fits_in_group(job, writer.position, group->end)) {
-        rc = write_source(job, &writer, &job->sources[group->end]);
+        const struct cleaner_source *source = &job->sources[group->end];
+        if (group->end > group->first)
+            rc = ends_group(job, source);
+        if (rc == 0)
+            rc = write_source(job, &writer, source);
         if (rc == 0)
             group->end++;
     }
-    if (rc == 0)
+    if (rc >= 0)
         rc = cleaner_writer_finish(&writer, &job->sources[group->end - 1]);
 
     group->position = writer.position;
@@ -355,45 +399,28 @@ build_group(struct cleaner_job *job, size_t limit)
         return 0;
 
     job->filter.dropped = dropped;
-    job->filter.kept = kept;
     cleaner_writer_discard(job, job->sources[group->first].base_offset);
     return rc;
 }
 
 enum { GROUP_NONE = 0, GROUP_READY = 1 };
 
-/* Returns true if filtering changes no batch. On an error, build_group() will hit and report it. */
-static bool
-is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
-{
-    struct cleaner_reader reader;
-    struct cleaner_batch batch;
-    int64_t dropped = job->filter.dropped, kept = job->filter.kept;
-
-    int rc = open_source_for_filter(&reader, job, source);
-    bool unchanged = rc == 0;
-    while (unchanged && (rc = cleaner_reader_next(&reader, &batch)) != CLEANER_READER_END)
-        unchanged = rc > 0 && !cleaner_should_stop(job) &&
-                    cleaner_filter_batch(&job->filter, &batch) == FILTER_UNCHANGED;
-    cleaner_reader_close(&reader);
-    cleaner_filter_shrink(&job->filter);
-
-    if (!unchanged) {
-        job->filter.dropped = dropped;
-        job->filter.kept = kept;
-    }
-    return unchanged;
-}
-
-/* A segment need not be rewritten if it is unchanged and cannot be merged with the next one. */
-static bool
+/*
+ * Returns 1 if the next source stays as it is, otherwise 0 or NO_MEMORY. An unchanged segment is
+ * rewritten only to merge it with its successor, and only if it is small. Otherwise a topic whose
+ * keys never repeat would be copied in every run.
+ */
+static int
 can_keep_segment(struct cleaner_job *job)
 {
     const struct cleaner_source *source = &job->sources[job->next_source];
-    if (job->next_source + 1 < job->source_count &&
-        fits_in_group(job, source->bytes, job->next_source + 1))
-        return false;
-    return is_unchanged(job, source);
+    bool may_merge = source->bytes <= CLEANER_LARGE_SEGMENT_BYTES &&
+                     job->next_source + 1 < job->source_count &&
+                     fits_in_group(job, source->bytes, job->next_source + 1);
+
+    if (!is_unchanged(job, source))
+        return 0;
+    return may_merge ? ends_group(job, source + 1) : 1;
 }
 
 /*
@@ -408,11 +435,14 @@ try_group(struct cleaner_job *job)
     group->free_bytes = free_bytes(job);
 
     /* The first source may be read several times below, each time from this state. */
-    int rc = txn_filter_mark(&job->filter.txns);
+    int rc = txn_filter_mark(&job->filter.txns, &group->start);
     if (rc < 0)
         return rc;
 
-    if (can_keep_segment(job)) {
+    rc = can_keep_segment(job);
+    if (rc < 0)
+        return rc;
+    if (rc == 1) {
         add_progress(job, job->sources[job->next_source++].bytes);
         return GROUP_NONE;
     }

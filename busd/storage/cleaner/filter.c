@@ -285,7 +285,6 @@ filter_unused_marker(struct batch_filter *state)
         return FILTER_DROPPED;
     }
 
-    filter->kept += header.count;
     if (!needs_horizon(state))
         return FILTER_UNCHANGED;
 
@@ -313,7 +312,6 @@ finish_batch(struct batch_filter *state)
     struct cleaner_filter *filter = state->filter;
     const struct batch_header *header = &state->batch->header;
     state->set_horizon = state->has_tombstones && needs_horizon(state);
-    filter->kept += state->kept;
     filter->dropped += header->count - state->kept;
 
     /* A header without records stays if it marks the end of its segment, has the last sequence
@@ -361,10 +359,8 @@ cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *
         return filter_unused_marker(&state);
 
     /* Keep the batches past the range of this pass, and the markers that are still needed. */
-    if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL) {
-        filter->kept += header->count;
+    if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL)
         return FILTER_UNCHANGED;
-    }
 
     /* No record of an aborted batch is selected. */
     if (txn_filter_is_aborted(&filter->txns, header))

@@ -50,7 +50,6 @@ struct cleaner_filter {
     struct buf keep_flags; /* one byte per record: nonzero to keep it */
     int64_t dropped;       /* total records removed */
     int64_t purged_offset; /* all tombstones and markers that have expired are below it */
-    int64_t kept;          /* total records kept */
 };
 
 /** Initializes the buffers. The caller sets the other fields. */

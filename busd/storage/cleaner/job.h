@@ -26,6 +26,12 @@
 struct log;
 struct log_manager;
 
+/**
+ * A segment above this size is large. It is worth a roll in order to compact it, but it is not
+ * rewritten merely to merge it with others.
+ */
+enum { CLEANER_LARGE_SEGMENT_BYTES = 1024 * 1024 };
+
 /** The phase of a job, with the thread that owns the job during it. */
 enum cleaner_phase {
     CLEANER_SELECTED,   /* maintenance: may still be replaced by a better candidate */
@@ -46,9 +52,10 @@ struct cleaner_source {
 /** The new segment that is being written from sources [first, end). */
 struct cleaner_group {
     size_t first, end;
-    int64_t position;   /* bytes written */
-    int64_t free_bytes; /* on the disk when the group began */
-    bool read_failed;   /* the error came from a source, not from writing */
+    int64_t position;       /* bytes written */
+    int64_t free_bytes;     /* on the disk when the group began */
+    bool read_failed;       /* the error came from a source, not from writing */
+    struct open_txns start; /* owned; the mark of the txn_filter before the first source */
     struct index index;
 };
 

@@ -13,7 +13,6 @@ txn_filter_fini(struct txn_filter *filter)
 {
     buf_fini(&filter->aborted);
     open_txns_clear(&filter->open);
-    open_txns_clear(&filter->marked);
 }
 
 void
@@ -86,13 +85,13 @@ copy_set(struct open_txns *to, const struct open_txns *from)
 }
 
 int
-txn_filter_mark(struct txn_filter *filter)
+txn_filter_mark(const struct txn_filter *filter, struct open_txns *mark)
 {
-    return copy_set(&filter->marked, &filter->open);
+    return copy_set(mark, &filter->open);
 }
 
 int
-txn_filter_rewind(struct txn_filter *filter)
+txn_filter_rewind(struct txn_filter *filter, const struct open_txns *mark)
 {
-    return copy_set(&filter->open, &filter->marked);
+    return copy_set(&filter->open, mark);
 }

@@ -12,10 +12,9 @@
 
 /** A zeroed filter is empty. */
 struct txn_filter {
-    int64_t start_offset;    /* of the log; the index may lack the entries below it */
-    struct buf aborted;      /* of struct aborted_txn, by producer id and then by offset */
-    struct open_txns open;   /* according to the batches that have been read */
-    struct open_txns marked; /* see txn_filter_mark() */
+    int64_t start_offset;  /* of the log; the index may lack the entries below it */
+    struct buf aborted;    /* of struct aborted_txn, by producer id and then by offset */
+    struct open_txns open; /* according to the batches that have been read */
 };
 
 /** Frees the filter's memory. */
@@ -37,10 +36,13 @@ bool txn_filter_is_aborted(const struct txn_filter *filter, const struct batch_h
  */
 int txn_filter_next(struct txn_filter *filter, const void *p, const struct batch_header *header);
 
-/** Remembers the position, so that the next batches can be read again. Returns 0 or NO_MEMORY. */
-int txn_filter_mark(struct txn_filter *filter);
+/**
+ * Stores the position in *mark, so that the next batches can be read again. The mark starts zeroed,
+ * and is freed with open_txns_clear(). Returns 0 or NO_MEMORY.
+ */
+int txn_filter_mark(const struct txn_filter *filter, struct open_txns *mark);
 
-/** Returns to the position of the last txn_filter_mark(). Returns 0 or NO_MEMORY. */
-int txn_filter_rewind(struct txn_filter *filter);
+/** Returns to the position of a mark. Returns 0 or NO_MEMORY. */
+int txn_filter_rewind(struct txn_filter *filter, const struct open_txns *mark);
 
 #endif

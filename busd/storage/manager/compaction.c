@@ -734,11 +734,24 @@ compaction_is_requested(const struct log *log)
 }
 
 bool
-compaction_needs_roll(const struct log *log)
+compaction_needs_roll(struct log *log)
 {
     MUST_HOLD(&log->mutex);
-    return log->cleaner->requested &&
-           segments_active(log)->base_offset < log->cleaner->requested_offset;
+
+    const struct cleaner_state *state = log->cleaner;
+    if (state->requested && segments_active(log)->base_offset < state->requested_offset)
+        return true;
+
+    /* Coordinators load snapshots, so hardly any reader starts at the beginning of the state log.
+     * Compacting it early would only wear the disk. */
+    if (!log->options.cleanup.compact || log->options.is_state_log)
+        return false;
+
+    /* By default, a segment stays active for a gigabyte or a week, and a new reader of a few keys
+     * would have to read all their updates. So roll once most of the log is in the active segment.
+     * If keys never repeat, each such roll doubles the log, so there are only a few of them. */
+    return log->end_position > CLEANER_LARGE_SEGMENT_BYTES &&
+           log->end_position > bytes_up_to(log, INT64_MAX);
 }
 
 bool

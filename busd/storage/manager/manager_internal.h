@@ -43,8 +43,8 @@ void log_manager_serve_writers(struct log_manager *manager);
 void prealloc_trim_on_close(struct log *log);
 
 /**
- * Zero-fills ahead of the tail if the log benefits from it. Returns true in that case; call it
- * again soon. Requires log->maintenance_lock.
+ * Zero-fills ahead of the tail if the log benefits from it. Returns true if the log grows so
+ * fast that it should be called again soon. Requires log->maintenance_lock.
  */
 bool log_zero_fill(struct log *log);
 
@@ -116,8 +116,11 @@ int compaction_maintain(struct log *log);
 /** Returns true from log_request_compaction() until that request has been served or has failed. */
 bool compaction_is_requested(const struct log *log);
 
-/** Returns true if a requested compaction covers records of the active segment. */
-bool compaction_needs_roll(const struct log *log);
+/**
+ * Returns true if the active segment should be closed so that it can be compacted: a request covers
+ * some of its records, or it is large and has most of the log.
+ */
+bool compaction_needs_roll(struct log *log);
 
 /** Returns true if the log is compacted, and its last run has failed or skipped a segment. */
 bool compaction_has_failed(const struct log *log);

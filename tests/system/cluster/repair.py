@@ -166,13 +166,25 @@ def repair_is_interrupted():
     wait_repaired(*brokers)
 
 
+def create_compacted(topic, *options):
+    """Puts five large batches into one segment. A compacted log could be rolled between them."""
+    settings = ("-c", "segment.bytes=4194304", "-c", "min.cleanable.dirty.ratio=1")
+    leader.busctl("topic", "create", topic, *options, *settings)
+    for n in range(5):
+        leader.busctl("produce", topic, "-k", ":", stdin=f"key{n}:" + "v" * 400000 + "\n")
+    leader.busctl("topic", "alter", topic, "-c", "cleanup.policy=compact")
+
+    def is_rolled(broker):
+        return len(cluster_load.segments(broker, topic, 0)) > 1
+
+    replicas = [brokers.node(node) for node in brokers.partition(topic)["replicas"]]
+    brokers.until(lambda: all(map(is_rolled, replicas)), "each replica to roll")
+
+
 def compacted_replica_is_copied():
     """An exact fit must come in one response, which this corruption exceeds."""
     set_interval(0)
-    settings = ("-c", "cleanup.policy=compact", "-c", "segment.bytes=4194304")
-    leader.busctl("topic", "create", "c", "-r", 3, *settings)
-    for n in range(5):
-        leader.busctl("produce", "c", "-k", ":", stdin=f"key{n}:" + "v" * 400000 + "\n")
+    create_compacted("c", "-r", 3)
     victim = brokers.leader("c")
     originals["c"] = stored(victim, "c")
     for index in range(4):
@@ -257,10 +269,7 @@ def cleaner_finds_corruption():
 
 def move_waits_for_repair():
     """With two replicas in sync, the leader may not leave the ISR until the move has ended."""
-    settings = ("cleanup.policy=compact", "segment.bytes=4194304", "min.insync.replicas=2")
-    leader.busctl("topic", "create", "m", "-r", 2, *(w for s in settings for w in ("-c", s)))
-    for n in range(5):
-        leader.busctl("produce", "m", "-k", ":", stdin=f"key{n}:" + "v" * 400000 + "\n")
+    create_compacted("m", "-r", 2, "-c", "min.insync.replicas=2")
     victim = brokers.leader("m")
     originals["m"] = stored(victim, "m")
     for index in range(4):

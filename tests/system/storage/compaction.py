@@ -67,6 +67,50 @@ def with_concurrent_clients():
         assert bus.stop() == 0, bus.busd.tail()
 
 
+def default_segments(*settings):
+    """The log is far smaller than a segment, and far younger than segment.ms."""
+    workload = Workload()
+    with harness.Bus(settings={"log.cleaner.backoff.ms": 100}) as bus:
+        start_topic(bus, *settings)
+        for _ in range(2):
+            send(bus, workload, 10000)
+            harness.until(lambda: len(check(bus, workload)) < 5000, "less than a mebibyte")
+
+
+def unchanged_segments():
+    """Compaction replaces a file, so its inode shows whether a segment was rewritten."""
+
+    def add_segment(keys):
+        """Returns the inodes of the closed segments after a compaction."""
+        # A compacted log would be rolled in the middle of these records.
+        bus.busctl("topic", "alter", "t", "-c", "cleanup.policy=delete")
+        bus.busctl("produce", "-k", ":", "t", stdin="".join(f"{k}:{'v' * 1000}\n" for k in keys))
+        bus.busctl("topic", "alter", "t", *COMPACT)
+        bus.busctl("topic", "compact", "t")
+
+        written.update(keys)
+        found = bus.busctl("consume", "-e", "-f", "%k\n", "t").stdout.split()
+        assert sorted(map(int, found)) == sorted(written)
+        return [path.stat().st_ino for path in sorted(bus.partition_dir("t").glob("0*.log"))[:-1]]
+
+    written = set()
+    with harness.Bus() as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        inodes = add_segment([0])
+        for keys in range(1000, 2200), range(3000, 4200), [1]:
+            before, inodes = inodes, add_segment(keys)
+            assert inodes[:-1] == before, (before, inodes)
+
+        # Small segments are merged, and so is a large one that has to be rewritten anyway.
+        for keys in [2], [3] * 1200:
+            before, inodes = inodes, add_segment(keys)
+            assert inodes[:-1] == before[:-1] and inodes != before, (before, inodes)
+
+        # A segment that has changed does not take the large ones after it along.
+        before, inodes = inodes, add_segment([0])
+        assert inodes[0] != before[0] and inodes[1:3] == before[1:3], (before, inodes)
+
+
 def swap_during_read():
     """A consumer is blocked on its output in the first segment while all segments are swapped.
     It continues with unchanged records, and misses none that survived."""
@@ -492,6 +536,9 @@ def idle_partition_rolls(expected, *settings):
 
 tap.run("compaction with concurrent producers and consumers", with_concurrent_clients)
 tap.run("segments are swapped during a read", swap_during_read)
+tap.run("a topic with the default segments is compacted", default_segments)
+tap.run("and so is one in memory", default_segments, "-c", "storage.type=memory")
+tap.run("large segments that have not changed are not rewritten", unchanged_segments)
 tap.run("more keys than log.cleaner.dedupe.buffer.size holds", small_buffer)
 tap.run("log verify during a compaction", verify_during_compaction)
 tap.run("--status shows a running compaction", status_while_running)

@@ -55,6 +55,43 @@ test_last_value(void)
     cleaner_fixture_fini(&fixture);
 }
 
+/* Appends `kib` KiB of updates of one key. Returns true if maintenance then rolls the log. */
+static bool
+rolls_after(struct cleaner_fixture *fixture, int kib)
+{
+    int64_t base_offset = fixture_active_segment(&fixture->storage)->base_offset;
+    for (int i = 0; i < kib / 4; i++)
+        cleaner_fixture_append_key(fixture, 1, 4000);
+    cleaner_fixture_maintain(fixture);
+    return fixture_active_segment(&fixture->storage)->base_offset != base_offset;
+}
+
+static void
+test_rolls_for_compaction(void)
+{
+    enum { COMPACTED, NOT_COMPACTED, STATE_LOG };
+    for (int kind = COMPACTED; kind <= STATE_LOG; kind++) {
+        struct cleaner_fixture fixture;
+        cleaner_fixture_init(&fixture, 1);
+        fixture.storage.options.segment_bytes = 64 << 20;
+        fixture.storage.options.is_state_log = kind == STATE_LOG;
+        fixture.cleanup.compact = kind != NOT_COMPACTED;
+        cleaner_fixture_open(&fixture);
+
+        CU_ASSERT_FALSE(rolls_after(&fixture, 900));
+        CU_ASSERT_EQUAL(rolls_after(&fixture, 1100), kind == COMPACTED);
+
+        /* The closed segments count, also after a restart, until compaction has shrunk them. */
+        if (kind == COMPACTED) {
+            cleaner_fixture_restart(&fixture);
+            CU_ASSERT_FALSE(rolls_after(&fixture, 1500));
+            cleaner_fixture_run(&fixture);
+            CU_ASSERT(cleaner_fixture_check(&fixture, true) <= 2);
+        }
+        cleaner_fixture_fini(&fixture);
+    }
+}
+
 /* Returns the base offset of the first batch that a read at `offset` finds, or an error. */
 static int64_t
 first_offset_from(struct log *log, int64_t offset)
@@ -920,6 +957,7 @@ register_cleaner(void)
 {
     static const struct unit_case cases[] = {
         {"the latest value of each key is kept", test_last_value},
+        {"a large active segment with most of the log is rolled", test_rolls_for_compaction},
         {"tombstones are removed by a second run after their horizon",
             test_tombstones_take_two_passes},
         {"records without a key are removed", test_keyless_records_are_removed},
