@@ -140,8 +140,11 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
     if (rc != 1)
         return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 
-    /* A read skips verified batches, but must stop at an empty one, such as a loss batch. */
-    if (reader->batch.count > 0)
+    /* A read skips verified batches, but must stop at an empty one, such as a loss batch. It must
+     * also see the last batch of a file that lacks later ones. Otherwise it would take the end of
+     * the file for that of the segment, and its caller would pass the missing offsets. */
+    bool ends_early = to == reader->end && batch_next_offset(&reader->batch) < segment->next_offset;
+    if (reader->batch.count > 0 && !ends_early)
         range_set_add(&segment->verified, from, to);
     segment->codecs |= 1u << batch_codec(&reader->batch);
     return 1;

@@ -387,6 +387,26 @@ test_loss_before_spare(void)
     }
 }
 
+/* The second read finds the batches verified, and so does not look at each of them. */
+static void
+test_read_before_missing_batch(void)
+{
+    struct storage_fixture fixture;
+    size_t batch_bytes;
+    free(fixture_batch(1, 10, 1, &batch_bytes));
+    roll_without_busd(&fixture, true);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_restart(&fixture);
+
+    CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 2 * (off_t)batch_bytes), 0);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 2);
+    CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 2);
+    CU_ASSERT(fixture_read(&fixture, 2) < 0);
+
+    fixture_fini(&fixture);
+}
+
 /*
  * Zeros or an empty file may come from a power loss, but also from a faulty disk. The quarantine is
  * therefore reported for as long as its file exists.
@@ -689,6 +709,7 @@ static const struct unit_case cases[] = {
     {"a file extended by a writer does not enlarge the preallocation", test_extended_file},
     {"a truncation just after a roll costs no later segment", test_truncation_after_roll},
     {"a lost segment does not cost the spare after it", test_loss_before_spare},
+    {"a read does not pass the missing end of a segment", test_read_before_missing_batch},
     {"a spare after a torn write is quarantined and reported", test_torn_write_before_spare},
     {"a corrupt first batch does not cost the spare", test_corrupt_start_of_spare},
     {"a failed rebuild is retried", test_failed_rebuild},
