@@ -9,30 +9,61 @@
 #include "replication/replica.h"
 #include "replication/replica_state.h"
 
-/** Returns true if clients wait for this broker as the leader. Sets `offset` as in struct stall. */
-static bool
-is_awaited(const struct replica *replica, int64_t *offset)
+static void
+track_watermark(struct watermark_wait *wait, bool is_awaited, int64_t offset, int64_t now_ms)
 {
-    const struct partition_info *p = replica_partition(replica);
-    const struct isr_state *isr = &replica->isr;
+    /* The time starts again only when the watermark rises. A leader that alternates between
+     * rejecting writes (offset -1) and waiting makes no progress, so -1 never replaces an
+     * offset. */
+    if (!is_awaited)
+        *wait = (struct watermark_wait){0};
+    else if (wait->since_ms == 0 || (wait->offset >= 0 && offset > wait->offset))
+        *wait = (struct watermark_wait){.offset = offset, .since_ms = now_ms};
+    else if (offset >= 0)
+        wait->offset = offset;
+}
+
+static bool
+has_stalled(const struct watermark_wait *wait, int64_t now_ms)
+{
+    return wait->since_ms != 0 && now_ms - wait->since_ms >= COMMIT_STALL_MS;
+}
+
+const struct watermark_wait *
+stall_track(struct stall *stall, const struct leader_progress *progress, int64_t now_ms)
+{
+    /* Each watermark has its own time. A follower that gets no more records can still flush those
+     * that it has, which raises the committed offset, but does not help the later records. */
+    if (progress->accepts_writes) {
+        track_watermark(&stall->replication, progress->high_watermark < progress->end_offset,
+            progress->high_watermark, now_ms);
+        track_watermark(&stall->flush, progress->committed_offset < progress->flush_wanted,
+            progress->committed_offset, now_ms);
+    } else {
+        track_watermark(&stall->replication, true, -1, now_ms);
+        track_watermark(&stall->flush, true, -1, now_ms);
+    }
+
+    if (has_stalled(&stall->replication, now_ms))
+        return &stall->replication;
+    return has_stalled(&stall->flush, now_ms) ? &stall->flush : NULL;
+}
+
+/** Reads the progress of a replica to which the metadata directs the clients. */
+static struct leader_progress
+read_progress(const struct replica *replica)
+{
     struct log_bounds bounds;
-    *offset = -1;
-
-    /* An ISR that is too small needs no report from here: every broker sees it in the metadata. */
-    if (p->leader != replica->owner->image->local_node || p->replica_count == 1 ||
-        !image_has_min_isr(replica->topic, p))
-        return false;
-
-    /* The metadata directs the clients to this broker, but it accepts no writes. */
     if (!replica->log || replica_check_append(replica->log, false) < 0 ||
         log_bounds(replica->log->log, &bounds) < 0)
-        return true;
+        return (struct leader_progress){.accepts_writes = false};
 
-    bool awaits_flush = log_cache_flushes_on_ack(replica->log) &&
-                        isr->committed_offset < max_i64(bounds.flush_wanted, replica->flush_wanted);
-    *offset = awaits_flush ? isr->committed_offset : isr->high_watermark;
-    /* Consumers wait for any record, and so does acks=all if the topic does not flush. */
-    return awaits_flush || isr->high_watermark < bounds.end_offset;
+    int64_t flush_wanted = max_i64(bounds.flush_wanted, replica->flush_wanted);
+    return (struct leader_progress){.accepts_writes = true,
+        .high_watermark = replica->isr.high_watermark,
+        .end_offset = bounds.end_offset,
+        .committed_offset = replica->isr.committed_offset,
+        .flush_wanted = log_cache_flushes_on_ack(replica->log) ? flush_wanted : 0};
 }
 
 /**
@@ -59,26 +90,29 @@ find_blocker(const struct replica *replica)
 void
 stall_update(struct replica *replica, int64_t now_ms)
 {
+    const struct partition_info *p = replica_partition(replica);
     struct stall *stall = &replica->stall;
-    int64_t offset;
 
-    /* The time starts again only when the watermark rises. A leader that alternates between
-     * rejecting writes (offset -1) and waiting makes no progress, so -1 never replaces an
-     * offset. */
-    if (!is_awaited(replica, &offset))
+    /* An ISR that is too small needs no report from here: every broker sees it in the metadata. */
+    if (p->leader != replica->owner->image->local_node || p->replica_count == 1 ||
+        !image_has_min_isr(replica->topic, p)) {
         *stall = (struct stall){.blocker = -1};
-    else if (stall->since_ms == 0 || (stall->offset >= 0 && offset > stall->offset))
-        *stall = (struct stall){.offset = offset, .since_ms = now_ms, .blocker = -1};
-    else if (offset >= 0)
-        stall->offset = offset;
-
-    if (stall->since_ms == 0 || now_ms - stall->since_ms < COMMIT_STALL_MS)
         return;
+    }
+
+    struct leader_progress progress = read_progress(replica);
+    const struct watermark_wait *wait = stall_track(stall, &progress, now_ms);
+    if (!wait) {
+        stall->blocker = -1;
+        return;
+    }
+
     /* A follower remains the cause while the leader also rejects writes, as in a handover. The
      * leader itself is to blame if it has rejected writes throughout the stall, or has not taken up
      * its role, since it then waits for no follower. */
-    bool has_waited = offset >= 0 || (stall->offset >= 0 && replica->role == REPLICA_LEADING);
-    stall->blocker = has_waited ? find_blocker(replica) : replica_partition(replica)->leader;
+    bool has_waited =
+        progress.accepts_writes || (wait->offset >= 0 && replica->role == REPLICA_LEADING);
+    stall->blocker = has_waited ? find_blocker(replica) : p->leader;
 }
 
 int32_t

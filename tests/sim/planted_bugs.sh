@@ -72,7 +72,7 @@ plant "never fence a silent broker" busd/raft/decisions.c \
     'if (heartbeat_is_silent(q, peer) && !lease_may_be_inherited(q))' 'if (false)' \
     'more than 15 s' pause
 plant "health: overlook a partition that cannot commit" busd/replication/stall.c \
-    'offset > stall->offset' 'offset >= stall->offset' \
+    'offset > wait->offset' 'offset >= wait->offset' \
     'does not name the broker' stuck-follower
 plant "health: blame the leader for a slow follower" busd/replication/stall.c \
     'count == 1 ? node : p->leader' 'p->leader' \

@@ -3,6 +3,7 @@
  */
 #include "replication/isr.h"
 
+#include "replication/stall.h"
 #include "unit/unit.h"
 
 #include <string.h>
@@ -427,6 +428,32 @@ test_faulty_follower(void)
     ASSERT_STEP(1, "1:123");
 }
 
+static void
+test_stall(void)
+{
+    struct stall stall = {0};
+    struct leader_progress progress = {.accepts_writes = true,
+        .high_watermark = 47,
+        .end_offset = 50,
+        .committed_offset = 46,
+        .flush_wanted = 50};
+    CU_ASSERT_PTR_NULL(stall_track(&stall, &progress, 1));
+
+    /* A follower that gets no more records flushes the last one that it has. */
+    progress.committed_offset = 47;
+    CU_ASSERT_PTR_NULL(stall_track(&stall, &progress, 5001));
+    CU_ASSERT_PTR_NULL(stall_track(&stall, &progress, COMMIT_STALL_MS));
+    CU_ASSERT_PTR_EQUAL(stall_track(&stall, &progress, COMMIT_STALL_MS + 1), &stall.replication);
+
+    /* Now it gets them, and does not flush. */
+    progress.high_watermark = 50;
+    CU_ASSERT_PTR_NULL(stall_track(&stall, &progress, COMMIT_STALL_MS + 5000));
+    CU_ASSERT_PTR_EQUAL(stall_track(&stall, &progress, COMMIT_STALL_MS + 5001), &stall.flush);
+
+    progress.committed_offset = 50;
+    CU_ASSERT_PTR_NULL(stall_track(&stall, &progress, 3 * COMMIT_STALL_MS));
+}
+
 static const struct unit_case cases[] = {
     {"a commit needs the flush of every member and of the leader", test_watermarks},
     {"no offset falls when flush.on.ack changes", test_flush_setting_changes},
@@ -444,6 +471,7 @@ static const struct unit_case cases[] = {
     {"time in which busd did not run is not counted", test_running_clock},
     {"a leader keeps its followers for longer if none gets records", test_isolation},
     {"a follower with a stalled disk joins only an ISR that is too small", test_faulty_follower},
+    {"the progress of one watermark does not hide a stall of the other", test_stall},
     {NULL, NULL},
 };
 
