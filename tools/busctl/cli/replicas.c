@@ -50,3 +50,19 @@ replicas_leader_is_up(
             return broker.is_reachable;
     return partition->leader >= 0;
 }
+
+bool
+replicas_are_in_memory(struct bus *bus, const char *topic)
+{
+    struct bus_settings *all = NULL;
+    struct bus_setting_state setting;
+    bool is_memory = false;
+
+    int rc = bus_settings_fetch(bus, topic, &all);
+    for (size_t i = 0; rc == 0 && bus_settings_get(all, i, &setting) == 0; i++)
+        if (strcmp(setting.name, "storage.type") == 0)
+            is_memory = strcmp(setting.value, "memory") == 0;
+
+    bus_settings_free(&all);
+    return is_memory;
+}

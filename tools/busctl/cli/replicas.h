@@ -29,4 +29,7 @@ void replicas_summarize(
 bool replicas_leader_is_up(
     const struct bus_cluster *cluster, const struct bus_partition_replicas *partition);
 
+/** Returns true for a memory topic, unless the user may not read its settings. Blocks: for busd. */
+bool replicas_are_in_memory(struct bus *bus, const char *topic);
+
 #endif

@@ -7,6 +7,7 @@
  * docs/design/administration.md.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cli/replicas.h"
 #include "busctl/cluster/health.h"
 #include "busctl/cluster/health_queries.h"
 #include "busctl/output/text.h"
@@ -16,7 +17,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { TEXT_BYTES = 4096, BROKERS_MAX = 64 };
+enum { TEXT_BYTES = 4096, BROKERS_MAX = 64, NAMED_TOPICS_MAX = 5, USUAL_FACTOR = 3 };
 
 static const struct opt_def options[] = {
     {'l', "local", NULL, "do not query the health of the other brokers", 0},
@@ -268,11 +269,77 @@ check_health(struct report *report, const struct health_queries *queries)
     }
 }
 
+/* ---- topics with one replica ----------------------------------------------------------------- */
+
+/** Returns the number of replicas to recommend for a topic. */
+static int
+recommended_factor(const struct bus_cluster *cluster)
+{
+    struct bus_broker_state broker;
+    int count = 0;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
+        count += broker.has_replica_role && !broker.is_draining && !broker.is_lost;
+    return count < USUAL_FACTOR ? count : USUAL_FACTOR;
+}
+
+/** One replica is the default of a memory topic, and the controller replicates an internal one. */
+static bool
+is_unreplicated(struct bus *bus, const struct bus_topics *topics, size_t index)
+{
+    const char *name = bus_topics_name(topics, index);
+    struct replica_summary summary;
+    replicas_summarize(topics, index, &summary);
+    return summary.factor == 1 && strcmp(name, "__consumer_offsets") != 0 &&
+           !replicas_are_in_memory(bus, name);
+}
+
+/**
+ * Names the topics that could be replicated, and are not, as after the growth of a cluster or a
+ * restore. That may be intended, so it is no problem and no warning.
+ */
+static void
+put_unreplicated_topics(struct ctl *ctl, struct bus *bus, const struct bus_cluster *cluster)
+{
+    struct bus_topics *topics = NULL;
+    int factor = recommended_factor(cluster);
+    bool has_topics = factor > 1 && bus_topics_fetch(bus, NULL, &topics) == 0;
+    char names[TEXT_BYTES] = "";
+    size_t count = 0;
+
+    if (ctl->json)
+        out_list(ctl->out, "unreplicated_topics");
+    for (size_t i = 0; has_topics && i < bus_topics_count(topics); i++) {
+        if (!is_unreplicated(bus, topics, i))
+            continue;
+
+        if (ctl->json) {
+            out_object(ctl->out, NULL);
+            out_text(ctl->out, "topic", bus_topics_name(topics, i));
+            out_end(ctl->out);
+        } else if (count++ < NAMED_TOPICS_MAX) {
+            snprintf(names + strlen(names), sizeof names - strlen(names), "%s%s",
+                names[0] ? ", " : "", bus_topics_name(topics, i));
+        }
+    }
+    if (ctl->json)
+        out_end(ctl->out);
+    bus_topics_free(&topics);
+
+    if (count > NAMED_TOPICS_MAX)
+        snprintf(names + strlen(names), sizeof names - strlen(names),
+            " and %zu more (see '%s topic list')", count - NAMED_TOPICS_MAX, ctl->program);
+    if (count > 0)
+        printf("\nnote: topics with one replica, which depend on a single host: %s. To replicate "
+               "them, run '%s topic alter -r %d TOPIC...'.\n",
+            names, ctl->program, factor);
+}
+
 /* ---- the command ----------------------------------------------------------------------------- */
 
 /** Prints the status. Returns CTL_FAILED if it is not safe to stop the next broker. */
 static int
-print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_queries *queries)
+print(struct ctl *ctl, struct bus *bus, const struct bus_cluster *cluster,
+    const struct health_queries *queries)
 {
     struct out *out = ctl->out;
     struct report report = {.ctl = ctl};
@@ -301,6 +368,8 @@ print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_qu
 
     if (ctl->json)
         out_end(out);
+
+    put_unreplicated_topics(ctl, bus, cluster);
     out_end(out);
     return report.has_error ? CTL_FAILED : CTL_OK;
 }
@@ -323,7 +392,7 @@ show_status(struct ctl *ctl, int64_t timeout_s, bool is_local)
     else if (!health_queries_run(&queries, bus, cluster, is_local))
         code = ctl_no_memory(ctl);
     else
-        code = print(ctl, cluster, &queries);
+        code = print(ctl, bus, cluster, &queries);
 
     health_queries_fini(&queries);
     bus_cluster_free(&cluster);

@@ -22,6 +22,7 @@
 #include "base/heap.h"
 #include "base/math.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/cli/replicas.h"
 #include "busctl/mcap/writer.h"
 #include "busctl/output/text.h"
 #include "busctl/recording/definitions.h"
@@ -330,23 +331,6 @@ peek_record(struct bus_source *source, struct source_record *record)
 }
 
 /* ---- records that do not last ---- */
-
-/* Returns false also if the user may not read the topic's settings. */
-static bool
-is_memory_topic(struct bus *bus, const char *name)
-{
-    struct bus_settings *all = NULL;
-    struct bus_setting_state setting;
-    bool is_memory = false;
-
-    int rc = bus_settings_fetch(bus, name, &all);
-    for (size_t i = 0; rc == 0 && bus_settings_get(all, i, &setting) == 0; i++)
-        if (strcmp(setting.name, "storage.type") == 0)
-            is_memory = strcmp(setting.value, "memory") == 0;
-
-    bus_settings_free(&all);
-    return is_memory;
-}
 
 /*
  * Copies the records of a partition in memory to a temporary file. Such a topic, as of a camera,
@@ -693,7 +677,7 @@ add_ranges(struct bus_source *source, const struct consume_ranges *ranges)
         if (report_deleted_start(source, ranges->topic, ranges->items[i].partition))
             break;
 
-    bool needs_spool = source->spool_path && is_memory_topic(source->bus, ranges->topic);
+    bool needs_spool = source->spool_path && replicas_are_in_memory(source->bus, ranges->topic);
     int rc = 0;
     for (size_t i = 0; i < ranges->count && rc == 0; i++) {
         rc = add_partition(source, topic, &ranges->items[i]);

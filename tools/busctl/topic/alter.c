@@ -2,6 +2,7 @@
  * `topic alter`: changes a topic's settings or its replication factor, or adds partitions.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cli/interrupt.h"
 #include "busctl/cli/moves.h"
 
 #include <bus/cluster.h>
@@ -18,7 +19,8 @@ struct changes {
 
 static const struct opt_def options[] = {
     {'p', "partitions", "N", "increase the number of partitions to N", OPT_NOTHING},
-    {'r', "replication-factor", "N", "add or remove replicas until each partition has N",
+    {'r', "replication-factor", "N",
+        "add or remove replicas until each partition has N; alone, it takes several topics",
         OPT_NOTHING},
     {'m', "memory", "SIZE", "resize a memory topic to SIZE for each partition", OPT_NOTHING},
     {OPT_NO_WAIT, "no-wait", NULL, "with -r, do not wait for the replicas to be copied",
@@ -53,34 +55,70 @@ get_min_isr(struct bus *bus, const char *topic)
     return value;
 }
 
+/** Starts the moves of one topic. Sets `*moves` on success. Returns an exit code. */
 static int
-change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct changes *changes)
+start_moves(struct ctl *ctl, const char *topic, int32_t factor, struct bus_moves **moves)
 {
-    struct bus_moves *moves;
-    long old_min_isr = get_min_isr(bus, topic);
-    int rc =
-        bus_cluster_rebalance(bus, BUS_REBALANCE_START, topic, (int32_t)changes->factor, &moves);
+    long old_min_isr = get_min_isr(ctl->bus, topic);
+    int rc = bus_cluster_rebalance(ctl->bus, BUS_REBALANCE_START, topic, factor, moves);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
 
-    long min_isr = get_min_isr(bus, topic);
+    long min_isr = get_min_isr(ctl->bus, topic);
     if (min_isr != old_min_isr && min_isr > 0 && old_min_isr > 0)
         ctl_note(ctl, "min.insync.replicas of %s is now %ld instead of %ld", topic, min_isr,
             old_min_isr);
-
-    int code = changes->no_wait ? CTL_OK
-                                : moves_wait(ctl, bus, moves, BUS_REBALANCE_PLAN, topic,
-                                      (int32_t)changes->factor);
-    bus_moves_free(&moves);
-    if (code != CTL_OK)
-        return code;
-    return ctl_done(ctl, "topic", topic, "replication factor %s to %d",
-        changes->no_wait ? "is being set" : "set", (int)changes->factor);
+    return CTL_OK;
 }
 
 static int
-alter(struct ctl *ctl, const char *topic, const struct changes *changes)
+finish_moves(struct ctl *ctl, const char *topic, const struct changes *changes,
+    const struct bus_moves *moves)
 {
+    int32_t factor = (int32_t)changes->factor;
+    int code = changes->no_wait
+                   ? CTL_OK
+                   : moves_wait(ctl, ctl->bus, moves, BUS_REBALANCE_PLAN, topic, factor);
+    if (code != CTL_OK)
+        return code;
+    return ctl_done(ctl, "topic", topic, "replication factor %s to %d",
+        changes->no_wait ? "is being set" : "set", (int)factor);
+}
+
+/** A topic that fails does not stop the others. */
+static int
+change_factors(struct ctl *ctl, char **topics, const struct changes *changes)
+{
+    size_t count = 1;
+    while (topics[count])
+        count++;
+    struct bus_moves **moves = calloc(count, sizeof(struct bus_moves *));
+    if (!moves)
+        return ctl_no_memory(ctl);
+
+    /* All topics start before the first wait, so that they continue after an interruption. */
+    int code = CTL_OK;
+    for (size_t i = 0; i < count; i++) {
+        int one = start_moves(ctl, topics[i], (int32_t)changes->factor, &moves[i]);
+        code = one == CTL_OK ? code : one;
+    }
+
+    for (size_t i = 0; i < count; i++) {
+        int one = CTL_OK;
+        if (moves[i] && !interrupted())
+            one = finish_moves(ctl, topics[i], changes, moves[i]);
+        code = one == CTL_OK ? code : one;
+        bus_moves_free(&moves[i]);
+    }
+
+    free(moves);
+    return code;
+}
+
+static int
+alter(struct ctl *ctl, char **topics, const struct changes *changes)
+{
+    const char *topic = topics[0];
     int code = ctl_connect(ctl);
     if (code != CTL_OK)
         return code;
@@ -100,7 +138,7 @@ alter(struct ctl *ctl, const char *topic, const struct changes *changes)
     }
 
     if (code == CTL_OK && changes->factor > 0)
-        code = change_factor(ctl, ctl->bus, topic, changes);
+        code = change_factors(ctl, topics, changes);
     return code;
 }
 
@@ -121,8 +159,11 @@ parse(struct opts *opts, struct changes *changes)
             code = opts_setting(opts, (char *)opts->value, true, &changes->settings);
     }
 
+    /* In "-c retention.ms 1d", the value must not pass for a further topic: the setting would be
+     * reset to its default. So only -r by itself takes several. */
+    bool takes_several = changes->factor && !changes->partitions && changes->settings.count == 0;
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, 1, "topic name");
+        code = opts_expect(opts, 1, takes_several ? -1 : 1, "topic name");
     if (code == CTL_OK && changes->settings.count == 0 && !changes->partitions && !changes->factor)
         code = ctl_usage(opts->ctl, "nothing to change: specify -c, -m, -p or -r");
     return code;
@@ -134,7 +175,7 @@ run(struct ctl *ctl, struct opts *opts)
     struct changes changes = {0};
     int code = parse(opts, &changes);
     if (code == CTL_OK)
-        code = alter(ctl, opts_arguments(opts)[0], &changes);
+        code = alter(ctl, opts_arguments(opts), &changes);
     opts_settings_fini(&changes.settings);
     return code;
 }
@@ -142,10 +183,11 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_topic_alter = {
     .group = "topic",
     .name = "alter",
-    .arguments = "TOPIC",
+    .arguments = "TOPIC...",
     .text = "Change the settings or the replication factor of a topic, or add partitions.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,
+    .others = OPT_TOPIC,
     .run = run,
 };
