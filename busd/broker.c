@@ -15,6 +15,7 @@
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
+#include "replication/moves/balancer.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "share/share.h"
@@ -62,6 +63,7 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
 
     count_changes(delta);
     replication_on_metadata_change(broker->replication, delta);
+    balancer_on_metadata_change(broker->balancer);
     partition_limits_on_metadata_change(broker->api, delta);
 
     /* A registration can show that a host has rebooted. Its clients have then ended, and their
@@ -362,6 +364,8 @@ broker_open(struct broker *broker, const struct broker_options *options)
         rc = open_transactions(broker, options);
     if (rc == 0)
         rc = open_api(broker, options);
+    if (rc == 0)
+        rc = balancer_new(&broker->calls, &broker->balancer);
     if (rc < 0) {
         broker_close(broker);
         return rc;
@@ -376,6 +380,7 @@ broker_open(struct broker *broker, const struct broker_options *options)
 void
 broker_close(struct broker *broker)
 {
+    balancer_free(&broker->balancer);
     api_free(&broker->api);
     if (broker->replication)
         replication_subscribe_calls(broker->replication, NULL, NULL);

@@ -40,6 +40,7 @@ struct broker {
     struct shares *shares;              /* owned; share groups */
     struct txns *txns;                  /* owned; transactions */
     struct api *api;                    /* owned */
+    struct balancer *balancer;          /* owned; starts the automatic moves */
     struct controller_listener listener;
 };
 

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "broker.h"
 #include "coordinator/txn/txns.h"
+#include "replication/moves/space_survey.h"
 #include "replication/read_wait.h"
 #include "share/share.h"
 
@@ -87,6 +88,14 @@ serve_broker_probe(
     struct broker *b, struct peer_caller caller, const struct broker_probe_call *call)
 {
     leader_wait_serve(b->api, caller, call);
+}
+
+static void
+serve_broker_space(
+    struct broker *b, struct peer_caller caller, const struct broker_space_call *call)
+{
+    (void)call;
+    space_survey_serve(&b->calls, caller);
 }
 
 static void

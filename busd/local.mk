@@ -304,9 +304,11 @@ libbusd_a_SOURCES += \
 	busd/metadata/record.h \
 	busd/metadata/replica_set.h \
 	busd/metadata/settings_map.c \
+	busd/metadata/settings_map.h \
 	busd/metadata/shared_static.c \
 	busd/metadata/shared_static.h \
-	busd/metadata/settings_map.h
+	busd/metadata/space_budget.c \
+	busd/metadata/space_budget.h
 
 libbusd_a_SOURCES += \
 	busd/storage/recovery/loss_segments.c \
@@ -347,7 +349,6 @@ libbusd_a_SOURCES += \
 
 libbusd_a_SOURCES += \
 	busd/controller/apply.c \
-	busd/controller/balancer.c \
 	busd/controller/controller.c \
 	busd/controller/controller.h \
 	busd/controller/controller_internal.h \
@@ -440,6 +441,10 @@ libbusd_a_SOURCES += \
 	busd/replication/mirror/mirror_log.h \
 	busd/replication/mirror/mirror_requests.c \
 	busd/replication/mirror/mirror_requests.h \
+	busd/replication/moves/balancer.c \
+	busd/replication/moves/balancer.h \
+	busd/replication/moves/space_survey.c \
+	busd/replication/moves/space_survey.h \
 	busd/replication/scrub/repair.c \
 	busd/replication/scrub/repair.h \
 	busd/replication/scrub/scrub.c \
@@ -721,6 +726,7 @@ libbusd_a_SOURCES += \
 	busd/api/status/health_clocks.c \
 	busd/api/status/health_cluster.c \
 	busd/api/status/health_groups.c \
+	busd/api/status/health_moves.c \
 	busd/api/status/health_partitions.c \
 	busd/api/status/health_progress.c \
 	busd/api/status/health_queues.c \

@@ -259,7 +259,6 @@ run(void *context)
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);
 
-    balancer_run(controller);
     int64_t now_ms = controller_now_ms(controller);
     int64_t deadline_ms = min_i64(local_node_register(controller), proposal_expire_all(controller));
 

@@ -62,12 +62,6 @@ struct controller {
         bool is_wanted, is_pending, is_done;
         int64_t retry_ms; /* 0 unless the last attempt failed */
     } registration;
-    struct balancer {
-        int64_t planned_index; /* of the image that needed no further moves */
-        int64_t retry_ms;      /* no plan is made before this time */
-        int pending;           /* proposals */
-        bool is_retrying;
-    } balancer;
     bool is_leaving;
     struct fault_report report;     /* see controller_report_faults() */
     struct blocked_brokers blocked; /* see controller_report_blocked() */

@@ -55,11 +55,6 @@ int64_t proposal_expire_all(struct controller *controller);
 /** Frees all proposals without running their callbacks. */
 void proposal_free_all(struct controller *controller);
 
-/* ---- balancer.c ------------------------------------------------------------------------------ */
-
-/** Proposes the automatic reassignments, if this broker is the controller. */
-void balancer_run(struct controller *controller);
-
 /* ---- local_node.c ---------------------------------------------------------------------------- */
 
 /** Returns what the holder of a revoked key is told (static). */

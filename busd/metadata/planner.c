@@ -15,6 +15,7 @@
 #include "base/math.h"
 #include "metadata/image_internal.h"
 #include "metadata/reassignment.h"
+#include "metadata/space_budget.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -26,7 +27,10 @@ struct slot {
     const struct topic_image *topic;
     int32_t index;
     struct replica_assignment replicas;
-    uint64_t stored;   /* the brokers that have a replica now */
+    uint64_t stored; /* the brokers that have a replica now */
+    int64_t bytes;   /* that a new replica takes; 0 if that is unknown */
+    enum storage_medium medium;
+    bool is_exempt;    /* it gains its replicas regardless of the space */
     bool is_movable;   /* its replicas and its leader may change in order to level */
     bool keeps_leader; /* it only gains replicas, which is no reason to disturb its clients */
 };
@@ -46,10 +50,15 @@ struct planner {
     int broker_count;
     /* Sets of brokers. Those that accept replicas are usable unless they are lost, and available if
      * they are also unfenced. */
-    uint64_t accepting, usable, available;
+    uint64_t accepting, usable, available, draining;
     int racks[CLUSTER_NODES_MAX]; /* the first broker with the same rack */
     int32_t replicas[CLUSTER_NODES_MAX], leaders[CLUSTER_NODES_MAX];
     int32_t unreplicated[CLUSTER_NODES_MAX];
+    /* For each broker: the bytes of its new replicas in the plan, and the most that fit. */
+    int64_t added[CLUSTER_NODES_MAX][STORAGE_MEDIA];
+    int64_t room[CLUSTER_NODES_MAX][STORAGE_MEDIA][MOVE_REASONS];
+    bool defers_moves; /* a replica that fits nowhere stays, and does not fail the plan */
+    bool has_deferred;
     struct slot *slots; /* owned */
     size_t slot_count;
     /* [from][to]: earlier slots allowed no step in this round. That keeps a round linear. */
@@ -91,8 +100,12 @@ position_of(const struct slot *slot, int broker)
 static void
 count_slot(struct planner *s, const struct slot *slot, int sign)
 {
-    for (int i = 0; i < slot->replicas.count; i++)
-        s->replicas[slot->replicas.nodes[i]] += sign;
+    for (int i = 0; i < slot->replicas.count; i++) {
+        int broker = slot->replicas.nodes[i];
+        s->replicas[broker] += sign;
+        if (!is_in(slot->stored, broker))
+            s->added[broker][slot->medium] += sign * slot->bytes;
+    }
     s->leaders[slot->replicas.nodes[0]] += sign;
     s->unreplicated[slot->replicas.nodes[0]] += slot->replicas.count == 1 ? sign : 0;
 }
@@ -108,9 +121,19 @@ count_in_rack(const struct planner *s, const struct slot *slot, int broker, int 
     return count;
 }
 
-/** Returns true if the old and the new replicas fit in a partition when `to` replaces `from`. */
+/** Returns true if a broker has the space for a replica, besides its other new ones. */
 static bool
-has_room(const struct slot *slot, int from, int to)
+fits(const struct planner *s, const struct slot *slot, int broker, enum move_reason reason)
+{
+    /* An empty replica can be requested like a new topic, even on a broker that is full. */
+    if (is_in(slot->stored, broker) || (reason == MOVE_REQUESTED && slot->bytes == 0))
+        return true;
+    return s->added[broker][slot->medium] + slot->bytes <= s->room[broker][slot->medium][reason];
+}
+
+/** Returns true if a partition can list its old and new replicas when `to` replaces `from`. */
+static bool
+can_list_all(const struct slot *slot, int from, int to)
 {
     uint64_t all = slot->stored | UINT64_C(1) << to;
     for (int i = 0; i < slot->replicas.count; i++)
@@ -131,21 +154,25 @@ is_less(const int32_t *a, const int32_t *b, size_t count)
     return false;
 }
 
-/** Returns the best of `candidates` for a replica that replaces `from` (-1: none), or -1. */
+/**
+ * Returns the best broker for a replica that replaces `from` (-1: none), or -1. If the replica fits
+ * on none, that is one without the space.
+ */
 static int
-choose_broker(const struct planner *s, const struct slot *slot, uint64_t candidates, int from)
+choose_broker(const struct planner *s, const struct slot *slot, int from, enum move_reason reason)
 {
+    uint64_t candidates = reason == MOVE_REQUESTED ? s->usable : s->available;
     int best = -1;
-    int32_t best_cost[4];
+    int32_t best_cost[5];
     for (int b = 0; b < s->broker_count; b++) {
-        if (!is_in(candidates, b) || position_of(slot, b) >= 0 || !has_room(slot, from, b))
+        if (!is_in(candidates, b) || position_of(slot, b) >= 0 || !can_list_all(slot, from, b))
             continue;
 
-        /* Prefer an unfenced broker, then a rack with few of the partition's replicas, then a
-         * broker that has the data already, then one with few replicas. */
-        int32_t cost[] = {!is_in(s->available, b), count_in_rack(s, slot, b, from),
-            !is_in(slot->stored, b), s->replicas[b]};
-        if (best < 0 || is_less(cost, best_cost, 4)) {
+        /* Prefer a broker with the space, then an unfenced one, then a rack with few of the
+         * partition's replicas, then a broker that has the data, then one with few replicas. */
+        int32_t cost[] = {!fits(s, slot, b, reason), !is_in(s->available, b),
+            count_in_rack(s, slot, b, from), !is_in(slot->stored, b), s->replicas[b]};
+        if (best < 0 || is_less(cost, best_cost, 5)) {
             best = b;
             memcpy(best_cost, cost, sizeof cost);
         }
@@ -165,7 +192,7 @@ drop_replica(const struct planner *s, struct slot *slot)
         int b = replicas->nodes[i];
         /* Drop first a replica whose broker is draining or accepts none, then one that is out of
          * sync, then one in a crowded rack, then a follower, then the one on the fullest broker. */
-        int32_t cost[] = {s->image->nodes[b].is_draining + !is_in(s->accepting, b),
+        int32_t cost[] = {is_in(s->draining, b) + !is_in(s->accepting, b),
             !nodes_contain(p->isr, p->isr_count, s->image->nodes[b].id),
             count_in_rack(s, slot, b, b), i > 0, s->replicas[b]};
         if (worst < 0 || is_less(worst_cost, cost, 5)) {
@@ -191,9 +218,31 @@ wanted_factor(const struct planner *s, const struct slot *slot)
     /* Only a drain, which the operator has confirmed, may lower the factor for lack of brokers. */
     uint64_t holders = s->accepting;
     for (int i = 0; i < slot->replicas.count; i++)
-        if (!s->image->nodes[slot->replicas.nodes[i]].is_draining)
+        if (!is_in(s->draining, slot->replicas.nodes[i]))
             holders |= UINT64_C(1) << slot->replicas.nodes[i];
     return min_i32(factor, __builtin_popcountll(holders));
+}
+
+/** Returns the broker that takes the replica of `from`, which accepts none, or else `from`. */
+static int
+evacuate_replica(struct planner *s, const struct slot *slot, int from)
+{
+    int to = choose_broker(s, slot, from, MOVE_REQUESTED);
+    if (to >= 0 && s->defers_moves && !fits(s, slot, to, MOVE_REQUESTED)) {
+        s->has_deferred = true;
+        return from;
+    }
+    return to >= 0 ? to : from;
+}
+
+/** Returns a broker in a less crowded rack that takes the replica of `from`, or else `from`. */
+static int
+spread_replica(const struct planner *s, const struct slot *slot, int from)
+{
+    int to = choose_broker(s, slot, from, MOVE_BALANCES);
+    bool is_better = to >= 0 && fits(s, slot, to, MOVE_BALANCES) &&
+                     count_in_rack(s, slot, to, from) < count_in_rack(s, slot, from, from);
+    return is_better ? to : from;
 }
 
 /** The first stage: gives a partition the right number of replicas, on brokers that accept them. */
@@ -208,22 +257,26 @@ repair_slot(struct planner *s, struct slot *slot)
     while (replicas->count > factor)
         drop_replica(s, slot);
 
+    /* All groups depend on an internal topic, so it must not stay on a single broker. Compaction
+     * keeps it small, and it may use the reserve of a disk. */
+    if (replicas->count < factor && topic_name_is_internal(slot->topic->name)) {
+        slot->is_exempt = true;
+        slot->bytes = 0;
+    }
+
     /* A replica must leave a broker that accepts none, even for a fenced one. Any other replica
      * moves only in order to reach a less crowded rack. That is part of balancing, which involves
      * only unfenced brokers, both as the source and as the destination. */
     for (int i = replicas->count; i-- > 0;) {
         int from = replicas->nodes[i];
-        bool must_move = !is_in(s->accepting, from);
-        if (!must_move && !(slot->is_movable && is_in(s->available, from)))
-            continue;
-
-        int to = choose_broker(s, slot, must_move ? s->usable : s->available, from);
-        if (to >= 0 &&
-            (must_move || count_in_rack(s, slot, to, from) < count_in_rack(s, slot, from, from)))
-            replicas->nodes[i] = to;
+        if (!is_in(s->accepting, from))
+            replicas->nodes[i] = evacuate_replica(s, slot, from);
+        else if (slot->is_movable && is_in(s->available, from))
+            replicas->nodes[i] = spread_replica(s, slot, from);
     }
 
-    for (int to; replicas->count < factor && (to = choose_broker(s, slot, s->usable, -1)) >= 0;)
+    for (int to;
+         replicas->count < factor && (to = choose_broker(s, slot, -1, MOVE_REQUESTED)) >= 0;)
         replicas->nodes[replicas->count++] = to;
     count_slot(s, slot, +1);
 
@@ -241,11 +294,18 @@ repair_slot(struct planner *s, struct slot *slot)
 
 /** Returns true if a replica can move from `from` to `to` without a worse spread over the racks. */
 static bool
-may_move(const struct planner *s, const struct slot *slot, int from, int to)
+may_replace(const struct planner *s, const struct slot *slot, int from, int to)
 {
     return position_of(slot, from) >= 0 && position_of(slot, to) < 0 &&
            count_in_rack(s, slot, to, from) <= count_in_rack(s, slot, from, from) &&
-           has_room(slot, from, to);
+           can_list_all(slot, from, to);
+}
+
+/** Like may_replace(), if the replica also fits. */
+static bool
+may_move(const struct planner *s, const struct slot *slot, int from, int to)
+{
+    return may_replace(s, slot, from, to) && fits(s, slot, to, MOVE_BALANCES);
 }
 
 /** Returns true if the plan copies no more data with `to` in the place of `from`. */
@@ -423,6 +483,21 @@ level_all(struct planner *s)
         level_fully(s, STEP_LEADER);
 }
 
+/** Returns the brokers that only their space has kept from taking this replica of `from`. */
+static uint64_t
+find_brokers_without_space(const struct planner *s, const struct slot *slot, int from)
+{
+    uint64_t brokers = 0;
+    if (!slot->is_movable || !is_in(s->available, from))
+        return 0;
+
+    for (int to = 0; to < s->broker_count; to++)
+        if (is_in(s->available, to) && s->replicas[to] + 2 <= s->replicas[from] &&
+            may_replace(s, slot, from, to) && !fits(s, slot, to, MOVE_BALANCES))
+            brokers |= UINT64_C(1) << to;
+    return brokers;
+}
+
 /* ---- plans ----------------------------------------------------------------------------------- */
 
 static int
@@ -446,15 +521,50 @@ compare_interleaved(const void *left, const void *right)
     return compare_by_name(left, right);
 }
 
+static int
+compare_largest_first(const void *left, const void *right)
+{
+    const struct slot *a = left, *b = right;
+    if (a->bytes != b->bytes)
+        return a->bytes > b->bytes ? -1 : 1;
+    return compare_interleaved(left, right);
+}
+
+/** A drain may begin although a broker is down, since its moves wait until the space is known. */
+static bool
+has_space_limit(const struct planner *s, int broker)
+{
+    const struct space_budget *space = s->goal->space;
+    return space &&
+           (!s->goal->drained || space_budget_has_report(space, s->image->nodes[broker].id));
+}
+
+static void
+load_room(struct planner *s, int broker)
+{
+    const struct space_budget *space = s->goal->space;
+    int32_t node = s->image->nodes[broker].id;
+    for (enum storage_medium medium = 0; medium < STORAGE_MEDIA; medium++)
+        for (enum move_reason reason = 0; reason < MOVE_REASONS; reason++)
+            s->room[broker][medium][reason] = has_space_limit(s, broker)
+                                                  ? space_budget_room(space, node, medium, reason)
+                                                  : INT64_MAX;
+}
+
 static void
 load_brokers(struct planner *s)
 {
     const struct node_info *nodes = s->image->nodes;
     s->broker_count = (int)s->image->node_count;
     for (int b = 0; b < s->broker_count; b++) {
-        s->accepting |= (uint64_t)node_accepts_replicas(&nodes[b]) << b;
-        s->usable |= (uint64_t)(node_accepts_replicas(&nodes[b]) && !nodes[b].is_lost) << b;
-        s->available |= (uint64_t)(node_accepts_replicas(&nodes[b]) && !nodes[b].is_fenced) << b;
+        bool is_draining = nodes[b].is_draining || &nodes[b] == s->goal->drained;
+        bool accepts = node_accepts_replicas(&nodes[b]) && !is_draining;
+        s->draining |= (uint64_t)is_draining << b;
+        s->accepting |= (uint64_t)accepts << b;
+        s->usable |= (uint64_t)(accepts && !nodes[b].is_lost) << b;
+        s->available |= (uint64_t)(accepts && !nodes[b].is_fenced) << b;
+
+        load_room(s, b);
         while (!nodes_share_rack(&nodes[s->racks[b]], &nodes[b]))
             s->racks[b]++;
     }
@@ -466,8 +576,13 @@ load_slots(struct planner *s, const struct topic_image *topic)
     for (int32_t i = 0; i < topic->partition_count; i++) {
         const struct partition_info *p = &topic->partitions[i];
         struct slot *slot = &s->slots[s->slot_count++];
-        *slot = (struct slot){.topic = topic, .index = i, .replicas = reassignment_result(p)};
-        slot->is_movable = s->goal->balances && p->leader >= 0 &&
+        int64_t bytes = s->goal->space ? space_budget_partition_bytes(s->goal->space, topic, i) : 0;
+        *slot = (struct slot){.topic = topic,
+            .index = i,
+            .replicas = reassignment_result(p),
+            .bytes = max_i64(bytes, 0),
+            .medium = topic_medium(topic)};
+        slot->is_movable = s->goal->balances && p->leader >= 0 && bytes >= 0 &&
                            (slot->replicas.count > 1 || s->goal->moves_unreplicated);
 
         for (int j = 0; j < slot->replicas.count; j++)
@@ -488,31 +603,56 @@ list_moves(struct planner *s, struct plan *plan)
         struct partition_change move = {.topic_id = slot->topic->id,
             .partition = slot->index,
             .partition_epoch = partition_of(slot)->partition_epoch};
-        for (int i = 0; i < slot->replicas.count; i++)
-            move.isr.nodes[move.isr.count++] = s->image->nodes[slot->replicas.nodes[i]].id;
+        for (int i = 0; i < slot->replicas.count; i++) {
+            int broker = slot->replicas.nodes[i];
+            move.isr.nodes[move.isr.count++] = s->image->nodes[broker].id;
+            plan->needs_space |= !is_in(slot->stored, broker) && !slot->is_exempt;
+            plan->lacks_space |= find_brokers_without_space(s, slot, broker);
+        }
         if (!assignments_equal(&move.isr, &now))
             plan->moves[plan->count++] = move;
     }
 }
 
-static void
+/** Fails if the first stage had to give a broker more than it can take. */
+static int
+check_space(const struct planner *s)
+{
+    int rc = 0;
+    for (int b = 0; b < s->broker_count; b++) {
+        if (!has_space_limit(s, b))
+            continue;
+        for (enum storage_medium medium = 0; rc == 0 && medium < STORAGE_MEDIA; medium++)
+            rc = space_budget_check(
+                s->goal->space, s->image->nodes[b].id, medium, s->added[b][medium]);
+    }
+    return rc;
+}
+
+static int
 make_plan(struct planner *s, struct plan *plan)
 {
     load_brokers(s);
     for (size_t t = 0; t < s->image->topic_count; t++)
         load_slots(s, s->image->by_name[t]);
-    qsort(s->slots, s->slot_count, sizeof *s->slots, compare_interleaved);
 
+    /* Small partitions could take the only space in which a large one fits. */
+    qsort(s->slots, s->slot_count, sizeof *s->slots, compare_largest_first);
     for (size_t i = 0; i < s->slot_count; i++)
         if (!s->goal->topic || s->goal->topic == s->slots[i].topic)
             repair_slot(s, &s->slots[i]);
+
+    qsort(s->slots, s->slot_count, sizeof *s->slots, compare_interleaved);
     level_all(s);
 
     list_moves(s, plan);
+    plan->awaits_space = s->has_deferred;
+    return check_space(s);
 }
 
-int
-planner_run(const struct metadata_image *image, const struct plan_goal *goal, struct plan *plan)
+static int
+run_planner(const struct metadata_image *image, const struct plan_goal *goal, bool defers_moves,
+    struct plan *plan)
 {
     MUST(image->node_count <= CLUSTER_NODES_MAX && !(goal->topic && goal->balances));
     *plan = (struct plan){0};
@@ -527,15 +667,23 @@ planner_run(const struct metadata_image *image, const struct plan_goal *goal, st
         s->image = image;
         s->goal = goal;
         s->slots = slots;
-        make_plan(s, plan);
+        s->defers_moves = defers_moves;
+        rc = make_plan(s, plan);
     } else {
-        plan_fini(plan);
         rc = err_no_memory();
     }
 
+    if (rc < 0)
+        plan_fini(plan);
     free(slots);
     free(s);
     return rc;
+}
+
+int
+planner_run(const struct metadata_image *image, const struct plan_goal *goal, struct plan *plan)
+{
+    return run_planner(image, goal, false, plan);
 }
 
 static bool
@@ -579,14 +727,22 @@ planner_find_new_node(const struct metadata_image *image)
 }
 
 int
-planner_run_automatic(const struct metadata_image *image, struct plan *plan)
+planner_run_automatic(
+    const struct metadata_image *image, const struct space_budget *space, struct plan *plan)
 {
     const struct node_info *node = planner_find_new_node(image);
     struct plan_goal goal = {
         .balances = node && node_accepts_replicas(node) &&
-                    settings_bool(&image->settings, BROKER_CLUSTER_AUTO_REBALANCE)};
+                    settings_bool(&image->settings, BROKER_CLUSTER_AUTO_REBALANCE),
+        .space = space};
     *plan = (struct plan){0};
-    return goal.balances || needs_repair(image) ? planner_run(image, &goal, plan) : 0;
+    return goal.balances || needs_repair(image) ? run_planner(image, &goal, true, plan) : 0;
+}
+
+bool
+planner_has_automatic_work(const struct metadata_image *image)
+{
+    return image->node_count > 1 && (planner_find_new_node(image) || needs_repair(image));
 }
 
 size_t

@@ -41,6 +41,17 @@ assignments_equal(const struct replica_assignment *a, const struct replica_assig
            memcmp(a->nodes, b->nodes, (size_t)a->count * sizeof a->nodes[0]) == 0;
 }
 
+bool
+reassignment_can_be_cancelled(const struct metadata_image *image, const struct topic_image *topic,
+    const struct partition_info *p)
+{
+    for (int32_t i = 0; i < p->original_count; i++)
+        if (!node_accepts_replicas(image_find_node(image, p->replicas[i])))
+            return false;
+    return p->target.count > 0 &&
+           !(topic_name_is_internal(topic->name) && p->target.count > p->original_count);
+}
+
 /* ---- completion ------------------------------------------------------------------------------ */
 
 int32_t

@@ -21,6 +21,13 @@ struct replica_assignment reassignment_origin(const struct partition_info *parti
 bool assignments_equal(const struct replica_assignment *a, const struct replica_assignment *b);
 
 /**
+ * Returns true if a partition is moving, and a cancellation would last. The controller would start
+ * a move off a draining broker again, and likewise one that adds replicas to an internal topic.
+ */
+bool reassignment_can_be_cancelled(const struct metadata_image *image,
+    const struct topic_image *topic, const struct partition_info *partition);
+
+/**
  * Returns the broker that leads after the reassignment, or -1 if there is none in progress or the
  * target is not yet as safe as the old replicas. `min_isr` is image_min_isr().
  */

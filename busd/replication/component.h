@@ -40,6 +40,7 @@ struct replication {
     bool may_have_strays;        /* files of replicas that have moved away may remain */
     bool is_registered;          /* as the replicas last saw it */
     bool is_stopping;
+    bool is_surveying_space; /* see moves/space_survey.h */
     struct running_clock clock;
 
     struct task reconcile_task;

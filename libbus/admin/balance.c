@@ -208,6 +208,7 @@ bus_moves_get_broker(const struct bus_moves *moves, size_t index, struct bus_bro
     *load = (struct bus_broker_load){.id = from->node_id,
         .rack = from->rack,
         .is_fenced = from->is_fenced,
+        .lacks_space = from->lacks_space,
         .old_replicas = from->old_replicas,
         .new_replicas = from->new_replicas,
         .old_leaders = from->old_leaders,

@@ -192,9 +192,10 @@ enum bus_rebalance_action {
  * Lists, plans, starts or cancels reassignments. Without a `topic`, a plan evens out the replicas
  * and leaders of all brokers, as far as it can without moving a partition that has a single
  * replica. With one, only that topic is concerned, and a plan gives it `factor` replicas. The moves
- * continue after the call. Free `*moves` with bus_moves_free(). Fails with
- * INVALID_REPLICATION_FACTOR, or CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the
- * cluster.
+ * continue after the call. Records move only to a running broker that has the space for them. Free
+ * `*moves` with bus_moves_free(). Fails with INVALID_REPLICATION_FACTOR, with DISK_FULL if the
+ * replicas of `topic` or of a draining broker are not known to fit, or with
+ * CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the cluster.
  */
 int bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
     int32_t factor, struct bus_moves **moves);
@@ -223,6 +224,9 @@ struct bus_broker_load {
     int32_t id;
     const char *rack; /* its broker.rack, or ""; borrowed from the snapshot */
     bool is_fenced;
+    /* In a plan, the broker gets fewer replicas than the others, because no more are known to fit.
+     * With BUS_REBALANCE_STATUS, its disk or its shared memory is full. */
+    bool lacks_space;
     int32_t old_replicas;
     int32_t new_replicas;
     int32_t old_leaders;

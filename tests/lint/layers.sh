@@ -35,6 +35,7 @@ awk '
         layer_of(10, "busd/storage/manager busd/controller")
         layer_of(11, "busd/partition")
         layer_of(12, "busd/replication busd/replication/mirror busd/replication/scrub")
+        layer_of(12.5, "busd/replication/moves")
         layer_of(13, "busd/coordinator/state_log")
         layer_of(14, "busd/coordinator/offsets")
         layer_of(15, "busd/coordinator/group busd/coordinator/txn")

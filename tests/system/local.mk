@@ -140,6 +140,7 @@ SYSTEM_TESTS = \
 	tests/system/storage/wear.py \
 	tests/system/storage/parallel_flush.py \
 	tests/system/storage/recycle.py \
+	tests/system/storage/replica_space.py \
 	tests/system/storage/space.py
 SYSTEM_TESTS += tests/system/versions/data_directory.py tests/system/versions/forwarder.py \
 	tests/system/versions/layout.py

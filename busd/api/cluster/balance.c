@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Rebalance: plans, starts, lists and cancels reassignments. Any broker can plan, because the
- * planner needs only the image.
+ * planner needs only the image and a survey of the space.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -9,13 +9,16 @@
 #include "metadata/planner.h"
 #include "metadata/reassignment.h"
 #include "protocol/wire.h"
+#include "replication/moves/space_survey.h"
 
 #include <bus/cluster.h>
 #include <string.h>
 
 struct rebalance {
-    struct plan plan; /* in the arena; NULL moves until it is made */
-    size_t next;      /* the first move that has not been proposed */
+    struct plan plan;            /* in the arena; NULL moves until it is made */
+    size_t next;                 /* the first move that has not been proposed */
+    struct space_budget *space;  /* borrowed; NULL for the actions that plan no moves */
+    struct space_survey *survey; /* owned; only for a plan that is not started */
 };
 
 static int
@@ -30,21 +33,6 @@ fail(struct api_request *r, int rc)
 
 /* ---- plans ----------------------------------------------------------------------------------- */
 
-/**
- * Returns true if a partition is moving, and a cancellation would last. The controller would start
- * a move off a draining broker again, and likewise one that adds replicas to an internal topic.
- */
-static bool
-can_be_cancelled(const struct metadata_image *image, const struct topic_image *topic,
-    const struct partition_info *p)
-{
-    for (int32_t i = 0; i < p->original_count; i++)
-        if (!node_accepts_replicas(image_find_node(image, p->replicas[i])))
-            return false;
-    return p->target.count > 0 &&
-           !(topic_name_is_internal(topic->name) && p->target.count > p->original_count);
-}
-
 static void
 plan_cancellation(
     const struct metadata_image *image, const struct topic_image *only, struct plan *plan)
@@ -52,21 +40,23 @@ plan_cancellation(
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
         for (int32_t i = 0; i < topic->partition_count && (!only || only == topic); i++)
-            if (can_be_cancelled(image, topic, &topic->partitions[i]))
+            if (reassignment_can_be_cancelled(image, topic, &topic->partitions[i]))
                 plan->moves[plan->count++] = (struct partition_change){
                     .topic_id = topic->id, .partition = i, .partition_epoch = -1};
     }
 }
 
 static int
-plan_moves(struct api_request *r, const struct topic_image *only, struct plan *plan)
+plan_moves(struct api_request *r, const struct topic_image *only, struct rebalance *state)
 {
     const struct rebalance_request *request = r->message;
+    struct plan *plan = &state->plan;
     struct plan_goal goal = {.balances = !only,
         .moves_unreplicated =
             request->action == BUS_REBALANCE_PLAN_ALL || request->action == BUS_REBALANCE_START_ALL,
         .topic = only,
-        .factor = request->factor};
+        .factor = request->factor,
+        .space = state->space};
     struct plan made;
 
     if (only && topic_name_is_internal(only->name) && request->factor < 3)
@@ -80,8 +70,9 @@ plan_moves(struct api_request *r, const struct topic_image *only, struct plan *p
         plan->moves[plan->count] = made.moves[plan->count];
         plan->moves[plan->count].partition_epoch = -1; /* a change of the ISR does not void it */
     }
+    plan->lacks_space = made.lacks_space;
     plan_fini(&made);
-    return rc;
+    return only && rc == -BUS_ERR_DISK_FULL ? err_prefix(rc, "topic %s", only->name) : rc;
 }
 
 /* ---- the response ---------------------------------------------------------------------------- */
@@ -168,6 +159,8 @@ static int
 describe(struct api_request *r, const struct topic_image *only, const struct plan *plan)
 {
     const struct metadata_image *image = request_cluster(r);
+    const struct rebalance_request *request = r->message;
+    bool is_status = request->action == BUS_REBALANCE_STATUS;
     struct rebalance_response *out = r->response;
     out->moves =
         wire_array(&rebalance_response_move_schema, &r->arena, (size_t)image->partition_total);
@@ -177,8 +170,11 @@ describe(struct api_request *r, const struct topic_image *only, const struct pla
     for (size_t i = 0; rc == 0 && i < image->node_count; i++) {
         const struct node_info *node = &image->nodes[i];
         const char *rack = arena_format(&r->arena, "%s", node->addresses.rack);
-        out->brokers[out->brokers_count++] = (struct rebalance_response_broker){
-            .node_id = node->id, .rack = rack, .is_fenced = node->is_fenced};
+        bool is_full = node->fault == FAULT_DISK_FULL || node->fault == FAULT_SHM_FULL;
+        out->brokers[out->brokers_count++] = (struct rebalance_response_broker){.node_id = node->id,
+            .rack = rack,
+            .is_fenced = node->is_fenced,
+            .lacks_space = is_status ? is_full : plan->lacks_space >> i & 1};
         rc = rack ? 0 : err_no_memory();
     }
 
@@ -193,9 +189,10 @@ describe(struct api_request *r, const struct topic_image *only, const struct pla
 
 /** Makes the plan that the action calls for, and describes it in the response. */
 static int
-make_plan(struct api_request *r, struct plan *plan)
+make_plan(struct api_request *r, struct rebalance *state)
 {
     const struct rebalance_request *request = r->message;
+    struct plan *plan = &state->plan;
     const struct metadata_image *image = request_cluster(r);
     const struct topic_image *only = request->topic ? request_find_topic(r, request->topic) : NULL;
     if (request->topic && (!only || !request_may_list(r, ACL_DESCRIBE, only)))
@@ -211,7 +208,7 @@ make_plan(struct api_request *r, struct plan *plan)
     if (request->action == BUS_REBALANCE_CANCEL)
         plan_cancellation(image, only, plan);
     else
-        rc = plan_moves(r, only, plan);
+        rc = plan_moves(r, only, state);
     return rc < 0 ? rc : describe(r, only, plan);
 }
 
@@ -219,13 +216,18 @@ make_plan(struct api_request *r, struct plan *plan)
 static int
 prepare(struct api_request *r, int32_t index, struct metadata_record *record)
 {
+    const struct rebalance_request *request = r->message;
     struct rebalance *state = proposal_iter_context(r);
     (void)index;
+
     int rc = check_cluster_admin(r, "reassign partitions"); /* now with the current rights */
+    if (rc == 0 && !state->plan.moves && request->action != BUS_REBALANCE_CANCEL)
+        rc = proposal_iter_get_space(r, &state->space);
     if (rc == 0 && !state->plan.moves)
-        rc = make_plan(r, &state->plan);
-    if (rc < 0 || state->plan.count == 0)
-        return rc < 0 ? rc : PROPOSAL_NONE;
+        rc = make_plan(r, state);
+    if (rc != 0 || state->plan.count == 0)
+        return rc != 0 ? rc : PROPOSAL_NONE;
+
     state->next = plan_record(&state->plan, state->next, record);
     return 0;
 }
@@ -241,6 +243,31 @@ finish(struct api_request *r, int32_t index, int rc, const struct metadata_delta
         return 0;
     }
     return state->next < state->plan.count ? PROPOSAL_AGAIN : 0;
+}
+
+/** Responds with a plan that is not started, once the brokers have reported their space. */
+static int
+await_space(struct api_request *r)
+{
+    struct rebalance *state = r->state;
+    int rc = space_survey_run(&state->survey, r->api->deps.calls, &r->task);
+    if (rc == PEER_CALL_PENDING) {
+        r->deadline_ms = request_now_ms(r) + PEER_CALL_POLL_MS;
+        return HANDLED_PARKED;
+    }
+
+    if (rc == 0) {
+        state->space = space_survey_budget(state->survey);
+        rc = make_plan(r, state);
+    }
+    return rc < 0 ? fail(r, rc) : HANDLED_DONE;
+}
+
+static void
+end_survey(struct api_request *r)
+{
+    struct rebalance *state = r->state;
+    space_survey_end(&state->survey);
 }
 
 int
@@ -267,7 +294,14 @@ handle_rebalance(struct api_request *r)
         return proposal_iter_run(
             r, &(struct proposal_iter){.ops = &ops, .count = 1, .context = state});
 
+    if (rc == 0 && request->action != BUS_REBALANCE_STATUS) {
+        r->state = state;
+        r->wake = await_space;
+        r->end = end_survey;
+        return await_space(r);
+    }
+
     if (rc == 0)
-        rc = make_plan(r, &state->plan);
+        rc = make_plan(r, state);
     return rc < 0 ? fail(r, rc) : HANDLED_DONE;
 }

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "controller/controller.h"
+#include "metadata/planner.h"
 
 static struct quorum_member
 find_member(const struct quorum_status *status, int32_t node)
@@ -56,6 +57,25 @@ departure_give_up(const struct api_request *r, int32_t node, struct metadata_rec
 
 enum { DRAIN_GIVE_UP, DRAIN_COMMIT, DRAIN_STEPS };
 
+/** Checks that the replicas fit on the other brokers. Returns like proposal_iter_get_space(). */
+static int
+check_space(struct api_request *r, const struct metadata_record *drain)
+{
+    struct space_budget *space = NULL;
+    int rc = controller_check(r->api->deps.controller, drain);
+    if (rc == 0)
+        rc = proposal_iter_get_space(r, &space);
+    if (rc != 0)
+        return rc;
+
+    const struct metadata_image *image = request_cluster(r);
+    const struct plan_goal goal = {.drained = image_find_node(image, drain->node), .space = space};
+    struct plan plan;
+    rc = planner_run(image, &goal, &plan);
+    plan_fini(&plan);
+    return rc;
+}
+
 static int
 prepare_drain(struct api_request *r, int32_t step, struct metadata_record *record)
 {
@@ -75,9 +95,13 @@ prepare_drain(struct api_request *r, int32_t step, struct metadata_record *recor
         record->drain.mode = request->reduces_replicas ? DRAIN_START_REDUCING : DRAIN_START;
 
     int rc = check_cluster_admin(r, "drain brokers");
-    if (rc < 0 || step == DRAIN_COMMIT)
+    if (rc < 0 || request->is_cancel)
         return rc;
-    return departure_give_up(r, request->node_id, record);
+    if (step == DRAIN_GIVE_UP)
+        return departure_give_up(r, request->node_id, record);
+
+    /* A forced drain has given the broker up by now, so it goes on, and may wait for space. */
+    return request->is_forced ? 0 : check_space(r, record);
 }
 
 static int

@@ -9,6 +9,7 @@
 #include "base/programs.h"
 #include "controller/controller.h"
 #include "metadata/reassignment.h"
+#include "metadata/space_budget.h"
 #include "protocol/wire.h"
 
 #include <string.h>
@@ -286,6 +287,30 @@ handle_elect_leaders(struct api_request *r)
 
 /* ---- AlterPartitionReassignments ------------------------------------------------------------- */
 
+/** Claims the space for the new replicas of an item. Returns like proposal_iter_get_space(). */
+static int
+claim_space(struct api_request *r, const struct item *item, const struct partition_info *partition)
+{
+    const struct replica_assignment *target = &item->change.isr;
+    bool adds_replica = false;
+    for (int32_t i = 0; i < target->count; i++)
+        adds_replica |=
+            !nodes_contain(partition->replicas, partition->replica_count, target->nodes[i]);
+    if (!adds_replica)
+        return 0;
+
+    struct space_budget *space = NULL;
+    int rc = proposal_iter_get_space(r, &space);
+    if (rc != 0)
+        return rc;
+
+    /* Kafka clients would get DISK_FULL as a storage error, which they retry. */
+    if (space_budget_claim_move(space, request_find_topic(r, item->topic), item->index, target) < 0)
+        return err_prefix(
+            -BUS_ERR_INVALID_REPLICA_ASSIGNMENT, "topic %s partition %d", item->topic, item->index);
+    return 0;
+}
+
 static int
 prepare_reassignment(struct api_request *r, int32_t index, struct metadata_record *record)
 {
@@ -311,7 +336,9 @@ prepare_reassignment(struct api_request *r, int32_t index, struct metadata_recor
             item->topic, item->index, result.count, requested->replicas_count);
 
     /* The partition may have these replicas already, or be moving to them. */
-    return rc == 0 && assignments_equal(&item->change.isr, &result) ? PROPOSAL_NONE : rc;
+    if (rc == 0 && assignments_equal(&item->change.isr, &result))
+        return PROPOSAL_NONE;
+    return rc < 0 ? rc : claim_space(r, item, partition);
 }
 
 static int

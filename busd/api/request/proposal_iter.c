@@ -17,6 +17,7 @@
 #include "metadata/group_settings.h"
 #include "metadata/offsets_topic.h"
 #include "replication/call.h"
+#include "replication/moves/space_survey.h"
 
 #include <string.h>
 
@@ -43,6 +44,33 @@ proposal_iter_call(const struct api_request *r)
 {
     const struct proposal_iter *iter = r->state;
     return iter->call;
+}
+
+static int
+fail_without_controller(const struct proposal_iter *iter)
+{
+    return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+        "nothing was changed, because no controller responded within %d ms: a majority of the "
+        "voters must be running; see '" BUSCTL " cluster status'",
+        iter->timeout_ms);
+}
+
+int
+proposal_iter_get_space(struct api_request *r, struct space_budget **space)
+{
+    struct proposal_iter *iter = r->state;
+    if (iter->has_timed_out)
+        return fail_without_controller(iter);
+
+    int rc = space_survey_run(&iter->survey, r->api->deps.calls, &r->task);
+    if (rc == PEER_CALL_PENDING) {
+        r->deadline_ms = request_now_ms(r) + PEER_CALL_POLL_MS;
+        return PROPOSAL_WAIT;
+    }
+
+    if (rc == 0)
+        *space = space_survey_budget(iter->survey);
+    return rc;
 }
 
 bool
@@ -249,10 +277,7 @@ resume_iteration(struct api_request *r)
         /* After one timeout, fail the remaining items without proposing them. Each would wait as
          * long again, and its record could still take effect later. */
         if (rc >= 0 && iter->has_timed_out)
-            rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
-                "nothing was changed, because no controller responded within %d ms: a majority of "
-                "the voters must be running; see '" BUSCTL " cluster status'",
-                iter->timeout_ms);
+            rc = fail_without_controller(iter);
         /* With 0, the item has a record, and finishes when that has a result. Any other item has
          * failed or needs no record, and finishes now. */
         if (rc == 0)
@@ -275,6 +300,7 @@ cancel_iteration(struct api_request *r)
 {
     struct proposal_iter *iter = r->state;
     peer_call_end(iter->call);
+    space_survey_end(&iter->survey);
     for (int32_t i = 0; i < iter->capacity; i++) {
         controller_cancel(&iter->pending[i].proposal);
         setting_limits_end(r, &iter->pending[i].reservation);

@@ -21,6 +21,8 @@ struct metadata_delta;
 struct metadata_record;
 struct peer_call;
 struct pending_item;
+struct space_budget;
+struct space_survey;
 
 /** Results of the callbacks, besides 0 and negative errors. */
 enum {
@@ -62,6 +64,7 @@ struct proposal_iter {
     struct pending_item *pending; /* `capacity` slots */
     int32_t pending_count, capacity;
     struct peer_call *call;
+    struct space_survey *survey;
     bool awaits_barrier;
     bool has_timed_out; /* the remaining items fail without being proposed */
     int error;          /* fails the request */
@@ -81,6 +84,13 @@ void *proposal_iter_context(const struct api_request *r);
  * returns PROPOSAL_WAIT; the iteration ends it after any other result, and with the request.
  */
 struct peer_call *proposal_iter_call(const struct api_request *r);
+
+/**
+ * For a prepare() that starts moves: sets `*space` to the space of the brokers (borrowed), which
+ * all items of the request share. Returns 0, or else PROPOSAL_WAIT or an error for prepare() to
+ * return.
+ */
+int proposal_iter_get_space(struct api_request *r, struct space_budget **space);
 
 /** Returns true until the request has used up the time in which prepare() may wait. */
 bool proposal_iter_may_wait(const struct api_request *r);

@@ -122,6 +122,7 @@ check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fa
     /* The diagnosis allows a more precise hint, which is the one in the controller's log. */
     struct health_problem kind = (is_critical ? health_critical : health_warning)(checks[fault]);
     kind.hint = info->hint;
+    health_name_moves_of_fault(s, &kind, fault);
     if (faulty.count > 0)
         survey_add_problem(s, kind, "%s %s %s",
             faulty.count == 1 ? "broker" : "each of the brokers", subjects_text(&faulty),

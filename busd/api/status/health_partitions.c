@@ -162,6 +162,23 @@ check_data_loss(struct survey *s)
         health_warning(CHECK_DATA_LOSS));
 }
 
+static void
+report_small_isrs(struct survey *s, struct findings *found)
+{
+    struct health_problem critical = health_critical(CHECK_UNDER_REPLICATED);
+    struct health_problem warning = health_warning(CHECK_UNDER_REPLICATED);
+
+    /* A broker that a move has filled drops out of the ISRs of other partitions too. */
+    health_name_moves_of_fault(s, &critical, FAULT_DISK_FULL);
+    health_name_moves_of_fault(s, &critical, FAULT_SHM_FULL);
+    warning.hint = critical.hint;
+
+    survey_add_subjects(s, &found->below_min_isr,
+        "partitions that reject acks=all, with fewer in-sync replicas than min.insync.replicas",
+        critical);
+    survey_add_subjects(s, &found->under_replicated, "under-replicated partitions", warning);
+}
+
 void
 health_check_partitions(struct survey *s)
 {
@@ -174,11 +191,7 @@ health_check_partitions(struct survey *s)
         health_critical(CHECK_OFFLINE_PARTITIONS));
     survey_add_subjects(s, &found.undecided, "elections that need the log of another replica",
         health_critical(CHECK_OFFLINE_PARTITIONS));
-    survey_add_subjects(s, &found.below_min_isr,
-        "partitions that reject acks=all, with fewer in-sync replicas than min.insync.replicas",
-        health_critical(CHECK_UNDER_REPLICATED));
-    survey_add_subjects(s, &found.under_replicated, "under-replicated partitions",
-        health_warning(CHECK_UNDER_REPLICATED));
+    report_small_isrs(s, &found);
     survey_add_subjects(s, &found.failed, "partitions that are offline after a storage error",
         health_critical(CHECK_STORAGE_ERROR));
 

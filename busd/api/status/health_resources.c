@@ -123,6 +123,7 @@ check_space(struct survey *s, bool in_memory)
     const char *what = in_memory ? "shared memory" : "disk space";
     enum health_check_id check = in_memory ? CHECK_SHARED_MEMORY : CHECK_DISK_SPACE;
     struct health_problem kind = (found.is_full ? health_critical : health_warning)(check);
+    health_name_moves(s, &kind, &s->image->local_node, 1, in_memory);
     survey_add_problem(s, kind, "%s %s is left%s%s%s", found.is_full ? "no" : "little", what,
         found.figures, blocked->count > 0 ? "; partitions that cannot grow: " : "",
         subjects_text(blocked));

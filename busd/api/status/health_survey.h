@@ -72,6 +72,18 @@ void survey_add_problem(struct survey *s, struct health_problem kind, const char
 void survey_add_subjects(
     struct survey *s, struct subjects *subjects, const char *what, struct health_problem kind);
 
+/**
+ * If the brokers in `full` are receiving new replicas that the viewer may see, begins the hint of
+ * `kind` with those moves and how to cancel them. Only moves into shared memory count, or unless
+ * `in_memory`, those onto a disk.
+ */
+void health_name_moves(struct survey *s, struct health_problem *kind, const int32_t *full,
+    int32_t full_count, bool in_memory);
+
+/** Calls health_name_moves() for the brokers that have `fault`, if that is a lack of space. */
+void health_name_moves_of_fault(
+    struct survey *s, struct health_problem *kind, enum broker_fault fault);
+
 /* ---- the checks ------------------------------------------------------------------------------ */
 
 /** Checks the quorum and the other brokers. Requires s->quorum. */

@@ -99,7 +99,7 @@ def no_space():
         second.token.write_text(first.busctl("cluster", "invite").stdout)
         second.start()
         pair.wait_healthy()
-        rejected(first, "cluster drain 1", "replicas take 19 MiB", "of free space", "add a broker")
+        rejected(first, "cluster drain 1", "broker 2 would need 20 MiB of disk space", "add space")
 
 
 def cancel():

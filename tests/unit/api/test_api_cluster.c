@@ -391,6 +391,17 @@ test_elections(void)
     api_fixture_fini(&f);
 }
 
+/** The other brokers never report their space, so the request goes on when that wait ends. */
+static struct alter_partition_reassignments_response *
+reassign(int16_t version, const struct alter_partition_reassignments_request *request)
+{
+    int rc = api_fixture_send(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, version, request);
+    CU_ASSERT_FATAL(rc == API_RESPONDED || rc == API_PARKED);
+    for (int i = 0; i < 100 && f.clients[0].response_count == 0; i++)
+        api_fixture_advance(&f, PEER_CALL_POLL_MS);
+    return api_fixture_settle(&f, 0);
+}
+
 static void
 test_reassignments(void)
 {
@@ -405,8 +416,7 @@ test_reassignments(void)
     CU_ASSERT_EQUAL(create_on("t", same, 2), 0);
     CU_ASSERT_EQUAL(create_on("settled", same, 2), 0);
 
-    struct alter_partition_reassignments_response *altered =
-        api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 0, &alter);
+    struct alter_partition_reassignments_response *altered = reassign(0, &alter);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[1].error_code, 0);
 
@@ -422,7 +432,7 @@ test_reassignments(void)
      * three replicas during the move. */
     moves[0].replicas = (int32_t[]){THIRD, SECOND, HERE};
     moves[0].replicas_count = 3;
-    altered = api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 1, &alter);
+    altered = reassign(1, &alter);
     CU_ASSERT_FALSE(altered->allow_replication_factor_change);
     CU_ASSERT_EQUAL(
         altered->responses[0].partitions[0].error_code, BUS_ERR_INVALID_REPLICATION_FACTOR);
@@ -430,7 +440,7 @@ test_reassignments(void)
 
     alter.allow_replication_factor_change = true;
     topic.partitions_count = 1;
-    altered = api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 1, &alter);
+    altered = reassign(1, &alter);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[0].error_code, 0);
     api_fixture_fini(&f);
 }

@@ -5,6 +5,7 @@
 #include "lib/metadata_apply.h"
 #include "metadata/planner.h"
 #include "metadata/reassignment.h"
+#include "metadata/space_budget.h"
 #include "unit/unit.h"
 
 #include <stdio.h>
@@ -14,6 +15,7 @@
 enum { BROKERS_MAX = 9 };
 
 static struct metadata_image image;
+static struct space_budget budget, *space; /* the latter is NULL unless a test has reports */
 
 static int
 apply(struct metadata_record record)
@@ -50,6 +52,7 @@ static void
 start(const char *racks)
 {
     image_init(&image, NULL);
+    space = NULL;
     add_brokers(racks);
 }
 
@@ -263,7 +266,7 @@ run_plan(const struct plan_goal *goal)
     struct plan plan;
     int copies = 0;
     CU_ASSERT_EQUAL_FATAL(
-        goal ? planner_run(&image, goal, &plan) : planner_run_automatic(&image, &plan), 0);
+        goal ? planner_run(&image, goal, &plan) : planner_run_automatic(&image, space, &plan), 0);
 
     for (size_t at = 0; at < (size_t)plan.count; at++) {
         const struct partition_change *m = &plan.moves[at];
@@ -454,6 +457,164 @@ test_factor_of_one(void)
     image_fini(&image);
 }
 
+/* ---- space ----------------------------------------------------------------------------------- */
+
+enum { MIB = 1 << 20, RESERVE_MIB = 5, REPORTED_MAX = 16, SILENT = -1 };
+
+/*
+ * Lets each broker report its free disk space in MiB, unless that is SILENT. In every topic,
+ * partition i has partition_mib[i], of which a replica outside the ISR has nothing yet.
+ */
+static void
+report_space(const int *free_mib, const int *partition_mib)
+{
+    static struct broker_space_result_replica replicas[BROKERS_MAX][REPORTED_MAX];
+    budget = (struct space_budget){0};
+    space = &budget;
+
+    for (int32_t node = 1; node <= (int32_t)image.node_count; node++) {
+        struct broker_space_result report = {.disk_free = (int64_t)free_mib[node - 1] * MIB,
+            .disk_reserve = RESERVE_MIB * MIB,
+            .replicas = replicas[node - 1]};
+        for (size_t t = 0; t < image.topic_count; t++) {
+            const struct topic_image *topic = image.by_name[t];
+            for (int32_t i = topic->partition_count; i-- > 0;)
+                if (nodes_contain(topic->partitions[i].isr, topic->partitions[i].isr_count, node))
+                    report.replicas[report.replicas_count++] = (struct broker_space_result_replica){
+                        topic->id, i, (int64_t)partition_mib[i] * MIB};
+        }
+        if (free_mib[node - 1] != SILENT)
+            space_budget_add_report(space, node, &report);
+    }
+    space_budget_claim_copies(space, &image);
+}
+
+static void
+expect_no_space(const struct plan_goal *goal, const char *words)
+{
+    struct plan plan;
+    CU_ASSERT_EQUAL(planner_run(&image, goal, &plan), -BUS_ERR_DISK_FULL);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), words));
+}
+
+static void
+test_factor_fits(void)
+{
+    static const int sizes[] = {30, 60};
+    start(" ");
+    const struct topic_image *first = create("a", 2, 1), *second = create("b", 1, 1);
+    add_brokers("  ");
+
+    /* Besides twice the reserve, broker 2 has the space for either partition, and 3 for one. */
+    report_space((int[]){0, 80, 50}, sizes);
+    struct plan_goal goal = {.topic = first, .factor = 3, .space = space};
+    expect_no_space(&goal, "broker 2 would need 90 MiB of disk space");
+    goal.factor = 2;
+    CU_ASSERT_EQUAL(run_plan(&goal), 2);
+    CU_ASSERT(first->partitions[0].target.nodes[1] == 3);
+    CU_ASSERT(first->partitions[1].target.nodes[1] == 2);
+
+    /* Those moves have copied nothing yet, but their space is taken. */
+    report_space((int[]){0, 80, 50}, sizes);
+    goal.topic = second;
+    expect_no_space(&goal, "can spare only 10 MiB besides the");
+
+    /* A broker whose space is unknown gets nothing. */
+    report_space((int[]){0, SILENT, SILENT}, sizes);
+    expect_no_space(&goal, "has not reported");
+    image_fini(&image);
+}
+
+static void
+test_memory_fits(void)
+{
+    struct setting_change memory = {"storage.type", "memory", SETTING_OP_SET};
+    start(" ");
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = {{1}}, .topic.partition_count = 1, .factor = 1,
+        .settings = &memory, .setting_count = 1);
+    add_brokers(" ");
+
+    /* The broker has disk space, but no shared memory. */
+    report_space((int[]){0, 99}, (int[]){1});
+    struct plan_goal goal = {.topic = image.by_name[0], .factor = 2, .space = space};
+    expect_no_space(&goal, "1 MiB of shared memory");
+
+    report_space((int[]){0, 99}, (int[]){0});
+    CU_ASSERT_EQUAL(run_plan(&goal), 1);
+    image_fini(&image);
+}
+
+static void
+test_explicit_moves_fit(void)
+{
+    start(" ");
+    const struct topic_image *topic = create("t", 3, 1);
+    add_brokers("  ");
+    report_space((int[]){0, 70, 40}, (int[]){40, 30, 30});
+
+    /* The move that fails claims nothing, not even on the broker that has the space. */
+    struct replica_assignment both = nodes_of("123"), one = nodes_of("2");
+    CU_ASSERT_EQUAL(space_budget_claim_move(space, topic, 0, &both), -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(space_budget_claim_move(space, topic, 1, &both), 0);
+    CU_ASSERT_EQUAL(space_budget_claim_move(space, topic, 0, &one), -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(space_budget_claim_move(space, topic, 2, &one), 0);
+    image_fini(&image);
+}
+
+static void
+test_balance_fits(void)
+{
+    static const int sizes[] = {10, 10, 10, 10, 10, 10, 10, 10};
+    struct plan plan;
+    start("   ");
+    create("t", 8, 3);
+    add_brokers(" ");
+
+    report_space((int[]){99, 99, 99, SILENT}, sizes);
+    CU_ASSERT_EQUAL(run_plan(NULL), 0);
+
+    /* Its part would be six replicas. It keeps four times the reserve. */
+    report_space((int[]){0, 0, 0, 45}, sizes);
+    CU_ASSERT(run_plan(NULL) == 2 && count_loads().replicas[4] == 2);
+
+    report_space((int[]){0, 0, 0, 45}, sizes);
+    CU_ASSERT_EQUAL(planner_run_automatic(&image, space, &plan), 0);
+    CU_ASSERT(!plan.needs_space && plan.lacks_space == 1 << 3);
+    plan_fini(&plan);
+    image_fini(&image);
+}
+
+static void
+test_drain_fits(void)
+{
+    static const int sizes[] = {50, 10};
+    struct plan plan;
+    start(" ");
+    create("t", 2, 1);
+    create("__consumer_offsets", 1, 1);
+    add_brokers("  ");
+
+    /* Together they have the space, but neither has it for the large partition. */
+    report_space((int[]){0, 55, 55}, sizes);
+    expect_no_space(
+        &(struct plan_goal){.drained = &image.nodes[0], .space = space}, "can spare only 45 MiB");
+
+    /* A broker that is down does not prevent the drain. */
+    report_space((int[]){0, 55, SILENT}, sizes);
+    CU_ASSERT(count_moves(&(struct plan_goal){.drained = &image.nodes[0], .space = space}) > 0);
+
+    /* The large partition then waits until that broker reports. The internal one does not. */
+    MUST_APPLY(NODE_DRAIN, .node = 1, .drain.mode = DRAIN_START_REDUCING);
+    CU_ASSERT_EQUAL(planner_run_automatic(&image, space, &plan), 0);
+    CU_ASSERT(plan.awaits_space);
+    plan_fini(&plan);
+    CU_ASSERT(run_plan(NULL) == 3 && count_loads().replicas[1] == 1);
+
+    report_space((int[]){0, 55, 200}, sizes);
+    CU_ASSERT(run_plan(NULL) == 1 && count_loads().replicas[1] == 0);
+    image_fini(&image);
+}
+
 static const struct unit_case cases[] = {
     {"old replicas leave with a handover, after the new ones are in sync", test_move},
     {"a move does not end with fewer replicas in sync", test_safety},
@@ -466,6 +627,11 @@ static const struct unit_case cases[] = {
     {"drains and internal topics do not depend on cluster.auto.rebalance", test_automatic},
     {"a lower factor copies nothing and stays even", test_factor},
     {"a factor that returns to one leaves the partitions on their host", test_factor_of_one},
+    {"a higher factor must fit, together with the moves in progress", test_factor_fits},
+    {"a memory topic needs shared memory, unless it is empty", test_memory_fits},
+    {"the moves of one request must fit together", test_explicit_moves_fit},
+    {"a new broker gets only the replicas that fit", test_balance_fits},
+    {"a drain moves only the replicas that fit", test_drain_fits},
     {NULL, NULL},
 };
 

@@ -76,34 +76,45 @@ moves_print(struct ctl *ctl, const struct bus_moves *moves)
     return ctl_flush(ctl);
 }
 
-/** Returns a fenced broker that is to have a replica of a moving partition, or -1. */
-static int32_t
-find_missing_broker(const struct bus_moves *moves)
+static bool
+has_node(const int32_t *nodes, int32_t count, int32_t node)
 {
-    struct bus_broker_load load;
-    struct bus_move move;
-    for (size_t i = 0; bus_moves_get_broker(moves, i, &load) == 0; i++)
-        for (size_t j = 0; load.is_fenced && bus_moves_get(moves, j, &move) == 0; j++)
-            for (int32_t k = 0; k < move.new_count; k++)
-                if (move.new_replicas[k] == load.id)
-                    return load.id;
-    return -1;
+    for (int32_t i = 0; i < count; i++)
+        if (nodes[i] == node)
+            return true;
+    return false;
 }
 
-/** Shows the moves that remain. `*missing` is the broker whose absence was last reported. */
+/** Finds a broker that holds up a move, because it is fenced, or full and to get a new replica. */
+static bool
+find_blocking_broker(const struct bus_moves *moves, struct bus_broker_load *load)
+{
+    struct bus_move move;
+    for (size_t i = 0; bus_moves_get_broker(moves, i, load) == 0; i++) {
+        if (!load->is_fenced && !load->lacks_space)
+            continue;
+        for (size_t j = 0; bus_moves_get(moves, j, &move) == 0; j++)
+            if (has_node(move.new_replicas, move.new_count, load->id) &&
+                (load->is_fenced || !has_node(move.old_replicas, move.old_count, load->id)))
+                return true;
+    }
+    return false;
+}
+
+/** Shows the moves that remain. `*blocking` is the broker last reported as holding them up. */
 static void
-show(struct ctl *ctl, struct progress *progress, const struct bus_moves *moves, int32_t *missing)
+show(struct ctl *ctl, struct progress *progress, const struct bus_moves *moves, int32_t *blocking)
 {
     struct totals left = add_up(moves);
-    int32_t broker = find_missing_broker(moves);
-    if (broker >= 0 && broker != *missing) {
+    struct bus_broker_load load;
+    bool is_blocked = find_blocking_broker(moves, &load);
+    if (is_blocked && load.id != *blocking) {
         progress_clear(progress);
-        ctl_note(ctl,
-            "broker %d is down: start it, or stop the moves with '%s cluster rebalance "
-            "--cancel'",
-            broker, ctl->program);
+        ctl_note(ctl, "broker %d %s, or stop the moves with '%s cluster rebalance --cancel'",
+            load.id, load.is_fenced ? "is down: start it" : "is full: free space there",
+            ctl->program);
     }
-    *missing = broker;
+    *blocking = is_blocked ? load.id : -1;
 
     if (progress->total < left.bytes)
         progress->total = left.bytes;
@@ -115,13 +126,13 @@ show(struct ctl *ctl, struct progress *progress, const struct bus_moves *moves, 
 static int
 wait_for_end(struct ctl *ctl, struct bus *bus, struct progress *progress, const char *topic)
 {
-    int32_t missing = -1;
+    int32_t blocking = -1;
     for (int pause_ms = FIRST_POLL_MS; !interrupted(); poll(NULL, 0, pause_ms)) {
         struct bus_moves *moves;
         int rc = bus_cluster_rebalance(bus, BUS_REBALANCE_STATUS, topic, 0, &moves);
         bool has_ended = rc < 0 || moves_count(moves) == 0;
         if (!has_ended)
-            show(ctl, progress, moves, &missing);
+            show(ctl, progress, moves, &blocking);
         bus_moves_free(&moves);
         if (has_ended)
             return rc;

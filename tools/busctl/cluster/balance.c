@@ -26,6 +26,23 @@ static const char *const examples[] = {
     NULL,
 };
 
+/** Names the brokers that a plan leaves with too few replicas. Returns true if there are any. */
+static bool
+report_lack_of_space(struct ctl *ctl, const struct bus_moves *plan)
+{
+    struct bus_broker_load load;
+    bool is_any = false;
+    for (size_t i = 0; bus_moves_get_broker(plan, i, &load) == 0; i++) {
+        if (load.lacks_space)
+            ctl_note(ctl,
+                "broker %d gets fewer replicas than the others, because it has not reported "
+                "enough free space for more",
+                load.id);
+        is_any |= load.lacks_space;
+    }
+    return is_any;
+}
+
 static int
 rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bool waits)
 {
@@ -46,7 +63,8 @@ rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bo
         return ctl_fail_bus(ctl, rc, NULL);
 
     int code = moves_print(ctl, moves);
-    if (code == CTL_OK && moves_count(moves) == 0 && !ctl->json)
+    bool lacks_space = action != BUS_REBALANCE_STATUS && report_lack_of_space(ctl, moves);
+    if (code == CTL_OK && moves_count(moves) == 0 && !ctl->json && !lacks_space)
         ctl_note(ctl, "%s", if_none[action]);
     if (code == CTL_OK && moves_count(moves) > 0 && waits)
         code = moves_wait(ctl, bus, moves,

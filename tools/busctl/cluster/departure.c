@@ -9,7 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { POLL_NS = 100 * 1000 * 1000 };
+enum { POLL_NS = 100 * 1000 * 1000, POLLS_PER_SPACE_CHECK = 50 };
 
 /** Parses the broker's id, which is the only argument, and connects. Returns an exit code. */
 static int
@@ -89,17 +89,33 @@ fetch_drain(struct bus *bus, int32_t node, struct drain *drain)
     return rc;
 }
 
+/** Reports if the remaining replicas do not fit, which a plan shows. Returns true in that case. */
+static bool
+report_lack_of_space(struct ctl *ctl, struct bus *bus)
+{
+    struct bus_moves *plan;
+    bool lacks_space =
+        bus_cluster_rebalance(bus, BUS_REBALANCE_PLAN, NULL, 0, &plan) == -BUS_ERR_DISK_FULL;
+    if (lacks_space)
+        ctl_note(ctl, "the drain waits for space: %s", bus_error());
+    bus_moves_free(&plan);
+    return lacks_space;
+}
+
 static int
 await_drain(struct ctl *ctl, struct bus *bus, int32_t node)
 {
     int32_t noted_node = -1;
+    bool noted_space = false;
     struct drain drain;
-    int rc;
+    int rc, polls = 0;
     while (
         (rc = fetch_drain(bus, node, &drain)) == 0 && drain.replicas > 0 && !drain.is_cancelled) {
         if (drain.down_node >= 0 && drain.down_node != noted_node)
             ctl_note(ctl, "broker %d is down, and the drain may have to wait for it",
                 noted_node = drain.down_node);
+        if (++polls % POLLS_PER_SPACE_CHECK == 0 && !noted_space)
+            noted_space = report_lack_of_space(ctl, bus);
 
         if (progress_may_draw())
             fprintf(stderr, "%d replica%s left; the drain continues if you press Ctrl-C",
