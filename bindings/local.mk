@@ -42,7 +42,8 @@ CLEANFILES += $(CMAKE_PACKAGE) bindings/cpp/shmbus.pc
 EXTRA_DIST += $(CXX_TEMPLATES) \
 	bindings/cpp/Doxyfile \
 	bindings/cpp/README.md \
-	bindings/cpp/tests/binding_test.cpp
+	bindings/cpp/tests/binding_test.cpp \
+	bindings/cpp/tests/type_checks.hpp
 
 # ---- Rust: applications build the crates with cargo, so nothing is installed --------------------
 
