@@ -92,7 +92,9 @@ class Field:
             self.holds_nul = True
         else:
             words = {"true": 1, "false": 0}
-            self.value = words[token["value"]] if token["value"] in words else int(token["value"], 0)
+            self.value = (
+                words[token["value"]] if token["value"] in words else int(token["value"], 0)
+            )
 
     def check(self, versions, flexible):
         """Validates the field within a parent that exists in `versions`."""
@@ -103,8 +105,12 @@ class Field:
         if self.tag >= 0:
             require(first >= flexible, f"{self.name} is tagged before the flexible versions")
         if self.type == "struct" and not self.array:
-            require(self.null[0] == NEVER or self.tag < 0, f"struct {self.name} is tagged and nullable")
-            require(self.null[0] in (0, NEVER), f"struct {self.name} is nullable in only some versions")
+            require(
+                self.null[0] == NEVER or self.tag < 0, f"struct {self.name} is tagged and nullable"
+            )
+            require(
+                self.null[0] in (0, NEVER), f"struct {self.name} is nullable in only some versions"
+            )
         elif self.type != "struct":
             _, _, low, high = TYPES[self.type]
             plain = self.value == 0 or not self.array
@@ -155,7 +161,10 @@ def parse_fields(text):
         elif token["close"]:
             require(len(open_lists) > 1, "unmatched closing bracket")
             field = open_lists.pop()[1]
-            require(token["close"] == ("]" if field.array else "}"), f"mismatched bracket in {field.name}")
+            require(
+                token["close"] == ("]" if field.array else "}"),
+                f"mismatched bracket in {field.name}",
+            )
         else:
             require(field, f"{token[0]} does not follow a field")
             field.modify(token)

@@ -132,7 +132,9 @@ def log():
     assert snapshot["members"] == [{"raft id": 1, "node": node["node"], "voter": 1}], snapshot
     assert sorted(key[:1] for key in snapshot["rows"]) == [b"i", b"n", b"s"], snapshot
     actual = [(row["type"], row["name"]) for row in fixture.records]
-    assert (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, None) in actual, actual
+    assert (
+        (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, None) in actual
+    ), actual
     create = next(row for row in fixture.records if row["name"] == "t")
     assert create["count"] == 1 and create["limit"] > 0, create
     add, alter = (row for row in fixture.records if row["type"] in (ADD_PARTITIONS, ALTER))

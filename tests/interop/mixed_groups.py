@@ -103,7 +103,9 @@ def patterns(broker, first_kind):
     group.wait_assigned(local, PARTITIONS // 2)
     broker.bus.busctl("topic", "create", f"{group.name}-new")
     broker.bus.busctl("produce", f"{group.name}-new", stdin="x\n")
-    local.until(lambda p: f"{group.name}-new-0@" in p.err() or "-new [0]" in other.err(), "the topic")
+    local.until(
+        lambda p: f"{group.name}-new-0@" in p.err() or "-new [0]" in other.err(), "the topic"
+    )
     broker.bus.busctl("topic", "delete", "-y", f"{group.name}-new")
     group.produce_and_read(local, other)
     other.stop()

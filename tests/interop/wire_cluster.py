@@ -124,7 +124,9 @@ def reassignments(bus, own):
             assert bool(row.pop("ErrorMessage")) == bool(row["ErrorCode"])
         rows = [{"PartitionIndex": index, "ErrorCode": error} for index, _, error in moves]
         allowed = since(version, 1, AllowReplicationFactorChange=True)
-        expect_equal(response, {**head, **allowed, "Responses": [{"Name": "t", "Partitions": rows}]})
+        expect_equal(
+            response, {**head, **allowed, "Responses": [{"Name": "t", "Partitions": rows}]}
+        )
     for version, client in each_version(bus, "ListPartitionReassignments"):
         for topics in (None, [{"Name": "t", "PartitionIndexes": [0]}]):
             expect_equal(

@@ -506,7 +506,9 @@ def dead_letters_wait(bus, client):
 def dead_letters_flush_hangs(bus, client):
     """Health reports the write after three seconds, so any time-out of a request has passed."""
     armed = bus.directory / "armed"
-    fixture.restart(bus, client, env=bus.environment(fault="before:fdatasync@dlq-0:1+:hold", when=armed))
+    fixture.restart(
+        bus, client, env=bus.environment(fault="before:fdatasync@dlq-0:1+:hold", when=armed)
+    )
     queue = Queue(bus, client, "t", errors_deadletterqueue_topic_name="dlq")
     fixture.create(client, "dlq", errors_deadletterqueue_group_enable="true")
     share.send(client, "dlq", b"opens the log")

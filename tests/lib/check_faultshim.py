@@ -155,7 +155,9 @@ def check_stop(directory):
     os.kill(child.pid, signal.SIGCONT)
     _, status = os.waitpid(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
-    tap.case("stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status))
+    tap.case(
+        "stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status)
+    )
 
 
 def check_hold(directory):

@@ -327,7 +327,11 @@ for name, case, needs in (
     ("it omits an optional package that apt does not offer", omits_unavailable_package, []),
     ("it names the packages that it cannot install", cannot_install, []),
     ("it unpacks C-Raft where the system's is too old", unpacks_raft, APT),
-    ("it rejects a bad checksum, and a bad, missing or foreign signature", rejects_forged_raft, APT),
+    (
+        "it rejects a bad checksum, and a bad, missing or foreign signature",
+        rejects_forged_raft,
+        APT,
+    ),
     ("its key is the release key of Debian 13", key_is_debians, ["gpg"]),
     ("the tools, man, C, C++ and Python work in its shell", shell_finds_the_build, ["man", "c++"]),
     ("the shells of one user have the same default bus", shells_share_a_bus, []),

@@ -143,14 +143,16 @@ class ExitTest(BusTest):
         self.assertIn("lost records: 1 of send_async()", self.run_code(code, status=3))
 
     def test_a_child_leaves_the_records_of_its_parent_alone(self):
-        said = self.run_code("""
+        said = self.run_code(
+            """
             begin(); work()
             for target, status in ((work, 0), (terminate, -signal.SIGTERM)):
                 child = multiprocessing.get_context("fork").Process(target=target)
                 child.start()
                 child.join()
                 assert child.exitcode == status
-        """)
+        """
+        )
 
         self.assertEqual(said, "")
         self.assertEqual(self.values(), [b"0", b"0"])  # one of each process

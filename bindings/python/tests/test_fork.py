@@ -44,7 +44,8 @@ class ForkTest(BusTest):
 
     def test_each_method_may_be_the_first(self):
         self.serve()
-        self.run_code("""
+        self.run_code(
+            """
             producer, admin = shmbus.Producer({"acks": 1}), shmbus.AdminClient()
             requester = shmbus.Requester(topic + "2")
             producer.send(topic, "parent"), requester.submit("parent", timeout=None).result()
@@ -70,12 +71,14 @@ class ForkTest(BusTest):
             ):
                 in_child(lambda: exec(f"assert {expression}, expression"))
             producer.send(topic, "last")
-        """)
+        """
+        )
 
         self.assertEqual(b" ".join(self.values()), b"parent produce many send async  last")
 
     def test_the_parent_keeps_its_records_and_callbacks(self):
-        self.run_code("""
+        self.run_code(
+            """
             reports = []
             report = lambda _, message: reports.append(message.value())
             producer = shmbus.Producer({"linger.ms": 600000, "on_delivery": report})
@@ -91,14 +94,16 @@ class ForkTest(BusTest):
             in_child(lambda: (send("child"), in_child(lambda: send("grandchild"))))
             producer.close()
             assert reports == ["parent"], reports
-        """)
+        """
+        )
 
         self.assertEqual(self.values(), [b"child", b"grandchild", b"parent"])
 
     def test_threads_share_one_opening_although_the_parent_held_the_locks(self):
         self.serve()
         self.admin.create_topic(self.topic + "3", 1)
-        self.run_code("""
+        self.run_code(
+            """
             producer, requester = shmbus.Producer({"acks": 1}), shmbus.Requester(topic + "2")
             is_holding = threading.Event()
 
@@ -124,12 +129,14 @@ class ForkTest(BusTest):
             threading.Thread(target=hold, daemon=True).start()
             is_holding.wait()
             in_child(child, os.fork)
-        """)
+        """
+        )
 
         self.assertEqual(sorted(self.values()), [b"a"] * 8 + [b"b"] * 8)
 
     def test_tasks_keep_their_order_and_the_event_loop_does_not_open(self):
-        self.run_code("""
+        self.run_code(
+            """
             class Producer(shmbus.Producer):
                 def _open(self, connection):
                     openers.append(threading.current_thread().name)
@@ -142,12 +149,14 @@ class ForkTest(BusTest):
             openers = []
             producer = Producer()
             in_child(lambda: asyncio.run(send()))
-        """)
+        """
+        )
 
         self.assertEqual(self.values(), [b"%d" % n for n in range(50)])
 
     def test_a_pool_sends_to_the_bus_of_its_parent(self):
-        self.run_code("""
+        self.run_code(
+            """
             directory, os.environ["BUS_SOCKET"] = os.path.split(os.environ["BUS_SOCKET"])
             os.chdir(directory)
             producer = shmbus.Producer()
@@ -159,12 +168,14 @@ class ForkTest(BusTest):
 
             with multiprocessing.get_context("fork").Pool(2) as pool:
                 pool.map(send, "abcd", 1)
-        """)
+        """
+        )
 
         self.assertEqual(sorted(self.values()), [b"a", b"b", b"c", b"d"])
 
     def test_a_failed_opening_is_repeated(self):
-        self.run_code("""
+        self.run_code(
+            """
             link = os.environ["BUS_SOCKET"] + "2"
             os.symlink(os.environ["BUS_SOCKET"], link)
             producer = shmbus.Producer({"socket.path": link})
@@ -181,12 +192,14 @@ class ForkTest(BusTest):
                 producer.send(topic, "stored")
 
             in_child(child)
-        """)
+        """
+        )
 
         self.assertEqual(self.values(), [b"stored"])
 
     def test_closed_and_transactional_clients_do_not_open(self):
-        self.run_code("""
+        self.run_code(
+            """
             producer, admin = shmbus.Producer(), shmbus.AdminClient()
             requester = shmbus.Requester(topic)
             transactional = shmbus.Producer({"transactional.id": topic})
@@ -205,4 +218,5 @@ class ForkTest(BusTest):
             producer.send(topic)
             close_and_use()
             in_child(use_closed)
-        """)
+        """
+        )

@@ -77,7 +77,8 @@ class ProcessTest(BusTest):
 
     def test_a_forked_child_keeps_views_but_not_consumers_or_loans(self):
         self.fill(b"first")
-        self.run_script("""
+        self.run_script(
+            """
             import os, sys, threading
             producer, consumer = shmbus.Producer(), shmbus.Consumer(zero_copy=True)
             admin = shmbus.AdminClient()
@@ -106,13 +107,15 @@ class ProcessTest(BusTest):
             assert os.wait()[1] == 0
             loan.commit()
             reader.join()
-        """)
+        """
+        )
 
         self.assertEqual(self.values(), [b"first", b"second"])
 
     def test_fork_within_a_callback(self):
         self.fill(b"x")
-        output = self.run_script("""
+        output = self.run_script(
+            """
             import os
             consumer = shmbus.Consumer({"group.id": topic})
             consumer.subscribe([topic], on_assign=lambda *_: os.fork() and print(os.wait()[1]))
@@ -120,13 +123,15 @@ class ProcessTest(BusTest):
                 print(consumer.poll().value())
             except shmbus.Error as error:
                 print(error.name)
-        """)
+        """
+        )
 
         self.assertEqual(output, "WRONG_STATE\n0\nb'x'\n")
 
     def test_exit_with_open_objects_delivers_the_records(self):
         self.fill(b"first")
-        self.run_script("""
+        self.run_script(
+            """
             import threading
             producer = shmbus.Producer({"linger.ms": 600000})
             producer.produce(topic, b"second", on_delivery=print)
@@ -139,6 +144,7 @@ class ProcessTest(BusTest):
             idle.poll()
             idle.fileno()
             lent = (loan := shmbus.Producer().loan(topic, 10)).value
-        """)
+        """
+        )
 
         self.assertEqual(self.values(), [b"first", b"second"])

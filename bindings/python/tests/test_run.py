@@ -45,7 +45,9 @@ class RunTest(BusTest):
 
     def in_each_form(self, test):
         """Calls test(start), where start(worker, function, concurrency) returns a future."""
-        for run, wrap in itertools.product((blocking, awaited), (plain, coroutine, wrapped_coroutine)):
+        for run, wrap in itertools.product(
+            (blocking, awaited), (plain, coroutine, wrapped_coroutine)
+        ):
             with self.subTest(run=run.__name__, handler=wrap.__name__):
                 self.setUp()
                 test(lambda worker, function, count: in_thread(run, worker, wrap(function), count))

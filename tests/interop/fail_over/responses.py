@@ -214,7 +214,10 @@ tap.run("a coordinator that is starting is loading", restarted_coordinator)
 tap.run("all brokers choose the same listeners for a client", several_listeners)
 tap.run("an extra listener gives its broker no second address", extra_listener)
 tap.run("a client of an extra listener stays in its network", extra_network_listeners)
-for role, need in ("leader", lambda client, _: listed(client, ["t1"])), ("coordinator", coordinator):
+for role, need in ("leader", lambda client, _: listed(client, ["t1"])), (
+    "coordinator",
+    coordinator,
+):
     name = f"health names a {role} for which a client gets no address"
     tap.run(name, needed_broker_without_listener, need)
 tap.run("a single broker advertises the name of its listener", names)

@@ -87,7 +87,9 @@ def check_copy(*sequence, **options):
 tap.case("a copy may repeat its values", check_copy(0, 1, 0, 1, duplicates_allowed=True) == [])
 expect("an exact copy repeats a value", check_copy(0, 1, 1), "duplicate")
 expect("a copy lacks a value", check_copy(0), "lost")
-expect("a value passes another in a copy", check_copy(1, 0, 1, duplicates_allowed=True), "reordered")
+expect(
+    "a value passes another in a copy", check_copy(1, 0, 1, duplicates_allowed=True), "reordered"
+)
 
 # ---- transactions -------------------------------------------------------------------------------
 

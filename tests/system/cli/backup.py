@@ -337,7 +337,9 @@ def unreadable_records():
         omitted = [f"{word}-0: offsets {i} to {i}" for i, word in enumerate(WORDS)]
         omitted += ["live-0: offsets 1 to 1", "closed-0: all records"]
         for text in (done.stderr, new.busctl("restore", backup, new.data).stderr):
-            assert sorted(re.findall("not in the backup: (.*?: .*?):", text)) == sorted(omitted), text
+            assert sorted(re.findall("not in the backup: (.*?: .*?):", text)) == sorted(
+                omitted
+            ), text
         new.start()
         for word in WORDS:
             assert values(new, word) == [other for other in WORDS if other != word]

@@ -717,9 +717,7 @@ def status():
     keys = ["version", "data_dir", "cluster_id", "node_id", "uptime_ms"]
     keys += ["partitions", "open_partitions", "connections", "listeners", "memory_bytes"]
     keys += ["problems"]
-    assert (
-        list(row) == keys and row["data_dir"] == str(bus.data) and row["connections"] == 1
-    ), row
+    assert list(row) == keys and row["data_dir"] == str(bus.data) and row["connections"] == 1, row
     assert 100_000 < row["memory_bytes"] < 1 << 32, row
     assert str(bus.data) in bus.busctl("status").stdout
 

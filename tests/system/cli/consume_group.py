@@ -66,7 +66,9 @@ def exits_without_assignment():
         assert one.stop() == 0, one.tail()
         latest = ["-X", "auto.offset.reset=latest"]
         assert bus.busctl("consume", "-G", "k", "-e", *latest, "t").stdout == ""
-        assert bus.busctl("consume", "-G", "l", "-e", *latest, "-o", "beginning", "t").stdout == "a\n"
+        assert (
+            bus.busctl("consume", "-G", "l", "-e", *latest, "-o", "beginning", "t").stdout == "a\n"
+        )
 
 
 def reports_rebalances():

@@ -223,12 +223,14 @@ def recording_busd():
     seen.mkdir()
     seen.chmod(0o777)
     script = bus.directory / "noting-busd"
-    script.write_text(f"""#!/bin/sh
+    script.write_text(
+        f"""#!/bin/sh
 echo "$*" >>{seen}/calls
 {bus.program("busctl")} --json log dump -r -c 1000 "$2"/topics/packages-* >{seen}/records
 mkdir -p {seen}/data && cp "$2"/format {seen}/data
 exec {bus.program("busd")} "$@"
-""")
+"""
+    )
     script.chmod(0o755)
     return script, seen
 

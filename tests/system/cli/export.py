@@ -406,7 +406,10 @@ def full_disks():
         (source.directory / "other").mkdir()
         other = small_disk.Disk(source.directory / "other", "tmpfs", 8 << 20)
         with contextlib.closing(other):
-            for path, words in (other.path / "a.mcap", "free:"), (disk.path / "a.mcap", "bus needs"):
+            for path, words in (other.path / "a.mcap", "free:"), (
+                disk.path / "a.mcap",
+                "bus needs",
+            ):
                 done = source.busctl("export", "-O", path, "noise", check=False)
                 expect_failure(done, 1, words, "another disk", "is valid, but incomplete")
                 replayed = copy("unused.", "--file", path, "-n")

@@ -150,7 +150,9 @@ def issue_certificate(directory, start_day, end_day):
         "-selfsign -keyfile key.pem -in request.pem -out bus.pem "
         f"-startdate {date(start_day)} -enddate {date(end_day)}",
     ):
-        subprocess.run(["openssl", *command.split()], cwd=directory, check=True, capture_output=True)
+        subprocess.run(
+            ["openssl", *command.split()], cwd=directory, check=True, capture_output=True
+        )
 
 
 def certificate():

@@ -303,7 +303,8 @@ def screen():
         text = top.until(r"^billing +Empty +0 +1 +30 +0", r"^logs +3 .* 0 +0 B$", "^q quit")
         assert text.index("\nlogs") < text.index("\norders"), text
         assert re.search(
-            r"(?s)memory [\d.]+ [KM]iB.* free, topics 3, partitions \d+ .*groups 1, connections \d", text
+            r"(?s)memory [\d.]+ [KM]iB.* free, topics 3, partitions \d+ .*groups 1, connections \d",
+            text,
         )
         bus.busctl("produce", "-p", "0", "orders", stdin="x\n" * 50)
         top.until(r"^orders +1 +150 ", r"^billing +Empty +0 +1 +80 ", "lag 80")

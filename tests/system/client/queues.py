@@ -615,7 +615,9 @@ def benchmark(bus):
     before = bus.json("topic", "list"), bus.json("group", "list")
     (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
     assert all(value for value in row.values()) and len(row) == 8, row
-    assert [len(each) for each in before] == [len(bus.json(of, "list")) for of in ("topic", "group")]
+    assert [len(each) for each in before] == [
+        len(bus.json(of, "list")) for of in ("topic", "group")
+    ]
 
 
 # ---- several brokers ----

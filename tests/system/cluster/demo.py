@@ -26,11 +26,13 @@ class Demo:
         path = self.seen / "stanzas"
         path.write_text("".join(f"Package: p{i}\nText: {'x' * 9000}\n\n" for i in range(100)))
         busd = self.seen / "busd"
-        busd.write_text(f"""#!/bin/sh
+        busd.write_text(
+            f"""#!/bin/sh
 echo "$$ $*" >>{self.seen}/calls
 {hook}
 exec {bus.program("busd")} "$@"
-""")
+"""
+        )
         busd.chmod(0o755)
         command = [bus.program("demo"), "--cluster", *options, busd, path]
         self.process = bus.spawn(command, "demo", env=bus.environment(), preexec=harness.drop_root)

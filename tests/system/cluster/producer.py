@@ -197,7 +197,9 @@ def leader_restarted(brokers):
 def direct_required(brokers):
     brokers.node(1).busctl("topic", "create", "required", "-p", 1, "-r", 3)
     for broker in brokers:
-        done = broker.busctl("produce", "-X", "direct=require", "required", stdin="x\n", check=False)
+        done = broker.busctl(
+            "produce", "-X", "direct=require", "required", stdin="x\n", check=False
+        )
         if broker is brokers.leader("required"):
             assert done.returncode == 0, done
         else:

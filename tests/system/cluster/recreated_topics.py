@@ -17,7 +17,9 @@ class Producers:
     """Direct, local and tunnelled producers of a topic, which send records by key until closed."""
 
     def __init__(self, brokers, topic):
-        kinds = [(broker, "direct=auto") for broker in brokers] + [(brokers.node(1), "direct=never")]
+        kinds = [(broker, "direct=auto") for broker in brokers] + [
+            (brokers.node(1), "direct=never")
+        ]
         settings = ("worker.partition=-1", "worker.pause_us=5000", "metadata.max.age.ms=3600000")
         self.workers = [
             broker.worker("produce", topic, next(NUMBERS), 0, direct, *settings)
@@ -122,5 +124,7 @@ with cluster.Cluster(3, settings=SETTINGS) as shared:
     tap.run("a topic is deleted while too few replicas are in sync", deleted_below_min_isr, shared)
     tap.run("producers follow other partition counts and replicas", other_shapes, shared)
     tap.run("the limits of a deleted topic do not apply to its successor", old_limits, shared)
-    tap.run("members read the successor from its start, and commit no old offset", consumers, shared)
+    tap.run(
+        "members read the successor from its start, and commit no old offset", consumers, shared
+    )
 tap.done()

@@ -362,7 +362,9 @@ def invalid_direct_batch(brokers):
         a.stop()
         c.busctl("produce", "--acks", "1", t.name, stdin="invalid")
         # A direct writer can stamp any epoch, which the CRC does not cover.
-        (path,) = [p for p in c.partition_dir(t.name).glob("0*.log") if b"invalid" in p.read_bytes()]
+        (path,) = [
+            p for p in c.partition_dir(t.name).glob("0*.log") if b"invalid" in p.read_bytes()
+        ]
         with open(path, "r+b") as segment:
             segment.seek(segment.read().index(b"invalid") - 67 + 12)
             segment.write((99).to_bytes(4, "big"))

@@ -124,6 +124,8 @@ with cluster.Cluster(3, settings=SETTINGS) as shared:
         tap.run("librdkafka resumes where the log was truncated", librdkafka_resumes, shared)
     else:
         tap.missing_dependency("librdkafka resumes after a truncation", "python3-confluent-kafka")
-    tap.run("an offset that may be lost is withheld until the leader returns", without_leader, shared)
+    tap.run(
+        "an offset that may be lost is withheld until the leader returns", without_leader, shared
+    )
     tap.run("a fail-over keeps a commit beyond the end of the log", beyond_the_end, shared)
 tap.done()

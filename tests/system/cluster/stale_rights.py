@@ -60,7 +60,9 @@ def readers():
     reader = as_nobody(stale, "consume", "replicated", "-p", index)
     send(current, "replicated", 1, index)
     reader.wait_for_line("^0$")
-    guest = Member(stale, env=harness.without_leak_check(stale.environment()), preexec=harness.drop_root)
+    guest = Member(
+        stale, env=harness.without_leak_check(stale.environment()), preexec=harness.drop_root
+    )
     guest.do("assign mirrored 0 0")
     count = mirror(current, "mirrored", guest)
     with cut_off():

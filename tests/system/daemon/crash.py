@@ -47,7 +47,9 @@ def stack_overflow(bus, rule, thread):
 
 def full_pipe(bus):
     reader, writer = os.pipe()
-    busd = bus.start("--set", "log.level=error", preexec=lambda: (no_core_dump(), os.dup2(writer, 2)))
+    busd = bus.start(
+        "--set", "log.level=error", preexec=lambda: (no_core_dump(), os.dup2(writer, 2))
+    )
     os.write(writer, bytes(fcntl.fcntl(reader, fcntl.F_GETPIPE_SZ)))
     busd.signal(signal.SIGSEGV)
     assert busd.wait() == -signal.SIGSEGV

@@ -761,7 +761,11 @@ def main():
             repaired,
         )
     for running in (True, False):
-        tap.run(f"a header claims later offsets, running: {running}", header_claims_later_offsets, running)
+        tap.run(
+            f"a header claims later offsets, running: {running}",
+            header_claims_later_offsets,
+            running,
+        )
     tap.run("the format and lock files", formats, template)
     for how in (
         "zeroed",

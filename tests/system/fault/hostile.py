@@ -174,7 +174,12 @@ def marked_offline():
         assert "victim-0: the partition is offline" in strict.out(), strict.tail()
         bus.busd.wait_for_line("victim-0: partition is offline.*until busd restarts")
         fixture.expect_alive()
-        producers = [strict, fixture.victim_writer, fixture.exclusive_writer, fixture.expect_repair()]
+        producers = [
+            strict,
+            fixture.victim_writer,
+            fixture.exclusive_writer,
+            fixture.expect_repair(),
+        ]
         strict.wait_for_lines("ack", 20)
         for producer in producers:
             assert producer.stop() == 0, producer.tail()

@@ -58,7 +58,15 @@ BAD_VALUES = {
     "i64": [*integers(64), -3, -4, -5],  # ListOffsets gives a meaning to each
     "f64": [0.0, -1.0, 2.0**63, float("inf"), float("nan")],
     "uuid": [bytes(16), b"\xff" * 16],
-    "str": [*BAD_LENGTHS, "", "-1", str(2**63 - 1), b"a\0\xff\n%n", "x" * 249, "x" * (2**15 - 1)],
+    "str": [
+        *BAD_LENGTHS,
+        "",
+        "-1",
+        str(2**63 - 1),
+        b"a\0\xff\n%n",
+        "x" * 249,
+        "x" * (2**15 - 1),
+    ],
     "bytes": BAD_BYTES,
     "RECORDS": [*BAD_BYTES, wire.batch([b"x"]) * 2, *batches()],
 }

@@ -178,7 +178,9 @@ for way in "--to", "--from":
     forwarding.run(f"{way}: a skipped record stays skipped", skipped_record_is_newest, way)
     forwarding.run(f"{way}: a corrupt record is reported", corrupt_record, way)
     forwarding.run(f"{way}: a topic is recreated between two refreshes", recreated_unseen, way)
-    forwarding.run(f"{way}: a record that waits is deleted with its topic", deleted_while_stuck, way)
+    forwarding.run(
+        f"{way}: a record that waits is deleted with its topic", deleted_while_stuck, way
+    )
 forwarding.run("a topic is deleted while its record is being rejected", deleted_during_attempt)
 forwarding.run("the transaction of a deleted partition delays no other", doubt_of_deleted_partition)
 forwarding.run("no offset of the remote group makes a position invalid", largest_reset)

@@ -153,7 +153,9 @@ with harness.Bus() as shared:
     tap.run("a member that is killed in its join is removed", killed_in_join, shared)
     tap.run("a killed static member keeps its partitions", static_member_stays, shared)
     tap.run("a restart of busd removes no member", restart_is_no_death, shared)
-    tap.run("a member that closes its connection after a timeout stays", timeout_is_no_death, shared)
+    tap.run(
+        "a member that closes its connection after a timeout stays", timeout_is_no_death, shared
+    )
     tap.run("a busy member stops no other in a rebalance", busy_member_stops_no_other, shared)
 tap.run("a member that ends while busd is down is soon removed", ended_while_busd_is_down, False)
 tap.run("the members in a restored backup are soon removed", ended_while_busd_is_down, True)

@@ -211,7 +211,9 @@ def lost_is_reported(command):
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
-        one = subscribed(bus, SHORT_SESSION, "enable.auto.commit=true", "auto.commit.interval.ms=1h")
+        one = subscribed(
+            bus, SHORT_SESSION, "enable.auto.commit=true", "auto.commit.interval.ms=1h"
+        )
         poll_until(lambda: len(one.read) == 5, one)
         one.process.signal(signal.SIGSTOP)
         one.process.wait_stopped()

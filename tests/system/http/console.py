@@ -56,8 +56,10 @@ def row(page, table, first_cell):
 
 def chart_points(page, label):
     """Returns the values that Chart.js has for a series."""
-    return page.evaluate(f"""Object.values(Chart.instances).flatMap((chart) => chart.data.datasets)
-        .find((series) => series.label === "{label}")?.data.map((point) => point.y) ?? []""")
+    return page.evaluate(
+        f"""Object.values(Chart.instances).flatMap((chart) => chart.data.datasets)
+        .find((series) => series.label === "{label}")?.data.map((point) => point.y) ?? []"""
+    )
 
 
 def assert_inert(page):

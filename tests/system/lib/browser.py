@@ -164,11 +164,13 @@ class Browser:
 
     def fill(self, selector, value):
         """Changes the value of a form control as a user would."""
-        self.evaluate(f"""{{
+        self.evaluate(
+            f"""{{
             const control = document.querySelector({json.dumps(selector)});
             control.value = {json.dumps(str(value))};
             for (const type of ["input", "change"]) control.dispatchEvent(new Event(type));
-        }}""")
+        }}"""
+        )
 
     def screenshot(self, path):
         with open(path, "wb") as file:

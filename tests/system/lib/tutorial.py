@@ -136,7 +136,9 @@ class Terminal:
                 attributes = termios.tcgetattr(0)
                 attributes[3] &= ~termios.ECHO
                 termios.tcsetattr(0, termios.TCSANOW, attributes)
-                signal.signal(signal.SIGINT, signal.SIG_DFL)  # ignored if make runs in the background
+                signal.signal(
+                    signal.SIGINT, signal.SIG_DFL
+                )  # ignored if make runs in the background
                 harness.drop_root()
                 os.chdir(tree)
                 os.execve("./quickstart", ["./quickstart", "shell"], env)

@@ -76,7 +76,9 @@ def gateway():
         broker.stop()
 
         # Each group that these programs use is closed to other readers.
-        patterns = re.findall(r"-g '(\S+)\*'", "\n".join(re.findall(r"gateway#.*--exclusive", text)))
+        patterns = re.findall(
+            r"-g '(\S+)\*'", "\n".join(re.findall(r"gateway#.*--exclusive", text))
+        )
         groups = [row["group"] for row in link.edge.json("group", "list")]
         assert len(groups) == 4 and all(g.startswith(tuple(patterns)) for g in groups), groups
 

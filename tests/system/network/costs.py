@@ -280,13 +280,21 @@ def shrinking_in_cluster():
 
 def concurrent_growth(bus, client):
     size = shutil.disk_usage("/dev/shm").total // 32
-    assert create(client, "t", {"storage.type": "memory", "segment.bytes": MIB, "retention.bytes": size})
-    larger = {"ResourceType": 2, "ResourceName": "t", "Configs": configs({"retention.bytes": 6 * size})}
+    assert create(
+        client, "t", {"storage.type": "memory", "segment.bytes": MIB, "retention.bytes": size}
+    )
+    larger = {
+        "ResourceType": 2,
+        "ResourceName": "t",
+        "Configs": configs({"retention.bytes": 6 * size}),
+    }
     with connection.Client(bus.kafka()[0], transport="tcp") as other:
         other.call("ApiVersions", 0)
         with bus.paused():
             client.send("IncrementalAlterConfigs", 1, Resources=[larger])
-            other.send("CreatePartitions", 2, Topics=[{"Name": "t", "Count": 6, "Assignments": None}])
+            other.send(
+                "CreatePartitions", 2, Topics=[{"Name": "t", "Count": 6, "Assignments": None}]
+            )
         assert {first_error(each.receive()) for each in (client, other)} == {0, POLICY_VIOLATION}
 
 
@@ -308,7 +316,9 @@ def write_and_read(client, partitions):
     unread = set(range(partitions))
     while unread:
         rows = [{"Partition": i, "PartitionMaxBytes": MIB} for i in unread]
-        response = client.call("Fetch", 4, ReplicaId=-1, Topics=[{"Topic": "t", "Partitions": rows}])
+        response = client.call(
+            "Fetch", 4, ReplicaId=-1, Topics=[{"Topic": "t", "Partitions": rows}]
+        )
         assert first_error(response) == 0, response
         rows = response["Responses"][0]["Partitions"]
         read = {row["PartitionIndex"] for row in rows if row["Records"]}
