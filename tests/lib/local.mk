@@ -18,7 +18,9 @@ TESTS += tests/lib/check_driver.py tests/lib/check_faultshim.py
 EXTRA_DIST += \
 	tests/lib/check_driver.py \
 	tests/lib/check_faultshim.py \
+	tests/lib/client_check.h \
 	tests/lib/codec_lookup.h \
+	tests/lib/compare.h \
 	tests/lib/driver.sh \
 	tests/lib/frame_feed.h \
 	tests/lib/gateway.py \

@@ -190,6 +190,7 @@ tests_system_lib_member_LDADD = libbus.la
 tests_system_lib_member_SOURCES = tests/system/lib/member.c
 
 check_PROGRAMS += tests/system/lib/queue_client
+tests_system_lib_queue_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_lib_queue_client_LDADD = libbus.la
 tests_system_lib_queue_client_SOURCES = tests/system/lib/queue_client.c
 

@@ -231,7 +231,8 @@ tests_unit_unit_SOURCES += \
 # are therefore a program of their own. Only the filters need Mosquitto, and none needs librdkafka.
 check_PROGRAMS += tests/unit/links/links
 TESTS += tests/unit/links/links
-tests_unit_links_links_CPPFLAGS = $(tests_unit_unit_CPPFLAGS) -DUNIT_SUITES='"unit/links/suites.def"'
+tests_unit_links_links_CPPFLAGS = $(tests_unit_unit_CPPFLAGS) -DUNIT_SUITES='"unit/links/suites.def"' \
+	-DUNIT_PROGRAM='"tests/unit/links/links"'
 tests_unit_links_links_CFLAGS = $(AM_CFLAGS) $(CUNIT_CFLAGS)
 tests_unit_links_links_LDADD = $(LIBBUS_LAYERS) $(CUNIT_LIBS) $(OPENSSL_LIBS)
 tests_unit_links_links_SOURCES = \

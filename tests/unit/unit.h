@@ -12,12 +12,15 @@
 #ifndef UNIT_UNIT_H
 #define UNIT_UNIT_H
 
+#include "lib/compare.h"
+
 #include <CUnit/CUnit.h>
 #include <stdbool.h>
 
-/* Another program with the same main() names its own list. */
+/* Another program with the same main() names itself and its own list. */
 #ifndef UNIT_SUITES
 #define UNIT_SUITES "unit/suites.def"
+#define UNIT_PROGRAM "tests/unit/unit"
 #endif
 
 struct unit_case {
@@ -40,6 +43,40 @@ bool unit_require(bool condition, const char *reason);
 
 /** Like unit_require(), for a codec that the build may lack. */
 bool unit_require_codec(int codec);
+
+/**
+ * Removes a directory that the running case has made, with all that it contains. If the case has
+ * failed, keeps the directory and prints its name instead. Thread: main.
+ */
+void unit_remove_directory(const char *path);
+
+/** Counts an assertion of the macros below. A fatal one that fails ends the case. */
+void unit_assert_equal(bool is_equal, bool is_fatal, const char *file, unsigned line,
+    const char *expression, const char *actual, const char *expected);
+
+/* The comparisons of CUnit print only their source text. These also print the two values. */
+#define UNIT_ASSERT_EQUAL(expression, actual, expected, is_fatal)                                  \
+    do {                                                                                           \
+        __auto_type unit_actual = AS_COMPARED(actual, expected);                                   \
+        __auto_type unit_expected = AS_COMPARED(expected, actual);                                 \
+        bool unit_is_equal = unit_actual == unit_expected;                                         \
+        unit_assert_equal(unit_is_equal, is_fatal, __FILE__, __LINE__, expression,                 \
+            unit_is_equal ? "" : VALUE_TEXT(unit_actual),                                          \
+            unit_is_equal ? "" : VALUE_TEXT(unit_expected));                                       \
+    } while (0)
+
+/** Like unit_assert_equal(), for two strings, of which either may be NULL. It is never fatal. */
+void unit_assert_string_equal(const char *file, unsigned line, const char *expression,
+    const char *actual, const char *expected);
+
+#undef CU_ASSERT_EQUAL
+#undef CU_ASSERT_EQUAL_FATAL
+#undef CU_ASSERT_STRING_EQUAL
+#define CU_ASSERT_EQUAL(actual, expected) UNIT_ASSERT_EQUAL(#actual, actual, expected, false)
+#define CU_ASSERT_EQUAL_FATAL(actual, expected) UNIT_ASSERT_EQUAL(#actual, actual, expected, true)
+#define CU_ASSERT_STRING_EQUAL(actual, expected)                                                   \
+    unit_assert_string_equal(                                                                      \
+        __FILE__, __LINE__, #actual, (const char *)(actual), (const char *)(expected))
 
 /** Registers a module's suite. There is one such function for each line of suites.def. */
 #define X(module) void register_##module(void);

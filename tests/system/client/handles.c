@@ -3,18 +3,17 @@
  *
  * Usage: handles SCENARIO TOPIC
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
 #include <dirent.h>
-#include <err.h>
 #include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 #define CONFIG(...) set_config((const char *const[]){__VA_ARGS__, NULL})
 
 enum { WAIT_MS = 60000 };
@@ -38,7 +37,7 @@ set_config(const char *const *pairs)
 {
     bus_config_free(&config);
     for (config = bus_config_new(); *pairs; pairs += 2)
-        CHECK(bus_config_set(config, pairs[0], pairs[1]) == 0);
+        CHECK_EQUAL(bus_config_set(config, pairs[0], pairs[1]), 0);
     return config;
 }
 
@@ -59,22 +58,22 @@ close_handle(int handle)
     if (handle == BUS)
         bus_close(&bus);
     else if (handle == PRODUCER)
-        CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+        CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
     else if (handle == CONSUMER)
-        CHECK(bus_consumer_close(&consumer, WAIT_MS) == 0);
+        CHECK_EQUAL(bus_consumer_close(&consumer, WAIT_MS), 0);
     else if (handle == REQUESTER)
         bus_requester_close(&requester);
     else
-        CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+        CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0);
 }
 
 static void
 open_all(const struct bus_config *shared)
 {
-    CHECK(bus_open(shared, &bus) == 0);
+    CHECK_EQUAL(bus_open(shared, &bus), 0);
     for (int handle = RESPONDER; handle > BUS; handle--)
-        CHECK(open_handle(handle, NULL) == 0);
-    CHECK(bus_producer_topic(producer, name, &topic) == 0);
+        CHECK_EQUAL(open_handle(handle, NULL), 0);
+    CHECK_EQUAL(bus_producer_topic(producer, name, &topic), 0);
 }
 
 static void
@@ -89,9 +88,9 @@ start_reading(int role)
 {
     const struct bus_assignment first = {.topic = name};
     if (role == STANDALONE)
-        CHECK(bus_assign(consumer, &first, 1) == 0);
+        CHECK_EQUAL(bus_assign(consumer, &first, 1), 0);
     else
-        CHECK((role == MEMBER ? bus_subscribe : bus_subscribe_shared)(consumer, &name, 1) == 0);
+        CHECK_EQUAL((role == MEMBER ? bus_subscribe : bus_subscribe_shared)(consumer, &name, 1), 0);
 }
 
 static int
@@ -118,7 +117,7 @@ close_in_order(int order)
         int polled = consumer ? bus_poll(consumer, &record, 1, timeout_ms) : 0;
         CHECK(!consumer || polled >= !!producer);
         if (polled > 0 && bus_record_deliveries(&record) > 0)
-            CHECK(bus_ack(consumer, &record, BUS_ACCEPT) == 0);
+            CHECK_EQUAL(bus_ack(consumer, &record, BUS_ACCEPT), 0);
         CHECK(!requester || bus_request_poll(requester, &result, 0) == 0);
         close_handle(left[order % count]);
         left[order % count] = left[count - 1];
@@ -132,11 +131,11 @@ orders(void)
     for (int order = 0; order < 5 * 4 * 3 * 2; order++) {
         open_all(CONFIG("group.id", groups[order % ROLES]));
         close_handle(CONSUMER);
-        CHECK(open_handle(CONSUMER, config) == 0); /* so that it commits in every role */
+        CHECK_EQUAL(open_handle(CONSUMER, config), 0); /* so that it commits in every role */
         start_reading(order % ROLES);
         close_in_order(order);
         before = order == 0 ? count_descriptors() : before;
-        CHECK(count_descriptors() == before);
+        CHECK_EQUAL(count_descriptors(), before);
     }
 }
 
@@ -145,21 +144,23 @@ settings(void)
 {
     int64_t offset;
     open_all(CONFIG("group.id", "g", "request.timeout.ms", "1m", "transactional.id", "x"));
-    CHECK(bus_committed(consumer, name, 0, &offset) == 0);
-    CHECK(bus_send(topic, &hello, NULL) == -BUS_ERR_INVALID_TXN_STATE);
+    CHECK_EQUAL(bus_committed(consumer, name, 0, &offset), 0);
+    CHECK_EQUAL(bus_send(topic, &hello, NULL), -BUS_ERR_INVALID_TXN_STATE);
     for (int handle = PRODUCER; handle < HANDLES; handle++) {
         close_handle(handle);
         /* Even the default is another value. */
-        CHECK(open_handle(handle, CONFIG("request.timeout.ms", "30s")) == -BUS_ERR_INVALID_CONFIG);
+        CHECK_EQUAL(
+            open_handle(handle, CONFIG("request.timeout.ms", "30s")), -BUS_ERR_INVALID_CONFIG);
         CHECK(strstr(bus_error(), "request.timeout.ms"));
-        CHECK(open_handle(handle, CONFIG("socket.path", "/other")) == -BUS_ERR_INVALID_CONFIG);
-        CHECK(open_handle(handle, CONFIG("request.timeout.ms", "60000", "socket.path",
-                                      getenv("BUS_SOCKET"), "retry.backoff.ms", "7")) == 0);
+        CHECK_EQUAL(open_handle(handle, CONFIG("socket.path", "/other")), -BUS_ERR_INVALID_CONFIG);
+        CHECK_EQUAL(open_handle(handle, CONFIG("request.timeout.ms", "60000", "socket.path",
+                                            getenv("BUS_SOCKET"), "retry.backoff.ms", "7")),
+            0);
     }
-    CHECK(bus_committed(consumer, name, 0, &offset) == 0);
+    CHECK_EQUAL(bus_committed(consumer, name, 0, &offset), 0);
     close_handle(CONSUMER);
-    CHECK(open_handle(CONSUMER, CONFIG("group.id", "")) == 0);
-    CHECK(bus_committed(consumer, name, 0, &offset) == -BUS_ERR_INVALID_GROUP_ID);
+    CHECK_EQUAL(open_handle(CONSUMER, CONFIG("group.id", "")), 0);
+    CHECK_EQUAL(bus_committed(consumer, name, 0, &offset), -BUS_ERR_INVALID_GROUP_ID);
     /* Requests and replies are not transactional. */
     start_reading(STANDALONE);
     CHECK(bus_request_start(requester, &hello, -1) > 0);
@@ -175,15 +176,15 @@ offset_after_reading(const char *group, int role, const char *setting, const cha
     open_all(CONFIG("group.id", group, "auto.commit.interval.ms", "0"));
     close_handle(RESPONDER);
     close_handle(CONSUMER);
-    CHECK(open_handle(CONSUMER, setting ? CONFIG(setting, value) : NULL) == 0);
+    CHECK_EQUAL(open_handle(CONSUMER, setting ? CONFIG(setting, value) : NULL), 0);
     CHECK(bus_send(topic, &hello, NULL) == 0 && bus_send(topic, &hello, NULL) == 0);
     start_reading(role);
     for (int i = 0; i < 2; i++)
-        CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == 1);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), 1);
     if (role == MEMBER) { /* a former member does not commit either */
-        CHECK(bus_unsubscribe(consumer) == 0);
+        CHECK_EQUAL(bus_unsubscribe(consumer), 0);
         start_reading(STANDALONE);
-        CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == 1);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), 1);
     }
     close_handle(CONSUMER);
     CHECK(open_handle(CONSUMER, NULL) == 0 && bus_committed(consumer, name, 0, &offset) == 0);
@@ -194,11 +195,11 @@ offset_after_reading(const char *group, int role, const char *setting, const cha
 static void
 inherited_group(void)
 {
-    CHECK(offset_after_reading("a", STANDALONE, NULL, NULL) == -1);
-    CHECK(offset_after_reading("b", STANDALONE, "check.crcs", "true") == -1);
-    CHECK(offset_after_reading("c", STANDALONE, "group.id", "c") == 2);
-    CHECK(offset_after_reading("d", STANDALONE, "enable.auto.commit", "true") == 2);
-    CHECK(offset_after_reading("e", MEMBER, NULL, NULL) == 2);
+    CHECK_EQUAL(offset_after_reading("a", STANDALONE, NULL, NULL), -1);
+    CHECK_EQUAL(offset_after_reading("b", STANDALONE, "check.crcs", "true"), -1);
+    CHECK_EQUAL(offset_after_reading("c", STANDALONE, "group.id", "c"), 2);
+    CHECK_EQUAL(offset_after_reading("d", STANDALONE, "enable.auto.commit", "true"), 2);
+    CHECK_EQUAL(offset_after_reading("e", MEMBER, NULL, NULL), 2);
 }
 
 static void
@@ -208,12 +209,12 @@ wake_busy_consumer(int role, const char *group, bool is_server)
     if (!is_server)
         close_handle(RESPONDER);
     for (int i = 0; i < 3; i++)
-        CHECK(bus_send(topic, &hello, NULL) == 0);
+        CHECK_EQUAL(bus_send(topic, &hello, NULL), 0);
     start_reading(role);
     for (int i = 0; i < 3; i++) {
         bus_consumer_wakeup(consumer);
-        CHECK(bus_poll(consumer, &record, 1, -1) == 0);
-        CHECK(bus_poll(consumer, &record, 1, -1) == 1);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, -1), 0);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, -1), 1);
     }
     close_all();
 }
@@ -242,13 +243,13 @@ interruption(void)
     open_all(NULL);
     start_reading(STANDALONE);
     bus_requester_wakeup(requester);
-    CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_INTERRUPTED);
-    CHECK(bus_poll(consumer, &record, 1, 0) == 0);
-    CHECK(pthread_create(&thread, NULL, wake_instead_of_replying, NULL) == 0);
-    CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_INTERRUPTED);
+    CHECK_EQUAL(bus_request(requester, &hello, &reply, -1), -BUS_ERR_INTERRUPTED);
+    CHECK_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
+    CHECK_EQUAL(pthread_create(&thread, NULL, wake_instead_of_replying, NULL), 0);
+    CHECK_EQUAL(bus_request(requester, &hello, &reply, -1), -BUS_ERR_INTERRUPTED);
     pthread_join(thread, NULL);
-    CHECK(bus_reply(responder, &record, &hello) == 0);
-    CHECK(bus_request(requester, &hello, &reply, 50) == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(bus_reply(responder, &record, &hello), 0);
+    CHECK_EQUAL(bus_request(requester, &hello, &reply, 50), -BUS_ERR_TIMED_OUT);
 }
 
 /* Runs an event loop until there is a result, and returns its error. */
@@ -258,7 +259,7 @@ await_through_fd(int fd)
     struct bus_request_result result, none;
     struct pollfd event = {.fd = fd, .events = POLLIN};
     do
-        CHECK(poll(&event, 1, WAIT_MS) == 1);
+        CHECK_EQUAL(poll(&event, 1, WAIT_MS), 1);
     while (bus_request_poll(requester, &result, 0) == 0);
     for (int i = 0; poll(&event, 1, 20) == 1; i++)
         CHECK(bus_request_poll(requester, &none, 0) == 0 && i < 100);
@@ -273,14 +274,14 @@ descriptor(void)
     int fd = bus_requester_fd(requester);
     for (int i = 0; i < 2; i++) {
         CHECK(bus_request_start(requester, &hello, -1) > 0);
-        CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == 1);
-        CHECK(bus_reply(responder, &record, &hello) == 0);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), 1);
+        CHECK_EQUAL(bus_reply(responder, &record, &hello), 0);
         /* The second time, the requester's thread takes the reply from the log meanwhile. */
-        CHECK(bus_poll(consumer, &record, 1, i * 1500) == 0);
-        CHECK(await_through_fd(fd) == 0);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, i * 1500), 0);
+        CHECK_EQUAL(await_through_fd(fd), 0);
     }
     CHECK(bus_request_start(requester, &hello, 100) > 0);
-    CHECK(await_through_fd(fd) == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(await_through_fd(fd), -BUS_ERR_TIMED_OUT);
 }
 
 /* handles.py stops or kills busd before it closes the standard input. */
@@ -293,23 +294,24 @@ failed_commits(void)
     close_handle(RESPONDER);
     close_handle(REQUESTER);
     close_handle(CONSUMER);
-    CHECK(bus_send(topic, &hello, NULL) == 0);
+    CHECK_EQUAL(bus_send(topic, &hello, NULL), 0);
     close_handle(PRODUCER);
     struct bus_record records[2 * ROLES];
     for (int i = 0; i < 2 * ROLES; i++) {
         const char group[] = {(char)('a' + i), '\0'};
         /* The timeout is only for bus_unsubscribe(); bus_assign() must not run into it. */
-        CHECK(open_handle(CONSUMER, CONFIG("group.id", group, "default.api.timeout.ms",
-                                        i > ROLES ? "100" : "0")) == 0);
+        CHECK_EQUAL(open_handle(CONSUMER, CONFIG("group.id", group, "default.api.timeout.ms",
+                                              i > ROLES ? "100" : "0")),
+            0);
         start_reading(i % ROLES);
-        CHECK(bus_poll(all[i] = consumer, &records[i], 1, WAIT_MS) == 1);
+        CHECK_EQUAL(bus_poll(all[i] = consumer, &records[i], 1, WAIT_MS), 1);
     }
     consumer = NULL;
     puts("ready");
     fflush(stdout);
-    CHECK(getchar() == EOF);
+    CHECK_EQUAL(getchar(), EOF);
     const struct bus_assignment next = {.topic = name, .offset = 1};
-    CHECK(bus_commit_offsets(all[STANDALONE], &next, 1, 10) == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(bus_commit_offsets(all[STANDALONE], &next, 1, 10), -BUS_ERR_TIMED_OUT);
     for (int i = 0; i < 2 * ROLES; i++) {
         CHECK(i % ROLES != WORKER || bus_ack(all[i], &records[i], BUS_ACCEPT) == 0);
         CHECK(i >= ROLES || bus_commit_sync(all[i], 10) == -BUS_ERR_TIMED_OUT);
@@ -322,20 +324,20 @@ static void
 expect_transactions(size_t count)
 {
     struct bus_transactions *transactions;
-    CHECK(bus_transactions_fetch(bus, NULL, &transactions) == 0);
-    CHECK(bus_transactions_count(transactions) == count);
+    CHECK_EQUAL(bus_transactions_fetch(bus, NULL, &transactions), 0);
+    CHECK_EQUAL(bus_transactions_count(transactions), count);
     bus_transactions_free(&transactions);
 }
 
 static void
 snapshots(void)
 {
-    CHECK(bus_open(NULL, &bus) == 0);
+    CHECK_EQUAL(bus_open(NULL, &bus), 0);
     expect_transactions(0);
-    CHECK(open_handle(PRODUCER, CONFIG("transactional.id", "x")) == 0);
-    CHECK(bus_transaction_begin(producer) == 0);
+    CHECK_EQUAL(open_handle(PRODUCER, CONFIG("transactional.id", "x")), 0);
+    CHECK_EQUAL(bus_transaction_begin(producer), 0);
     expect_transactions(1);
-    CHECK(bus_transaction_abort(producer, NULL, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_transaction_abort(producer, NULL, WAIT_MS), 0);
 
     struct bus *other;
     struct bus_clients *clients;
@@ -358,7 +360,7 @@ main(int argc, char **argv)
         {"interruption", interruption}, {"descriptor", descriptor},
         {"failed_commits", failed_commits}, {"inherited_group", inherited_group},
         {"snapshots", snapshots}};
-    CHECK(argc == 3);
+    CHECK_EQUAL(argc, 3);
     name = argv[2];
     size_t i = 0;
     while (strcmp(scenarios[i].name, argv[1]) != 0)

@@ -4,6 +4,8 @@
  * Usage: host SCENARIO SOCKET TOPIC. A scenario that prints "ready" then waits for the test to
  * inspect the process, and continues when its standard input is closed.
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
 #include <err.h>
@@ -20,9 +22,6 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
-
 static const char *topic_name;
 static struct bus_config *config;
 static struct bus *bus;
@@ -37,9 +36,9 @@ static void
 open_producer(void)
 {
     CHECK(bus || bus_open(config, &bus) == 0);
-    CHECK(bus_producer_open(bus, config, &producer) == 0);
-    CHECK(bus_producer_topic(producer, topic_name, &topic) == 0);
-    CHECK(bus_send(topic, &message, NULL) == 0);
+    CHECK_EQUAL(bus_producer_open(bus, config, &producer), 0);
+    CHECK_EQUAL(bus_producer_topic(producer, topic_name, &topic), 0);
+    CHECK_EQUAL(bus_send(topic, &message, NULL), 0);
 }
 
 static void
@@ -48,16 +47,16 @@ open_consumer(void)
     struct bus_assignment assignment = {
         .topic = topic_name, .partition = 0, .offset = BUS_OFFSET_BEGINNING};
     CHECK(bus || bus_open(config, &bus) == 0);
-    CHECK(bus_consumer_open(bus, config, &consumer) == 0);
-    CHECK(bus_assign(consumer, &assignment, 1) == 0);
-    CHECK(bus_poll(consumer, &record, 1, -1) == 1);
+    CHECK_EQUAL(bus_consumer_open(bus, config, &consumer), 0);
+    CHECK_EQUAL(bus_assign(consumer, &assignment, 1), 0);
+    CHECK_EQUAL(bus_poll(consumer, &record, 1, -1), 1);
 }
 
 static void
 close_all(void)
 {
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_producer_close(&producer, -1) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, -1), 0);
     bus_close(&bus);
     CHECK(!consumer && !producer && !bus);
 }
@@ -65,7 +64,7 @@ close_all(void)
 static void
 report_ready(void)
 {
-    CHECK(write(STDOUT_FILENO, "ready\n", 6) == 6);
+    CHECK_EQUAL(write(STDOUT_FILENO, "ready\n", 6), 6);
 }
 
 static bool
@@ -94,9 +93,9 @@ closed_stdio(void)
     CHECK(bus_consumer_fd(consumer) > 2);
     /* poll() also reports a placeholder as closed, which another thread may hold right now. */
     struct pollfd standard[3] = {{.fd = 0}, {.fd = 1}, {.fd = 2}};
-    CHECK(poll(standard, 3, 0) == 3);
+    CHECK_EQUAL(poll(standard, 3, 0), 3);
     for (int fd = 0; fd < 3; fd++)
-        CHECK(standard[fd].revents == POLLNVAL);
+        CHECK_EQUAL(standard[fd].revents, POLLNVAL);
     for (int fd = 3; fd < 100; fd++)
         CHECK(fcntl(fd, F_GETFD) != 0);
     close_all();
@@ -143,7 +142,7 @@ use_inherited_handles(struct bus_loan *loan)
     CHECK(is_rejected(bus_unsubscribe(consumer)));
     CHECK(is_rejected(bus_commit_sync(consumer, -1)));
     CHECK(is_rejected(bus_committed(consumer, topic_name, 0, &offset)));
-    CHECK(bus_consumer_member(consumer, NULL, 0) == -1);
+    CHECK_EQUAL(bus_consumer_member(consumer, NULL, 0), -1);
 }
 
 /* Forks in the middle of a loan, so the child inherits locks that are held. */
@@ -168,7 +167,7 @@ forked(void)
     }
     bus_loan_abort(&loan);
     CHECK(waitpid(child, &status, 0) == child && status == 0);
-    CHECK(bus_send(topic, &message, NULL) == 0);
+    CHECK_EQUAL(bus_send(topic, &message, NULL), 0);
     for (int64_t offset = 1; offset <= 2; offset++)
         CHECK(bus_poll(consumer, &record, 1, -1) == 1 && record.offset == offset);
     CHECK(bus_connected(bus));
@@ -183,7 +182,7 @@ locked_memory(void)
     open_consumer();
     await_inspection();
     /* The test has truncated the segment, so this access makes the guard replace the mapping. */
-    CHECK(*(const volatile char *)record.value == 0);
+    CHECK_EQUAL(*(const volatile char *)record.value, 0);
     struct rusage usage;
     CHECK(getrusage(RUSAGE_SELF, &usage) == 0 && usage.ru_maxrss < 128 * 1024);
 }
@@ -200,18 +199,18 @@ interrupted(void)
 {
     struct itimerval timer = {.it_interval.tv_usec = 200, .it_value.tv_usec = 200};
     sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_alarm}, NULL);
-    CHECK(setitimer(ITIMER_REAL, &timer, NULL) == 0);
-    CHECK(bus_config_set(config, "linger.ms", "1") == 0);
-    CHECK(bus_config_set(config, "group.id", "g") == 0);
-    CHECK(bus_config_set(config, "enable.auto.commit", "true") == 0);
-    CHECK(bus_config_set(config, "auto.offset.reset", "earliest") == 0);
+    CHECK_EQUAL(setitimer(ITIMER_REAL, &timer, NULL), 0);
+    CHECK_EQUAL(bus_config_set(config, "linger.ms", "1"), 0);
+    CHECK_EQUAL(bus_config_set(config, "group.id", "g"), 0);
+    CHECK_EQUAL(bus_config_set(config, "enable.auto.commit", "true"), 0);
+    CHECK_EQUAL(bus_config_set(config, "auto.offset.reset", "earliest"), 0);
     open_producer();
-    CHECK(bus_consumer_open(bus, config, &consumer) == 0);
+    CHECK_EQUAL(bus_consumer_open(bus, config, &consumer), 0);
     CHECK(bus_subscribe(consumer, &topic_name, 1) == 0 && bus_consumer_fd(consumer) >= 0);
     for (int64_t offset = 0; offset < 20; offset++) {
         CHECK(bus_poll(consumer, &record, 1, -1) == 1 && record.offset == offset);
-        CHECK(bus_commit_sync(consumer, -1) == 0);
-        CHECK(bus_send(topic, &message, NULL) == 0);
+        CHECK_EQUAL(bus_commit_sync(consumer, -1), 0);
+        CHECK_EQUAL(bus_send(topic, &message, NULL), 0);
     }
     CHECK(setitimer(ITIMER_REAL, &(struct itimerval){0}, NULL) == 0);
     await_inspection();
@@ -289,9 +288,9 @@ static void
 paused_consumer(void)
 {
     open_consumer();
-    CHECK(bus_pause(consumer, topic_name, 0) == 0);
+    CHECK_EQUAL(bus_pause(consumer, topic_name, 0), 0);
     poll_until_input_is_closed();
-    CHECK(bus_resume(consumer, topic_name, 0) == 0);
+    CHECK_EQUAL(bus_resume(consumer, topic_name, 0), 0);
     int rc = bus_poll(consumer, &record, 1, 100);
     CHECK(rc >= 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
 }
@@ -301,7 +300,7 @@ paused_event_loop(void)
 {
     open_consumer();
     CHECK(bus_consumer_fd(consumer) >= 0 && bus_pause(consumer, topic_name, 0) == 0);
-    CHECK(bus_poll(consumer, &record, 1, 0) == 0);
+    CHECK_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
     await_inspection();
 }
 
@@ -332,7 +331,7 @@ cancelled(void)
     void *result;
     open_producer();
     open_consumer();
-    CHECK(pthread_create(&thread, NULL, create_fd_while_cancelled, NULL) == 0);
+    CHECK_EQUAL(pthread_create(&thread, NULL, create_fd_while_cancelled, NULL), 0);
     CHECK(pthread_join(thread, &result) == 0 && result == PTHREAD_CANCELED);
     pid_t child = fork();
     if (child == 0)
@@ -361,7 +360,7 @@ static const struct {
 int
 main(int argc, char **argv)
 {
-    CHECK(argc == 4);
+    CHECK_EQUAL(argc, 4);
     topic_name = argv[3];
     config = bus_config_new();
     CHECK(config && bus_config_set(config, "socket.path", argv[2]) == 0);

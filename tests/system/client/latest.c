@@ -3,16 +3,15 @@
  *
  * Usage: latest SCENARIO TOPIC WRITER_SOCKET READER_SOCKET. The writer's broker leads the topics.
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
-#include <err.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
 
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 #define SETTINGS(...) ((const char *const[]){__VA_ARGS__, NULL})
 #define LATEST "consume.mode", "latest"
 
@@ -29,7 +28,7 @@ config_new(const char *const *pairs)
 {
     struct bus_config *config = bus_config_new();
     for (; *pairs; pairs += 2)
-        CHECK(bus_config_set(config, pairs[0], pairs[1]) == 0);
+        CHECK_EQUAL(bus_config_set(config, pairs[0], pairs[1]), 0);
     return config;
 }
 
@@ -38,7 +37,7 @@ open_bus(const char *socket)
 {
     struct bus_config *config = config_new(SETTINGS("socket.path", socket));
     struct bus *bus;
-    CHECK(bus_open(config, &bus) == 0);
+    CHECK_EQUAL(bus_open(config, &bus), 0);
     bus_config_free(&config);
     return bus;
 }
@@ -48,7 +47,7 @@ open_consumer(const char *const *pairs)
 {
     struct bus_config *config = config_new(pairs);
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_consumer_open(reader, config, &consumer) == 0);
+    CHECK_EQUAL(bus_consumer_open(reader, config, &consumer), 0);
     bus_config_free(&config);
 }
 
@@ -68,9 +67,9 @@ create_topic(const char *topic, int32_t partitions)
     struct bus_topic *handle;
     const struct bus_topic_options options = {
         .partitions = partitions, .settings = &memory, .setting_count = 1};
-    CHECK(bus_topic_create(writer, topic, &options) == 1);
-    CHECK(bus_topic_alter(reader, topic, &any, 1) == 0);
-    CHECK(bus_producer_topic(producer, topic, &handle) == 0);
+    CHECK_EQUAL(bus_topic_create(writer, topic, &options), 1);
+    CHECK_EQUAL(bus_topic_alter(reader, topic, &any, 1), 0);
+    CHECK_EQUAL(bus_producer_topic(producer, topic, &handle), 0);
     return handle;
 }
 
@@ -96,7 +95,7 @@ static int64_t
 next_offset(const char *topic)
 {
     struct bus_record records[BATCH_MAX];
-    CHECK(bus_poll(consumer, records, BATCH_MAX, WAIT_MS) == 1);
+    CHECK_EQUAL(bus_poll(consumer, records, BATCH_MAX, WAIT_MS), 1);
     CHECK(strcmp(records->topic, topic) == 0);
     CHECK(memcmp(records->value, &records->offset, sizeof records->offset) == 0);
     return records->offset;
@@ -115,7 +114,7 @@ skip_backlogs(enum bus_path path)
     struct bus_topic *topic = create_topic(name, 1);
     fill(topic, 0, BACKLOG);
     open_consumer(SETTINGS(LATEST, "max.partition.fetch.bytes", "20000"));
-    CHECK(assign(name, 0, BUS_OFFSET_BEGINNING) == 0);
+    CHECK_EQUAL(assign(name, 0, BUS_OFFSET_BEGINNING), 0);
     CHECK(next_offset(name) == BACKLOG - 1 && is_idle());
     while (bus_consumer_path(consumer, name, 0, NULL) != (int)path) /* a mirror takes a moment */
         CHECK(is_idle());
@@ -131,7 +130,7 @@ skip_backlogs(enum bus_path path)
     }
     struct bus_consumer_counters counters;
     bus_consumer_get_counters(consumer, &counters);
-    CHECK(counters.records + counters.superseded_records == (uint64_t)end);
+    CHECK_EQUAL(counters.records + counters.superseded_records, (uint64_t)end);
 }
 
 static void
@@ -163,8 +162,8 @@ fast_writer(void)
     pthread_t thread;
     struct bus_topic *topic = create_topic(name, 1);
     open_consumer(SETTINGS(LATEST, "max.partition.fetch.bytes", "1000"));
-    CHECK(assign(name, 0, BUS_OFFSET_LAST) == 0);
-    CHECK(pthread_create(&thread, NULL, write_without_pause, topic) == 0);
+    CHECK_EQUAL(assign(name, 0, BUS_OFFSET_LAST), 0);
+    CHECK_EQUAL(pthread_create(&thread, NULL, write_without_pause, topic), 0);
     for (int64_t last = -1, offset, polls = 0; last < 10 * BACKLOG || polls < 20; polls++) {
         CHECK((offset = next_offset(name)) > last);
         last = offset;
@@ -180,23 +179,23 @@ last_offset(void)
     open_consumer(SETTINGS("auto.offset.reset", "none"));
     CHECK(assign(name, 0, BUS_OFFSET_LAST) == 0 && is_idle());
     fill(topic, 0, 1);
-    CHECK(next_offset(name) == 0);
+    CHECK_EQUAL(next_offset(name), 0);
     fill(topic, 1, 20);
     CHECK(bus_seek(consumer, name, 0, BUS_OFFSET_LAST) == 0 && next_offset(name) == 19);
     CHECK(assign(name, BUS_PARTITION_ALL, BUS_OFFSET_LAST) == 0 && next_offset(name) == 19);
     int64_t start;
-    CHECK(bus_records_delete(writer, name, 0, 20, &start) == 0);
+    CHECK_EQUAL(bus_records_delete(writer, name, 0, 20, &start), 0);
     CHECK(assign(name, 0, BUS_OFFSET_LAST) == 0 && is_idle());
     fill(topic, 20, 21);
-    CHECK(next_offset(name) == 20);
-    CHECK(assign(name, 0, BUS_OFFSET_MAX_TIMESTAMP) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(next_offset(name), 20);
+    CHECK_EQUAL(assign(name, 0, BUS_OFFSET_MAX_TIMESTAMP), -BUS_ERR_INVALID_ARGUMENT);
 }
 
 static void
 recreate_and_read(struct bus_topic *topic, const char *topic_name)
 {
     bus_topic_close(&topic);
-    CHECK(bus_topic_delete(writer, topic_name) == 0);
+    CHECK_EQUAL(bus_topic_delete(writer, topic_name), 0);
     fill(create_topic(topic_name, 1), 0, 1);
     CHECK(next_offset(topic_name) == 0 && is_idle());
 }
@@ -214,30 +213,30 @@ patterns(void)
     struct bus_topic *topic = create_topic(early, 2);
     fill(topic, 0, 5);
     open_consumer(SETTINGS("consume.mode", "all"));
-    CHECK(assign("^(", 0, 0) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(assign("^(", 0, 0), -BUS_ERR_INVALID_ARGUMENT);
     const struct bus_assignment entries[] = {
         {.topic = pattern, .partition = BUS_PARTITION_ALL, .offset = BUS_OFFSET_LAST},
         {.topic = named, .offset = BUS_OFFSET_END}};
-    CHECK(bus_assign(consumer, entries, 2) == 0);
+    CHECK_EQUAL(bus_assign(consumer, entries, 2), 0);
     CHECK(next_offset(early) == 4 && is_idle());
     fill(create_topic(late, 1), 0, 1);
-    CHECK(next_offset(late) == 0);
+    CHECK_EQUAL(next_offset(late), 0);
     recreate_and_read(topic, early);
     struct bus_record record;
-    CHECK(bus_topic_delete(writer, named) == 0);
-    CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(bus_topic_delete(writer, named), 0);
+    CHECK_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
 }
 
 static void
 missing_topic(void)
 {
     open_consumer(SETTINGS(LATEST));
-    CHECK(assign(name, 0, BUS_OFFSET_LAST) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(assign(name, 0, BUS_OFFSET_LAST), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     open_consumer(SETTINGS(LATEST, "allow.missing.topics", "true"));
     CHECK(assign(name, 0, BUS_OFFSET_LAST) == 0 && is_idle());
     struct bus_topic *topic = create_topic(name, 1);
     fill(topic, 0, 5);
-    CHECK(next_offset(name) == 4);
+    CHECK_EQUAL(next_offset(name), 4);
     recreate_and_read(topic, name);
 }
 
@@ -256,17 +255,17 @@ main(int argc, char **argv)
         {"missing_topic", missing_topic},
     };
     size_t i = 0;
-    CHECK(argc == 5);
+    CHECK_EQUAL(argc, 5);
     while (strcmp(argv[1], scenarios[i].name) != 0)
         CHECK(++i < sizeof scenarios / sizeof *scenarios);
     name = argv[2];
     writer = open_bus(argv[3]);
     reader = open_bus(argv[4]);
     is_local = strcmp(argv[3], argv[4]) == 0;
-    CHECK(bus_producer_open(writer, NULL, &producer) == 0);
+    CHECK_EQUAL(bus_producer_open(writer, NULL, &producer), 0);
     scenarios[i].run();
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
     bus_close(&reader);
     bus_close(&writer);
     return 0;

@@ -20,30 +20,37 @@ TESTS += $(CLIENT_TESTS)
 EXTRA_DIST += $(CLIENT_TESTS) tests/system/client/checkers.c tests/system/client/realtime.c
 
 check_PROGRAMS += tests/system/client/handles
+tests_system_client_handles_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_handles_LDADD = libbus.la
 tests_system_client_handles_SOURCES = tests/system/client/handles.c
 
 check_PROGRAMS += tests/system/client/host
+tests_system_client_host_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_host_LDADD = libbus.la
 tests_system_client_host_SOURCES = tests/system/client/host.c
 
 check_PROGRAMS += tests/system/client/latest
+tests_system_client_latest_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_latest_LDADD = libbus.la
 tests_system_client_latest_SOURCES = tests/system/client/latest.c
 
 check_PROGRAMS += tests/system/client/many_partitions
+tests_system_client_many_partitions_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_many_partitions_LDADD = libbus.la
 tests_system_client_many_partitions_SOURCES = tests/system/client/many_partitions.c
 
 check_PROGRAMS += tests/system/client/producer_api
+tests_system_client_producer_api_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_producer_api_LDADD = libbus.la
 tests_system_client_producer_api_SOURCES = tests/system/client/producer_api.c
 
 check_PROGRAMS += tests/system/client/queues
+tests_system_client_queues_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_queues_LDADD = libbus.la
 tests_system_client_queues_SOURCES = tests/system/client/queues.c
 
 check_PROGRAMS += tests/system/client/reqrep
+tests_system_client_reqrep_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_reqrep_LDADD = libbus.la
 tests_system_client_reqrep_SOURCES = tests/system/client/reqrep.c
 
@@ -52,6 +59,7 @@ tests_system_client_streams_LDADD = libbus.la
 tests_system_client_streams_SOURCES = tests/system/client/streams.c
 
 check_PROGRAMS += tests/system/client/transactions
+tests_system_client_transactions_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_transactions_LDADD = libbus.la
 tests_system_client_transactions_SOURCES = tests/system/client/transactions.c
 

@@ -6,9 +6,10 @@
  * the consumer's thread has received the previous one, and then print "received". With a negative
  * number, the records all go to the same partition.
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
-#include <err.h>
 #include <poll.h>
 #include <pthread.h>
 #include <semaphore.h>
@@ -16,9 +17,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 
 enum { WAIT_MS = 60000, STRIDE = 37 };
 
@@ -34,7 +32,7 @@ send_to(int32_t partition)
 {
     const struct bus_message message = {
         .value = "x", .value_size = 1, .partition = partition, .has_partition = true};
-    CHECK(bus_send(topic, &message, NULL) == 0);
+    CHECK_EQUAL(bus_send(topic, &message, NULL), 0);
 }
 
 /* Returns the partition of the next record, or -1 if there is none. */
@@ -77,7 +75,7 @@ follow_input(void)
     }
     expected = -1;
     send_to(0);
-    CHECK(pthread_join(thread, NULL) == 0);
+    CHECK_EQUAL(pthread_join(thread, NULL), 0);
 }
 
 /* Each call acts on a partition that a blocking poll has just left idle. */
@@ -88,11 +86,11 @@ check_calls(void)
         int64_t position;
         CHECK(poll_one(1) < 0);
         send_to(partition);
-        CHECK(poll_one(0) == partition);
-        CHECK(bus_position(consumer, name, partition + 100, &position) == 0);
-        CHECK(bus_seek(consumer, name, partition + 100, position - 1) == 0);
-        CHECK(poll_one(1) == partition + 100);
-        CHECK(bus_pause(consumer, name, partition + 200) == 0);
+        CHECK_EQUAL(poll_one(0), partition);
+        CHECK_EQUAL(bus_position(consumer, name, partition + 100, &position), 0);
+        CHECK_EQUAL(bus_seek(consumer, name, partition + 100, position - 1), 0);
+        CHECK_EQUAL(poll_one(1), partition + 100);
+        CHECK_EQUAL(bus_pause(consumer, name, partition + 200), 0);
         send_to(partition + 200);
     }
     CHECK(poll_one(1) < 0);
@@ -110,20 +108,20 @@ main(int argc, char **argv)
 {
     struct bus *bus;
     struct bus_producer *producer;
-    CHECK(argc == 3);
+    CHECK_EQUAL(argc, 3);
     name = argv[2];
     setvbuf(stdout, NULL, _IOLBF, 0);
     struct bus_config *config = bus_config_new();
     CHECK(bus_config_set(config, "spin.us", "0") == 0 && bus_open(NULL, &bus) == 0);
-    CHECK(bus_producer_open(bus, NULL, &producer) == 0);
-    CHECK(bus_consumer_open(bus, config, &consumer) == 0);
+    CHECK_EQUAL(bus_producer_open(bus, NULL, &producer), 0);
+    CHECK_EQUAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
-    CHECK(bus_producer_topic(producer, name, &topic) == 0);
+    CHECK_EQUAL(bus_producer_topic(producer, name, &topic), 0);
     for (int32_t partition = 0; partition < bus_topic_partitions(topic); partition++)
         send_to(partition);
     const struct bus_assignment all = {
         .topic = name, .partition = BUS_PARTITION_ALL, .offset = BUS_OFFSET_END};
-    CHECK(bus_assign(consumer, &all, 1) == 0);
+    CHECK_EQUAL(bus_assign(consumer, &all, 1), 0);
     if (strcmp(argv[1], "eventfd") == 0)
         CHECK((event_fd = bus_consumer_fd(consumer)) >= 0);
     if (strcmp(argv[1], "calls") == 0)
@@ -131,7 +129,7 @@ main(int argc, char **argv)
     else
         follow_input();
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
     bus_close(&bus);
     return 0;
 }

@@ -3,6 +3,8 @@
  *
  * Usage: producer_api SCENARIO, with BUS_SOCKET set. Log messages go to standard output.
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
 #include <dirent.h>
@@ -15,8 +17,6 @@
 #include <string.h>
 #include <time.h>
 
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 #define SETTINGS(...) ((const char *const[]){__VA_ARGS__, NULL})
 
 enum { WAIT_MS = 60000, ROUNDS = 20, THREADS = 3 };
@@ -44,8 +44,8 @@ open_producer(const char *const *pairs)
     struct bus_config *config = bus_config_new();
     struct bus_producer *producer;
     for (; *pairs; pairs += 2)
-        CHECK(bus_config_set(config, pairs[0], pairs[1]) == 0);
-    CHECK(bus_producer_open(bus, config, &producer) == 0);
+        CHECK_EQUAL(bus_config_set(config, pairs[0], pairs[1]), 0);
+    CHECK_EQUAL(bus_producer_open(bus, config, &producer), 0);
     bus_config_free(&config);
     return producer;
 }
@@ -54,7 +54,7 @@ static struct bus_topic *
 open_topic(struct bus_producer *producer, const char *name)
 {
     struct bus_topic *topic;
-    CHECK(bus_producer_topic(producer, name, &topic) == 0);
+    CHECK_EQUAL(bus_producer_topic(producer, name, &topic), 0);
     return topic;
 }
 
@@ -82,25 +82,25 @@ message_defaults(void)
     unsigned partitions = 0;
     for (char key = 'a'; key <= 'p'; key++) {
         struct bus_message message = {.key = &key, .key_size = 1};
-        CHECK(bus_send(topic, &message, &by_default) == 0);
+        CHECK_EQUAL(bus_send(topic, &message, &by_default), 0);
         message.partition = BUS_PARTITION_ANY;
-        CHECK(bus_send(topic, &message, &explicit) == 0);
-        CHECK(by_default.partition == explicit.partition);
+        CHECK_EQUAL(bus_send(topic, &message, &explicit), 0);
+        CHECK_EQUAL(by_default.partition, explicit.partition);
         CHECK(by_default.timestamp_ms / 1000 > time(NULL) - 3600);
         partitions |= 1u << by_default.partition;
         message = (struct bus_message){
             .has_partition = true, .has_timestamp = true, .key = &key, .key_size = 1};
-        CHECK(bus_send(topic, &message, &explicit) == 0);
+        CHECK_EQUAL(bus_send(topic, &message, &explicit), 0);
         CHECK(explicit.partition == 0 && explicit.timestamp_ms == 0);
     }
-    CHECK(partitions == 15);
+    CHECK_EQUAL(partitions, 15);
     CHECK(
         is_invalid(bus_send(topic, &(struct bus_message){.partition = 1}, NULL), "has_partition"));
     CHECK(is_invalid(bus_send_async(topic, &(struct bus_message){.reserved[1] = 1}), "reserved"));
     CHECK(is_invalid(bus_send_async(topic, &(struct bus_message){.value_size = 1}), "no value"));
     CHECK(is_invalid(bus_send_async(topic, &(struct bus_message){.key_size = 1}), "no key"));
     CHECK(is_invalid(bus_send_async(topic, &(struct bus_message){.header_count = 1}), "headers"));
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
 static int
@@ -129,14 +129,14 @@ topic_options(void)
     CHECK(is_invalid(
         bus_queue_ensure(bus, "options", NULL, &(struct bus_topic_options){.reserved = {1}}),
         "reserved"));
-    CHECK(bus_queue_ensure(bus, "options", NULL, NULL) == 1);
+    CHECK_EQUAL(bus_queue_ensure(bus, "options", NULL, NULL), 1);
 }
 
 static void
 other_defaults(void)
 {
     struct bus_consumer *consumer;
-    CHECK(bus_consumer_open(bus, NULL, &consumer) == 0);
+    CHECK_EQUAL(bus_consumer_open(bus, NULL, &consumer), 0);
     CHECK(is_invalid(bus_assign(consumer, &(struct bus_assignment){0}, 1), "no topic"));
     CHECK(
         is_invalid(bus_assign(consumer, &(struct bus_assignment){.reserved = {1}}, 1), "reserved"));
@@ -154,15 +154,15 @@ other_defaults(void)
     struct bus_acls *acls;
     CHECK(is_invalid(bus_acl_add(bus, &acl, 1), "no permission"));
     acl.permission = BUS_ACL_ALLOW;
-    CHECK(bus_acl_add(bus, &acl, 1) == 0);
+    CHECK_EQUAL(bus_acl_add(bus, &acl, 1), 0);
     CHECK(is_invalid(bus_acl_remove(bus, &(struct bus_acl){0}, &acls), "empty"));
     CHECK(bus_acls_fetch(bus, &(struct bus_acl){0}, &acls) == 0);
     memset(&acl, 0xff, sizeof acl);
-    CHECK(bus_acls_get(acls, 0, &acl) == 0);
+    CHECK_EQUAL(bus_acls_get(acls, 0, &acl), 0);
     CHECK(acl.pattern == BUS_ACL_LITERAL && strcmp(acl.host, "*") == 0 && acl.reserved[1] == 0);
     bus_acls_free(&acls);
     CHECK(bus_acl_remove(bus, &(struct bus_acl){.name = "guarded"}, &acls) == 0);
-    CHECK(bus_acls_get(acls, 0, &acl) == 0);
+    CHECK_EQUAL(bus_acls_get(acls, 0, &acl), 0);
     bus_acls_free(&acls);
 }
 
@@ -173,11 +173,11 @@ struct sample {
 static void
 loans_in(const char *name, const char *direct)
 {
-    CHECK(bus_topic_create(bus, name, NULL) == 1);
+    CHECK_EQUAL(bus_topic_create(bus, name, NULL), 1);
     struct bus_producer *producer = open_producer(SETTINGS("acks", "1", "direct", direct));
     struct bus_topic *topic = open_topic(producer, name);
     struct bus_consumer *consumer;
-    CHECK(bus_consumer_open(bus, NULL, &consumer) == 0);
+    CHECK_EQUAL(bus_consumer_open(bus, NULL, &consumer), 0);
     CHECK(bus_assign(consumer, &(struct bus_assignment){.topic = name}, 1) == 0);
     struct bus_message message = {.key = "a key of any length",
         .value_size = sizeof(struct sample),
@@ -190,33 +190,33 @@ loans_in(const char *name, const char *direct)
         struct bus_record_header header;
         message.key_size = size % 19;
         message.timestamp_ms = 1700000000000 + (int64_t)size;
-        CHECK(bus_loan_begin(topic, &message, &loan) == 0);
-        CHECK((uintptr_t)loan.value % BUS_LOAN_ALIGNMENT == 0);
+        CHECK_EQUAL(bus_loan_begin(topic, &message, &loan), 0);
+        CHECK_EQUAL((uintptr_t)loan.value % BUS_LOAN_ALIGNMENT, 0);
         *(struct sample *)loan.value = sample;
         loan.value_size = size;
-        CHECK(bus_loan_commit(&loan, NULL) == 0);
-        CHECK(bus_poll(consumer, &record, 1, WAIT_MS) == 1);
+        CHECK_EQUAL(bus_loan_commit(&loan, NULL), 0);
+        CHECK_EQUAL(bus_poll(consumer, &record, 1, WAIT_MS), 1);
         CHECK(record.value_size == size && memcmp(record.value, &sample, size) == 0);
         CHECK(record.key_size == size % 19 && memcmp(record.key, message.key, size % 19) == 0);
-        CHECK(record.timestamp_ms == message.timestamp_ms);
+        CHECK_EQUAL(record.timestamp_ms, message.timestamp_ms);
         CHECK(
             bus_record_get_header(&record, 0, &header) == 0 && *(const char *)header.value == 'm');
         CHECK(strcmp(direct, "never") == 0 || (uintptr_t)record.value % BUS_LOAN_ALIGNMENT == 0);
     }
-    CHECK(bus_loan_begin(topic, &message, &loan) == 0);
+    CHECK_EQUAL(bus_loan_begin(topic, &message, &loan), 0);
     loan.value_size++;
     CHECK(is_invalid(bus_loan_commit(&loan, NULL), "raised"));
     CHECK(is_invalid(bus_loan_begin(topic, &hello, &loan), "no value"));
-    CHECK(counters_of(producer).records == sizeof(struct sample) + 1);
+    CHECK_EQUAL(counters_of(producer).records, sizeof(struct sample) + 1);
 
     /* This leaves bytes after the end of the log, which must not look like corruption. */
     message.value_size = 100000;
-    CHECK(bus_loan_begin(topic, &message, &loan) == 0);
+    CHECK_EQUAL(bus_loan_begin(topic, &message, &loan), 0);
     memset(loan.value, 2, loan.value_size);
     loan.value_size = 1;
-    CHECK(bus_loan_commit(&loan, NULL) == 0);
+    CHECK_EQUAL(bus_loan_commit(&loan, NULL), 0);
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
 static void
@@ -242,11 +242,11 @@ send_and_close(void *producer)
 {
     for (int i = 0; i < ROUNDS; i++) {
         struct bus_topic *topic = open_topic(producer, "replies");
-        CHECK(bus_send_async(topic, &hello) == 0);
+        CHECK_EQUAL(bus_send_async(topic, &hello), 0);
         bus_topic_close(&topic);
         CHECK(!topic);
         if (i % 4 == 3)
-            CHECK(bus_flush(producer, WAIT_MS) == 0);
+            CHECK_EQUAL(bus_flush(producer, WAIT_MS), 0);
     }
     return NULL;
 }
@@ -255,7 +255,7 @@ static void
 close_topics_with(const char *const *pairs, bool has_callback)
 {
     struct bus_partition_state before, after;
-    CHECK(bus_partition_state_fetch(bus, "replies", 0, &before) == 0);
+    CHECK_EQUAL(bus_partition_state_fetch(bus, "replies", 0, &before), 0);
     int descriptors = count_descriptors();
     struct bus_producer *producer = open_producer(pairs);
     delivered = 0;
@@ -266,33 +266,33 @@ close_topics_with(const char *const *pairs, bool has_callback)
         struct bus_topic *topic = open_topic(producer, "replies");
         struct bus_topic *again = open_topic(producer, "replies");
         bus_topic_close(&again);
-        CHECK(bus_send(topic, &hello, NULL) == 0);
+        CHECK_EQUAL(bus_send(topic, &hello, NULL), 0);
         bus_topic_close(&topic);
     }
     pthread_t threads[THREADS];
     for (int i = 0; i < THREADS; i++)
-        CHECK(pthread_create(&threads[i], NULL, send_and_close, producer) == 0);
+        CHECK_EQUAL(pthread_create(&threads[i], NULL, send_and_close, producer), 0);
     for (int i = 0; i < THREADS; i++)
-        CHECK(pthread_join(threads[i], NULL) == 0);
+        CHECK_EQUAL(pthread_join(threads[i], NULL), 0);
     struct bus_topic *topic = open_topic(producer, "replies");
-    CHECK(bus_send_async(topic, &hello) == 0);
+    CHECK_EQUAL(bus_send_async(topic, &hello), 0);
     bus_topic_close(&topic); /* no flush follows */
     enum { RECORDS = ROUNDS + THREADS * ROUNDS + 1 };
     for (int ms = 0; count_descriptors() > descriptors || counters_of(producer).records < RECORDS ||
                      (has_callback && delivered < RECORDS - ROUNDS);
          ms++)
         CHECK(ms < WAIT_MS && poll(NULL, 0, 1) == 0);
-    CHECK(bus_partition_state_fetch(bus, "replies", 0, &after) == 0);
+    CHECK_EQUAL(bus_partition_state_fetch(bus, "replies", 0, &after), 0);
     CHECK(after.end_offset == before.end_offset + RECORDS &&
           after.durable_offset == after.end_offset);
     CHECK(counters_of(producer).records == RECORDS && counters_of(producer).buffered_bytes == 0);
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
 static void
 close_topics(void)
 {
-    CHECK(bus_topic_create(bus, "replies", NULL) == 1);
+    CHECK_EQUAL(bus_topic_create(bus, "replies", NULL), 1);
     for (int has_callback = 0; has_callback <= 1; has_callback++) {
         close_topics_with(SETTINGS("direct", "auto"), has_callback);
         close_topics_with(SETTINGS("linger.ms", "900000"), has_callback);
@@ -310,7 +310,7 @@ has_path(struct bus_topic *topic, int path, const char *word)
 static void
 paths(void)
 {
-    CHECK(bus_topic_create(bus, "path", NULL) == 1);
+    CHECK_EQUAL(bus_topic_create(bus, "path", NULL), 1);
     struct bus_producer *any = open_producer(SETTINGS("direct", "auto"));
     struct bus_producer *strict = open_producer(SETTINGS("direct", "require"));
     struct bus_producer *never = open_producer(SETTINGS("direct", "never"));
@@ -320,8 +320,8 @@ paths(void)
     CHECK(
         bus_send(via_broker, &hello, NULL) == 0 && has_path(via_broker, BUS_PATH_BROKER, "never"));
     CHECK(bus_send(topic, &hello, NULL) == 0 && has_path(topic, BUS_PATH_DIRECT, "mapped"));
-    CHECK(bus_send(required, &hello, NULL) == 0);
-    CHECK(bus_topic_path(topic, 1, NULL) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(bus_send(required, &hello, NULL), 0);
+    CHECK_EQUAL(bus_topic_path(topic, 1, NULL), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
 
     CHECK(bus_topic_alter(bus, "path", &(struct bus_setting){"flush.messages", "1"}, 1) == 0);
     CHECK(bus_send(topic, &hello, NULL) == 0 && has_path(topic, BUS_PATH_BROKER, "flush.messages"));
@@ -329,21 +329,21 @@ paths(void)
     CHECK(counters.records == 2 && counters.direct_records == 1 && counters.broker_records == 1);
     CHECK(counters.batches == 2 && counters.bytes == 2 * 73 && counters.failed_records == 0);
     struct bus_loan loan;
-    CHECK(bus_send(required, &hello, NULL) == -BUS_ERR_DIRECT_UNAVAILABLE);
-    CHECK(bus_send_async(required, &hello) == -BUS_ERR_DIRECT_UNAVAILABLE);
+    CHECK_EQUAL(bus_send(required, &hello, NULL), -BUS_ERR_DIRECT_UNAVAILABLE);
+    CHECK_EQUAL(bus_send_async(required, &hello), -BUS_ERR_DIRECT_UNAVAILABLE);
     CHECK(bus_loan_begin(required, &(struct bus_message){0}, &loan) == -BUS_ERR_DIRECT_UNAVAILABLE);
     CHECK(counters_of(strict).broker_records == 0 && counters_of(strict).failed_records == 1);
     bus_topic_close(&required);
-    CHECK(bus_producer_close(&strict, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&strict, WAIT_MS), 0);
     strict = open_producer(SETTINGS("direct", "require"));
-    CHECK(bus_producer_topic(strict, "path", &required) == -BUS_ERR_DIRECT_UNAVAILABLE);
+    CHECK_EQUAL(bus_producer_topic(strict, "path", &required), -BUS_ERR_DIRECT_UNAVAILABLE);
     CHECK(!required && strstr(bus_error(), "flush.messages"));
     CHECK(bus_topic_alter(bus, "path", &(struct bus_setting){"flush.messages", NULL}, 1) == 0);
-    CHECK(bus_send(open_topic(strict, "path"), &hello, NULL) == 0);
+    CHECK_EQUAL(bus_send(open_topic(strict, "path"), &hello, NULL), 0);
 
-    CHECK(bus_topic_delete(bus, "path") == 0);
+    CHECK_EQUAL(bus_topic_delete(bus, "path"), 0);
     for (int i = 0; i < ROUNDS; i++)
-        CHECK(bus_send_async(via_broker, &hello) == 0);
+        CHECK_EQUAL(bus_send_async(via_broker, &hello), 0);
     CHECK(bus_producer_close(&any, WAIT_MS) == 0 && bus_producer_close(&strict, WAIT_MS) == 0);
     CHECK(bus_flush(never, WAIT_MS) < 0 && counters_of(never).failed_records == ROUNDS);
     bus_producer_close(&never, WAIT_MS);
@@ -353,14 +353,14 @@ paths(void)
 static void
 restart(void)
 {
-    CHECK(bus_topic_create(bus, "restart", NULL) == 1);
+    CHECK_EQUAL(bus_topic_create(bus, "restart", NULL), 1);
     struct bus_producer *producer = open_producer(SETTINGS("direct", "never"));
     struct bus_topic *topic = open_topic(producer, "restart");
     do {
-        CHECK(bus_send(topic, &hello, NULL) == 0);
+        CHECK_EQUAL(bus_send(topic, &hello, NULL), 0);
         puts("sent");
     } while (getchar() != EOF);
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
 static const struct {
@@ -378,12 +378,12 @@ static const struct {
 int
 main(int argc, char **argv)
 {
-    CHECK(argc == 2);
+    CHECK_EQUAL(argc, 2);
     setvbuf(stdout, NULL, _IOLBF, 0);
     struct bus_config *config = bus_config_new();
     if (bus_open(NULL, &bus) < 0) {
-        CHECK(bus_config_set(config, "daemon.wait.ms", "50") == 0);
-        CHECK(bus_open(config, &bus) == -BUS_ERR_DAEMON_UNAVAILABLE);
+        CHECK_EQUAL(bus_config_set(config, "daemon.wait.ms", "50"), 0);
+        CHECK_EQUAL(bus_open(config, &bus), -BUS_ERR_DAEMON_UNAVAILABLE);
         puts("waiting");
         CHECK(bus_config_set(config, "daemon.wait.ms", "-1") == 0 && bus_open(config, &bus) == 0);
     }

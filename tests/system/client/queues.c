@@ -12,17 +12,15 @@
  *   held JOB       the job's value, which a hold has kept
  *   commit [MS], counters, misuse, close
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
-#include <err.h>
 #include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 
 enum { JOBS_MAX = 20000, TOPICS_MAX = 8 };
 
@@ -96,7 +94,7 @@ watch(int max)
 static void *
 accept_job(void *job)
 {
-    CHECK(bus_ack(consumer, job, BUS_ACCEPT) == 0);
+    CHECK_EQUAL(bus_ack(consumer, job, BUS_ACCEPT), 0);
     return NULL;
 }
 
@@ -113,22 +111,22 @@ misuse(void)
 {
     int64_t offset;
     const struct bus_assignment first = {.topic = topics[0]};
-    CHECK(bus_seek(consumer, topics[0], 0, 0) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_pause(consumer, topics[0], 0) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_assign(consumer, &first, 1) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_commit_offsets(consumer, &first, 1, -1) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_committed(consumer, topics[0], 0, &offset) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_subscribe(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_subscribe_shared(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_ack(consumer, jobs, (enum bus_ack_type)0) == -BUS_ERR_INVALID_ARGUMENT);
-    CHECK(bus_retry(consumer, jobs, -1) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(bus_seek(consumer, topics[0], 0, 0), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_pause(consumer, topics[0], 0), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_assign(consumer, &first, 1), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_commit_offsets(consumer, &first, 1, -1), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_committed(consumer, topics[0], 0, &offset), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_subscribe(consumer, topics, 1), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_subscribe_shared(consumer, topics, 1), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_ack(consumer, jobs, (enum bus_ack_type)0), -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(bus_retry(consumer, jobs, -1), -BUS_ERR_INVALID_ARGUMENT);
     CHECK(bus_consumer_member(consumer, NULL, 0) > 0);
-    CHECK(bus_unsubscribe(consumer) == 0);
-    CHECK(bus_ack(consumer, jobs, BUS_ACCEPT) == -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_unsubscribe(consumer), 0);
+    CHECK_EQUAL(bus_ack(consumer, jobs, BUS_ACCEPT), -BUS_ERR_WRONG_STATE);
     CHECK(bus_subscribe_shared(consumer, (const char *[]){"^a"}, 1) == -BUS_ERR_INVALID_ARGUMENT);
     const char *two_queues[] = {"other", topics[0]};
-    CHECK(bus_subscribe_shared(consumer, two_queues, 2) == -BUS_ERR_INVALID_ARGUMENT);
-    CHECK(bus_consumer_set_concurrency(consumer, -1) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(bus_subscribe_shared(consumer, two_queues, 2), -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(bus_consumer_set_concurrency(consumer, -1), -BUS_ERR_INVALID_ARGUMENT);
     return bus_subscribe_shared(consumer, topics, 1);
 }
 
@@ -193,12 +191,12 @@ main(int argc, char **argv)
         topics[count++] = strsep(&list, ",");
     for (int i = 3; i < argc; i++) {
         const char *name = strsep(&argv[i], "=");
-        CHECK(bus_config_set(config, name, argv[i]) == 0);
+        CHECK_EQUAL(bus_config_set(config, name, argv[i]), 0);
     }
     CHECK(bus_open(config, &bus) == 0 && bus_consumer_open(bus, config, &consumer) == 0);
     bus_config_free(&config);
     bus_on_log(bus, print_log, NULL);
-    CHECK(bus_subscribe_shared(consumer, topics, count) == 0);
+    CHECK_EQUAL(bus_subscribe_shared(consumer, topics, count), 0);
     for (char line[80]; fgets(line, sizeof line, stdin); fflush(stdout)) {
         char *rest = line, *name = strsep(&rest, " \n");
         int first = (int)strtol(rest, &rest, 10);

@@ -5,6 +5,7 @@
  */
 #include "base/clock.h"
 #include "base/math.h"
+#include "lib/client_check.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "reqrep/requester.h"
@@ -20,9 +21,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
-
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 
 enum { WAIT_MS = 60000, IN_FLIGHT = 300, REQUESTERS = 9 };
 enum { LARGE_BYTES = 300000, BURST = 36 /* that many are three times what a topic holds */ };
@@ -40,7 +38,7 @@ static struct bus_config *
 config_new(const char *name, const char *value)
 {
     struct bus_config *config = bus_config_new();
-    CHECK(bus_config_set(config, name, value) == 0);
+    CHECK_EQUAL(bus_config_set(config, name, value), 0);
     return config;
 }
 
@@ -49,7 +47,7 @@ open_bus(const char *socket)
 {
     struct bus_config *config = config_new("socket.path", socket);
     struct bus *bus;
-    CHECK(bus_open(config, &bus) == 0);
+    CHECK_EQUAL(bus_open(config, &bus), 0);
     bus_config_free(&config);
     return bus;
 }
@@ -74,7 +72,7 @@ static struct bus_record
 next_request(void)
 {
     struct bus_record request;
-    CHECK(bus_poll(consumer, &request, 1, WAIT_MS) == 1);
+    CHECK_EQUAL(bus_poll(consumer, &request, 1, WAIT_MS), 1);
     return request;
 }
 
@@ -82,7 +80,7 @@ static struct bus_request_result
 next_result(struct bus_requester *from)
 {
     struct bus_request_result result;
-    CHECK(bus_request_poll(from, &result, WAIT_MS) == 1);
+    CHECK_EQUAL(bus_request_poll(from, &result, WAIT_MS), 1);
     return result;
 }
 
@@ -90,7 +88,7 @@ static void
 echo(const struct bus_record *request)
 {
     const struct bus_message reply = {.value = request->value, .value_size = request->value_size};
-    CHECK(bus_reply(responder, request, &reply) == 0);
+    CHECK_EQUAL(bus_reply(responder, request, &reply), 0);
 }
 
 /* All requesters use the same ids, and the server replies in reverse and twice. */
@@ -101,17 +99,17 @@ many_in_flight(void)
     static struct bus_hold *holds[REQUESTERS * IN_FLIGHT];
     struct bus_requester *requesters[REQUESTERS];
     for (int64_t i = 0; i < REQUESTERS; i++)
-        CHECK(bus_requester_open(client, service, NULL, &requesters[i]) == 0);
+        CHECK_EQUAL(bus_requester_open(client, service, NULL, &requesters[i]), 0);
     for (int64_t id = 1; id <= IN_FLIGHT; id++) {
         for (int64_t i = 0; i < REQUESTERS; i++) {
             const int64_t value[] = {i, id};
             const struct bus_message request = {.value = value, .value_size = sizeof value};
-            CHECK(bus_request_start(requesters[i], &request, -1) == id);
+            CHECK_EQUAL(bus_request_start(requesters[i], &request, -1), id);
         }
     }
     for (int i = 0; i < REQUESTERS * IN_FLIGHT; i++) {
         requests[i] = next_request();
-        CHECK(bus_record_hold(consumer, &requests[i], &holds[i]) == 0);
+        CHECK_EQUAL(bus_record_hold(consumer, &requests[i], &holds[i]), 0);
     }
     for (int i = REQUESTERS * IN_FLIGHT - 1; i >= 0; i--) {
         echo(&requests[i]);
@@ -128,7 +126,7 @@ many_in_flight(void)
             CHECK(memcmp(result.reply.value, value, sizeof value) == 0 && !seen[result.id]);
             seen[result.id] = true;
         }
-        CHECK(bus_request_poll(requesters[i], &result, 10) == 0);
+        CHECK_EQUAL(bus_request_poll(requesters[i], &result, 10), 0);
         bus_requester_close(&requesters[i]);
     }
 }
@@ -144,25 +142,25 @@ static void
 failures(void)
 {
     struct bus_record reply;
-    CHECK(bus_request(requester, &hello, &reply, 1) == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(bus_request(requester, &hello, &reply, 1), -BUS_ERR_TIMED_OUT);
     CHECK(strstr(bus_error(), "may or may not have run"));
     struct bus_request_result result;
-    CHECK(bus_request_poll(requester, &result, 50) == 0); /* the server's clock is coarse */
+    CHECK_EQUAL(bus_request_poll(requester, &result, 50), 0); /* the server's clock is coarse */
     bus_request_cancel(requester, bus_request_start(requester, &hello, WAIT_MS));
     struct bus_record request = next_request();
-    CHECK(request.offset == 1);
+    CHECK_EQUAL(request.offset, 1);
     echo(&request);
 
     /* A slow server is not a missing one. */
     int64_t id = bus_request_start(requester, &hello, -1);
-    CHECK(bus_request(requester, &hello, &reply, 1) == -BUS_ERR_WRONG_STATE);
-    CHECK(bus_request_poll(requester, &result, 400) == 0);
+    CHECK_EQUAL(bus_request(requester, &hello, &reply, 1), -BUS_ERR_WRONG_STATE);
+    CHECK_EQUAL(bus_request_poll(requester, &result, 400), 0);
     pthread_t thread;
-    CHECK(pthread_create(&thread, NULL, wake, NULL) == 0);
-    CHECK(bus_request_poll(requester, &result, -1) == 0);
+    CHECK_EQUAL(pthread_create(&thread, NULL, wake, NULL), 0);
+    CHECK_EQUAL(bus_request_poll(requester, &result, -1), 0);
     pthread_join(thread, NULL);
     request = next_request();
-    CHECK(bus_reply_error(responder, &request, "too\033large") == 0);
+    CHECK_EQUAL(bus_reply_error(responder, &request, "too\033large"), 0);
     result = next_result(requester);
     CHECK(result.id == id && result.error == -BUS_ERR_REMOTE_ERROR);
     CHECK(strcmp(bus_error(), "too large") == 0);
@@ -175,14 +173,14 @@ rejected(void)
     CHECK(bus_request_start(requester, &hello, WAIT_MS) > 0);
     struct bus_record request = next_request();
     echo(&request);
-    CHECK(next_result(requester).error == 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
 
     const struct bus_setting limit = {"max.message.bytes", "4096"};
-    CHECK(bus_topic_alter(server, service, &limit, 1) == 0);
+    CHECK_EQUAL(bus_topic_alter(server, service, &limit, 1), 0);
     await_metadata();
 
     struct bus_record reply;
-    CHECK(bus_request(requester, &large, &reply, WAIT_MS) == -BUS_ERR_MESSAGE_TOO_LARGE);
+    CHECK_EQUAL(bus_request(requester, &large, &reply, WAIT_MS), -BUS_ERR_MESSAGE_TOO_LARGE);
     CHECK(strstr(bus_error(), "has not run, and will not"));
 }
 
@@ -192,24 +190,24 @@ early_requester(void)
 {
     bus_requester_close(&requester);
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0);
     char replies[100];
     snprintf(replies, sizeof replies, "%s.replies", service);
     CHECK(bus_topic_delete(client, service) == 0 && bus_topic_delete(client, replies) == 0);
     /* A change waits until the server's broker knows of the deletions. */
-    CHECK(bus_topic_delete(server, replies) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(bus_topic_delete(server, replies), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
 
     struct bus_request_result result;
-    CHECK(bus_requester_open(client, service, NULL, &requester) == 0);
+    CHECK_EQUAL(bus_requester_open(client, service, NULL, &requester), 0);
     struct pollfd readable = {.fd = bus_requester_fd(requester), .events = POLLIN};
     CHECK(readable.fd >= 0 && bus_request_poll(requester, &result, 0) == 0);
-    CHECK(bus_request_start(requester, &hello, -1) == -BUS_ERR_NO_RESPONDERS);
+    CHECK_EQUAL(bus_request_start(requester, &hello, -1), -BUS_ERR_NO_RESPONDERS);
 
-    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
+    CHECK_EQUAL(bus_responder_open(server, service, NULL, &responder), 0);
     start_reading();
     await_metadata();
-    CHECK(bus_request_start(requester, &hello, -1) == 1);
-    CHECK(bus_request_poll(requester, &result, 0) == 0);
+    CHECK_EQUAL(bus_request_start(requester, &hello, -1), 1);
+    CHECK_EQUAL(bus_request_poll(requester, &result, 0), 0);
     struct bus_record request = next_request();
     echo(&request);
 
@@ -224,18 +222,18 @@ no_responders(void)
 {
     bus_consumer_close(&consumer, -1);
     struct bus_record reply;
-    CHECK(bus_request(requester, &hello, &reply, -1) == -BUS_ERR_NO_RESPONDERS);
+    CHECK_EQUAL(bus_request(requester, &hello, &reply, -1), -BUS_ERR_NO_RESPONDERS);
     CHECK(strstr(bus_error(), "has not run"));
     CHECK(bus_error_retriable(BUS_ERR_NO_RESPONDERS, bus_error()));
     start_reading();
     await_metadata(); /* the server's broker has the consumer's report by then */
     struct bus_request_result result;
     CHECK(bus_request_start(requester, &hello, -1) > 0);
-    CHECK(bus_request_poll(requester, &result, 400) == 0);
+    CHECK_EQUAL(bus_request_poll(requester, &result, 400), 0);
     struct bus_record request = next_request();
-    CHECK(request.offset == 0);
+    CHECK_EQUAL(request.offset, 0);
     echo(&request);
-    CHECK(next_result(requester).error == 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
 }
 
 enum server_kind { ASSIGNED, MEMBER, WORKER };
@@ -248,14 +246,15 @@ restart_server(enum server_kind kind, const char *group)
     snprintf(name, sizeof name, "%s-%s", service, group);
     struct bus_config *config = config_new("group.id", name);
     const struct bus_assignment all = {.topic = service, .offset = BUS_OFFSET_BEGINNING};
-    CHECK(bus_config_set(config, "enable.auto.commit", "false") == 0);
+    CHECK_EQUAL(bus_config_set(config, "enable.auto.commit", "false"), 0);
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_consumer_open(server, config, &consumer) == 0);
+    CHECK_EQUAL(bus_consumer_open(server, config, &consumer), 0);
     bus_config_free(&config);
     if (kind == ASSIGNED)
-        CHECK(bus_assign(consumer, &all, 1) == 0);
+        CHECK_EQUAL(bus_assign(consumer, &all, 1), 0);
     else
-        CHECK((kind == MEMBER ? bus_subscribe : bus_subscribe_shared)(consumer, &service, 1) == 0);
+        CHECK_EQUAL(
+            (kind == MEMBER ? bus_subscribe : bus_subscribe_shared)(consumer, &service, 1), 0);
 }
 
 /* Replies to the next request, which must be the first without a reply. */
@@ -265,7 +264,7 @@ serve_in_order(const struct bus_message *reply)
     static int64_t offset;
     struct bus_record request = next_request();
     CHECK(request.offset == offset++ && bus_reply(responder, &request, reply) == 0);
-    CHECK(next_result(requester).error == 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
     return request;
 }
 
@@ -275,13 +274,13 @@ answered_once(void)
     for (int i = 0; i < BURST + 9; i++)
         CHECK(bus_request_start(requester, &hello, -1) > 0);
     serve_in_order(&hello);
-    CHECK(bus_seek(consumer, service, 0, 0) == 0);
+    CHECK_EQUAL(bus_seek(consumer, service, 0, 0), 0);
     serve_in_order(&hello);
     restart_server(MEMBER, "members");
     serve_in_order(&hello);
     restart_server(WORKER, "workers");
     struct bus_record request = serve_in_order(&hello);
-    CHECK(bus_ack(consumer, &request, BUS_RELEASE) == 0);
+    CHECK_EQUAL(bus_ack(consumer, &request, BUS_RELEASE), 0);
     serve_in_order(&hello);
     next_request(); /* its server ends without a reply, so it runs again */
     restart_server(WORKER, "workers");
@@ -337,11 +336,11 @@ new_epoch(void)
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     CHECK(bus_poll(other, &request, 1, WAIT_MS) == 1 && request.offset == 1);
     echo(&request);
-    CHECK(next_result(requester).error == 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
     bus_consumer_close(&other, -1);
     raise(SIGSTOP);
     CHECK(bus_request_start(requester, &hello, -1) > 0);
-    CHECK(next_request().offset == 2);
+    CHECK_EQUAL(next_request().offset, 2);
 }
 
 /* The worker gets each request as a first delivery, as after a leader has lost its state. */
@@ -374,17 +373,17 @@ late_delivery(void)
     struct bus_record request, own = serve_in_order(&hello);
     for (int round = 0; round < 2; round++) {
         for (int i = 0; i < round * BURST; i++)
-            CHECK(bus_reply(responder, &own, &large) == 0);
+            CHECK_EQUAL(bus_reply(responder, &own, &large), 0);
         CHECK(round == 0 || next_result(requester).error == 0);
         CHECK(bus_request_start(requester, &hello, -1) > 0);
         CHECK(bus_poll(other, &request, 1, WAIT_MS) == 1 && request.offset == own.offset + 1);
         echo(&request);
-        CHECK(next_result(requester).error == 0);
-        CHECK(bus_request_poll(requester, &result, 1100) == 0);
+        CHECK_EQUAL(next_result(requester).error, 0);
+        CHECK_EQUAL(bus_request_poll(requester, &result, 1100), 0);
         CHECK(bus_request_start(requester, &hello, -1) > 0);
         own = next_request();
-        CHECK(own.offset == request.offset + 1);
-        CHECK(bus_seek(other, service, 0, own.offset + 1) == 0);
+        CHECK_EQUAL(own.offset, request.offset + 1);
+        CHECK_EQUAL(bus_seek(other, service, 0, own.offset + 1), 0);
     }
     bus_consumer_close(&other, -1);
 }
@@ -398,14 +397,14 @@ bursts(void)
     CHECK(bus_request_start(requester, &hello, -1) > 0);
     struct bus_record slow = next_request();
     struct bus_hold *hold;
-    CHECK(bus_record_hold(consumer, &slow, &hold) == 0);
+    CHECK_EQUAL(bus_record_hold(consumer, &slow, &hold), 0);
     for (int i = 0; i < REQUESTERS; i++)
-        CHECK(bus_requester_open(client, service, NULL, &requesters[i]) == 0);
+        CHECK_EQUAL(bus_requester_open(client, service, NULL, &requesters[i]), 0);
     for (int i = 0; i < BURST; i++)
         CHECK(bus_request_start(requesters[i % REQUESTERS], i == 1 ? &largest : &large, -1) > 0);
     for (int i = 0; i < BURST; i++) {
         struct bus_record request = next_request();
-        CHECK(request.offset == i + 1);
+        CHECK_EQUAL(request.offset, i + 1);
         echo(&request);
     }
     echo(&slow);
@@ -456,12 +455,12 @@ fail_over(void)
     sigset_t resume;
     sigemptyset(&resume);
     sigaddset(&resume, SIGUSR1);
-    CHECK(pthread_sigmask(SIG_BLOCK, &resume, NULL) == 0);
+    CHECK_EQUAL(pthread_sigmask(SIG_BLOCK, &resume, NULL), 0);
 
     restart_server(WORKER, "workers");
     for (int id = 1; id <= BURST; id++) {
         zeros[0] = (char)id;
-        CHECK(bus_request_start(requester, &large, WAIT_MS) == id);
+        CHECK_EQUAL(bus_request_start(requester, &large, WAIT_MS), id);
     }
     finish_requests(is_answered, BURST / 6);
 
@@ -490,8 +489,8 @@ late_acknowledgement(void)
     struct bus_producer *producer;
     struct bus_topic *topic;
     struct bus_request_result result;
-    CHECK(bus_producer_open(server, NULL, &producer) == 0);
-    CHECK(bus_producer_topic(producer, service, &topic) == 0);
+    CHECK_EQUAL(bus_producer_open(server, NULL, &producer), 0);
+    CHECK_EQUAL(bus_producer_topic(producer, service, &topic), 0);
     pthread_mutexattr_t recursive;
     pthread_mutexattr_init(&recursive);
     pthread_mutexattr_settype(&recursive, PTHREAD_MUTEX_RECURSIVE);
@@ -502,17 +501,17 @@ late_acknowledgement(void)
     producer->append_wait_ns = 0;
     pthread_mutex_lock(&report_lock);
     CHECK(bus_request_start(requester, &hello, -1) > 0);
-    CHECK(next_request().offset == 0);
+    CHECK_EQUAL(next_request().offset, 0);
     for (int i = 0; i < BURST; i++)
-        CHECK(bus_send_async(topic, &large) == 0);
-    CHECK(bus_request_poll(requester, &result, 700) == 0);
+        CHECK_EQUAL(bus_send_async(topic, &large), 0);
+    CHECK_EQUAL(bus_request_poll(requester, &result, 700), 0);
     pthread_mutex_unlock(&report_lock);
-    CHECK(bus_seek(consumer, service, 0, 0) == 0);
+    CHECK_EQUAL(bus_seek(consumer, service, 0, 0), 0);
     struct bus_record request = next_request();
-    CHECK(request.offset == 0);
+    CHECK_EQUAL(request.offset, 0);
     echo(&request);
-    CHECK(next_result(requester).error == 0);
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
 static void
@@ -520,7 +519,7 @@ full_buffer(void)
 {
     struct bus_config *config = config_new("buffer.memory", "4m");
     bus_requester_close(&requester);
-    CHECK(bus_requester_open(client, service, config, &requester) == 0);
+    CHECK_EQUAL(bus_requester_open(client, service, config, &requester), 0);
     bus_config_free(&config);
     int64_t id, count = 0;
     while ((id = bus_request_start(requester, &large, -1)) > 0)
@@ -547,7 +546,7 @@ abandoned(void)
 {
     struct bus_requester *patient;
     struct bus_config *config = config_new("max.job.duration.ms", "1");
-    CHECK(bus_requester_open(client, service, config, &patient) == 0);
+    CHECK_EQUAL(bus_requester_open(client, service, config, &patient), 0);
     bus_config_free(&config);
     CHECK(bus_request_start(patient, &hello, -1) > 0);
     next_request();
@@ -556,14 +555,14 @@ abandoned(void)
         struct bus_record request = next_request();
         CHECK(bus_reply(responder, &request, &hello) == 0 && next_result(requester).error == 0);
     }
-    CHECK(next_result(patient).error == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(next_result(patient).error, -BUS_ERR_TIMED_OUT);
     CHECK(bus_request_start(patient, &hello, -1) > 0);
     next_request();
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_topic_delete(server, service) == 0);
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
-    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
-    CHECK(next_result(patient).error == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(bus_topic_delete(server, service), 0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0);
+    CHECK_EQUAL(bus_responder_open(server, service, NULL, &responder), 0);
+    CHECK_EQUAL(next_result(patient).error, -BUS_ERR_TIMED_OUT);
     bus_requester_close(&patient);
 }
 
@@ -580,7 +579,7 @@ report_delivery_and_post(void *context, void *opaque, const struct bus_delivery 
 static void
 deleted_reply(void)
 {
-    CHECK(sem_init(&reported, 0, 0) == 0);
+    CHECK_EQUAL(sem_init(&reported, 0, 0), 0);
     report_delivery = requester->producer->delivered;
     bus_producer_on_delivery(requester->producer, report_delivery_and_post, requester);
     for (int id = 1; id <= 3; id++)
@@ -593,15 +592,15 @@ deleted_reply(void)
         struct bus_record request = next_request();
         echo(&request);
     }
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0); /* all replies are in the log */
-    CHECK(bus_records_delete(server, requester->reply_topic, requester->reply_partition, 2, NULL) ==
-          0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0); /* all replies are in the log */
+    CHECK_EQUAL(
+        bus_records_delete(server, requester->reply_topic, requester->reply_partition, 2, NULL), 0);
     pthread_mutex_unlock(&requester->poll_lock);
 
     /* The order of the results depends on the thread that reads the reply. */
     for (int i = 0; i < 2; i++) {
         struct bus_request_result result = next_result(requester);
-        CHECK(result.error == (result.id == 2 ? -BUS_ERR_TIMED_OUT : 0));
+        CHECK_EQUAL(result.error, (result.id == 2 ? -BUS_ERR_TIMED_OUT : 0));
         CHECK(result.id == 3 || strstr(bus_error(), "a range of replies was deleted"));
     }
 }
@@ -612,7 +611,7 @@ start_unlimited_request(void)
 {
     struct bus_config *config = config_new("max.job.duration.ms", "0");
     bus_requester_close(&requester);
-    CHECK(bus_requester_open(client, service, config, &requester) == 0);
+    CHECK_EQUAL(bus_requester_open(client, service, config, &requester), 0);
     bus_config_free(&config);
 
     CHECK(bus_request_start(requester, &hello, -1) > 0);
@@ -628,12 +627,12 @@ deleted_last_reply(void)
     pthread_mutex_lock(&requester->poll_lock);
     struct bus_record request = next_request();
     echo(&request);
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0); /* the reply is in the log */
-    CHECK(bus_records_delete(server, requester->reply_topic, requester->reply_partition, 1, NULL) ==
-          0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0); /* the reply is in the log */
+    CHECK_EQUAL(
+        bus_records_delete(server, requester->reply_topic, requester->reply_partition, 1, NULL), 0);
     pthread_mutex_unlock(&requester->poll_lock);
 
-    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(next_result(requester).error, -BUS_ERR_TIMED_OUT);
     CHECK(strstr(bus_error(), "may or may not have run"));
 }
 
@@ -643,14 +642,14 @@ recreated_reply_topic(void)
     start_unlimited_request();
     next_request();
 
-    CHECK(bus_topic_delete(server, requester->reply_topic) == 0);
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
-    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
+    CHECK_EQUAL(bus_topic_delete(server, requester->reply_topic), 0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0);
+    CHECK_EQUAL(bus_responder_open(server, service, NULL, &responder), 0);
 
     /* Polls report the deletion again and again, so the request's result must come first. */
-    CHECK(next_result(requester).error == -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(next_result(requester).error, -BUS_ERR_TIMED_OUT);
     struct bus_request_result result;
-    CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(bus_request_poll(requester, &result, WAIT_MS), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
 }
 
 static int
@@ -671,28 +670,28 @@ reply_topics(void)
     snprintf(shared, sizeof shared, "%s.replies", service);
     snprintf(own, sizeof own, "%s.replies.anna", service);
     snprintf(similar, sizeof similar, "%s.replies-2", service);
-    CHECK(reply_to(shared, NULL, 0) == 0);
-    CHECK(reply_to(NULL, NULL, 0) == -BUS_ERR_INVALID_RECORD);
-    CHECK(reply_to(service, NULL, 0) == -BUS_ERR_INVALID_RECORD);
-    CHECK(reply_to(similar, NULL, 0) == -BUS_ERR_INVALID_RECORD);
-    CHECK(reply_to(shared, "\0", 1) == -BUS_ERR_INVALID_RECORD);
-    CHECK(reply_to(shared, "\377\377\377\377", 4) == -BUS_ERR_INVALID_RECORD);
-    CHECK(reply_to(shared, "\0\1\0\0", 4) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CHECK(reply_to(own, NULL, 0) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(reply_to(shared, NULL, 0), 0);
+    CHECK_EQUAL(reply_to(NULL, NULL, 0), -BUS_ERR_INVALID_RECORD);
+    CHECK_EQUAL(reply_to(service, NULL, 0), -BUS_ERR_INVALID_RECORD);
+    CHECK_EQUAL(reply_to(similar, NULL, 0), -BUS_ERR_INVALID_RECORD);
+    CHECK_EQUAL(reply_to(shared, "\0", 1), -BUS_ERR_INVALID_RECORD);
+    CHECK_EQUAL(reply_to(shared, "\377\377\377\377", 4), -BUS_ERR_INVALID_RECORD);
+    CHECK_EQUAL(reply_to(shared, "\0\1\0\0", 4), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(reply_to(own, NULL, 0), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CHECK(bus_reply_to(responder, &(struct bus_request_copy){.reserved = {1}}, &hello, NULL) ==
           -BUS_ERR_INVALID_ARGUMENT);
     CHECK(bus_reply_to(responder, &(struct bus_request_copy){0}, &hello, NULL) ==
           -BUS_ERR_INVALID_RECORD);
     struct bus_responder *other;
-    CHECK(bus_responder_open(server, shared, NULL, &other) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(bus_responder_open(server, shared, NULL, &other), -BUS_ERR_INVALID_ARGUMENT);
 
     bus_requester_close(&requester);
     struct bus_config *config = config_new("reply.topic", similar);
-    CHECK(bus_requester_open(client, service, config, &requester) == -BUS_ERR_INVALID_CONFIG);
-    CHECK(bus_topic_create(server, own, NULL) == 1);
+    CHECK_EQUAL(bus_requester_open(client, service, config, &requester), -BUS_ERR_INVALID_CONFIG);
+    CHECK_EQUAL(bus_topic_create(server, own, NULL), 1);
     await_metadata();
-    CHECK(bus_config_set(config, "reply.topic", own) == 0);
-    CHECK(bus_requester_open(client, service, config, &requester) == 0);
+    CHECK_EQUAL(bus_config_set(config, "reply.topic", own), 0);
+    CHECK_EQUAL(bus_requester_open(client, service, config, &requester), 0);
     bus_config_free(&config);
     /* The application cannot redirect a reply, as when it forwards the headers of a request. */
     const struct bus_header forwarded = {"kafka_replyTopic", shared, strlen(shared)};
@@ -704,14 +703,14 @@ reply_topics(void)
     CHECK(result.error == 0 && strcmp(result.reply.topic, own) == 0);
     restart_server(ASSIGNED, "none"); /* it must skip that request too */
 
-    CHECK(bus_topic_delete(server, own) == 0);
-    CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CHECK(bus_topic_create(server, own, NULL) == 1);
+    CHECK_EQUAL(bus_topic_delete(server, own), 0);
+    CHECK_EQUAL(bus_request_poll(requester, &result, WAIT_MS), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK_EQUAL(bus_topic_create(server, own, NULL), 1);
     await_metadata();
     CHECK(bus_request_start(requester, &hello, WAIT_MS) > 0);
     request = next_request();
     echo(&request);
-    CHECK(next_result(requester).error == 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
 }
 
 /* ---- wake-ups -------------------------------------------------------------------------------- */
@@ -733,7 +732,7 @@ call_once(struct bus_requester *from, const struct bus_message *reply)
 {
     CHECK(bus_request_start(from, &hello, WAIT_MS) > 0);
     struct bus_record request = next_request();
-    CHECK(bus_reply(responder, &request, reply) == 0);
+    CHECK_EQUAL(bus_reply(responder, &request, reply), 0);
     struct bus_request_result result = next_result(from);
     CHECK(result.error == 0 && result.reply.value_size == reply->value_size);
 }
@@ -761,13 +760,13 @@ run_sleeper(void *arg)
     if (self->uses_fd) {
         struct pollfd readable = {.fd = bus_requester_fd(self->requester), .events = POLLIN};
         while (bus_request_poll(self->requester, &result, 0) == 0) {
-            CHECK(poll(&readable, 1, WAIT_MS) == 1);
+            CHECK_EQUAL(poll(&readable, 1, WAIT_MS), 1);
             self->wakeups++;
         }
     } else {
         struct rusage usage;
         result = next_result(self->requester);
-        CHECK(getrusage(RUSAGE_THREAD, &usage) == 0);
+        CHECK_EQUAL(getrusage(RUSAGE_THREAD, &usage), 0);
         self->wakeups = usage.ru_nvcsw;
         self->timeouts = (clock_mono_ms() - start_ms) / SHM_SLEEP_MAX_MS;
     }
@@ -781,14 +780,14 @@ start_sleeper(struct sleeper *self)
 {
     do {
         bus_requester_close(&self->requester);
-        CHECK(bus_requester_open(client, service, NULL, &self->requester) == 0);
+        CHECK_EQUAL(bus_requester_open(client, service, NULL, &self->requester), 0);
     } while (self->requester->table.channel == requester->table.channel);
     map_replies(self->requester);
 
     CHECK(bus_request_start(self->requester, &hello, WAIT_MS) > 0);
     self->request = next_request();
-    CHECK(bus_record_hold(consumer, &self->request, &self->hold) == 0);
-    CHECK(pthread_create(&self->thread, NULL, run_sleeper, self) == 0);
+    CHECK_EQUAL(bus_record_hold(consumer, &self->request, &self->hold), 0);
+    CHECK_EQUAL(pthread_create(&self->thread, NULL, run_sleeper, self), 0);
 }
 
 static void
@@ -855,8 +854,8 @@ wakeups(void)
 
     /* The channel of a compressed reply is unknown. */
     struct bus_config *config = config_new("compression.type", "zstd");
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
-    CHECK(bus_responder_open(server, service, config, &responder) == 0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0);
+    CHECK_EQUAL(bus_responder_open(server, service, config, &responder), 0);
     bus_config_free(&config);
     expect_wakeup(own, 1, &large);
 }
@@ -868,9 +867,9 @@ missed_wakeup(void)
     static struct shm_doorbell unseen;
     struct bus_producer *producer;
     struct bus_topic *topic;
-    CHECK(bus_producer_open(server, NULL, &producer) == 0);
-    CHECK(bus_producer_topic(producer, requester->reply_topic, &topic) == 0);
-    CHECK(bus_send(topic, &hello, NULL) == 0);
+    CHECK_EQUAL(bus_producer_open(server, NULL, &producer), 0);
+    CHECK_EQUAL(bus_producer_topic(producer, requester->reply_topic, &topic), 0);
+    CHECK_EQUAL(bus_send(topic, &hello, NULL), 0);
     struct shm_partition *pages = &topic_writer(topic, 0)->attachment.mapping;
     struct shm_doorbell *doorbell = pages->doorbell;
     pages->doorbell = &unseen;
@@ -882,16 +881,16 @@ missed_wakeup(void)
             sched_yield();
 
         struct bus_record_header id;
-        CHECK(bus_record_get_header(&sleeper.request, 0, &id) == 0);
+        CHECK_EQUAL(bus_record_get_header(&sleeper.request, 0, &id), 0);
         struct bus_message reply = hello;
         reply.headers = &(struct bus_header){"kafka_correlationId", id.value, id.value_size};
         reply.header_count = 1;
-        CHECK(bus_send(topic, &reply, NULL) == 0);
+        CHECK_EQUAL(bus_send(topic, &reply, NULL), 0);
         join_sleeper(&sleeper);
     }
 
     pages->doorbell = doorbell;
-    CHECK(bus_producer_close(&producer, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
 int
@@ -925,20 +924,20 @@ main(int argc, char **argv)
         {"missed_wakeup", missed_wakeup},
     };
     size_t i = 0;
-    CHECK(argc == 5);
+    CHECK_EQUAL(argc, 5);
     while (strcmp(argv[1], scenarios[i].name) != 0)
         CHECK(++i < sizeof scenarios / sizeof *scenarios);
     service = argv[2];
     server = open_bus(argv[3]);
     client = open_bus(argv[4]);
-    CHECK(bus_responder_open(server, service, NULL, &responder) == 0);
+    CHECK_EQUAL(bus_responder_open(server, service, NULL, &responder), 0);
     start_reading();
     await_metadata();
-    CHECK(bus_requester_open(client, service, NULL, &requester) == 0);
+    CHECK_EQUAL(bus_requester_open(client, service, NULL, &requester), 0);
     scenarios[i].run();
     bus_requester_close(&requester);
     bus_consumer_close(&consumer, -1);
-    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), 0);
     bus_close(&client);
     bus_close(&server);
     return 0;

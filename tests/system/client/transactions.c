@@ -13,9 +13,10 @@
  *   epochs COUNT                 aborts COUNT empty transactions
  *   fork, close
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 
-#include <err.h>
 #include <grp.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -24,9 +25,6 @@
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
-
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 
 static struct bus_producer *producer;
 static struct bus_consumer *consumer;
@@ -63,13 +61,13 @@ copy_until(const char *last)
     struct bus_record record;
     int rc;
     while ((rc = bus_poll(consumer, &record, 1, -1)) > 0) {
-        CHECK(bus_transaction_begin(producer) == 0);
-        CHECK(send_value(record.value, record.value_size, false) == 0);
+        CHECK_EQUAL(bus_transaction_begin(producer), 0);
+        CHECK_EQUAL(send_value(record.value, record.value_size, false), 0);
         do /* with a short timeout, so that it resumes in each of its steps */
             rc = bus_transaction_commit(producer, consumer, 2);
         while (rc == -BUS_ERR_TIMED_OUT);
         if (rc == -BUS_ERR_TRANSACTION_ABORTABLE)
-            CHECK(bus_transaction_abort(producer, consumer, -1) == 0);
+            CHECK_EQUAL(bus_transaction_abort(producer, consumer, -1), 0);
         else if (rc < 0 || (record.value_size == strlen(last) &&
                                memcmp(record.value, last, record.value_size) == 0))
             break;
@@ -92,12 +90,12 @@ race(int count)
 {
     pthread_t thread;
     atomic_store_explicit(&is_racing, true, memory_order_relaxed);
-    CHECK(pthread_create(&thread, NULL, keep_sending, NULL) == 0);
+    CHECK_EQUAL(pthread_create(&thread, NULL, keep_sending, NULL), 0);
     for (int i = 0; i < count; i++) {
         CHECK(bus_transaction_begin(producer) == 0 && send_value("kept", 4, true) == 0);
-        CHECK(bus_transaction_commit(producer, NULL, -1) == 0);
+        CHECK_EQUAL(bus_transaction_commit(producer, NULL, -1), 0);
         CHECK(bus_transaction_begin(producer) == 0 && send_value("aborted", 7, i % 2) == 0);
-        CHECK(bus_transaction_abort(producer, NULL, -1) == 0);
+        CHECK_EQUAL(bus_transaction_abort(producer, NULL, -1), 0);
     }
     atomic_store_explicit(&is_racing, false, memory_order_relaxed);
     return pthread_join(thread, NULL);
@@ -171,10 +169,10 @@ main(int argc, char **argv)
     output = argv[4];
     for (int i = 5; i < argc; i++) {
         const char *name = strsep(&argv[i], "=");
-        CHECK(bus_config_set(config, name, argv[i]) == 0);
+        CHECK_EQUAL(bus_config_set(config, name, argv[i]), 0);
     }
     CHECK(bus_open(config, &bus) == 0 && bus_consumer_open(bus, config, &consumer) == 0);
-    CHECK(bus_producer_open(bus, config, &producer) == 0);
+    CHECK_EQUAL(bus_producer_open(bus, config, &producer), 0);
     bus_config_free(&config);
     for (char line[80]; fgets(line, sizeof line, stdin); fflush(stdout)) {
         char *rest = line, *name = strsep(&rest, " \n");

@@ -7,6 +7,8 @@
  * The share group has the name of the topic. After SIGUSR1, a worker or a server stops itself as
  * soon as it holds a record.
  */
+#include "lib/client_check.h"
+
 #include <bus/bus.h>
 #include <bus/reqrep.h>
 
@@ -18,9 +20,6 @@
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
-
-#define CHECK(condition)                                                                           \
-    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
 
 enum { JOBS_MAX = 5, REQUESTS_IN_FLIGHT = 3, REQUEST_TIMEOUT_MS = 2000, POLL_MS = 100 };
 
@@ -68,9 +67,9 @@ subscribe(struct bus *bus, const char *topic)
 {
     struct bus_consumer *consumer;
     struct bus_config *config = bus_config_new();
-    CHECK(bus_config_set(config, "group.id", topic) == 0);
-    CHECK(bus_consumer_open(bus, config, &consumer) == 0);
-    CHECK(bus_subscribe_shared(consumer, &topic, 1) == 0);
+    CHECK_EQUAL(bus_config_set(config, "group.id", topic), 0);
+    CHECK_EQUAL(bus_consumer_open(bus, config, &consumer), 0);
+    CHECK_EQUAL(bus_subscribe_shared(consumer, &topic, 1), 0);
     bus_config_free(&config);
     return consumer;
 }
@@ -111,11 +110,11 @@ static void
 serve(struct bus *bus, const char *topic)
 {
     struct bus_responder *responder;
-    CHECK(bus_responder_open(bus, topic, NULL, &responder) == 0);
+    CHECK_EQUAL(bus_responder_open(bus, topic, NULL, &responder), 0);
     struct bus_consumer *consumer = subscribe(bus, topic);
 
     for (struct bus_record request;;) {
-        CHECK(bus_poll(consumer, &request, 1, -1) == 1);
+        CHECK_EQUAL(bus_poll(consumer, &request, 1, -1), 1);
         const struct bus_message reply = {.value = request.value, .value_size = request.value_size};
         if (succeeds(bus_reply(responder, &request, &reply)))
             printf("served %f\n", now_s());
@@ -131,7 +130,7 @@ request(struct bus *bus, const char *topic)
 {
     struct bus_requester *requester;
     struct bus_request_result result;
-    CHECK(bus_requester_open(bus, topic, NULL, &requester) == 0);
+    CHECK_EQUAL(bus_requester_open(bus, topic, NULL, &requester), 0);
 
     for (int in_flight = 0, number = 0;;) {
         for (; in_flight < REQUESTS_IN_FLIGHT; in_flight++) {
@@ -166,7 +165,7 @@ main(int argc, char **argv)
     signal(SIGUSR1, on_signal);
 
     CHECK(argc == 4 && bus_config_set(config, "socket.path", argv[2]) == 0);
-    CHECK(bus_open(config, &bus) == 0);
+    CHECK_EQUAL(bus_open(config, &bus), 0);
     bus_config_free(&config);
     bus_on_log(bus, print_log, NULL);
 

@@ -81,7 +81,7 @@ static void
 end(struct fixture *fixture)
 {
     close_fixture(fixture);
-    remove_tree(fixture->dir);
+    unit_remove_directory(fixture->dir);
 }
 
 static int

@@ -12,7 +12,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -526,15 +525,6 @@ test_large_pages(void)
 
 /* ---- within a data directory ----------------------------------------------------------------- */
 
-static int
-remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
-{
-    (void)st;
-    (void)type;
-    (void)ftw;
-    return remove(path);
-}
-
 /** Opens <data>/meta, which must fail with an error that contains `message`. */
 static void
 expect_open_failure(const char *data, const char *message)
@@ -560,7 +550,7 @@ test_linked_dir(void)
     CU_ASSERT_EQUAL(symlink("disk/meta", path_of("meta")), 0);
 
     expect_open_failure(dir, "found topic logs but no metadata");
-    nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
+    unit_remove_directory(dir);
 }
 
 /* The recovery commands are not truncated, however long the path is. */
@@ -588,7 +578,7 @@ test_long_dir(void)
     CU_ASSERT_EQUAL(unlink(path), 0);
     expect_open_failure(data, "x/ && mkdir lost && mv meta raft topics lost, and start busd again");
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "reads lost/topics"));
-    nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
+    unit_remove_directory(dir);
 }
 
 /** Puts or deletes `count` keys in one transaction, in a scattered order. */
