@@ -106,7 +106,6 @@ QUICK_TESTS = \
 	tests/system/group/groups.py \
 	tests/system/storage/compaction.py \
 	tests/interop/kcat.py \
-	bindings/python/tests/run.py \
 	tests/system/cluster/demo.py \
 	tests/system/cluster/admin.py \
 	tests/system/http/server.py \
@@ -122,6 +121,7 @@ QUICK_TESTS = \
 	tests/interop/wire_topics.py \
 	tests/interop/wire_txn.py \
 	tests/fuzz/run.sh \
+	$(PYTHON_TESTS) \
 	$(LINTS)
 
 check-quick:
@@ -247,12 +247,12 @@ check-sanitizable:
 
 # ---- running the tests --------------------------------------------------------------------------
 
-# A test is a program, a shell script (.sh) or a Python script (.py); tests/lib/driver.sh describes
+# A test is a program, a shell script (.sh) or a file for pytest (.py); tests/lib/driver.sh describes
 # the output format. Tests find the source and build trees through top_srcdir and top_builddir.
 # make forwards SIGTERM only to its children, so no shell may remain between it and the driver.
 TEST_EXTENSIONS = .sh .py
 SH_LOG_COMPILER = $(BASH)
-PY_LOG_COMPILER = $(PYTHON)
+PY_LOG_COMPILER = $(PYTHON) $(srcdir)/tests/lib/run_pytest.py
 LOG_DRIVER = exec $(BASH) $(srcdir)/tests/lib/driver.sh
 SH_LOG_DRIVER = $(LOG_DRIVER)
 PY_LOG_DRIVER = $(LOG_DRIVER)
@@ -274,6 +274,14 @@ endif
 
 all-for-check: all
 	$(MAKE) $(AM_MAKEFLAGS) $(check_PROGRAMS) $(check_LTLIBRARIES)
+
+# For tests/run.
+EXTRA_DIST += tests/pytest.ini tests/run
+built-sources: $(BUILT_SOURCES)
+print-test-environment:
+	@$(AM_TESTS_ENVIRONMENT) export test_programs='$(check_PROGRAMS) $(check_LTLIBRARIES)'; \
+	echo '# the environment of a test'; export -p
+PHONY += built-sources print-test-environment
 
 SOAK_MINUTES = 60
 EXTRA_DIST += tests/arm64.sh tests/soak.sh tests/soak_cluster.sh
@@ -316,7 +324,8 @@ check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
-	rm -rf site site.work asan asan-all coverage tsan tsan-all tests/fuzz/broken uninstalled
+	rm -rf site site.work asan asan-all coverage tsan tsan-all tests/fuzz/broken tests/pytest-cache \
+		tests/clippy uninstalled
 
 # `make clean` keeps the inputs that the fuzzers have found.
 distclean-local:

@@ -67,7 +67,7 @@ modprobe aesni_intel
 modprobe tls
 for test in $tests; do
     echo "# \$test"
-    python3 $top_srcdir/\$test
+    python3 $top_srcdir/tests/lib/run_pytest.py $top_srcdir/\$test
     echo "# exit status \$?"
 done
 poweroff -f
@@ -85,7 +85,8 @@ for name in kcat openssl python3 strace; do
 done
 copy_program /usr/lib/python3.*/lib-dynload/*.so \
     "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/lib/worker,tests/lib/.libs/faultshim.so}
-copy_files "$top_srcdir"/tests/{lib,system}
+copy_files "$top_srcdir"/tests/{lib,pytest.ini,system}
+copy_files /usr/lib/python3/dist-packages/{_pytest,attr,iniconfig,packaging,pluggy,py,pygments,pytest}*
 copied=$root/lib/modules/${modules##*/}
 mkdir "$copied"
 (cd "$modules" && cp -r --parents kernel/{arch/x86/crypto,crypto,lib,net/tls} "$copied")

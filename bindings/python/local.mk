@@ -29,8 +29,17 @@ EXTRA_DIST += \
 	bindings/python/pyproject.toml \
 	bindings/python/setup.py \
 	bindings/python/tests/bench.py \
-	bindings/python/tests/run.py \
-	bindings/python/tests/support.py \
+	bindings/python/tests/support.py
+
+EXTRA_DIST += \
+	examples/exactly_once/upper.py \
+	examples/frames/viewer.py \
+	examples/hello/hello.py \
+	examples/latest/latest.py \
+	examples/workers/submit.py \
+	examples/workers/worker.py
+
+PYTHON_TESTS = \
 	bindings/python/tests/test_admin.py \
 	bindings/python/tests/test_asyncio.py \
 	bindings/python/tests/test_close.py \
@@ -52,16 +61,8 @@ EXTRA_DIST += \
 	bindings/python/tests/test_testing.py \
 	bindings/python/tests/test_transaction.py \
 	bindings/python/tests/test_types.py
-
-EXTRA_DIST += \
-	examples/exactly_once/upper.py \
-	examples/frames/viewer.py \
-	examples/hello/hello.py \
-	examples/latest/latest.py \
-	examples/workers/submit.py \
-	examples/workers/worker.py
-
-TESTS += bindings/python/tests/run.py
+TESTS += $(PYTHON_TESTS)
+EXTRA_DIST += $(PYTHON_TESTS)
 
 if WITH_PYTHON
 pymoduledir = $(pyexecdir)/shmbus

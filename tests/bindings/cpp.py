@@ -5,18 +5,36 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 
 import harness
-import tap
+import pytest
 import toolchain
 
 BINDING = harness.SOURCE / "bindings/cpp"
 SANITIZERS = "-fsanitize=address,undefined -fno-sanitize-recover=all"
 
 
-def suite(tools):
+pytestmark = toolchain.NEEDS_CXX
+
+
+@pytest.fixture(scope="module")
+def tools():
+    with toolchain.started() as started:
+        yield started
+
+
+def has_gtest():
+    command = "pkg-config", "--exists", "gtest"
+    return shutil.which("pkg-config") and subprocess.run(command).returncode == 0
+
+
+@pytest.mark.needs("libgtest-dev", found=has_gtest())
+@pytest.mark.slow
+def test_suite(tools, report_case):
+    """The GoogleTest suite passes."""
     flags, compiler = SANITIZERS, toolchain.CXX
-    if toolchain.SANITIZED:  # the program must have the same runtime as libbus
+    if harness.SANITIZED:  # the program must have the same runtime as libbus
         flags = os.environ["MODE_CFLAGS"]
         compiler = ["clang++"] if "clang" in os.environ["CC"] else compiler
     flags = [flag for flag in flags.split() if "fuzzer" not in flag]
@@ -32,7 +50,9 @@ def suite(tools):
     }
     done = tools.attempt(program)
     output = (done.stdout + done.stderr).decode(errors="replace")
-    results = toolchain.report(output, r"^\[ +(?P<result>OK|FAILED) +\] (?P<name>\w+\.\w+)")
+    results = toolchain.report(
+        report_case, output, r"^\[ +(?P<result>OK|FAILED) +\] (?P<name>\w+\.\w+)"
+    )
     failures = re.findall(r"(?m)^.*/(.*: Failure\n.*\n.*)", output)
     assert not failures, failures  # on one line, which the summary of the run repeats
     expected = source.read_text().count("\nTEST") - len(hanging)
@@ -45,8 +65,11 @@ def suite(tools):
         assert (f"{name}-0: the handler of offset 0 hangs" in process.err()) == ends, process.tail()
 
 
-def readme(tools):
-    """Runs the programs. clang++ compiles them if possible, to show a second compiler's view."""
+@toolchain.UNSANITIZED
+def test_readme(tools):
+    """The programs in the README work.
+
+    clang++ compiles them if possible, to show a second compiler's view."""
     blocks = re.findall(r"(?s)```cpp\n(.*?)```", (BINDING / "README.md").read_text())
     programs = []
     for index, text in enumerate(block for block in blocks if "int main" in block):
@@ -61,12 +84,3 @@ def readme(tools):
         process.wait_for_line("hello")
         process.signal(signal.SIGTERM)
         assert process.wait() == 0 and process.lines() == ["hello"], process.tail()
-
-
-with toolchain.started() as started:
-    has_gtest = started.attempt("pkg-config", "--exists", "gtest").returncode == 0
-    needs = {"a C++20 compiler": toolchain.CXX}
-    toolchain.case("the suite", suite, started, needs={**needs, "libgtest-dev": has_gtest})
-    if not toolchain.SANITIZED:
-        toolchain.case("the programs in the README", readme, started, needs=needs)
-tap.done()

@@ -9,10 +9,9 @@ import signal
 import sys
 
 import harness
-import tap
+import pytest
 import toolchain
 
-toolchain.skip_if_sanitized()
 EXAMPLES = harness.SOURCE / "examples"
 # Only these parts, because a complete installation relinks programs that other tests are running.
 INSTALL = ["busincludeHEADERS", "libLTLIBRARIES", "pkgconfigDATA", "cxxincludeHEADERS", "cmakeDATA"]
@@ -20,22 +19,48 @@ INSTALL = ["busincludeHEADERS", "libLTLIBRARIES", "pkgconfigDATA", "cxxincludeHE
 LOCK_S = 30 if "SHMBUS_ROUNDS" in os.environ else 6
 greetings = []
 
+NEEDS_CMAKE = [toolchain.NEEDS_CXX, pytest.mark.needs("cmake")]
 
-def installed(name):
+pytestmark = toolchain.UNSANITIZED
+
+
+@pytest.fixture(scope="module")
+def tools():
+    with toolchain.started(listeners="127.0.0.1:0") as started:
+        yield started
+
+
+def test_all_are_covered():
+    """Every example has a test."""
+    tested = {"frames", "hello", "kafkajs", "request_reply", "workers"}
+    tested |= {"exactly_once", "latest"}  # by bindings/python/tests
+    tested |= {"shop"}  # by shop.py
+    tested |= {"camera"}  # by tests/system/cli/tutorials.py
+    present = {path.name for path in EXAMPLES.iterdir() if path.is_dir()} - {"build", "target"}
+    assert present == tested, present ^ tested
+
+
+def installed(tools, name):
     (path,) = (tools.directory / "root").rglob(name)
     return path
 
 
-def install():
+@pytest.mark.step
+def test_install(tools):
+    """The library and its headers are installed."""
     targets = [f"install-{part}" for part in INSTALL]
     tools.run("make", "-C", harness.BUILD, *targets, f"DESTDIR={tools.directory}/root")
-    tools.env["LD_LIBRARY_PATH"] = str(installed("libbus.so").parent)
-    tools.env["PKG_CONFIG_PATH"] = str(installed("libbus.pc").parent)
+    tools.env["LD_LIBRARY_PATH"] = str(installed(tools, "libbus.so").parent)
+    tools.env["PKG_CONFIG_PATH"] = str(installed(tools, "libbus.pc").parent)
     tools.env["PKG_CONFIG_SYSROOT_DIR"] = str(tools.directory / "root")
 
 
-def cmake_builds():
-    package = f"-Dshmbus_DIR={installed('shmbus-config.cmake').parent}"
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+@pytest.mark.needs("cmake")
+def test_cmake_builds(tools):
+    """CMake finds the package."""
+    package = f"-Dshmbus_DIR={installed(tools, 'shmbus-config.cmake').parent}"
     warnings = " ".join(toolchain.WARNINGS)
     flags = f"{warnings} -fsanitize=thread"
     tools.env["TSAN_OPTIONS"] = "halt_on_error=1"
@@ -48,27 +73,82 @@ def cmake_builds():
     assert done.returncode != 0 and b"compatible" in done.stderr, done
 
 
-def pkg_config_builds():
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+def test_pkg_config_builds(tools):
+    """pkg-config finds the C++ binding."""
     flags = tools.run("pkg-config", "--cflags", "--libs", "shmbus").split()
     tools.run(*toolchain.CXX, "-std=c++20", EXAMPLES / "hello/hello.cpp", "-o", "hello", *flags)
 
 
-def cargo_builds():
+@pytest.mark.step
+@toolchain.NEEDS_CARGO
+def test_cargo_builds(tools):
+    """cargo finds libbus."""
     tools.run(*tools.cargo("build", "examples"), RUSTFLAGS="-Dwarnings")
 
 
-def hello(language, *command):
+def hello(tools, language, *command):
     greetings.append(f"hello from {language}")
     assert tools.run(*command).splitlines() == greetings
 
 
-def frames():
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+@pytest.mark.needs("cmake")
+def test_hello_in_c(tools):
+    """Hello in C."""
+    hello(tools, "C", "cmake/hello-c")
+
+
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+@pytest.mark.needs("cmake")
+def test_hello_in_cxx_by_cmake(tools):
+    """Hello in C++, by CMake."""
+    hello(tools, "C++", "cmake/hello-cpp")
+
+
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+def test_hello_in_cxx_by_pkg_config(tools):
+    """Hello in C++, by pkg-config."""
+    hello(tools, "C++", "./hello")
+
+
+@pytest.mark.step
+@toolchain.NEEDS_PYTHON
+def test_hello_in_python(tools):
+    """Hello in Python."""
+    hello(tools, "Python", sys.executable, EXAMPLES / "hello/hello.py")
+
+
+@pytest.mark.step
+@toolchain.NEEDS_CARGO
+def test_hello_in_rust(tools):
+    """Hello in Rust."""
+    hello(tools, "Rust", "target/debug/hello")
+
+
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+@pytest.mark.needs("cmake")
+@toolchain.NEEDS_PYTHON
+def test_frames(tools):
+    """A viewer in Python reads the frames of a camera."""
+    numpy_python = tools.python_with("numpy")
+    if not numpy_python:
+        pytest.skip(harness.not_installed("python3-numpy"))
+
     tools.run("cmake/camera", 3)
     lines = tools.run(numpy_python, EXAMPLES / "frames/viewer.py", 3).splitlines()
     assert lines[2] == "frame 2: 640x480, mean 2, 307200 pixels changed", lines
 
 
-def request_reply():
+@pytest.mark.step
+@toolchain.NEEDS_CARGO
+def test_request_reply(tools):
+    """Request and reply."""
     assert b"NO_RESPONDERS" in tools.attempt("target/debug/client", "early").stderr
     server = tools.spawn(tools.directory / "target/debug/server")
     server.until(lambda _: tools.attempt("target/debug/client", "ready").returncode == 0, "a reply")
@@ -78,7 +158,7 @@ def request_reply():
     assert server.wait() == 0, server.tail()
 
 
-def queue(*command):
+def queue(tools, *command):
     settings = {} if LOCK_S == 30 else {"group.share.record.lock.duration.ms": LOCK_S * 1000}
     with harness.Bus(settings=settings) as bus:
         bus.start()
@@ -121,20 +201,47 @@ def queue(*command):
         assert runs("last") == 1 and (results / "last").exists() and counts() == (0, 1)
 
 
-def queues(workers):
-    """The cases mostly wait, so they run at the same time."""
-    with concurrent.futures.ThreadPoolExecutor(len(workers)) as pool:
-        started = {
-            language: pool.submit(queue, *command)
-            for language, (needs, *command) in workers.items()
-            if all({**needs, **PYTHON}.values())
+@pytest.fixture(scope="module")
+def workers(tools):
+    """Runs the cases of test_worker(). They mostly wait, so they run at the same time."""
+    commands = {
+        "C": [tools.directory / "cmake/worker-c"],
+        "C++": [tools.directory / "cmake/worker-cpp"],
+        "Python": [sys.executable, EXAMPLES / "workers/worker.py"],
+        "Rust": [tools.directory / "target/debug/worker"],
+    }
+    with concurrent.futures.ThreadPoolExecutor(len(commands)) as pool:
+        return {
+            language: pool.submit(queue, tools, *command)
+            for language, command in commands.items()
+            if os.path.exists(command[0])
         }
-        for language, (needs, *_) in workers.items():
-            name = f"a worker in {language} survives an outage, a bad and a long job, and a restart"
-            toolchain.case(name, lambda: started[language].result(), needs={**needs, **PYTHON})
 
 
-def kafkajs():
+@pytest.mark.step
+@toolchain.NEEDS_PYTHON
+@pytest.mark.parametrize(
+    "language",
+    [
+        pytest.param("C", marks=NEEDS_CMAKE),
+        pytest.param("C++", marks=NEEDS_CMAKE),
+        "Python",
+        pytest.param("Rust", marks=toolchain.NEEDS_CARGO),
+    ],
+)
+def test_worker(workers, language):
+    """A worker in {language} survives an outage, a bad and a long job, and a restart."""
+    workers[language].result()
+
+
+@pytest.mark.step
+@toolchain.NEEDS_CXX
+@pytest.mark.needs("cmake")
+def test_kafkajs(tools):
+    """The example of a consumer reads what kafkajs has produced."""
+    if not shutil.which("node") or not os.path.isdir(tools.env["NODE_PATH"] + "/kafkajs"):
+        pytest.skip(harness.not_installed("kafkajs"))
+
     consumer = tools.spawn(tools.directory / "cmake/orders")
     consumer.until(lambda _: "orders" in tools.bus.busctl("topic", "list").stdout, "the topic")
     tools.run("node", EXAMPLES / "kafkajs/producer.js", "%s:%d" % tools.bus.kafka()[0])
@@ -143,44 +250,3 @@ def kafkajs():
     assert consumer.wait() == 0, consumer.tail()
     items = enumerate(("tea", "cake", "jam"))
     assert consumer.lines() == [f'order-{index} {{"item":"{item}"}}' for index, item in items]
-
-
-def all_are_covered():
-    tested = {"frames", "hello", "kafkajs", "request_reply", "workers"}
-    tested |= {"exactly_once", "latest"}  # by bindings/python/tests
-    tested |= {"shop"}  # by shop.py
-    tested |= {"camera"}  # by tests/system/cli/tutorials.py
-    present = {path.name for path in EXAMPLES.iterdir() if path.is_dir()} - {"build", "target"}
-    assert present == tested, present ^ tested
-
-
-with toolchain.started(listeners="127.0.0.1:0") as tools:
-    numpy_python = tools.python_with("numpy")
-    has_kafkajs = shutil.which("node") and os.path.isdir(tools.env["NODE_PATH"] + "/kafkajs")
-    CXX = {"a C++20 compiler": toolchain.CXX}
-    CMAKE = {**CXX, "cmake": shutil.which("cmake")}
-    PYTHON = {"python3-dev": toolchain.HAVE_PYTHON}
-    RUST = {"cargo": toolchain.CARGO}
-    tap.run("every example has a test", all_are_covered)
-    tap.run("install", install)
-    toolchain.case("CMake finds the package", cmake_builds, needs=CMAKE)
-    toolchain.case("pkg-config finds the C++ binding", pkg_config_builds, needs=CXX)
-    toolchain.case("cargo finds libbus", cargo_builds, needs=RUST)
-    toolchain.case("hello in C", hello, "C", "cmake/hello-c", needs=CMAKE)
-    toolchain.case("hello in C++, by CMake", hello, "C++", "cmake/hello-cpp", needs=CMAKE)
-    toolchain.case("hello in C++, by pkg-config", hello, "C++", "./hello", needs=CXX)
-    script = sys.executable, EXAMPLES / "hello/hello.py"
-    toolchain.case("hello in Python", hello, "Python", *script, needs=PYTHON)
-    toolchain.case("hello in Rust", hello, "Rust", "target/debug/hello", needs=RUST)
-    toolchain.case("frames", frames, needs={**CMAKE, **PYTHON, "python3-numpy": numpy_python})
-    toolchain.case("request and reply", request_reply, needs=RUST)
-    queues(
-        {
-            "C": (CMAKE, tools.directory / "cmake/worker-c"),
-            "C++": (CMAKE, tools.directory / "cmake/worker-cpp"),
-            "Python": (PYTHON, sys.executable, EXAMPLES / "workers/worker.py"),
-            "Rust": (RUST, tools.directory / "target/debug/worker"),
-        }
-    )
-    toolchain.case("kafkajs", kafkajs, needs={**CMAKE, "kafkajs": has_kafkajs})
-tap.done()

@@ -7,15 +7,13 @@ prints a line per record: the offset, the timestamp, the key, the value, and the
 each header. Bytes are printed as x and hexadecimal digits, and a null value as a hyphen.
 `PEER crash` sends 20000 records with default settings, and aborts."""
 
-import shutil
 import signal
 import sys
 
 import harness
-import tap
+import pytest
 import toolchain
 
-toolchain.skip_if_sanitized()
 PEERS = harness.SOURCE / "tests/bindings/peers"
 TIME = 1_700_000_000_000
 HEADERS = [("a", b"1"), ("a", b"2"), ("empty", b""), ("null", None)]
@@ -26,6 +24,23 @@ RECORDS = [  # timestamp, key, value, headers
     (TIME + 3, b"loan", bytes(i % 256 for i in range(70_000)), HEADERS[:1]),
 ]
 log = []  # what the partition must contain
+programs = {}  # the command of each language, once it is built
+
+LANGUAGES = [
+    "C",
+    pytest.param("C++", marks=toolchain.NEEDS_CXX),
+    pytest.param("Python", marks=toolchain.NEEDS_PYTHON),
+    pytest.param("Rust", marks=toolchain.NEEDS_CARGO),
+]
+
+pytestmark = [toolchain.UNSANITIZED, pytest.mark.step]
+
+
+@pytest.fixture(scope="module")
+def tools():
+    with toolchain.started(listeners="127.0.0.1:0") as started:
+        started.bus.busctl("topic", "create", "exchange", "-p", "1", "-c", "retention.ms=-1")
+        yield started
 
 
 def line(offset, timestamp, key, value, headers):
@@ -34,7 +49,7 @@ def line(offset, timestamp, key, value, headers):
     return f"{offset} {timestamp} " + " ".join(shown)
 
 
-def build(language):
+def build(tools, language):
     if language == "Python":
         return [sys.executable, PEERS / "peer.py"]
     if language == "Rust":
@@ -42,21 +57,47 @@ def build(language):
     return [tools.compile(PEERS / {"C": "peer.c", "C++": "peer.cpp"}[language])]
 
 
-def writes(language):
-    programs[language] = build(language)
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_writes(tools, language):
+    """{language} writes."""
+    programs[language] = build(tools, language)
     offsets = [int(word) for word in tools.run(*programs[language], "write").split()]
     assert offsets == list(range(len(log), len(log) + len(RECORDS))), offsets
     log.extend(RECORDS)
 
 
-def reads(language):
+def kcat(tools, *arguments):
+    host, port = tools.bus.kafka()[0]
+    done = tools.attempt("kcat", "-q", "-b", f"{host}:{port}", "-t", "exchange", *arguments)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+@pytest.mark.needs("kcat")
+def test_kcat_writes(tools):
+    """kcat writes.
+
+    kcat cannot set a timestamp, so the others must agree with the one that it reads back."""
+    value = bytes(range(255, -1, -1))
+    (tools.directory / "value").write_bytes(value)
+    kcat(tools, "-P", "-k", "kcat", "-H", "a=1", "-H", "empty=", "-H", "null", "value")
+    timestamp = int(kcat(tools, "-C", "-e", "-o", len(log), "-f", "%T"))
+    assert timestamp > TIME, timestamp
+    log.append((timestamp, b"kcat", value, [("a", b"1"), ("empty", b""), ("null", None)]))
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_reads(tools, language):
+    """{language} reads the records of all."""
     lines = tools.run(*programs[language], "read", len(log)).splitlines()
     assert len(lines) == len(log), len(lines)
     for offset, (found, record) in enumerate(zip(lines, log)):
         assert found == line(offset, *record), (found[:700], line(offset, *record)[:700])
 
 
-def crashes(language):
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_crashes(tools, language):
+    """{language} loses no record in a crash."""
     tools.bus.busctl("topic", "create", "crash")
     done = tools.attempt(*programs[language], "crash")
     count = len(tools.bus.busctl("consume", "-e", "-f", ".", "crash").stdout)
@@ -64,49 +105,14 @@ def crashes(language):
     assert (done.returncode, count) == (-signal.SIGABRT, 20000), (done, count)
 
 
-def kcat(*arguments):
-    host, port = tools.bus.kafka()[0]
-    done = tools.attempt("kcat", "-q", "-b", f"{host}:{port}", "-t", "exchange", *arguments)
-    assert done.returncode == 0, done
-    return done.stdout
-
-
-def kcat_writes():
-    """kcat cannot set a timestamp, so the others must agree with the one that it reads back."""
-    value = bytes(range(255, -1, -1))
-    (tools.directory / "value").write_bytes(value)
-    kcat("-P", "-k", "kcat", "-H", "a=1", "-H", "empty=", "-H", "null", "value")
-    timestamp = int(kcat("-C", "-e", "-o", len(log), "-f", "%T"))
-    assert timestamp > TIME, timestamp
-    log.append((timestamp, b"kcat", value, [("a", b"1"), ("empty", b""), ("null", None)]))
-
-
-def kcat_reads():
+@pytest.mark.needs("kcat")
+def test_kcat_reads(tools):
+    """kcat reads the records of all."""
     expected = b""
     for offset, (timestamp, key, value, headers) in enumerate(log):
         sizes = [-1 if part is None else len(part) for part in (key, value)]
         listed = ",".join(f"{k}={'NULL' if v is None else v.decode()}" for k, v in headers)
         expected += f"{offset} {timestamp} {sizes[0]} {sizes[1]} {listed} ".encode()
         expected += (key or b"") + (value or b"")
-    found = kcat("-C", "-e", "-f", "%o %T %K %S %h %k%s")
+    found = kcat(tools, "-C", "-e", "-f", "%o %T %K %S %h %k%s")
     assert found == expected, (found[:700], expected[:700])
-
-
-LANGUAGES = {
-    "C": {},
-    "C++": {"a C++20 compiler": toolchain.CXX},
-    "Python": {"python3-dev": toolchain.HAVE_PYTHON},
-    "Rust": {"cargo": toolchain.CARGO},
-}
-KCAT = {"kcat": shutil.which("kcat")}
-programs = {}
-with toolchain.started(listeners="127.0.0.1:0") as tools:
-    tools.bus.busctl("topic", "create", "exchange", "-p", "1", "-c", "retention.ms=-1")
-    for name, needs in LANGUAGES.items():
-        toolchain.case(f"{name} writes", writes, name, needs=needs)
-    toolchain.case("kcat writes", kcat_writes, needs=KCAT)
-    for name, needs in LANGUAGES.items():
-        toolchain.case(f"{name} reads the records of all", reads, name, needs=needs)
-        toolchain.case(f"{name} loses no record in a crash", crashes, name, needs=needs)
-    toolchain.case("kcat reads the records of all", kcat_reads, needs=KCAT)
-tap.done()

@@ -6,17 +6,39 @@ import signal
 import types
 
 import harness
-import tap
+import pytest
 import toolchain
 
-toolchain.skip_if_sanitized()
 generate = types.SimpleNamespace(**runpy.run_path(harness.SOURCE / "bindings/rust/generate.py"))
 INTERFACE = generate.Interface()
 
 
-def is_generated():
+pytestmark = toolchain.UNSANITIZED
+
+
+@pytest.fixture(scope="module")
+def tools():
+    with toolchain.started() as started:
+        yield started
+
+
+def test_is_generated():
+    """The generated files match the C headers."""
     for path, text in generate.outputs(INTERFACE).items():
         assert path.read_text() == text, f"{path} is out of date: run bindings/rust/generate.py"
+
+
+@toolchain.NEEDS_CARGO
+@pytest.mark.slow
+def test_cargo_test(tools, report_case):
+    """cargo test passes without a warning."""
+    # With RUSTC_BOOTSTRAP, rustdoc also checks why a compile_fail example fails.
+    done = tools.attempt(*tools.cargo("test", "bindings/rust"), "--no-fail-fast", RUSTC_BOOTSTRAP=1)
+    output = (done.stdout + done.stderr).decode(errors="replace")
+    results = toolchain.report(report_case, output, r"^test (?P<name>.*) \.\.\. (?P<result>\w+)$")
+    assert done.returncode == 0 and "\nwarning" not in output, output
+    assert "shmbus: jobs-0: the job at offset 0 was dropped without an answer" in output, output
+    assert "loans" in results and any("compile fail" in name for name in results), output
 
 
 def facts():
@@ -63,8 +85,11 @@ fn main() {
 """
 
 
-def layouts_and_symbols(tools):
-    """Compares the results of the two compilers, and links every function."""
+@toolchain.NEEDS_CARGO
+def test_layouts_and_symbols(tools):
+    """shmbus-sys matches libbus.
+
+    Compares the results of the two compilers, and links every function."""
     pairs = list(facts())
     c_source, rust_source = tools.directory / "layout.c", tools.directory / "layout.rs"
     c_source.write_text(C_PROGRAM % ",\n".join(c for c, _ in pairs))
@@ -80,16 +105,6 @@ def layouts_and_symbols(tools):
     stable = [line.split() for line in symbols if "LIBBUS_UNSTABLE" not in line]
     exported = {name.split("@")[0] for _, kind, name in stable if kind != "A"}
     assert exported == set(INTERFACE.functions), exported ^ set(INTERFACE.functions)
-
-
-def cargo_test(tools):
-    # With RUSTC_BOOTSTRAP, rustdoc also checks why a compile_fail example fails.
-    done = tools.attempt(*tools.cargo("test", "bindings/rust"), "--no-fail-fast", RUSTC_BOOTSTRAP=1)
-    output = (done.stdout + done.stderr).decode(errors="replace")
-    results = toolchain.report(output, r"^test (?P<name>.*) \.\.\. (?P<result>\w+)$")
-    assert done.returncode == 0 and "\nwarning" not in output, output
-    assert "shmbus: jobs-0: the job at offset 0 was dropped without an answer" in output, output
-    assert "loans" in results and any("compile fail" in name for name in results), output
 
 
 HANGING_SERVER = """use shmbus::*;
@@ -109,7 +124,9 @@ fn main() -> Result<()> {
 """
 
 
-def hanging_server(tools):
+@toolchain.NEEDS_CARGO
+def test_hanging_server(tools):
+    """A handler that hangs ends the process only on the main thread."""
     source = tools.directory / "hang.rs"
     source.write_text(HANGING_SERVER)
     program = tools.compile_rust(source)
@@ -125,13 +142,3 @@ def hanging_server(tools):
     other.wait_for_line("the handler of offset 0 hangs")
     other.signal(signal.SIGTERM)
     assert other.wait() == -signal.SIGTERM, other.tail()
-
-
-tap.run("the generated files match the C headers", is_generated)
-with toolchain.started() as started:
-    needs = {"cargo": toolchain.CARGO}
-    toolchain.case("cargo test", cargo_test, started, needs=needs)
-    toolchain.case("shmbus-sys matches libbus", layouts_and_symbols, started, needs=needs)
-    title = "a handler that hangs ends the process only on the main thread"
-    toolchain.case(title, hanging_server, started, needs=needs)
-tap.done()

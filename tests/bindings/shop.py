@@ -20,7 +20,7 @@ import threading
 import uuid
 
 import harness
-import tap
+import pytest
 import toolchain
 
 PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
@@ -36,6 +36,21 @@ PROGRAMS = {
     "ledger": ["shop.ledger"],
     "stock": ["shop.stock"],
 }
+
+
+def has_module(name):
+    code = f"import importlib.util, sys; sys.exit(not importlib.util.find_spec({name!r}))"
+    return os.path.exists(PYTHON) and subprocess.run([PYTHON, "-c", code]).returncode == 0
+
+
+pytestmark = [
+    toolchain.UNSANITIZED,
+    toolchain.NEEDS_PYTHON,
+    *(
+        pytest.mark.needs(f"python3-{name}", found=has_module(name))
+        for name in ("fastapi", "httpx", "pytest", "uvicorn")
+    ),
+]
 
 
 def become(uid, group):
@@ -161,8 +176,8 @@ class Shop:
             self.processes["web"].wait_for_line("startup complete")
 
     def place_order(self):
-        """Returns true if the shop has accepted a new order. A failed order is not repeated, so each
-        has at most one job."""
+        """Returns true if the shop has accepted a new order. A failed order is not repeated, so
+        each has at most one job."""
         order = str(uuid.uuid4())
         body = json.dumps({"email": f"{order}@example.com", "item": "tea", "quantity": 1})
         with contextlib.closing(http.client.HTTPConnection("shop")) as web:
@@ -251,8 +266,6 @@ def expect_clean_exit(process):
 
 @contextlib.contextmanager
 def deployed_shop():
-    if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
     settings = {**harness.SMALL_SEGMENTS, "listeners": None, "socket.mode": None}
     with MailServer() as mail, harness.Bus(settings=settings) as bus:
         threading.Thread(target=mail.serve_forever).start()
@@ -289,24 +302,20 @@ def restarts(number):
             expect_clean_exit(shop.processes[part])
 
 
-def own_tests():
+def test_own_tests():
+    """The shop's own tests."""
     env = {**os.environ, "PYTHONPATH": str(harness.BUILD / "bindings/python")}
     command = [PYTHON, "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     subprocess.run(command, cwd=harness.SOURCE / "examples/shop", env=env, check=True)
 
 
-def has_module(name):
-    code = f"import importlib.util, sys; sys.exit(not importlib.util.find_spec({name!r}))"
-    return os.path.exists(PYTHON) and subprocess.run([PYTHON, "-c", code]).returncode == 0
+@pytest.mark.root
+def test_terminated():
+    """After SIGTERM for each part, no order is lost and no job repeats."""
+    restarts(signal.SIGTERM)
 
 
-toolchain.skip_if_sanitized()
-NEEDS = {f"python3-{name}": has_module(name) for name in ("fastapi", "httpx", "pytest", "uvicorn")}
-NEEDS["python3-dev"] = toolchain.HAVE_PYTHON
-for title, *case in (
-    ("the shop's own tests", own_tests),
-    ("after SIGTERM for each part, no order is lost and no job repeats", restarts, signal.SIGTERM),
-    ("after SIGKILL, no order is lost and no job runs twice at once", restarts, signal.SIGKILL),
-):
-    toolchain.case(title, *case, needs=NEEDS)
-tap.done()
+@pytest.mark.root
+def test_killed():
+    """After SIGKILL, no order is lost and no job runs twice at once."""
+    restarts(signal.SIGKILL)

@@ -10,10 +10,9 @@ import subprocess
 import sys
 
 import harness
-import tap
+import pytest
 
 LIBRARY = harness.BUILD / ".libs"
-SANITIZED = os.environ.get("SANITIZED") == "yes"
 WARNINGS = ["-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion", "-Werror"]
 
 # configure leaves a variable empty if it has disabled the binding.
@@ -22,27 +21,19 @@ CXX = os.environ.get("CXX", "c++").split()
 CARGO = os.environ.get("CARGO", shutil.which("cargo", path="/usr/bin") or "")
 HAVE_PYTHON = os.environ.get("HAVE_PYTHON_BINDING", "yes") == "yes"
 
-
-def skip_if_sanitized():
-    if SANITIZED:
-        print("third-party programs are built without a sanitizer")
-        sys.exit(77)
-
-
-def case(name, function, *arguments, needs=None):
-    """Runs a case like tap.run(). `needs` maps what it requires to whether that is available."""
-    missing = [what for what, available in (needs or {}).items() if not available]
-    if missing:
-        tap.missing_dependency(name, " and ".join(missing))
-    else:
-        tap.run(name, function, *arguments)
+# The markers of the cases that build or run such programs.
+UNSANITIZED = pytest.mark.unsanitized("third-party programs are built without a sanitizer")
+NEEDS_CARGO = pytest.mark.needs("cargo", found=CARGO)
+NEEDS_CXX = pytest.mark.needs("a C++20 compiler", found=CXX)
+NEEDS_PYTHON = pytest.mark.needs("python3-dev", found=HAVE_PYTHON)
 
 
-def report(output, pattern):
-    """Reports the cases of another test runner. `pattern` has the groups `name` and `result`."""
+def report(report_case, output, pattern):
+    """Reports the cases of another test runner with the fixture `report_case`, and returns their
+    results. `pattern` has the groups `name` and `result`."""
     results = {found["name"]: found["result"] for found in re.finditer(pattern, output, re.M)}
     for name, result in results.items():
-        tap.case(name, result.lower() == "ok", "see the output of the runner")
+        report_case(name, result.lower() == "ok")
     return results
 
 

@@ -12,11 +12,13 @@ import socket
 import subprocess
 
 import harness
-import tap
+import pytest
 import toolchain
 
 PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
 GUIDE = (harness.SOURCE / "docs/how-to/web.md").read_text()
+COMMANDS = re.findall(r"(?m)^    ((?:gunicorn|uwsgi) .*)", GUIDE)
+MODULES = "django", "fastapi", "flask", "gunicorn", "uvicorn"
 REQUESTS = 16
 
 # What a Django project has besides the view of the guide.
@@ -36,11 +38,32 @@ application = get_wsgi_application()
 """
 
 
+def has_module(name):
+    code = f"import importlib.util, sys; sys.exit(not importlib.util.find_spec({name!r}))"
+    return os.path.exists(PYTHON) and subprocess.run([PYTHON, "-c", code]).returncode == 0
+
+
+pytestmark = [
+    toolchain.UNSANITIZED,
+    toolchain.NEEDS_PYTHON,
+    *(pytest.mark.needs(f"python3-{name}", found=has_module(name)) for name in MODULES),
+    pytest.mark.needs("uwsgi-plugin-python3", found=shutil.which("uwsgi_python3")),
+]
+
+
 def write_programs(directory):
     for name, code in re.findall(r"```python\n# (\S+)\n(.*?)```", GUIDE, re.S):
         (directory / name).write_text(code)
     (directory / "mysite").mkdir()
     (directory / "mysite/wsgi.py").write_text(PROJECT)
+
+
+@pytest.fixture(scope="module")
+def tools():
+    assert len(COMMANDS) == 5, COMMANDS
+    with toolchain.started() as started:
+        write_programs(started.directory)
+        yield started
 
 
 def connect(path):
@@ -65,8 +88,12 @@ def sign_up(path, address):
         return client.getresponse().status
 
 
-def serve(tools, number, line):
-    """Sends concurrent requests, so that several threads make the first use of the producer."""
+@pytest.mark.parametrize("line", COMMANDS, ids=lambda line: f"{line.split()[0]}-{line.split()[-1]}")
+def test_serve(tools, line):
+    """Each sign-up reaches the worker under `{line}`.
+
+    Sends concurrent requests, so that several threads make the first use of the producer."""
+    number = COMMANDS.index(line)
     path = tools.bus.directory / f"web{number}.sock"
     env = {**tools.env, "PYTHONPATH": f"{tools.directory}:{tools.env['PYTHONPATH']}"}
     if line.startswith("gunicorn"):
@@ -92,24 +119,3 @@ def serve(tools, number, line):
         worker.signal(signal.SIGTERM)
         server.wait()
     assert worker.wait() == 0, worker.tail()
-
-
-def has_module(name):
-    code = f"import importlib.util, sys; sys.exit(not importlib.util.find_spec({name!r}))"
-    return os.path.exists(PYTHON) and subprocess.run([PYTHON, "-c", code]).returncode == 0
-
-
-toolchain.skip_if_sanitized()
-MODULES = "django", "fastapi", "flask", "gunicorn", "uvicorn"
-NEEDS = {f"python3-{name}": has_module(name) for name in MODULES}
-NEEDS["uwsgi-plugin-python3"] = shutil.which("uwsgi_python3")
-NEEDS["python3-dev"] = toolchain.HAVE_PYTHON
-
-COMMANDS = re.findall(r"(?m)^    ((?:gunicorn|uwsgi) .*)", GUIDE)
-assert len(COMMANDS) == 5, COMMANDS
-with toolchain.started() as started:
-    write_programs(started.directory)
-    for index, text in enumerate(COMMANDS):
-        title = f"{text.split()[-1]} under {text.split()[0]}"
-        toolchain.case(title, serve, started, index, text, needs=NEEDS)
-tap.done()

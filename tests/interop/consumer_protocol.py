@@ -14,7 +14,7 @@ import time
 import cluster
 import group_member
 import harness
-import tap
+import pytest
 
 import jobs
 import kafka_bus
@@ -208,7 +208,14 @@ class Group:
 # ---- one broker ---------------------------------------------------------------------------------
 
 
-def alone(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with kafka_bus.Broker() as broker:
+        yield broker.bus
+
+
+def test_alone(bus):
+    """Members join and leave, and each record is read once."""
     group = Group(bus, "alone")
     first = group.join("consumer")
     group.expect_type("consumer")
@@ -221,7 +228,8 @@ def alone(bus):
     assert sum(counts) == PARTITIONS * group.rounds, "two members read the same record"
 
 
-def range_assignor(bus):
+def test_range_assignor(bus):
+    """The range assignor gives each member adjacent partitions."""
     group = Group(bus, "range")
     group.join("consumer", "consumer", group_remote_assignor="range")
     assert sorted(sorted(member.owned) for member in group.members) == [[0, 1, 2], [3, 4, 5]]
@@ -230,8 +238,9 @@ def range_assignor(bus):
     group.end()
 
 
-def static_member(bus):
-    """A restart moves no partition, and a second instance is rejected while the first runs."""
+def test_static_member(bus):
+    """The restart of a static member moves no partition, and a second instance is rejected while
+    the first runs."""
     group = Group(bus, "static")
     other = group.join("consumer")
     static = group.join("consumer", group_instance_id="one")
@@ -244,8 +253,8 @@ def static_member(bus):
     group.end()
 
 
-def pattern(bus):
-    """The broker resolves the pattern, also for a topic that is created later."""
+def test_pattern(bus):
+    """The broker resolves a pattern, also for a topic that is created later."""
 
     def create(topic):
         bus.busctl("topic", "create", topic)
@@ -268,9 +277,13 @@ def pattern(bus):
     assert member.stop() == 0, member.tail()
 
 
-def mixed(bus, *kinds):
-    """The members join in this order, and all but the last leave in it."""
+@pytest.mark.parametrize("order", ["consumer, libbus, kafkajs", "kafkajs, consumer, libbus"])
+def test_mixed(bus, order):
+    """A mixed group: {order}.
+
+    The members join in this order, and all but the last leave in it."""
     jobs.require("kafkajs")
+    kinds = order.split(", ")
     group = Group(bus, f"{kinds[0]}-first")
     for kind in kinds:
         group.join(kind)
@@ -281,8 +294,9 @@ def mixed(bus, *kinds):
     group.end()
 
 
-def rolling(bus, assignor):
-    """Replaces the members of a classic group one at a time, and then changes them back."""
+@pytest.mark.parametrize("assignor", ["range", "cooperative-sticky"])
+def test_rolling(bus, assignor):
+    """A group changes from {assignor} to the new protocol and back, one member at a time."""
     group = Group(bus, f"rolling-{assignor}")
     group.join(assignor, assignor)
     group.expect_type("classic")
@@ -297,8 +311,10 @@ def rolling(bus, assignor):
 # ---- three brokers ------------------------------------------------------------------------------
 
 
-def failover():
-    """Kills the coordinator. Its successor moves no partition, and then assigns to a new member."""
+def test_failover():
+    """A mixed group survives a fail-over of its coordinator.
+
+    Kills the coordinator. Its successor moves no partition, and then assigns to a new member."""
     jobs.require("current-librdkafka")
     jobs.require("kafkajs")
     settings = {"listeners": "127.0.0.1:0", "leader.imbalance.check.interval.ms": 0}
@@ -330,16 +346,3 @@ def failover():
         group.leave(group.members[0])
         group.wait_balanced()
         group.end()
-
-
-with kafka_bus.Broker() as broker:
-    tap.run("members join and leave, and each record is read once", alone, broker.bus)
-    tap.run("the range assignor", range_assignor, broker.bus)
-    tap.run("a static member", static_member, broker.bus)
-    tap.run("a pattern", pattern, broker.bus)
-    for order in (("consumer", "libbus", "kafkajs"), ("kafkajs", "consumer", "libbus")):
-        tap.run(f"a mixed group: {', '.join(order)}", mixed, broker.bus, *order)
-    for classic in ("range", "cooperative-sticky"):
-        tap.run(f"from {classic} to the new protocol and back", rolling, broker.bus, classic)
-tap.run("a mixed group survives a fail-over of its coordinator", failover)
-tap.done()

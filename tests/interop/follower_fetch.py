@@ -7,13 +7,14 @@ import signal
 
 import cluster
 import harness
-import tap
+import pytest
 
 import jobs
 from wire_client import batches, connection, fixture
 from wire_client.fixture import expect_fields
 
 NOT_LEADER_OR_FOLLOWER = 6
+SETTINGS = {"listeners": "127.0.0.1:0", "leader.imbalance.check.interval.ms": 0}
 
 
 def connect(broker):
@@ -60,7 +61,16 @@ def expect_served(broker, topic, client_rack, version=12):
     assert batches.read(row["Records"]), row
 
 
-def selection(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(0, settings=SETTINGS) as shared:
+        for node in (1, 2, 3):
+            shared.add({"broker.rack": f"rack-{node}"}, wait=node == 3)
+        yield shared
+
+
+def test_selection(brokers):
+    """The leader names the in-sync follower in the client's rack."""
     leader, *followers = create(brokers, "selection")
     for follower in followers:
         wait_redirected(leader, "selection", rack(follower), follower.node)
@@ -119,8 +129,23 @@ def returns_to_leader(brokers, client, fault):
             brokers.wait_healthy()
 
 
-def isolated_follower(brokers):
-    """The follower's metadata still lists it as in sync."""
+@pytest.mark.parametrize("client", ["confluent", "current-librdkafka"])
+def test_former_replica(brokers, client):
+    """{client} leaves a former replica."""
+    returns_to_leader(brokers, client, remove_replica)
+
+
+def test_dead_follower(brokers):
+    """current-librdkafka leaves a dead follower.
+
+    librdkafka 2.0 waits for a dead follower, whatever the other brokers say."""
+    returns_to_leader(brokers, "current-librdkafka", kill)
+
+
+def test_isolated_follower(brokers):
+    """A follower without a lease names the leader.
+
+    The follower's metadata still lists it as in sync."""
     leader, follower, _ = create(brokers, "isolated")
     expect_served(follower, "isolated", rack(follower))
     for broker in brokers.others(follower):
@@ -128,17 +153,3 @@ def isolated_follower(brokers):
     follower.busd.until(lambda busd: "no contact with a controller" in busd.err(), "a lost lease")
     row = wait_redirected(follower, "isolated", rack(follower), leader.node)
     expect_fields(row, {"ErrorCode": NOT_LEADER_OR_FOLLOWER, "Records": b""})
-
-
-SETTINGS = {"listeners": "127.0.0.1:0", "leader.imbalance.check.interval.ms": 0}
-with cluster.Cluster(0, settings=SETTINGS) as shared:
-    for node in (1, 2, 3):
-        shared.add({"broker.rack": f"rack-{node}"}, wait=node == 3)
-    tap.run("the leader names the in-sync follower in the client's rack", selection, shared)
-    for name in ("confluent", "current-librdkafka"):
-        tap.run(f"{name} leaves a former replica", returns_to_leader, shared, name, remove_replica)
-    # librdkafka 2.0 waits for a dead follower, whatever the other brokers say.
-    name = "current-librdkafka"
-    tap.run(f"{name} leaves a dead follower", returns_to_leader, shared, name, kill)
-    tap.run("a follower without a lease names the leader", isolated_follower, shared)
-tap.done()

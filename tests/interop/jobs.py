@@ -7,7 +7,7 @@ import os
 import subprocess
 
 import harness
-import tap
+import pytest
 
 CLIENTS = harness.SOURCE / "tests/interop/clients"
 MODULES = harness.BUILD / "tests/interop/clients/node_modules"
@@ -47,7 +47,7 @@ def require(client):
     """Skips the running case if the client is not installed."""
     if not is_installed(client):
         hint = "install micromamba and run" if client == "current-librdkafka" else "run"
-        raise tap.Skip(f"{client} is not installed; {hint} ./quickstart check all to install it")
+        pytest.skip(f"{client} is not installed; {hint} ./quickstart check all to install it")
 
 
 def start(bus, client, op, **work):

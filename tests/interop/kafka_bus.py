@@ -9,11 +9,9 @@ ways to read what was stored.
 """
 
 import pathlib
-import shutil
 import struct
 
 import harness
-import tap
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
@@ -72,13 +70,6 @@ class Broker:
                 found.add(raw[at + 22] & 7)
                 at += 12 + length
         return found
-
-
-def needs(program):
-    """Skips the whole test if `program` is not installed."""
-    if shutil.which(program) is None:
-        tap.missing_dependency(f"tests with {program}", program)
-        tap.done()
 
 
 def records(count, word="record"):

@@ -13,7 +13,7 @@ import re
 
 import certificates
 import harness
-import tap
+import pytest
 
 import jobs
 import kafka_bus
@@ -21,6 +21,7 @@ import kafka_bus
 CLIENTS = ("confluent", "kafka-python", "kafkajs", "node-rdkafka", "platformatic")
 PARTITIONS = 3
 KILLS = 5
+COMMON_CODECS = "none, gzip, snappy, lz4"
 START_MS = 1700000000000
 # Client limitations: these cannot send null header values, binary header values or empty values.
 NO_NULL_HEADERS = ("kafka-python", "kafkajs", "node-rdkafka")
@@ -72,6 +73,26 @@ class Broker(kafka_bus.Broker):
                 f"{client} cannot {op}:\n{process.tail()}\nbusd:\n{self.bus.busd.err()[-2000:]}"
             )
         return [json.loads(line) for line in process.lines()]
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker(**harness.SMALL_SEGMENTS) as shared:
+        yield shared
+
+
+def available(clients=CLIENTS):
+    return [client for client in clients if jobs.is_installed(client)]
+
+
+def first_available(clients):
+    """Returns the first of these clients that is installed. Starting the result skips the case if
+    none is."""
+    return (available(clients) or clients)[0]
+
+
+def each_client(clients=CLIENTS, but=None):
+    return pytest.mark.parametrize("client", [client for client in clients if client != but])
 
 
 # ---- records ------------------------------------------------------------------------------------
@@ -178,9 +199,14 @@ def check_read_by_all(broker, topic, expected, codecs):
         check_same(as_reported_by(client, expected), by_position(actual), f"{client}, {topic}")
 
 
-def check_producer(broker, client, codecs):
-    """The client produces with each codec, and every client reads the result."""
-    expected = {}
+@pytest.mark.parametrize(
+    "client, names",
+    [(client, COMMON_CODECS) for client in CLIENTS]
+    + [(client, "zstd") for client in CLIENTS if client not in NO_ZSTD_WRITERS],
+)
+def test_producer(broker, client, names):
+    """{client}: every client reads its batches ({names})."""
+    codecs, expected = names.split(", "), {}
     topic = f"{client}-{codecs[-1]}"
     broker.bus.busctl("topic", "create", topic, "-p", PARTITIONS)
     for seed, codec in enumerate(codecs):
@@ -207,8 +233,10 @@ def script_line(record):
     return " ".join(words) + "\n"
 
 
-def check_loans(broker):
-    """Loans stretch their varints to align the value, and more if they are committed shorter."""
+def test_loans(broker):
+    """libbus: every client reads aligned and shortened loans.
+
+    Loans stretch their varints to align the value, and more if they are committed shorter."""
     broker.bus.busctl("topic", "create", "loans", "-p", PARTITIONS)
     expected = {}
     ways = ((0, "auto"), (10000, "auto"), (100, "never"))
@@ -228,8 +256,10 @@ def check_loans(broker):
     check_read_by_all(broker, "loans", expected, ())
 
 
-def check_libbus(broker, codecs):
-    """libbus appends directly with each codec, and every Kafka client reads the result."""
+@pytest.mark.parametrize("names", [COMMON_CODECS, "zstd"])
+def test_libbus(broker, names):
+    """libbus: every client reads its batches ({names})."""
+    codecs = names.split(", ")
     topic = f"libbus-{codecs[-1]}"
     broker.bus.busctl("topic", "create", topic, "-p", PARTITIONS)
     for codec in codecs:
@@ -247,7 +277,9 @@ def check_libbus(broker, codecs):
 # ---- individual features ------------------------------------------------------------------------
 
 
-def check_large(broker, client):
+@each_client()
+def test_large(broker, client):
+    """{client}: large messages."""
     topic = f"large-{client}"
     broker.bus.busctl(
         "topic", "create", topic, "-c", "max.message.bytes=16000000", "-c", "segment.bytes=64m"
@@ -262,7 +294,9 @@ def check_large(broker, client):
     check_same(with_positions(records, positions), by_position(actual), client)
 
 
-def check_time(broker, client):
+@each_client()
+def test_time(broker, client):
+    """{client}: offsets by time."""
     topic = f"time-{client}"
     broker.bus.busctl("topic", "create", topic)
     records = [
@@ -285,9 +319,12 @@ def check_time(broker, client):
     assert (read[0]["offset"], read[0]["value"]) == (4, records[4]["value"]), f"{client}: {read}"
 
 
-def check_compacted(broker, client):
-    """The client reads each surviving record once, and continues past the offset gap that a
-    removed tombstone left at the log end."""
+@each_client(NATIVE_CLIENTS)
+def test_compacted(broker, client):
+    """{client}: a compacted topic.
+
+    The client reads each surviving record once, and continues past the offset gap that a removed
+    tombstone left at the log end."""
     topic, bus = f"compacted-{client}", broker.bus
     bus.busctl(
         "topic", "create", topic, "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0"
@@ -305,7 +342,9 @@ def check_compacted(broker, client):
     check_same(expected, by_position(actual), client)
 
 
-def check_idempotent(broker, client):
+@each_client(but="kafka-python")  # it does not support idempotence
+def test_idempotent(broker, client):
+    """{client}: idempotence."""
     topic = f"idempotent-{client}"
     broker.bus.busctl("topic", "create", topic, "-p", PARTITIONS)
     records = make_records(1, 90, client)
@@ -315,9 +354,11 @@ def check_idempotent(broker, client):
     assert batches and all(batch["producer_id"] >= 0 for batch in batches), batches[:3]
 
 
-def check_killed():
-    """busd is killed repeatedly while a Kafka client and libbus have batches in flight to the
-    same partition. The batches are retried and stored exactly once."""
+def test_killed():
+    """Confluent: idempotence while busd is killed.
+
+    busd is killed repeatedly while a Kafka client and libbus have batches in flight to the same
+    partition. The batches are retried and stored exactly once."""
     with Broker() as broker:
         bus = broker.bus
         bus.busctl("topic", "create", "numbers")
@@ -349,7 +390,9 @@ def check_killed():
         ), f"{len(stored)} records of {sent}; first wrong: {wrong}"
 
 
-def check_auto_create(client):
+@each_client()
+def test_auto_create(client):
+    """{client}: automatic topic creation."""
     with Broker(**{"num.partitions": PARTITIONS}) as broker:
         records = make_records(2, 9, client)
         positions = broker.do(client, "produce", topic="made-by-use", records=records)
@@ -358,7 +401,9 @@ def check_auto_create(client):
         )
 
 
-def check_admin(broker, client):
+@each_client()
+def test_admin(broker, client):
+    """{client}: administration."""
     topic = f"admin-{client}"
     first = [["create", topic, 2, {"retention.ms": "12345678"}], ["grow", topic, 4]]
     broker.do(client, "admin", steps=first)
@@ -384,8 +429,11 @@ def run_steps(broker, client, *steps):
     return {line["step"]: line.get("result") for line in broker.do(client, "admin", steps=steps)}
 
 
-def check_trim(broker, client):
-    """DeleteRecords removes the records before the offset for all clients."""
+@each_client(CAN_DELETE_RECORDS)
+def test_trim(broker, client):
+    """{client}: records are deleted.
+
+    DeleteRecords removes the records before the offset for all clients."""
     topic = f"trim-{client}"
     broker.bus.busctl("topic", "create", topic, "-p", 2)
     broker.bus.busctl("produce", "-p", 1, topic, stdin="a\nb\nc\nd\n")
@@ -395,8 +443,11 @@ def check_trim(broker, client):
     assert not read_by_libbus(broker.bus, topic)
 
 
-def check_group_admin(broker, client):
-    """A Kafka client describes, resets and deletes a group of libbus consumers."""
+@each_client(NATIVE_CLIENTS)
+def test_group_admin(broker, client):
+    """{client}: group administration.
+
+    A Kafka client describes, resets and deletes a group of libbus consumers."""
     topic, group, bus = f"watched-{client}", f"group-of-{client}", broker.bus
     bus.busctl("topic", "create", topic)
     bus.busctl("produce", topic, stdin="a\nb\nc\n")
@@ -421,8 +472,11 @@ def check_group_admin(broker, client):
     assert group not in bus.busctl("group", "list").stdout
 
 
-def check_acls(broker, client):
-    """ACLs that a Kafka client creates and deletes are visible to busctl."""
+@each_client(NATIVE_CLIENTS)
+def test_acls(broker, client):
+    """{client}: ACLs.
+
+    ACLs that a Kafka client creates and deletes are visible to busctl."""
     principal, names = f"User:{client}", f"logs-{client}."
     results = run_steps(broker, client, ["allow", principal, names], ["rules", principal])
     assert results["rules"] == [[3, 4, names]], results
@@ -432,8 +486,11 @@ def check_acls(broker, client):
     assert names not in broker.bus.busctl("acl", "list").stdout
 
 
-def check_security(client):
-    """The client connects with TLS and SCRAM, and is rejected with a wrong password."""
+@each_client()
+def test_security(client):
+    """{client}: TLS and SCRAM.
+
+    The client connects with TLS and SCRAM, and is rejected with a wrong password."""
     with certificates.temporary_directory() as directory:
         authority = certificates.Authority(directory)
         mechanism = MECHANISMS.get(client, "SCRAM-SHA-256")
@@ -482,8 +539,10 @@ def check_security(client):
             assert '"offset"' not in intruder.out(), intruder.out()
 
 
-def check_quota():
-    """librdkafka reports the throttle times, and throttling loses no records."""
+def test_quota():
+    """Confluent: a quota.
+
+    librdkafka reports the throttle times, and throttling loses no records."""
     with Broker(**{"quota.producer.default": "100k"}) as broker:
         broker.bus.busctl("topic", "create", "slow")
         value = encode(random.Random(5).randbytes(80_000))
@@ -583,21 +642,45 @@ def check_group(broker, clients):
         assert member.stop() == 0, member.tail()
 
 
-def check_offset_before_log_start(broker, client, trimmer):
-    """A group continues at the log start if its committed offset has been deleted."""
+@each_client()
+def test_group(broker, client):
+    """{client}: a group in which one member is killed and one leaves."""
+    check_group(broker, [client] * 3)
+
+
+def test_group_of_every_type(broker):
+    """A group with members of every client type."""
+    first, *others = available(NATIVE_CLIENTS) or NATIVE_CLIENTS
+    check_group(broker, [first, "libbus", *others])
+
+
+def test_group_with_libbus(broker):
+    """A group of libbus and Kafka clients."""
+    check_group(broker, ["libbus", "libbus", first_available(CLIENTS)])
+
+
+@each_client(but="platformatic")  # it fails in this case with any broker
+def test_offset_before_log_start(broker, client):
+    """{client}: a committed offset before the log start.
+
+    A group continues at the log start if its committed offset has been deleted."""
     topic = group = f"lagging-{client}"
     broker.bus.busctl("topic", "create", topic)
     broker.bus.busctl("produce", topic, stdin="a\nb\nc\nd\n")
     broker.bus.busctl("group", "reset", "--execute", group, topic, "--to", "offset", 1)
-    run_steps(broker, trimmer, ["trim", topic, 0, 3])
+    run_steps(broker, first_available(CAN_DELETE_RECORDS), ["trim", topic, 0, 3])
     member = broker.start(client, "group", group=group, topics=[topic], assignor="range")
     harness.until(lambda: seen_values([member]), "a record", 60, member.tail)
     assert seen_values([member]) == [encode(b"d")], member.tail()
     assert member.stop() == 0, member.tail()
 
 
-def check_sticky(broker, clients):
-    """Existing members of any client type only lose partitions when another member joins."""
+@pytest.mark.parametrize("first", ["kafka-python", "libbus"])  # the others have no sticky assignor
+def test_sticky(broker, first):
+    """Sticky: {first} joins first.
+
+    Existing members of any client type only lose partitions when another member joins."""
+    clients = [first] + ["libbus" if first == "kafka-python" else "kafka-python"] * 3
     topic = group = "sticky-" + "-".join(clients)
     broker.bus.busctl("topic", "create", topic, "-p", 4)
     members = []
@@ -613,98 +696,3 @@ def check_sticky(broker, clients):
     wait_numbers(members, 10)
     for member in members:
         assert member.stop() == 0, member.tail()
-
-
-# ---- installed clients --------------------------------------------------------------------------
-
-
-_available = []
-
-
-def available():
-    if not _available:
-        _available.extend(client for client in CLIENTS if jobs.is_installed(client))
-    return _available
-
-
-def main():
-    installed = available()
-    for client in CLIENTS:
-        if client not in installed:
-            tap.missing_dependency(f"tests with {client}", client)
-    if not installed:
-        return
-    with Broker(**harness.SMALL_SEGMENTS) as broker:
-        for codecs in (("none", "gzip", "snappy", "lz4"), ("zstd",)):
-            label = ", ".join(codecs)
-            for client in installed:
-                if "zstd" not in codecs or client not in NO_ZSTD_WRITERS:
-                    tap.run(
-                        f"{client}: every client reads its batches ({label})",
-                        check_producer,
-                        broker,
-                        client,
-                        codecs,
-                    )
-            tap.run(
-                f"libbus: every client reads its batches ({label})", check_libbus, broker, codecs
-            )
-        tap.run("libbus: every client reads aligned and shortened loans", check_loans, broker)
-        for client in installed:
-            tap.run(f"{client}: large messages", check_large, broker, client)
-            tap.run(f"{client}: offsets by time", check_time, broker, client)
-            if client in NATIVE_CLIENTS:
-                tap.run(f"{client}: a compacted topic", check_compacted, broker, client)
-            tap.run(f"{client}: administration", check_admin, broker, client)
-            if client in CAN_DELETE_RECORDS:
-                tap.run(f"{client}: records are deleted", check_trim, broker, client)
-            if client in NATIVE_CLIENTS:
-                tap.run(f"{client}: group administration", check_group_admin, broker, client)
-                tap.run(f"{client}: ACLs", check_acls, broker, client)
-            if client != "kafka-python":  # it does not support idempotence
-                tap.run(f"{client}: idempotence", check_idempotent, broker, client)
-        for client in installed:
-            tap.run(
-                f"{client}: a group in which one member is killed and one leaves",
-                check_group,
-                broker,
-                [client] * 3,
-            )
-        for trimmer in [client for client in installed if client in CAN_DELETE_RECORDS][:1]:
-            for client in installed:
-                if client != "platformatic":  # it fails in this case with any broker
-                    tap.run(
-                        f"{client}: a committed offset before the log start",
-                        check_offset_before_log_start,
-                        broker,
-                        client,
-                        trimmer,
-                    )
-        kinds = [client for client in installed if client in NATIVE_CLIENTS]
-        tap.run(
-            "a group with members of every client type",
-            check_group,
-            broker,
-            [*kinds[:1], "libbus", *kinds[1:]],
-        )
-        tap.run(
-            "a group of libbus and Kafka clients",
-            check_group,
-            broker,
-            ["libbus", "libbus", installed[0]],
-        )
-        if "kafka-python" in installed:  # librdkafka and kafkajs have no sticky assignor
-            kinds = ("kafka-python", "libbus")
-            for first, other in (kinds, kinds[::-1]):
-                tap.run(f"sticky: {first} joins first", check_sticky, broker, [first] + [other] * 3)
-    for client in installed:
-        tap.run(f"{client}: automatic topic creation", check_auto_create, client)
-        tap.run(f"{client}: TLS and SCRAM", check_security, client)
-    if "confluent" in installed:
-        tap.run("confluent: a quota", check_quota)
-        tap.run("confluent: idempotence while busd is killed", check_killed)
-
-
-if __name__ == "__main__":
-    main()
-    tap.done()

@@ -5,11 +5,14 @@ with each codec and in groups, matches what local programs see at the same offse
 import json
 import re
 
+import pytest
+
 import kafka_bus
-import tap
 
 COUNT = 500
 SEPARATOR = ":"
+
+pytestmark = pytest.mark.needs("kcat")
 
 
 def kcat(broker, *arguments, stdin=None):
@@ -30,7 +33,16 @@ def consume(broker, topic, *arguments):
     return out.splitlines()
 
 
-def lists(broker):
+@pytest.fixture(scope="module")
+def broker():
+    with kafka_bus.Broker(
+        **{"group.min.session.timeout.ms": 1000, "socket.request.max.bytes": 100 << 20}
+    ) as shared:
+        yield shared
+
+
+def test_lists(broker):
+    """kcat lists the broker and topics."""
     broker.bus.busctl("topic", "create", "listed", "-p", "3")
     response = json.loads(kcat(broker, "-L", "-J"))
     assert [node["name"] for node in response["brokers"]] == [broker.address], response
@@ -40,7 +52,9 @@ def lists(broker):
     assert all(p["leader"] == response["controllerid"] for p in topic["partitions"])
 
 
-def codec(broker, name):
+@pytest.mark.parametrize("name", kafka_bus.CODECS)
+def test_codec(broker, name):
+    """kcat writes and reads with codec {name}."""
     topic = f"codec-{name}"
     pairs = kafka_bus.records(COUNT, name)
     produce(broker, topic, pairs, "-z", name)
@@ -52,7 +66,8 @@ def codec(broker, name):
     assert number in broker.codecs_of(topic), broker.codecs_of(topic)
 
 
-def reads_local_records(broker):
+def test_reads_local_records(broker):
+    """kcat reads records from local programs."""
     broker.bus.busctl("topic", "create", "local")
     pairs = kafka_bus.records(COUNT)
     for name in kafka_bus.CODECS:
@@ -63,7 +78,8 @@ def reads_local_records(broker):
     assert len(broker.read_locally("local")) == len(kafka_bus.CODECS) * COUNT
 
 
-def headers_and_tombstones(broker):
+def test_headers_and_tombstones(broker):
+    """kcat keeps headers and tombstones."""
     kcat(broker, "-P", "-t", "h", "-H", "a=1", "-H", "b=", "-K", SEPARATOR, stdin="k:v\n")
     kcat(broker, "-P", "-t", "h", "-Z", "-K", SEPARATOR, stdin="k:\n")
     consumed = [json.loads(line) for line in kcat(broker, "-C", "-t", "h", "-e", "-J").splitlines()]
@@ -77,7 +93,8 @@ def headers_and_tombstones(broker):
     ), read_locally
 
 
-def large_messages(broker):
+def test_large_messages(broker):
+    """kcat sends and reads a message of 9 MB."""
     broker.bus.busctl("topic", "create", "large", "-c", "max.message.bytes=20000000")
     value = "x" * 9_000_000
     more = ("-X", "message.max.bytes=20000000")
@@ -86,8 +103,10 @@ def large_messages(broker):
     assert consume(broker, "large", *fetch_limit)[0].endswith(value)
 
 
-def large_request(broker):
-    """One very large record. This busd accepts requests of 100 MiB, as Kafka does."""
+def test_large_request(broker):
+    """kcat sends and reads a request of 90 MB.
+
+    One very large record. This busd accepts requests of 100 MiB, as Kafka does."""
     broker.bus.busctl("topic", "create", "huge", "-c", "max.message.bytes=100000000")
     size, path = 90_000_000, broker.bus.directory / "huge"
     with open(path, "wb") as file:
@@ -96,9 +115,11 @@ def large_request(broker):
     assert kcat(broker, "-C", "-t", "huge", "-e", "-f", "%o %S\\n") == f"0 {size}\n"
 
 
-def compacted(broker):
-    """kcat reads each surviving record once and exits, although a removed tombstone left an
-    offset gap at the log end."""
+def test_compacted(broker):
+    """kcat reads a compacted topic.
+
+    kcat reads each surviving record once and exits, although a removed tombstone left an offset gap
+    at the log end."""
     settings = ("-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
     broker.bus.busctl("topic", "create", "compacted", *settings)
     pairs = [(f"key-{i}" if i % 3 else "often", f"value-{i}") for i in range(COUNT)]
@@ -113,7 +134,8 @@ def compacted(broker):
     ]
 
 
-def queries(broker):
+def test_queries(broker):
+    """kcat queries offsets by time."""
     produce(broker, "asked", kafka_bus.records(3), "-X", "acks=all")
     at = [line.split()[2] for line in broker.read_locally("asked")]
     for time, offset in (("-2", 0), ("-1", 3), (at[0], 0), ("9999999999999", -1)):
@@ -121,7 +143,8 @@ def queries(broker):
         assert response.split() == ["asked", "[0]", "offset", str(offset)], (time, response)
 
 
-def seeks(broker):
+def test_seeks(broker):
+    """kcat seeks by offset and by time."""
     produce(broker, "sought", kafka_bus.records(50))
     assert len(consume(broker, "sought", "-o", "20")) == 30
     assert len(consume(broker, "sought", "-o", "-5")) == 5
@@ -135,9 +158,11 @@ def assigned_count(member):
     return rebalances[-1][1].count("[") if rebalances and rebalances[-1][0] == "assigned" else 0
 
 
-def groups(broker):
-    """Two members consume four partitions. One is killed and the other takes over. A later
-    member resumes at the committed offsets."""
+def test_groups(broker):
+    """kcat consumes in a group.
+
+    Two members consume four partitions. One is killed and the other takes over. A later member
+    resumes at the committed offsets."""
     broker.bus.busctl("topic", "create", "shared", "-p", "4")
     fmt = ["-f", "%p %o\\n", "-u"]
     for setting in (
@@ -160,9 +185,10 @@ def groups(broker):
         for i in range(4):
             kcat(broker, "-P", "-t", "shared", "-p", str(i), stdin=f"{i}\n" * count)
         expected = {f"{p} {o}" for p in range(4) for o in range(end)}
-        seen = lambda: {
-            line for member in members for line in member.lines() if line[:1].isdigit()
-        }  # noqa: E731
+
+        def seen():
+            return {line for member in members for line in member.lines() if line[:1].isdigit()}
+
         members[1].until(lambda _: seen() == expected, "all records to be read")
 
     produce_and_read(100, 100)
@@ -179,7 +205,8 @@ def groups(broker):
     assert [line for line in again if line[:1].isdigit()] == ["2 101"], again
 
 
-def idempotent(broker):
+def test_idempotent(broker):
+    """kcat produces idempotently."""
     pairs = kafka_bus.records(COUNT)
     produce(broker, "once", pairs, "-X", "enable.idempotence=true")
     assert [line.split(" ", 3)[3] for line in broker.read_locally("once")] == [
@@ -187,37 +214,22 @@ def idempotent(broker):
     ]
 
 
-def survives_restart(broker):
-    """A waiting consumer continues after busd crashes and restarts."""
-    produce(broker, "kept", kafka_bus.records(1))
-    port = broker.address.rsplit(":", 1)[1]
-    consumer = broker.spawn(
-        ["kcat", "-u", "-E", "-b", broker.address, "-C", "-t", "kept", "-f", "%o %s\\n"]
+@pytest.fixture
+def crashing():
+    with kafka_bus.Broker() as own:
+        yield own
+
+
+def test_survives_restart(crashing):
+    """kcat continues after busd is killed and restarted."""
+    produce(crashing, "kept", kafka_bus.records(1))
+    port = crashing.address.rsplit(":", 1)[1]
+    consumer = crashing.spawn(
+        ["kcat", "-u", "-E", "-b", crashing.address, "-C", "-t", "kept", "-f", "%o %s\\n"]
     )
     consumer.wait_for_line("^0 record-value-0")
-    broker.bus.kill()
-    broker.bus.settings["listeners"] = f"127.0.0.1:{port}"
-    broker.bus.start()
-    produce(broker, "kept", [("again", "again")])
+    crashing.bus.kill()
+    crashing.bus.settings["listeners"] = f"127.0.0.1:{port}"
+    crashing.bus.start()
+    produce(crashing, "kept", [("again", "again")])
     consumer.wait_for_line("^1 again")
-
-
-kafka_bus.needs("kcat")
-with kafka_bus.Broker(
-    **{"group.min.session.timeout.ms": 1000, "socket.request.max.bytes": 100 << 20}
-) as shared:
-    tap.run("lists the broker and topics", lists, shared)
-    for one in kafka_bus.CODECS:
-        tap.run(f"writes and reads with codec {one}", codec, shared, one)
-    tap.run("reads records from local programs", reads_local_records, shared)
-    tap.run("keeps headers and tombstones", headers_and_tombstones, shared)
-    tap.run("sends and reads a message of 9 MB", large_messages, shared)
-    tap.run("sends and reads a request of 90 MB", large_request, shared)
-    tap.run("reads a compacted topic", compacted, shared)
-    tap.run("queries offsets by time", queries, shared)
-    tap.run("seeks by offset and by time", seeks, shared)
-    tap.run("consumes in a group", groups, shared)
-    tap.run("produces idempotently", idempotent, shared)
-with kafka_bus.Broker() as crashing:
-    tap.run("continues after busd is killed and restarted", survives_restart, crashing)
-tap.done()

@@ -12,7 +12,7 @@ import subprocess
 import time
 
 import harness
-import tap
+import pytest
 
 import meta_reader
 import reader
@@ -39,7 +39,7 @@ def blob(value):
     return struct.pack(">i", len(value)) + value
 
 
-class Fixture:
+class Stored:
     """A bus that runs once, and its decoded metadata."""
 
     def __init__(self):
@@ -112,98 +112,109 @@ class Fixture:
         return {row["name"]: (key[1:], row) for key, row in rows if key[:1] == b"t"}
 
 
-fixture = Fixture()
+@pytest.fixture(scope="module")
+def stored():
+    new = Stored()
+    with new.bus:
+        new.fill()
+        yield new
 
 
-def identity():
-    (row,) = fixture.meta.identity.values()
-    lines, _ = meta_reader.backup(fixture.bus.data / "meta/backup")
+def test_identity(stored):
+    """The identity matches that of the backup."""
+    (row,) = stored.meta.identity.values()
+    lines, _ = meta_reader.backup(stored.bus.data / "meta/backup")
     assert lines["cluster"] == row["cluster"] and lines["node"] == str(row["node"]), lines
     assert lines["instance"] == row["instance"].hex(), lines
 
 
-def log():
-    state, snapshot = fixture.log.state, fixture.log.snapshot
-    (node,) = fixture.meta.identity.values()
-    assert fixture.log.owner == node["instance"] + node["cluster"].encode(), fixture.log.owner
-    assert list(fixture.log.entries) == list(range(2, state["last"] + 1)), state
-    assert fixture.meta.rows[b"x"] == {"applied": state["last"], "raft id": 1}, state
+def test_log(stored):
+    """The metadata log has a record for each change."""
+    state, snapshot = stored.log.state, stored.log.snapshot
+    (node,) = stored.meta.identity.values()
+    assert stored.log.owner == node["instance"] + node["cluster"].encode(), stored.log.owner
+    assert list(stored.log.entries) == list(range(2, state["last"] + 1)), state
+    assert stored.meta.rows[b"x"] == {"applied": state["last"], "raft id": 1}, state
     assert state["first"] == 2 and snapshot["index"] == snapshot["term"] == 1, (state, snapshot)
     assert snapshot["members"] == [{"raft id": 1, "node": node["node"], "voter": 1}], snapshot
     assert sorted(key[:1] for key in snapshot["rows"]) == [b"i", b"n", b"s"], snapshot
-    actual = [(row["type"], row["name"]) for row in fixture.records]
+    actual = [(row["type"], row["name"]) for row in stored.records]
     assert (
         (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, None) in actual
     ), actual
-    create = next(row for row in fixture.records if row["name"] == "t")
+    create = next(row for row in stored.records if row["name"] == "t")
     assert create["count"] == 1 and create["limit"] > 0, create
-    add, alter = (row for row in fixture.records if row["type"] in (ADD_PARTITIONS, ALTER))
+    add, alter = (row for row in stored.records if row["type"] in (ADD_PARTITIONS, ALTER))
     assert add["topic"] == alter["topic"] == create["topic"], (add, alter)
     assert add["count"] == PARTITIONS and add["assignments"] == [], add
     assert alter["settings"] == [(0, "segment.bytes", "1048576")], alter
     assert create["settings"] == [(0, "retention.ms", "86400000")], create
-    deleted_topic = next(row for row in fixture.records if row["name"] == "gone")
-    deleted = next(row for row in fixture.records if row["type"] == DELETE)
+    deleted_topic = next(row for row in stored.records if row["name"] == "gone")
+    deleted = next(row for row in stored.records if row["type"] == DELETE)
     assert deleted["topic"] == deleted_topic["topic"], (deleted, deleted_topic)
 
 
-def rows():
-    topics = fixture.topics()
+def test_rows(stored):
+    """The rows describe the topics and the broker."""
+    topics = stored.topics()
     names = {"t", "__consumer_offsets", *(f"many-{i}" for i in range(MANY))}
     assert set(topics) == names, sorted(set(topics) ^ names)
     key, topic = topics["t"]
-    create = next(row for row in fixture.records if row["name"] == "t")
+    create = next(row for row in stored.records if row["name"] == "t")
     settings = {"retention.ms": "86400000", "segment.bytes": "1048576"}
     assert key == create["topic"] and topic["settings"] == settings, topic
     assert len(topic["partitions"]) == PARTITIONS, topic
-    (node,) = fixture.meta.identity.values()
+    (node,) = stored.meta.identity.values()
     for partition in topic["partitions"]:
         assert partition["leader"] == node["node"], partition
         assert partition["replicas"] == partition["in sync"] == [node["node"]], partition
-    row = fixture.meta.rows[b"n" + struct.pack(">i", node["node"])]
+    row = stored.meta.rows[b"n" + struct.pack(">i", node["node"])]
     assert (row["raft id"], row["fenced"], row["host"], row["port"]) == (1, 0, "", 0), row
-    assert fixture.meta.rows[b"l"] == {"boot": row["boot"], "boots": 0} and any(row["boot"]), row
-    assert fixture.meta.rows[b"e"] > 0
+    assert stored.meta.rows[b"l"] == {"boot": row["boot"], "boots": 0} and any(row["boot"]), row
+    assert stored.meta.rows[b"e"] > 0
 
 
-def acls():
-    ((key, row),) = ((key, row) for key, row in fixture.meta.rows.items() if key[:1] == b"a")
+def test_acls(stored):
+    """ACLs are stored as rows and as records."""
+    ((key, row),) = ((key, row) for key, row in stored.meta.rows.items() if key[:1] == b"a")
     expected = {"resource": 2, "pattern": 4, "name": "orders-", "principal": "User:anna"}
     assert row == {**expected, "host": "10.0.0.1", "operation": 3, "permission": 3}, row
-    added = [c for c in fixture.records if c["type"] == ACL_ADD]
-    removed = [c for c in fixture.records if c["type"] == ACL_REMOVE]
+    added = [c for c in stored.records if c["type"] == ACL_ADD]
+    removed = [c for c in stored.records if c["type"] == ACL_REMOVE]
     assert [c["topic"] for c in added] == [key[1:], removed[0]["topic"]] and len(removed) == 1
     assert added[0]["more"] == row and added[1]["more"]["permission"] == 2, added
 
 
-def users():
-    """The stored keys verify the password as in RFC 5802. The password itself is not stored."""
-    rows = {key: row for key, row in fixture.meta.rows.items() if key[:1] == b"u"}
+def test_users(stored):
+    """The stored keys of a user verify the password as in RFC 5802."""
+    rows = {key: row for key, row in stored.meta.rows.items() if key[:1] == b"u"}
     assert sorted(rows) == [b"u\1anna", b"u\2anna"], rows
     for key, row in rows.items():
         digest = "sha256" if key[1] == 1 else "sha512"
         salted = hashlib.pbkdf2_hmac(digest, PASSWORD.encode(), row["salt"], row["iterations"])
-        stored = hashlib.new(digest, hmac.digest(salted, b"Client Key", digest)).digest()
-        assert row["stored key"] == stored and len(row["salt"]) == 32, row
+        key_hash = hashlib.new(digest, hmac.digest(salted, b"Client Key", digest)).digest()
+        assert row["stored key"] == key_hash and len(row["salt"]) == 32, row
         assert row["server key"] == hmac.digest(salted, b"Server Key", digest), row
     types = (USER_SET, USER_REMOVE)
-    actual = [(c["type"], c["name"]) for c in fixture.records if c["type"] in types]
+    actual = [(c["type"], c["name"]) for c in stored.records if c["type"] in types]
     assert actual == [(USER_SET, "anna")] * 2 + [(USER_SET, "gone"), (USER_REMOVE, "gone")], actual
 
 
-def backup():
-    _, found = meta_reader.backup(fixture.bus.data / "meta/backup")
-    assert found == fixture.meta.raw["rows"] and list(found) == sorted(found), len(found)
+def test_backup(stored):
+    """The backup has the same rows."""
+    _, found = meta_reader.backup(stored.bus.data / "meta/backup")
+    assert found == stored.meta.raw["rows"] and list(found) == sorted(found), len(found)
 
 
-def checkpoints():
-    topic, _ = fixture.topics()["t"]
+def test_checkpoints(stored):
+    """The checkpoints match the ends of the logs."""
+    topic, _ = stored.topics()["t"]
     total = 0
-    for key, row in fixture.meta.checkpoints.items():
+    for key, row in stored.meta.checkpoints.items():
         assert key == row["topic"] + struct.pack(">i", row["partition"]), key.hex()
         if row["topic"] != topic:
             continue
-        partition = reader.Partition(fixture.bus.partition_dir("t", row["partition"]))
+        partition = reader.Partition(stored.bus.partition_dir("t", row["partition"]))
         last = partition.segments[-1]
         size = last.batches[-1].position + last.batches[-1].size if last.batches else 0
         expected = {
@@ -217,20 +228,22 @@ def checkpoints():
     assert total == SENT, total
 
 
-def pending_deletions():
-    deleted_topic = next(row for row in fixture.records if row["name"] == "gone")
+def test_pending_deletions(stored):
+    """A deletion is stored until the files are removed."""
+    deleted_topic = next(row for row in stored.records if row["name"] == "gone")
     expected = {
         deleted_topic["topic"]: {"name": "gone", "partitions": deleted_topic["count"], "memory": 0}
     }
-    assert fixture.meta.removals == expected, fixture.meta.removals
+    assert stored.meta.removals == expected, stored.meta.removals
 
 
-def offsets():
-    table = fixture.meta.offsets
+def test_offsets(stored):
+    """A committed offset is stored with its group and its topic."""
+    table = stored.meta.offsets
     topics = {key[1:]: row for key, row in table.items() if key[:1] == b"2"}
     groups = {key[1:]: row for key, row in table.items() if key[:1] == b"3"}
     ((key, entry),) = ((key, row) for key, row in table.items() if key[:1] == b"4")
-    assert topics[key[5:9]] == {"topic": fixture.topics()["t"][0], "name": "t"}, topics
+    assert topics[key[5:9]] == {"topic": stored.topics()["t"][0], "name": "t"}, topics
     assert groups[key[1:5]]["name"] == "g" and groups[key[1:5]]["metadata"] is None, groups
     assert sorted(row["name"] for row in groups.values()) == ["g", "h"], groups
     assert struct.unpack(">i", key[9:])[0] == 1, key.hex()
@@ -240,7 +253,7 @@ def offsets():
         -1,
     ), entry
     assert entry["leader epoch"] == -1 and 0 <= entry["age"] <= table[b"0" + bytes(4)]["now"], entry
-    own, row = fixture.topics()["__consumer_offsets"]
+    own, row = stored.topics()["__consumer_offsets"]
     ends = {key: row for key, row in table.items() if key[:1] == b"1"}
     assert len(ends) == len(row["partitions"]) and all(e["topic"] == own for e in ends.values())
     # Java's hash of a single letter is its character code.
@@ -248,30 +261,32 @@ def offsets():
     assert {key for key, e in ends.items() if e["end"] > 0} == written, ends
 
 
-def group():
-    table = fixture.meta.offsets
+def test_group(stored):
+    """A group is stored with its member."""
+    table = stored.meta.offsets
     row = next(r for key, r in table.items() if key[:1] == b"3" and r["name"] == "h")
     metadata = row["metadata"]
     (member,) = metadata.pop("members")
     assert 0 <= row["since"] <= table[b"0" + bytes(4)]["now"] and metadata.pop("since") > 0, row
-    expected = {"type": "consumer", "generation": 1, "protocol": "range", "leader": fixture.member}
+    expected = {"type": "consumer", "generation": 1, "protocol": "range", "leader": stored.member}
     assert metadata == expected, metadata
     assert member.pop("host") is not None and len(member.pop(1001)) == 16
     assert member == {
-        **{"id": fixture.member, "instance": None, "client": "me"},
+        **{"id": stored.member, "instance": None, "client": "me"},
         **{"rebalance": REBALANCE_MS, "session": SESSION_MS},
         **{"subscription": b"subscription", "assignment": b"assignment"},
     }, member
 
 
-def producers():
-    topic, _ = fixture.topics()["t"]
+def test_producers(stored):
+    """The state of each producer matches its last batches."""
+    topic, _ = stored.topics()["t"]
     written = 0
-    for key, row in fixture.meta.producers.items():
+    for key, row in stored.meta.producers.items():
         if key[:16] != topic:  # the deleted topic, which was opened but had no producers
             assert row["producers"] == [], row
             continue
-        log = reader.Partition(fixture.bus.partition_dir("t", struct.unpack(">i", key[16:])[0]))
+        log = reader.Partition(stored.bus.partition_dir("t", struct.unpack(">i", key[16:])[0]))
         assert row["end"] == log.end and 0 <= row["durable"] <= row["end"], (row, log.end)
         assert 0 < row["saved"] <= time.monotonic() * 1000, row
         batches = [b for b in log.batches() if b.producer_id >= 0]
@@ -290,9 +305,9 @@ def producers():
     assert written > 0, "no producer"
 
 
-def detects_corruption():
+def test_detects_corruption(stored):
     """The reader detects a flipped bit in any value."""
-    for table, pairs in meta_reader.Environment(fixture.bus.data / "meta/data.mdb").tables.items():
+    for table, pairs in meta_reader.Environment(stored.bus.data / "meta/data.mdb").tables.items():
         for key, value in pairs.items():
             for position in {0, 4, len(value) - 1}:
                 flipped = bytearray(value)
@@ -302,20 +317,3 @@ def detects_corruption():
                 except reader.CorruptError:
                     continue
                 raise AssertionError(f"{table}: a flipped bit was not detected")
-
-
-with fixture.bus:
-    fixture.fill()
-    tap.run("identity", identity)
-    tap.run("the metadata log", log)
-    tap.run("rows", rows)
-    tap.run("ACLs", acls)
-    tap.run("users", users)
-    tap.run("the backup", backup)
-    tap.run("checkpoints", checkpoints)
-    tap.run("removals", pending_deletions)
-    tap.run("committed offsets", offsets)
-    tap.run("a group", group)
-    tap.run("producers", producers)
-    tap.run("corruption is detected", detects_corruption)
-tap.done()

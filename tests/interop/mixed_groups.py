@@ -1,16 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests a group with two kinds of members: kcat (librdkafka) with the classic protocol over TCP, and
-libbus. Whichever joins first, the partitions are distributed, every record is printed, and
+"""Tests a group with two kinds of members: kcat (librdkafka) with the classic protocol over TCP,
+and libbus. Whichever joins first, the partitions are distributed, every record is printed, and
 the remaining member gets all partitions."""
 
 import re
 
+import harness
+import pytest
+
 import kafka_bus
-import tap
-from kafka_bus import harness
 
 PARTITIONS, COUNT = 4, 25
 FORMAT = "%p %o\\n"
+
+pytestmark = pytest.mark.needs("kcat")
 
 
 class Group:
@@ -67,7 +70,15 @@ class Group:
         )
 
 
-def kcat_first(broker, strategy):
+@pytest.fixture(scope="module")
+def broker():
+    with kafka_bus.Broker() as shared:
+        yield shared
+
+
+@pytest.mark.parametrize("strategy", ["range", "roundrobin", "cooperative-sticky"])
+def test_kcat_first(broker, strategy):
+    """{strategy}: kcat joins first."""
     group = Group(broker, f"kcat-{strategy}", strategy)
     first = group.kcat()
     group.produce_and_read(first)
@@ -80,7 +91,9 @@ def kcat_first(broker, strategy):
     assert local.stop() == 0, local.tail()
 
 
-def libbus_first(broker, strategy):
+@pytest.mark.parametrize("strategy", ["range", "roundrobin", "cooperative-sticky"])
+def test_libbus_first(broker, strategy):
+    """{strategy}: libbus joins first."""
     group = Group(broker, f"libbus-{strategy}", strategy)
     first = group.busctl()
     group.wait_assigned(first, PARTITIONS)
@@ -93,8 +106,11 @@ def libbus_first(broker, strategy):
     assert other.stop() == 0, other.tail()
 
 
-def patterns(broker, first_kind):
-    """Both members subscribe by pattern, and a second topic comes and goes."""
+@pytest.mark.parametrize("first_kind", ["kcat", "busctl"])
+def test_patterns(broker, first_kind):
+    """Patterns: {first_kind} joins first.
+
+    Both members subscribe by pattern, and a second topic comes and goes."""
     group = Group(broker, f"pattern-{first_kind}", "range")
     group.subscription = f"^{group.name}.*"
     first = getattr(group, first_kind)()
@@ -110,13 +126,3 @@ def patterns(broker, first_kind):
     group.produce_and_read(local, other)
     other.stop()
     assert local.stop() == 0, local.tail()
-
-
-kafka_bus.needs("kcat")
-with kafka_bus.Broker() as shared:
-    for name in ("range", "roundrobin", "cooperative-sticky"):
-        tap.run(f"{name}: kcat joins first", kcat_first, shared, name)
-        tap.run(f"{name}: libbus joins first", libbus_first, shared, name)
-    for kind in ("kcat", "busctl"):
-        tap.run(f"patterns: {kind} joins first", patterns, shared, kind)
-tap.done()

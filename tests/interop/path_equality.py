@@ -8,9 +8,11 @@ import random
 import struct
 
 from wire_client import batches, fixture
-from wire_client.fixture import NOW, expect_equal, fetch, produce, with_bus
+from wire_client.fixture import NOW, expect_equal, fetch, produce
+from wire_client.plugin import with_bus
 
-import tap
+pytest_plugins = ["wire_client.plugin"]
+
 
 CODECS = [number for number in range(5) if batches.available(number)]
 
@@ -110,7 +112,8 @@ def raw_batches(client, topic, topic_id, end):
 
 
 @with_bus()
-def kafka_to_libbus(bus, client):
+def test_kafka_to_libbus(bus, client):
+    """libbus reads what a Kafka client writes."""
     for number in CODECS:
         for pack in [batches.PACK[number]] + [batches.XERIAL_PACK] * (number == batches.SNAPPY):
             rng = random.Random(number)
@@ -133,7 +136,8 @@ def kafka_to_libbus(bus, client):
 
 
 @with_bus()
-def libbus_to_kafka(bus, client):
+def test_libbus_to_kafka(bus, client):
+    """A Kafka client reads what libbus writes."""
     for number in CODECS:
         for direct in ("auto", "never"):
             topic = f"t{number}-{direct}"
@@ -147,7 +151,7 @@ def libbus_to_kafka(bus, client):
 
 
 @with_bus()
-def alternating_writers(bus, client):
+def test_alternating_writers(bus, client):
     """Both write to one partition, and all readers see the same sequence of offsets."""
     topic_id = fixture.create(client, "t")
     rng, expected = random.Random(99), []
@@ -164,7 +168,7 @@ def alternating_writers(bus, client):
 
 
 @with_bus()
-def append_time(bus, client):
+def test_append_time(bus, client):
     """With LogAppendTime, all readers see the same append time."""
     topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
     for number in CODECS:
@@ -173,10 +177,3 @@ def append_time(bus, client):
     end = 4 * len(CODECS)
     mine, theirs = read_by_wire(client, "t", topic_id, end), read_by_libbus(bus, "t")
     expect_equal(mine, theirs)
-
-
-fixture.run("libbus reads what a Kafka client writes", kafka_to_libbus)
-fixture.run("a Kafka client reads what libbus writes", libbus_to_kafka)
-fixture.run("both write alternately", alternating_writers)
-fixture.run("LogAppendTime", append_time)
-tap.done()

@@ -7,20 +7,27 @@ import platform
 import subprocess
 
 import harness
-import tap
+import pytest
 
 import jobs
 
 CLIENTS = "tests/interop/clients"
 
 
-def compare(name, pinned, installed):
-    if installed:
-        tap.case(
-            f"{name} is {pinned}", fnmatch.fnmatchcase(installed, pinned), f"found {installed}"
-        )
-    else:
-        tap.missing_dependency(f"{name} is {pinned}", name)
+def read_pins(name):
+    return [line.split("=") for line in (harness.SOURCE / CLIENTS / name).read_text().split()]
+
+
+def read_npm_pins():
+    return json.loads((harness.SOURCE / CLIENTS / "package.json").read_text())[
+        "dependencies"
+    ].items()
+
+
+def expect_pinned(name, pinned, installed):
+    if not installed:
+        pytest.skip(harness.not_installed(name))
+    assert fnmatch.fnmatchcase(installed, pinned), f"found {installed}"
 
 
 def debian_version(name):
@@ -38,17 +45,23 @@ def conda_version(name):
     return found and found[0]["version"]
 
 
-if platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm":
-    for line in (harness.SOURCE / CLIENTS / "debian-packages").read_text().split():
-        package, version = line.split("=")
-        compare(package, version, debian_version(package))
-else:
-    tap.skip("Debian packages", "the versions are pinned for Debian 12 only")
-for package, version in json.loads((harness.SOURCE / CLIENTS / "package.json").read_text())[
-    "dependencies"
-].items():
-    compare(package, version, npm_version(package))
-for line in (harness.SOURCE / CLIENTS / "conda-packages").read_text().split():
-    package, version = line.split("=")
-    compare(f"{package} (with micromamba)", version, conda_version(package))
-tap.done()
+@pytest.mark.skipif(
+    platform.freedesktop_os_release().get("VERSION_CODENAME") != "bookworm",
+    reason="the versions are pinned for Debian 12 only",
+)
+@pytest.mark.parametrize("package, version", read_pins("debian-packages"))
+def test_debian(package, version):
+    """{package} is {version}."""
+    expect_pinned(package, version, debian_version(package))
+
+
+@pytest.mark.parametrize("package, version", read_npm_pins())
+def test_npm(package, version):
+    """{package} is {version}."""
+    expect_pinned(package, version, npm_version(package))
+
+
+@pytest.mark.parametrize("package, version", read_pins("conda-packages"))
+def test_conda(package, version):
+    """{package} (with micromamba) is {version}."""
+    expect_pinned(f"{package} (with micromamba)", version, conda_version(package))

@@ -12,11 +12,11 @@ import re
 import shutil
 
 import harness
-import tap
+import pytest
 
 import reader
 
-MANUAL = harness.SOURCE / "man/shmbus-format.7.in"
+MANUAL_PAGE = harness.SOURCE / "man/shmbus-format.7.in"
 START_MS = 1700000000000
 INTERVAL = 4096  # index.interval.bytes
 # topic name: producer settings
@@ -109,7 +109,7 @@ def consume(bus, topic):
 SETTINGS = harness.SMALL_SEGMENTS
 
 
-class Fixture:
+class Stored:
     """All topics, filled once, with the records sent and those that busctl reported."""
 
     def __init__(self):
@@ -182,15 +182,20 @@ class Fixture:
         return reader.Partition(self.bus.partition_dir(topic, partition))
 
 
-fixture = Fixture()
+@pytest.fixture(scope="module")
+def stored():
+    new = Stored()
+    with new.bus:
+        new.fill()
+        yield new
 
 
 # ---- cases --------------------------------------------------------------------------------------
 
 
-def manual_example():
+def test_manual_example():
     """The numbers and the example in the manual page are correct."""
-    text = MANUAL.read_text(encoding="utf-8")
+    text = MANUAL_PAGE.read_text(encoding="utf-8")
     assert reader.crc32c(b"123456789") == 0xE3069283
     numbers = {b"\x00": 0, b"\x01": -1, b"\x02": 1, b"\x03": -2, b"\xac\x02": 150}
     assert all(reader.Cursor(data).number(32) == number for data, number in numbers.items())
@@ -204,16 +209,16 @@ def manual_example():
     assert batch.records() == [reader.Record(5, 1000, None, b"hi", [])], batch.records()
 
 
-def format_file():
+def test_format_file(stored):
     """The format file has the version that the manual page describes."""
-    text = (fixture.bus.data / "format").read_text()
+    text = (stored.bus.data / "format").read_text()
     assert re.fullmatch(r"shmbus-data 3\ninstance [0-9a-f]{32}\n", text), text
 
 
-def compare(topic, partition):
+def compare(stored, topic, partition):
     """Asserts that the files, busctl's output and the input agree."""
-    log = fixture.partition(topic, partition)
-    consumed_records = fixture.consumed[topic, partition]
+    log = stored.partition(topic, partition)
+    consumed_records = stored.consumed[topic, partition]
     assert log.end == len(consumed_records), (log.end, len(consumed_records))
     records = []
     for batch in log.batches():
@@ -225,7 +230,7 @@ def compare(topic, partition):
     assert [record.offset for record in records] == list(range(len(records)))
     different = [pair for pair in zip(records, consumed_records) if pair[0] != pair[1]]
     assert not different, str(different[0])[:2000]
-    sent = fixture.sent.get((topic, partition))
+    sent = stored.sent.get((topic, partition))
     if sent is not None:
         assert len(sent) == len(records), (len(sent), len(records))
         for record, (timestamp, key, value, headers) in zip(records, sent):
@@ -238,10 +243,12 @@ def compare(topic, partition):
     return log
 
 
-def scripted(topic):
+@pytest.mark.parametrize("topic", SCRIPTED)
+def test_scripted(stored, topic):
+    """The records of topic {topic} are stored as they were sent."""
     codec = topic if topic in reader.CODECS.values() else "none"
     for partition in (0, 1):
-        log = compare(topic, partition)
+        log = compare(stored, topic, partition)
         codecs = {batch.codec for batch in log.batches()}
         assert codecs <= {codec, "none"} and codec in codecs, codecs
         assert len(log.segments) > 1 or codec != "none", "the log did not roll"
@@ -249,26 +256,29 @@ def scripted(topic):
         expect_indexes(log)
 
 
-def lines():
-    log = compare("lines", 0)
+def test_lines(stored):
+    """Lines that busctl has produced are stored as they were sent."""
+    log = compare(stored, "lines", 0)
     assert {batch.codec for batch in log.batches()} == {"none", "gzip"}
     times = [record.timestamp for batch in log.batches() for record in batch.records()]
     assert times == sorted(times) and times[0] > START_MS, (times[0], times[-1])
 
 
-def busy():
+def test_busy(stored):
+    """Records of concurrent producers are at their acknowledged offsets."""
     seen = {}
     for partition in (0, 1):
-        for batch in compare("busy", partition).batches():
+        for batch in compare(stored, "busy", partition).batches():
             for record in batch.records():
                 seen[partition, record.offset] = tuple(
                     int(w) for w in record.value.split(b" ", 2)[:2]
                 )
-    assert seen == fixture.acks, sorted(set(seen.items()) ^ set(fixture.acks.items()))[:10]
+    assert seen == stored.acks, sorted(set(seen.items()) ^ set(stored.acks.items()))[:10]
 
 
-def stamped():
-    for batch in compare("stamped", 0).batches():
+def test_stamped(stored):
+    """With LogAppendTime, each record has the time of its batch."""
+    for batch in compare(stored, "stamped", 0).batches():
         assert batch.attributes & reader.LOG_APPEND_TIME and batch.max_timestamp > START_MS
         assert {record.timestamp for record in batch.records()} == {batch.max_timestamp}
 
@@ -308,11 +318,12 @@ def expect_indexes(log):
             assert len(index) + 1 >= len(expected_index), (len(index), len(expected_index))
 
 
-def lookups(topic):
-    """Looks up records by offset and by time through the indexes."""
+@pytest.mark.parametrize("topic", ["plain", "gzip"])
+def test_lookups(stored, topic):
+    """The indexes of topic {topic} find records by offset and by time."""
     for partition in (0, 1):
-        log = fixture.partition(topic, partition)
-        records = fixture.consumed[topic, partition]
+        log = stored.partition(topic, partition)
+        records = stored.consumed[topic, partition]
         for offset in range(0, log.end, 7):
             batch, _ = log.find(offset)
             assert batch.base_offset <= offset <= batch.last_offset, offset
@@ -330,10 +341,10 @@ def lookups(topic):
             )
 
 
-def detects_corruption():
+def test_detects_corruption(stored):
     """The reader detects any flipped bit in a closed segment."""
     rng = random.Random(5)
-    segment = fixture.partition("plain").segments[0]
+    segment = stored.partition("plain").segments[0]
     original = segment.path.read_bytes()
     end = segment.batches[-1].position + segment.batches[-1].size
     successor = segment.batches[-1].last_offset + 1
@@ -341,7 +352,7 @@ def detects_corruption():
         position = rng.randrange(end)
         if any(12 <= position - batch.position < 16 for batch in segment.batches):
             continue  # the CRC does not cover the leader epoch
-        copy = fixture.bus.directory / "copy.log"
+        copy = stored.bus.directory / "copy.log"
         flipped = bytearray(original)
         flipped[position] ^= 1 << rng.randrange(8)
         copy.write_bytes(flipped)
@@ -352,27 +363,27 @@ def detects_corruption():
         raise AssertionError(f"a flipped bit at {position} was not detected")
 
 
-def control_pages():
+def test_control_pages(stored):
     """After busd exits, the saved control pages hold the end of each log."""
     ends = []
-    for path in fixture.bus.data.glob("topics/*/control-page"):
+    for path in stored.bus.data.glob("topics/*/control-page"):
         control = reader.ControlPage(path.read_bytes()[40:].ljust(4096, b"\0"))
         base, position, end, sealed = control.slot(control.active)
         assert control.state == 1 and not sealed and control.durable_offset == end, vars(control)
         ends.append((control.partition, base, position, end))
     expected = []
-    for topic, partition in fixture.consumed:
-        log = fixture.partition(topic, partition)
+    for topic, partition in stored.consumed:
+        log = stored.partition(topic, partition)
         last = log.segments[-1]
         position = last.batches[-1].position + last.batches[-1].size if last.batches else 0
         expected.append((partition, last.base_offset, position, log.end))
     assert not set(expected) - set(ends), (sorted(expected), sorted(ends))
 
 
-def spare_in_use():
+def test_spare_in_use(stored):
     """If a log rolled while busd was down, its last segment still has the name of the spare."""
-    directory = fixture.bus.directory / "spare-in-use"
-    shutil.copytree(fixture.bus.partition_dir("plain"), directory)
+    directory = stored.bus.directory / "spare-in-use"
+    shutil.copytree(stored.bus.partition_dir("plain"), directory)
     original = reader.Partition(directory)
     last = original.segments[-1]
     for path in directory.glob("spare-*"):
@@ -383,20 +394,3 @@ def spare_in_use():
     assert [s.base_offset for s in log.segments] == [s.base_offset for s in original.segments]
     assert log.segments[-1].path.name == "spare-3.log" and log.end == original.end
     assert [b.data for b in log.batches()] == [b.data for b in original.batches()]
-
-
-with fixture.bus:
-    tap.run("the example in the manual page", manual_example)
-    fixture.fill()
-    tap.run("the format version of the data directory", format_file)
-    for name in SCRIPTED:
-        tap.run(f"records of topic {name}", scripted, name)
-    tap.run("lines produced by busctl", lines)
-    tap.run("concurrent producers", busy)
-    tap.run("LogAppendTime", stamped)
-    tap.run("lookups in uncompressed batches", lookups, "plain")
-    tap.run("lookups in gzip batches", lookups, "gzip")
-    tap.run("control pages", control_pages)
-    tap.run("corruption is detected", detects_corruption)
-    tap.run("a spare segment that is in use", spare_in_use)
-tap.done()

@@ -5,7 +5,7 @@ exactly the committed records. kafka-python has no transactions."""
 import base64
 import json
 
-import tap
+import pytest
 import txn_checker
 
 import jobs
@@ -18,6 +18,9 @@ READERS = ("confluent", "current-librdkafka", "kafkajs", "node-rdkafka")
 WRITERS = (*READERS, "platformatic")
 TOPIC, PARTITIONS = "t", (0, 1)
 COMMITS = (True, False, False, True, False, True)
+
+# The readers check what the writers have stored.
+pytestmark = pytest.mark.step
 
 
 def run_job(broker, client, op, **work):
@@ -37,8 +40,18 @@ def committed(broker):
     return sorted(f"{p} {record.offset} {record.value}" for p in logs for record in logs[p])
 
 
-def writes(broker, client):
-    """All clients use the same transactional id, so each succeeds another."""
+@pytest.fixture(scope="module")
+def broker():
+    with kafka_bus.Broker() as shared:
+        shared.bus.busctl("topic", "create", TOPIC, "-p", len(PARTITIONS))
+        yield shared
+
+
+@pytest.mark.parametrize("client", WRITERS)
+def test_writes(broker, client):
+    """{client} commits and aborts.
+
+    All clients use the same transactional id, so each succeeds another."""
     transactions, expected = [], []
     for number, commits in enumerate(COMMITS):
         value = f"{client}-{number}"
@@ -51,16 +64,9 @@ def writes(broker, client):
         expect_equal([e.value for e in read_log(broker, partition)[-len(expected) :]], expected)
 
 
-def reads(broker, client):
-    jobs.require(client)
-    expected = committed(broker)
-    rows = run_job(broker, client, "consume", partitions=PARTITIONS, count=len(expected))
-    values = [base64.b64decode(row["value"]).decode() for row in rows]
-    found = [f"{row['partition']} {row['offset']} {value}" for row, value in zip(rows, values)]
-    expect_equal(sorted(found), expected)
-
-
-def kcat(broker):
+@pytest.mark.needs("kcat")
+def test_kcat(broker):
+    """kcat commits, and reads what libbus reads."""
     command = ("kcat", "-q", "-b", broker.address, "-t", TOPIC)
     for partition in PARTITIONS:
         broker.run(*command, "-P", "-p", partition, "-m", 60, "-Xtransactional.id=k", stdin="k\n")
@@ -71,11 +77,12 @@ def kcat(broker):
         expect_equal(sorted(output.splitlines()), committed(broker))
 
 
-with kafka_bus.Broker() as shared:
-    shared.bus.busctl("topic", "create", TOPIC, "-p", len(PARTITIONS))
-    for name in WRITERS:
-        tap.run(f"{name} commits and aborts", writes, shared, name)
-    tap.run("kcat commits, and reads what libbus reads", kcat, shared, needs=["kcat"])
-    for name in READERS:
-        tap.run(f"{name} reads only committed records", reads, shared, name)
-tap.done()
+@pytest.mark.parametrize("client", READERS)
+def test_reads(broker, client):
+    """{client} reads only committed records."""
+    jobs.require(client)
+    expected = committed(broker)
+    rows = run_job(broker, client, "consume", partitions=PARTITIONS, count=len(expected))
+    values = [base64.b64decode(row["value"]).decode() for row in rows]
+    found = [f"{row['partition']} {row['offset']} {value}" for row, value in zip(rows, values)]
+    expect_equal(sorted(found), expected)

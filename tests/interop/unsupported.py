@@ -3,10 +3,17 @@
 
 import kafka_bus
 import kafka_wire as wire
-import tap
+import pytest
 
 
-def requests(broker):
+@pytest.fixture
+def broker():
+    with kafka_bus.Broker(forbid_disconnects=False) as one:
+        yield one
+
+
+def test_unsupported_request_is_logged(broker):
+    """An unsupported request is logged with its name and the client id."""
     for key, version, line in (
         (wire.FETCH, 3, r'Fetch request \(API key 1 version 3\) from client id "test" .* 4 to 18'),
         (38, 1, r'CreateDelegationToken request \(API key 38 version 1\) .* "test" is not supp'),
@@ -16,8 +23,3 @@ def requests(broker):
             client.send(key, version, b"")
             assert client.closed()
         broker.bus.busd.wait_for_line(line)
-
-
-with kafka_bus.Broker(forbid_disconnects=False) as one:
-    tap.run("an unsupported request is logged with its name and the client id", requests, one)
-tap.done()

@@ -6,9 +6,11 @@ import os
 import struct
 
 from wire_client import batches, codec, fixture
-from wire_client.fixture import NOW, each_version, fetch, produce, expect_fields, with_bus
+from wire_client.fixture import NOW, each_version, fetch, produce, expect_fields
+from wire_client.plugin import with_bus
 
-import tap
+pytest_plugins = ["wire_client.plugin"]
+
 
 NONE, CORRUPT, TOO_LARGE, TOO_LARGE_LIST, BAD_TIME, NO_CODEC, INVALID = 0, 2, 10, 18, 32, 76, 87
 ONE = [(NOW, b"key", b"value", [("h", b"x")])]
@@ -96,7 +98,7 @@ def produce_log_lines(bus):
 
 
 @with_bus()
-def invalid_batches(bus, client):
+def test_invalid_batches(bus, client):
     """Each invalid batch is rejected and logged, and the next batch of the request is appended."""
     topic_id = fixture.create(client, "t", 2)
     end = 0
@@ -139,8 +141,8 @@ def invalid_batches(bus, client):
 
 
 @with_bus()
-def each_error_is_logged(bus, own):
-    """Each kind of error is logged with the client's address."""
+def test_each_error_is_logged(bus, own):
+    """Each kind of invalid batch is logged with the address."""
     fixture.create(own, "t", max_message_bytes=5 << 20)
     for number, (records, error) in enumerate((
         BAD["magic 3"],
@@ -159,7 +161,8 @@ def each_error_is_logged(bus, own):
 
 
 @with_bus()
-def sizes(bus, client):
+def test_sizes(bus, client):
+    """A batch that is too large is rejected."""
     fixture.create(client, "t", max_message_bytes=200)
     fixture.create(client, "segment", max_message_bytes=5 << 20)
     for count, error in ((100, NONE), (300, TOO_LARGE)):
@@ -178,7 +181,7 @@ def peak_rss(bus):
 
 
 @with_bus()
-def bombs(bus, client):
+def test_bombs(bus, client):
     """A batch that decompresses to a huge size is rejected without being held in memory."""
     fixture.create(client, "t")
     produce(client, "t", GOOD)
@@ -195,7 +198,8 @@ def bombs(bus, client):
 
 
 @with_bus()
-def zstd_in_old_versions(bus, own):
+def test_zstd_in_old_versions(bus, own):
+    """A zstd batch is rejected before Produce v7."""
     fixture.create(own, "t")
     for version, client in each_version(bus, "Produce"):
         error = produce(client, "t", batches.build(ONE, batches.ZSTD), version)["ErrorCode"]
@@ -203,8 +207,10 @@ def zstd_in_old_versions(bus, own):
 
 
 @with_bus()
-def topic_constraints(bus, own):
-    """A missing key in a compacted topic, or a timestamp out of range, is reported per record."""
+def test_topic_constraints(bus, own):
+    """Records that violate a topic's constraints are identified.
+
+    A missing key in a compacted topic, or a timestamp out of range, is reported per record."""
     fixture.create(own, "compacted", cleanup_policy="compact")
     fixture.create(own, "timely", message_timestamp_before_max_ms=3600000 * 3)
     old = (NOW - 3600000 * 9, b"k", b"", [])
@@ -222,7 +228,8 @@ def topic_constraints(bus, own):
 
 
 @with_bus()
-def acks(bus, client):
+def test_acks(bus, client):
+    """An invalid value of acks is rejected."""
     fixture.create(client, "t")
     for wrong in (2, -2, 17):
         expect_fields(produce(client, "t", GOOD, acks=wrong), {"ErrorCode": 21, "BaseOffset": -1})
@@ -232,7 +239,7 @@ def acks(bus, client):
 
 
 @with_bus()
-def frames(bus, client):
+def test_frames(bus, client):
     """A malformed frame is logged and closes only its own connection."""
     api = codec.APIS["Metadata"]
     good = client.header(3, 9, 1, True) + codec.encode(api, 9, {"Topics": [{"Name": "t"}]})
@@ -269,7 +276,7 @@ def frames(bus, client):
 
 
 @with_bus()
-def partial_frames(bus, client):
+def test_partial_frames(bus, client):
     """A client that stops in the middle of a frame does not block others."""
     waiting = fixture.connect(bus)
     waiting.link.sendall(struct.pack(">i", 5000) + waiting.header(3, 9, 1, True))
@@ -284,7 +291,7 @@ def partial_frames(bus, client):
 
 
 @with_bus()
-def pipelined(bus, client):
+def test_pipelined(bus, client):
     """Pipelined requests get their responses in order, even if an invalid request follows them."""
     fixture.create(client, "t")
     for i in range(50):
@@ -297,16 +304,3 @@ def pipelined(bus, client):
         assert client.receive()["Responses"][0]["PartitionResponses"][0]["BaseOffset"] == i
         assert client.receive()["Topics"][0]["Partitions"][0]["Offset"] == i + 1
     assert client.is_closed()
-
-
-fixture.run("invalid batches are rejected individually and logged", invalid_batches)
-fixture.run("each kind of invalid batch is logged with the address", each_error_is_logged)
-fixture.run("batches that are too large", sizes)
-fixture.run("decompression bombs", bombs)
-fixture.run("zstd before Produce v7", zstd_in_old_versions)
-fixture.run("records that violate a topic's constraints are identified", topic_constraints)
-fixture.run("invalid acks values", acks)
-fixture.run("a malformed frame closes its connection", frames)
-fixture.run("a partial frame does not block other clients", partial_frames)
-fixture.run("pipelined requests", pipelined)
-tap.done()

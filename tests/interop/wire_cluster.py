@@ -11,14 +11,17 @@ from wire_client.fixture import (
     expect_equal,
     produce,
     since,
-    with_bus,
 )
+from wire_client.plugin import with_bus
+
+pytest_plugins = ["wire_client.plugin"]
 
 ONE = [(NOW, b"key", b"value", [])]
 
 
 @with_bus()
-def describe_cluster(bus, own):
+def test_describe_cluster(bus, own):
+    """DescribeCluster: every version."""
     (node,) = own.call("Metadata", 1, Topics=[])["Brokers"]
     broker = {"BrokerId": NODE, "Host": node["Host"], "Port": node["Port"], "Rack": None}
     for version, client in each_version(bus, "DescribeCluster"):
@@ -43,7 +46,8 @@ def describe_cluster(bus, own):
 
 
 @with_bus()
-def log_dirs(bus, own):
+def test_log_dirs(bus, own):
+    """DescribeLogDirs: every version."""
     fixture.create(own, "t", 2)
     fixture.create(own, "empty")
     size = sum(
@@ -79,7 +83,8 @@ def log_dirs(bus, own):
 
 
 @with_bus()
-def elections(bus, own):
+def test_elections(bus, own):
+    """ElectLeaders: every version."""
     fixture.create(own, "t", 2)
     for version, client in each_version(bus, "ElectLeaders"):
         requested = [{"Topic": "t", "Partitions": [0, 5]}, {"Topic": "no", "Partitions": [0]}]
@@ -111,7 +116,8 @@ def elections(bus, own):
 
 
 @with_bus()
-def reassignments(bus, own):
+def test_reassignments(bus, own):
+    """AlterPartitionReassignments and ListPartitionReassignments: every version."""
     fixture.create(own, "t", 2)
     head = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None}
     for version, client in each_version(bus, "AlterPartitionReassignments"):
@@ -136,7 +142,8 @@ def reassignments(bus, own):
 
 
 @with_bus()
-def quorum(bus, own):
+def test_quorum(bus, own):
+    """DescribeQuorum: every version."""
     (node,) = own.call("Metadata", 1, Topics=[])["Brokers"]
     fixture.create(own, "t")
     for version, client in each_version(bus, "DescribeQuorum"):
@@ -168,7 +175,8 @@ def quorum(bus, own):
 
 
 @with_bus()
-def features(bus, _):
+def test_features(bus):
+    """UpdateFeatures: every version."""
     for version, client in each_version(bus, "UpdateFeatures"):
         requested = [{"Feature": "metadata.version", "MaxVersionLevel": 20}]
         response = client.call("UpdateFeatures", version, FeatureUpdates=requested)
@@ -185,7 +193,8 @@ def features(bus, _):
 
 
 @with_bus()
-def unregister(bus, _):
+def test_unregister(bus):
+    """UnregisterBroker: every version."""
     for version, client in each_version(bus, "UnregisterBroker"):
         for node, error in ((55, 102), (NODE, 42)):
             response = client.call("UnregisterBroker", version, BrokerId=node)
@@ -194,7 +203,8 @@ def unregister(bus, _):
 
 
 @with_bus()
-def producers(bus, own):
+def test_producers(bus, own):
+    """DescribeProducers: every version."""
     fixture.create(own, "t", 2)
     producer_id = own.call("InitProducerId", 5, ProducerId=-1, ProducerEpoch=-1)["ProducerId"]
     for first, count in ((0, 1), (1, 3)):
@@ -221,12 +231,6 @@ def producers(bus, own):
             expect_equal(row, {"PartitionIndex": index, "ErrorCode": error})
 
 
-fixture.run("DescribeCluster: every version", describe_cluster)
-fixture.run("DescribeLogDirs: every version", log_dirs)
-fixture.run("ElectLeaders: every version", elections)
-fixture.run("Alter- and ListPartitionReassignments", reassignments)
-fixture.run("DescribeQuorum: every version", quorum)
-fixture.run("UpdateFeatures: every version", features)
-fixture.run("UnregisterBroker", unregister)
-fixture.run("DescribeProducers", producers)
-fixture.done(wire_client.CLUSTER)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.CLUSTER) == []

@@ -15,8 +15,10 @@ from wire_client.fixture import (
     produce,
     expect_fields,
     since,
-    with_bus,
 )
+from wire_client.plugin import with_bus
+
+pytest_plugins = ["wire_client.plugin"]
 
 PRIVATE = 1000
 TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None, [])]
@@ -26,8 +28,8 @@ TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None
 
 
 @with_bus()
-def api_versions(bus, _):
-    """Checks the API table in every version, and that the tests cover every API in it."""
+def test_api_versions(bus):
+    """ApiVersions: every version, sorted, and only APIs that are tested."""
     expected = [
         {"ApiKey": api.key, "MinVersion": api.first, "MaxVersion": api.last}
         for api in codec.APIS.values()
@@ -60,8 +62,10 @@ def api_versions(bus, _):
 
 
 @with_bus()
-def newer_api_versions(_, client):
-    """An unsupported version gets a v0 response with one entry: the supported range."""
+def test_newer_api_versions(client):
+    """ApiVersions: a newer version gets a v0 response.
+
+    An unsupported version gets a v0 response with one entry: the supported range."""
     for version in (5, 99, 32767):
         client.send_frame(client.header(18, version, 7, True) + b"an unknown future body")
         frame = client.receive_frame()
@@ -74,7 +78,8 @@ def newer_api_versions(_, client):
 
 
 @with_bus()
-def software_names(_, client):
+def test_software_names(client):
+    """ApiVersions: client software names are validated."""
     for name, version in (("", "1"), ("a", ""), ("-a", "1"), ("a", "1."), ("a b", "1")):
         for wire in (3, 4):
             response = client.call(
@@ -127,7 +132,8 @@ def check_cluster(version, response, with_operations=False):
 
 
 @with_bus(**{"auto.create.topics.enable": "false"})
-def metadata(bus, client):
+def test_metadata(bus, client):
+    """Metadata: every version."""
     one, two = fixture.create(client, "one", 1), fixture.create(client, "two", 2)
     for version, client in each_version(bus, "Metadata"):
         rows = [topic_row(version, "one", one, 1), topic_row(version, "two", two, 2)]
@@ -157,7 +163,8 @@ def metadata(bus, client):
 
 
 @with_bus()
-def metadata_by_id(bus, client):
+def test_metadata_by_id(bus, client):
+    """Metadata: by id."""
     one, other = fixture.create(client, "one", 1), uuid.UUID(int=77)
     # The Java client sends the name "", and an id takes precedence over any name.
     for version, name in [*((v, None) for v in range(10, 14)), (12, ""), (13, ""), (13, "new")]:
@@ -175,8 +182,10 @@ def metadata_by_id(bus, client):
 
 
 @with_bus(**{"num.partitions": 3})
-def auto_create(bus, _):
-    """From version 4 on the client can opt out. Earlier versions always allow automatic
+def test_auto_create(bus):
+    """Metadata: creates topics if both sides allow it.
+
+    From version 4 on the client can opt out. Earlier versions always allow automatic
     creation."""
     for version, client in each_version(bus, "Metadata"):
         name = f"t{version}-{client.unknown_tags}"
@@ -196,8 +205,8 @@ def auto_create(bus, _):
 
 
 @with_bus(**{"auto.create.topics.enable": "false"})
-def no_auto_create(bus, _):
-    """No topic is created unless busd's setting allows it."""
+def test_no_auto_create(bus):
+    """Metadata: creates no topics unless busd allows it."""
     for version, client in each_version(bus, "Metadata"):
         response = client.call("Metadata", version, Topics=[{"Name": "t"}])
         expect_equal(response["Topics"], [missing_row(version, "t", 3)])
@@ -219,7 +228,8 @@ def produced(version, index, offset, **values):
 
 
 @with_bus()
-def produce_versions(bus, client):
+def test_produce_versions(bus, client):
+    """Produce: every version."""
     fixture.create(client, "t", 2)
     next_offset = 0
     for version, client in each_version(bus, "Produce"):
@@ -266,8 +276,10 @@ def produce_versions(bus, client):
 
 
 @with_bus()
-def produce_acks_none(bus, client):
-    """With acks=0 there is no response, so the next response belongs to the next request."""
+def test_produce_acks_none(bus, client):
+    """Produce: acks=0.
+
+    With acks=0 there is no response, so the next response belongs to the next request."""
     topic_id = fixture.create(client, "t")
     for version, client in each_version(bus, "Produce"):
         name = fixture.named(client, "t", version >= 13)
@@ -282,8 +294,10 @@ def produce_acks_none(bus, client):
 
 
 @with_bus()
-def old_produce(bus, client):
-    """Versions 0 to 2 are advertised for the sake of old clients, but close the connection."""
+def test_old_produce(bus, client):
+    """Produce: versions 0 to 2 close the connection.
+
+    Versions 0 to 2 are advertised for the sake of old clients, but close the connection."""
     fixture.create(client, "t")
     for version in range(3):
         with fixture.connect(bus) as client:
@@ -292,7 +306,8 @@ def old_produce(bus, client):
 
 
 @with_bus()
-def append_time(bus, client):
+def test_append_time(bus, client):
+    """Produce: LogAppendTime."""
     topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
     for version, client in each_version(bus, "Produce"):
         row = produce(client, "t", batches.build(TWO), version)
@@ -306,8 +321,8 @@ def append_time(bus, client):
 
 
 @with_bus()
-def max_timestamp(_, client):
-    """busd corrects a wrong maximum timestamp, which some clients send."""
+def test_max_timestamp(client):
+    """Produce: a wrong maximum timestamp, which some clients send, is corrected."""
     codecs = [number for number in range(5) if batches.available(number)]
     for number in codecs:
         topic_id = fixture.create(client, f"t{number}")
@@ -321,7 +336,8 @@ def max_timestamp(_, client):
 
 
 @with_bus()
-def produce_idempotent(bus, own):
+def test_produce_idempotent(bus, own):
+    """Produce: idempotence."""
     topic_id = fixture.create(own, "t")
     for version, client in each_version(bus, "Produce"):
         identity = client.call(
@@ -351,7 +367,8 @@ def produce_idempotent(bus, own):
 
 
 @with_bus()
-def producer_ids(bus, _):
+def test_producer_ids(bus):
+    """InitProducerId: every version."""
     ids = set()
     for version, client in each_version(bus, "InitProducerId"):
         rejected = {"ThrottleTimeMs": 0, "ProducerId": -1, "ProducerEpoch": -1}
@@ -379,18 +396,6 @@ def producer_ids(bus, _):
     assert len(ids) == 2 * (6 + 4) and min(ids) >= 0, ids
 
 
-fixture.run("ApiVersions: every version, sorted, and only APIs that are tested", api_versions)
-fixture.run("ApiVersions: a newer version gets a v0 response", newer_api_versions)
-fixture.run("ApiVersions: client software names are validated", software_names)
-fixture.run("Metadata: every version", metadata)
-fixture.run("Metadata: by id", metadata_by_id)
-fixture.run("Metadata: creates topics if both sides allow it", auto_create)
-fixture.run("Metadata: creates no topics unless busd allows it", no_auto_create)
-fixture.run("Produce: every version", produce_versions)
-fixture.run("Produce: acks=0", produce_acks_none)
-fixture.run("Produce: versions 0 to 2 close the connection", old_produce)
-fixture.run("Produce: LogAppendTime", append_time)
-fixture.run("Produce: a wrong maximum timestamp is corrected", max_timestamp)
-fixture.run("Produce: idempotence", produce_idempotent)
-fixture.run("InitProducerId: every version", producer_ids)
-fixture.done(wire_client.DATA)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.DATA) == []

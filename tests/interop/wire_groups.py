@@ -12,8 +12,10 @@ from wire_client.fixture import (
     expect_equal,
     expect_fields,
     since,
-    with_bus,
 )
+from wire_client.plugin import with_bus
+
+pytest_plugins = ["wire_client.plugin"]
 
 FAST = {"group.min.session.timeout.ms": 500, "group.initial.rebalance.delay.ms": 0}
 PROTOCOLS = {"ProtocolType": "consumer", "Protocols": [{"Name": "range", "Metadata": b"\0\1meta"}]}
@@ -58,8 +60,10 @@ def join_and_sync(client, group, version=9, assigned=b"assignment"):
 
 
 @with_bus(**FAST)
-def coordinator(bus, client):
-    """The coordinator has the address that Metadata reports."""
+def test_coordinator(bus, client):
+    """FindCoordinator: every version.
+
+    The coordinator has the address that Metadata reports."""
     (node,) = client.call("Metadata", 1, Topics=[])["Brokers"]
     here = {"NodeId": NODE, "Host": node["Host"], "Port": node["Port"]}
     nowhere = {"NodeId": -1, "Host": "", "Port": -1}
@@ -112,7 +116,8 @@ def expect_joined(version, response, group, generation):
 
 
 @with_bus(**FAST)
-def joins(bus, _):
+def test_joins(bus):
+    """JoinGroup: every version."""
     for version, client in each_version(bus, "JoinGroup"):
         group = f"g{version}{client.unknown_tags}"
         response = join(client, version, group)
@@ -140,8 +145,10 @@ def leave(client, group, member):
 
 
 @with_bus(**FAST)
-def static_members(bus, _):
-    """A member with an existing instance id replaces the previous one, which is fenced."""
+def test_static_members(bus):
+    """JoinGroup: static members.
+
+    A member with an existing instance id replaces the previous one, which is fenced."""
     for version, client in each_version(bus, "JoinGroup"):
         if version < 5:
             continue
@@ -168,8 +175,10 @@ def static_members(bus, _):
 
 
 @with_bus(**FAST)
-def outdated_assignment(bus, client):
-    """A static member that returns causes a rebalance if its assignment is not what it reads."""
+def test_outdated_assignment(bus, client):
+    """JoinGroup: a static member with an outdated assignment.
+
+    A static member that returns causes a rebalance if its assignment is not what it reads."""
 
     def encode(topic, *numbers):
         return struct.pack(f">hih1s{len(numbers)}ii", 0, 1, 1, topic, *numbers, -1)
@@ -193,14 +202,21 @@ def outdated_assignment(bus, client):
 
 
 @with_bus(**FAST)
-def syncs(bus, client):
+def test_syncs(bus, client):
+    """SyncGroup: every version."""
     for version, client in each_version(bus, "SyncGroup"):
         group = f"g{version}{client.unknown_tags}"
         member, generation = join_and_sync(client, group)
 
         def sync(**values):
-            fields = {"GroupId": group, "GenerationId": generation, "MemberId": member,
-                    "ProtocolType": "consumer", "ProtocolName": "range", **values}  # fmt: skip
+            fields = {
+                "GroupId": group,
+                "GenerationId": generation,
+                "MemberId": member,
+                "ProtocolType": "consumer",
+                "ProtocolName": "range",
+                **values,
+            }
             return client.call("SyncGroup", version, **fields)
 
         throttle = since(version, 1, ThrottleTimeMs=0)
@@ -219,7 +235,8 @@ def syncs(bus, client):
 
 
 @with_bus(**FAST)
-def heartbeats(bus, _):
+def test_heartbeats(bus):
+    """Heartbeat: every version."""
     for version, client in each_version(bus, "Heartbeat"):
         group = f"g{version}{client.unknown_tags}"
         member, generation = join_and_sync(client, group)
@@ -237,7 +254,8 @@ def heartbeats(bus, _):
 
 
 @with_bus(**FAST)
-def leaves(bus, _):
+def test_leaves(bus):
+    """LeaveGroup: every version."""
     for version, client in each_version(bus, "LeaveGroup"):
         group = f"g{version}{client.unknown_tags}"
         member, _ = join_and_sync(client, group)
@@ -285,7 +303,8 @@ def commit(client, version, group, offset, partition=0, generation=-1, member=""
 
 
 @with_bus(**FAST)
-def commits(bus, own):
+def test_commits(bus, own):
+    """OffsetCommit: every version."""
     fixture.create(own, "t", 2)
     for version, client in each_version(bus, "OffsetCommit"):
         group = f"g{version}{client.unknown_tags}"
@@ -326,7 +345,8 @@ def commits(bus, own):
 
 
 @with_bus(**FAST)
-def fetches(bus, own):
+def test_fetches(bus, own):
+    """OffsetFetch: every version."""
     fixture.create(own, "t", 2)
     commit(own, 9, "g", 7)
     for version, client in each_version(bus, "OffsetFetch"):
@@ -369,8 +389,10 @@ def fetches(bus, own):
 
 
 @with_bus(**FAST)
-def former_topic_id(_, client):
-    """The id of a deleted topic does not refer to a new topic with the same name."""
+def test_former_topic_id(client):
+    """OffsetCommit and OffsetFetch: the id of a deleted topic.
+
+    The id of a deleted topic does not refer to a new topic with the same name."""
     old = {"TopicId": fixture.create(client, "t")}
     client.call("DeleteTopics", 5, TopicNames=["t"])
     fixture.create(client, "t")
@@ -387,7 +409,8 @@ def former_topic_id(_, client):
 
 
 @with_bus(**FAST)
-def offset_delete(bus, own):
+def test_offset_delete(bus, own):
+    """OffsetDelete: every version."""
     fixture.create(own, "t", 2)
     commit(own, 9, "g", 7)
     for version, client in each_version(bus, "OffsetDelete"):
@@ -408,7 +431,8 @@ def offset_delete(bus, own):
 
 
 @with_bus(**FAST)
-def describe(bus, own):
+def test_describe(bus, own):
+    """DescribeGroups: every version."""
     fixture.create(own, "t")
     member, _ = join_and_sync(own, "g")
     commit(own, 9, "simple", 7)
@@ -468,7 +492,8 @@ def describe(bus, own):
 
 
 @with_bus(**FAST)
-def lists(bus, own):
+def test_lists(bus, own):
+    """ListGroups: every version."""
     fixture.create(own, "t")
     join_and_sync(own, "g")
     commit(own, 9, "simple", 7)
@@ -500,7 +525,8 @@ def lists(bus, own):
 
 
 @with_bus(**FAST)
-def deletes(bus, own):
+def test_deletes(bus, own):
+    """DeleteGroups: every version."""
     fixture.create(own, "t")
     join_and_sync(own, "busy")
     for version, client in each_version(bus, "DeleteGroups"):
@@ -519,7 +545,8 @@ JOINING = {"MemberEpoch": 0, "InstanceId": None, "RackId": "rack", "RebalanceTim
 
 
 @with_bus(**FAST)
-def consumer_heartbeats(bus, client):
+def test_consumer_heartbeats(bus, client):
+    """ConsumerGroupHeartbeat: every version."""
     bus.busctl("topic", "create", "t", "-p", "2")
     owned = [{**fixture.named(client, "t", True), "Partitions": [0, 1]}]
     for version, client in each_version(bus, "ConsumerGroupHeartbeat"):
@@ -545,7 +572,8 @@ def consumer_heartbeats(bus, client):
 
 
 @with_bus(**FAST)
-def consumer_describe(bus, client):
+def test_consumer_describe(bus, client):
+    """ConsumerGroupDescribe: every version."""
     bus.busctl("topic", "create", "t", "-p", "2")
     topic = {**fixture.named(client, "t", True), "TopicName": "t", "Partitions": [0, 1]}
     client.call("ConsumerGroupHeartbeat", 1, **JOINING, GroupId="g", MemberId="m")
@@ -558,14 +586,33 @@ def consumer_describe(bus, client):
         group, *others = response["Groups"]
         assert [other["ErrorCode"] for other in others] == [69, 69], others
         (member,) = group.pop("Members")
-        expect_equal(group, {"ErrorCode": 0, "ErrorMessage": None, "GroupId": "g",
-            "GroupState": "Stable", "GroupEpoch": 1, "AssignmentEpoch": 1, "AssignorName": "range",
-            "AuthorizedOperations": NO_OPERATIONS})  # fmt: skip
-        expect_fields(member, {"MemberId": "m", "InstanceId": None, "RackId": "rack",
-            "MemberEpoch": 1, "SubscribedTopicNames": ["t"], "SubscribedTopicRegex": None,
-            "Assignment": {"TopicPartitions": [topic]},
-            "TargetAssignment": {"TopicPartitions": [topic]},
-            **since(version, 1, MemberType=1)})  # fmt: skip
+        expect_equal(
+            group,
+            {
+                "ErrorCode": 0,
+                "ErrorMessage": None,
+                "GroupId": "g",
+                "GroupState": "Stable",
+                "GroupEpoch": 1,
+                "AssignmentEpoch": 1,
+                "AssignorName": "range",
+                "AuthorizedOperations": NO_OPERATIONS,
+            },
+        )
+        expect_fields(
+            member,
+            {
+                "MemberId": "m",
+                "InstanceId": None,
+                "RackId": "rack",
+                "MemberEpoch": 1,
+                "SubscribedTopicNames": ["t"],
+                "SubscribedTopicRegex": None,
+                "Assignment": {"TopicPartitions": [topic]},
+                "TargetAssignment": {"TopicPartitions": [topic]},
+                **since(version, 1, MemberType=1),
+            },
+        )
 
 
 def owners(bus, group):
@@ -573,7 +620,8 @@ def owners(bus, group):
 
 
 @with_bus(**FAST)
-def describes_owners(bus, client):
+def test_describes_owners(bus, client):
+    """busctl names the owner in any assignment, and during a revocation."""
     bus.busctl("topic", "create", "t", "-p", "2")
     for version, extra in (4, b""), (0, b"more"), (99, b"more"):
         assigned = struct.pack(">hih1siii", version, 1, 1, b"t", 1, 0, -1) + extra
@@ -589,7 +637,8 @@ def describes_owners(bus, client):
 
 
 @with_bus(**FAST)
-def names_types(bus, client):
+def test_names_types(bus, client):
+    """A group of another type is not reported as missing."""
     fixture.create(client, "t")
     join_and_sync(client, "classic")
     client.call("ConsumerGroupHeartbeat", 1, **JOINING, GroupId="consumer", MemberId="m")
@@ -608,22 +657,6 @@ def names_types(bus, client):
     assert "does not exist" not in bus.busd.err()
 
 
-fixture.run("FindCoordinator: every version", coordinator)
-fixture.run("JoinGroup: every version", joins)
-fixture.run("JoinGroup: static members", static_members)
-fixture.run("JoinGroup: a static member with an outdated assignment", outdated_assignment)
-fixture.run("SyncGroup: every version", syncs)
-fixture.run("Heartbeat: every version", heartbeats)
-fixture.run("LeaveGroup: every version", leaves)
-fixture.run("OffsetCommit: every version", commits)
-fixture.run("OffsetFetch: every version", fetches)
-fixture.run("OffsetCommit and OffsetFetch: the id of a deleted topic", former_topic_id)
-fixture.run("OffsetDelete: every version", offset_delete)
-fixture.run("DescribeGroups: every version", describe)
-fixture.run("ListGroups: every version", lists)
-fixture.run("DeleteGroups: every version", deletes)
-fixture.run("ConsumerGroupHeartbeat: every version", consumer_heartbeats)
-fixture.run("ConsumerGroupDescribe: every version", consumer_describe)
-fixture.run("busctl names the owner in any assignment, and during a revocation", describes_owners)
-fixture.run("a group of another type is not reported as missing", names_types)
-fixture.done(wire_client.GROUPS)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.GROUPS) == []

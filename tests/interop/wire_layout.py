@@ -5,7 +5,7 @@ fields."""
 import importlib.util
 
 import harness
-import tap
+import pytest
 
 from wire_client import codec
 
@@ -21,6 +21,8 @@ def load_generator():
 
 
 GEN = load_generator()
+APIS, _ = GEN.parse(harness.SOURCE / "libbus/protocol/kafka.messages")
+PAIRS = {api.name: (api, codec.BY_KEY[api.key]) for api in APIS if api.key in codec.BY_KEY}
 
 
 def flat_layout(fields, version):
@@ -53,7 +55,18 @@ def flat_defaults(fields, value):
     return rows
 
 
-def same_api(ours, theirs):
+def test_all_known():
+    """Every Kafka API in kafka.messages has a layout."""
+    unknown = [
+        api.name for api in APIS if api.key < FIRST_PRIVATE_KEY and api.key not in codec.BY_KEY
+    ]
+    assert not unknown, unknown
+
+
+@pytest.mark.parametrize("api", PAIRS)
+def test_same_fields(api):
+    """{api}: the same fields in every version."""
+    ours, theirs = PAIRS[api]
     assert ours.name == theirs.name, ours.name
     announced = (ours.announced, ours.versions[1])
     assert announced == (theirs.first, theirs.last), announced
@@ -65,8 +78,12 @@ def same_api(ours, theirs):
             assert found == expected, f"v{version}\nours:   {found}\nlayout: {expected}"
 
 
-def same_defaults(ours, theirs):
-    """Checks that the defaults agree for fields that are absent from some versions."""
+@pytest.mark.parametrize("api", PAIRS)
+def test_same_defaults(api):
+    """{api}: the same defaults.
+
+    A default applies in the versions that lack its field."""
+    ours, theirs = PAIRS[api]
     first, last = theirs.versions()[0], theirs.last
 
     def explicit_default(f):
@@ -79,28 +96,3 @@ def same_defaults(ours, theirs):
         for name, value in expected.items():
             if value is not None and name in found:
                 assert found[name] == value, (name, found[name], value)
-
-
-def all_known(apis):
-    unknown = [
-        api.name for api in apis if api.key < FIRST_PRIVATE_KEY and api.key not in codec.BY_KEY
-    ]
-    assert not unknown, unknown
-
-
-def main():
-    apis, _ = GEN.parse(harness.SOURCE / "libbus/protocol/kafka.messages")
-    tap.run("every Kafka API in kafka.messages has a layout", all_known, apis)
-    for api in apis:
-        if api.key in codec.BY_KEY:
-            tap.run(
-                f"{api.name}: the same fields in every version",
-                same_api,
-                api,
-                codec.BY_KEY[api.key],
-            )
-            tap.run(f"{api.name}: the same defaults", same_defaults, api, codec.BY_KEY[api.key])
-    tap.done()
-
-
-main()

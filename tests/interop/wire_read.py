@@ -3,6 +3,9 @@
 
 import uuid
 
+import harness
+import pytest
+
 import wire_client
 from wire_client import batches, fixture
 from wire_client.fixture import (
@@ -14,11 +17,10 @@ from wire_client.fixture import (
     produce,
     expect_fields,
     since,
-    with_bus,
 )
+from wire_client.plugin import with_bus
 
-import harness
-import tap
+pytest_plugins = ["wire_client.plugin"]
 
 TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None, [])]
 LATEST, EARLIEST, MAX_TIME, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5
@@ -73,7 +75,8 @@ def topic_entry(version, topic, topic_id, partitions):
 
 
 @with_bus()
-def fetch_versions(bus, own):
+def test_fetch_versions(bus, own):
+    """Fetch: every version."""
     topic_id, other = fixture.create(own, "t", 2), uuid.UUID(int=9)
     fill(own, "t", 2, acks=-1)
     for version, client in each_version(bus, "Fetch"):
@@ -130,8 +133,10 @@ def fetch_versions(bus, own):
 
 
 @with_bus()
-def fetch_sessions(bus, own):
-    """busd keeps no fetch sessions: a full request gets session 0, and an incremental one an
+def test_fetch_sessions(bus, own):
+    """Fetch: sessions are not kept.
+
+    busd keeps no fetch sessions: a full request gets session 0, and an incremental one an
     error."""
     topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
@@ -148,7 +153,8 @@ def fetch_sessions(bus, own):
 
 
 @with_bus()
-def fetch_epochs(bus, own):
+def test_fetch_epochs(bus, own):
+    """Fetch: leader epochs."""
     topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
     for version, client in each_version(bus, "Fetch"):
@@ -167,8 +173,37 @@ def fetch_epochs(bus, own):
 
 
 @with_bus()
-def fetch_emptied(bus, own):
-    """Some clients do not advance after a response without records. A Fetch therefore skips
+def test_fetch_limits(bus, own):
+    """Fetch: size limits, but at least one whole batch.
+
+    The first partition with data returns a whole batch, however small the limit."""
+    topic_id = fixture.create(own, "t", 2)
+    fill(own, "t", 3)
+    fill(own, "t", 3, partition=1)
+    size = len(batches.build(TWO))
+    for version, client in each_version(bus, "Fetch"):
+        for max_bytes, part, counts in (
+            (1, 1 << 20, [1, 0]),
+            (1 << 20, 1, [1, 0]),
+            (2 * size, 1 << 20, [2, 0]),
+            (4 * size, 1 << 20, [3, 1]),
+            (1 << 20, 2 * size, [2, 2]),
+        ):
+            parts = [fetch_partition(i, 0, PartitionMaxBytes=part) for i in (0, 1)]
+            fields = {"ReplicaId": -1, "MinBytes": 1, "MaxBytes": max_bytes, "SessionEpoch": -1}
+            response = client.call(
+                "Fetch", version, Topics=[topic_entry(version, "t", topic_id, parts)], **fields
+            )
+            rows = response["Responses"][0]["Partitions"]
+            expect_equal([len(batches.read(row["Records"])) for row in rows], counts)
+            assert all(row["ErrorCode"] == 0 for row in rows)
+
+
+@with_bus()
+def test_fetch_emptied(bus, own):
+    """Fetch: batches that compaction has emptied.
+
+    Some clients do not advance after a response without records. A Fetch therefore skips
     batches that compaction has emptied. If the log ends with one, the Fetch waits; otherwise
     that batch is returned, so that clients learn the end offset."""
     fixture.create(own, "t", cleanup_policy="compact", delete_retention_ms=0)
@@ -194,33 +229,10 @@ def fetch_emptied(bus, own):
 
 
 @with_bus()
-def fetch_limits(bus, own):
-    """The first partition with data returns a whole batch, however small the limit."""
-    topic_id = fixture.create(own, "t", 2)
-    fill(own, "t", 3)
-    fill(own, "t", 3, partition=1)
-    size = len(batches.build(TWO))
-    for version, client in each_version(bus, "Fetch"):
-        for max_bytes, part, counts in (
-            (1, 1 << 20, [1, 0]),
-            (1 << 20, 1, [1, 0]),
-            (2 * size, 1 << 20, [2, 0]),
-            (4 * size, 1 << 20, [3, 1]),
-            (1 << 20, 2 * size, [2, 2]),
-        ):
-            parts = [fetch_partition(i, 0, PartitionMaxBytes=part) for i in (0, 1)]
-            fields = {"ReplicaId": -1, "MinBytes": 1, "MaxBytes": max_bytes, "SessionEpoch": -1}
-            response = client.call(
-                "Fetch", version, Topics=[topic_entry(version, "t", topic_id, parts)], **fields
-            )
-            rows = response["Responses"][0]["Partitions"]
-            expect_equal([len(batches.read(row["Records"])) for row in rows], counts)
-            assert all(row["ErrorCode"] == 0 for row in rows)
+def test_fetch_waits(bus, own):
+    """Fetch: waits for records and keeps the response order.
 
-
-@with_bus()
-def fetch_waits(bus, own):
-    """A Fetch at the log end waits for min_bytes, up to max_wait, without blocking other
+    A Fetch at the log end waits for min_bytes, up to max_wait, without blocking other
     clients."""
     topic_id = fixture.create(own, "t")
     for version, client in each_version(bus, "Fetch"):
@@ -246,8 +258,10 @@ def fetch_waits(bus, own):
 
 
 @with_bus()
-def fetch_zstd(bus, own):
-    """Before version 10, a zstd batch returns an error. Other codecs are unaffected."""
+def test_fetch_zstd(bus, own):
+    """Fetch: zstd.
+
+    Before version 10, a zstd batch returns an error. Other codecs are unaffected."""
     topic_id = fixture.create(own, "t", 5)
     for number in range(5):
         fill(own, "t", 1, number, partition=number)
@@ -291,7 +305,8 @@ def old_style_offsets(client):
 
 
 @with_bus()
-def list_offsets(bus, own):
+def test_list_offsets(bus, own):
+    """ListOffsets: every version."""
     fixture.create(own, "t")
     fill(own, "t", 3)
     delete_first_two(own)
@@ -370,7 +385,8 @@ def delete_first_two(client):
 
 
 @with_bus()
-def epoch_ends(bus, own):
+def test_epoch_ends(bus, own):
+    """OffsetForLeaderEpoch: every version."""
     fixture.create(own, "t")
     fill(own, "t", 2)
     for version, client in each_version(bus, "OffsetForLeaderEpoch"):
@@ -402,9 +418,12 @@ def epoch_ends(bus, own):
         expect_equal(response, {**since(version, 2, ThrottleTimeMs=0), "Topics": topics})
 
 
+@pytest.mark.skipif(not harness.has_mount_namespaces(), reason="cannot create a mount namespace")
 @with_bus()
-def epoch_after_reboot(bus, own):
-    """A reboot may lose the tails of logs, so the leader epoch increases to let consumers detect
+def test_epoch_after_reboot(bus, own):
+    """OffsetForLeaderEpoch: after a reboot.
+
+    A reboot may lose the tails of logs, so the leader epoch increases to let consumers detect
     it."""
     fixture.create(own, "t")
     fill(own, "t", 2)
@@ -425,17 +444,6 @@ def epoch_after_reboot(bus, own):
         assert results == [(74, -1), (0, 4), (0, 6)], results
 
 
-fixture.run("Fetch: every version", fetch_versions)
-fixture.run("Fetch: sessions are not kept", fetch_sessions)
-fixture.run("Fetch: leader epochs", fetch_epochs)
-fixture.run("Fetch: size limits, but at least one whole batch", fetch_limits)
-fixture.run("Fetch: batches that compaction has emptied", fetch_emptied)
-fixture.run("Fetch: waits for records and keeps the response order", fetch_waits)
-fixture.run("Fetch: zstd", fetch_zstd)
-fixture.run("ListOffsets: every version", list_offsets)
-fixture.run("OffsetForLeaderEpoch: every version", epoch_ends)
-if harness.has_mount_namespaces():
-    fixture.run("OffsetForLeaderEpoch: after a reboot", epoch_after_reboot)
-else:
-    tap.skip("OffsetForLeaderEpoch: after a reboot", "cannot create a mount namespace")
-fixture.done(wire_client.READING)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.READING) == []

@@ -3,18 +3,20 @@
 
 import itertools
 
+import scram
+
 import wire_client
-from wire_client import connection, fixture
+from wire_client import connection
 from wire_client.fixture import (
     connect,
     each_version,
     expect_equal,
     since,
     pop_error_message,
-    with_bus,
 )
+from wire_client.plugin import with_bus
 
-import scram
+pytest_plugins = ["wire_client.plugin"]
 
 PASSWORD = "pencil and paper"
 MECHANISMS = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
@@ -34,8 +36,10 @@ def is_served(client):
 
 
 @with_bus(**SASL)
-def handshakes(bus, _):
-    """After version 0, tokens are sent without a header. After version 1, they use
+def test_handshakes(bus):
+    """SaslHandshake: every version.
+
+    After version 0, tokens are sent without a header. After version 1, they use
     SaslAuthenticate."""
     bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
     for version, client in each_version(bus, "SaslHandshake"):
@@ -70,7 +74,8 @@ def log_in(client, version, password=PASSWORD, digest="sha256"):
 
 
 @with_bus(**SASL)
-def authenticates(bus, _):
+def test_authenticates(bus):
+    """SaslAuthenticate: every version."""
     bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
     for version, client in each_version(bus, "SaslAuthenticate"):
 
@@ -114,7 +119,8 @@ def upsertion(name, mechanism=1, **overrides):
 
 
 @with_bus(listeners="127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0")
-def alters_passwords(bus, _):
+def test_alters_passwords(bus):
+    """AlterUserScramCredentials: every version."""
     for version, client in each_version(bus, "AlterUserScramCredentials"):
 
         def alter(expected, **changes):
@@ -141,7 +147,8 @@ def alters_passwords(bus, _):
 
 
 @with_bus()
-def describes_passwords(bus, own):
+def test_describes_passwords(bus, own):
+    """DescribeUserScramCredentials: every version."""
     known = [upsertion("anna", 1), upsertion("anna", 2), upsertion("bert", 2)]
     own.call("AlterUserScramCredentials", 0, Upsertions=known)
     for version, client in each_version(bus, "DescribeUserScramCredentials"):
@@ -192,7 +199,8 @@ def set_quota(client, version, key, value=0.0, entity=None, remove=False, **valu
 
 
 @with_bus()
-def alters_quotas(bus, _):
+def test_alters_quotas(bus):
+    """AlterClientQuotas: every version."""
     for version, client in each_version(bus, "AlterClientQuotas"):
         assert set_quota(client, version, "producer_byte_rate", 3e6, ValidateOnly=True) == 0
         assert "3000000" not in bus.busctl("config", "list", "--busd").stdout
@@ -205,7 +213,8 @@ def alters_quotas(bus, _):
 
 
 @with_bus()
-def describes_quotas(bus, own):
+def test_describes_quotas(bus, own):
+    """DescribeClientQuotas: every version."""
     assert set_quota(own, 1, "consumer_byte_rate", 2.5e9) == 0
     known = {"Entity": USERS, "Values": [{"Key": "consumer_byte_rate", "Value": 2.5e9}]}
     for version, client in each_version(bus, "DescribeClientQuotas"):
@@ -299,7 +308,8 @@ def by_resource(acls):
 
 
 @with_bus()
-def creates_acls(bus, own):
+def test_creates_acls(bus, own):
+    """CreateAcls: every version."""
     for version, client in each_version(bus, "CreateAcls"):
         *good, bad = create(client, version, [ACLS[0], {**ACLS[0], "Principal": "anna"}])
         expect_equal(good, [{"ErrorCode": 0, "ErrorMessage": None}] * (len(ACLS) + 1))
@@ -312,7 +322,8 @@ def creates_acls(bus, own):
 
 
 @with_bus()
-def describes_acls(bus, own):
+def test_describes_acls(bus, own):
+    """DescribeAcls: every version."""
     create(own)
     matching = {
         "ResourceTypeFilter": TOPIC,
@@ -337,7 +348,8 @@ def describes_acls(bus, own):
 
 
 @with_bus()
-def deletes_acls(bus, own):
+def test_deletes_acls(bus, own):
+    """DeleteAcls: every version."""
     for version, client in each_version(bus, "DeleteAcls"):
         create(own)
         filters = [
@@ -362,13 +374,6 @@ def deletes_acls(bus, own):
         expect_equal(own.call("DescribeAcls", 3, **acl_filter())["Resources"], left)
 
 
-fixture.run("SaslHandshake: every version", handshakes)
-fixture.run("SaslAuthenticate: every version", authenticates)
-fixture.run("AlterUserScramCredentials", alters_passwords)
-fixture.run("DescribeUserScramCredentials", describes_passwords)
-fixture.run("AlterClientQuotas: every version", alters_quotas)
-fixture.run("DescribeClientQuotas: every version", describes_quotas)
-fixture.run("CreateAcls: every version", creates_acls)
-fixture.run("DescribeAcls: every version", describes_acls)
-fixture.run("DeleteAcls: every version", deletes_acls)
-fixture.done(wire_client.SECURITY)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.SECURITY) == []

@@ -4,12 +4,15 @@
 import time
 
 import harness
-import tap
+import pytest
 
 import wire_client
 from wire_client import batches, fixture, share
-from wire_client.fixture import connect, each_version, expect_equal, expect_fields, with_bus
+from wire_client.fixture import connect, each_version, expect_equal, expect_fields
+from wire_client.plugin import with_bus
 from wire_client.share import ACCEPT, CLOSE, GAP, REJECT, RELEASE, RENEW, batch, heartbeat
+
+pytest_plugins = ["wire_client.plugin"]
 
 UNKNOWN_TOPIC_OR_PARTITION, CORRUPT_MESSAGE, UNKNOWN_MEMBER_ID, INVALID_REQUEST = 3, 2, 25, 42
 TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED = 29, 30
@@ -56,7 +59,8 @@ def delete_group(client, group):
 
 
 @with_bus(**{"group.max.size": 2})
-def members(bus, client):
+def test_members(bus, client):
+    """Every member is assigned all partitions of its topics."""
     topic_id = fixture.create(client, "t", 2)
     assigned = {"TopicPartitions": [{"TopicId": topic_id, "Partitions": [0, 1]}]}
     for _, own in each_version(bus, "ShareGroupHeartbeat"):
@@ -94,7 +98,8 @@ def members(bus, client):
 
 
 @with_bus()
-def group_types(_, client):
+def test_group_types(client):
+    """A group id has one type."""
     fixture.create(client, "t")
     offsets = [{"Name": "t", "Partitions": [{"PartitionIndex": 0}]}]
 
@@ -116,7 +121,8 @@ def group_types(_, client):
 
 
 @with_bus()
-def acknowledgements(bus, client):
+def test_acknowledgements(bus, client):
+    """Acknowledgements apply all or not at all."""
     for version, own in each_version(bus, "ShareFetch"):
         queue = Queue(bus, client, f"t{version}{own.unknown_tags}")
         queue.send(b"a", b"b", b"c", b"d", compression=batches.GZIP)
@@ -146,7 +152,8 @@ def acknowledgements(bus, client):
 
 
 @with_bus(**{"group.share.max.share.sessions": 4})
-def sessions(bus, client):
+def test_sessions(bus, client):
+    """A share session checks its epoch, and releases its records when it ends."""
     queue = Queue(bus, client, "t", 2)
     queue.send(b"a", b"b")
     with queue.worker() as anna, queue.worker() as ben, queue.worker() as carl:
@@ -178,7 +185,8 @@ def sessions(bus, client):
 
 
 @with_bus()
-def partition_errors(bus, client):
+def test_partition_errors(bus, client):
+    """A partition that cannot be fetched has an error."""
     queue = Queue(bus, client, "t")
     for error, worker in (
         (UNKNOWN_TOPIC_ID, share.Worker(client, "t", fixture.UNKNOWN_ID)),
@@ -200,7 +208,8 @@ def partition_errors(bus, client):
 
 
 @with_bus()
-def locks(bus, client):
+def test_locks(bus, client):
+    """A lock expires, and can be renewed."""
     queue = Queue(bus, client, "t", share_delivery_count_limit=2)
     queue.send(b"a", b"b")
     renewal = {"IsRenewAck": True, "MaxWaitMs": 0, "MinBytes": 0, "MaxBytes": 0}
@@ -216,7 +225,8 @@ def locks(bus, client):
 
 
 @with_bus()
-def limit_and_turns(bus, client):
+def test_limit_and_turns(bus, client):
+    """The limit counts unfinished records, and partitions take turns."""
     queue = Queue(bus, client, "t", 2, share_partition_max_record_locks=3)
     queue.send(*[b"x"] * 9)
     with queue.worker() as anna:
@@ -231,7 +241,8 @@ def limit_and_turns(bus, client):
 
 
 @with_bus()
-def start_offsets(bus, client):
+def test_start_offsets(bus, client):
+    """A group starts at the end, but at the start of an added partition."""
     queue = Queue(bus, client, "t", share_auto_offset_reset="latest")
     queue.send(b"old")
     with queue.worker() as anna:
@@ -249,7 +260,8 @@ def start_offsets(bus, client):
 
 
 @with_bus()
-def offset_requests(bus, client):
+def test_offset_requests(bus, client):
+    """Offsets are described, reset and deleted."""
     queue = Queue(bus, client, "t", 2)
     queue.send(b"a", b"b", b"c")
     expect_fields(queue.offsets(), {"ErrorCode": 0, "StartOffset": -1, "Lag": -1})
@@ -286,8 +298,9 @@ def offset_requests(bus, client):
 # ---- libbus's tags ------------------------------------------------------------------------------
 
 
-@with_bus()
-def private_tags(bus, client):
+@with_bus("unix")
+def test_private_tags(bus, client):
+    """busd serves the tagged fields that only libbus sends."""
     topic_id = fixture.create(client, "t")
     with connect(bus) as own:
         heartbeat(own, "g", "a", topics=["t"], LeaveOnDisconnect=True)
@@ -317,8 +330,9 @@ def private_tags(bus, client):
 # ---- failures -----------------------------------------------------------------------------------
 
 
-@with_bus()
-def crash(bus, client):
+@with_bus("unix")
+def test_crash(bus, client):
+    """Confirmed acknowledgements and delays survive a crash."""
     queue = Queue(bus, client, "t")
     epoch = heartbeat(client, "t", "m", topics=["t"])["MemberEpoch"]
     queue.send(b"a", b"b", b"c", b"d", b"e")
@@ -333,9 +347,11 @@ def crash(bus, client):
         expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 2), (5, b"f", 1)])
 
 
-@with_bus()
-def uncounted_worker(bus, client):
-    """Only the workers that the state counts can end the wait for claims."""
+@with_bus("unix")
+def test_uncounted_worker(bus, client):
+    """No other worker ends the wait for a claim.
+
+    Only the workers that the state counts can end the wait for claims."""
     queue = Queue(bus, client, "t")
     queue.send(b"a")
     with queue.worker() as anna:
@@ -349,11 +365,12 @@ def uncounted_worker(bus, client):
         assert time.monotonic() >= wait_end, "the leader has not waited for the job's holder"
 
 
-@with_bus(**{"flush.interval.ms": 3600000})
-def power_loss(bus, client):
-    """The log loses records that the group has finished, and new ones get their offsets."""
-    if not harness.has_mount_namespaces():
-        raise tap.Skip("cannot create a mount namespace")
+@pytest.mark.skipif(not harness.has_mount_namespaces(), reason="cannot create a mount namespace")
+@with_bus("unix", **{"flush.interval.ms": 3600000})
+def test_power_loss(bus, client):
+    """New records at the offsets of lost ones are delivered.
+
+    The log loses records that the group has finished, and new ones get their offsets."""
     queue = Queue(bus, client, "t")
     queue.send(b"kept")
     (segment,) = bus.partition_dir("t").glob("0*0.log")
@@ -372,8 +389,9 @@ def power_loss(bus, client):
         expect_equal(taken, [(1, b"new", 1), (2, b"newer", 1)])
 
 
-@with_bus()
-def backup(bus, client):
+@with_bus("unix")
+def test_backup(bus, client):
+    """A backup has the state of a queue."""
     queue = Queue(bus, client, "t")
     queue.send(b"a", b"b", b"c")
     with queue.worker() as anna:
@@ -386,8 +404,9 @@ def backup(bus, client):
             expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 1)])
 
 
-@with_bus()
-def retention(bus, client):
+@with_bus("unix")
+def test_retention(bus, client):
+    """Retention finishes records, and health reports it."""
     queue = Queue(bus, client, "t")
     queue.send(b"a", b"b", b"c", b"d")
     with queue.worker() as anna:
@@ -400,8 +419,9 @@ def retention(bus, client):
     assert not bus.problem("unread_records_deleted")  # the deletion was requested
 
 
-@with_bus()
-def corruption(bus, client):
+@with_bus("unix")
+def test_corruption(bus, client):
+    """A corrupt batch does not stop its partition."""
     queue = Queue(bus, client, "t")
     queue.send(b"corrupt")
     queue.send(b"intact")
@@ -414,8 +434,9 @@ def corruption(bus, client):
         expect_equal(anna.take(), [(1, b"intact", 1)])
 
 
-@with_bus()
-def state_too_large(bus, client):
+@with_bus("unix")
+def test_state_too_large(bus, client):
+    """A state that cannot be stored is reported."""
     queue = Queue(bus, client, "t")
     queue.send(*[b"x"] * 1000)
     bus.busctl("config", "set", "message.max.bytes=4096")
@@ -443,8 +464,9 @@ def read_letters(client, count):
     return [(key, value, dict(headers)) for key, value, headers in found]
 
 
-@with_bus()
-def dead_letters(bus, client):
+@with_bus("unix")
+def test_dead_letters(bus, client):
+    """A poison record reaches the dead-letter topic alone."""
     settings = {"errors_deadletterqueue_copy_record_enable": "true"}
     queue = Queue(bus, client, "t", errors_deadletterqueue_topic_name="dlq", **settings)
     target = {"errors_deadletterqueue_group_enable": "true", "max_message_bytes": 2000}
@@ -480,8 +502,9 @@ def dead_letters(bus, client):
     expect_equal(found, ["the record was rejected" + kept, "the record was rejected"])
 
 
-@with_bus()
-def dead_letters_wait(bus, client):
+@with_bus("unix")
+def test_dead_letters_wait(bus, client):
+    """A queue waits for its dead-letter topic, and loses nothing."""
     settings = {"errors_deadletterqueue_topic_name": "dlq"}
     settings["share_partition_max_unfinished_records"] = 2
     queue = Queue(bus, client, "t", **settings)
@@ -502,9 +525,11 @@ def dead_letters_wait(bus, client):
     bus.wait_problem("dead_letters_unwritable", present=False)
 
 
-@with_bus(**{"request.timeout.ms": 1000})
-def dead_letters_flush_hangs(bus, client):
-    """Health reports the write after three seconds, so any time-out of a request has passed."""
+@with_bus("unix", **{"request.timeout.ms": 1000})
+def test_dead_letters_flush_hangs(bus, client):
+    """A dead letter is written once while its flush hangs.
+
+    Health reports the write after three seconds, so any time-out of a request has passed."""
     armed = bus.directory / "armed"
     fixture.restart(
         bus, client, env=bus.environment(fault="before:fdatasync@dlq-0:1+:hold", when=armed)
@@ -523,8 +548,10 @@ def dead_letters_flush_hangs(bus, client):
     expect_equal(len(read_letters(client, 2)), 2)
 
 
-@with_bus(**{"super.users": ""})
-def rights(bus, client):
+@with_bus("tcp", **{"super.users": ""})
+def test_rights(bus, client):
+    """Workers need the rights on the topic and on the group."""
+
     def deny(kind, name):
         acl = {"ResourceType": kind, "ResourceName": name, "ResourcePatternType": 3, "Host": "*"}
         acl.update(Principal="User:ANONYMOUS", Operation=2, PermissionType=2)
@@ -564,25 +591,6 @@ def rights(bus, client):
         assert anna.fetch()["ErrorCode"] == GROUP_AUTHORIZATION_FAILED
 
 
-fixture.run("every member is assigned all partitions of its topics", members)
-fixture.run("a group id has one type", group_types)
-fixture.run("acknowledgements apply all or not at all", acknowledgements)
-fixture.run("a share session checks its epoch, and releases its records when it ends", sessions)
-fixture.run("a partition that cannot be fetched has an error", partition_errors)
-fixture.run("a lock expires, and can be renewed", locks)
-fixture.run("the limit counts unfinished records, and partitions take turns", limit_and_turns)
-fixture.run("a group starts at the end, but at the start of an added partition", start_offsets)
-fixture.run("offsets are described, reset and deleted", offset_requests)
-tap.run("libbus's tags", private_tags, "unix")
-tap.run("confirmed acknowledgements and delays survive a crash", crash, "unix")
-tap.run("no other worker ends the wait for a claim", uncounted_worker, "unix")
-tap.run("new records at the offsets of lost ones are delivered", power_loss, "unix")
-tap.run("a backup has the state of a queue", backup, "unix")
-tap.run("retention finishes records, and health reports it", retention, "unix")
-tap.run("a corrupt batch does not stop its partition", corruption, "unix")
-tap.run("a state that cannot be stored is reported", state_too_large, "unix")
-tap.run("a poison record reaches the dead-letter topic alone", dead_letters, "unix")
-tap.run("a queue waits for its dead-letter topic, and loses nothing", dead_letters_wait, "unix")
-tap.run("a dead letter is written once while its flush hangs", dead_letters_flush_hangs, "unix")
-tap.run("workers need the rights on the topic and on the group", rights, "tcp")
-fixture.done(wire_client.SHARE)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.SHARE) == []

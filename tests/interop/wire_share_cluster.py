@@ -6,13 +6,18 @@ import itertools
 
 import cluster
 import harness
-import tap
+import pytest
 
 from wire_client import batches, connection, fixture, share
 from wire_client.fixture import expect_equal, expect_fields
 from wire_client.share import ACCEPT, REJECT, RELEASE, batch
 
 NOT_LEADER_OR_FOLLOWER, NOT_COORDINATOR = 6, 16
+SETTINGS = {
+    "listeners": "127.0.0.1:0",
+    "super.users": "User:ANONYMOUS",
+    "leader.imbalance.check.interval.ms": 0,
+}
 
 
 def connect(broker):
@@ -91,7 +96,14 @@ def revive(brokers, broker):
     brokers.wait_healthy()
 
 
-def wrong_brokers(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
+
+
+def test_wrong_brokers(brokers):
+    """Another broker names the leader, and is not the coordinator."""
     queue = Queue(brokers)
     with queue.worker(queue.third) as worker:
         response = worker.fetch()
@@ -103,7 +115,8 @@ def wrong_brokers(brokers):
         assert share.heartbeat(worker.client, queue.name, "m", 1)["ErrorCode"] == NOT_COORDINATOR
 
 
-def leader_fails(brokers):
+def test_leader_fails(brokers):
+    """A new leader delivers what was not confirmed, and no more."""
     queue = Queue(brokers)
     with queue.worker() as anna:
         queue.take(anna, 4)
@@ -117,7 +130,8 @@ def leader_fails(brokers):
     revive(brokers, queue.leader)
 
 
-def coordinator_fails(brokers):
+def test_coordinator_fails(brokers):
+    """Workers keep their records when the coordinator fails."""
     queue = Queue(brokers)
     with queue.worker() as anna:
         queue.take(anna, 2)
@@ -131,7 +145,8 @@ def coordinator_fails(brokers):
     revive(brokers, queue.coordinator)
 
 
-def dead_letter_topic_fails(brokers):
+def test_dead_letter_topic_fails(brokers):
+    """A dead letter waits for the broker of its topic."""
     queue = Queue(brokers)
     with queue.worker() as anna:
         queue.take(anna, 4)
@@ -145,16 +160,3 @@ def dead_letter_topic_fails(brokers):
         row = fixture.fetch(client, queue.dlq, version=12)
     (letter,) = [record for _, records in batches.read(row["Records"]) for record in records]
     expect_equal(dict(letter[4])["__dlq.errors.offset"], b"1")
-
-
-SETTINGS = {
-    "listeners": "127.0.0.1:0",
-    "super.users": "User:ANONYMOUS",
-    "leader.imbalance.check.interval.ms": 0,
-}
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    tap.run("another broker names the leader, and is not the coordinator", wrong_brokers, shared)
-    tap.run("a new leader delivers what was not confirmed, and no more", leader_fails, shared)
-    tap.run("workers keep their records when the coordinator fails", coordinator_fails, shared)
-    tap.run("a dead letter waits for the broker of its topic", dead_letter_topic_fails, shared)
-tap.done()

@@ -16,8 +16,10 @@ from wire_client.fixture import (
     expect_fields,
     since,
     pop_error_message,
-    with_bus,
 )
+from wire_client.plugin import with_bus
+
+pytest_plugins = ["wire_client.plugin"]
 
 ONE = [(NOW, b"key", b"value", [])]
 FROM_TOPIC, FROM_STATIC, FROM_DEFAULT = 1, 4, 5
@@ -27,7 +29,8 @@ FROM_TOPIC, FROM_STATIC, FROM_DEFAULT = 1, 4, 5
 
 
 @with_bus(**{"num.partitions": 3})
-def creates(bus, _):
+def test_creates(bus):
+    """CreateTopics: every version."""
     for version, client in each_version(bus, "CreateTopics"):
         suffix = f"{version}{client.unknown_tags}"
 
@@ -97,7 +100,8 @@ def creates(bus, _):
 
 
 @with_bus()
-def adds_partitions(bus, own):
+def test_adds_partitions(bus, own):
+    """CreatePartitions: every version."""
     for version, client in each_version(bus, "CreatePartitions"):
         name = f"t{version}{client.unknown_tags}"
         fixture.create(own, name)
@@ -125,7 +129,8 @@ def adds_partitions(bus, own):
 
 
 @with_bus()
-def deletes(bus, own):
+def test_deletes(bus, own):
+    """DeleteTopics: every version."""
     for version, client in each_version(bus, "DeleteTopics"):
         topic_id, other = fixture.create(own, "t"), uuid.UUID(int=5)
 
@@ -160,7 +165,8 @@ def deletes(bus, own):
 
 
 @with_bus()
-def deletes_records(bus, own):
+def test_deletes_records(bus, own):
+    """DeleteRecords: every version."""
     for version, client in each_version(bus, "DeleteRecords"):
         name = f"t{version}{client.unknown_tags}"
         fixture.create(own, name)
@@ -190,7 +196,8 @@ def deletes_records(bus, own):
 
 
 @with_bus()
-def topic_pages(bus, own):
+def test_topic_pages(bus, own):
+    """DescribeTopicPartitions: pagination."""
     ids = {name: fixture.create(own, name, 3) for name in ("b", "a", "c")}
     for version, client in each_version(bus, "DescribeTopicPartitions"):
 
@@ -295,7 +302,8 @@ KAFKA_SETTINGS = {
 
 
 @with_bus()
-def accepts_kafka_values(bus, own):
+def test_accepts_kafka_values(bus, own):
+    """CreateTopics: the values that Kafka accepts."""
     codecs = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
     accepted = [("compression.type", name) for name in codecs] + [
         ("max.message.bytes", 2**31 - 1),
@@ -344,7 +352,8 @@ def expect_kafka_settings(client, overridden):
 
 
 @with_bus(**{"log.retention.ms": 5000})
-def describes_configs(bus, own):
+def test_describes_configs(bus, own):
+    """DescribeConfigs: every version."""
     expect_kafka_settings(own, {"retention.ms", "segment.bytes"})
     fixture.create(own, "t", max_message_bytes=5000)
     for version, client in each_version(bus, "DescribeConfigs"):
@@ -404,8 +413,74 @@ def value_of(client, name):
     return config["Value"]
 
 
+def own_settings(client, kind, name):
+    """Returns the values that a tool takes for those that were set on the resource."""
+    resource = {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}
+    (row,) = client.call("DescribeConfigs", 4, Resources=[resource])["Results"]
+    assert row["ErrorCode"] == 0, row
+    inherited = (FROM_STATIC, FROM_DEFAULT)
+    return {c["Name"]: c["Value"] for c in row["Configs"] if c["ConfigSource"] not in inherited}
+
+
+def restarts(bus):
+    """Yields a client, and another after a restart of busd."""
+    with fixture.connect(bus) as client:
+        yield client
+    assert bus.stop() == 0
+    bus.start()
+    bus.address = bus.kafka()[0] if bus.transport == "tcp" else bus.socket
+    with fixture.connect(bus) as client:
+        yield client
+
+
 @with_bus()
-def alters_configs(bus, own):
+def test_keeps_spellings(bus, own):
+    """DescribeConfigs: a value reads back as it was written."""
+    ratios = ("1.0", "1", "0.50", ".5", "0.00001", "1.0E-4")
+    kept = [("min.cleanable.dirty.ratio", ratio) for ratio in ratios] + [
+        ("cleanup.policy", "delete, compact"),
+        ("leader.replication.throttled.replicas", "0:1, 0:2"),
+        ("preallocate", "False"),
+        ("retention.ms", "+5000"),
+    ]
+    cases = [(name, value, value) for name, value in kept] + [
+        ("retention.ms", "5s", "5000"),
+        ("retention.ms", "05000", "5000"),  # as in Kafka
+        ("cleanup.policy", "Compact", "compact"),
+        ("min.cleanable.dirty.ratio", "0x1p-1", "0.5"),
+        ("min.cleanable.dirty.ratio", "0.5" + "0" * 1000, "0.5"),
+    ]
+    for i, (name, written, _) in enumerate(cases):
+        fixture.create(own, f"t{i}", **{name: written})
+        bus.busctl("topic", "alter", f"t{i}", "-c", "flush.ms=7")
+    for client in restarts(bus):
+        for i, (name, _, read) in enumerate(cases):
+            expect_equal(own_settings(client, 2, f"t{i}"), {name: read, "flush.ms": "7"})
+
+
+@with_bus(**{"log.storage.type": "memory"})
+def test_reports_implicit_values(bus, own):
+    """DescribeConfigs: what busd has stored is no user's choice."""
+    fixture.create(own, "chosen", storage_type="memory")
+    fixture.create(own, "jobs")
+    bus.busctl("produce", "jobs", stdin="a\n")
+    bus.busctl("queue", "create", "jobs")
+    bus.busctl("work", "-c", 1, "jobs", "--", "cat")
+    is_libbus = bus.transport == "unix"
+    stored = {"storage.type": "memory", "retention.queues": "jobs"}
+    throttle = ["leader.replication.throttled.rate"]
+    broker = {"ResourceType": 4, "ResourceName": str(NODE), "ConfigurationKeys": throttle}
+    for client in restarts(bus):
+        expect_equal(own_settings(client, 2, "chosen"), {"storage.type": "memory"})
+        expect_equal(own_settings(client, 2, "jobs"), stored if is_libbus else {})
+        expect_equal("share.delivery.count.limit" in own_settings(client, 32, "jobs"), is_libbus)
+        (row,) = client.call("DescribeConfigs", 4, Resources=[broker])["Results"]
+        expect_equal(bool(row["Configs"]), is_libbus)
+
+
+@with_bus()
+def test_alters_configs(bus, own):
+    """AlterConfigs: every version."""
     fixture.create(own, "t", retention_ms=1)
     for version, client in each_version(bus, "AlterConfigs"):
 
@@ -438,7 +513,8 @@ def alters_configs(bus, own):
 
 
 @with_bus()
-def alters_incrementally(bus, own):
+def test_alters_incrementally(bus, own):
+    """IncrementalAlterConfigs: every version."""
     fixture.create(own, "t", 250)  # enough for the long list of replicas
     put, drop, append, subtract = range(4)
     for version, client in each_version(bus, "IncrementalAlterConfigs"):
@@ -472,7 +548,8 @@ def alters_incrementally(bus, own):
 
 
 @with_bus()
-def lists_config_resources(bus, own):
+def test_lists_config_resources(bus, own):
+    """ListConfigResources: every version."""
     fixture.create(own, "t")
     configs = [{"Name": "consumer.session.timeout.ms", "Value": "60000"}]
     group = {"ResourceType": 32, "ResourceName": "g", "Configs": configs}
@@ -493,79 +570,6 @@ def lists_config_resources(bus, own):
         expect_equal([request(kind) for kind in (0, 6, 64, -128)], [(35, set())] * 4)
 
 
-def own_settings(client, kind, name):
-    """Returns the values that a tool takes for those that were set on the resource."""
-    resource = {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}
-    (row,) = client.call("DescribeConfigs", 4, Resources=[resource])["Results"]
-    assert row["ErrorCode"] == 0, row
-    inherited = (FROM_STATIC, FROM_DEFAULT)
-    return {c["Name"]: c["Value"] for c in row["Configs"] if c["ConfigSource"] not in inherited}
-
-
-def restarts(bus):
-    """Yields a client, and another after a restart of busd."""
-    with fixture.connect(bus) as client:
-        yield client
-    assert bus.stop() == 0
-    bus.start()
-    bus.address = bus.kafka()[0] if bus.transport == "tcp" else bus.socket
-    with fixture.connect(bus) as client:
-        yield client
-
-
-@with_bus()
-def keeps_spellings(bus, own):
-    ratios = ("1.0", "1", "0.50", ".5", "0.00001", "1.0E-4")
-    kept = [("min.cleanable.dirty.ratio", ratio) for ratio in ratios] + [
-        ("cleanup.policy", "delete, compact"),
-        ("leader.replication.throttled.replicas", "0:1, 0:2"),
-        ("preallocate", "False"),
-        ("retention.ms", "+5000"),
-    ]
-    cases = [(name, value, value) for name, value in kept] + [
-        ("retention.ms", "5s", "5000"),
-        ("retention.ms", "05000", "5000"),  # as in Kafka
-        ("cleanup.policy", "Compact", "compact"),
-        ("min.cleanable.dirty.ratio", "0x1p-1", "0.5"),
-        ("min.cleanable.dirty.ratio", "0.5" + "0" * 1000, "0.5"),
-    ]
-    for i, (name, written, _) in enumerate(cases):
-        fixture.create(own, f"t{i}", **{name: written})
-        bus.busctl("topic", "alter", f"t{i}", "-c", "flush.ms=7")
-    for client in restarts(bus):
-        for i, (name, _, read) in enumerate(cases):
-            expect_equal(own_settings(client, 2, f"t{i}"), {name: read, "flush.ms": "7"})
-
-
-@with_bus(**{"log.storage.type": "memory"})
-def reports_implicit_values(bus, own):
-    fixture.create(own, "chosen", storage_type="memory")
-    fixture.create(own, "jobs")
-    bus.busctl("produce", "jobs", stdin="a\n")
-    bus.busctl("queue", "create", "jobs")
-    bus.busctl("work", "-c", 1, "jobs", "--", "cat")
-    is_libbus = bus.transport == "unix"
-    stored = {"storage.type": "memory", "retention.queues": "jobs"}
-    throttle = ["leader.replication.throttled.rate"]
-    broker = {"ResourceType": 4, "ResourceName": str(NODE), "ConfigurationKeys": throttle}
-    for client in restarts(bus):
-        expect_equal(own_settings(client, 2, "chosen"), {"storage.type": "memory"})
-        expect_equal(own_settings(client, 2, "jobs"), stored if is_libbus else {})
-        expect_equal("share.delivery.count.limit" in own_settings(client, 32, "jobs"), is_libbus)
-        (row,) = client.call("DescribeConfigs", 4, Resources=[broker])["Results"]
-        expect_equal(bool(row["Configs"]), is_libbus)
-
-
-fixture.run("CreateTopics: every version", creates)
-fixture.run("CreateTopics: the values that Kafka accepts", accepts_kafka_values)
-fixture.run("CreatePartitions: every version", adds_partitions)
-fixture.run("DeleteTopics: every version", deletes)
-fixture.run("DeleteRecords: every version", deletes_records)
-fixture.run("DescribeTopicPartitions: pagination", topic_pages)
-fixture.run("DescribeConfigs: every version", describes_configs)
-fixture.run("DescribeConfigs: a value reads back as it was written", keeps_spellings)
-fixture.run("DescribeConfigs: what busd has stored is no user's choice", reports_implicit_values)
-fixture.run("AlterConfigs: every version", alters_configs)
-fixture.run("IncrementalAlterConfigs: every version", alters_incrementally)
-fixture.run("ListConfigResources: every version", lists_config_resources)
-fixture.done(wire_client.TOPICS)
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.TOPICS) == []

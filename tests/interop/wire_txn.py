@@ -10,13 +10,15 @@ import os
 import shutil
 
 import harness
-import tap
+import pytest
 from txn_checker import ABORT, COMMIT
 
 import wire_client
-from wire_client import connection, fixture, txn
+from wire_client import connection, fixture, plugin, txn
 from wire_client.fixture import NOW, connect, each_version, expect_equal, expect_fields, since
 from wire_client.txn import V1, V2, read_committed, stable_offset
+
+pytest_plugins = ["wire_client.plugin"]
 
 UNKNOWN_TOPIC, INVALID_REQUIRED_ACKS, ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID = 3, 21, 22, 25
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, ID_DENIED = 29, 30, 31, 53  # *_AUTHORIZATION_FAILED
@@ -30,9 +32,9 @@ SUCCESS = {"ThrottleTimeMs": 0, "ErrorCode": 0}
 names = (f"name{n}" for n in itertools.count())
 
 
-def with_bus(**settings):
+def with_bus(*transports, **settings):
     common = {"offsets.topic.num.partitions": 2, "group.initial.rebalance.delay.ms": 0}
-    return fixture.with_bus(**common, **settings)
+    return plugin.with_bus(*transports, **common, **settings)
 
 
 def new_topic(client):
@@ -94,7 +96,8 @@ def accepted(topic):
 
 
 @with_bus()
-def init_producer_id(bus, _):
+def test_init_producer_id(bus):
+    """InitProducerId: every version."""
     for version, first in each_producer(bus, "InitProducerId"):
         expect_equal(first.response, {**SUCCESS, "ProducerId": first.id, "ProducerEpoch": 0})
         second = fence(first)
@@ -119,7 +122,8 @@ def expect_identity_checked(producer, version, request):
 
 
 @with_bus()
-def add_to_txn(bus, client):
+def test_add_to_txn(bus, client):
+    """AddPartitionsToTxn and AddOffsetsToTxn: every version."""
     t = new_topic(client)
     for version, producer in each_producer(bus, "AddPartitionsToTxn"):
         for topic, error in (("missing", UNKNOWN_TOPIC), ("__consumer_offsets", TOPIC_DENIED)):
@@ -137,7 +141,8 @@ def add_to_txn(bus, client):
 
 
 @with_bus()
-def produce(bus, client):
+def test_produce(bus, client):
+    """Produce: every version."""
     t, sent = new_topic(client), []
     for version, producer in each_producer(bus, "Produce"):
         if version < 3:
@@ -154,7 +159,8 @@ def produce(bus, client):
 
 
 @with_bus()
-def end_txn(bus, client):
+def test_end_txn(bus, client):
+    """EndTxn: every version."""
     t, log = new_topic(client), []
     commit, abort = txn.Producer.commit, txn.Producer.abort
     for version, producer in each_producer(bus, "EndTxn"):
@@ -174,7 +180,8 @@ def end_txn(bus, client):
 
 
 @with_bus()
-def txn_offset_commit(bus, client):
+def test_txn_offset_commit(bus, client):
+    """TxnOffsetCommit: every version."""
     t = new_topic(client)
     for version, producer in each_producer(bus, "TxnOffsetCommit"):
         group = producer.name
@@ -193,7 +200,8 @@ def txn_offset_commit(bus, client):
 
 
 @with_bus()
-def write_txn_markers(bus, own):
+def test_write_txn_markers(bus, own):
+    """WriteTxnMarkers: every version, and only aborts."""
     t = new_topic(own)
     for version, client in each_version(bus, "WriteTxnMarkers"):
         producer = txn.start(client, next(names), V2)
@@ -208,7 +216,8 @@ def write_txn_markers(bus, own):
 
 
 @with_bus()
-def descriptions(bus, own):
+def test_descriptions(bus, own):
+    """Transactions and their producers are listed and described."""
     expect_equal(listed(own), [])
     t = new_topic(own)
     idle, busy = txn.start(own, "idle", V1), txn.start(own, "busy", V2)
@@ -254,8 +263,9 @@ def list_offset(client, topic, level, timestamp=-1):
     return response["Topics"][0]["Partitions"][0]["Offset"]
 
 
-@with_bus()
-def isolation(bus, client):
+@with_bus("tcp")
+def test_isolation(bus, client):
+    """An open transaction holds back read_committed."""
     t = new_topic(client)
     slow, fast = txn.start(client, "slow", V1), txn.start(client, "fast", V2)
     slow.send(t, "aborted")
@@ -273,9 +283,11 @@ def isolation(bus, client):
     expect_equal(read_committed(client, t), ["committed"])
 
 
-@with_bus()
-def unflushed_marker(bus, client):
-    """Two aborted transactions overlap, and only the marker of the first is flushed."""
+@with_bus("tcp")
+def test_unflushed_marker(bus, client):
+    """An aborted record waits for the flush of its marker.
+
+    Two aborted transactions overlap, and only the marker of the first is flushed."""
 
     def fetch_offsets(offset, **values):
         row = txn.fetch(reader, t, offset=offset, IsolationLevel=1, **values)
@@ -304,8 +316,10 @@ def unflushed_marker(bus, client):
         expect_equal(fetch_offsets(2, MinBytes=1, MaxWaitMs=600000), [2, 3, 4, 5, 6])
 
 
-@with_bus()
-def require_stable(bus, client):
+@with_bus("tcp")
+def test_require_stable(bus, client):
+    """RequireStable reports a pending offset."""
+
     def fetch_offset(version):
         with connect(bus) as own:
             return txn.offset_fetch(own, "g", t, version)
@@ -324,8 +338,9 @@ def require_stable(bus, client):
 # ---- errors -------------------------------------------------------------------------------------
 
 
-@with_bus()
-def fenced_producer(_, client):
+@with_bus("tcp")
+def test_fenced_producer(client):
+    """A fenced producer changes nothing."""
     unused = new_topic(client)
     for t, old in each_protocol(client):
         old.send(t, "old")
@@ -339,8 +354,9 @@ def fenced_producer(_, client):
         expect_equal(stable_offset(client, t, t), -1)
 
 
-@with_bus()
-def timeout(_, client):
+@with_bus("tcp")
+def test_timeout(client):
+    """An expired transaction is aborted, and its producer can continue."""
     for t, producer in each_protocol(client):
         timeout_ms = 50  # on a slow machine, a transaction can expire before its first record
         while producer.init(timeout_ms) or producer.add(t) or producer.produce(t, "expired"):
@@ -360,7 +376,8 @@ def timeout(_, client):
 
 
 @with_bus()
-def disconnect(bus, client):
+def test_disconnect(bus, client):
+    """Only a local client's disconnect aborts its transaction."""
     t = new_topic(client)
     with connect(bus) as own:
         producer = txn.start(own, t, V2, AbortOnDisconnect=True)
@@ -373,8 +390,9 @@ def disconnect(bus, client):
         expect_equal((producer.commit(), read_committed(client, t)), (0, ["value"]))
 
 
-@with_bus()
-def outside_transaction(_, client):
+@with_bus("tcp")
+def test_outside_transaction(client):
+    """A write outside a transaction is rejected."""
     for t, producer in each_protocol(client):
         expect_equal(producer.produce(t, "no id", TransactionalId=None), ID_DENIED)
         expect_equal(producer.produce(t, "other id", TransactionalId="unknown"), INVALID_ID_MAPPING)
@@ -391,9 +409,11 @@ def outside_transaction(_, client):
         expect_equal(len(txn.stable_log(client, t)), 2)
 
 
-@with_bus()
-def delayed_end(bus, client):
-    """KAFKA-17754: an EndTxn from an abandoned connection must not end the next transaction."""
+@with_bus("tcp")
+def test_delayed_end(bus, client):
+    """A delayed EndTxn does not end the next transaction.
+
+    KAFKA-17754: an EndTxn from an abandoned connection must not end the next transaction."""
     for versions in (V1, V2):
         t = new_topic(client)
         with connect(bus) as first:
@@ -410,9 +430,12 @@ def delayed_end(bus, client):
                 expect_equal((producer.abort(), read_committed(client, t)), (0, ["committed"]))
 
 
-@with_bus()
-def delayed_first_request(bus, client):
-    """The same if the delayed EndTxn is the first request of its connection."""
+@with_bus("tcp")
+def test_delayed_first_request(bus, client):
+    """A delayed EndTxn that is the first request of its connection does not end the next
+    transaction.
+
+    The same if the delayed EndTxn is the first request of its connection."""
     t = new_topic(client)
     with connect(bus) as first, connect(bus) as second:
         producer = txn.start(second, t, V1)
@@ -440,8 +463,9 @@ def join_consumer(client, group):
     return {"MemberId": "m", "GenerationId": response["MemberEpoch"]}
 
 
-@with_bus()
-def stale_member(_, client):
+@with_bus("tcp")
+def test_stale_member(client):
+    """A stale member commits no offset."""
     for join in (join_classic, join_consumer):
         for t, producer in each_protocol(client):
             member = join(client, t)
@@ -458,8 +482,9 @@ def stale_member(_, client):
             expect_equal((producer.commit(), stable_offset(client, t, t)), (0, 2))
 
 
-@with_bus()
-def deleted_topic(_, client):
+@with_bus("tcp")
+def test_deleted_topic(client):
+    """A transaction outlives a deleted topic."""
     for t, producer in each_protocol(client):
         deleted = new_topic(client)
         for topic in (t, deleted):
@@ -475,8 +500,9 @@ def deleted_topic(_, client):
         expect_equal(list_offset(client, deleted, 0), 0)
 
 
-@with_bus(**{"flush.interval.ms": 3600000})
-def unflushed_input(bus, client):
+@with_bus("unix", **{"flush.interval.ms": 3600000})
+def test_unflushed_input(bus, client):
+    """No offset is accepted for input whose flush has failed."""
     t, switch = new_topic(client), bus.directory / "switch"
     env = bus.environment(fault=f"before:fdatasync@{t}-0:1+:EIO", when=switch)
     fixture.restart(bus, client, env=env)
@@ -514,8 +540,9 @@ def expect_id_denied(producer, t):
     expect_equal(found, [ID_DENIED] * len(found))
 
 
-@with_bus(**{"super.users": ""})
-def rights(bus, client):
+@with_bus("tcp", **{"super.users": ""})
+def test_rights(bus, client):
+    """Each request needs its rights."""
     with connection.Client(bus.socket) as admin:
         secret = new_topic(admin)
         for resource in ((TOPIC, secret), (GROUP, secret), (CLUSTER, "kafka-cluster")):
@@ -538,8 +565,9 @@ def rights(bus, client):
             assert t in listed(admin) and t not in listed(client)
 
 
-@with_bus(**{"super.users": ""})
-def another_user(bus, client):
+@with_bus("tcp", **{"super.users": ""})
+def test_another_user(bus, client):
+    """Without an ACL, an id belongs to its first user."""
     with connection.Client(bus.socket) as admin:
         secret = new_topic(admin)
         create_acl(admin, DENY, ALL, TOPIC, secret)
@@ -558,8 +586,9 @@ def another_user(bus, client):
 # ---- the life of an id --------------------------------------------------------------------------
 
 
-@with_bus()
-def restart(bus, client):
+@with_bus("unix")
+def test_restart(bus, client):
+    """Open and decided transactions survive a kill of busd."""
     for t, producer in each_protocol(client):
         producer.send(t, "aborted")
         expect_equal(producer.abort(), 0)
@@ -574,8 +603,9 @@ def restart(bus, client):
         expect_equal((stable_offset(client, t, t), producer.commit()), (1, 0))
 
 
-@with_bus()
-def expiry(bus, client):
+@with_bus("unix")
+def test_expiry(bus, client):
+    """An id expires unless its transaction is open."""
     (t, busy), (_, idle) = each_protocol(client)
     busy.send(t, "value")
     bus.busctl("config", "set", "transactional.id.expiration.ms=1")
@@ -605,8 +635,9 @@ def forgotten(bus, client, topic):
     fixture.restart(bus, client)
 
 
-@with_bus()
-def reused_epoch(bus, client):
+@with_bus("unix")
+def test_reused_epoch(bus, client):
+    """A batch in an epoch that is issued again is no duplicate."""
     for t, producer in each_protocol(client):
         with forgotten(bus, client, t):
             producer = fence(producer)
@@ -619,9 +650,11 @@ def reused_epoch(bus, client):
         expect_equal((producer.commit(), read_committed(client, t)), (0, ["first", "second"]))
 
 
-@with_bus()
-def reused_sequence(bus, client):
-    """With V1, the epoch and the sequence numbers continue from one transaction to the next."""
+@with_bus("tcp")
+def test_reused_sequence(bus, client):
+    """A batch with a used sequence number is stored or rejected.
+
+    With V1, the epoch and the sequence numbers continue from one transaction to the next."""
     t = new_topic(client)
     producer = txn.start(client, t, V1)
     producer.send(t, "aborted")
@@ -634,9 +667,11 @@ def reused_sequence(bus, client):
     expect_equal((producer.commit(), read_committed(client, t)), (0, ["tea", "coffee", "cake"]))
 
 
-@with_bus()
-def orphan(bus, client):
-    """The next transaction of the same producer id must not commit the forgotten record."""
+@with_bus("unix")
+def test_orphan(bus, client):
+    """An orphan is aborted.
+
+    The next transaction of the same producer id must not commit the forgotten record."""
     t = new_topic(client)
     producer = txn.start(client, t, V2)
     with forgotten(bus, client, t):
@@ -647,9 +682,11 @@ def orphan(bus, client):
     expect_equal((producer.commit(), read_committed(client, t)), (0, ["next"]))
 
 
-@with_bus()
-def stalled_chain(bus, client):
-    """One partition cannot flush a marker, while the next transaction is open in another."""
+@with_bus("unix")
+def test_stalled_chain(bus, client):
+    """A marker that cannot be written does not prevent the next abort.
+
+    One partition cannot flush a marker, while the next transaction is open in another."""
     t, bad, switch = new_topic(client), new_topic(client), bus.directory / "switch"
     env = bus.environment(fault=f"before:fdatasync@{bad}-0:1+:EIO", when=switch)
     fixture.restart(bus, client, env=env)
@@ -668,8 +705,10 @@ def stalled_chain(bus, client):
     expect_equal(read_committed(client, bad), ["first"])
 
 
-@with_bus(**{"log.flush.on.ack": "false"})
-def last_epoch(bus, client):
+@pytest.mark.slow
+@with_bus("unix", **{"log.flush.on.ack": "false"})
+def test_last_epoch(bus, client):
+    """The producer id changes after the last epoch."""
     for t, producer in each_protocol(client):
         bus.busctl("topic", "alter", "__consumer_offsets", "-c", "flush.on.ack=false")
         while producer.epoch < LAST_EPOCH:
@@ -690,33 +729,10 @@ def last_epoch(bus, client):
         expect_equal(stable_offset(client, t, t), 1)
 
 
-fixture.run("InitProducerId: every version", init_producer_id)
-fixture.run("AddPartitionsToTxn and AddOffsetsToTxn: every version", add_to_txn)
-fixture.run("Produce: every version", produce)
-fixture.run("EndTxn: every version", end_txn)
-fixture.run("TxnOffsetCommit: every version", txn_offset_commit)
-fixture.run("WriteTxnMarkers: every version, and only aborts", write_txn_markers)
-fixture.run("transactions and their producers are listed and described", descriptions)
-fixture.run("only a local client's disconnect aborts its transaction", disconnect)
-tap.run("an open transaction holds back read_committed", isolation, "tcp")
-tap.run("an aborted record waits for the flush of its marker", unflushed_marker, "tcp")
-tap.run("RequireStable reports a pending offset", require_stable, "tcp")
-tap.run("a fenced producer changes nothing", fenced_producer, "tcp")
-tap.run("an expired transaction is aborted, and its producer can continue", timeout, "tcp")
-tap.run("a write outside a transaction is rejected", outside_transaction, "tcp")
-tap.run("a delayed EndTxn does not end the next transaction", delayed_end, "tcp")
-tap.run("nor does one that is the first request of its connection", delayed_first_request, "tcp")
-tap.run("a stale member commits no offset", stale_member, "tcp")
-tap.run("a transaction outlives a deleted topic", deleted_topic, "tcp")
-tap.run("no offset is accepted for input whose flush has failed", unflushed_input, "unix")
-tap.run("each request needs its rights", rights, "tcp")
-tap.run("without an ACL, an id belongs to its first user", another_user, "tcp")
-tap.run("open and decided transactions survive a kill of busd", restart, "unix")
-tap.run("an id expires unless its transaction is open", expiry, "unix")
-tap.run("a batch in an epoch that is issued again is no duplicate", reused_epoch, "unix")
-tap.run("a batch with a used sequence number is stored or rejected", reused_sequence, "tcp")
-tap.run("an orphan is aborted", orphan, "unix")
-tap.run("a marker that cannot be written does not prevent the next abort", stalled_chain, "unix")
-if os.environ.get("SHMBUS_ALL_EPOCHS") == "yes":
-    tap.run("the producer id changes after the last epoch", last_epoch, "unix")
-fixture.done(wire_client.TRANSACTIONS)
+# This case sends a request for each of the epochs, so it is collected only on request.
+test_last_epoch.__test__ = os.environ.get("SHMBUS_ALL_EPOCHS") == "yes"
+
+
+def test_every_version(untested_versions):
+    """Every version was tested."""
+    assert untested_versions(wire_client.TRANSACTIONS) == []

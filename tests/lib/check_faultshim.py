@@ -3,7 +3,6 @@
 unflushed data."""
 
 import errno
-import glob
 import json
 import os
 import pathlib
@@ -12,14 +11,21 @@ import signal
 import subprocess
 import sys
 import tempfile
+import types
 
-HERE = os.path.dirname(os.path.abspath(__file__))
 import powerloss
-import tap
+import pytest
 from waiting import wait_until
 
+HERE = os.path.dirname(os.path.abspath(__file__))
 BUILD = os.environ.get("top_builddir", ".")
 SHIM = os.path.join(BUILD, "tests/lib/.libs/faultshim.so")
+
+
+@pytest.fixture
+def directory():
+    with tempfile.TemporaryDirectory() as path:
+        yield path
 
 
 def run(program, directory, **variables):
@@ -48,101 +54,98 @@ for i in range(4):
 """
 
 READS = WRITES.replace('os.pwrite(fd, b"x", i)', "os.pread(fd, 1, i)")
+DONE = [f"done {i}" for i in range(4)]
 
 
 def lines(finished):
     return finished.stdout.split("\n")[:-1]
 
 
-def check_faults(directory):
-    good = [f"done {i}" for i in range(4)]
-    finished = run(WRITES, directory)
-    tap.case("does nothing without a rule", lines(finished) == good, finished)
+def failing(index):
+    """Returns the lines of WRITES or READS if one round fails with EIO."""
+    return [*DONE[:index], f"error {index} {errno.EIO}", *DONE[index + 1 :]]
 
+
+# ---- rules --------------------------------------------------------------------------------------
+
+
+def test_no_rule(directory):
+    """The shim does nothing without a rule."""
+    assert lines(run(WRITES, directory)) == DONE
+
+
+def test_kill(directory):
+    """The shim kills before the third fdatasync."""
     finished = run(WRITES, directory, SHMBUS_FAULT="before:fdatasync:3:kill")
-    tap.case(
-        "kills before the third fdatasync",
-        finished.returncode == -signal.SIGKILL and lines(finished) == good[:2],
-        finished,
-    )
+    assert finished.returncode == -signal.SIGKILL and lines(finished) == DONE[:2]
 
-    finished = run(WRITES, directory, SHMBUS_FAULT="after:pwrite:2:EIO")
-    tap.case(
-        "reports an error after the call",
-        lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"]
-        and os.path.getsize(os.path.join(directory, "a.log")) == 4,
-        finished,
-    )
 
-    finished = run(READS, directory, SHMBUS_FAULT="before:pread:2:EIO")
-    tap.case(
-        "fails a read",
-        lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
-        finished,
-    )
+def test_error_after_call(directory):
+    """The shim reports an error after the call."""
+    assert lines(run(WRITES, directory, SHMBUS_FAULT="after:pwrite:2:EIO")) == failing(1)
+    assert pathlib.Path(directory, "a.log").read_bytes() == b"xxxx"
 
+
+def test_failed_read(directory):
+    """The shim fails a read."""
+    assert lines(run(READS, directory, SHMBUS_FAULT="before:pread:2:EIO")) == failing(1)
+
+
+def test_lasting_failure(directory):
+    """The shim keeps failing with n+."""
     finished = run(WRITES, directory, SHMBUS_FAULT="before:pwrite:3+:ENOSPC")
-    full = [f"error {i} {errno.ENOSPC}" for i in (2, 3)]
-    tap.case("keeps failing with n+", lines(finished) == good[:2] + full, finished)
+    assert lines(finished) == DONE[:2] + [f"error {i} {errno.ENOSPC}" for i in (2, 3)]
 
-    finished = run(
-        WRITES, directory, SHMBUS_FAULT="before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO"
-    )
-    tap.case(
-        "matches the path and accepts several rules",
-        lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
-        finished,
-    )
 
-    armed = WRITES.replace("os.pwrite", "i == 2 and open('armed', 'w').close(); os.pwrite")
-    finished = run(
-        armed,
+def test_paths(directory):
+    """The shim matches the path and accepts several rules."""
+    rules = "before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO"
+    assert lines(run(WRITES, directory, SHMBUS_FAULT=rules)) == failing(3)
+
+
+def run_armed_later(directory):
+    """Runs WRITES with a rule that is armed in the third round."""
+    return run(
+        WRITES.replace("os.pwrite", "i == 2 and open('armed', 'w').close(); os.pwrite"),
         directory,
         SHMBUS_FAULT="before:fdatasync:1:EIO",
         SHMBUS_FAULT_WHEN=os.path.join(directory, "armed"),
         SHMBUS_FAULT_LOG=os.path.join(directory, "log"),
     )
-    tap.case(
-        "counts calls only once it is armed",
-        lines(finished) == good[:2] + [f"error 2 {errno.EIO}", "done 3"],
-        finished,
-    )
-
-    with open(os.path.join(directory, "log"), encoding="utf-8") as log:
-        words = log.read().split()
-    tap.case(
-        "logs each injected fault",
-        words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log"),
-        words,
-    )
-
-    with open(os.path.join(directory, "armed"), "w", encoding="utf-8") as quoted:
-        quoted.write("before:fdatasync:4:EIO")
-    finished = run(
-        WRITES,
-        directory,
-        SHMBUS_FAULT="before:pwrite:1:EIO;before:fdatasync:4:EIO",
-        SHMBUS_FAULT_WHEN=os.path.join(directory, "armed"),
-    )
-    tap.case(
-        "arms only the rules that the file quotes",
-        lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
-        finished,
-    )
-
-    for bad in (
-        "before:fdatasinc:1:EIO",
-        "fdatasync:1:EIO",
-        "before:fsync:0:EIO",
-        "before:fsync:1:EWHAT",
-    ):
-        finished = run(WRITES, directory, SHMBUS_FAULT=bad)
-        tap.case(
-            f"rejects the rule {bad}", finished.returncode == 2 and bad in finished.stderr, finished
-        )
 
 
-def check_stop(directory):
+def test_armed_later(directory):
+    """The shim counts calls only once it is armed."""
+    assert lines(run_armed_later(directory)) == failing(2)
+
+
+def test_log(directory):
+    """The shim logs each injected fault."""
+    run_armed_later(directory)
+    words = pathlib.Path(directory, "log").read_text().split()
+    assert words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log")
+
+
+def test_quoted_rules(directory):
+    """The shim arms only the rules that the file quotes."""
+    armed = pathlib.Path(directory, "armed")
+    armed.write_text("before:fdatasync:4:EIO")
+    rules = "before:pwrite:1:EIO;before:fdatasync:4:EIO"
+    assert lines(run(WRITES, directory, SHMBUS_FAULT=rules, SHMBUS_FAULT_WHEN=armed)) == failing(3)
+
+
+@pytest.mark.parametrize(
+    "rule",
+    ["before:fdatasinc:1:EIO", "fdatasync:1:EIO", "before:fsync:0:EIO", "before:fsync:1:EWHAT"],
+)
+def test_invalid_rule(directory, rule):
+    """The shim rejects the rule {rule}."""
+    finished = run(WRITES, directory, SHMBUS_FAULT=rule)
+    assert finished.returncode == 2 and rule in finished.stderr
+
+
+def test_stop(directory):
+    """The shim stops the process until SIGCONT."""
     environment = dict(
         os.environ, LD_PRELOAD=os.path.abspath(SHIM), SHMBUS_FAULT="before:fsync:1:stop"
     )
@@ -155,13 +158,13 @@ def check_stop(directory):
     os.kill(child.pid, signal.SIGCONT)
     _, status = os.waitpid(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
-    tap.case(
-        "stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status)
-    )
+    assert stopped and child.returncode == 7
 
 
-def check_hold(directory):
-    """The held call fails once it is released, because of the preceding rule."""
+def test_hold(directory):
+    """The shim holds a call until the file is removed.
+
+    The held call fails once it is released, because of the preceding rule."""
     armed = os.path.join(directory, "held")
     log = os.path.join(directory, "holds")
     pathlib.Path(armed).touch()
@@ -189,12 +192,10 @@ def check_hold(directory):
 
     os.unlink(armed)
     output += child.communicate()[0]
-    tap.case(
-        "holds a call until the file is removed",
-        held and output.splitlines() == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
-        output,
-    )
+    assert held and output.splitlines() == failing(1)
 
+
+# ---- power losses -------------------------------------------------------------------------------
 
 PAGES = """
 fd = os.open("log", os.O_RDWR | os.O_CREAT)
@@ -223,55 +224,78 @@ def only(pages, allowed):
     return all(page in allowed for page in pages)
 
 
-def check_power_loss(directory):
+def run_shadowed(program, directory):
+    """Runs a program in the subdirectory "live", whose present files count as flushed."""
     live, shadow = os.path.join(directory, "live"), os.path.join(directory, "shadow")
-    os.mkdir(live)
+    os.makedirs(live, exist_ok=True)
     powerloss.begin(live, shadow)
-    finished = run(PAGES, live, SHMBUS_SHADOW=shadow)
-    tap.case("shadowing does not affect the writer", finished.returncode == 0, finished)
+    finished = run(program, live, SHMBUS_SHADOW=shadow)
+    return types.SimpleNamespace(live=live, shadow=shadow, finished=finished)
 
+
+@pytest.fixture(scope="module")
+def writer():
+    with tempfile.TemporaryDirectory() as path:
+        yield run_shadowed(PAGES, path)
+
+
+@pytest.fixture(scope="module")
+def outcomes(writer):
+    """For each seed, the files that PAGES has left after a power loss, with their contents."""
+    found = []
+    for seed in range(64):
+        out, _ = cut(writer.live, writer.shadow, seed)
+        found.append({path.name: path.read_bytes() for path in pathlib.Path(out).iterdir()})
+        shutil.rmtree(out)
+    return found
+
+
+def log_pages(files):
+    data = files["renamed" if "renamed" in files else "log"]
+    return tuple(data[i : i + 4096] for i in range(0, len(data), 4096))
+
+
+def test_shadowed_writer(writer):
+    """Shadowing does not affect the writer."""
+    assert writer.finished.returncode == 0, writer.finished
+
+
+def test_flushed_pages(outcomes):
+    """Flushed pages and one name of a renamed file always survive."""
     flushed, new, none = b"F" * 4096, b"U" * 4096, bytes(4096)
     torn = [b"U" * 2048 + bytes(2048), bytes(2048) + b"U" * 2048]
-    kept_all, names, mixtures, late_bytes, once = True, set(), set(), set(), set()
-    for seed in range(64):
-        out, _ = cut(live, shadow, seed)
-        found = sorted(os.listdir(out))
-        names.update(found)
-        log = "renamed" if "renamed" in found else "log"
-        kept_all &= ("log" in found) != ("renamed" in found)
-
-        with open(os.path.join(out, log), "rb") as file:
-            data = file.read()
-        pages = [data[i : i + 4096] for i in range(0, len(data), 4096)]
-        kept_all &= len(pages) == 64 and only(pages[:32], [flushed])
-        kept_all &= only(pages[32:], [new, none] + torn)
-        mixtures.add(tuple(pages[32:]))
+    for seed, files in enumerate(outcomes):
+        names, pages = sorted(files), log_pages(files)
+        assert ("log" in names) != ("renamed" in names), seed
+        assert len(pages) == 64 and only(pages[:32], [flushed]), seed
+        assert only(pages[32:], [new, none] + torn), seed
 
         # These seeds lose all that is unflushed, or nothing; see powerloss.py.
         if seed % 4 == 0:
-            kept_all &= only(pages[32:], [none]) and found == ["log"]
+            assert only(pages[32:], [none]) and names == ["log"], seed
         if seed % 4 == 1:
-            kept_all &= only(pages[32:], [new]) and found == ["late", "once", "renamed"]
+            assert only(pages[32:], [new]) and names == ["late", "once", "renamed"], seed
 
-        for name, seen in (("late", late_bytes), ("once", once)):
-            if name in found:
-                with open(os.path.join(out, name), "rb") as file:
-                    seen.add(file.read())
-        shutil.rmtree(out)
 
-    tap.case("flushed pages and one name of a renamed file always survive", kept_all)
-    tap.case("unflushed pages may or may not survive", len(mixtures) > 20, len(mixtures))
-    tap.case(
-        "an unflushed directory entry may or may not survive",
-        names == {"log", "renamed", "late", "once"},
-        names,
-    )
-    tap.case(
-        "an unflushed file may be empty, zero-filled or complete",
-        {b"", b"late"} <= late_bytes <= {b"", b"late", bytes(4)},
-        late_bytes,
-    )
-    tap.case("a write with O_DSYNC is a flush", once == {b"S" * 10}, once)
+def test_unflushed_pages(outcomes):
+    """Unflushed pages may or may not survive."""
+    assert len({log_pages(files)[32:] for files in outcomes}) > 20
+
+
+def test_unflushed_entry(outcomes):
+    """An unflushed directory entry may or may not survive."""
+    assert {name for files in outcomes for name in files} == {"log", "renamed", "late", "once"}
+
+
+def test_unflushed_file(outcomes):
+    """An unflushed file may be empty, zero-filled or complete."""
+    contents = {files["late"] for files in outcomes if "late" in files}
+    assert {b"", b"late"} <= contents <= {b"", b"late", bytes(4)}
+
+
+def test_dsync(outcomes):
+    """A write with O_DSYNC is a flush."""
+    assert {files["once"] for files in outcomes if "once" in files} == {b"S" * 10}
 
 
 MEMORY = """
@@ -290,54 +314,49 @@ os.fsync(os.open("d", os.O_RDONLY))
 """
 
 
-def check_memory_and_begin(directory):
-    live, shadow = os.path.join(directory, "live"), os.path.join(directory, "shadow")
-    os.mkdir(live)
-    with open(os.path.join(live, "gone"), "w", encoding="utf-8") as file:
-        file.write("was flushed before")
-    powerloss.begin(live, shadow)
-
-    finished = run(MEMORY, live, SHMBUS_SHADOW=shadow)
-    tap.case("a mapped file can be flushed", finished.returncode == 0, finished)
-
-    out, counts = cut(live, shadow, 0)
-    with open(os.path.join(out, "mapped"), "rb") as file:
-        data = file.read()
-    firsts = [data[i * 4096] for i in range(4)]
-    tap.case("msync flushes only the given pages", firsts == [0, 66, 0, 0], (firsts, counts))
-
-    # The directory was flushed before the file was removed and before d was created.
-    tap.case("an unflushed unlink is undone", os.path.exists(os.path.join(out, "gone")))
-    tap.case(
-        "a directory is lost if its parent was not flushed",
-        not os.path.exists(os.path.join(out, "d")),
-    )
-    with open(os.path.join(out, "gone"), encoding="utf-8") as file:
-        text = file.read()
-    tap.case("the content recorded by begin is restored", text == "was flushed before", text)
-
-    tool = os.path.join(HERE, "powerloss.py")
-    finished = subprocess.run(
-        [sys.executable, tool, "cut", live, shadow, out + "b", "1"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    output = json.loads(finished.stdout)
-    tap.case(
-        "seed 1 loses nothing",
-        output["pages_lost"] == 0 and sorted(os.listdir(out + "b")) == ["d", "mapped"],
-        finished,
-    )
+@pytest.fixture(scope="module")
+def mapper():
+    """MEMORY has run in a directory that was flushed while it had only the file "gone"."""
+    with tempfile.TemporaryDirectory() as path:
+        os.mkdir(os.path.join(path, "live"))
+        pathlib.Path(path, "live/gone").write_text("was flushed before")
+        yield run_shadowed(MEMORY, path)
 
 
-def main():
-    if not glob.glob(SHIM):
-        sys.exit(f"{SHIM} is missing: make check builds it")
-    for check in (check_faults, check_stop, check_hold, check_power_loss, check_memory_and_begin):
-        with tempfile.TemporaryDirectory() as directory:
-            check(directory)
-    tap.done()
+@pytest.fixture(scope="module")
+def flushed(mapper):
+    """The directory of MEMORY, after a power loss that has discarded all unflushed data."""
+    return pathlib.Path(cut(mapper.live, mapper.shadow, 0)[0])
 
 
-main()
+def test_mapped_file(mapper):
+    """A mapped file can be flushed."""
+    assert mapper.finished.returncode == 0, mapper.finished
+
+
+def test_msync(flushed):
+    """msync flushes only the given pages."""
+    assert list((flushed / "mapped").read_bytes()[::4096]) == [0, 66, 0, 0]
+
+
+def test_unflushed_unlink(flushed):
+    """An unflushed unlink is undone."""
+    assert (flushed / "gone").exists()
+
+
+def test_unflushed_parent(flushed):
+    """A directory is lost if its parent was not flushed."""
+    assert not (flushed / "d").exists()
+
+
+def test_begin(flushed):
+    """The content recorded by begin is restored."""
+    assert (flushed / "gone").read_text() == "was flushed before"
+
+
+def test_command(mapper):
+    """Seed 1 loses nothing."""
+    out = f"{mapper.live}.1"
+    command = [os.path.join(HERE, "powerloss.py"), "cut", mapper.live, mapper.shadow, out, "1"]
+    counts = json.loads(subprocess.check_output([sys.executable, *command]))
+    assert counts["pages_lost"] == 0 and sorted(os.listdir(out)) == ["d", "mapped"]

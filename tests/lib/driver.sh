@@ -6,8 +6,8 @@
 # A test may print one line per case, "ok - name" (optionally followed by "# SKIP reason") or
 # "not ok - name"; each counts as a separate result. A test that prints no such line is a single
 # case, and its exit status decides: 0 passed, 77 skipped (its last line is the reason), anything
-# else failed. Python tests and the unit tests must end with the plan "1..N", which shows that they
-# did not exit early.
+# else failed. For the Python tests, pytest_shmbus.py prints these lines. They and the unit tests
+# must also print the plan "1..N", which shows that they did not exit early.
 #
 # SHMBUS_CHECK=whole   a skipped case fails, unless expected_skips lists the reason
 # SHMBUS_TEST_LIMIT_S  the time limit in seconds, after which a test fails (1200)

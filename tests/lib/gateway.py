@@ -7,7 +7,7 @@ import struct
 import sys
 
 import harness
-import tap
+import pytest
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 BINDING = harness.BUILD / "bindings/python"
@@ -16,11 +16,11 @@ BINDING = harness.BUILD / "bindings/python"
 def require():
     """Skips the case unless it can reboot a host and use Python's binding, which it returns."""
     if not harness.has_mount_namespaces():
-        raise tap.Skip("creating a mount namespace requires root")
+        pytest.skip("creating a mount namespace requires root")
     if os.environ["HAVE_PYTHON_BINDING"] == "no":
-        raise tap.Skip("the Python binding is disabled")
+        pytest.skip("the Python binding is disabled")
     if os.environ["SANITIZED"] == "yes":
-        raise tap.Skip("a sanitizer interferes")
+        pytest.skip("a sanitizer interferes")
 
     sys.path.insert(0, str(BINDING))
     return __import__("shmbus")

@@ -28,6 +28,8 @@ EXTRA_DIST += \
 	tests/lib/offsets_count.h \
 	tests/lib/expected_skips \
 	tests/lib/powerloss.py \
+	tests/lib/pytest_shmbus.py \
+	tests/lib/run_pytest.py \
 	tests/lib/select.sh \
 	tests/lib/summary.sh \
 	tests/lib/supervise.py \

@@ -6,7 +6,6 @@ import collections
 import functools
 import re
 import subprocess
-import sys
 import urllib.parse
 from pathlib import Path
 
@@ -89,19 +88,14 @@ def find_problems(path):
             yield mention.start(), f"make {mention[0]} a link to docs/reference/man/{page}"
 
 
-def main():
+def test_links():
+    """All links lead to a file and a heading."""
     listing = ["bash", "-c", '. "$0" && files "*.md"', TOP / "tests/lint/files.sh"]
     paths = {TOP / name for name in subprocess.check_output(listing, text=True).splitlines()}
 
-    status = 0
+    problems = []
     for path in sorted(paths | set(TOP.glob("*.md"))):
         for position, problem in find_problems(path):
             line = path.read_text("utf-8").count("\n", 0, position) + 1
-            print(f"{path.relative_to(TOP)}:{line}: {problem}")
-            status = 1
-
-    print(f"{'not ok' if status else 'ok'} - all links lead to a file and a heading\n1..1")
-    return status
-
-
-sys.exit(main())
+            problems.append(f"{path.relative_to(TOP)}:{line}: {problem}")
+    assert not problems, "\n".join(problems)

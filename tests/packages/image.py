@@ -7,16 +7,16 @@ import contextlib
 import json
 import os
 import pathlib
+import platform
 import re
 import shlex
 import subprocess
-import sys
 
 import cluster
 import forwarding
 import harness
 import how_to
-import tap
+import pytest
 
 SYSTEM_PYTHON = "/usr/bin/python3"  # the interpreter that python3-yaml is installed for
 GLIBC = {"libc.so.6", "libm.so.6", "libpthread.so.0"}
@@ -32,6 +32,22 @@ mount -t proc proc "$root/proc"; mount --rbind /dev "$root/dev"; mount -t tmpfs 
 while [ "$1" != -- ]; do mount --bind "$1" "$root$2"; shift 2; done; shift
 exec "$@"
 """
+
+
+pytestmark = [
+    pytest.mark.skipif(
+        platform.freedesktop_os_release().get("VERSION_CODENAME") != "bookworm",
+        reason="the bundle is made on Debian 12",
+    ),
+    pytest.mark.needs("patchelf"),
+]
+
+
+@pytest.fixture(scope="module")
+def bus():
+    """A bus that has not started yet. Its directory keeps what the cases have built."""
+    with harness.Bus() as shared:
+        yield shared
 
 
 def run(*command, **options):
@@ -54,15 +70,14 @@ def relocated_bundle(bus):
 
 
 def image_root(bus):
-    if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
     root = bus.directory / "root"
     if not root.exists():
         run(harness.SOURCE / "packaging/image.sh", relocated_bundle(bus), root)
     return root
 
 
-def self_contained(bus):
+def test_self_contained(bus):
+    """The bundle needs only glibc, in any directory."""
     bundle = relocated_bundle(bus)
     program = bus.directory / "hello"
     flags = run("pkg-config", "--cflags", "--libs", bundle / "lib/pkgconfig/libbus.pc").split()
@@ -86,7 +101,8 @@ def wheels(bus):
     return directory
 
 
-def wheel(bus):
+def test_wheel(bus):
+    """The wheel needs only glibc, and runs the README's example."""
     (path,) = wheels(bus).glob("shmbus-*-cp39-abi3-manylinux_2_35_*.whl")
     site = bus.directory / "site"
     run(SYSTEM_PYTHON, "-m", "pip", "install", "--no-index", "--target", site, path)
@@ -104,7 +120,8 @@ def wheel(bus):
     assert done.stdout == "hello from Python\n" and done.returncode == bus.stop() == 0, done
 
 
-def pip_alone(bus):
+def test_pip_alone(bus):
+    """With both wheels, an unprivileged user has a bus and the fixture."""
     home = wheels(bus)
     bus.directory.chmod(0o755)
     os.chown(home, harness.unprivileged_uid(), -1)
@@ -130,13 +147,16 @@ def pip_alone(bus):
         assert "1 passed in" in as_user(python, "-m", "pytest", "test_it.py")
 
 
-def broker_of_bundle(bus):
+def test_broker_of_bundle(bus):
+    """The bundle's Python module finds the bundle's busd."""
     env = {"PATH": "/missing", "PYTHONPATH": relocated_bundle(bus) / "lib/shmbus/python"}
     code = "import shmbus\nwith shmbus.testing.Broker(): shmbus.AdminClient().close()"
     run(SYSTEM_PYTHON, "-B", "-c", code, env=env)
 
 
-def no_sasl_plugins(bus):
+@pytest.mark.needs("openssl")
+def test_no_sasl_plugins(bus):
+    """The bundle's forwarder loads no plug-in of the host."""
     link = bus.directory / "link"
     link.symlink_to(relocated_bundle(bus) / "bin/shmbus-forward")
     with forwarding.link() as ends:
@@ -149,7 +169,10 @@ def no_sasl_plugins(bus):
     assert "shmbus/libsasl2" in maps and "/sasl2/" not in maps, maps
 
 
-def forwarder_in_image(bus):
+@pytest.mark.root
+@pytest.mark.needs("openssl")
+def test_forwarder_in_image(bus):
+    """The image forwards over TLS and SCRAM."""
     root = image_root(bus)
     with forwarding.link() as ends:
         mounts = []
@@ -167,7 +190,8 @@ def forwarder_in_image(bus):
         forwarding.expect(ends.center, "t", ["a"])
 
 
-def newer_glibc(bus):
+def test_newer_glibc(bus):
+    """A bundle that needs a newer glibc is rejected."""
     objdump = bus.directory / "fake/objdump"
     objdump.parent.mkdir()
     objdump.write_text('#!/bin/sh\n/usr/bin/objdump "$@" | sed s/GLIBC_2.34/GLIBC_2.36/\n')
@@ -254,7 +278,10 @@ class Compose:
             return self.bus.run("kcat", *arguments, stdin=stdin)
 
 
-def one_docker_run(bus):
+@pytest.mark.root
+@pytest.mark.needs("ip", "kcat", "nft")
+def test_one_docker_run(bus):
+    """The guide's docker run serves Kafka clients."""
     text = how_to.sections(how_to.read("containers"))["A broker for Kafka clients"]
     options = re.search(r"(?s)    docker run (.*?) shmbus\n", text)[1]
     service = {
@@ -292,7 +319,8 @@ class Engine:
             mounts += source, path
 
         command = ["unshare", "--mount", "--ipc", "sh", "-ec", ENTER, "sh", self.root, *mounts]
-        command += "--", "env", "-i", *(f"{key}={value}" for key, value in IMAGE_ENVIRONMENT.items())
+        command += ["--", "env", "-i"]
+        command += [f"{key}={value}" for key, value in IMAGE_ENVIRONMENT.items()]
         return [*command, "/usr/sbin/chroot", f"--userspec={dict(options)['--user']}", self.root]
 
     def start(self):
@@ -316,7 +344,11 @@ class Engine:
         return None
 
 
-def own_user(bus, uid):
+@pytest.mark.root
+@pytest.mark.parametrize("user", ["another user", "root"])
+def test_own_user(bus, user):
+    """The image runs as {user}, with a backup."""
+    uid = 0 if user == "root" else 61000
     engine, home = Engine(bus), bus.directory / f"home-{uid}"
     (home / "disk").mkdir(parents=True)
     run("chown", "-R", f"{uid}:{uid}", home)
@@ -341,7 +373,10 @@ def own_user(bus, uid):
     (engine.root / "etc/shmbus/busd.conf").unlink()
 
 
-def three_brokers(bus):
+@pytest.mark.root
+@pytest.mark.needs("ip", "kcat", "nft")
+def test_three_brokers(bus):
+    """compose.yaml forms a cluster, and restarts it."""
     with contextlib.ExitStack() as cleanup:
         compose = Compose(bus, cleanup, services_of_compose_file())
 
@@ -374,24 +409,3 @@ def three_brokers(bus):
         value = "x" * 1000
         compose.execute("broker3", f"echo {value} | shmbusctl produce --compression snappy t")
         assert value in compose.execute("broker3", "shmbusctl consume -e t")
-
-
-if "VERSION_CODENAME=bookworm" not in pathlib.Path("/etc/os-release").read_text():
-    print("the bundle is made on Debian 12")
-    sys.exit(77)
-with harness.Bus() as one_bus:
-    for case, function, programs in (
-        ("the bundle needs only glibc, in any directory", self_contained, []),
-        ("the wheel needs only glibc, and runs the README's example", wheel, []),
-        ("with both wheels, an unprivileged user has a bus and the fixture", pip_alone, []),
-        ("the bundle's Python module finds the bundle's busd", broker_of_bundle, []),
-        ("the bundle's forwarder loads no plug-in of the host", no_sasl_plugins, ["openssl"]),
-        ("the image forwards over TLS and SCRAM", forwarder_in_image, ["openssl"]),
-        ("a bundle that needs a newer glibc is rejected", newer_glibc, []),
-        ("the guide's docker run serves Kafka clients", one_docker_run, ["ip", "kcat", "nft"]),
-        ("the image runs as another user, with a backup", lambda bus: own_user(bus, 61000), []),
-        ("the image runs as root, with a backup", lambda bus: own_user(bus, 0), []),
-        ("compose.yaml forms a cluster, and restarts it", three_brokers, ["ip", "kcat", "nft"]),
-    ):
-        tap.run(case, function, one_bus, needs=["patchelf", *programs])
-tap.done()

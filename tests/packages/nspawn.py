@@ -2,8 +2,8 @@
 """Hosts that boot systemd in containers, on a private network.
 
 They share this machine's /usr, read-only, so nothing is downloaded. Each has its own /etc, /var and
-/usr/local, and a small second disk on /mnt/ssd. Their addresses, processes and mounts exist only in the
-namespaces of the test, and so end with it."""
+/usr/local, and a small second disk on /mnt/ssd. Their addresses, processes and mounts exist only in
+the namespaces of the test, and so end with it."""
 
 import os
 import pathlib

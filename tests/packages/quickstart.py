@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs ./quickstart on imitated systems, with stubs for configure and the build, and opens its shell
-on the real build. Nothing is installed, and the mirrors are local. bare.sh tests whole systems."""
+"""Runs ./quickstart on imitated systems, with stubs for configure and the build, and opens its
+shell on the real build. Nothing is installed, and the mirrors are local. bare.sh tests whole
+systems."""
 
 import email.utils
 import hashlib
@@ -12,7 +13,7 @@ import tempfile
 from pathlib import Path
 
 import harness
-import tap
+import pytest
 
 CONFIGURE = r"""
 pkg-config --modversion raft >raft_version
@@ -81,10 +82,20 @@ class Machine:
         return result.stdout + result.stderr
 
 
+@pytest.fixture
+def machine():
+    os.umask(0o022)
+    with tempfile.TemporaryDirectory() as directory:
+        os.chmod(directory, 0o755)  # for the user _apt
+        yield Machine(Path(directory))
+
+
 # ---- systems without apt ------------------------------------------------------------------------
 
 
-def names_missing_packages(machine):
+@pytest.mark.needs("dash")
+def test_names_missing_packages(machine):
+    """Without apt, ./quickstart prints the command for what is missing."""
     machine.stub("pkg-config", '[ "$2" != lmdb ] && [ "$2" != raft ]')
     for fields, command in (
         (["ID=rocky", 'ID_LIKE="rhel centos fedora"'], "dnf install lmdb-devel raft-devel"),
@@ -101,7 +112,8 @@ def names_missing_packages(machine):
     assert "apk add bash" in output, output
 
 
-def builds_quietly(machine):
+def test_builds_quietly(machine):
+    """./quickstart prints a few lines, and the end of the log after a failure."""
     machine.provide_raft("0.22.1")
     write_script(machine.build / "tools/demo/demo", 'test -e "$2" && echo Success')
     output = machine.quickstart()
@@ -116,7 +128,8 @@ def builds_quietly(machine):
     assert "configuring" not in output, output
 
 
-def notices_new_library(machine):
+def test_notices_new_library(machine):
+    """./quickstart configures again when a library has been installed."""
     machine.stub("pkg-config", '[ "$2" != liblz4 ]')
     assert "liblz4-dev" in machine.quickstart("build")
     machine.stub("pkg-config", "true")
@@ -152,7 +165,8 @@ def imitate_ubuntu(machine, missing="none", unavailable="none", raft="0.22.1"):
     return calls
 
 
-def rejects_unsupported(machine):
+def test_rejects_unsupported(machine):
+    """./quickstart rejects an unsupported system before it installs."""
     calls = imitate_ubuntu(machine, missing="gcc")
     machine.identify_as("ID=ubuntu", 'VERSION_ID="20.04"', 'PRETTY_NAME="Ubuntu 20.04"')
     assert "Ubuntu 20.04 is too old" in machine.quickstart(status=1)
@@ -165,7 +179,8 @@ def rejects_unsupported(machine):
     assert calls.read_text() == ""
 
 
-def omits_unavailable_package(machine):
+def test_omits_unavailable_package(machine):
+    """./quickstart omits an optional package that apt does not offer."""
     calls = imitate_ubuntu(machine, missing="gcc|libisal-dev|man-db", unavailable="libisal-dev")
     machine.quickstart("build")
     assert calls.read_text().endswith(" install gcc man-db\n"), calls.read_text()
@@ -176,7 +191,8 @@ def omits_unavailable_package(machine):
     assert calls.read_text() == ""
 
 
-def cannot_install(machine):
+def test_cannot_install(machine):
+    """./quickstart names the packages that it cannot install."""
     calls = imitate_ubuntu(machine, missing="gcc|libnng-dev", unavailable="libnng-dev")
     output = machine.quickstart(status=1)
     assert "packages: libnng-dev\n" in output and "universe" in output, output
@@ -220,7 +236,9 @@ def make_mirror(machine):
     return mirror
 
 
-def unpacks_raft(machine):
+@pytest.mark.needs("apt-get", "gpg", "gpg-agent")
+def test_unpacks_raft(machine):
+    """./quickstart unpacks C-Raft where the system's is too old."""
     calls = imitate_ubuntu(machine, missing="libraft-dev", raft="0.22.0")
     mirror = make_mirror(machine)
     machine.stub("debootstrap", f'DEF_MIRROR="copy:{mirror}"')
@@ -233,7 +251,9 @@ def unpacks_raft(machine):
     assert "C-Raft" not in machine.quickstart("build")
 
 
-def rejects_forged_raft(machine):
+@pytest.mark.needs("apt-get", "gpg", "gpg-agent")
+def test_rejects_forged_raft(machine):
+    """./quickstart rejects a bad checksum, and a bad, missing or foreign signature."""
     imitate_ubuntu(machine, raft="0.22.0")
     mirror = make_mirror(machine)
     machine.env["SHMBUS_DEBIAN_MIRROR"] = f"copy:{mirror}"
@@ -262,21 +282,26 @@ def rejects_forged_raft(machine):
     machine.quickstart("build")
 
 
-def key_is_debians(machine):
+@pytest.mark.needs("gpg")
+def test_key_is_debians(machine):
+    """The key of ./quickstart is the release key of Debian 13."""
+
     def fingerprints(path):
         lines = run("gpg", "--show-keys", "--with-colons", path, env=machine.env).splitlines()
         return [line for line in lines if line.startswith("fpr:")]
 
     official = Path("/usr/share/keyrings/debian-archive-trixie-stable.gpg")
     if not official.exists():
-        raise tap.Skip("the package debian-archive-keyring is missing, or older than Debian 13")
+        pytest.skip("the package debian-archive-keyring is missing, or older than Debian 13")
     assert fingerprints(machine.parts / "debian-13.asc") == fingerprints(official) != []
 
 
 # ---- the shell ----------------------------------------------------------------------------------
 
 
-def shell_finds_the_build(machine):
+@pytest.mark.needs("man", "c++")
+def test_shell_finds_the_build(machine):
+    """The tools, man, C, C++ and Python work in `./quickstart shell`."""
     machine.build.symlink_to(harness.BUILD)
     hello = harness.SOURCE / "examples/hello/hello"
     script = f"""set -e
@@ -292,7 +317,8 @@ def shell_finds_the_build(machine):
     assert machine.quickstart("shell", "-c", "cat; exit 7", input="text", status=7) == "text"
 
 
-def shells_share_a_bus(machine):
+def test_shells_share_a_bus(machine):
+    """The shells of one user have the same default bus."""
     machine.build.symlink_to(harness.BUILD)
     command = "shell", "-c", "echo ${XDG_RUNTIME_DIR-}${BUS_SOCKET-}${BUSD_DATA_DIR-}"
     default = machine.quickstart(*command)
@@ -304,7 +330,8 @@ def shells_share_a_bus(machine):
     assert machine.quickstart(*command) == f"{machine.root}\n"
 
 
-def shell_keeps_settings(machine):
+def test_shell_keeps_settings(machine):
+    """An interactive shell keeps the user's settings."""
     machine.build.symlink_to(harness.BUILD)
     machine.env["SHELL"] = "/bin/bash"
     write(machine.root / ".bashrc", "PATH=/usr/bin PS1='mine> '\nalias where='command -v'\n")
@@ -315,29 +342,3 @@ def shell_keeps_settings(machine):
     os.close(keyboard)
     os.close(terminal)
     assert "(shmbus) mine> " in output and "/uninstalled/bin/busd\n" in output, output
-
-
-os.umask(0o022)
-APT = "apt-get", "gpg", "gpg-agent"
-for name, case, needs in (
-    ("without apt, it prints the command for what is missing", names_missing_packages, ["dash"]),
-    ("it prints a few lines, and the end of the log after a failure", builds_quietly, []),
-    ("it configures again when a library has been installed", notices_new_library, []),
-    ("it rejects an unsupported system before it installs", rejects_unsupported, []),
-    ("it omits an optional package that apt does not offer", omits_unavailable_package, []),
-    ("it names the packages that it cannot install", cannot_install, []),
-    ("it unpacks C-Raft where the system's is too old", unpacks_raft, APT),
-    (
-        "it rejects a bad checksum, and a bad, missing or foreign signature",
-        rejects_forged_raft,
-        APT,
-    ),
-    ("its key is the release key of Debian 13", key_is_debians, ["gpg"]),
-    ("the tools, man, C, C++ and Python work in its shell", shell_finds_the_build, ["man", "c++"]),
-    ("the shells of one user have the same default bus", shells_share_a_bus, []),
-    ("an interactive shell keeps the user's settings", shell_keeps_settings, []),
-):
-    with tempfile.TemporaryDirectory() as directory:
-        os.chmod(directory, 0o755)  # for the user _apt
-        tap.run(name, case, Machine(Path(directory)), needs=needs)
-tap.done()

@@ -6,13 +6,13 @@ fails. After each chore they must all work, no request may have been denied, and
 host must return to OK by itself. The commands are taken from the guides in docs/how-to."""
 
 import contextlib
-import os
 import re
 
+import forwarding
 import harness
 import how_to
 import nspawn
-import tap
+import pytest
 
 ADMINISTRATION = how_to.sections(how_to.read("administration"))
 REMOTE_CLIENTS = how_to.sections(how_to.read("remote-clients"))
@@ -266,12 +266,13 @@ CHORES = (
 )
 
 
-def live_the_week():
-    if os.geteuid() != 0:
-        raise tap.Skip("booting a container requires root")
-    if not (harness.BUILD / "tools/forward/shmbus-forward").exists():
-        raise tap.Skip("this build has no forwarder")
-    nspawn.isolate()
+@pytest.mark.needs("ip", "kcat", "openssl", "pgrep", "systemd-nspawn")
+@pytest.mark.root
+@pytest.mark.needs("librdkafka-dev", found=forwarding.PROGRAM.exists())
+@pytest.mark.slow
+def test_live_the_week():
+    """No chore stops a program or leaves a warning."""
+    nspawn.isolate()  # starts pytest again, so this must be the only case of the file
 
     settings = {"listeners": f"{nspawn.OUTSIDE}:0", "allow.anonymous.remote": "true"}
     with harness.Bus(settings=settings) as center, contextlib.ExitStack() as stack:
@@ -284,8 +285,3 @@ def live_the_week():
             chore(week)
             week.verify()
         assert not week.sections, f"no chore follows {list(week.sections)}"
-
-
-NEEDS = "ip", "kcat", "openssl", "pgrep", "systemd-nspawn"
-tap.run("no chore stops a program or leaves a warning", live_the_week, needs=NEEDS)
-tap.done()

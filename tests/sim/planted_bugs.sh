@@ -52,12 +52,12 @@ plant() {
 # plant_in_libbus NAME FILE OLD NEW CASE TEST: for code that the simulator does not run. Links the
 # bug with LIBBUS_INPUTS, and requires that CASE of the system test TEST fails only with that library.
 plant_in_libbus() {
-    local name=$1 case=$5 test=$srcdir/$6
+    local name=$1 case=$5 test=("$PYTHON" "$srcdir/tests/lib/run_pytest.py" "$srcdir/$6")
     compile_bug "$@" || return 0
     eval "$LIBBUS_LINK -Wl,--allow-multiple-definition -rpath /unused -o $work/libbug.la \
         $work/bug.o $LIBBUS_INPUTS" >/dev/null
-    if ! LD_PRELOAD=$PWD/$work/.libs/libbug.so "$PYTHON" "$test" >"$work/out" 2>&1 &&
-        grep -q "^not ok.*$case" "$work/out" && "$PYTHON" "$test" >/dev/null; then
+    if ! LD_PRELOAD=$PWD/$work/.libs/libbug.so "${test[@]}" >"$work/out" 2>&1 &&
+        grep -qi "^not ok.*$case" "$work/out" && "${test[@]}" >/dev/null; then
         echo "ok - $name: found by $6"
     else
         echo "not ok - $name: not found by $6"

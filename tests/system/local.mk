@@ -171,9 +171,9 @@ EXTRA_DIST += \
 	tests/system/lib/queue_checker.py \
 	tests/system/lib/queue_wire_client.py \
 	tests/system/lib/rdkafka_worker.py \
+	tests/system/lib/post_mortem.py \
 	tests/system/lib/scram.py \
 	tests/system/lib/small_disk.py \
-	tests/system/lib/tap.py \
 	tests/system/lib/tutorial.py \
 	tests/system/lib/txn_checker.py \
 	tests/system/lib/web.py \

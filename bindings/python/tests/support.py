@@ -32,7 +32,7 @@ def need(*modules):
     """Skips the test unless it has these modules, which `./quickstart check` installs."""
     for module in modules:
         if not importlib.util.find_spec(module):
-            raise unittest.SkipTest(f"needs the Python module {module}")
+            raise unittest.SkipTest(harness.not_installed(f"the Python module {module}"))
 
 
 def in_thread(function, *arguments):

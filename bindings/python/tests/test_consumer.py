@@ -183,7 +183,10 @@ class ConsumerTest(BusTest):
         unclosed.subscribe([self.topic])
         self.assertEqual([unclosed.poll(TIMEOUT).offset() for _ in "ab"], [2, 3])
         del unclosed
-        committed = lambda: self.admin.group_offsets(self.topic)[0].offset
+
+        def committed():
+            return self.admin.group_offsets(self.topic)[0].offset
+
         self.assertEqual(harness.until(lambda: committed() != 2 and committed(), "a commit"), 3)
 
     def test_an_exception_commits_no_more_than_the_application_has(self):
@@ -211,7 +214,10 @@ class ConsumerTest(BusTest):
     def test_asynchronous_commit(self):
         self.fill(b"x")
         results = []
-        on_commit = lambda *result: results.append(result)
+
+        def on_commit(*result):
+            results.append(result)
+
         consumer = self.member({"enable.auto.commit": False, "on_commit": on_commit})
         consumer.poll(TIMEOUT)
 
@@ -240,12 +246,18 @@ class ConsumerTest(BusTest):
     def test_group_shares_partitions(self):
         self.topic = self.create_topic(4)
         events = []
-        note = lambda kind: lambda _, partitions: events.append((kind, len(partitions)))
+
+        def note(kind):
+            return lambda _, partitions: events.append((kind, len(partitions)))
+
         first = self.member(on_assign=note("assign"), on_revoke=note("revoke"))
         harness.until(lambda: first.poll(0.01) or len(first.assignment()) == 4, "the assignment")
 
         members = first, self.member()
-        sizes = lambda: [m.poll(0.01) or len(m.assignment()) for m in members]
+
+        def sizes():
+            return [m.poll(0.01) or len(m.assignment()) for m in members]
+
         harness.until(lambda: sizes() == [2, 2], "the rebalance")
 
         group = self.admin.describe_group(self.topic)

@@ -161,7 +161,10 @@ class ViewTest(BusTest):
     def test_views_survive_a_truncation_in_a_cluster(self):
         """One consumer reads in place and one fetches. The leader's log is then cut under them."""
         with cluster.Cluster(3, settings=SETTINGS) as brokers:
-            config = lambda broker: {"socket.path": broker.socket, "acks": "all"}
+
+            def config(broker):
+                return {"socket.path": broker.socket, "acks": "all"}
+
             settings = {"unclean.leader.election.enable": True, "min.insync.replicas": 1}
             with shmbus.AdminClient(config(brokers.node(1))) as admin:
                 admin.create_topic("t", 1, 2, settings)
@@ -342,7 +345,10 @@ class LoanTest(BusTest):
 
     def test_objects_may_be_collected_in_any_order(self):
         self.fill(b"x")
-        count_descriptors = lambda: len(os.listdir("/proc/self/fd"))
+
+        def count_descriptors():
+            return len(os.listdir("/proc/self/fd"))
+
         gc.collect()
         before = count_descriptors()
 

@@ -91,7 +91,10 @@ class PackageTest(BusTest):
 
         server, client = self.programs("docs/how-to/services.md")
         process = self.bus.spawn(server, "server", env=self.environment())
-        call = lambda _: self.bus.busctl("request", "shout", stdin="x\n", check=False).stdout
+
+        def call(_):
+            return self.bus.busctl("request", "shout", stdin="x\n", check=False).stdout
+
         process.until(call, "the server")
         self.assertEqual(self.run_program(*client).stdout, "b'HELLO'\n")
         terminate(process)

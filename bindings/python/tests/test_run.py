@@ -96,7 +96,9 @@ class RunTest(BusTest):
         for run, fail in itertools.product((blocking, awaited), (generator, cancelled)):
             self.fill(b"a")
             queue = self.queue()
-            handle = lambda job: fail() if job.deliveries() == 1 else queue.stop()
+
+            def handle(job):
+                return fail() if job.deliveries() == 1 else queue.stop()
 
             with self.assertLogs("shmbus", "ERROR"):
                 in_thread(run, queue, handle, 1).result(TIMEOUT)

@@ -87,7 +87,7 @@ class BrokerTest(BusTest):
 
         running.result(harness.TIMEOUT_S)
         with Broker():
-            sends = lambda: producer.send("t"), lambda: responder.reply(shmbus.Message("t"))
+            sends = [lambda: producer.send("t"), lambda: responder.reply(shmbus.Message("t"))]
             for call in *sends, transactional.begin_transaction, consumer.poll, queue.poll:
                 with self.raises("WRONG_STATE"):
                     call()

@@ -36,7 +36,10 @@ class TransactionTest(BusTest):
             raise KeyError
 
         errors = []
-        report = lambda error, _: errors.append(error)
+
+        def report(error, _):
+            errors.append(error)
+
         with self.writer.transaction(self.input):
             for message in self.read(self.input, 3):
                 self.writer.produce(self.out, message.value(), on_delivery=report)

@@ -12,12 +12,12 @@ import tempfile
 
 import cluster
 import harness
-import tap
+import pytest
 import waiting
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-import jobs
-from wire_client.fixture import expect_equal
+import jobs  # noqa: E402
+from wire_client.fixture import expect_equal  # noqa: E402
 
 CLIENTS = ("confluent", "current-librdkafka", "kafkajs")
 NODES, PARTITIONS, PORT = (1, 2, 3), 3, 9092
@@ -113,11 +113,13 @@ def fail_each_broker(brokers):
         expect_equal([n for n in outputs if n < count], [n for n in inputs if n < count])
 
 
-def follow_fail_overs():
+@pytest.mark.slow
+@pytest.mark.skipif(not harness.has_mount_namespaces(), reason="a private /etc/hosts requires root")
+@pytest.mark.needs("ss")
+def test_follow_fail_overs():
+    """Every client resumes, and keeps its other connections."""
     for client in CLIENTS:
         jobs.require(client)
-    if not harness.has_mount_namespaces():
-        raise tap.Skip("a private /etc/hosts requires root")
     with tempfile.NamedTemporaryFile("w") as hosts, cluster.Network().entered():
         hosts.writelines(f"127.0.1.{node} host-{node}\n" for node in NODES)
         hosts.flush()
@@ -127,7 +129,3 @@ def follow_fail_overs():
                 own = {"cluster.listener": f"host-{node}:{cluster.PORT + node}"}
                 brokers.add({**own, "listeners": f":{PORT + node}"})
             fail_each_broker(brokers)
-
-
-tap.run("every client resumes, and keeps its other connections", follow_fail_overs, needs=["ss"])
-tap.done()

@@ -9,11 +9,11 @@ import time
 
 import cluster
 import harness
-import tap
+import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import connection, txn
-from wire_client.fixture import expect_equal
+from wire_client import connection, txn  # noqa: E402
+from wire_client.fixture import expect_equal  # noqa: E402
 
 SETTINGS = {
     "listeners": "127.0.0.1:0",
@@ -49,7 +49,16 @@ def key_at(broker):
         return next(key for key in "abc" if coordinator(client, key) == broker.node)
 
 
-def first_use(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        shared.node(1).busctl("topic", "create", "t", "-r", 3)
+        yield shared
+
+
+@pytest.mark.step
+def test_first_use(brokers):
+    """The first coordinator that is named accepts the group."""
     with contextlib.ExitStack() as stack:
         clients = {broker.node: stack.enter_context(connect(broker)) for broker in brokers}
         for key in "abc":
@@ -58,26 +67,11 @@ def first_use(brokers):
             assert response["ErrorCode"] in (0, txn.LOADING), response
 
 
-def restarted_coordinator():
-    """The broker cannot get its lease, since the other one is stopped."""
-    settings = {"broker.restart.grace.ms": 600000, "broker.session.timeout.ms": 600000}
-    with cluster.Cluster(2, settings={**SETTINGS, **settings}) as brokers:
-        a, b = brokers
-        key = key_at(a)
-        with b.paused():
-            a.kill()
-            a.start()
-            with connect(a) as client:
-                responses = [
-                    client.call("OffsetFetch", 3, GroupId=key, Topics=None),
-                    client.call("DescribeTransactions", 0, TransactionalIds=[key]),
-                    client.call("ShareGroupDescribe", 1, GroupIds=[key]),
-                ]
-            expect_equal(txn.errors(responses), [txn.LOADING] * 3)
+@pytest.mark.step
+def test_held_responses(brokers):
+    """A response that names a failed broker is held for a while.
 
-
-def held_responses(brokers):
-    """No election can end the wait, since the third broker is stopped."""
+    No election can end the wait, since the third broker is stopped."""
     victim = brokers.leader("t")
     key, (other, third) = key_at(victim), brokers.others(victim)
     with connect(other) as first, connect(other) as second, connect(other) as unrelated:
@@ -96,7 +90,9 @@ def held_responses(brokers):
     brokers.wait_fenced(victim)
 
 
-def fenced_broker(brokers):
+@pytest.mark.step
+def test_fenced_broker(brokers):
+    """Only librdkafka's transactions need a fenced broker."""
     running = {broker.node for broker in brokers.running()}
     clients = [  # with the versions of ApiVersions, FindCoordinator and Metadata
         ("librdkafka", 4, 3, 13, True),
@@ -115,7 +111,9 @@ def fenced_broker(brokers):
                 assert set(listed(client, topics, metadata)) == expected, (software, kind)
 
 
-def missing_offsets(brokers):
+@pytest.mark.step
+def test_missing_offsets(brokers):
+    """librdkafka must reconnect if its offsets do not arrive."""
     broker = brokers.observer()
     with connect(broker) as client:
         (topic,) = client.call("Metadata", 7, Topics=[{"Name": "__consumer_offsets"}])["Topics"]
@@ -134,6 +132,26 @@ def missing_offsets(brokers):
         assert stuck.offset_commit(group, "t", 0) == 0 and stuck.commit() == 0
 
 
+def test_restarted_coordinator():
+    """A coordinator that is starting is loading.
+
+    The broker cannot get its lease, since the other one is stopped."""
+    settings = {"broker.restart.grace.ms": 600000, "broker.session.timeout.ms": 600000}
+    with cluster.Cluster(2, settings={**SETTINGS, **settings}) as brokers:
+        a, b = brokers
+        key = key_at(a)
+        with b.paused():
+            a.kill()
+            a.start()
+            with connect(a) as client:
+                responses = [
+                    client.call("OffsetFetch", 3, GroupId=key, Topics=None),
+                    client.call("DescribeTransactions", 0, TransactionalIds=[key]),
+                    client.call("ShareGroupDescribe", 1, GroupIds=[key]),
+                ]
+            expect_equal(txn.errors(responses), [txn.LOADING] * 3)
+
+
 def expect_addresses(broker, start, expected):
     """A client on the broker's host gets the same addresses wherever it is sent."""
     for address in start, *expected:
@@ -150,7 +168,8 @@ def expect_addresses(broker, start, expected):
                 expect_equal((row["Host"], row["Port"]), expected[row["NodeId"] - 1])
 
 
-def several_listeners():
+def test_several_listeners():
+    """All brokers choose the same listeners for a client."""
     settings = {**SETTINGS, "allow.anonymous.remote": "true"}
     settings["listeners"] = f"{LOCAL}:9092,:9093,:9094"
     with cluster.Cluster(2, hosts=True, settings=settings) as brokers:
@@ -162,13 +181,15 @@ def several_listeners():
         expect_addresses(c, (LOCAL, 9092), [(LOCAL, 19093), (LOCAL, 19094), (LOCAL, 9092)])
 
 
-def extra_listener():
+def test_extra_listener():
+    """An extra listener gives its broker no second address."""
     with cluster.Cluster(1, settings=SETTINGS) as brokers:
         a, b = brokers.node(1), brokers.add({"listeners": f"{LOCAL}:0,127.0.0.2:0"})
         expect_addresses(b, b.kafka()[1], [a.kafka()[0], b.kafka()[0]])
 
 
-def extra_network_listeners():
+def test_extra_network_listeners():
+    """A client of an extra listener stays in its network."""
     settings = {**SETTINGS, "allow.anonymous.remote": "true", "listeners": ":9092"}
     with cluster.Cluster(1, hosts=True, settings=settings) as brokers:
         a, b = brokers.node(1), brokers.add({"listeners": ":9092,:9093"})
@@ -180,7 +201,9 @@ def extra_network_listeners():
         c.busd.wait_for_line("broker 1 has no listener that this client can reach")
 
 
-def needed_broker_without_listener(need):
+@pytest.mark.parametrize("role", ["leader", "coordinator"])
+def test_needed_broker_without_listener(role):
+    """Health names a {role} for which a client gets no address."""
     settings = {**SETTINGS, "allow.anonymous.remote": "true"}
     with cluster.Cluster(1, hosts=True, settings=settings) as brokers:
         a, b = brokers.node(1), brokers.add({"listeners": ":9092"})
@@ -191,34 +214,18 @@ def needed_broker_without_listener(need):
             client.call("Metadata", 4, Topics=None, AllowAutoTopicCreation=False)
             expect_equal(listed(client, ["t2"]), {2: (b.address, 9092)})
             assert "needed broker" not in b.busctl("health", "-J", check=False).stdout
-            need(client, key)
+            if role == "leader":
+                listed(client, ["t1"])
+            else:
+                coordinator(client, key)
         health = b.busctl("health", "-J", check=False).stdout
         assert b.problem("listener") and f"needed broker 1 ({a.address})" in health, health
 
 
-def names():
+def test_names():
+    """A single broker advertises the name of its listener."""
     settings = {"listeners": "bus.example:0,localhost:0", "allow.anonymous.remote": "true"}
     with cluster.Cluster(1, settings={**settings, "cluster.listener": None}) as (broker,):
         for name, (_, port) in zip(("bus.example", "localhost"), broker.kafka()):
             with connect(broker, address=("localhost", port)) as client:
                 expect_equal(listed(client), {1: (name, port)})
-
-
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    shared.node(1).busctl("topic", "create", "t", "-r", 3)
-    tap.run("the first coordinator that is named accepts the group", first_use, shared)
-    tap.run("a response that names a failed broker is held for a while", held_responses, shared)
-    tap.run("only librdkafka's transactions need a fenced broker", fenced_broker, shared)
-    tap.run("librdkafka must reconnect if its offsets do not arrive", missing_offsets, shared)
-tap.run("a coordinator that is starting is loading", restarted_coordinator)
-tap.run("all brokers choose the same listeners for a client", several_listeners)
-tap.run("an extra listener gives its broker no second address", extra_listener)
-tap.run("a client of an extra listener stays in its network", extra_network_listeners)
-for role, need in ("leader", lambda client, _: listed(client, ["t1"])), (
-    "coordinator",
-    coordinator,
-):
-    name = f"health names a {role} for which a client gets no address"
-    tap.run(name, needed_broker_without_listener, need)
-tap.run("a single broker advertises the name of its listener", names)
-tap.done()

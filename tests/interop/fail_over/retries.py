@@ -7,12 +7,13 @@ import sys
 
 import cluster
 import harness
-import tap
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-import jobs
-from wire_client import batches, connection, fixture
-from wire_client.fixture import NOW, expect_equal
+import jobs  # noqa: E402
+from wire_client import batches, connection, fixture, plugin  # noqa: E402
+from wire_client.fixture import NOW, expect_equal  # noqa: E402
+
+pytest_plugins = ["wire_client.plugin"]
 
 REUSE_LINE = "kafkajs reuses the numbers"
 
@@ -34,8 +35,9 @@ def values(bus):
     return bus.busctl("consume", "-e", "t").stdout.split()
 
 
-@fixture.with_bus()
-def comparison(bus, client):
+@plugin.with_bus("unix")
+def test_comparison(bus, client):
+    """Only the keys and values of a batch of any size are compared."""
     fixture.create(client, "t", max_message_bytes=4 << 20, segment_bytes=32 << 20)
     small, large, compressible = b"v", random.Random(1).randbytes(300000), bytes(2 << 20)
     for sequence, value in enumerate((small, large, compressible)):
@@ -55,8 +57,9 @@ def comparison(bus, client):
     expect_equal(send(bus, 2, small), 9)
 
 
-@fixture.with_bus()
-def removed_original(bus, client):
+@plugin.with_bus("unix")
+def test_removed_original(bus, client):
+    """A batch whose original is compacted or deleted is a duplicate."""
     fixture.create(client, "t", cleanup_policy="compact,delete")
     expect_equal([send(bus, sequence, b"v") for sequence in range(3)], [0, 1, 2])
     bus.busctl("topic", "compact", "t")
@@ -65,7 +68,8 @@ def removed_original(bus, client):
     expect_equal(send(bus, 2, b"other"), 2)
 
 
-def new_leader():
+def test_new_leader():
+    """A new leader knows the batch that has reused a number."""
     with cluster.Cluster(3) as brokers:
         brokers.node(1).busctl("topic", "create", "t", "-r", 3)
         brokers.wait_isr("t", brokers)
@@ -80,8 +84,10 @@ def new_leader():
         expect_equal(values(second), ["tea", "coffee", "ready", "milk", "cake"])
 
 
-def kafkajs():
-    """busd dies before it acknowledges the first of several concurrent calls. Chance decides which
+def test_kafkajs():
+    """kafkajs loses no record of concurrent calls when busd is killed.
+
+    busd dies before it acknowledges the first of several concurrent calls. Chance decides which
     call is retried first, so this is repeated until that is another one."""
     jobs.require("kafkajs")
     retry = {"retries": 1000, "initialRetryTime": 100, "multiplier": 1, "factor": 0.2}
@@ -109,10 +115,3 @@ def kafkajs():
             if REUSE_LINE in bus.busd.err():
                 return
         raise AssertionError("kafkajs has never reused a sequence number")
-
-
-tap.run("only the keys and values of a batch of any size are compared", comparison, "unix")
-tap.run("a batch whose original is compacted or deleted is a duplicate", removed_original, "unix")
-tap.run("a new leader knows the batch that has reused a number", new_leader)
-tap.run("kafkajs loses no record of concurrent calls when busd is killed", kafkajs)
-tap.done()

@@ -7,11 +7,12 @@ import re
 import zlib
 
 import harness
-import tap
+import pytest
 
 MODULES = harness.BUILD / "tests/interop/clients/node_modules"
 OLD_MS = 1_700_000_000_000
 
+pytestmark = pytest.mark.needs("@mcap/core", found=(MODULES / "@mcap/core").exists())
 bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 
 
@@ -82,7 +83,15 @@ BAG = {
 }
 
 
-def chunks():
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
+
+
+def test_chunks():
+    """The library reads an export by its index and as a stream."""
     texts = [f"{i:1000}" for i in range(2000)]
     produce("bulk", [(str(i), text) for i, text in enumerate(texts)])
     contents = export("bulk")
@@ -92,7 +101,8 @@ def chunks():
     assert export("bulk", "--from", "end")["messages"] == []
 
 
-def json_values():
+def test_json_values():
+    """JSON gets a schema, and other values another channel."""
     first = {"n": 1, "o": {"s": "", "z": None}, "a": [{"b": True}]}
     first |= {"mixed": [1, ""], "nested": [[]], "empty": []}
     good = [json.dumps(first), " { } ", r'{"\ud83d\ude00\n":[-0.5E+300,false]}']
@@ -117,7 +127,8 @@ def json_values():
     assert list(by_channel(export("mixed", "--encoding", "cbor"))) == [("mixed", "cbor")]
 
 
-def keys():
+def test_keys():
+    """With --channel-per-key, each key gets a channel."""
     pairs = [("a/1", "ON"), ("a/1", "{}"), ("a/1#json", "x"), ({"base64": "/wA="}, "y")]
     produce("keyed", [*pairs, (None, "z"), ("k" * 256, "long")])
     assert by_channel(export("keyed", "--channel-per-key")) == {
@@ -129,7 +140,8 @@ def keys():
     }
 
 
-def rewritten():
+def test_rewritten():
+    """A rewritten export is replayed without its keys."""
     produce("edited", [("k", "a"), ("k", None), ("k", "b")])
     done = replay(write(export("edited")), "re.")
     assert "has rewritten this file" in done.stderr, done
@@ -137,7 +149,9 @@ def rewritten():
     assert [(row["key"], row["value"]) for row in rows] == [(None, "a"), (None, "b")], rows
 
 
-def layouts():
+@pytest.mark.needs("lz4")
+def test_layouts():
+    """Each compression is replayed, with and without an index or chunks."""
     no_summary = dict.fromkeys(("repeatSchemas", "repeatChannels", "useStatistics"), False)
     for prefix, is_indexed, options in (
         ("none.", True, {}),
@@ -156,7 +170,9 @@ def layouts():
     harness.expect_failure(replay(path, "bad.", check=False), 1, "data section is corrupt")
 
 
-def ros_bag():
+def test_ros_bag():
+    """A ROS 2 bag keeps its channels."""
+
     def expect_bag(pattern):
         contents = export(pattern)
         assert (contents["profile"], contents["channels"]) == ("ros2", BAG["channels"]), contents
@@ -182,7 +198,8 @@ def ros_bag():
     assert by_channel(export("bag.silent")) == {("bag.silent", "raw"): ["new"]}
 
 
-def large():
+def test_large():
+    """Large messages, overlapping chunks and odd names are replayed."""
     names = ["/camera", "", "/a b\n", "x" * 300, "x" * 301]
     channels = [{**ros_channel(name), "schema": None} for name in names]
     messages = [[0, nanoseconds(i % 2), "x"] for i in range(40)]
@@ -201,17 +218,6 @@ def large():
         assert default.busctl("consume", "-e", "-f", "%S ", "images").stdout == f"{3 << 20} " * 2
 
 
-if not (MODULES / "@mcap/core").exists():
-    tap.missing_dependency("MCAP files", "@mcap/core")
-    tap.done()
-with bus:
-    bus.start()
-    tap.run("the library reads an export by its index and as a stream", chunks)
-    tap.run("JSON gets a schema, and other values another channel", json_values)
-    tap.run("one channel for each key", keys)
-    tap.run("a rewritten export is replayed without its keys", rewritten)
-    tap.run("each compression, with and without an index or chunks", layouts, needs=["lz4"])
-    tap.run("a ROS 2 bag keeps its channels", ros_bag)
-    tap.run("large messages, overlapping chunks and odd names", large)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_busd_shuts_down_cleanly():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()

@@ -3,8 +3,7 @@
 exactly once, while brokers and transformers are killed and stopped. txn_checker.py has the rules.
 
     SHMBUS_SEED   chooses the faults and their victims (1)
-    SHMBUS_KILLS  repeats the faults until that many processes have been killed (each fault once)
-    SHMBUS_KEEP   a directory that receives the logs, histories and data after a failure"""
+    SHMBUS_KILLS  repeats the faults until that many processes have been killed (each fault once)"""
 
 import collections
 import itertools
@@ -18,13 +17,13 @@ import sys
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 import txn_checker
 import waiting
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-import jobs
-from wire_client import connection, txn
+import jobs  # noqa: E402
+from wire_client import connection, txn  # noqa: E402
 
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
 KILLS = int(os.environ.get("SHMBUS_KILLS", 1))
@@ -294,7 +293,9 @@ def run_chain(chain):
         broker.busctl("log", "verify", broker.data)
 
 
-def exactly_once():
+@pytest.mark.slow
+def test_exactly_once():
+    """Each input is in each output exactly once."""
     jobs.require("kafkajs")
     jobs.require("confluent")
     with cluster.Cluster(0, settings=SETTINGS) as brokers:
@@ -307,11 +308,4 @@ def exactly_once():
             for one in chain.transformers:
                 tail = one.process.out()[-200:] + one.process.err()[-1500:]
                 print(f"# --- {one.id}:\n{tail}".replace("\n", "\n# "))
-            if keep := os.environ.get("SHMBUS_KEEP"):
-                os.makedirs(keep, exist_ok=True)
-                subprocess.run(["cp", "-a", *(broker.directory for broker in brokers), keep])
             raise
-
-
-tap.run(f"each input is in each output exactly once, seed {SEED}", exactly_once)
-tap.done()

@@ -5,10 +5,10 @@ import sys
 
 import cluster
 import harness
-import tap
+import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import connection, txn
+from wire_client import connection, txn  # noqa: E402
 
 PRODUCER_FENCED = 90
 SETTINGS = {
@@ -17,12 +17,14 @@ SETTINGS = {
     "offsets.topic.num.partitions": 1,
 }
 
+pytestmark = pytest.mark.step
+
 
 def connect(broker):
     return connection.Client(broker.kafka()[0], transport="tcp")
 
 
-def lose_majority():
+def lose_majority(brokers):
     """The survivor sees the start of some transactions, and misses what the producers do next."""
     a = brokers.node(1)
     with connect(a) as client:
@@ -66,14 +68,27 @@ def restart(broker):
     broker.start()
 
 
-def is_fenced(producer):
+@pytest.fixture(scope="module")
+def recovered():
+    """The only remaining broker, and the producers by their names."""
+    with cluster.Cluster(3, settings=SETTINGS) as brokers:
+        yield lose_majority(brokers)
+
+
+@pytest.mark.parametrize("name", ["open V1", "idle V1", "open V2", "idle V2"])
+def test_fenced(recovered, name):
+    """A producer that the survivor knew as {name} is fenced."""
+    survivor, producers = recovered
+    producer = producers[name]
     with connect(survivor) as producer.client:
         assert producer.commit() == PRODUCER_FENCED, producer.response
         assert producer.add("t") == PRODUCER_FENCED, producer.response
         assert producer.init() == PRODUCER_FENCED, producer.response
 
 
-def successors():
+def test_successors(recovered):
+    """New producers commit only their own records, also across a restart."""
+    survivor, producers = recovered
     with connect(survivor) as client:
         started = [txn.start(client, name, txn.V2) for name in producers]
         for producer in started:
@@ -85,11 +100,3 @@ def successors():
             producer.client = client
             assert producer.commit() == 0, producer.response
         assert txn.read_committed(client, "t") == list(producers)
-
-
-with cluster.Cluster(3, settings=SETTINGS) as brokers:
-    survivor, producers = lose_majority()
-    for name, producer in producers.items():
-        tap.run(f"a producer that the survivor knew as {name} is fenced", is_fenced, producer)
-    tap.run("new producers commit only their own records, also across a restart", successors)
-tap.done()

@@ -1,13 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The busd fixture and common helpers of the wire tests."""
+"""Common helpers of the wire tests. Their pytest fixtures are in plugin.py."""
 
-import functools
-import sys
 import time
 import uuid
 
-import harness
-import tap
 
 from . import codec, connection
 
@@ -18,37 +14,8 @@ NO_OPERATIONS = -2147483648
 UNKNOWN_ID = uuid.UUID(int=77)
 
 
-TRANSPORTS = ("unix", "tcp")
-
-
 def connect(bus, **options):
     return connection.Client(bus.address, transport=bus.transport, **options)
-
-
-def with_bus(**settings):
-    """Decorates a case so that it gets its own running bus and a client; see run()."""
-
-    def decorate(function):
-        @functools.wraps(function)
-        def case(transport):
-            tcp_settings = (
-                {"listeners": "127.0.0.1:0", "super.users": "User:ANONYMOUS"}
-                if transport == "tcp"
-                else {}
-            )
-            with harness.Bus(
-                settings={**harness.SMALL_SEGMENTS, **tcp_settings, **settings}
-            ) as bus:
-                bus.start()
-                bus.transport = transport
-                bus.address = bus.kafka()[0] if tcp_settings else bus.socket
-                with connect(bus) as client:
-                    function(bus, client)
-                bus.expect_restart()
-
-        return case
-
-    return decorate
 
 
 def restart(bus, client, **options):
@@ -58,24 +25,6 @@ def restart(bus, client, **options):
     bus.address = bus.socket
     client.close()
     client.__init__(bus.address)
-
-
-def run(name, case):
-    """Runs the case over the Unix socket, then over TCP."""
-    for transport in TRANSPORTS:
-        tap.run(f"{name} [{transport}]", case, transport)
-
-
-def done(names):
-    """Ends a test, after checking that it covered every version of these APIs."""
-    for transport in TRANSPORTS:
-        missing_versions = connection.missing(names, transport)
-        tap.case(
-            f"every version was tested [{transport}]",
-            not missing_versions or len(sys.argv) > 1,
-            missing_versions,
-        )
-    tap.done()
 
 
 def create(client, name, partitions=1, **settings):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that queue_checker.py finds each violation in a history that was altered to have it."""
 
-import tap
+import pytest
 from queue_checker import Checker, Fault, Letter, Limits, Record
 
 LIMITS = Limits(deliveries=3, unfinished=2, lock_s=100, backoff_s=1)
@@ -14,30 +14,56 @@ GOOD = (
 )
 
 
-def expect(problem, old="", new="", more="", name=None, **changes):
+def find_problems(old="", new="", more="", **changes):
     histories = {"first": GOOD.replace(old, new).split(";"), "other": filter(None, more.split(";"))}
     facts = {"log": LOG, "letters": LETTERS, "faults": [], "limits": LIMITS, **changes}
-    found = Checker(histories, **facts).problems
-    is_right = any(text.startswith(problem) for text in found) if problem else not found
-    tap.case(name or problem, is_right, found)
+    return Checker(histories, **facts).problems
 
 
-expect(None, name="a correct history passes")
-expect("completeness: lost from the log", log=LOG[1:])
-expect("completeness: skipped", "take 2 a0 0 0 1;")
-expect("completeness: skipped", letters=[], name="completeness: a rejected job without a letter")
-expect("completeness: dead without a cause", letters=[*LETTERS, Letter("a3", 0, 3, 1)])
-expect("finality: finished twice", more="take 30 a0 0 0 1;confirmed 31")
-expect("finality: accepted and dead", letters=[*LETTERS, Letter("a0", 0, 0, 3)])
-expect("finality: delivered after its end", more="take 9 a0 0 0 2")
-expect("exclusivity: beyond the delivery limit", more="take 30 a3 0 3 4")
-expect("exclusivity: a repeated count", more="take 2 a0 0 0 1")
-expect(None, more="take 2 a0 0 0 1", faults=[Fault(1, 2, True)], name="a new load repeats counts")
-expect("exclusivity: delivered while held or delayed", "take 5 o1", "take 3.5 o1")
-expect("exclusivity: a skipped count", "o1 0 1 2", "o1 0 1 3")
-expect("integrity: wrong bytes", "a0 0 0 1", "a0 0 1 1")
-expect("integrity: wrong bytes", more="take 2 a9 0 0 1", name="integrity: a job never submitted")
-expect("flow control: too many unfinished", "take 5 r2", "take 2 r2")
-expect("reply matching: a second result", "unanswered 3 1", "reply 3 2 y")
-expect("reply matching: the reply to another request", "reply 2 2 y", "reply 2 2 x")
-tap.done()
+def violation(problem, old="", new="", name=None, **changes):
+    return pytest.param(problem, {"old": old, "new": new, **changes}, id=name or problem)
+
+
+def test_correct_history():
+    """A correct history passes."""
+    assert not find_problems()
+
+
+def test_new_load():
+    """A new load repeats counts."""
+    assert not find_problems(more="take 2 a0 0 0 1", faults=[Fault(1, 2, True)])
+
+
+@pytest.mark.parametrize(
+    "problem, changes",
+    [
+        violation("completeness: lost from the log", log=LOG[1:]),
+        violation("completeness: skipped", "take 2 a0 0 0 1;"),
+        violation(
+            "completeness: skipped",
+            letters=[],
+            name="completeness: a rejected job without a letter",
+        ),
+        violation("completeness: dead without a cause", letters=[*LETTERS, Letter("a3", 0, 3, 1)]),
+        violation("finality: finished twice", more="take 30 a0 0 0 1;confirmed 31"),
+        violation("finality: accepted and dead", letters=[*LETTERS, Letter("a0", 0, 0, 3)]),
+        violation("finality: delivered after its end", more="take 9 a0 0 0 2"),
+        violation("exclusivity: beyond the delivery limit", more="take 30 a3 0 3 4"),
+        violation("exclusivity: a repeated count", more="take 2 a0 0 0 1"),
+        violation("exclusivity: delivered while held or delayed", "take 5 o1", "take 3.5 o1"),
+        violation("exclusivity: a skipped count", "o1 0 1 2", "o1 0 1 3"),
+        violation("integrity: wrong bytes", "a0 0 0 1", "a0 0 1 1"),
+        violation(
+            "integrity: wrong bytes",
+            more="take 2 a9 0 0 1",
+            name="integrity: a job never submitted",
+        ),
+        violation("flow control: too many unfinished", "take 5 r2", "take 2 r2"),
+        violation("reply matching: a second result", "unanswered 3 1", "reply 3 2 y"),
+        violation("reply matching: the reply to another request", "reply 2 2 y", "reply 2 2 x"),
+    ],
+)
+def test_violation(problem, changes):
+    """The checker finds a violation."""
+    found = find_problems(**changes)
+    assert any(text.startswith(problem) for text in found), found

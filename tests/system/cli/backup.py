@@ -9,14 +9,27 @@ import signal
 
 import cluster_load
 import harness
+import pytest
 import small_disk
-import tap
 
 HISTORY = "__cluster_metadata"
 PASSWORD = "a long password"
 WORDS = ["first", "middle", "last"]
 FIRST_SEGMENT = f"{0:020}.log"
 MIB = 1 << 20
+
+
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings={"listeners": "127.0.0.1:0", "log.retention.ms": "90d"}) as shared:
+        shared.start()
+        yield shared
+
+
+@pytest.fixture
+def backup(bus):
+    """The path of the backup that the first step makes."""
+    return bus.directory / "backup"
 
 
 def records(bus, topic):
@@ -56,7 +69,9 @@ def fill(bus):
     bus.busctl("config", "set", "num.partitions=5")
 
 
-def round_trip(bus, backup):
+@pytest.mark.step
+def test_round_trip(bus, backup):
+    """A restored bus has the records, offsets and metadata."""
     fill(bus)
     bus.busctl("backup", backup)
     assert backup.stat().st_mode & 0o077 == 0
@@ -100,50 +115,9 @@ def round_trip(bus, backup):
         new.busctl("log", "verify", new.data / "topics")
 
 
-def segments():
-    """The copy has the segments of the original, also with gaps between them."""
-    with harness.Bus() as bus, harness.Bus() as new:
-        bus.start()
-        settings = "cleanup.policy=compact", "segment.bytes=1m", "max.message.bytes=100k"
-        bus.busctl("topic", "create", "sparse", *(f"-c{setting}" for setting in settings))
-        lines = "".join(f"{i if i % 50 < 40 else 'again'}:{'x' * 20000}\n" for i in range(200))
-        bus.busctl("produce", "-k", ":", "sparse", stdin=lines)
-        bus.busctl("topic", "compact", "sparse")
-        bus.busctl("backup", bus.directory / "backup")
-        new.busctl("restore", bus.directory / "backup", new.data)
-        assert len(list(new.partition_dir("sparse").glob("0*.log"))) > 3
-
-        new.start()
-        assert records(new, "sparse") == records(bus, "sparse")
-        assert len(records(new, "sparse")) == 161 and not new.problem("missing_records")
-        new.busctl("log", "verify", new.data / "topics")
-
-
-def deleted_topic():
-    """The backup is stopped in the first partition of a topic, which is then deleted."""
-    with harness.Bus() as bus, harness.Bus() as new:
-        bus.start()
-        for topic in "doomed", "kept":
-            bus.busctl("topic", "create", topic, "-p", 2)
-            bus.busctl("produce", "-p", 0, topic, stdin="a\n")
-
-        backup = bus.directory / "backup"
-        command = [bus.program("busctl"), "--socket", bus.socket, "backup", backup]
-        env = bus.environment(fault=f"after:open@doomed-0/{FIRST_SEGMENT}:1:stop")
-        process = bus.spawn(command, "backup", env=env)
-        process.wait_stopped()
-        bus.busctl("topic", "delete", "doomed")
-        process.signal(signal.SIGCONT)
-        assert process.wait() == 0, process.tail()
-        assert not list(backup.glob("topics/doomed-*/*"))
-
-        new.busctl("restore", backup, new.data)
-        new.start()
-        assert [row["topic"] for row in new.json("topic", "list")] == ["kept"]
-        assert records(new, "kept") == records(bus, "kept") != []
-
-
-def corrupt_backup(bus, backup):
+@pytest.mark.step
+def test_corrupt_backup(bus, backup):
+    """An incomplete or corrupt backup is recognized."""
     bus.busctl("restore", "--verify", backup)
     harness.expect_failure(bus.busctl("backup", backup, check=False), 1, "is not empty")
     harness.expect_failure(bus.busctl("restore", backup, bus.data, check=False), 1, "is not empty")
@@ -192,7 +166,9 @@ def corrupt_backup(bus, backup):
         assert "log verify" not in done.stderr, done
 
 
-def backup_as_data_directory(backup):
+@pytest.mark.step
+def test_backup_as_data_directory(backup):
+    """busd does not start on a copy of a backup."""
     with harness.Bus() as new:
         shutil.copytree(backup, new.data)
         before = listing(new.data)
@@ -218,7 +194,9 @@ def start_stopped(bus, *arguments):
     return process
 
 
-def failed_copies(bus, backup):
+@pytest.mark.step
+def test_failed_copies(bus, backup):
+    """A failed copy removes what it wrote, and nothing else."""
     target = bus.directory / "target"
     for command in ("backup", target), ("restore", backup, target):
         for fault in f"write@{target}/topics:3:ENOSPC", f"rename@{target}:2:EIO":
@@ -238,6 +216,208 @@ def failed_copies(bus, backup):
             shutil.rmtree(target)
 
 
+@pytest.mark.step
+def test_history(bus):
+    """Cluster log shows the changes, also after a crash."""
+    bus.busctl("topic", "alter", "plain", "-c", "retention.ms=12345678")
+    bus.busctl("topic", "delete", "volatile")
+    rows = bus.json("cluster", "log")
+    text = bus.busctl("cluster", "log").stdout
+    for words in (
+        "topic plain created with 3 partitions",
+        "topic plain altered: retention.ms=12345678",
+        "topic volatile deleted",
+        "broker settings altered: num.partitions=5",
+        "ACL added",
+        "user anna: SCRAM-SHA-256 password set\n",
+    ):
+        assert words in text, text
+    assert [row["offset"] for row in records(bus, HISTORY)] == [row["offset"] for row in rows]
+    assert HISTORY not in [row["topic"] for row in bus.json("topic", "list")]
+    harness.expect_failure(bus.busctl("produce", HISTORY, stdin="x\n", check=False), 1, HISTORY)
+
+    bus.kill()
+    with open(bus.data / "meta/history", "ab") as file:
+        file.write(b"\0\0\0\0\0\0\1\0\0\0\1\0 a torn batch")
+    bus.start()
+    follower = bus.spawn(
+        [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "cluster", "log", "-f"],
+        "follower",
+        env=bus.environment(),
+    )
+    follower.wait_for_line("topic volatile deleted")
+    bus.busctl("topic", "create", "later")
+    follower.wait_for_line("topic later created")
+    assert follower.stop() == 0, follower.tail()
+    assert bus.json("cluster", "log")[:-1] == rows
+
+
+@pytest.mark.needs("kcat")
+@pytest.mark.step
+def test_history_with_kcat(bus):
+    """kcat reads __cluster_metadata."""
+    address = "{}:{}".format(*bus.kafka()[0])
+    done = bus.run("kcat", "-b", address, "-C", "-e", "-t", HISTORY, "-f", "%o %k\n")
+    expected = [f"{row['offset']} {row['type']}" for row in bus.json("cluster", "log")]
+    assert done.stdout.splitlines() == expected, done
+    assert HISTORY not in bus.run("kcat", "-b", address, "-L").stdout
+
+
+@pytest.mark.root
+def test_unauthorized(bus):
+    """Other users get no backup, and the history only with an ACL."""
+    bus.directory.chmod(0o755)
+
+    def run(*arguments):
+        command = (bus.program("busctl"), "--socket", bus.socket, *arguments)
+        return bus.run(*command, preexec=harness.drop_root)
+
+    harness.expect_failure(run("backup", bus.directory / "stolen"), 1, "not authorized")
+    harness.expect_failure(run("cluster", "log"), 1, "not authorized")
+    bus.busctl("acl", "add", "-x", "nobody", "-t", "*", "-o", "read")
+    harness.expect_failure(run("cluster", "log"), 1, "not authorized")
+    bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "describe")
+    assert "ACL added" in run("cluster", "log").stdout
+
+
+def test_rotation(bus):
+    """The history keeps only the newest changes.
+
+    Each of these topics takes 1.4 kB of the history."""
+    value = ",".join(f"{i}:1" for i in range(150))
+    names = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
+    configs = [{"Name": name, "Value": value} for name in names]
+    topics = [
+        {"Name": f"{i:0>240}", "NumPartitions": 1, "ReplicationFactor": 1, "Configs": configs}
+        for i in range(800)
+    ]
+    for at in range(0, len(topics), 100):
+        cluster_load.call(bus, "CreateTopics", 5, Topics=topics[at : at + 100])
+    created = [row["text"].split()[1] for row in bus.json("cluster", "log")]
+    assert 300 < len(created) < len(topics), len(created)
+    assert created == [topic["Name"] for topic in topics[-len(created) :]]
+    assert sum(path.stat().st_size for path in bus.data.glob("meta/history*")) <= 1 << 20
+
+
+def test_segments():
+    """A backup keeps the boundaries of segments.
+
+    The copy has the segments of the original, also with gaps between them."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        bus.start()
+        settings = "cleanup.policy=compact", "segment.bytes=1m", "max.message.bytes=100k"
+        bus.busctl("topic", "create", "sparse", *(f"-c{setting}" for setting in settings))
+        lines = "".join(f"{i if i % 50 < 40 else 'again'}:{'x' * 20000}\n" for i in range(200))
+        bus.busctl("produce", "-k", ":", "sparse", stdin=lines)
+        bus.busctl("topic", "compact", "sparse")
+        bus.busctl("backup", bus.directory / "backup")
+        new.busctl("restore", bus.directory / "backup", new.data)
+        assert len(list(new.partition_dir("sparse").glob("0*.log"))) > 3
+
+        new.start()
+        assert records(new, "sparse") == records(bus, "sparse")
+        assert len(records(new, "sparse")) == 161 and not new.problem("missing_records")
+        new.busctl("log", "verify", new.data / "topics")
+
+
+def test_deleted_topic():
+    """A backup omits a topic that is deleted meanwhile.
+
+    The backup is stopped in the first partition of a topic, which is then deleted."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        bus.start()
+        for topic in "doomed", "kept":
+            bus.busctl("topic", "create", topic, "-p", 2)
+            bus.busctl("produce", "-p", 0, topic, stdin="a\n")
+
+        backup = bus.directory / "backup"
+        command = [bus.program("busctl"), "--socket", bus.socket, "backup", backup]
+        env = bus.environment(fault=f"after:open@doomed-0/{FIRST_SEGMENT}:1:stop")
+        process = bus.spawn(command, "backup", env=env)
+        process.wait_stopped()
+        bus.busctl("topic", "delete", "doomed")
+        process.signal(signal.SIGCONT)
+        assert process.wait() == 0, process.tail()
+        assert not list(backup.glob("topics/doomed-*/*"))
+
+        new.busctl("restore", backup, new.data)
+        new.start()
+        assert [row["topic"] for row in new.json("topic", "list")] == ["kept"]
+        assert records(new, "kept") == records(bus, "kept") != []
+
+
+def flip_word(path, word):
+    with open(path, "r+b") as file:
+        file.seek(file.read().index(word.encode()))
+        file.write(bytes([ord(word[0]) ^ 1]))
+
+
+def values(bus, topic, *options):
+    return bus.busctl("consume", "-e", *options, topic).stdout.split()
+
+
+def fill_words(bus, *topics):
+    bus.start()
+    for topic in topics:
+        bus.busctl("topic", "create", topic)
+        for word in WORDS:
+            bus.busctl("produce", topic, stdin=word)
+
+
+def test_unreadable_records():
+    """A backup omits and names what cannot be read.
+
+    The topics of WORDS lose the record of their name, and "live" does while busd trusts it."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        fill_words(bus, *WORDS, "live", "closed", "intact")
+        assert bus.stop() == 0
+        for word in WORDS:
+            flip_word(bus.partition_dir(word) / FIRST_SEGMENT, word)
+        shutil.rmtree(bus.partition_dir("closed"))
+        bus.partition_dir("closed").touch()
+        bus.start()
+        assert values(bus, "live", "-o", 1) == WORDS[1:]
+        flip_word(bus.partition_dir("live") / FIRST_SEGMENT, "middle")
+        backup = bus.directory / "backup"
+        done = bus.busctl("backup", backup, check=False)
+        assert done.returncode == 3, done
+        omitted = [f"{word}-0: offsets {i} to {i}" for i, word in enumerate(WORDS)]
+        omitted += ["live-0: offsets 1 to 1", "closed-0: all records"]
+        for text in (done.stderr, new.busctl("restore", backup, new.data).stderr):
+            assert sorted(re.findall("not in the backup: (.*?: .*?):", text)) == sorted(
+                omitted
+            ), text
+        new.start()
+        for word in WORDS:
+            assert values(new, word) == [other for other in WORDS if other != word]
+            assert bounds(new, word)[0][1] == len(WORDS)
+        assert values(new, "live") == ["first", "last"] and values(new, "intact") == WORDS
+        assert values(new, "closed") == []
+
+
+def test_partial_restore():
+    """A restore keeps what is intact in a corrupt backup."""
+    with harness.Bus() as bus, harness.Bus() as new:
+        fill_words(bus, "flipped", "missing", "intact")
+        backup = bus.directory / "backup"
+        bus.busctl("backup", backup)
+        flip_word(backup / "topics/flipped-0" / FIRST_SEGMENT, "middle")
+        (backup / "topics/missing-0" / FIRST_SEGMENT).unlink()
+        for name in ("manifest", "metadata"):
+            flip_word(backup / name, "intact")
+        done = new.busctl("restore", backup, new.data, check=False)
+        assert done.returncode == 3 and done.stderr.count("is corrupt") == 4, done
+        new.start()
+        assert values(new, "intact") == WORDS and values(new, "flipped", "-o", 2) == ["last"]
+        done = new.busctl("consume", "-e", "flipped", check=False)
+        assert (done.returncode, done.stdout) == (1, "first\n"), done
+        assert new.busctl("consume", "-e", "missing").stdout == ""
+        new.wait_problem("missing_records")
+        assert bounds(new, "flipped") == [(0, 3)] and bounds(new, "missing") == [(3, 3)]
+        done = new.busctl("backup", new.directory / "second", check=False)
+        assert done.returncode == 3 and "flipped-0: offset" in done.stderr, done
+
+
 def produce_mib(bus, count):
     bus.busctl("produce", "readings", stdin=("x" * 65535 + "\n") * 16 * count)
 
@@ -247,7 +427,9 @@ def leave_free(disk, mib):
         os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk.path).free - mib * MIB)
 
 
-def too_little_space():
+@small_disk.needs("tmpfs")
+def test_too_little_space():
+    """A copy that does not fit is rejected at once."""
     settings = {"data.full.policy": "delete"}
     with small_disk.bus_on_disk("tmpfs", 96 * MIB, settings) as (bus, disk):
         bus.busctl("topic", "create", "readings")
@@ -285,8 +467,11 @@ def too_little_space():
             expect_no_space("restore", backup, disk.path / "new")
 
 
-def producers_need_the_space():
-    """The backup fits at its start. Finishing it later would make busd delete records."""
+@small_disk.needs("tmpfs")
+def test_producers_need_the_space():
+    """A backup gives way to producers.
+
+    The backup fits at its start. Finishing it later would make busd delete records."""
     settings = {"data.full.policy": "delete"}
     with small_disk.bus_on_disk("tmpfs", 96 * MIB, settings) as (bus, disk):
         bus.busctl("topic", "create", "readings")
@@ -299,168 +484,3 @@ def producers_need_the_space():
         assert not (disk.path / "monday").exists()
         produce_mib(bus, 8)
         assert bounds(bus, "readings") == [(0, 64 * 16)]
-
-
-def flip_word(path, word):
-    with open(path, "r+b") as file:
-        file.seek(file.read().index(word.encode()))
-        file.write(bytes([ord(word[0]) ^ 1]))
-
-
-def values(bus, topic, *options):
-    return bus.busctl("consume", "-e", *options, topic).stdout.split()
-
-
-def fill_words(bus, *topics):
-    bus.start()
-    for topic in topics:
-        bus.busctl("topic", "create", topic)
-        for word in WORDS:
-            bus.busctl("produce", topic, stdin=word)
-
-
-def unreadable_records():
-    """The topics of WORDS lose the record of their name, and "live" does while busd trusts it."""
-    with harness.Bus() as bus, harness.Bus() as new:
-        fill_words(bus, *WORDS, "live", "closed", "intact")
-        assert bus.stop() == 0
-        for word in WORDS:
-            flip_word(bus.partition_dir(word) / FIRST_SEGMENT, word)
-        shutil.rmtree(bus.partition_dir("closed"))
-        bus.partition_dir("closed").touch()
-        bus.start()
-        assert values(bus, "live", "-o", 1) == WORDS[1:]
-        flip_word(bus.partition_dir("live") / FIRST_SEGMENT, "middle")
-        backup = bus.directory / "backup"
-        done = bus.busctl("backup", backup, check=False)
-        assert done.returncode == 3, done
-        omitted = [f"{word}-0: offsets {i} to {i}" for i, word in enumerate(WORDS)]
-        omitted += ["live-0: offsets 1 to 1", "closed-0: all records"]
-        for text in (done.stderr, new.busctl("restore", backup, new.data).stderr):
-            assert sorted(re.findall("not in the backup: (.*?: .*?):", text)) == sorted(
-                omitted
-            ), text
-        new.start()
-        for word in WORDS:
-            assert values(new, word) == [other for other in WORDS if other != word]
-            assert bounds(new, word)[0][1] == len(WORDS)
-        assert values(new, "live") == ["first", "last"] and values(new, "intact") == WORDS
-        assert values(new, "closed") == []
-
-
-def partial_restore():
-    with harness.Bus() as bus, harness.Bus() as new:
-        fill_words(bus, "flipped", "missing", "intact")
-        backup = bus.directory / "backup"
-        bus.busctl("backup", backup)
-        flip_word(backup / "topics/flipped-0" / FIRST_SEGMENT, "middle")
-        (backup / "topics/missing-0" / FIRST_SEGMENT).unlink()
-        for name in ("manifest", "metadata"):
-            flip_word(backup / name, "intact")
-        done = new.busctl("restore", backup, new.data, check=False)
-        assert done.returncode == 3 and done.stderr.count("is corrupt") == 4, done
-        new.start()
-        assert values(new, "intact") == WORDS and values(new, "flipped", "-o", 2) == ["last"]
-        done = new.busctl("consume", "-e", "flipped", check=False)
-        assert (done.returncode, done.stdout) == (1, "first\n"), done
-        assert new.busctl("consume", "-e", "missing").stdout == ""
-        new.wait_problem("missing_records")
-        assert bounds(new, "flipped") == [(0, 3)] and bounds(new, "missing") == [(3, 3)]
-        done = new.busctl("backup", new.directory / "second", check=False)
-        assert done.returncode == 3 and "flipped-0: offset" in done.stderr, done
-
-
-def history(bus):
-    bus.busctl("topic", "alter", "plain", "-c", "retention.ms=12345678")
-    bus.busctl("topic", "delete", "volatile")
-    rows = bus.json("cluster", "log")
-    text = bus.busctl("cluster", "log").stdout
-    for words in (
-        "topic plain created with 3 partitions",
-        "topic plain altered: retention.ms=12345678",
-        "topic volatile deleted",
-        "broker settings altered: num.partitions=5",
-        "ACL added",
-        "user anna: SCRAM-SHA-256 password set\n",
-    ):
-        assert words in text, text
-    assert [row["offset"] for row in records(bus, HISTORY)] == [row["offset"] for row in rows]
-    assert HISTORY not in [row["topic"] for row in bus.json("topic", "list")]
-    harness.expect_failure(bus.busctl("produce", HISTORY, stdin="x\n", check=False), 1, HISTORY)
-
-    bus.kill()
-    with open(bus.data / "meta/history", "ab") as file:
-        file.write(b"\0\0\0\0\0\0\1\0\0\0\1\0 a torn batch")
-    bus.start()
-    follower = bus.spawn(
-        [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "cluster", "log", "-f"],
-        "follower",
-        env=bus.environment(),
-    )
-    follower.wait_for_line("topic volatile deleted")
-    bus.busctl("topic", "create", "later")
-    follower.wait_for_line("topic later created")
-    assert follower.stop() == 0, follower.tail()
-    assert bus.json("cluster", "log")[:-1] == rows
-
-
-def history_with_kcat(bus):
-    address = "{}:{}".format(*bus.kafka()[0])
-    done = bus.run("kcat", "-b", address, "-C", "-e", "-t", HISTORY, "-f", "%o %k\n")
-    expected = [f"{row['offset']} {row['type']}" for row in bus.json("cluster", "log")]
-    assert done.stdout.splitlines() == expected, done
-    assert HISTORY not in bus.run("kcat", "-b", address, "-L").stdout
-
-
-def unauthorized(bus):
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
-    bus.directory.chmod(0o755)
-
-    def run(*arguments):
-        command = (bus.program("busctl"), "--socket", bus.socket, *arguments)
-        return bus.run(*command, preexec=harness.drop_root)
-
-    harness.expect_failure(run("backup", bus.directory / "stolen"), 1, "not authorized")
-    harness.expect_failure(run("cluster", "log"), 1, "not authorized")
-    bus.busctl("acl", "add", "-x", "nobody", "-t", "*", "-o", "read")
-    harness.expect_failure(run("cluster", "log"), 1, "not authorized")
-    bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "describe")
-    assert "ACL added" in run("cluster", "log").stdout
-
-
-def rotation(bus):
-    """Each of these topics takes 1.4 kB of the history."""
-    value = ",".join(f"{i}:1" for i in range(150))
-    names = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
-    configs = [{"Name": name, "Value": value} for name in names]
-    topics = [
-        {"Name": f"{i:0>240}", "NumPartitions": 1, "ReplicationFactor": 1, "Configs": configs}
-        for i in range(800)
-    ]
-    for at in range(0, len(topics), 100):
-        cluster_load.call(bus, "CreateTopics", 5, Topics=topics[at : at + 100])
-    created = [row["text"].split()[1] for row in bus.json("cluster", "log")]
-    assert 300 < len(created) < len(topics), len(created)
-    assert created == [topic["Name"] for topic in topics[-len(created) :]]
-    assert sum(path.stat().st_size for path in bus.data.glob("meta/history*")) <= 1 << 20
-
-
-with harness.Bus(settings={"listeners": "127.0.0.1:0", "log.retention.ms": "90d"}) as one:
-    one.start()
-    directory = one.directory / "backup"
-    tap.run("a restored bus has the records, offsets and metadata", round_trip, one, directory)
-    tap.run("an incomplete or corrupt backup is recognized", corrupt_backup, one, directory)
-    tap.run("busd does not start on a copy of a backup", backup_as_data_directory, directory)
-    tap.run("a failed copy removes what it wrote, and nothing else", failed_copies, one, directory)
-    tap.run("cluster log shows the changes, also after a crash", history, one)
-    tap.run(f"kcat reads {HISTORY}", history_with_kcat, one, needs=["kcat"])
-    tap.run("other users get no backup, and the history only with an ACL", unauthorized, one)
-    tap.run("the history keeps only the newest changes", rotation, one)
-tap.run("a backup keeps the boundaries of segments", segments)
-tap.run("a backup omits a topic that is deleted meanwhile", deleted_topic)
-tap.run("a backup omits and names what cannot be read", unreadable_records)
-tap.run("a restore keeps what is intact in a corrupt backup", partial_restore)
-small_disk.run_on("tmpfs", "a copy that does not fit is rejected at once", too_little_space)
-small_disk.run_on("tmpfs", "a backup gives way to producers", producers_need_the_space)
-tap.done()

@@ -9,7 +9,7 @@ import socket
 import struct
 
 import harness
-import tap
+import pytest
 
 FAILURE, USAGE, CONFIGURATION = 1, 2, 78
 NAME_MAX = 249
@@ -44,23 +44,36 @@ def create(topic, *arguments):
     return topic
 
 
-def with_health_check(function):
-    """Wraps a case to check afterwards that the same busd still runs and has lost no records."""
+@pytest.fixture(scope="module", autouse=True)
+def stopped_bus():
+    with bus:
+        bus.settings.update(harness.SMALL_SEGMENTS)
+        yield
 
-    def case():
-        busd, before = bus.busd.pid, values("kept")
-        function()
-        assert bus.busd.alive() and bus.busd.pid == busd, bus.busd.tail()
-        bus.busctl("produce", "kept", stdin="another\n")
-        assert values("kept") == before + ["another"], values("kept")
 
-    return case
+@pytest.fixture(scope="module")
+def running_bus(stopped_bus):
+    bus.start()
+    create("kept")
+    bus.busctl("produce", "kept", stdin="first\n")
+
+
+@pytest.fixture
+def health_check(running_bus):
+    """Checks after a case that the same busd still runs and has lost no records."""
+    busd, before = bus.busd.pid, values("kept")
+    yield
+
+    assert bus.busd.alive() and bus.busd.pid == busd, bus.busd.tail()
+    bus.busctl("produce", "kept", stdin="another\n")
+    assert values("kept") == before + ["another"], values("kept")
 
 
 # ---- the socket ---------------------------------------------------------------------------------
 
 
-def no_daemon():
+def test_no_daemon():
+    """busd is not running."""
     for arguments in (["topic", "list"], ["produce", "t"], ["consume", "-e", "t"], ["status"]):
         expect_error(arguments, FAILURE, bus.socket, "not listening", "start busd", "--socket")
     bus.socket.write_text("no socket")
@@ -73,8 +86,11 @@ def no_daemon():
     )
 
 
-def without_permission():
-    """Access is denied by the socket's group, by its owner, or by its directory."""
+@pytest.mark.usefixtures("health_check")
+def test_without_permission():
+    """No permission for the socket.
+
+    Access is denied by the socket's group, by its owner, or by its directory."""
 
     def attempt(*words):
         done = bus.run(
@@ -120,12 +136,6 @@ def inaccessible_directory():
         yield directory
     finally:
         directory.rmdir()
-
-
-def unreadable_log():
-    with inaccessible_directory() as directory:
-        done = bus.run(bus.program("busctl"), "log", "verify", directory, preexec=harness.drop_root)
-        expect_failure(done, FAILURE, directory, "Permission denied", f"uid {os.geteuid()}", "root")
 
 
 class RawConnection:
@@ -185,7 +195,9 @@ def attach(topic, layout):
     return code, text[: max(length - 1, 0)].decode()
 
 
-def layout_mismatch():
+@pytest.mark.usefixtures("health_check")
+def test_layout_mismatch():
+    """A client with a different shared-memory layout."""
     code, text = attach("kept", 1)
     assert (code, text) == (0, ""), (code, text)
     for version in (99, 2, 0, -1, 2**31 - 1):
@@ -195,8 +207,11 @@ def layout_mismatch():
             assert word in text, (word, text)
 
 
-def garbage():
-    """busd logs and closes each connection that sends garbage, and keeps serving the others."""
+@pytest.mark.usefixtures("health_check")
+def test_garbage():
+    """Garbage on the socket.
+
+    busd logs and closes each connection that sends garbage, and keeps serving the others."""
     other = RawConnection()
     frames = {
         "not a frame": b"GET / HTTP/1.1\r\nHost: bus\r\n\r\n",
@@ -222,8 +237,11 @@ def garbage():
     bus.busd.wait_for_line(r"closing connection: frame of \d+ bytes exceeds the limit of 67108864")
 
 
-def partial_frames():
-    """Clients that announce a large frame but send little use no memory and block no other
+@pytest.mark.usefixtures("health_check")
+def test_partial_frames():
+    """Partial frames on the socket.
+
+    Clients that announce a large frame but send little use no memory and block no other
     client."""
     connections = [RawConnection() for _ in range(50)]
     for raw in connections:
@@ -236,7 +254,9 @@ def partial_frames():
 # ---- topics -------------------------------------------------------------------------------------
 
 
-def unknown_topic():
+@pytest.mark.usefixtures("health_check")
+def test_unknown_topic():
+    """An unknown topic."""
     before = topics()
     for arguments in (
         ["produce", "nope"],
@@ -252,7 +272,9 @@ def unknown_topic():
     assert topics() == before, "a topic was created implicitly"
 
 
-def topic_names():
+@pytest.mark.usefixtures("health_check")
+def test_topic_names():
+    """Invalid topic names."""
     before = topics()
     for name, *words in (
         ["", "name is empty", "letters"],
@@ -281,7 +303,9 @@ def topic_names():
     bus.busctl("topic", "delete", longest)
 
 
-def topic_exists():
+@pytest.mark.usefixtures("health_check")
+def test_topic_exists():
+    """A topic that already exists."""
     expect_error(["topic", "create", "kept"], FAILURE, "kept", "already exists", "another name")
     differs = "kept", "already exists with access.read=* instead of self", "or alter it"
     declared = "--if-not-exists", "-p", "9", "-c", "access.read=self"
@@ -293,7 +317,9 @@ def topic_exists():
     assert {"beside1", "beside2"} <= set(topics()), "the other topics must be created"
 
 
-def partitions():
+@pytest.mark.usefixtures("health_check")
+def test_partitions():
+    """Invalid partition counts."""
     before = topics()
     for count in ("0", "-5", "10001", "99999999999", "9" * 30, "many", "1.5", "", "0x10"):
         expect_error(
@@ -308,7 +334,9 @@ def partitions():
     assert topics() == before
 
 
-def configuration():
+@pytest.mark.usefixtures("health_check")
+def test_configuration():
+    """Invalid topic and client settings."""
     before = topics()
     for setting, words in (
         ("retention.mss=1", ("retention.mss", "did you mean retention.ms")),
@@ -349,7 +377,9 @@ def configuration():
     )
 
 
-def busd_configuration():
+@pytest.mark.usefixtures("health_check")
+def test_busd_configuration():
+    """Invalid busd settings."""
     for setting, *words in (
         ["flush.interval.m=50", "flush.interval.m", "did you mean flush.interval.ms"],
         ["nothing.like.it=50", "nothing.like.it", "config list"],
@@ -369,8 +399,11 @@ def busd_configuration():
         assert not data.exists(), "busd created the data directory before validating its settings"
 
 
-def unusable_data_directory():
-    """The system error precedes the hint."""
+@pytest.mark.usefixtures("health_check")
+def test_unusable_data_directory():
+    """A data directory that cannot be created.
+
+    The system error precedes the hint."""
     command = [harness.BUILD / "busd/busd", "--socket", bus.directory / "never.sock", "--data"]
     expect_failure(
         bus.run(*command, "/proc/nowhere"),
@@ -379,10 +412,20 @@ def unusable_data_directory():
     )
 
 
+@pytest.mark.usefixtures("health_check")
+def test_unreadable_log():
+    """An unreadable log."""
+    with inaccessible_directory() as directory:
+        done = bus.run(bus.program("busctl"), "log", "verify", directory, preexec=harness.drop_root)
+        expect_failure(done, FAILURE, directory, "Permission denied", f"uid {os.geteuid()}", "root")
+
+
 # ---- records ------------------------------------------------------------------------------------
 
 
-def large_record():
+@pytest.mark.usefixtures("health_check")
+def test_large_record():
+    """A record that is too large."""
     create("small", "-c", "max.message.bytes=1000")
     large = "x" * 5000
     for extra in ([], ["-X", "direct=never"], ["--acks", "1"]):
@@ -397,7 +440,9 @@ def large_record():
     assert values("small")[-1] == large, "following the hint did not help"
 
 
-def missing_key():
+@pytest.mark.usefixtures("health_check")
+def test_missing_key():
+    """A line without a key."""
     create("keys")
     lines = "a:1\nno key\nb:2\nnone either\n"
     done = bus.busctl("produce", "-k", ":", "keys", stdin=lines)
@@ -410,8 +455,11 @@ def missing_key():
     assert values("keys")[8:] == ["1"], "only the records before the error must be sent"
 
 
-def offsets():
-    """busctl starts only at the requested offset, because auto.offset.reset is none."""
+@pytest.mark.usefixtures("health_check")
+def test_offsets():
+    """Nonexistent offsets and partitions.
+
+    busctl starts only at the requested offset, because auto.offset.reset is none."""
     create("offsets")
     bus.busctl("produce", "offsets", stdin="a\nb\n")
     for extra in ([], ["-X", "auto.offset.reset=none"]):
@@ -428,7 +476,9 @@ def offsets():
     assert values("offsets") == ["a", "b"]
 
 
-def tokens_and_times():
+@pytest.mark.usefixtures("health_check")
+def test_tokens_and_times():
+    """Invalid format tokens, times and start offsets."""
     for argument in ("%q", "abc%", "%1"):
         expect_error(
             ["consume", "-e", "-f", argument, "kept"],
@@ -462,8 +512,11 @@ def tokens_and_times():
 # ---- the data directory -------------------------------------------------------------------------
 
 
-def newer_format():
-    """busd does not touch a data directory in a newer format, so no data is lost."""
+@pytest.mark.usefixtures("running_bus")
+def test_newer_format():
+    """A data directory in a newer format.
+
+    busd does not touch a data directory in a newer format, so no data is lost."""
     before = values("kept")
     assert bus.stop() == 0, bus.busd.tail()
     path = bus.data / "format"
@@ -478,31 +531,7 @@ def newer_format():
     assert values("kept") == before
 
 
-with bus:
-    bus.settings.update(harness.SMALL_SEGMENTS)
-    tap.run("busd is not running", no_daemon)
-    bus.start()
-    create("kept")
-    bus.busctl("produce", "kept", stdin="first\n")
-    for name, function in (
-        ("no permission for the socket", without_permission),
-        ("a client with a different shared-memory layout", layout_mismatch),
-        ("garbage on the socket", garbage),
-        ("partial frames on the socket", partial_frames),
-        ("an unknown topic", unknown_topic),
-        ("invalid topic names", topic_names),
-        ("a topic that already exists", topic_exists),
-        ("invalid partition counts", partitions),
-        ("invalid topic and client settings", configuration),
-        ("invalid busd settings", busd_configuration),
-        ("a data directory that cannot be created", unusable_data_directory),
-        ("an unreadable log", unreadable_log),
-        ("a record that is too large", large_record),
-        ("a line without a key", missing_key),
-        ("nonexistent offsets and partitions", offsets),
-        ("invalid format tokens, times and start offsets", tokens_and_times),
-    ):
-        tap.run(name, with_health_check(function))
-    tap.run("a data directory in a newer format", newer_format)
-    tap.run("busd stops and starts again", bus.expect_restart)
-tap.done()
+@pytest.mark.usefixtures("running_bus")
+def test_restart():
+    """busd stops and starts again."""
+    bus.expect_restart()

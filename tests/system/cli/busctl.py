@@ -12,7 +12,7 @@ import subprocess
 import time
 
 import harness
-import tap
+import pytest
 from harness import expect_failure
 
 LINES = [f"key{i % 7}:value {i}" for i in range(500)]
@@ -21,6 +21,14 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 HOUR_MS = 3600 * 1000
 
 bus = harness.Bus()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.settings.update(harness.SMALL_SEGMENTS)
+        bus.start()
+        yield
 
 
 def consumed(topic, *arguments):
@@ -45,7 +53,8 @@ def script(topic, lines, *settings):
 # ---- topics -------------------------------------------------------------------------------------
 
 
-def topics():
+def test_topics():
+    """Topic create, list, describe."""
     done = bus.busctl("topic", "create", "orders", "-p", "4", "-c", "retention.ms=3600000")
     assert done.stdout == "topic orders: created\n" and done.stderr == ""
     bus.busctl("topic", "create", "one", "two")
@@ -70,7 +79,8 @@ def topics():
     assert "retention.ms" in bus.busctl("topic", "describe", "orders").stdout
 
 
-def topic_alter():
+def test_topic_alter():
+    """Topic alter."""
     create("altered")
     bus.busctl(
         "topic", "alter", "altered", "-c", "segment.ms=60000", "-c", "retention.bytes=1g", "-p", "3"
@@ -98,7 +108,8 @@ def topic_alter():
     ], "the change must be atomic"
 
 
-def topic_delete():
+def test_topic_delete():
+    """Topic delete."""
     create("goes", "stays")
     bus.busctl("produce", "goes", stdin="x\n")
     # Standard input is not a terminal, so there is no prompt.
@@ -114,7 +125,8 @@ def topic_delete():
     assert "goes" not in names and "stays" not in names, names
 
 
-def topic_compact():
+def test_topic_compact():
+    """Topic compact."""
     create("compacted", "-p", "2", "-c", "cleanup.policy=compact")
     for _ in range(3):
         bus.busctl("produce", "-k", ":", "-p", "0", "compacted", stdin=TEXT)
@@ -165,11 +177,10 @@ def topic_compact():
     expect_failure(bus.busctl("topic", "compact", check=False), 2, "topic")
 
 
-# ---- produce and consume ------------------------------------------------------------------------
+def test_topic_compact_status():
+    """Topic compact --status.
 
-
-def topic_compact_status():
-    """--status reports current and past compactions without starting one."""
+    --status reports current and past compactions without starting one."""
     create("watched", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
 
     def states(*topics):
@@ -201,7 +212,7 @@ def topic_compact_status():
     )
 
 
-def topic_compact_status_corrupt():
+def test_topic_compact_status_corrupt():
     """A broken partition does not hide the others."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as other:
         other.start()
@@ -222,7 +233,11 @@ def topic_compact_status_corrupt():
         expect_failure(other.busctl("topic", "compact", "large", check=False), 1, "large-1")
 
 
-def round_trip():
+# ---- produce and consume ------------------------------------------------------------------------
+
+
+def test_round_trip():
+    """Produce and consume."""
     create("lines")
     done = bus.json("produce", "lines", stdin=TEXT)
     assert done == [{"records": 500, "without_key": 0, "done": True}], done
@@ -237,13 +252,15 @@ def round_trip():
     assert all(now - HOUR_MS < row["timestamp"] <= now + 1000 for row in rows)
 
 
-def last_line():
+def test_last_line():
+    """A last line without a newline."""
     create("last")
     bus.busctl("produce", "last", stdin="a\n\nb")
     assert [row["value"] for row in consumed("last")] == ["a", "", "b"]
 
 
-def files():
+def test_files():
+    """Produce files."""
     create("files")
     paths = []
     for number in range(3):
@@ -269,7 +286,8 @@ def files():
     assert len(consumed("files")) == 5, "nothing must be sent if a file is missing"
 
 
-def keys():
+def test_keys():
+    """Produce -k."""
     create("keys", "-p", "4")
     bus.busctl("produce", "-k", ":", "keys", stdin=TEXT)
     rows = consumed("keys")
@@ -285,7 +303,8 @@ def keys():
         assert offsets == list(range(len(offsets)))
 
 
-def delimiters():
+def test_delimiters():
+    """Produce -D."""
     create("stanzas")
     bus.busctl("produce", "-D", r"\n\n", "-k", r"\t", "stanzas", stdin="a\t1\n2\n\nb\t3\n\nc\t\x00")
     rows = consumed("stanzas")
@@ -295,7 +314,8 @@ def delimiters():
     expect_failure(bus.busctl("produce", "-D", "", "stanzas", check=False), 2, "delimiter")
 
 
-def headers_and_nulls():
+def test_headers_and_nulls():
+    """Produce -H and -Z."""
     create("headers")
     bus.busctl(
         "produce",
@@ -318,7 +338,8 @@ def headers_and_nulls():
     expect_failure(bus.busctl("produce", "-H", "novalue", "headers", check=False), 2, "novalue")
 
 
-def partition():
+def test_partition():
+    """Produce -p and consume -p."""
     create("chosen", "-p", "3")
     bus.busctl("produce", "-p", "2", "chosen", stdin="a\nb\n")
     bus.busctl("produce", "-p", "0", "chosen", stdin="c\n")
@@ -336,7 +357,8 @@ def partition():
     expect_failure(bus.busctl("consume", "-p", "x", "-e", "chosen", check=False), 2, "x")
 
 
-def acks():
+def test_acks():
+    """Produce --acks, --linger and -X."""
     create("acks")
     for acks_text in ("0", "1", "all"):
         bus.busctl("produce", "--acks", acks_text, "acks", stdin=acks_text + "\n")
@@ -355,7 +377,8 @@ def acks():
     expect_failure(bus.busctl("produce", "--linger", "x", "acks", check=False), 2, "linger.ms")
 
 
-def compression():
+def test_compression():
+    """Produce --compression."""
     for codec in CODECS:
         topic = create(f"codec-{codec}")
         done = bus.busctl(
@@ -378,8 +401,10 @@ def compression():
     )
 
 
-def level_and_size_limit():
-    """compression.level affects the log size. A batch that decompresses beyond the limit is
+def test_level_and_size_limit():
+    """compression.level and max.unpacked.batch.bytes.
+
+    compression.level affects the log size. A batch that decompresses beyond the limit is
     rejected."""
     text = pathlib.Path(__file__).read_text(encoding="utf-8")
     sizes = []
@@ -397,7 +422,7 @@ def level_and_size_limit():
     assert bus.busctl("consume", "-e", topic).stdout == text
 
 
-def auto_create_topics():
+def test_auto_create_topics():
     """A topic is created automatically only if both busd and the client allow it."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as other:
         other.start()
@@ -418,7 +443,8 @@ def auto_create_topics():
         assert member.stop() == 0, member.tail()
 
 
-def strict():
+def test_strict():
+    """Produce with and without --strict."""
     create("strict")
     text = "a:1\nno key\nb:2\nneither\n"
     done = bus.busctl("produce", "-k", ":", "strict", stdin=text)
@@ -440,7 +466,8 @@ def strict():
 # ---- start and end offsets ----------------------------------------------------------------------
 
 
-def start_offsets():
+def test_start_offsets():
+    """Consume -o."""
     create("starts")
     now = int(time.time() * 1000)
     times = [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now - HOUR_MS // 2, now]
@@ -472,7 +499,8 @@ def start_offsets():
         )
 
 
-def ranges():
+def test_ranges():
+    """Consume -o with a range."""
     create("ranges")
     now = int(time.time() * 1000)
     times = [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now - HOUR_MS // 2, now]
@@ -525,8 +553,10 @@ def ranges():
     )
 
 
-def range_with_concurrent_writes():
-    """A partition with no records in the range prints nothing, even if records arrive later."""
+def test_range_with_concurrent_writes():
+    """Consume -o with a range while records arrive.
+
+    A partition with no records in the range prints nothing, even if records arrive later."""
     create("meanwhile", "-p", "2")
     bus.busctl("produce", "-p", "0", "meanwhile", stdin="short\n")
     bus.busctl("produce", "-p", "1", "meanwhile", stdin="a\nb\nc\nd\ne\n")
@@ -542,8 +572,10 @@ def range_with_concurrent_writes():
     assert consumer.wait() == 0 and consumer.out() == "c\nd\n", consumer.tail()
 
 
-def range_before_corruption():
-    """Corruption past the range in one partition does not stop the others from being printed."""
+def test_range_before_corruption():
+    """Consume -o with a range that ends before corrupt data.
+
+    Corruption past the range in one partition does not stop the others from being printed."""
     create("flawed", "-p", "2")
     for partition, lines in ("0", "a\n"), ("0", "flaw\n"), ("1", "b\n" * 5000):
         bus.busctl("produce", "-p", partition, "flawed", stdin=lines)
@@ -556,7 +588,8 @@ def range_before_corruption():
     )
 
 
-def offset_out_of_range():
+def test_offset_out_of_range():
+    """Consume -o with an offset out of range."""
     create("outside")
     bus.busctl("produce", "outside", stdin="a\nb\n")
     done = bus.busctl("consume", "-e", "-o", "7", "outside", check=False)
@@ -567,7 +600,7 @@ def offset_out_of_range():
     assert bus.busctl("consume", "-e", "-o", "@now", "outside").stderr == ""
 
 
-def count_without_exit():
+def test_count_without_exit():
     """-c exits without -e, and waits if there are not enough records yet."""
     create("count")
     bus.busctl("produce", "count", stdin="a\nb\n")
@@ -583,7 +616,8 @@ def count_without_exit():
     assert waiting.wait() == 0 and waiting.out() == "a\nb\nc\n", waiting.tail()
 
 
-def follow_until_interrupted():
+def test_follow_until_interrupted():
+    """Consume waits for new records until it is interrupted."""
     create("follow")
     busctl = harness.BUILD / "tools/busctl/busctl"
     command = [busctl, "--socket", bus.socket, "consume", "-o", "end", "-J", "follow"]
@@ -603,7 +637,8 @@ def follow_until_interrupted():
     assert consumer.wait() == 0, consumer.tail()
 
 
-def formats():
+def test_formats():
+    """Consume -f."""
     create("formats", "-p", "2")
     script("formats", ["1234 6b31 7631 6831 6131 6832 -", "5678 - -"], "worker.partition=1")
     text = bus.busctl(
@@ -622,8 +657,10 @@ def formats():
         )
 
 
-def binary():
-    """Arbitrary bytes are preserved. JSON output encodes invalid UTF-8 as base64."""
+def test_binary():
+    """Binary keys and values.
+
+    Arbitrary bytes are preserved. JSON output encodes invalid UTF-8 as base64."""
     create("binary")
     value = bytes(range(256))
     script("binary", [f"1 ff00 {value.hex()}"])
@@ -646,7 +683,8 @@ def binary():
     assert done.stdout == value + b"\n"
 
 
-def durable_only():
+def test_durable_only():
+    """Consume --durable and -X."""
     create("durable")
     bus.busctl("produce", "durable", stdin="flushed\n")
     assert [row["value"] for row in consumed("durable", "--durable")] == ["flushed"]
@@ -659,7 +697,8 @@ def durable_only():
 # ---- other commands -----------------------------------------------------------------------------
 
 
-def bench():
+def test_bench():
+    """Bench."""
     common = ("--runs", "1", "--count", "200")
     row = bus.json("bench", "latency", *common)[0]
     expected = ["bench", "size", "batch", "p50_ns", "p99_ns", "p999_ns", "floor_p50_ns"]
@@ -679,7 +718,8 @@ def bench():
     assert left == [], "a benchmark must delete its topics"
 
 
-def config():
+def test_config():
+    """Config list and explain."""
     rows = bus.json("config", "list")
     scopes = {row["scope"] for row in rows}
     assert scopes >= {"topic", "busd", "client", "producer", "consumer"}, scopes
@@ -712,7 +752,8 @@ def config():
     assert row["busd_setting"] == "log.segment.bytes", row
 
 
-def status():
+def test_status():
+    """Status."""
     row = bus.json("status")[0]
     keys = ["version", "data_dir", "cluster_id", "node_id", "uptime_ms"]
     keys += ["partitions", "open_partitions", "connections", "listeners", "memory_bytes"]
@@ -720,41 +761,6 @@ def status():
     assert list(row) == keys and row["data_dir"] == str(bus.data) and row["connections"] == 1, row
     assert 100_000 < row["memory_bytes"] < 1 << 32, row
     assert str(bus.data) in bus.busctl("status").stdout
-
-
-def suggestions():
-    """An error quotes the input and suggests what may have been meant."""
-    for words, *expected in (
-        ["list", "did you mean 'topic list' or 'group list' or '"],
-        ["stop", "SIGTERM", "systemctl stop shmbus"],
-        ["topics", "did you mean 'topic'?"],
-        ["topic creat", "did you mean 'topic create'?"],
-        ["publish t", "did you mean 'produce'?"],
-        ["subscribe t", "did you mean 'consume'?"],
-        ["ping", "did you mean 'status'?"],
-        ["config get", "did you mean 'config list'?"],
-        ["queue alter q", "did you mean 'config set --group QUEUE"],
-        ["queue purge q", "did you mean 'queue reset QUEUE --to end"],
-        ["restore", "missing a backup:"],
-        ["restore monday", "missing a new data directory:"],
-        ["topic xyzzy", "unknown command 'topic xyzzy'", "topic --help'"],
-        ["consume --cuont 4 t", "unknown option --cuont: did you mean --count?"],
-        ["consume --exit=1 t", "option --exit does not take a value"],
-        ["consume --json -xe t", "unknown option -x:"],
-        ["consume --count", "option --count requires a value"],
-        ["consume -c -1 t", "invalid -c '-1': expected a number of at least 0"],
-        ["replay --s 1", "--s is ambiguous"],
-        ["-V", "unknown option -V"],
-        ["top --" + "a" * 500, "unknown option --aaaa"],
-    ):
-        expect_failure(bus.busctl(*words.split(), check=False), 2, *expected)
-    create("single")
-    expect_failure(bus.busctl("consume", "-p", "3", "single", check=False), 1, "only partition 0")
-    expect_failure(
-        bus.busctl("topic", "compact", "single", check=False),
-        1,
-        "alter -c cleanup.policy=compact single",
-    )
 
 
 COMMANDS = [
@@ -797,7 +803,8 @@ COMMANDS = [
 ]
 
 
-def help_texts():
+def test_help_texts():
+    """Help and examples."""
     text = bus.busctl("--help").stdout
     assert len(text.splitlines()) <= 50 and max(map(len, text.splitlines())) <= 80, text
     rows = dict(re.findall(r"(?m)^  (\w+) +(.*(?:\n {15}.*)*)", text))
@@ -817,7 +824,45 @@ def help_texts():
     assert re.search(r"\d+\.\d+\.\d+", bus.busctl("--version").stdout)
 
 
-def usage_errors():
+def test_suggestions():
+    """Typos produce suggestions.
+
+    An error quotes the input and suggests what may have been meant."""
+    for words, *expected in (
+        ["list", "did you mean 'topic list' or 'group list' or '"],
+        ["stop", "SIGTERM", "systemctl stop shmbus"],
+        ["topics", "did you mean 'topic'?"],
+        ["topic creat", "did you mean 'topic create'?"],
+        ["publish t", "did you mean 'produce'?"],
+        ["subscribe t", "did you mean 'consume'?"],
+        ["ping", "did you mean 'status'?"],
+        ["config get", "did you mean 'config list'?"],
+        ["queue alter q", "did you mean 'config set --group QUEUE"],
+        ["queue purge q", "did you mean 'queue reset QUEUE --to end"],
+        ["restore", "missing a backup:"],
+        ["restore monday", "missing a new data directory:"],
+        ["topic xyzzy", "unknown command 'topic xyzzy'", "topic --help'"],
+        ["consume --cuont 4 t", "unknown option --cuont: did you mean --count?"],
+        ["consume --exit=1 t", "option --exit does not take a value"],
+        ["consume --json -xe t", "unknown option -x:"],
+        ["consume --count", "option --count requires a value"],
+        ["consume -c -1 t", "invalid -c '-1': expected a number of at least 0"],
+        ["replay --s 1", "--s is ambiguous"],
+        ["-V", "unknown option -V"],
+        ["top --" + "a" * 500, "unknown option --aaaa"],
+    ):
+        expect_failure(bus.busctl(*words.split(), check=False), 2, *expected)
+    create("single")
+    expect_failure(bus.busctl("consume", "-p", "3", "single", check=False), 1, "only partition 0")
+    expect_failure(
+        bus.busctl("topic", "compact", "single", check=False),
+        1,
+        "alter -c cleanup.policy=compact single",
+    )
+
+
+def test_usage_errors():
+    """Usage errors."""
     for arguments, word in (
         (["topik"], "topic"),
         (["topic", "creat"], "topic create"),
@@ -835,8 +880,10 @@ def usage_errors():
     assert bus.busctl(check=False).returncode == 2
 
 
-def completion():
-    """Sources the script in bash and calls it as the shell would."""
+def test_completion():
+    """bash completion.
+
+    Sources the script in bash and calls it as the shell would."""
     create("complete-me")
     path = bus.directory / "completion.bash"
     text = (harness.SOURCE / "tools/busctl/completion.bash.in").read_text()
@@ -895,7 +942,7 @@ def completion():
     assert str(path) in candidates("busctl", "log", "verify", str(path)[:-3])
 
 
-def broken_pipe():
+def test_broken_pipe():
     """It is not an error if the reader of standard output exits early."""
     create("pipe")
     bus.busctl("produce", "pipe", stdin="x" * 1000 + "\n" + TEXT * 20)
@@ -911,47 +958,6 @@ def broken_pipe():
     assert done.returncode == 0 and done.stderr == "" and done.stdout == "one\n", done
 
 
-with bus:
-    bus.settings.update(harness.SMALL_SEGMENTS)
-    bus.start()
-    for name, function in (
-        ("topic create, list, describe", topics),
-        ("topic alter", topic_alter),
-        ("topic delete", topic_delete),
-        ("topic compact", topic_compact),
-        ("topic compact --status", topic_compact_status),
-        ("topic compact --status with a broken partition", topic_compact_status_corrupt),
-        ("produce and consume", round_trip),
-        ("a last line without a newline", last_line),
-        ("produce files", files),
-        ("produce -k", keys),
-        ("produce -D", delimiters),
-        ("produce -H and -Z", headers_and_nulls),
-        ("produce -p and consume -p", partition),
-        ("produce --acks, --linger and -X", acks),
-        ("produce --compression", compression),
-        ("compression.level and max.unpacked.batch.bytes", level_and_size_limit),
-        ("allow.auto.create.topics", auto_create_topics),
-        ("produce with and without --strict", strict),
-        ("consume -o", start_offsets),
-        ("consume -o with a range", ranges),
-        ("consume -o with a range while records arrive", range_with_concurrent_writes),
-        ("consume -o with a range that ends before corrupt data", range_before_corruption),
-        ("consume -o with an offset out of range", offset_out_of_range),
-        ("consume -c without -e", count_without_exit),
-        ("consume waits for new records until it is interrupted", follow_until_interrupted),
-        ("consume -f", formats),
-        ("binary keys and values", binary),
-        ("consume --durable and -X", durable_only),
-        ("bench", bench),
-        ("config list and explain", config),
-        ("status", status),
-        ("help and examples", help_texts),
-        ("typos produce suggestions", suggestions),
-        ("usage errors", usage_errors),
-        ("bash completion", completion),
-        ("a broken pipe", broken_pipe),
-    ):
-        tap.run(name, function)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_busd_shuts_down_cleanly():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()

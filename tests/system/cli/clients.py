@@ -7,7 +7,7 @@ import pwd
 
 import harness
 import kafka_wire
-import tap
+import pytest
 from group_member import Member, poll_until
 
 SETTINGS = {"listeners": "127.0.0.1:0", "socket.mode": "0666"}
@@ -38,7 +38,16 @@ def produce(bus, topic, count, partition=0):
     bus.busctl("produce", topic, "-p", partition, stdin="x\n" * count)
 
 
-def direct_reader(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings=SETTINGS) as shared:
+        shared.start()
+        yield shared
+
+
+@pytest.mark.step
+def test_direct_reader(bus):
+    """The list shows the lag of a direct reader, also after a restart."""
     bus.busctl("topic", "create", "t", "-p", 2)
     produce(bus, "t", 5)
     reader = Member(bus, "client.id=reader")
@@ -61,7 +70,9 @@ def direct_reader(bus):
     harness.until(lambda: len(clients(bus)) == 1, "only busctl to be left")
 
 
-def writers_and_groups(bus):
+@pytest.mark.step
+def test_writers_and_groups(bus):
+    """The list shows writers on both paths, and a group member."""
     bus.busctl("topic", "create", "direct")
     bus.busctl("topic", "create", "checked", "-c", "flush.messages=1")
     pause = "worker.pause_us=50000"
@@ -76,7 +87,8 @@ def writers_and_groups(bus):
     member.kill()
 
 
-def kafka_client(bus):
+def test_kafka_client(bus):
+    """The list shows a Kafka client."""
     bus.busctl("topic", "create", "k")
     with kafka_wire.Client(bus.kafka()[0]) as client:
         client.produce("k", kafka_wire.batch([b"x"] * 10))
@@ -101,9 +113,9 @@ def kafka_client(bus):
         assert "evil" in text and "\x1b" not in text, text
 
 
-def acls(bus):
-    if os.geteuid() != 0:
-        raise tap.Skip("needs a second user")
+@pytest.mark.root
+def test_acls(bus):
+    """The list follows the ACLs."""
     bus.busctl("topic", "create", "secret")
     bus.busctl("acl", "add", "-x", "nobody", "-d", "-t", "secret", "-o", "describe")
     member = bus.worker("group", "secret", 0, 0, "group.id=payroll")
@@ -112,12 +124,3 @@ def acls(bus):
     assert [client["user"] for client in clients(bus, nobody=True)] == ["nobody"]
     bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "describe")
     expect(bus, {**identity, "group": None}, nobody=True)
-
-
-with harness.Bus(settings=SETTINGS) as shared:
-    shared.start()
-    tap.run("the lag of a direct reader, also after a restart", direct_reader, shared)
-    tap.run("writers on both paths, and a group member", writers_and_groups, shared)
-    tap.run("a Kafka client", kafka_client, shared)
-    tap.run("the list follows the ACLs", acls, shared)
-tap.done()

@@ -8,10 +8,26 @@ import select
 import shlex
 
 import harness
-import tap
+import pytest
 
 
-def cases():
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as shared:
+        shared.start()
+        shared.busctl("topic", "create", "orders")
+        (shared.directory / "some-file").touch()
+        yield shared
+
+
+@pytest.fixture(scope="module")
+def env(bus):
+    programs = bus.program("busctl").parent
+    (programs / "shmbusctl").symlink_to("busctl")
+    return bus.environment(extra={"PATH": f"{programs}:{os.environ['PATH']}"})
+
+
+def cases(bus):
     """Returns pairs of a command line and what completion makes of its last word. A space follows
     a word that is complete."""
     return (
@@ -29,7 +45,7 @@ def cases():
     )
 
 
-def script(shell, name):
+def script(bus, shell, name):
     """Writes the completion script of a shell as `make install` would, and returns its path."""
     text = (harness.SOURCE / f"tools/busctl/completion.{shell}.in").read_text()
     path = bus.directory / shell / name
@@ -38,17 +54,22 @@ def script(shell, name):
     return path
 
 
-def fish():
-    path = script("fish", "shmbusctl.fish")
+@pytest.mark.needs("fish")
+def test_fish(bus, env):
+    """fish completion."""
+    path = script(bus, "fish", "shmbusctl.fish")
     program = f"source {path}; for line in $argv; complete --do-complete $line; end"
-    done = bus.run("fish", "--no-config", "-c", program, *dict(cases()), env=env)
+    done = bus.run("fish", "--no-config", "-c", program, *dict(cases(bus)), env=env)
     found = [line.split("\t")[0] for line in done.stdout.splitlines()]
-    assert found == [word.strip() for _, word in cases()] and not done.stderr, done
+    assert found == [word.strip() for _, word in cases(bus)] and not done.stderr, done
 
 
-def zsh():
-    """Types each line and a tab at a terminal, and then a key that prints and clears the line."""
-    directory = script("zsh", "_shmbusctl").parent
+@pytest.mark.needs("zsh")
+def test_zsh(bus, env):
+    """zsh completion.
+
+    Types each line and a tab at a terminal, and then a key that prints and clears the line."""
+    directory = script(bus, "zsh", "_shmbusctl").parent
     (directory / ".zshrc").write_text(
         f"fpath=({shlex.quote(str(directory))} $fpath); autoload compinit; compinit -u -D\n"
         'show() { print -r -- "<<$BUFFER>>"; BUFFER= }; zle -N show; bindkey -e "^G" show\n'
@@ -72,21 +93,9 @@ def zsh():
         return harness.until(search, pattern, detail=lambda: repr(shown))
 
     read_until("ready>")
-    for line, word in cases():
+    for line, word in cases(bus):
         shown.clear()
         os.write(terminal, f"{line}\t\a".encode())
         completed = read_until("<<(.*)>>")[1]
         assert completed == f"{line.rpartition(' ')[0]} {word}", (line, shown)
     shell.kill()
-
-
-with harness.Bus() as bus:
-    bus.start()
-    bus.busctl("topic", "create", "orders")
-    (bus.directory / "some-file").touch()
-    programs = bus.program("busctl").parent
-    (programs / "shmbusctl").symlink_to("busctl")
-    env = bus.environment(extra={"PATH": f"{programs}:{os.environ['PATH']}"})
-    tap.run("fish completion", fish, needs=["fish"])
-    tap.run("zsh completion", zsh, needs=["zsh"])
-tap.done()

@@ -6,7 +6,6 @@ import os
 import subprocess
 
 import harness
-import tap
 
 SETTINGS = {"group.min.session.timeout.ms": 200}
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
@@ -41,7 +40,8 @@ def expect_failure(bus, code, *arguments, words):
         assert word in done.stderr, (word, done.stderr)
 
 
-def resumes_from_commit():
+def test_resumes_from_commit():
+    """A group resumes where it stopped; -c commits what it printed."""
     with harness.Bus() as bus:
         start_bus(bus, "t", "u")
         send(bus, "t", ["a", "b", "c"])
@@ -55,8 +55,10 @@ def resumes_from_commit():
         assert bus.busctl("consume", "-G", "h", "-o", "end", "-e", "t").stdout == ""
 
 
-def exits_without_assignment():
-    """If other members own all partitions, -e has nothing to wait for."""
+def test_exits_without_assignment():
+    """A member without partitions exits with -e; auto.offset.reset applies.
+
+    If other members own all partitions, -e has nothing to wait for."""
     with harness.Bus() as bus:
         start_bus(bus, "t")
         send(bus, "t", ["a"])
@@ -71,7 +73,8 @@ def exits_without_assignment():
         )
 
 
-def reports_rebalances():
+def test_reports_rebalances():
+    """Rebalances are reported on standard error."""
     with harness.Bus() as bus:
         start_bus(bus, "t", partitions=2)
         one = member(bus, "t")
@@ -85,8 +88,10 @@ def reports_rebalances():
         assert one.stop() == 0 and one.out() == "", one.tail()
 
 
-def crash():
-    """One of two members is killed. The other takes over its partition, and every record is
+def test_crash():
+    """A member takes over from a killed member.
+
+    One of two members is killed. The other takes over its partition, and every record is
     printed."""
     with harness.Bus() as bus:
         start_bus(bus, "t", partitions=2)
@@ -120,8 +125,10 @@ def count_commits(bus, group):
     )
 
 
-def idle():
-    """Each commit costs a flush, so an idle member commits only its start position."""
+def test_idle():
+    """An idle member does not repeat its commit.
+
+    Each commit costs a flush, so an idle member commits only its start position."""
     with harness.Bus() as bus:
         start_bus(bus, "quiet", "busy")
         quick = ("-X", "session.timeout.ms=1000")
@@ -143,7 +150,8 @@ def idle():
         assert members[1].stop() == 0, members[1].tail()
 
 
-def commits_nothing():
+def test_commits_nothing():
+    """enable.auto.commit=false: nothing is committed."""
     with harness.Bus() as bus:
         start_bus(bus, "t")
         send(bus, "t", ["a", "b"])
@@ -154,7 +162,7 @@ def commits_nothing():
         assert consumed(bus, "t") == []
 
 
-def output_fails():
+def test_output_fails():
     """Records that could not be printed are not committed."""
     with harness.Bus() as bus:
         start_bus(bus, "t")
@@ -182,7 +190,8 @@ def output_fails():
         assert consumed(bus, "t") == [str(n) for n in range(1000)]
 
 
-def topics_created_and_deleted():
+def test_topics_created_and_deleted():
+    """Subscribed topics are created and deleted."""
     with harness.Bus() as bus:
         start_bus(bus, "t")
         one = member(bus, "t", "later")
@@ -199,7 +208,8 @@ def topics_created_and_deleted():
         assert one.stop() == 0, one.tail()
 
 
-def invalid_arguments():
+def test_invalid_arguments():
+    """Invalid arguments are rejected."""
     with harness.Bus() as bus:
         start_bus(bus, "t")
         expect_failure(bus, 2, "-G", "g", "-p", "0", "t", words=["-p cannot be used with -G"])
@@ -225,7 +235,8 @@ def invalid_arguments():
         )
 
 
-def unauthorized_topic():
+def test_unauthorized_topic():
+    """A topic without read permission is reported."""
     if harness.unprivileged_uid() == os.geteuid():
         return
     with harness.Bus() as bus:
@@ -235,18 +246,3 @@ def unauthorized_topic():
             command = [bus.program("busctl"), "--socket", bus.socket, "consume", "-G", "g", *topics]
             done = bus.run(*command, preexec=harness.drop_root)
             assert done.returncode == 1 and "secret" in done.stderr, done
-
-
-tap.run("a group resumes where it stopped; -c commits what it printed", resumes_from_commit)
-tap.run(
-    "a member without partitions exits with -e; auto.offset.reset applies", exits_without_assignment
-)
-tap.run("rebalances are reported on standard error", reports_rebalances)
-tap.run("a member takes over from a killed member", crash)
-tap.run("an idle member does not repeat its commit", idle)
-tap.run("enable.auto.commit=false: nothing is committed", commits_nothing)
-tap.run("records that could not be printed are not committed", output_fails)
-tap.run("subscribed topics are created and deleted", topics_created_and_deleted)
-tap.run("invalid arguments are rejected", invalid_arguments)
-tap.run("a topic without read permission", unauthorized_topic)
-tap.done()

@@ -13,7 +13,7 @@ import signal
 import subprocess
 
 import harness
-import tap
+import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 COMMANDS = (
@@ -55,7 +55,16 @@ LINES = "".join(f"line {i} of many\n" for i in range(1000))
 bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 
 
-def make_wrappers():
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        create_example_topics()
+        yield
+
+
+@pytest.fixture(scope="module")
+def env():
     """Creates wrappers for the programs that the examples call. Returns an environment that has
     them in PATH."""
     directory = bus.directory / "path"
@@ -106,7 +115,10 @@ def run_group_member(line, env):
     assert "billing" in bus.busctl("group", "list").stdout
 
 
-def run_examples(command, env):
+@pytest.mark.step
+@pytest.mark.parametrize("command", COMMANDS)
+def test_help_examples(env, command):
+    """busctl {command}."""
     for line in map(localize, examples(command)):
         if "| jq " in line and not shutil.which("jq"):
             continue
@@ -125,6 +137,9 @@ def run_examples(command, env):
         assert done.returncode == 0 and (may_warn or not done.stderr), (line, done)
         quiet = command == "produce" or "@-1h:@-30m" in line
         assert bool(done.stdout) != quiet, (line, done)
+
+    if command == "produce":
+        fill_orders()
 
 
 def create_example_topics():
@@ -183,15 +198,20 @@ def c_program(text, name, printed):
     assert done.returncode == 0 and done.stdout == printed and not done.stderr, done
 
 
-def document(path, printed):
-    text = (harness.SOURCE / path).read_text()
+@pytest.mark.step
+def test_document():
+    """The C example in docs/how-to/c.md."""
+    text = (harness.SOURCE / "docs/how-to/c.md").read_text()
     bus.busctl("topic", "delete", "users")
     bus.busctl("topic", "create", "users")
-    c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "document", printed)
+    c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "document", "0 hello\n1 world\n")
 
 
-def safe_consumer():
-    """The first run cannot print, and so must leave both records of the previous example."""
+@pytest.mark.step
+def test_safe_consumer():
+    """The consumer in docs/how-to/c.md loses and repeats nothing.
+
+    The first run cannot print, and so must leave both records of the previous example."""
     text = (harness.SOURCE / "docs/how-to/c.md").read_text()
     compile_program(re.findall(r"```c\n(.*?)```", text, re.S)[1], "printer")
     extra = {"BUS_SOCKET": str(bus.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
@@ -207,7 +227,8 @@ def safe_consumer():
     assert bus.busctl("consume", "-G", "printer", "-e", "users").stdout == ""
 
 
-def manual():
+def test_manual():
+    """The C example in libbus(3)."""
     text = (harness.SOURCE / "man/libbus.3.in").read_text()
     text = re.search(r"\.Sh EXAMPLES.*?\.Bd[^\n]*\n(.*?)\.Ed", text, re.S)[1]
     bus.busctl("topic", "delete", "greetings")
@@ -235,8 +256,10 @@ exec {bus.program("busd")} "$@"
     return script, seen
 
 
-def demo():
-    """Runs the demo that ./quickstart runs after the build, on a generated file."""
+def test_demo():
+    """The demo.
+
+    Runs the demo that ./quickstart runs after the build, on a generated file."""
     path = bus.directory / "stanzas"
     path.write_text("".join(f"Package: p{i}\nVersion: {i}\n\n" for i in range(100)))
     # The demo must ignore the settings and the port of the user's own busd.
@@ -258,8 +281,10 @@ def demo():
     ).shm_directories() == [], "the demo leaked shared memory"
 
 
-def any_file():
-    """Runs the demo on the machine's package list and on a file that has no stanzas."""
+def test_any_file():
+    """The demo accepts any file.
+
+    Runs the demo on the machine's package list and on a file that has no stanzas."""
     odd = bus.directory / "odd"
     odd.write_bytes(b"\0" * 300_000 + b"a line\n" * 30_000 + b"\n\n\nand its end")
     for path in (odd, "/var/lib/dpkg/status"):
@@ -269,18 +294,6 @@ def any_file():
         ), done
 
 
-with bus:
-    bus.start()
-    paths = make_wrappers()
-    create_example_topics()
-    for each in COMMANDS:
-        tap.run(f"busctl {each}", run_examples, each, paths)
-        if each == "produce":
-            fill_orders()
-    tap.run("the C example in docs/how-to/c.md", document, "docs/how-to/c.md", "0 hello\n1 world\n")
-    tap.run("its consumer loses and repeats nothing", safe_consumer)
-    tap.run("the C example in libbus(3)", manual)
-    tap.run("the demo", demo)
-    tap.run("the demo accepts any file", any_file)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_shutdown():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()

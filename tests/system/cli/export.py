@@ -15,8 +15,8 @@ import shutil
 import signal
 
 import harness
+import pytest
 import small_disk
-import tap
 from harness import expect_failure
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
@@ -27,6 +27,13 @@ ZSTD_MAGIC = bytes.fromhex("28b52ffd")
 
 bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.segment.bytes": "2m"})
 paths = (bus.directory / f"{i}.mcap" for i in itertools.count())
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
 
 
 def produce(topic, rows, *arguments):
@@ -91,7 +98,8 @@ def find_records(data, opcode):
         at = end
 
 
-def round_trip():
+def test_round_trip():
+    """Keys, headers, partitions and tombstones survive a round trip."""
     fields = [None, "", "text", "{}", {"base64": "/wA="}]
     headers = [[], [{"key": k, "value": v} for k, v in (("a", "1"), ("a", None), ("", ""))]]
     rows = [
@@ -131,7 +139,8 @@ def round_trip():
     assert path.read_bytes() == before
 
 
-def one_clock():
+def test_one_clock():
+    """Several topics are replayed on one clock."""
     for i in range(2):
         create(f"clock{i}", timed(range(OLD_MS + i * 1000, OLD_MS + 10_000, 2000)))
     for prefix, source in (("b.", ["clock0", "clock1"]), ("f.", ["--file", export("^clock")[0]])):
@@ -140,7 +149,8 @@ def one_clock():
         assert [stamp - stamps[0] for stamp in stamps] == [0, 2, 4, 6, 8, 1, 3, 5, 7, 9], stamps
 
 
-def ranges():
+def test_ranges():
+    """Wrong timestamps hide no record of a range."""
     late = OLD_MS + 400 * DAY_MS
     stamps = [late, OLD_MS - 1, OLD_MS, 5, late, late, OLD_MS + 9, OLD_MS + 10, OLD_MS + 1, late]
     create("wrong", timed(stamps))
@@ -154,7 +164,8 @@ def ranges():
     assert [values(f"{i}.wrong") for i in (1, 2, 3)] == [["2", "6", "8"]] * 3
 
 
-def pacing():
+def test_pacing():
+    """Wrong timestamps do not stall a replay in silence."""
     day, years = OLD_MS + DAY_MS, OLD_MS + 800 * DAY_MS
     for topic, stamps, warns in (
         ("single", [day, OLD_MS, OLD_MS + 1, day, OLD_MS + 20], False),
@@ -181,7 +192,8 @@ def with_invalid_extras(data, start, end):
     return data[:content] + headers + b"\xff" * size + bytes(4) + data[end:]
 
 
-def bad_files():
+def test_bad_files():
+    """A truncated or corrupt file, or a write error, is reported after the intact records."""
     texts = [random.Random(i).randbytes(250_000).hex() for i in range(3)]
     create("big", [{"key": "k", "value": text} for text in texts])
     path, _ = export("big")
@@ -222,7 +234,8 @@ def bad_files():
     assert count(path) == 1
 
 
-def following():
+def test_following():
+    """--follow records new topics and partitions, across a restart."""
     create("live.a", [{"value": "old"}], 2)
     path, process = follow("^live", 1)
     bus.kill()
@@ -240,7 +253,8 @@ def following():
     assert values("copy.live.b") == ["0", "last"]
 
 
-def retention():
+def test_retention():
+    """Records that are lost to retention fail the export."""
     create("short", [{"value": "first"}])
     path, process = follow("short", 1)
     process.signal(signal.SIGSTOP)
@@ -253,7 +267,8 @@ def retention():
     assert values("copy.short") == ["first", "kept"]
 
 
-def missing_records():
+def test_missing_records():
+    """The deleted start of a range, and an unmatched pattern, are named."""
     create("trimmed", timed(range(OLD_MS, OLD_MS + 50, 10)))
     assert export("trimmed", "--from", OLD_MS - 1)[1] == ""
     assert "^typo: no topic matches" in export("trimmed", "^typo")[1]
@@ -266,8 +281,10 @@ def missing_records():
     assert export("trimmed")[1] == ""
 
 
-def memory_topic():
-    """The frames are deleted while the merge is still at the older records of another topic."""
+def test_memory_topic():
+    """A memory topic is saved before the merge.
+
+    The frames are deleted while the merge is still at the older records of another topic."""
     bus.busctl("topic", "create", "cam", "-c", "storage.type=memory", "-c", "retention.bytes=64MiB")
     frames = [f"{i:02}" * 100_000 for i in range(30)]
     produce("cam", [{"value": frame} for frame in frames])
@@ -287,8 +304,10 @@ def memory_topic():
     assert values("copy.cam") == frames
 
 
-def ties():
-    """A channel is defined where its first message is written."""
+def test_ties():
+    """Equal times follow the order of the arguments.
+
+    A channel is defined where its first message is written."""
     for topic in "tie.cmd", "tie.scan":
         create(topic, timed([OLD_MS]))
     for *arguments, is_scan_first in (
@@ -302,7 +321,8 @@ def ties():
         assert (b"tie.scan" in channels[0]) == is_scan_first, arguments
 
 
-def split_bag():
+def test_split_bag():
+    """The parts of a split bag are merged."""
     bag = bus.directory / "bag"
     bag.mkdir()
     expect_failure(copy("x.", "--file", bag, check=False), 1, "has no file *.mcap")
@@ -324,7 +344,8 @@ def split_bag():
     assert values("torn.split") == list("0145")
 
 
-def growing_messages():
+def test_growing_messages():
+    """A later part may have larger messages."""
     bus.busctl("topic", "create", "cloud", "-c", "max.message.bytes=2m")
     clouds = ["small", "x" * 1_100_000, "y" * 1_300_000]
     produce("cloud", [{"value": cloud} for cloud in clouds])
@@ -335,8 +356,10 @@ def growing_messages():
     assert values("each.cloud") == values("all.cloud") == clouds
 
 
-def truncation():
-    """The new end of one log is before the recording's position, and that of the other after it."""
+def test_truncation():
+    """--follow continues in a truncated log.
+
+    The new end of one log is before the recording's position, and that of the other after it."""
     added = {"cut.a": ["new"], "cut.b": ["new"] * 3}
     for topic in added:
         create(topic, [{"value": "kept"}])
@@ -365,8 +388,10 @@ def truncation():
         assert values("copy." + topic) == ["kept", "lost", "lost", *texts]
 
 
-def hung_busd():
-    """The first record has a chunk of its own. busd hangs before the next chunk is due."""
+def test_hung_busd():
+    """--follow writes what it has while busd hangs.
+
+    The first record has a chunk of its own. busd hangs before the next chunk is due."""
     create("hung", timed([1, 2]))
     path = next(paths)
     process = start("export", "--follow", "-O", path, "hung")
@@ -382,8 +407,10 @@ def hung_busd():
     assert process.stop() == 0 and count(path) == 2, process.tail()
 
 
-def many_partitions():
-    """A batch or a record for each partition would need about 50 MB."""
+def test_many_partitions():
+    """Memory does not grow with the partitions.
+
+    A batch or a record for each partition would need about 50 MB."""
     bus.busctl("topic", "create", "wide", "-p", "200")
     rows = [{"key": str(i), "value": "x" * (300_000 if i < 400 else 9000)} for i in range(2000)]
     produce("wide", rows, "--compression", "zstd", "--acks", "1")
@@ -391,12 +418,15 @@ def many_partitions():
     status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
     assert len(os.listdir(f"/proc/{process.pid}/fd")) < 50
     assert process.stop() == 0, process.tail()
-    if os.environ.get("SANITIZED", "no") == "no":
+    if not harness.SANITIZED:
         assert int(re.search(r"VmHWM:\s*(\d+)", status)[1]) < 32 << 10, status
 
 
-def full_disks():
-    """The recording is on another disk, and then on that of the bus, which may delete records."""
+@small_disk.needs("tmpfs")
+def test_full_disks():
+    """An export finishes its file before a disk is full.
+
+    The recording is on another disk, and then on that of the bus, which may delete records."""
     settings = {"data.full.policy": "delete"}
     with small_disk.bus_on_disk("tmpfs", 64 << 20, settings) as (source, disk):
         source.busctl("topic", "create", "noise")
@@ -419,23 +449,6 @@ def full_disks():
         assert source.partitions("noise")[0]["start_offset"] == 0
 
 
-with bus:
-    bus.start()
-    tap.run("keys, headers, partitions and tombstones survive a round trip", round_trip)
-    tap.run("several topics are replayed on one clock", one_clock)
-    tap.run("wrong timestamps hide no record of a range", ranges)
-    tap.run("wrong timestamps do not stall a replay in silence", pacing)
-    tap.run("truncated and corrupt files, and a write error", bad_files)
-    tap.run("--follow records new topics and partitions, across a restart", following)
-    tap.run("records that are lost to retention fail the export", retention)
-    tap.run("the deleted start of a range, and an unmatched pattern, are named", missing_records)
-    tap.run("a memory topic is saved before the merge", memory_topic)
-    tap.run("equal times follow the order of the arguments", ties)
-    tap.run("the parts of a split bag are merged", split_bag)
-    tap.run("a later part may have larger messages", growing_messages)
-    tap.run("--follow continues in a truncated log", truncation)
-    tap.run("--follow writes what it has while busd hangs", hung_busd)
-    tap.run("memory does not grow with the partitions", many_partitions)
-    small_disk.run_on("tmpfs", "an export finishes its file before a disk is full", full_disks)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_shutdown():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0

@@ -8,7 +8,7 @@ import time
 
 import wire_member
 import harness
-import tap
+import pytest
 from harness import expect_failure
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -18,6 +18,13 @@ HOUR_MS = 3600 * 1000
 LONG_SESSION_MS = 60000
 
 bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, **wire_member.SETTINGS})
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
 
 
 def create(topic, partitions=2, records=10):
@@ -89,7 +96,8 @@ def leave(one):
 # ---- list and describe --------------------------------------------------------------------------
 
 
-def group_list():
+def test_group_list():
+    """Group list."""
     assert groups() == {} and bus.busctl("group", "list").stdout == ""
     create("listed"), create("listed2")
     reset("lister", "listed", "--to", "offset", "4")
@@ -114,7 +122,8 @@ def group_list():
     assert row["state"] == "Empty" and row["members"] == 0 and row["topics"] is None, row
 
 
-def group_describe():
+def test_group_describe():
+    """Group describe."""
     create("shown", 3)
     one = member("shower", "shown", 0, 1)
     assert one.commit(7) == 0
@@ -157,8 +166,10 @@ def group_describe():
     assert "shower" in done.stdout, "the other group must still be shown"
 
 
-def consumer_group():
-    """A classic group is converted, shown in mid-rebalance, emptied, reset and deleted."""
+def test_consumer_group():
+    """Every command works on a consumer group.
+
+    A classic group is converted, shown in mid-rebalance, emptied, reset and deleted."""
     create("modern")
     old = member("mixed", "modern", 0, 1)
     assert old.commit(7) == 0
@@ -206,8 +217,10 @@ def consumer_group():
     assert "mixed" not in groups()
 
 
-def custom_assignment_format():
-    """An assignment in an unknown format cannot be shown, but the rest of the group can."""
+def test_custom_assignment_format():
+    """Group describe with an unknown assignment format.
+
+    An assignment in an unknown format cannot be shown, but the rest of the group can."""
     create("foreign")
     one = member("foreigner", "foreign")
     (info,) = describe("foreigner", "--members")["members"]
@@ -218,7 +231,8 @@ def custom_assignment_format():
 # ---- reset --------------------------------------------------------------------------------------
 
 
-def reset_targets():
+def test_reset_targets():
+    """Group reset --to each kind of target."""
     create("placed")
     for target, offset in (
         (("beginning",), 0),
@@ -255,8 +269,10 @@ def reset_targets():
     assert committed("placer") == {("placed", 0): 0, ("placed", 1): 3}
 
 
-def reset_scope():
-    """Without topics, a reset covers all partitions of the topics that the group has offsets
+def test_reset_scope():
+    """Group reset of partitions, topics or all topics.
+
+    Without topics, a reset covers all partitions of the topics that the group has offsets
     for."""
     create("wide", 3), create("wider"), create("other")
     reset("scoped", "wide:0,2", "wider:1", "--to", "offset", "5")
@@ -271,7 +287,8 @@ def reset_scope():
     assert [row["partition"] for row in rows] == [0, 1, 2], "each partition must appear once"
 
 
-def dry_run():
+def test_dry_run():
+    """Group reset --dry-run and --execute."""
     create("dry")
     reset("drier", "dry", "--to", "offset", "5")
     done = bus.busctl("--json", "group", "reset", "drier", "--to", "beginning", "--dry-run")
@@ -306,7 +323,8 @@ def delete_records(topic, offset):
     assert (response.number("i"), response.number("q"), response.number("h")) == (0, offset, 0)
 
 
-def below_log_start():
+def test_below_log_start():
+    """Group reset to an offset before the log start."""
     create("short", 1, 100)
     reset("shorter", "short", "--to", "offset", "20")
     delete_records("short", 50)
@@ -319,7 +337,8 @@ def below_log_start():
     assert committed("shorter") == {("short", 0): 50}
 
 
-def future():
+def test_future():
+    """Group reset --to time, including future times."""
     now = int(time.time() * 1000)
     create_with_timestamps("clock", [now - 2 * HOUR_MS, now - HOUR_MS, now - 1000])
     target = ("--to", "time", str(now + HOUR_MS))
@@ -336,21 +355,8 @@ def future():
     assert committed("clocker")[("ahead", 0)] == 1
 
 
-def hostile_names():
-    """Control characters in client ids are escaped, so they cannot control the terminal."""
-    create("loud")
-    one = wire_member.Member(bus, "e\x1b[2Jvil\n", "loud", "loud", LONG_SESSION_MS)
-    one.start_join()
-    assert one.read_join()[0] == 0
-    done = bus.busctl("group", "reset", "loud", "--execute", "--to", "end", check=False)
-    expect_failure(done, 1, "e\\x1b[2Jvil\\n", "1 member")
-    text = bus.busctl("group", "describe", "-m", "loud").stdout
-    assert "\x1b" not in done.stderr + text and "e\\x1b[2Jvil\\n" in text, (done, text)
-    leave(one)
-
-
-def active_group():
-    """The offsets of a group with active members cannot be changed from outside."""
+def test_active_group():
+    """A group with active members cannot be changed."""
     create("busy")
     one = member("worker", "busy", 0, 1)
     assert one.commit(3) == 0
@@ -379,8 +385,10 @@ def active_group():
     assert "worker" not in groups()
 
 
-def static_member():
-    """A static member stays in the group after it exits, so that it gets its partitions back."""
+def test_static_member():
+    """A stopped static member stays in its group.
+
+    A static member stays in the group after it exits, so that it gets its partitions back."""
     create("fixed")
     settings = ("-X", "group.instance.id=me", "-X", f"session.timeout.ms={LONG_SESSION_MS}")
     bus.busctl("consume", "-G", "fixer", *settings, "-c", "1", "fixed")
@@ -392,8 +400,10 @@ def static_member():
     reset("fixer", "--to", "end")
 
 
-def remove_member():
-    """A member that disappeared without leaving can be removed before its session expires."""
+def test_remove_member():
+    """Group remove-member.
+
+    A member that disappeared without leaving can be removed before its session expires."""
     create("parted")
     one = member("parter", "parted", 0, 1)
     one.socket.close()
@@ -413,10 +423,26 @@ def remove_member():
     assert groups()["parter"]["state"] == "Empty", "the valid member must still be removed"
 
 
+def test_hostile_names():
+    """Control characters in names are escaped.
+
+    Control characters in client ids are escaped, so they cannot control the terminal."""
+    create("loud")
+    one = wire_member.Member(bus, "e\x1b[2Jvil\n", "loud", "loud", LONG_SESSION_MS)
+    one.start_join()
+    assert one.read_join()[0] == 0
+    done = bus.busctl("group", "reset", "loud", "--execute", "--to", "end", check=False)
+    expect_failure(done, 1, "e\\x1b[2Jvil\\n", "1 member")
+    text = bus.busctl("group", "describe", "-m", "loud").stdout
+    assert "\x1b" not in done.stderr + text and "e\\x1b[2Jvil\\n" in text, (done, text)
+    leave(one)
+
+
 # ---- deleting -----------------------------------------------------------------------------------
 
 
-def delete_groups_and_offsets():
+def test_delete_groups_and_offsets():
+    """Group delete and delete-offsets."""
     create("gone"), create("kept")
     reset("doomed", "gone", "kept", "--to", "end")
     reset("doomed2", "gone", "--to", "end")
@@ -447,8 +473,20 @@ def delete_groups_and_offsets():
     assert "doomed" not in groups() and "doomed2" not in groups()
 
 
-def topic_deleted():
-    """Deleting a topic deletes its committed offsets."""
+def test_empty_group_id():
+    """A group with an empty id.
+
+    Older Java clients commit under the empty group id by default."""
+    old = wire_member.Member(bus, "old", group="", topic=create("unnamed", partitions=1))
+    assert old.commit(4) == 0 and committed("") == {("unnamed", 0): 4}
+    reset("", "--to", "end")
+    assert groups()[""]["state"] == "Empty" and committed("") == {("unnamed", 0): 10}
+    bus.busctl("group", "delete", "")
+    assert "" not in groups()
+
+
+def test_topic_deleted():
+    """Deleting a topic deletes its offsets."""
     create("going"), create("staying")
     reset("stayer", "going", "staying", "--to", "end")
     bus.busctl("topic", "delete", "going")
@@ -461,18 +499,8 @@ def topic_deleted():
     )
 
 
-def empty_group_id():
-    """Older Java clients commit under the empty group id by default."""
-    old = wire_member.Member(bus, "old", group="", topic=create("unnamed", partitions=1))
-    assert old.commit(4) == 0 and committed("") == {("unnamed", 0): 4}
-    reset("", "--to", "end")
-    assert groups()[""]["state"] == "Empty" and committed("") == {("unnamed", 0): 10}
-    bus.busctl("group", "delete", "")
-    assert "" not in groups()
-
-
-def reset_survives_crash():
-    """A reset survives a crash."""
+def test_reset_survives_crash():
+    """A reset survives a crash of busd."""
     create("durable")
     reset("durables", "durable", "--to", "offset", "6")
     bus.kill()
@@ -483,7 +511,8 @@ def reset_survives_crash():
 # ---- invalid arguments --------------------------------------------------------------------------
 
 
-def invalid_arguments():
+def test_invalid_arguments():
+    """Invalid arguments are reported."""
     create("wrong")
     reset("wronger", "wrong", "--to", "end")
     for arguments, code, words in (
@@ -526,7 +555,8 @@ def invalid_arguments():
 # ---- offsets of topics --------------------------------------------------------------------------
 
 
-def offsets():
+def test_offsets():
+    """Topic offsets."""
     now = int(time.time() * 1000)
     # The newest timestamp is not in the last record. On a tie, the first record wins.
     create_with_timestamps("mixed", [now - 5000, now - 1000, now - 3000, now - 1000, now - 4000])
@@ -557,7 +587,8 @@ def start_offsets(topic):
     return [row["start_offset"] for row in bus.json("topic", "offsets", topic)]
 
 
-def records_deleted():
+def test_records_deleted():
+    """Topic delete-records."""
     create("aging", 3)
     (row,) = bus.json("topic", "delete-records", "aging:1", "--before", "offset", "4", "--dry-run")
     assert (row["old_start"], row["new_start"], row["done"]) == (0, 4, False) and start_offsets(
@@ -579,7 +610,9 @@ def records_deleted():
     assert start_offsets("dated") == [2]
 
 
-def records_not_deleted():
+def test_records_not_deleted():
+    """Topic delete-records rejects invalid requests."""
+
     def attempt(*arguments):
         return bus.busctl("topic", "delete-records", *arguments, check=False)
 
@@ -607,31 +640,6 @@ def records_not_deleted():
     assert start_offsets("uneven") == [0, 0]
 
 
-with bus:
-    bus.start()
-    for name, function in (
-        ("group list", group_list),
-        ("group describe", group_describe),
-        ("every command works on a consumer group", consumer_group),
-        ("group describe with an unknown assignment format", custom_assignment_format),
-        ("group reset --to each kind of target", reset_targets),
-        ("group reset of partitions, topics or all topics", reset_scope),
-        ("group reset --dry-run and --execute", dry_run),
-        ("group reset to an offset before the log start", below_log_start),
-        ("group reset --to time, including future times", future),
-        ("a group with active members cannot be changed", active_group),
-        ("a stopped static member stays in its group", static_member),
-        ("group remove-member", remove_member),
-        ("control characters in names are escaped", hostile_names),
-        ("group delete and delete-offsets", delete_groups_and_offsets),
-        ("a group with an empty id", empty_group_id),
-        ("deleting a topic deletes its offsets", topic_deleted),
-        ("a reset survives a crash of busd", reset_survives_crash),
-        ("invalid arguments are reported", invalid_arguments),
-        ("topic offsets", offsets),
-        ("topic delete-records", records_deleted),
-        ("topic delete-records rejects invalid requests", records_not_deleted),
-    ):
-        tap.run(name, function)
-    tap.run("busd stops and starts again", bus.expect_restart)
-    tap.done()
+def test_restart():
+    """busd stops and starts again."""
+    bus.expect_restart()

@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests `busctl health`, the problems in `busctl status`, and /healthz on a single broker. If
 permitted, the test mounts its own /dev/shm and its own disk."""
-
-import contextlib
 import ctypes
 import json
 import os
@@ -10,8 +8,8 @@ import subprocess
 
 import harness
 import kafka_wire
+import pytest
 import small_disk
-import tap
 import web
 
 OK, WARNING, CRITICAL, UNKNOWN = range(4)
@@ -19,26 +17,33 @@ SETTINGS = {**web.LISTENER, "listeners": "127.0.0.1:0", "socket.mode": "0666"}
 MIB = 1 << 20
 
 
-def isolate():
+@pytest.fixture(scope="module")
+def small_bus():
+    """Yields a bus and its disk of 64 MiB. The free space of the machine then does not matter."""
     if os.geteuid() != 0 or ctypes.CDLL(None).unshare(harness.CLONE_NEWNS) != 0:
-        return False
+        pytest.skip("cannot mount file systems")
     subprocess.run(["mount", "--make-rprivate", "/"], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "shm", "/dev/shm"], check=True)
-    return True
 
-
-@contextlib.contextmanager
-def small_bus(**start_options):
-    """Yields a bus and its disk of 64 MiB. The free space of the machine then does not matter."""
     with harness.Bus(settings=SETTINGS) as bus:
         disk = small_disk.Disk(bus.directory, "tmpfs", 64 * MIB)
         try:
             os.chmod(disk.path, 0o755)
             bus.data = disk.path / "data"
-            bus.start(**start_options)
+            bus.start()
             yield bus, disk
         finally:
             disk.close()
+
+
+@pytest.fixture
+def bus(small_bus):
+    return small_bus[0]
+
+
+@pytest.fixture
+def disk(small_bus):
+    return small_bus[1]
 
 
 def health(bus, *options, nobody=False):
@@ -67,7 +72,46 @@ def expect(bus, code, *words, options=(), nobody=False):
     return last[0].stdout
 
 
-def healthy(bus):
+def test_metadata_log_is_truncated():
+    """A truncated metadata log is critical."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "before")
+        os.truncate(bus.data / "raft/data.mdb", 0)
+        assert bus.busctl("topic", "create", "after", check=False).returncode == 1
+        expect(bus, CRITICAL, "raft/data.mdb")
+        bus.wait_problem("storage_error")
+        bus.kill()
+        bus.start()
+        bus.wait_problem("storage_error", present=False)
+        bus.busctl("topic", "create", "after")
+
+
+def test_without_response():
+    """A busd that is down or hangs is critical."""
+    with harness.Bus() as bus:
+        expect(bus, CRITICAL, str(bus.socket))
+        bus.start()
+        with bus.paused():
+            expect(bus, CRITICAL, "whether busd is stopped", options=("-t", 1))
+        bus.kill()
+        done = health(bus, "-J")
+        assert done.returncode == CRITICAL and json.loads(done.stdout)["status"] == "critical", done
+
+
+def test_unknown():
+    """A wrong command line or a lack of rights is unknown."""
+    with harness.Bus(settings={"socket.mode": "0600"}) as bus:
+        for options in (("--nonsense",), ("-t", "0"), ("-c", "all"), ("extra",)):
+            expect(bus, UNKNOWN, "invalid command line", options=options)
+        assert health(bus, "--help").returncode == 0
+        if os.geteuid() == 0:
+            bus.start()
+            expect(bus, UNKNOWN, "ermission", nobody=True)
+
+
+def test_healthy(bus):
+    """A healthy busd has no problems."""
     assert expect(bus, OK) == "SHMBUS OK: no problems\n"
     result = bus.json("health")
     assert result == [{"status": "ok", "summary": "no problems", "problems": []}], result
@@ -77,7 +121,8 @@ def healthy(bus):
         assert (response.status, response.text) == (200, text), response
 
 
-def disk_fills(bus, disk):
+def test_disk_fills(bus, disk):
+    """The disk fills."""
     with open(disk.ballast, "wb") as ballast:
         status = os.statvfs(disk.path)
         os.posix_fallocate(ballast.fileno(), 0, status.f_bavail * status.f_frsize - 5 * MIB)
@@ -93,7 +138,8 @@ def disk_fills(bus, disk):
     expect(bus, OK)
 
 
-def memory_topic_fills_shared_memory(bus):
+def test_memory_topic_fills_shared_memory(bus):
+    """A memory topic fills /dev/shm."""
     bus.busctl("topic", "create", "frames", "-c", "storage.type=memory", "-c", "retention.bytes=-1")
     writer = bus.worker("stream", "frames", 1, 0, "worker.size=500000")
     expect(bus, CRITICAL, "no shared memory", "/dev/shm", "cannot grow: frames-0")
@@ -111,7 +157,8 @@ def memory_topic_fills_shared_memory(bus):
     bus.busctl("topic", "delete", "frames", "--yes")
 
 
-def acls(bus):
+def test_acls(bus):
+    """Problems follow the ACLs."""
     switch = bus.directory / "fail"
     assert bus.stop() == 0
     bus.start(env=bus.environment(fault="before:fdatasync@0.log:1+:EIO", when=switch))
@@ -139,7 +186,8 @@ def acls(bus):
     bus.busctl("topic", "delete", "secret", "--yes")
 
 
-def log_cannot_be_opened(bus):
+def test_log_cannot_be_opened(bus):
+    """A log cannot be opened."""
     bus.busctl("topic", "create", "blocked")
     obstacle = bus.partition_dir("blocked")
     obstacle.touch()
@@ -153,7 +201,9 @@ def log_cannot_be_opened(bus):
         bus.wait_problem("log_open", present=False)
 
 
-def flush_fails(bus):
+@pytest.mark.step
+def test_flush_fails(bus):
+    """A flush fails."""
     switch = bus.directory / "on"
     assert bus.stop() == 0
     bus.start(env=bus.environment(fault="before:fdatasync@bad-0:1+:EIO", when=switch))
@@ -164,7 +214,9 @@ def flush_fails(bus):
     assert "restart busd" in expect(bus, CRITICAL, "storage error: bad-0")
 
 
-def flush_hangs(bus):
+@pytest.mark.step
+def test_flush_hangs(bus):
+    """A flush hangs."""
     switch = bus.directory / "hold"
     env = bus.environment(fault="before:fdatasync@slow-0:1+:hold", when=switch)
     bus.busctl("topic", "delete", "bad", "--yes")
@@ -182,55 +234,3 @@ def flush_hangs(bus):
         switch.unlink()
     assert producer.wait() == 0, producer.tail()
     expect(bus, OK)
-
-
-def without_response():
-    with harness.Bus() as bus:
-        expect(bus, CRITICAL, str(bus.socket))
-        bus.start()
-        with bus.paused():
-            expect(bus, CRITICAL, "whether busd is stopped", options=("-t", 1))
-        bus.kill()
-        done = health(bus, "-J")
-        assert done.returncode == CRITICAL and json.loads(done.stdout)["status"] == "critical", done
-
-
-def unknown():
-    with harness.Bus(settings={"socket.mode": "0600"}) as bus:
-        for options in (("--nonsense",), ("-t", "0"), ("-c", "all"), ("extra",)):
-            expect(bus, UNKNOWN, "invalid command line", options=options)
-        assert health(bus, "--help").returncode == 0
-        if os.geteuid() == 0:
-            bus.start()
-            expect(bus, UNKNOWN, "ermission", nobody=True)
-
-
-def metadata_log_is_truncated():
-    with harness.Bus() as bus:
-        bus.start()
-        bus.busctl("topic", "create", "before")
-        os.truncate(bus.data / "raft/data.mdb", 0)
-        assert bus.busctl("topic", "create", "after", check=False).returncode == 1
-        expect(bus, CRITICAL, "raft/data.mdb")
-        bus.wait_problem("storage_error")
-        bus.kill()
-        bus.start()
-        bus.wait_problem("storage_error", present=False)
-        bus.busctl("topic", "create", "after")
-
-
-tap.run("a truncated metadata log is critical", metadata_log_is_truncated)
-tap.run("a busd that is down or hangs is critical", without_response)
-tap.run("a wrong command line or a lack of rights is unknown", unknown)
-if isolate():
-    with small_bus() as (shared, its_disk):
-        tap.run("a healthy busd", healthy, shared)
-        tap.run("the disk fills", disk_fills, shared, its_disk)
-        tap.run("a memory topic fills /dev/shm", memory_topic_fills_shared_memory, shared)
-        tap.run("problems follow the ACLs", acls, shared)
-        tap.run("a log cannot be opened", log_cannot_be_opened, shared)
-        tap.run("a flush fails", flush_fails, shared)
-        tap.run("a flush hangs", flush_hangs, shared)
-else:
-    tap.skip("the checks of a running busd", "cannot mount file systems")
-tap.done()

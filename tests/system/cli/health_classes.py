@@ -10,7 +10,7 @@ import time
 
 import cluster
 import harness
-import tap
+import pytest
 
 SETTINGS = {"socket.mode": "0666", "group.initial.rebalance.delay.ms": 0}
 SMALL = "-cretention.bytes=2m", "-csegment.bytes=1m"
@@ -77,8 +77,70 @@ def stopped_group(*options):
         assert not bus.problem(DELETED)
 
 
-def losses_in_a_cluster(brokers):
-    """The real losses come last, so their reports show that the purges have been seen too."""
+def test_retention_passes_stopped_group():
+    """Retention passes a stopped group."""
+    stopped_group(*SMALL)
+
+
+def test_memory_topic_passes_stopped_group():
+    """A memory topic passes a stopped group."""
+    stopped_group("--memory", "4m")
+
+
+def issue_certificate(directory, start_day, end_day):
+    """Only `openssl ca` can set both dates in all versions of OpenSSL."""
+
+    def date(day):
+        return time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + day * 86400))
+
+    (directory / "index").write_text("")
+    (directory / "ca.conf").write_text("[ca]\ndatabase=index\nserial=serial\n[any]\nCN=supplied\n")
+    for command in (
+        "req -new -newkey ed25519 -nodes -keyout key.pem -subj /CN=bus -out request.pem",
+        "ca -batch -config ca.conf -name ca -policy any -md default -outdir . -create_serial "
+        "-selfsign -keyfile key.pem -in request.pem -out bus.pem "
+        f"-startdate {date(start_day)} -enddate {date(end_day)}",
+    ):
+        subprocess.run(
+            ["openssl", *command.split()], cwd=directory, check=True, capture_output=True
+        )
+
+
+@pytest.mark.needs("openssl")
+def test_certificate():
+    """A certificate expires, and is renewed."""
+    with harness.Bus(settings={"listeners": "SASL_SSL://127.0.0.1:0"}) as bus:
+        bus.settings["ssl.certificate.location"] = bus.directory / "bus.pem"
+        bus.settings["ssl.key.location"] = bus.directory / "key.pem"
+
+        def renew(start_day, end_day):
+            issue_certificate(bus.directory, start_day, end_day)
+            bus.busd.signal(signal.SIGHUP)
+
+        issue_certificate(bus.directory, -365, -1)
+        bus.start()
+        bus.wait_problem("certificate", text="CN=bus has expired")
+        bus.busctl("cluster", "status", "-t", 60)
+        renew(-1, 5)  # short-lived, but new
+        bus.wait_problem("certificate", present=False)
+        renew(-345, 19.5)
+        bus.wait_problem("certificate", text="expires within 20 days")
+        renew(1, 365)
+        bus.wait_problem("certificate", text="not valid yet")
+        renew(-325, 40)
+        bus.wait_problem("certificate", present=False)
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as three:
+        yield three
+
+
+def test_losses_in_a_cluster(brokers):
+    """Purges and acknowledgements outlast a fail-over.
+
+    The real losses come last, so their reports show that the purges have been seen too."""
     a = brokers.node(1)
     for topic in "purged", "lost":
         start_group(a, topic, "-r", 3, *SMALL)
@@ -107,8 +169,10 @@ def losses_in_a_cluster(brokers):
     brokers.wait_healthy()
 
 
-def losses_on_other_brokers(brokers):
-    """Each broker has the only replica of one topic, and just one is the coordinator."""
+def test_losses_on_other_brokers(brokers):
+    """A loss is found where the coordinator has no replica.
+
+    Each broker has the only replica of one topic, and just one is the coordinator."""
     topics = {broker: f"on{broker.node}" for broker in brokers}
     for broker, topic in topics.items():
         start_group(broker, topic, "-r", 1, *SMALL)
@@ -122,7 +186,8 @@ def losses_on_other_brokers(brokers):
     assert not any(broker.problem(DELETED) for broker in brokers)
 
 
-def reinstalled_first_host(brokers):
+def test_reinstalled_first_host(brokers):
+    """The first host returns with an empty disk."""
     a, b, _ = brokers
     assert a.stop() == 0
     a.remove_shared_memory()
@@ -134,55 +199,3 @@ def reinstalled_first_host(brokers):
     for broker in brokers.others(a):
         broker.kill()
     a.wait_problem("broker_reinstalled", present=False)
-
-
-def issue_certificate(directory, start_day, end_day):
-    """Only `openssl ca` can set both dates in all versions of OpenSSL."""
-
-    def date(day):
-        return time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + day * 86400))
-
-    (directory / "index").write_text("")
-    (directory / "ca.conf").write_text("[ca]\ndatabase=index\nserial=serial\n[any]\nCN=supplied\n")
-    for command in (
-        "req -new -newkey ed25519 -nodes -keyout key.pem -subj /CN=bus -out request.pem",
-        "ca -batch -config ca.conf -name ca -policy any -md default -outdir . -create_serial "
-        "-selfsign -keyfile key.pem -in request.pem -out bus.pem "
-        f"-startdate {date(start_day)} -enddate {date(end_day)}",
-    ):
-        subprocess.run(
-            ["openssl", *command.split()], cwd=directory, check=True, capture_output=True
-        )
-
-
-def certificate():
-    with harness.Bus(settings={"listeners": "SASL_SSL://127.0.0.1:0"}) as bus:
-        bus.settings["ssl.certificate.location"] = bus.directory / "bus.pem"
-        bus.settings["ssl.key.location"] = bus.directory / "key.pem"
-
-        def renew(start_day, end_day):
-            issue_certificate(bus.directory, start_day, end_day)
-            bus.busd.signal(signal.SIGHUP)
-
-        issue_certificate(bus.directory, -365, -1)
-        bus.start()
-        bus.wait_problem("certificate", text="CN=bus has expired")
-        bus.busctl("cluster", "status", "-t", 60)
-        renew(-1, 5)  # short-lived, but new
-        bus.wait_problem("certificate", present=False)
-        renew(-345, 19.5)
-        bus.wait_problem("certificate", text="expires within 20 days")
-        renew(1, 365)
-        bus.wait_problem("certificate", text="not valid yet")
-        renew(-325, 40)
-        bus.wait_problem("certificate", present=False)
-
-
-tap.run("retention passes a stopped group", stopped_group, *SMALL)
-tap.run("a memory topic passes a stopped group", stopped_group, "--memory", "4m")
-tap.run("a certificate expires, and is renewed", certificate, needs=["openssl"])
-with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as three:
-    tap.run("purges and acknowledgements outlast a fail-over", losses_in_a_cluster, three)
-    tap.run("a loss is found where the coordinator has no replica", losses_on_other_brokers, three)
-    tap.run("the first host returns with an empty disk", reinstalled_first_host, three)
-tap.done()

@@ -5,26 +5,31 @@ tests/packages/week.py follows those that need systemd."""
 
 import os
 import re
+import sys
 
 import harness
 import how_to
-import tap
+import pytest
 
 
-def kafka_clients():
+@pytest.mark.needs("kcat")
+def test_kafka_clients():
+    """Kafka programs on the same host."""
     with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus:
         bus.start()
         text = how_to.read("kafka-clients").replace(":9092", f":{bus.kafka()[0][1]}")
         how_to.follow(bus, text, bus.environment())
 
 
-def queues():
+def test_queues():
+    """A queue in the shell."""
     with harness.Bus() as bus:
         bus.start()
         how_to.follow(bus, how_to.read("queues"), bus.environment())
 
 
-def recordings():
+def test_recordings():
+    """An export and its replay."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "robot.scan", "robot.cmd")
@@ -33,6 +38,16 @@ def recordings():
 
         text = how_to.sections(how_to.read("recordings"))["Take a fault to your desk"]
         how_to.follow(bus, text, bus.environment())
+
+
+LEAVES_EACH_LOOP = """
+import shmbus, sys
+with shmbus.Consumer({"socket.path": sys.argv[1]}) as consumer:
+    consumer.assign([shmbus.TopicPartition("greetings")])
+    for _ in range(20):
+        for message in consumer:
+            break
+"""
 
 
 def make_mistakes(bus):
@@ -71,14 +86,20 @@ def make_mistakes(bus):
     bus.busctl("topic", "delete-records", "--yes", "orders", "--before", "offset", "2")
     yield as_owner("consume", "-G", "slow", "-c", "1", "orders")
 
+    bus.busctl("topic", "create", "greetings")
+    bus.busctl("produce", "greetings", stdin="hello\n")
+    env = bus.environment(extra={"PYTHONPATH": str(harness.BUILD / "bindings/python")})
+    yield bus.run(sys.executable, "-c", LEAVES_EACH_LOOP, bus.socket, env=env)
+
     bus.busctl("config", "set", "data.max.bytes=16m")
     yield as_owner("produce", "orders", stdin=("x" * 100_000 + "\n") * 320)
 
 
-def troubleshooting():
-    if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
-
+@pytest.mark.root
+@pytest.mark.needs("python3-dev", found=os.environ["HAVE_PYTHON_BINDING"] == "yes")
+@pytest.mark.unsanitized("third-party programs are built without a sanitizer")
+def test_troubleshooting():
+    """The guide to troubleshooting quotes real messages."""
     with harness.Bus() as bus:
         (bus.directory / "empty").touch(0o644)
         errors = "".join(done.stderr for done in make_mistakes(bus))
@@ -86,10 +107,3 @@ def troubleshooting():
     quoted = re.findall(r"(?m)^    (.+)", how_to.read("troubleshooting"))
     missing = [message for message in quoted if message not in errors]
     assert quoted and not missing, (missing, errors)
-
-
-tap.run("Kafka programs on the same host", kafka_clients, needs=["kcat"])
-tap.run("a queue in the shell", queues)
-tap.run("an export and its replay", recordings)
-tap.run("the guide to troubleshooting quotes real messages", troubleshooting)
-tap.done()

@@ -5,7 +5,6 @@ import signal
 import subprocess
 
 import harness
-import tap
 from workload import Workload, send
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
@@ -36,8 +35,10 @@ def sent(bus, topic="t"):
     return sum(row["end_offset"] for row in bus.partitions(topic))
 
 
-def failing_producer():
-    """With input that arrives line by line, the first failure is reported without waiting for
+def test_failing_producer():
+    """Produce exits at the first record that fails.
+
+    With input that arrives line by line, the first failure is reported without waiting for
     EOF."""
     with harness.Bus() as bus:
         fault = "before:fdatasync@t-0/0:1+:EIO"
@@ -58,7 +59,8 @@ def failing_producer():
         assert "0 of " in process.err() and '"records":0' in process.out(), process.tail()
 
 
-def interrupted_producer():
+def test_interrupted_producer():
+    """Produce is interrupted in the middle of a file."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -69,7 +71,8 @@ def interrupted_producer():
         assert f'"records":{sent(bus)},' in process.out() and 0 < sent(bus) < LINES, process.tail()
 
 
-def interrupted_replay():
+def test_interrupted_replay():
+    """Replay is interrupted at full speed."""
     with harness.Bus() as bus:
         bus.start()
         for name in ("t", "copy"):
@@ -92,8 +95,8 @@ def interrupted_replay():
         assert 0 < sent(bus, "copy") < LINES
 
 
-def unreadable_segment():
-    """An unreadable segment does not stop the other files from being verified."""
+def test_unreadable_segment():
+    """Log verify continues after an unreadable file."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -115,8 +118,10 @@ def records_checked(process):
     return int(process.out().split('"records":')[-1].split(",")[0])
 
 
-def compaction_across_restart():
-    """busd forgets compaction requests when it restarts, so busctl sends the request again."""
+def test_compaction_across_restart():
+    """Topic compact waits across a restart of busd.
+
+    busd forgets compaction requests when it restarts, so busctl sends the request again."""
     workload = Workload()
     settings = {**harness.SMALL_SEGMENTS, "log.cleaner.io.max.bytes.per.second": 65536}
     with harness.Bus(settings=settings) as bus:
@@ -142,11 +147,3 @@ def compaction_across_restart():
         bus.start()
         assert process.wait() == 0, process.tail()
         assert '"compacted"' in process.out(), process.tail()
-
-
-tap.run("produce exits at the first record that fails", failing_producer)
-tap.run("produce is interrupted in the middle of a file", interrupted_producer)
-tap.run("replay is interrupted at full speed", interrupted_replay)
-tap.run("log verify continues after an unreadable file", unreadable_segment)
-tap.run("topic compact waits across a restart of busd", compaction_across_restart)
-tap.done()

@@ -8,13 +8,21 @@ import signal
 
 import harness
 import kafka_wire
-import tap
+import pytest
 from harness import expect_failure
 
 LINES = [f"key{i % 7}:value {i}" for i in range(500)]
 TEXT = "".join(line + "\n" for line in LINES)
 
 bus = harness.Bus()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.settings.update(harness.SMALL_SEGMENTS)
+        bus.start()
+        yield
 
 
 def one_segment(topic, *arguments):
@@ -29,7 +37,8 @@ def one_segment(topic, *arguments):
     return path
 
 
-def log_dump():
+def test_log_dump():
+    """Log dump."""
     path = one_segment("dumped")
     batches = bus.json("log", "dump", path)
     assert len(batches) > 3 and sum(row["records"] for row in batches) == 500, batches
@@ -49,7 +58,8 @@ def log_dump():
     expect_failure(done, 1, str(bus.directory / "nothing"))
 
 
-def log_verify_intact():
+def test_log_verify_intact():
+    """Log verify of an intact log."""
     path = one_segment("verified")
     for what in (path, path.parent, bus.data):
         summary = bus.json("log", "verify", what)[-1]
@@ -57,8 +67,10 @@ def log_verify_intact():
     assert "500" in bus.busctl("log", "verify", path).stdout
 
 
-def log_verify_compacted():
-    """The cleaner checkpoint says where offset gaps are expected. Any other gap is corruption."""
+def test_log_verify_compacted():
+    """Log verify of a compacted log.
+
+    The cleaner checkpoint says where offset gaps are expected. Any other gap is corruption."""
     bus.busctl("topic", "create", "squeezed", "-c", "cleanup.policy=compact")
     for _ in range(3):
         # An idempotent producer would leave an empty batch in the log.
@@ -113,8 +125,10 @@ def log_verify_compacted():
     assert verify()[0] > 0, "only segments within the swap range are obsolete"
 
 
-def log_verify_busy():
-    """Whenever the command opens the segment, that is empty until just after the first read."""
+def test_log_verify_busy():
+    """Log verify during appends.
+
+    Whenever the command opens the segment, that is empty until just after the first read."""
     bus.busctl("topic", "create", "busy", "-c", "segment.bytes=1g")
     bus.busctl("produce", "busy", stdin=("v" * 600000 + "\n") * 3)
     path, calls = bus.directory / f"{0:020}.log", bus.directory / "calls"
@@ -131,8 +145,10 @@ def log_verify_busy():
     assert verify.wait() == 0 and " pread " in calls.read_text(), verify.tail()
 
 
-def index_files():
-    """An index file is dumped entry by entry, and verified with its segment."""
+def test_index_files():
+    """Log dump and verify of indexes.
+
+    An index file is dumped entry by entry, and verified with its segment."""
     path = one_segment("pointed", "-c", "index.interval.bytes=512")
     directory = bus.partition_dir("pointed")
     for suffix, size in ((".index", 8), (".timeindex", 12)):
@@ -175,8 +191,10 @@ def index_files():
     )
 
 
-def non_segment_files():
-    """A file that contains no batch is not reported as valid."""
+def test_non_segment_files():
+    """Log dump and verify of other files.
+
+    A file that contains no batch is not reported as valid."""
     other = bus.directory / "other"
     other.write_text("no segment\n" * 1000)
     bus.busctl("topic", "create", "others")
@@ -220,7 +238,8 @@ def flip(path, at):
         file.write(bytes([byte ^ 1]))
 
 
-def log_verify_corrupt():
+def test_log_verify_corrupt():
+    """Log dump and verify of flipped bits."""
     path = one_segment("corrupt")
     batches = bus.json("log", "dump", path)
     second = batches[1]
@@ -251,8 +270,10 @@ def log_verify_corrupt():
     )
 
 
-def log_verify_truncated():
-    """A zeroed batch in the middle of a file, and a file that ends within a batch."""
+def test_log_verify_truncated():
+    """Log verify of a zeroed batch and a truncated file.
+
+    A zeroed batch in the middle of a file, and a file that ends within a batch."""
     path = one_segment("zeroed")
     batches = bus.json("log", "dump", path)
     with open(path, "r+b") as file:
@@ -269,7 +290,8 @@ def log_verify_truncated():
     )
 
 
-def log_verify_index():
+def test_log_verify_index():
+    """Log verify of a corrupt index."""
     path = one_segment("indexed", "-c", "index.interval.bytes=512")
     directory = bus.partition_dir("indexed")
     harness.until(
@@ -286,20 +308,6 @@ def log_verify_index():
     bus.busctl("log", "verify", path)
 
 
-with bus:
-    bus.settings.update(harness.SMALL_SEGMENTS)
-    bus.start()
-    for name, function in (
-        ("log dump", log_dump),
-        ("log verify of an intact log", log_verify_intact),
-        ("log verify of a compacted log", log_verify_compacted),
-        ("log verify during appends", log_verify_busy),
-        ("log dump and verify of indexes", index_files),
-        ("log dump and verify of other files", non_segment_files),
-        ("log dump and verify of flipped bits", log_verify_corrupt),
-        ("log verify of a zeroed batch and a truncated file", log_verify_truncated),
-        ("log verify of a corrupt index", log_verify_index),
-    ):
-        tap.run(name, function)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_busd_shuts_down_cleanly():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()

@@ -10,7 +10,7 @@ import socket
 import subprocess
 
 import harness
-import tap
+import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 LINE = 13  # bytes in a line of the topic "small"
@@ -21,8 +21,18 @@ TOPICS = {
 }
 
 
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as shared:
+        shared.start()
+        for name, lines in TOPICS.items():
+            shared.busctl("topic", "create", name)
+            shared.busctl("produce", name, stdin=lines.decode())
+        yield shared
+
+
 @contextlib.contextmanager
-def started(*arguments, ends=None):
+def started(bus, *arguments, ends=None):
     """Runs busctl until it has written. Yields the process and the reader of its output."""
     read_fd, write_fd = ends or os.pipe()
     command = [BUSCTL, "--socket", bus.socket, *arguments]
@@ -40,59 +50,96 @@ def wait_until_full(process):
         harness.until(lambda: not select.select([], [writer], [], 0)[1], "a full pipe")
 
 
-def remaining(group):
+def remaining(bus, group):
     command = ["consume", "-e", "-G", group, "-X", "enable.auto.commit=false", "small"]
     return bus.busctl(*command).stdout.encode()
 
 
-def signals(topic, *numbers):
+def signals(bus, topic, *numbers):
     for number in numbers:
-        with started("consume", topic) as (process, reader):
+        with started(bus, "consume", topic) as (process, reader):
             wait_until_full(process)
             process.send_signal(number)
             output = reader.readall()
             assert output.endswith(b"\n") and TOPICS[topic].startswith(output), number
 
 
-def stalls_within_record():
+def test_signal_in_small_record(bus):
+    """No signal splits a small record."""
+    signals(bus, "small", signal.SIGTERM, signal.SIGKILL)
+
+
+def test_signal_in_large_record(bus):
+    """No signal that busctl handles splits a large record."""
+    signals(bus, "large", signal.SIGTERM, signal.SIGINT, signal.SIGUSR1)
+
+
+def test_stalls_within_record(bus):
+    """A repeated signal ends a stalled write, and commits nothing."""
+
     def has_ended():
         process.terminate()
         return process.poll() is not None
 
-    with started("consume", "-G", "within", "large") as (process, _):
+    with started(bus, "consume", "-G", "within", "large") as (process, _):
         wait_until_full(process)
         harness.until(has_ended, "a repeated signal to end busctl")
         assert process.returncode == -signal.SIGTERM
     assert bus.busctl("consume", "-e", "-G", "within", "large").stdout.encode() == TOPICS["large"]
 
 
-def non_blocking(*arguments):
+def non_blocking(bus, *arguments):
     ends = os.pipe()
     os.set_blocking(ends[1], False)
-    with started(*arguments, ends=ends) as (process, reader):
+    with started(bus, *arguments, ends=ends) as (process, reader):
         wait_until_full(process)
         assert reader.readall().decode() == bus.busctl(*arguments).stdout
         assert process.wait(harness.TIMEOUT_S) == 0
 
 
-def reader_ends(group, *options):
-    with started("consume", "-G", group, *options, "small") as (process, reader):
+def test_non_blocking_records(bus):
+    """A non-blocking pipe gets all records."""
+    non_blocking(bus, "consume", "-e", "small")
+
+
+def test_non_blocking_lines(bus):
+    """A non-blocking pipe gets all lines of another command."""
+    non_blocking(bus, "log", "dump", "--records", bus.partition_dir("small"))
+
+
+def reader_ends(bus, group, *options):
+    with started(bus, "consume", "-G", group, *options, "small") as (process, reader):
         reader.read(50 * LINE + 1)
         reader.close()
         assert process.wait(harness.TIMEOUT_S) == 0
-    assert remaining(group) == TOPICS["small"][50 * LINE :]
+    assert remaining(bus, group) == TOPICS["small"][50 * LINE :]
 
 
-def socket_closes():
+def test_left_in_full_pipe(bus):
+    """What is left in a full pipe is not committed."""
+    reader_ends(bus, "full")
+
+
+def test_left_after_last_record(bus):
+    """What is left in a pipe after the last record is not committed."""
+    reader_ends(bus, "last", "-c", "100")
+
+
+def test_socket_closes(bus):
+    """What is left in a socket is not committed."""
     ends = [end.detach() for end in socket.socketpair()]
-    with started("consume", "-G", "socket", "-c", "100", "small", ends=ends) as (process, reader):
+    with started(bus, "consume", "-G", "socket", "-c", "100", "small", ends=ends) as (
+        process,
+        reader,
+    ):
         reader.close()
         assert process.wait(harness.TIMEOUT_S) == 0
-    assert remaining("socket") == TOPICS["small"]
+    assert remaining(bus, "socket") == TOPICS["small"]
 
 
-def reader_stalls():
-    with started("consume", "-G", "stalls", "small") as (process, reader):
+def test_reader_stalls(bus):
+    """A stalled reader prevents neither commits nor the exit."""
+    with started(bus, "consume", "-G", "stalls", "small") as (process, reader):
         reader.read(7 * LINE)
         harness.until(
             lambda: '"lag":19993' in bus.busctl("--json", "group", "describe", "stalls").stdout,
@@ -101,10 +148,12 @@ def reader_stalls():
         reader.read(LINE)
         process.terminate()
         assert process.wait(harness.TIMEOUT_S) == 0
-    assert remaining("stalls") == TOPICS["small"][8 * LINE :]
+    assert remaining(bus, "stalls") == TOPICS["small"][8 * LINE :]
 
 
-def file_is_full():
+def test_file_is_full(bus):
+    """A full file ends with a whole record."""
+
     def limit():
         resource.setrlimit(resource.RLIMIT_FSIZE, (800000, 800000))
 
@@ -114,8 +163,10 @@ def file_is_full():
     assert process.out() + bus.busctl(*arguments).stdout == TOPICS["large"].decode()
 
 
-def unread_job():
-    with started("work", "jobs") as (process, reader):
+@pytest.mark.step
+def test_unread_job(bus):
+    """A job that is left in the pipe is delivered again."""
+    with started(bus, "work", "jobs") as (process, reader):
         assert reader.read(2) == b"a\n"
         assert select.select([reader], [], [], harness.TIMEOUT_S)[0]
         reader.close()
@@ -123,30 +174,33 @@ def unread_job():
     assert sorted(bus.busctl("work", "-c", 2, "jobs").stdout.split()) == ["b", "c"]
 
 
-def idle_worker():
+@pytest.mark.step
+def test_idle_worker(bus):
+    """An idle worker ends with its reader."""
     bus.busctl("produce", "jobs", stdin="d\n")
-    with started("work", "jobs") as (process, reader):
+    with started(bus, "work", "jobs") as (process, reader):
         assert reader.read(2) == b"d\n"
         reader.close()
         assert process.wait(harness.TIMEOUT_S) == 0
 
 
-def hangup():
+def test_hangup(bus):
+    """What was read before SIGHUP is committed."""
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
-    with started("consume", "-G", "hangup", "small") as (process, reader):
+    with started(bus, "consume", "-G", "hangup", "small") as (process, reader):
         process.send_signal(signal.SIGHUP)
         output = reader.read(LINE)
         assert process.wait(harness.TIMEOUT_S) == 0
-    assert output + remaining("hangup") == TOPICS["small"]
+    assert output + remaining(bus, "hangup") == TOPICS["small"]
 
 
-def truncated_while_blocked(topic, size, *options):
+def truncated_while_blocked(bus, topic, size, *options):
     """The first poll returns more than the pipe and the buffer of busctl can take."""
     lines = [f"{i:04}" * 500 for i in range(700)]
     bus.busctl("topic", "create", topic, "-c", "segment.bytes=1m")
     batching = "-X", "batch.size=500000", "-X", "linger.ms=10000"
     bus.busctl("produce", *batching, topic, stdin="\n".join(lines))
-    with started("consume", "-e", *options, topic) as (process, reader):
+    with started(bus, "consume", "-e", *options, topic) as (process, reader):
         wait_until_full(process)
         os.truncate(min(bus.partition_dir(topic).glob("0*.log")), size)
         output = reader.readall().decode().splitlines()
@@ -154,25 +208,11 @@ def truncated_while_blocked(topic, size, *options):
         assert process.wait(harness.TIMEOUT_S) == 0 and output[-1] == lines[-1]
 
 
-with harness.Bus() as bus:
-    bus.start()
-    for name, lines in TOPICS.items():
-        bus.busctl("topic", "create", name)
-        bus.busctl("produce", name, stdin=lines.decode())
-    tap.run("no signal splits a small record", signals, "small", signal.SIGTERM, signal.SIGKILL)
-    tap.run("nor a large one", signals, "large", signal.SIGTERM, signal.SIGINT, signal.SIGUSR1)
-    tap.run("a repeated signal ends a stalled write, and commits nothing", stalls_within_record)
-    tap.run("a non-blocking pipe gets all records", non_blocking, "consume", "-e", "small")
-    dump = "log", "dump", "--records", bus.partition_dir("small")
-    tap.run("and all lines of another command", non_blocking, *dump)
-    tap.run("what is left in a full pipe is not committed", reader_ends, "full")
-    tap.run("nor what is left after the last record", reader_ends, "last", "-c", "100")
-    tap.run("nor what is left in a socket", socket_closes)
-    tap.run("a stalled reader prevents neither commits nor the exit", reader_stalls)
-    tap.run("a full file ends with a whole record", file_is_full)
-    tap.run("a job that is left in the pipe is delivered again", unread_job)
-    tap.run("an idle worker ends with its reader", idle_worker)
-    tap.run("what was read before SIGHUP is committed", hangup)
-    tap.run("a truncated segment is not printed as zeros", truncated_while_blocked, "cut", 0)
-    tap.run("nor by a member of a group", truncated_while_blocked, "part", 200001, "-G", "part")
-tap.done()
+def test_truncated_segment(bus):
+    """A truncated segment is not printed as zeros."""
+    truncated_while_blocked(bus, "cut", 0)
+
+
+def test_truncated_segment_in_group(bus):
+    """A member of a group does not print a truncated segment as zeros."""
+    truncated_while_blocked(bus, "part", 200001, "-G", "part")

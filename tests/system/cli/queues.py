@@ -9,7 +9,7 @@ import time
 
 import cluster
 import harness
-import tap
+import pytest
 import web
 import wire_member
 from harness import expect_failure
@@ -27,6 +27,14 @@ SETTINGS = {
     "group.share.record.lock.duration.ms": HOUR_MS,
     "group.share.session.timeout.ms": HOUR_MS,
 }
+
+
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as shared:
+        shared.start()
+        yield shared
+        assert shared.stop() == 0
 
 
 def produce(bus, topic, jobs, age_ms=0):
@@ -106,7 +114,9 @@ def problem(bus, check):
     return next(p for p in bus.json("status")[0]["problems"] if p["check"] == check)["message"]
 
 
-def creates(bus):
+@pytest.mark.step
+def test_creates(bus):
+    """queue create can be repeated, and leaves consumer groups alone."""
     bus.busctl("topic", "create", "uploads", "-p", 2)
     bus.busctl("produce", "uploads", stdin="a\nb\nc\n")
     done = bus.busctl("queue", "create", "thumbs", "-t", "uploads")
@@ -131,7 +141,8 @@ def creates(bus):
     assert "plain" not in {row["topic"] for row in bus.json("topic", "list")}
 
 
-def shows_states(bus):
+def test_shows_states(bus):
+    """busctl, the metrics and the console count jobs by their state."""
     bus.busctl("queue", "create", "q", "-c", f"share.retry.backoff.ms={HOUR_MS}")
     produce(bus, "q", [(None, b"done", [])], age_ms=3 * HOUR_MS)
     produce(bus, "q", [(None, b"job", [])] * 10, age_ms=HOUR_MS)
@@ -165,7 +176,8 @@ def shows_states(bus):
     assert bus.busctl("health").returncode == 0
 
 
-def retries_exactly(bus):
+def test_retries_exactly(bus):
+    """queue retry sends each job back once, as it was."""
     jobs = [
         (b"\xff\0", b"\0\x80", [("a", b"1"), ("a", None), ("__dlq.errors.topic", b"own")]),
         (b"", b"", []),
@@ -185,7 +197,8 @@ def retries_exactly(bus):
     assert "exact.dead.retry" not in bus.busctl("group", "list").stdout
 
 
-def retries_concurrently(bus):
+def test_retries_concurrently(bus):
+    """Two runs of queue retry at once send each job once."""
     create(bus, "twice", 250)
     reject_all(bus, "twice", 250)
     command = [BUSCTL, "--socket", bus.socket, "queue", "retry", "twice"]
@@ -194,7 +207,8 @@ def retries_concurrently(bus):
     assert [job[1] for job in read(bus, "twice", 250)] == [b"job %d" % i for i in range(250)]
 
 
-def retries_without_copies(bus):
+def test_retries_without_copies(bus):
+    """queue retry sends the original if a letter has no copy."""
     create(bus, "bare", 3)
     bus.busctl("config", "set", "-g", "bare", "errors.deadletterqueue.copy.record.enable=false")
     reject_all(bus, "bare", 3)
@@ -204,7 +218,8 @@ def retries_without_copies(bus):
     assert [job[1] for job in read(bus, "bare", 3)] == [b"job 1", b"job 2"]
 
 
-def retries_after_recreation(bus):
+def test_retries_after_recreation(bus):
+    """queue retry takes no original from a new topic of that name."""
     create(bus, "again", 3)
     bus.busctl("config", "set", "-g", "again", "errors.deadletterqueue.copy.record.enable=false")
     reject_all(bus, "again", 3)
@@ -215,7 +230,21 @@ def retries_after_recreation(bus):
     assert counts(describe(bus, "again")) == (2, 0, 0, 0)
 
 
-def retries_for_one_queue(bus):
+def test_retry_stops(bus):
+    """queue retry stops at a forged letter, and repeats nothing."""
+    create(bus, "stops", 2)
+    bus.busctl("topic", "create", "victim")
+    reject_all(bus, "stops", 2)
+    key, value, headers = read(bus, "stops.dead")[0]
+    produce(bus, "stops.dead", [(key, value, [("__dlq.errors.topic", b"victim"), *headers[1:]])])
+    for _ in range(2):
+        done = bus.busctl("queue", "retry", "stops", check=False)
+        assert done.returncode == 1 and "offset 2 of stops.dead-0" in done.stderr, done
+        assert counts(describe(bus, "stops")) == (2, 0, 0, 1) and not read(bus, "victim")
+
+
+def test_retries_for_one_queue(bus):
+    """queue retry repeats no job in another queue."""
     create(bus, "orders", 1)
     bus.busctl("queue", "create", "bills", "-t", "orders")
     for _ in range(2):
@@ -236,7 +265,8 @@ def spawn_member(bus, group, topic):
     return member
 
 
-def retries_for_no_consumer_group(bus):
+def test_retries_for_no_consumer_group(bus):
+    """queue retry repeats no job in a group of libbus."""
     create(bus, "sales", 1)
     assert bus.busctl("consume", "-e", "-G", "stopped", "sales").stdout == "job 0\n"
     running = spawn_member(bus, "running", "sales")
@@ -265,7 +295,8 @@ def retries_for_no_consumer_group(bus):
     assert everything == "job 0\njob 0\nnext\n", everything
 
 
-def retries_largest_job(bus):
+def test_retries_largest_job(bus):
+    """queue retry omits its header only if no group needs it."""
     job = (None, b"x" * 4900, [])
     limit = len(batches.build([(0, *job)])) + 10
     bus.busctl("queue", "create", "tight", "-c", f"max.message.bytes={limit}")
@@ -280,14 +311,16 @@ def retries_largest_job(bus):
     assert len(read(bus, "tight")) == 2
 
 
-def retry_ends_despite_skipped_record(bus):
+def test_retry_ends_despite_skipped_record(bus):
+    """queue retry ends although its group skips a record."""
     create(bus, "skips", 1)
     reject_all(bus, "skips", 1)
     produce(bus, "skips.dead", [(None, b"forged", [("bus_retry", b"skips.dead other")])])
     assert bus.busctl("queue", "retry", "skips").stdout == "queue skips: 1 job sent back\n"
 
 
-def keeps_shared_topic(bus):
+def test_keeps_shared_topic(bus):
+    """queue delete keeps a topic that another group reads."""
     create(bus, "photos", 3)
     bus.busctl("queue", "create", "faces", "-t", "photos")
     assert "topic photos, which queue faces" in bus.busctl("queue", "delete", "photos").stderr
@@ -306,7 +339,8 @@ def keeps_shared_topic(bus):
     assert member.stop() == 0, member.tail()
 
 
-def copies_largest_job(bus):
+def test_copies_largest_job(bus):
+    """The letter of a job of the largest size has its copy."""
     bus.busctl("queue", "create", "large", "-c", "max.message.bytes=5000")
     produce(bus, "large", [(None, b"x" * 4900, [])])
     with connection.Client(bus.socket) as client:
@@ -316,25 +350,15 @@ def copies_largest_job(bus):
     assert [job[1] for job in read(bus, "large.dead")] == [b"x" * 4900, b"y" * 50000]
 
 
-def work_prints_warnings(bus):
+def test_work_prints_warnings(bus):
+    """busctl work says why it waits."""
     work = bus.spawn([BUSCTL, "--socket", bus.socket, "work", "misspelt"], "work")
     work.wait_for_line("topic misspelt does not exist")
     work.kill()
 
 
-def retry_stops(bus):
-    create(bus, "stops", 2)
-    bus.busctl("topic", "create", "victim")
-    reject_all(bus, "stops", 2)
-    key, value, headers = read(bus, "stops.dead")[0]
-    produce(bus, "stops.dead", [(key, value, [("__dlq.errors.topic", b"victim"), *headers[1:]])])
-    for _ in range(2):
-        done = bus.busctl("queue", "retry", "stops", check=False)
-        assert done.returncode == 1 and "offset 2 of stops.dead-0" in done.stderr, done
-        assert counts(describe(bus, "stops")) == (2, 0, 0, 1) and not read(bus, "victim")
-
-
-def protects_letters(bus):
+def test_protects_letters(bus):
+    """queue create protects the dead letters like the jobs."""
     settings = {"access.read": "self", "access.write": "self", "max.message.bytes": "3000000"}
     bus.busctl("topic", "create", "private", *(f"-c{n}={v}" for n, v in settings.items()))
     bus.busctl("queue", "create", "private")
@@ -345,7 +369,9 @@ def protects_letters(bus):
     assert {row["Name"]: row["Value"] for row in result["Configs"]} == settings, result
 
 
-def bounds_memory(bus):
+def test_bounds_memory(bus):
+    """A job with very many headers takes little memory."""
+
     def peak_bytes():
         with open(f"/proc/{bus.busd.pid}/status") as status:
             return int(status.read().split("VmHWM:")[1].split()[0]) << 10
@@ -365,7 +391,9 @@ def bounds_memory(bus):
     expect_failure(bus.busctl("queue", "retry", "headers", check=False), 1, "max.message.bytes")
 
 
-def resets_and_deletes(bus):
+@pytest.mark.step
+def test_resets_and_deletes(bus):
+    """queue reset delivers the jobs again, and queue delete removes the queue's own topics."""
     create(bus, "old", 5)
     reject_all(bus, "old", 5)
     bus.busctl("queue", "reset", "old", "--to", 1, "--execute")
@@ -383,8 +411,10 @@ def resets_and_deletes(bus):
     assert describe(bus, "wide")["partitions"] == []
 
 
-def resets_under_open_sessions(bus):
-    """A worker that hangs loses its membership, but keeps its session. No new job follows."""
+def test_resets_under_open_sessions(bus):
+    """A session that outlasts a reset gets the jobs again.
+
+    A worker that hangs loses its membership, but keeps its session. No new job follows."""
     commands = {
         "hung1": ("queue", "reset", "hung1", "--to", "beginning", "--execute"),
         "hung2": ("group", "delete-offsets", "hung2", "hung2"),
@@ -412,7 +442,8 @@ def overflow(bus, topic):
     harness.until(lambda: bus.partitions(topic)[0]["start_offset"] >= end, "retention")
 
 
-def reports_expired_jobs(bus):
+def test_reports_expired_jobs(bus):
+    """Health reports deleted jobs, with and without a worker."""
     create(bus, "lost", 3, "-cretention.bytes=2m", "-csegment.bytes=1m")
     overflow(bus, "lost")
     assert "lost in lost-0: no worker" in problem(bus, "unread_records_deleted")
@@ -425,8 +456,10 @@ def reports_expired_jobs(bus):
         assert problem(bus, "unread_records_deleted").endswith("lost in lost-0")
 
 
-def reports_dropped_records(bus):
-    """A group of Kafka clients has no dead-letter topic."""
+def test_reports_dropped_records(bus):
+    """Health reports dropped records.
+
+    A group of Kafka clients has no dead-letter topic."""
     bus.busctl("topic", "create", "kafka")
     bus.busctl("config", "set", "-g", "kafka", "share.auto.offset.reset=earliest")
     bus.busctl("produce", "kafka", stdin="a\n")
@@ -437,7 +470,62 @@ def reports_dropped_records(bus):
     bus.wait_problem("queue_records_dropped", present=False)
 
 
-def retains_unfinished_jobs(count):
+def test_counts_letters_once(bus):
+    """A job counts once while its letter is written."""
+    create(bus, "once", 5)
+    with worker(bus, "once") as w:
+        assert len(w.take(5)) == 5
+        for offset in range(5):
+            assert w.ack(batch(offset, offset, REJECT)) == 0
+            assert describe(bus, "once")["dead"] == offset + 1
+
+
+def test_reports_stopped_queues(bus):
+    """Health reports unwritten letters, which need no worker."""
+    create(bus, "stuck", 3, "-c", "share.partition.max.unfinished.records=2")
+    bus.busctl("topic", "delete", "--yes", "stuck.dead")
+    with worker(bus, "stuck") as w:
+        assert len(w.take()) == 2 and w.ack(batch(0, 1, REJECT)) == 0
+        assert "stuck.dead does not exist" in problem(bus, "dead_letters_unwritable")
+        assert "stuck in stuck-0" in problem(bus, "queue_full")
+        assert describe(bus, "stuck")["partitions"][0]["unwritten"] == 2
+    bus.kill()
+    bus.start()
+    harness.until(lambda: "not exist" in problem(bus, "dead_letters_unwritable"), "the warning")
+    bus.busctl("queue", "create", "stuck")
+    wait_letters(bus, "stuck", 2)
+    bus.wait_problem("dead_letters_unwritable", present=False)
+    with worker(bus, "stuck") as w:
+        assert [offset for offset, _, _ in w.take()] == [2]
+        bus.wait_problem("queue_full", present=False)
+        wait_counts(bus, "stuck", 0, 1, 0, 2)
+
+
+def test_on_three_brokers():
+    """The leader, the coordinator and busctl are on different brokers."""
+    with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as brokers:
+        brokers.node(1).busctl("group", "reset", "first", "--to", "end", check=False)
+        coordinator = brokers.leader("__consumer_offsets")
+        leader, third = brokers.others(coordinator)
+        create(leader, "far", 5, "-r", 1)
+        with worker(leader, "far", coordinator) as w:
+            assert len(w.take(3)) == 3 and w.ack(batch(0, 0, REJECT)) == 0
+            wait_letters(third, "far", 1)
+            queue = describe(third, "far")
+            assert counts(queue) == (2, 2, 0, 1) and queue["oldest_ms"] is not None, queue
+            harness.until(lambda: metrics(coordinator, "far")[0] == (2, 2, 0, 0), "the metrics")
+        third.busctl("queue", "retry", "far")
+        wait_counts(third, "far", 5, 0, 0, 0)
+        leader.kill()
+        brokers.wait_fenced(leader)
+        assert counts(describe(third, "far")) == (None,) * 4
+        harness.until(lambda: metrics(coordinator, "far")[1] is None, "the metrics to end")
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_retains_unfinished_jobs(count):
+    """In a cluster of {count}, retention by age deletes only finished jobs."""
+
     def start_of(topic):
         return bus.partitions(topic)[0]["start_offset"]
 
@@ -471,7 +559,10 @@ def retains_unfinished_jobs(count):
             assert "late in kept-0" in problem(bus, "unread_records_deleted")
 
 
-def frees_finished_jobs(count):
+@pytest.mark.parametrize("count", [1, 3])
+def test_frees_finished_jobs(count):
+    """In a cluster of {count}, a full disk loses only finished jobs."""
+
     def submit(topic, jobs):
         bus.busctl("produce", topic, stdin=("x" * 400_000 + "\n") * jobs)
 
@@ -507,87 +598,3 @@ def frees_finished_jobs(count):
         bus.wait_problem("unread_records_deleted", present=False, text="deleted unfinished")
         starts = {topic: start_of(topic) for topic in others if topic != "plain"}
         assert starts.pop("consumed") <= 1 and not any(starts.values()), starts
-
-
-def reports_stopped_queues(bus):
-    create(bus, "stuck", 3, "-c", "share.partition.max.unfinished.records=2")
-    bus.busctl("topic", "delete", "--yes", "stuck.dead")
-    with worker(bus, "stuck") as w:
-        assert len(w.take()) == 2 and w.ack(batch(0, 1, REJECT)) == 0
-        assert "stuck.dead does not exist" in problem(bus, "dead_letters_unwritable")
-        assert "stuck in stuck-0" in problem(bus, "queue_full")
-        assert describe(bus, "stuck")["partitions"][0]["unwritten"] == 2
-    bus.kill()
-    bus.start()
-    harness.until(lambda: "not exist" in problem(bus, "dead_letters_unwritable"), "the warning")
-    bus.busctl("queue", "create", "stuck")
-    wait_letters(bus, "stuck", 2)
-    bus.wait_problem("dead_letters_unwritable", present=False)
-    with worker(bus, "stuck") as w:
-        assert [offset for offset, _, _ in w.take()] == [2]
-        bus.wait_problem("queue_full", present=False)
-        wait_counts(bus, "stuck", 0, 1, 0, 2)
-
-
-def counts_letters_once(bus):
-    create(bus, "once", 5)
-    with worker(bus, "once") as w:
-        assert len(w.take(5)) == 5
-        for offset in range(5):
-            assert w.ack(batch(offset, offset, REJECT)) == 0
-            assert describe(bus, "once")["dead"] == offset + 1
-
-
-def on_three_brokers():
-    with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as brokers:
-        brokers.node(1).busctl("group", "reset", "first", "--to", "end", check=False)
-        coordinator = brokers.leader("__consumer_offsets")
-        leader, third = brokers.others(coordinator)
-        create(leader, "far", 5, "-r", 1)
-        with worker(leader, "far", coordinator) as w:
-            assert len(w.take(3)) == 3 and w.ack(batch(0, 0, REJECT)) == 0
-            wait_letters(third, "far", 1)
-            queue = describe(third, "far")
-            assert counts(queue) == (2, 2, 0, 1) and queue["oldest_ms"] is not None, queue
-            harness.until(lambda: metrics(coordinator, "far")[0] == (2, 2, 0, 0), "the metrics")
-        third.busctl("queue", "retry", "far")
-        wait_counts(third, "far", 5, 0, 0, 0)
-        leader.kill()
-        brokers.wait_fenced(leader)
-        assert counts(describe(third, "far")) == (None,) * 4
-        harness.until(lambda: metrics(coordinator, "far")[1] is None, "the metrics to end")
-
-
-with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
-    single.start()
-    for title, function in (
-        ("queue create can be repeated, and leaves consumer groups alone", creates),
-        ("busctl, the metrics and the console count jobs by their state", shows_states),
-        ("queue retry sends each job back once, as it was", retries_exactly),
-        ("two runs of queue retry at once send each job once", retries_concurrently),
-        ("queue retry sends the original if a letter has no copy", retries_without_copies),
-        ("queue retry takes no original from a new topic of that name", retries_after_recreation),
-        ("queue retry stops at a forged letter, and repeats nothing", retry_stops),
-        ("queue retry repeats no job in another queue", retries_for_one_queue),
-        ("queue retry repeats no job in a group of libbus", retries_for_no_consumer_group),
-        ("queue retry omits its header only if no group needs it", retries_largest_job),
-        ("queue retry ends although its group skips a record", retry_ends_despite_skipped_record),
-        ("queue delete keeps a topic that another group reads", keeps_shared_topic),
-        ("the letter of a job of the largest size has its copy", copies_largest_job),
-        ("busctl work says why it waits", work_prints_warnings),
-        ("queue create protects the dead letters like the jobs", protects_letters),
-        ("a job with very many headers takes little memory", bounds_memory),
-        ("queue reset and delete", resets_and_deletes),
-        ("a session that outlasts a reset gets the jobs again", resets_under_open_sessions),
-        ("health reports deleted jobs, with and without a worker", reports_expired_jobs),
-        ("health reports dropped records", reports_dropped_records),
-        ("a job counts once while its letter is written", counts_letters_once),
-        ("health reports unwritten letters, which need no worker", reports_stopped_queues),
-    ):
-        tap.run(title, function, single)
-    assert single.stop() == 0, single.busd.tail()
-tap.run("the leader, the coordinator and busctl are on different brokers", on_three_brokers)
-for size in 1, 3:
-    tap.run(f"retention by age deletes only finished jobs ({size})", retains_unfinished_jobs, size)
-    tap.run(f"a full disk loses only finished jobs ({size})", frees_finished_jobs, size)
-tap.done()

@@ -7,12 +7,19 @@ import json
 import signal
 
 import harness
-import tap
+import pytest
 from harness import expect_failure
 
 BINARY = bytes(range(256)) * 9 + b"\n\n"
 
 bus = harness.Bus()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
 
 
 def encoded(data):
@@ -45,7 +52,8 @@ def shell(line, **variables):
     return bus.run("bash", "-c", f"set -o pipefail; {function}; {line}", env=env)
 
 
-def whole_files():
+def test_whole_files():
+    """produce --whole sends each file as one record, and --key sets the key."""
     create("whole")
     binary, empty, large = (bus.directory / name for name in ("binary", "empty", "large"))
     binary.write_bytes(BINARY)
@@ -65,7 +73,8 @@ def whole_files():
         expect_failure(done, 2, "cannot be used with")
 
 
-def exact_copy():
+def test_exact_copy():
+    """consume -J | produce -J copies a topic exactly."""
     create("-p", 3, "-c", "retention.ms=unlimited", "source", "copy")
     fields = [None, "", "text \u00e4\U0001f600\n", "nul\0nul", encoded(BINARY), encoded(b"\xff")]
     headers = [{"key": "same", "value": field} for field in fields] + [{"key": "", "value": "x"}]
@@ -88,7 +97,8 @@ def exact_copy():
     assert contents("copy") == records
 
 
-def json_defaults():
+def test_json_defaults():
+    """produce -J fills in omitted fields, and applies -p and -H."""
     create("narrow")
     text = lines({"value": "a", "partition": 5, "headers": [{"key": "own", "value": "1"}]})
     done = bus.busctl("produce", "-J", "narrow", stdin=text, check=False)
@@ -99,8 +109,10 @@ def json_defaults():
     assert [header["key"] for header in row["headers"]] == ["own", "added"], row
 
 
-def invalid_files():
-    """Nothing is sent, neither from the invalid file nor from the one before it."""
+def test_invalid_files():
+    """An invalid file sends nothing.
+
+    Nothing is sent, neither from the invalid file nor from the one before it."""
     create("checked")
     good, bad = bus.directory / "good", bus.directory / "bad"
     good.write_text(lines(*({"value": f"k:{i}"} for i in range(1500))))
@@ -134,8 +146,10 @@ def invalid_files():
     assert values("checked") == [f"k:{i}" for i in range(1, 1500)]
 
 
-def invalid_stream():
-    """Exactly the records before the invalid line are sent, also if the topic rejects it."""
+def test_invalid_stream():
+    """A stream stops at the invalid line.
+
+    Exactly the records before the invalid line are sent, also if the topic rejects it."""
     create("-c", "max.message.bytes=64k", "stream")
     good = [str(i) for i in range(1500)]
     text = lines(*({"value": value} for value in good))
@@ -145,7 +159,9 @@ def invalid_stream():
     assert values("stream") == good * 2
 
 
-def several_topics():
+@pytest.mark.step
+def test_several_topics():
+    """consume reads several topics and patterns."""
     create("-p", 2, "m.a", "m.b", "m.empty", "other")
     for topic in ("m.a", "m.b", "other"):
         bus.busctl("produce", "-p", 1, topic, stdin="1\n2\n")
@@ -167,7 +183,8 @@ def several_topics():
     expect_failure(bus.busctl("consume", "-p", 0, "^m", check=False), 2, "-p", "pattern")
 
 
-def pattern_follows_topics():
+def test_pattern_follows_topics():
+    """A pattern follows new and deleted topics."""
     create("named")
     bus.busctl("produce", "named", stdin="old\n")
     command = [bus.program("busctl"), "--socket", bus.socket, "consume"]
@@ -199,7 +216,8 @@ def pattern_follows_topics():
     assert reader.lines() == expected, reader.tail()
 
 
-def named_topic_deleted_with_matching():
+def test_named_topic_deleted_with_matching():
+    """consume fails if a named topic is deleted together with a matching one."""
     create("both", "pair.a")
     bus.busctl("produce", "both", stdin="read\n")
     command = [bus.program("busctl"), "--socket", bus.socket, "consume", "^pair", "both"]
@@ -212,7 +230,8 @@ def named_topic_deleted_with_matching():
     assert reader.wait() == 1 and "both" in reader.err(), reader.tail()
 
 
-def formats():
+def test_formats():
+    """consume -f prints hex, Base64 and dates."""
     create("-c", "retention.ms=unlimited", "styles")
     header = {"key": "h", "value": "\0\1"}
     record = {"value": encoded(BINARY), "timestamp": 1785592800250, "headers": [header]}
@@ -225,7 +244,9 @@ def formats():
     expect_failure(bus.busctl("consume", "-f", "%{oct}s", "styles", check=False), 2, "'%{oct}s'")
 
 
-def confirmations():
+@pytest.mark.step
+def test_confirmations():
+    """Each change is confirmed."""
     for words, *expected in (
         ["topic create a b", "topic a: created", "topic b: created"],
         ["topic create --if-not-exists -p 1 a c", "topic a: already exists", "topic c: created"],
@@ -262,7 +283,9 @@ def confirmations():
     assert (done.returncode, done.stdout) == (1, ""), done
 
 
-def aliases():
+@pytest.mark.step
+def test_aliases():
+    """The aliases ls and rm work."""
     for group in ("topic", "group", "acl", "user", "config"):
         assert bus.busctl(group, "ls").stdout == bus.busctl(group, "list").stdout
     assert len(bus.json("acl", "rm", "--open", "anna")) == 2
@@ -270,7 +293,8 @@ def aliases():
     expect_failure(bus.busctl("ls", check=False), 2, "did you mean 'topic list' or")
 
 
-def units():
+def test_units():
+    """Sizes and durations take units, and may be unlimited."""
     create("units", "-m", "8MiB", "-c", "retention.ms=2w", "-c", "flush.ms=unlimited")
     bus.busctl("config", "set", "offsets.retention.minutes=2d", "quota.producer.default=1GB")
     rows = bus.json("config", "ls", "-t", "units") + bus.json("config", "ls", "-b")
@@ -293,19 +317,6 @@ def units():
     expect_failure(bus.busctl("topic", "create", "x", "-m", "1w", check=False), 2, "1GB")
 
 
-with bus:
-    bus.start()
-    tap.run("produce --whole and --key", whole_files)
-    tap.run("consume -J | produce -J copies a topic exactly", exact_copy)
-    tap.run("produce -J with omitted fields, -p and -H", json_defaults)
-    tap.run("an invalid file sends nothing", invalid_files)
-    tap.run("a stream stops at the invalid line", invalid_stream)
-    tap.run("consume reads several topics and patterns", several_topics)
-    tap.run("a pattern follows new and deleted topics", pattern_follows_topics)
-    tap.run("a named topic is deleted with a matching one", named_topic_deleted_with_matching)
-    tap.run("consume -f with hex, Base64 and dates", formats)
-    tap.run("each change is confirmed", confirmations)
-    tap.run("ls and rm", aliases)
-    tap.run("sizes, durations and unlimited", units)
-    tap.run("busd stops and starts again", bus.expect_restart)
-tap.done()
+def test_restart():
+    """busd stops and starts again."""
+    bus.expect_restart()

@@ -13,12 +13,19 @@ import subprocess
 import time
 
 import harness
-import tap
+import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 OLD_MS = 1_700_000_000_000
 
 bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
 
 
 def script(topic, lines, *settings):
@@ -68,7 +75,8 @@ def expect_error(code, words, *arguments):
     assert done.returncode == code and not missing, (missing, done)
 
 
-def copies():
+@pytest.mark.step
+def test_copies():
     """A full-speed replay with the original timestamps copies the records and the topic
     settings."""
     create_source("src")
@@ -91,8 +99,11 @@ def copies():
     assert len(consumed("copy")) == 120
 
 
-def order():
-    """Across all partitions of the target, records follow the order of the original timestamps."""
+@pytest.mark.step
+def test_order():
+    """Records arrive in timestamp order with their original spacing.
+
+    Across all partitions of the target, records follow the order of the original timestamps."""
     bus.busctl("topic", "create", "ordered", "-p", "3")
     # Pacing gives each record a distinct timestamp, which reveals the order.
     before = int(time.time() * 1000)
@@ -106,8 +117,9 @@ def order():
     assert before <= first <= after and summary["took_ms"] >= 59, (before, first, after, summary)
 
 
-def ranges():
-    """Selects records by time, by offset and by partition."""
+@pytest.mark.step
+def test_ranges():
+    """A replay selects records by time, by offset and by partition."""
     bus.busctl("topic", "create", "part", "-p", "3")
 
     def keys(*arguments):
@@ -148,7 +160,7 @@ def ranges():
     assert "nothing to replay" in done.stderr and '"records":0' in done.stdout, done
 
 
-def decreasing_timestamps():
+def test_decreasing_timestamps():
     """Timestamps that decrease or are missing do not delay the replay."""
     bus.busctl("topic", "create", "back")
     stamps = [OLD_MS + 500_000, OLD_MS, OLD_MS + 600_000, OLD_MS + 100, 0]
@@ -162,8 +174,10 @@ def decreasing_timestamps():
     assert summary["first"] == 0 and summary["last"] == OLD_MS + 600_000, summary
 
 
-def codecs():
-    """Replays between compressed topics, with large values and many segments."""
+def test_codecs():
+    """Compressed and large records.
+
+    Replays between compressed topics, with large values and many segments."""
     bus.busctl("topic", "create", "packed", "-p", "2", "-c", "segment.bytes=1m")
     value = "ab" * 30_000
     script(
@@ -178,7 +192,9 @@ def codecs():
     assert by_partition("packed3", *fields) == by_partition("packed", *fields)
 
 
-def dry_run():
+@pytest.mark.step
+def test_dry_run():
+    """A dry run counts and changes nothing."""
     summary = replay("src", "--into", "nowhere", "--create", "--dry-run", "--speed", "100")
     assert (
         summary["records"] == 60
@@ -192,7 +208,9 @@ def dry_run():
     expect_error(1, ["nowhere", "--create"], "src", "--into", "nowhere", "-n")
 
 
-def bad_input():
+@pytest.mark.step
+def test_bad_input():
+    """Invalid arguments are rejected."""
     expect_error(2, ["src", "into itself"], "src", "--into", "src")
     expect_error(2, ["missing --into"], "src")
     expect_error(2, ["missing topic name"], "--into", "copy")
@@ -228,8 +246,8 @@ def bad_input():
     expect_error(1, ["offset"], "src", "-o", "900000", "--into", "copy")
 
 
-def target_rejects():
-    """If the target rejects a record, the replay stops and identifies the record."""
+def test_target_rejects():
+    """A rejected record stops the replay and is identified."""
     bus.busctl("topic", "create", "mixed")
     script("mixed", [f"{OLD_MS} {hexed('k')} {hexed('a')}", f"{OLD_MS + 1} - {hexed('b')}"])
     bus.busctl("topic", "create", "compacted", "-c", "cleanup.policy=compact")
@@ -239,8 +257,11 @@ def target_rejects():
     assert len(consumed("compacted")) == 1
 
 
-def interrupted():
-    """A signal during a year-long wait: the records that were due have arrived and are counted."""
+@pytest.mark.step
+def test_interrupted():
+    """A signal stops the replay, which reports its count.
+
+    A signal during a year-long wait: the records that were due have arrived and are counted."""
     bus.busctl("topic", "create", "slow", "-p", "3")
     late = [f"{OLD_MS + 365 * 86_400_000} - {hexed('x')}"]
     # A record that is not due yet blocks only its own partition.
@@ -266,7 +287,8 @@ def interrupted():
         ], summary
 
 
-def progress():
+@pytest.mark.step
+def test_progress():
     """On a terminal, a progress line shows the position and the time until the next record."""
     end, other = pty.openpty()
     command = [str(BUSCTL), "--socket", str(bus.socket), "replay", "slow", "--into", "slow2"]
@@ -286,8 +308,10 @@ def progress():
     os.close(end)
 
 
-def busd_restarts():
-    """busd is killed and restarted while the replay waits for its next record."""
+def test_busd_restarts():
+    """busd restarts during a replay.
+
+    busd is killed and restarted while the replay waits for its next record."""
     bus.busctl("topic", "create", "gap", "-p", "2")
     lines = [f"{OLD_MS + i} {hexed(str(i))} {hexed('v')}" for i in range(20)]
     # All records are in one partition, and must stay there regardless of their keys.
@@ -314,7 +338,8 @@ def busd_restarts():
     assert by_partition("gap2", "key", "value") == by_partition("gap", "key", "value")
 
 
-def source_is_truncated():
+def test_source_is_truncated():
+    """A truncated source is not replayed as zeros."""
     bus.busctl("topic", "create", "cut")
     script("cut", [f"{OLD_MS + i * 1000} - {hexed('v')}" for i in range(4)])
     bus.busctl("topic", "create", "cut2")
@@ -325,19 +350,6 @@ def source_is_truncated():
     assert [row["value"] for row in consumed("cut2")] == ["v"] * 4
 
 
-with bus:
-    bus.start()
-    tap.run("a replay at full speed makes an exact copy", copies)
-    tap.run("records arrive in timestamp order with their original spacing", order)
-    tap.run("time, offset and partition ranges", ranges)
-    tap.run("decreasing timestamps cause no delay", decreasing_timestamps)
-    tap.run("compressed and large records", codecs)
-    tap.run("a dry run counts and changes nothing", dry_run)
-    tap.run("invalid arguments are rejected", bad_input)
-    tap.run("a rejected record stops the replay and is identified", target_rejects)
-    tap.run("a signal stops the replay, which reports its count", interrupted)
-    tap.run("the progress line", progress)
-    tap.run("busd restarts during a replay", busd_restarts)
-    tap.run("a truncated source is not replayed as zeros", source_is_truncated)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_busd_shuts_down_cleanly():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()

@@ -14,7 +14,7 @@ import subprocess
 import sys
 
 import harness
-import tap
+import pytest
 
 TOOL = harness.BUILD / "tools/busctl/shmbusctl"
 
@@ -91,7 +91,16 @@ class Running:
         assert self.tool.wait() == 0 and not self.files(), self.tool.tail()
 
 
-def status_and_streams(bus):
+@pytest.fixture
+def bus():
+    """No case may leave the directory of a sandbox behind."""
+    with harness.Bus() as own:
+        yield own
+        assert not directories(own), directories(own)
+
+
+def test_status_and_streams(bus):
+    """The command keeps its streams and its status."""
     done = sandbox(bus, "sh", "-c", "cat; echo error >&2; exit 7", stdin="input")
     assert (done.returncode, done.stdout, done.stderr) == (7, "input", "error\n"), done
     for name, status in ("KILL", 137), ("PIPE", 141), ("INT", -signal.SIGINT):
@@ -100,7 +109,8 @@ def status_and_streams(bus):
     harness.expect_failure(sandbox(bus, "--", "/etc/passwd"), 126, "Permission denied")
 
 
-def errors(bus):
+def test_errors(bus):
+    """Errors name their cause."""
     for arguments, status, words in (
         ([], 2, "missing command"),
         (["-c", "num.partition=2", "true"], 1, "num.partitions"),
@@ -112,7 +122,16 @@ def errors(bus):
         harness.expect_failure(sandbox(bus, *arguments), status, words)
 
 
-def installation(bus):
+def test_unwritable_log(bus):
+    """The command does not run if busd cannot be started."""
+    env = bus.environment(fault="before:open@/busd.log:1:EACCES", extra={"TMPDIR": bus.directory})
+    done = bus.run(TOOL, "sandbox", "--", "echo", "ran", env=env)
+    assert done.returncode == 1 and done.stdout == "", done
+    assert "exited with status 1" in done.stderr and "Permission denied" in done.stderr, done
+
+
+def test_installation(bus):
+    """An installation works without root, PATH or the host's settings."""
     tool = bus.program("busctl")
     os.chown(bus.directory, harness.unprivileged_uid(), -1)
     (bus.directory / ".config/shmbus").mkdir(parents=True)
@@ -131,7 +150,8 @@ def installation(bus):
     assert done.returncode == 0 and len(json.loads(done.stdout)["partitions"]) == 3, done
 
 
-def unusable_tmpdir(bus):
+def test_unusable_tmpdir(bus):
+    """An unusable TMPDIR is no obstacle."""
     long, shared = bus.directory / ("x" * 220), bus.directory / "shared"
     long.mkdir()
     shared.mkdir()
@@ -142,7 +162,22 @@ def unusable_tmpdir(bus):
         assert not pathlib.Path(json.loads(done.stdout)["data_dir"]).parent.exists()
 
 
-def restart(bus):
+def test_foreign_null_device(bus):
+    """/dev/null may have another owner, as in a rootless container."""
+    if os.geteuid() != 0 or not harness.has_mount_namespaces():
+        pytest.skip("mounting requires root")
+    null = bus.directory / "null"
+    os.mknod(null, stat.S_IFCHR | 0o666, os.stat(os.devnull).st_rdev)
+    os.chown(null, harness.unprivileged_uid(), -1)
+
+    # The test's directory may be mounted with nodev, which its bind mount inherits.
+    script = "mount -n -o remount,bind,dev /dev/null && shmbusctl sandbox -- true"
+    enter = harness.bind_mount(null, os.devnull)
+    subprocess.run(["sh", "-c", script], env=environment(bus), preexec_fn=enter, check=True)
+
+
+def test_restart(bus):
+    """A restart keeps the data and the port."""
     running = Running(bus)
     host, port = running.kafka.split(":")
     os.kill(running.busd, signal.SIGKILL)
@@ -159,7 +194,26 @@ def restart(bus):
     running.finish()
 
 
-def signals(bus):
+def test_interrupted_restart(bus):
+    """A restart fails if the sandbox ends meanwhile.
+
+    The test plays a supervisor that ends before it has responded."""
+    running = Running(bus)
+    path = running.directory / "restart.sock"
+    path.unlink()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        listener.settimeout(harness.TIMEOUT_S)
+        listener.bind(str(path))
+        listener.listen()
+        request = bus.spawn([TOOL, "sandbox", "--restart", "--socket", running.socket], "restart")
+        listener.accept()[0].close()
+
+    assert request.wait() == 1 and "the sandbox ended before" in request.err(), request.tail()
+    running.finish()
+
+
+def test_signals(bus):
+    """A signal reaches the command once, and the bus outlasts it."""
     terminal, other_end = pty.openpty()
     command = ["setsid", "--ctty", TOOL, "sandbox", sys.executable, "-c", REPORT_SIGNALS]
     tool = bus.spawn(command, "sandbox", env=environment(bus), stdin=other_end)
@@ -176,7 +230,8 @@ def signals(bus):
     assert tool.stop() == 9 and tool.count("from") == 2, tool.tail()
 
 
-def killed_tool(bus):
+def test_killed_tool(bus):
+    """The supervisor removes the sandbox of a killed tool."""
     for kill in os.kill, os.killpg:
         running = Running(bus)
         kill(running.tool.pid, signal.SIGKILL)
@@ -184,7 +239,8 @@ def killed_tool(bus):
         assert not running.files()
 
 
-def killed_supervisor(bus):
+def test_killed_supervisor(bus):
+    """The next sandbox removes that of a killed supervisor, but no live one."""
     live, killed = Running(bus), Running(bus)
     assert live.kafka != killed.kafka
     os.kill(killed.supervisor, signal.SIGKILL)
@@ -200,25 +256,10 @@ def killed_supervisor(bus):
     live.finish()
 
 
-def interrupted_restart(bus):
-    """The test plays a supervisor that ends before it has responded."""
-    running = Running(bus)
-    path = running.directory / "restart.sock"
-    path.unlink()
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
-        listener.settimeout(harness.TIMEOUT_S)
-        listener.bind(str(path))
-        listener.listen()
-        request = bus.spawn([TOOL, "sandbox", "--restart", "--socket", running.socket], "restart")
-        listener.accept()[0].close()
-
-    assert request.wait() == 1 and "the sandbox ended before" in request.err(), request.tail()
-    running.finish()
-
-
-def other_files(bus):
+def test_other_files(bus):
+    """Other users' directories, links and similar names stay."""
     if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
+        pytest.skip("switching users requires root")
     names = "0" * 16, "1" * 16, "notes"
     foreign, link, notes = (bus.directory / f"shmbus-sandbox-{name}" for name in names)
     for path in foreign, notes:
@@ -234,7 +275,8 @@ def other_files(bus):
     shutil.rmtree(notes)
 
 
-def held(bus):
+def test_held(bus):
+    """Several sandboxes start at once, and end with their input."""
     command = [TOOL, "sandbox", "--hold", "--json"]
     options = {"env": environment(bus), "stdin": subprocess.PIPE}
     tools = [bus.spawn(command, "sandbox", **options) for _ in range(6)]
@@ -244,48 +286,3 @@ def held(bus):
         assert json.loads(done.stdout)["listeners"] == addresses["kafka_address"], done
         tool.popen.stdin.close()
         assert tool.wait() == 0, tool.tail()
-
-
-def foreign_null_device(bus):
-    if os.geteuid() != 0 or not harness.has_mount_namespaces():
-        raise tap.Skip("mounting requires root")
-    null = bus.directory / "null"
-    os.mknod(null, stat.S_IFCHR | 0o666, os.stat(os.devnull).st_rdev)
-    os.chown(null, harness.unprivileged_uid(), -1)
-
-    # The test's directory may be mounted with nodev, which its bind mount inherits.
-    script = "mount -n -o remount,bind,dev /dev/null && shmbusctl sandbox -- true"
-    enter = harness.bind_mount(null, os.devnull)
-    subprocess.run(["sh", "-c", script], env=environment(bus), preexec_fn=enter, check=True)
-
-
-def unwritable_log(bus):
-    env = bus.environment(fault="before:open@/busd.log:1:EACCES", extra={"TMPDIR": bus.directory})
-    done = bus.run(TOOL, "sandbox", "--", "echo", "ran", env=env)
-    assert done.returncode == 1 and done.stdout == "", done
-    assert "exited with status 1" in done.stderr and "Permission denied" in done.stderr, done
-
-
-def leaving_nothing(function):
-    with harness.Bus() as bus:
-        function(bus)
-        assert not directories(bus), directories(bus)
-
-
-for title, case in (
-    ("the command keeps its streams and its status", status_and_streams),
-    ("errors name their cause", errors),
-    ("the command does not run if busd cannot be started", unwritable_log),
-    ("an installation works without root, PATH or the host's settings", installation),
-    ("an unusable TMPDIR is no obstacle", unusable_tmpdir),
-    ("/dev/null may have another owner, as in a rootless container", foreign_null_device),
-    ("a restart keeps the data and the port", restart),
-    ("a restart fails if the sandbox ends meanwhile", interrupted_restart),
-    ("a signal reaches the command once, and the bus outlasts it", signals),
-    ("the supervisor removes the sandbox of a killed tool", killed_tool),
-    ("the next sandbox removes that of a killed supervisor, but no live one", killed_supervisor),
-    ("other users' directories, links and similar names stay", other_files),
-    ("several sandboxes start at once, and end with their input", held),
-):
-    tap.run(title, leaving_nothing, case)
-tap.done()

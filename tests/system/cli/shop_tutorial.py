@@ -1,14 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows the tutorial of the shop. It needs a web framework, so it is not among the quick tests."""
+"""Follows the tutorial of the shop. It needs a web framework, so it is not a quick test."""
 
 import subprocess
-
-import tap
+import pytest
 import tutorial
 
-imports = ["python3", "-c", "import fastapi, uvicorn"]
-if subprocess.run(imports, env={"PATH": tutorial.PATH}).returncode == 0:
-    tutorial.run("the shop", tutorial.follow, "shop", needs=["curl"])
-else:
-    tap.missing_dependency("the shop", "python3-fastapi or python3-uvicorn")
-tap.done()
+
+def has_web_framework():
+    imports = ["python3", "-c", "import fastapi, uvicorn"]
+    return subprocess.run(imports, env={"PATH": tutorial.PATH}).returncode == 0
+
+
+pytestmark = tutorial.NEEDS
+
+
+@pytest.mark.needs("curl")
+@pytest.mark.needs("python3-fastapi or python3-uvicorn", found=has_web_framework())
+def test_shop():
+    """The shop."""
+    tutorial.follow("shop")

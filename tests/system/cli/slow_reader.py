@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The reader of `consume -G` pauses for longer than libbus's max.poll.interval.ms of five minutes."""
+"""The reader of `consume -G` pauses for longer than the max.poll.interval.ms of five minutes."""
 
 import subprocess
 
 import harness
-import tap
+import pytest
 
 LINES = "".join(f"record-{i:05}\n" for i in range(20000))
 
 
-def reader_pauses():
+@pytest.mark.slow
+def test_reader_pauses():
+    """A long pause is reported, and repeats no record."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -23,7 +25,3 @@ def reader_pauses():
             assert "has not been read for 5 minutes" in warning, warning
             assert process.stdout.read() == LINES
         assert process.returncode == 0 and bus.busctl(*arguments).stdout == ""
-
-
-tap.run("a long pause is reported, and repeats no record", reader_pauses)
-tap.done()

@@ -10,13 +10,20 @@ import subprocess
 import time
 
 import harness
-import tap
+import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 
 RATE = 2 << 20  # the cleaner's I/O limit, in bytes per second
 
 bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.cleaner.io.max.bytes.per.second": RATE})
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
 
 
 class Terminal:
@@ -65,8 +72,8 @@ class Terminal:
         return code, self.shown
 
 
-def progress_of_produce():
-    """The progress of a file is shown, except where it could overwrite what the user types."""
+def test_progress_of_produce():
+    """The progress of produce is shown, except where it could overwrite what the user types."""
     bus.busctl("topic", "create", "long")
     path = bus.directory / "input.txt"
     path.write_text("record\n")
@@ -94,8 +101,10 @@ def progress_of_produce():
     assert bus.busctl("consume", "-e", "long").stdout == "record\n" * 5
 
 
-def progress_of_verify():
-    """Simulates a slow disk by delaying every read."""
+def test_progress_of_verify():
+    """The progress of log verify is shown.
+
+    Simulates a slow disk by delaying every read."""
     bus.busctl("topic", "create", "large", "-c", "segment.bytes=4m")
     bus.busctl("produce", "large", stdin="a record of some length\n" * 120000)
     path = bus.partition_dir("large") / f"{0:020}.log"
@@ -108,8 +117,8 @@ def progress_of_verify():
     assert done.stderr == "" and "120000" in done.stdout, done
 
 
-def progress_of_compact():
-    """The cleaner is throttled, and the waiting command shows its progress."""
+def test_progress_of_compact():
+    """The progress of topic compact is shown while the cleaner is throttled."""
     only_on_request = ("-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
     bus.busctl("topic", "create", "slow", *only_on_request)
     bus.busctl("produce", "-k", ":", "slow", stdin=f"key:{'value' * 100}\n" * 9000)
@@ -119,8 +128,29 @@ def progress_of_compact():
     assert len(set(steps)) >= 5 and steps == sorted(steps, key=float), steps
 
 
-def confirm_topic_delete():
-    """Deletion prompts for confirmation, and only "yes" deletes."""
+def test_progress_of_file_replay():
+    """The progress of a replay of files is shown.
+
+    The replay of two files waits for the records of the second, which are a day younger."""
+    stamps = [1_700_000_000_000 + day * 86_400_000 for day in (0, 0, 1, 1, 1)]
+    rows = "".join(f'{{"timestamp": {stamp}, "value": "v"}}\n' for stamp in stamps)
+    bus.busctl("topic", "create", "recorded", "-c", "retention.ms=-1")
+    bus.busctl("produce", "-J", "recorded", stdin=rows)
+    bag = bus.directory / "bag"
+    bag.mkdir()
+    for i, offsets in enumerate(("0:2", "2:5")):
+        bus.busctl("export", "-O", bag / f"{i}.mcap", "recorded", "-o", offsets)
+
+    terminal = Terminal("replay", "--file", bag, "--prefix", "again.", "--create")
+    terminal.until(b", next in ")
+    terminal.popen.terminate()
+    code, shown = terminal.wait()
+    percent = int(re.findall(rb", (\d+) %, at ", shown)[-1])
+    assert code == 1 and 50 <= percent <= 100, shown
+
+
+def test_confirm_topic_delete():
+    """A topic is deleted only after a confirmation."""
     bus.busctl("topic", "create", "asked")
 
     def names():
@@ -146,7 +176,8 @@ def confirm_topic_delete():
     assert done.stderr == "" and "asked" not in names(), done
 
 
-def confirm_records_delete():
+def test_confirm_records_delete():
+    """Records are deleted only after a confirmation."""
     bus.busctl("topic", "create", "shortened")
     bus.busctl("produce", "shortened", stdin="a\nb\nc\n")
     command = ("topic", "delete-records", "shortened", "--before")
@@ -160,31 +191,8 @@ def confirm_records_delete():
         assert Terminal(*command, *arguments).wait() == (0, b""), arguments
 
 
-def reset_previews_first():
-    """A reset is only previewed by default."""
-    bus.busctl("topic", "create", "moved")
-    bus.busctl("produce", "moved", stdin="a\nb\nc\n")
-    bus.busctl("group", "reset", "--execute", "mover", "moved", "--to", "end")
-
-    def committed():
-        (one,) = bus.json("group", "describe", "mover")
-        return one["partitions"][0]["committed"]
-
-    assert committed() == 3
-    code, shown = Terminal("group", "reset", "mover", "--to", "beginning").wait()
-    assert code == 0 and b"nothing was changed (use --execute" in shown and committed() == 3, shown
-    # As with "2>&1 | less", and under xargs.
-    for redirection in ({"stderr": subprocess.DEVNULL}, {"stdin": subprocess.DEVNULL}):
-        code, _ = Terminal("group", "reset", "mover", "--to", "beginning", **redirection).wait()
-        assert code == 0 and committed() == 3, redirection
-    code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--dry-run").wait()
-    assert (code, shown) == (0, b"") and committed() == 3, shown
-    code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--execute").wait()
-    assert (code, shown) == (0, b"") and committed() == 0, shown
-
-
-def confirm_group_delete():
-    """Deleting groups or their offsets also prompts for confirmation."""
+def test_confirm_group_delete():
+    """Groups and their offsets are deleted only after a confirmation."""
     bus.busctl("topic", "create", "read")
     bus.busctl("group", "reset", "--execute", "reader", "read", "--to", "end")
 
@@ -214,7 +222,8 @@ def confirm_group_delete():
         bus.busctl("group", "reset", "--execute", "reader", "read", "--to", "end")
 
 
-def confirm_acl_remove():
+def test_confirm_acl_remove():
+    """ACLs are removed only after a confirmation."""
     bus.busctl("acl", "add", "-x", "anna", "-t", "guarded", "-o", "read")
     acls = bus.json("acl", "list")
     assert acls
@@ -226,7 +235,8 @@ def confirm_acl_remove():
         assert terminal.wait()[0] == code and bus.json("acl", "list") == left, terminal.shown
 
 
-def password_prompt():
+def test_password_prompt():
+    """A password is entered twice, and never shown."""
     for again, expected, words in (
         (b"another secret\n", 1, b"do not match"),
         (b"\x03\n", 1, b"interrupted"),
@@ -243,36 +253,29 @@ def password_prompt():
         assert bool(bus.json("user", "list")) == (code == 0)
 
 
-def progress_of_file_replay():
-    """The replay of two files waits for the records of the second, which are a day younger."""
-    stamps = [1_700_000_000_000 + day * 86_400_000 for day in (0, 0, 1, 1, 1)]
-    rows = "".join(f'{{"timestamp": {stamp}, "value": "v"}}\n' for stamp in stamps)
-    bus.busctl("topic", "create", "recorded", "-c", "retention.ms=-1")
-    bus.busctl("produce", "-J", "recorded", stdin=rows)
-    bag = bus.directory / "bag"
-    bag.mkdir()
-    for i, offsets in enumerate(("0:2", "2:5")):
-        bus.busctl("export", "-O", bag / f"{i}.mcap", "recorded", "-o", offsets)
+def test_reset_previews_first():
+    """group reset shows a preview first."""
+    bus.busctl("topic", "create", "moved")
+    bus.busctl("produce", "moved", stdin="a\nb\nc\n")
+    bus.busctl("group", "reset", "--execute", "mover", "moved", "--to", "end")
 
-    terminal = Terminal("replay", "--file", bag, "--prefix", "again.", "--create")
-    terminal.until(b", next in ")
-    terminal.popen.terminate()
-    code, shown = terminal.wait()
-    percent = int(re.findall(rb", (\d+) %, at ", shown)[-1])
-    assert code == 1 and 50 <= percent <= 100, shown
+    def committed():
+        (one,) = bus.json("group", "describe", "mover")
+        return one["partitions"][0]["committed"]
+
+    assert committed() == 3
+    code, shown = Terminal("group", "reset", "mover", "--to", "beginning").wait()
+    assert code == 0 and b"nothing was changed (use --execute" in shown and committed() == 3, shown
+    # As with "2>&1 | less", and under xargs.
+    for redirection in ({"stderr": subprocess.DEVNULL}, {"stdin": subprocess.DEVNULL}):
+        code, _ = Terminal("group", "reset", "mover", "--to", "beginning", **redirection).wait()
+        assert code == 0 and committed() == 3, redirection
+    code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--dry-run").wait()
+    assert (code, shown) == (0, b"") and committed() == 3, shown
+    code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--execute").wait()
+    assert (code, shown) == (0, b"") and committed() == 0, shown
 
 
-with bus:
-    bus.start()
-    tap.run("progress of produce", progress_of_produce)
-    tap.run("progress of log verify", progress_of_verify)
-    tap.run("progress of topic compact", progress_of_compact)
-    tap.run("progress of a replay of files", progress_of_file_replay)
-    tap.run("confirmation before deleting a topic", confirm_topic_delete)
-    tap.run("confirmation before deleting records", confirm_records_delete)
-    tap.run("confirmation before deleting groups and offsets", confirm_group_delete)
-    tap.run("confirmation before removing ACLs", confirm_acl_remove)
-    tap.run("a password is entered twice, and never shown", password_prompt)
-    tap.run("group reset shows a preview first", reset_previews_first)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_shutdown():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0

@@ -14,101 +14,25 @@ import termios
 import time
 
 import harness
-import tap
+import pytest
+
+try:
+    import pyte
+except ImportError:
+    pyte = None
+
+pytestmark = pytest.mark.needs("python3-pyte", found=pyte)
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
-SEQUENCE = re.compile(rb"\x1b\[(\?)?([0-9;]*)([A-Za-z])|\x1b[()].|\x1b[=>78]|\x1bM")
 
 bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 
 
-class Screen:
-    """Emulates the subset of a VT100 that curses uses."""
-
-    def __init__(self, width, height):
-        self.resize(width, height)
-        self.rest = b""
-
-    def resize(self, width, height):
-        self.width, self.height = width, height
-        self.rows = [[" "] * width for _ in range(height)]
-        self.row = self.column = 0
-        self.top, self.bottom = 0, height - 1
-
-    def text(self):
-        return "\n".join("".join(row).rstrip() for row in self.rows)
-
-    def process(self, data):
-        data = self.rest + data
-        self.rest = b""
-        at = 0
-        while at < len(data):
-            found = SEQUENCE.match(data, at)
-            if found:
-                self.apply_sequence(found)
-                at = found.end()
-            elif data[at] == 0x1B and len(data) - at < 16:
-                self.rest = data[at:]
-                return
-            else:
-                self.put(data[at])
-                at += 1
-
-    def put(self, byte):
-        if byte == 0x0D:
-            self.column = 0
-        elif byte == 0x0A and self.row == self.bottom:
-            self.scroll(self.top, self.bottom)
-        elif byte == 0x0A:
-            self.row = min(self.row + 1, self.height - 1)
-        elif byte == 0x08:
-            self.column = max(self.column - 1, 0)
-        elif byte >= 0x20:
-            if self.column < self.width:
-                self.rows[self.row][self.column] = chr(byte)
-            self.column += 1
-
-    def apply_sequence(self, found):
-        numbers = [int(n or 0) for n in (found.group(2) or b"").split(b";")]
-        first = max(numbers[0], 1)
-        action = found.group(3)
-        if found.group(0) == b"\x1bM" and self.row == self.top:
-            self.scroll(self.bottom, self.top)
-        elif found.group(0) == b"\x1bM":
-            self.row = max(self.row - 1, 0)
-        elif action == b"r":
-            last = numbers[1] if len(numbers) > 1 else self.height
-            self.top, self.bottom = first - 1, min(last, self.height) - 1
-            self.row = self.column = 0
-        elif action == b"H":
-            row, column = (numbers + [1])[:2]
-            self.row = min(max(row, 1), self.height) - 1
-            self.column = min(max(column, 1), self.width) - 1
-        elif action in (b"J", b"K"):
-            self.erase(numbers[0], action == b"J")
-        elif action == b"A":
-            self.row = max(self.row - first, 0)
-        elif action == b"B":
-            self.row = min(self.row + first, self.height - 1)
-        elif action == b"C":
-            self.column = min(self.column + first, self.width - 1)
-        elif action == b"D":
-            self.column = max(self.column - first, 0)
-
-    def scroll(self, removed, new):
-        """Removes a row from the scrolling region and inserts an empty one."""
-        del self.rows[removed]
-        self.rows.insert(new, [" "] * self.width)
-
-    def erase(self, how, below):
-        """Erases from the cursor (0), up to the cursor (1) or everything (2), in the row or the
-        screen."""
-        row = self.rows[self.row]
-        begin, end = (self.column if how == 0 else 0), (self.column + 1 if how == 1 else self.width)
-        row[begin:end] = " " * (end - begin)
-        for other in range(self.height if below else 0):
-            if how == 2 or (how == 0 and other > self.row):
-                self.rows[other] = [" "] * self.width
+@pytest.fixture(scope="module", autouse=True)
+def running_bus():
+    with bus:
+        bus.start()
+        yield
 
 
 class Top:
@@ -116,7 +40,8 @@ class Top:
 
     def __init__(self, *arguments, width=100, height=24, term="vt100"):
         self.end, other = pty.openpty()
-        self.screen = Screen(width, height)
+        self.screen = pyte.Screen(width, height)
+        self.terminal = pyte.ByteStream(self.screen)
         self.shown = b""
         fcntl.ioctl(other, termios.TIOCSWINSZ, struct.pack("HHHH", height, width, 0, 0))
         self.before = termios.tcgetattr(other)
@@ -147,22 +72,25 @@ class Top:
         if select.select([self.end], [], [], seconds)[0]:
             data = os.read(self.end, 65536)
             self.shown += data
-            self.screen.process(data)
+            self.terminal.feed(data)
+
+    def text(self):
+        return "\n".join(row.rstrip() for row in self.screen.display)
 
     def until(self, *patterns):
         """Waits until the screen matches all patterns. Returns the screen's text."""
         deadline = time.monotonic() + harness.TIMEOUT_S
-        while not all(re.search(pattern, self.screen.text(), re.M) for pattern in patterns):
-            assert time.monotonic() < deadline, (patterns, self.screen.text())
+        while not all(re.search(pattern, self.text(), re.M) for pattern in patterns):
+            assert time.monotonic() < deadline, (patterns, self.text())
             assert self.popen.poll() is None, self.shown
             self.read(0.2)
-        return self.screen.text()
+        return self.text()
 
     def type(self, text):
         os.write(self.end, text)
 
     def resize(self, width, height):
-        self.screen.resize(width, height)
+        self.screen.resize(lines=height, columns=width)
         fcntl.ioctl(self.other, termios.TIOCSWINSZ, struct.pack("HHHH", height, width, 0, 0))
         self.popen.send_signal(signal.SIGWINCH)
 
@@ -170,7 +98,7 @@ class Top:
         """Returns the exit code, after checking that the terminal settings were restored."""
         deadline = time.monotonic() + harness.TIMEOUT_S
         while self.popen.poll() is None:
-            assert time.monotonic() < deadline, self.screen.text()
+            assert time.monotonic() < deadline, self.text()
             self.read(0.1)
         self.read(0)
         assert termios.tcgetattr(self.other) == self.before
@@ -185,16 +113,18 @@ def row(frame, topic):
     return [row for row in frame["topics"] if row["topic"] == topic][0]
 
 
-def create_test_data():
-    """Creates two topics, and a group with a lag of 30 on one of them."""
+@pytest.mark.step
+def test_create_test_data():
+    """Two topics and a group with a lag of 30 are created."""
     bus.busctl("topic", "create", "logs", "-p", "3")
     bus.busctl("topic", "create", "orders")
     bus.busctl("produce", "-p", "0", "orders", stdin="a record of some length\n" * 100)
     bus.busctl("group", "reset", "billing", "orders", "--to", "offset 70", "--execute")
 
 
-def batch():
-    """Checks the values of a frame, as JSON and as text."""
+@pytest.mark.step
+def test_batch():
+    """Batch mode prints the values of a frame, as JSON and as text."""
     frame = frames("-n", "1", "-d", "0.2")[0]
     orders = row(frame, "orders")
     assert orders["partitions"] == 1 and orders["records"] == 100, orders
@@ -216,8 +146,11 @@ def batch():
     ] != "logs"
 
 
-def rates():
-    """With a steady producer, the reported rates add up to the records produced."""
+@pytest.mark.step
+def test_rates():
+    """Rates match the records produced.
+
+    With a steady producer, the reported rates add up to the records produced."""
     worker = bus.worker("produce", "logs", 1, 0, "worker.pause_us=1000", "worker.partition=1")
     worker.wait_for_lines("ack", 10)
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.3"]
@@ -241,8 +174,10 @@ def rates():
         )
 
 
-def after_sigstop():
-    """Missed frames are not made up for, because their rates would cover only an instant."""
+def test_after_sigstop():
+    """No burst of frames after SIGSTOP.
+
+    Missed frames are not made up for, because their rates would cover only an instant."""
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.1"]
     top = bus.spawn(command, "top", env=bus.environment())
     top.until(lambda p: p.lines(), "a frame")
@@ -257,7 +192,9 @@ def after_sigstop():
     assert all(later - time_ms >= 49 for time_ms, later in zip(times, times[1:])), times
 
 
-def usage_errors():
+def test_usage_errors():
+    """Invalid usage is rejected."""
+
     def expect_failure(code, words, *arguments, **options):
         done = bus.busctl("top", *arguments, check=False, **options)
         assert done.returncode == code and all(w in done.stderr for w in words), done
@@ -283,7 +220,8 @@ def usage_errors():
             ), top.shown
 
 
-def broken_pipe():
+def test_broken_pipe():
+    """A broken pipe is no error."""
     done = subprocess.run(
         f"'{BUSCTL}' --socket '{bus.socket}' top -b -d 0.1 | head -n 1",
         shell=True,
@@ -296,8 +234,9 @@ def broken_pipe():
     assert done.stdout.startswith("time:") and done.stderr == "", done
 
 
-def screen():
-    """Checks the values on the screen, the key bindings and quitting."""
+@pytest.mark.step
+def test_screen():
+    """The screen shows the values, and the keys work."""
     with Top("-d", "0.2") as top:
         top.until(r"busd \d+\.\d+\.\d+, up ", r"^TOPIC .* RECORDS/S +BYTES/S", r"^orders +1 +100 ")
         text = top.until(r"^billing +Empty +0 +1 +30 +0", r"^logs +3 .* 0 +0 B$", "^q quit")
@@ -320,7 +259,8 @@ def screen():
         assert top.wait() == 0
 
 
-def windows():
+@pytest.mark.step
+def test_windows():
     """The display fits any window size, including the smallest, and scrolls."""
     bus.busctl("topic", "create", *[f"many-{i:02}" for i in range(40)])
     with Top("-d", "0.2", width=60, height=12) as top:
@@ -340,8 +280,11 @@ def windows():
         assert top.wait() == 0
 
 
-def busd_unavailable():
-    """busd is killed, restarted, stopped and continued. top reports each and keeps the last
+@pytest.mark.step
+def test_busd_unavailable():
+    """busd becomes unavailable and recovers.
+
+    busd is killed, restarted, stopped and continued. top reports each and keeps the last
     values."""
     with Top("-d", "0.2", "-s", "size") as top:
         top.until(r"busd \d+\.\d+", r"^orders +1 +150 ")
@@ -357,7 +300,8 @@ def busd_unavailable():
         assert top.wait() == 0
 
 
-def busd_unavailable_in_batch_mode():
+def test_busd_unavailable_in_batch_mode():
+    """busd becomes unavailable and recovers in batch mode."""
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.2"]
     top = bus.spawn(command, "top", env=bus.environment())
     top.wait_for_line('"away":false')
@@ -374,7 +318,7 @@ def busd_unavailable_in_batch_mode():
     bus.start()
 
 
-def terminal_closed():
+def test_terminal_closed():
     """The process exits when its terminal is closed."""
     top = Top("-d", "0.2")
     top.until("^q quit")
@@ -383,18 +327,6 @@ def terminal_closed():
     top.popen.wait(harness.TIMEOUT_S)
 
 
-with bus:
-    bus.start()
-    tap.run("create the test data", create_test_data)
-    tap.run("batch mode", batch)
-    tap.run("rates match the records produced", rates)
-    tap.run("no burst of frames after SIGSTOP", after_sigstop)
-    tap.run("invalid usage is rejected", usage_errors)
-    tap.run("a broken pipe", broken_pipe)
-    tap.run("the screen and its keys", screen)
-    tap.run("windows of any size", windows)
-    tap.run("busd becomes unavailable and recovers", busd_unavailable)
-    tap.run("busd becomes unavailable and recovers in batch mode", busd_unavailable_in_batch_mode)
-    tap.run("the terminal is closed", terminal_closed)
-    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
-tap.done()
+def test_busd_shuts_down_cleanly():
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()

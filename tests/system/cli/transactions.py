@@ -3,13 +3,12 @@
 tests/unit/api/test_api_txn_health.c tests the health check that takes over a minute."""
 
 import contextlib
-import os
 import signal
 import sys
 
 import cluster
 import harness
-import tap
+import pytest
 import web
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -36,7 +35,21 @@ def fails(bus, code, words, *arguments):
     harness.expect_failure(bus.busctl("transaction", *arguments, check=False), code, words)
 
 
-def lists_and_describes(bus, client):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings=SETTINGS) as shared:
+        shared.start()
+        yield shared
+
+
+@pytest.fixture(scope="module")
+def client(bus):
+    with connection.Client(bus.socket) as shared:
+        yield shared
+
+
+def test_lists_and_describes(bus, client):
+    """List, describe and completion."""
     assert states(bus) == {}
     bus.busctl("topic", "create", "a", "b", "-p", 2)
     begin(client, "idle")
@@ -57,18 +70,8 @@ def lists_and_describes(bus, client):
     fails(bus, 1, "missing", "list", "missing")
 
 
-def lists_many(bus, client):
-    """More ids than one request describes, and more open transactions than busctl expects."""
-    bus.busctl("topic", "create", "many")
-    names = [f"many-{i}" for i in range(210)]
-    for i, name in enumerate(names):
-        begin(client, name, *(["many"] if i < 20 else []))
-    assert set(names) <= set(states(bus))
-    rows = bus.json("transaction", "list", "many")
-    assert [row["transactional_id"] for row in rows] == names[:20], rows
-
-
-def aborts(bus, client):
+def test_aborts(bus, client):
+    """An abort covers all partitions, and spares an idle producer."""
     bus.busctl("topic", "create", "c", "d")
     for versions in txn.V1, txn.V2:
         producer = begin(client, "by-id", "c", "d", versions=versions)
@@ -96,24 +99,9 @@ def problems(check, *brokers):
     return "".join(p["message"] for r in reports for p in r["problems"] if p["check"] == check)
 
 
-def ignores_unread_markers(bus, client):
-    bus.busctl("topic", "create", "marked", "later", "-c", "retention.ms=1000")
-    producer = begin(client, "marker", "marked")
-    producer.send_offset("g", "marked", 1)
-    producer.send_offset("g", "later", 0)
-    assert producer.commit() == 0 and len(txn.stable_log(client, "marked")) == 2
-    bus.busctl("produce", "later", stdin="x\n")
-    command = [bus.program("busctl"), "--socket", bus.socket, "consume", "marked", "later"]
-    command += ["-G", "g", "-X", "enable.auto.commit=false"]
-    member = bus.spawn(command, "member", env=bus.environment())
-    member.until(lambda _: "in later" in problems("unread_records_expiring", bus), "a warning")
-    assert "in marked" not in problems("unread_records_expiring", bus)
-    member.stop()
-
-
-def rights(bus, client):
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
+@pytest.mark.root
+def test_rights(bus, client):
+    """Another user needs an ACL to see or abort a transaction."""
 
     def run(*arguments):
         command = bus.program("busctl"), "--socket", bus.socket, "transaction", *arguments
@@ -148,32 +136,42 @@ def rights(bus, client):
         assert begin(other, "theirs", "e").commit() == 0
 
 
-def backup_waits():
-    """The commit comes only after the backup has fetched in vain at the open transaction."""
-    with harness.Bus() as bus:
-        bus.start()
-        bus.busctl("topic", "create", "t")
-        bus.busctl("produce", "t", stdin="plain\n")
-        path = bus.directory / "backup"
-        command = [bus.program("busctl"), "--socket", bus.socket, "backup", path]
-        armed = bus.directory / "armed"
-        env = bus.environment(fault="main:send:3:stop", when=armed)
-
-        with connection.Client(bus.socket) as client:
-            slow = begin(client, "slow", "t")
-            backup = bus.spawn(command, "backup", env=env)
-            harness.until((path / "topics/t-0").exists, "the backup to reach the transaction")
-            armed.touch()
-            backup.wait_stopped()
-
-            assert slow.commit() == 0
-            backup.signal(signal.SIGCONT)
-            assert backup.wait() == 0, backup.tail()
-
-        assert bus.json("log", "dump", "-r", path / "topics/t-0")[1]["value"] == "slow"
+def test_ignores_unread_markers(bus, client):
+    """Health does not take a marker for a record."""
+    bus.busctl("topic", "create", "marked", "later", "-c", "retention.ms=1000")
+    producer = begin(client, "marker", "marked")
+    producer.send_offset("g", "marked", 1)
+    producer.send_offset("g", "later", 0)
+    assert producer.commit() == 0 and len(txn.stable_log(client, "marked")) == 2
+    bus.busctl("produce", "later", stdin="x\n")
+    command = [bus.program("busctl"), "--socket", bus.socket, "consume", "marked", "later"]
+    command += ["-G", "g", "-X", "enable.auto.commit=false"]
+    member = bus.spawn(command, "member", env=bus.environment())
+    member.until(lambda _: "in later" in problems("unread_records_expiring", bus), "a warning")
+    assert "in marked" not in problems("unread_records_expiring", bus)
+    member.stop()
 
 
-def backs_up():
+def test_lists_many(bus, client):
+    """Long lists.
+
+    More ids than one request describes, and more open transactions than busctl expects."""
+    bus.busctl("topic", "create", "many")
+    names = [f"many-{i}" for i in range(210)]
+    for i, name in enumerate(names):
+        begin(client, name, *(["many"] if i < 20 else []))
+    assert set(names) <= set(states(bus))
+    rows = bus.json("transaction", "list", "many")
+    assert [row["transactional_id"] for row in rows] == names[:20], rows
+
+
+def test_shutdown(bus):
+    """busd shuts down cleanly."""
+    assert bus.stop() == 0, bus.busd.tail()
+
+
+def test_backs_up():
+    """A backup has the committed records and offsets, and no transaction."""
     with contextlib.ExitStack() as stack:
         bus, new = (stack.enter_context(harness.Bus()) for _ in range(2))
         bus.start()
@@ -218,7 +216,36 @@ def backs_up():
         new.busctl("log", "verify", new.data / "topics")
 
 
-def in_a_cluster():
+def test_backup_waits():
+    """A backup waits for a slow transaction.
+
+    The commit comes only after the backup has fetched in vain at the open transaction."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", stdin="plain\n")
+        path = bus.directory / "backup"
+        command = [bus.program("busctl"), "--socket", bus.socket, "backup", path]
+        armed = bus.directory / "armed"
+        env = bus.environment(fault="main:send:3:stop", when=armed)
+
+        with connection.Client(bus.socket) as client:
+            slow = begin(client, "slow", "t")
+            backup = bus.spawn(command, "backup", env=env)
+            harness.until((path / "topics/t-0").exists, "the backup to reach the transaction")
+            armed.touch()
+            backup.wait_stopped()
+
+            assert slow.commit() == 0
+            backup.signal(signal.SIGCONT)
+            assert backup.wait() == 0, backup.tail()
+
+        assert bus.json("log", "dump", "-r", path / "topics/t-0")[1]["value"] == "slow"
+
+
+def test_in_a_cluster():
+    """The commands reach all brokers, and health reports a missing marker."""
+
     def begin_at(coordinator, prefix):
         """Begins a transaction in the topic, with an id that this broker coordinates."""
         client = stack.enter_context(connection.Client(coordinator.socket))
@@ -257,18 +284,3 @@ def in_a_cluster():
         brokers.until(lambda: not stalls(), "the marker")
         with connection.Client(leader.socket) as client:
             assert txn.read_committed(client, "t") == ["c"]
-
-
-with harness.Bus(settings=SETTINGS) as one:
-    one.start()
-    with connection.Client(one.socket) as wire:
-        tap.run("list, describe and completion", lists_and_describes, one, wire)
-        tap.run("an abort covers all partitions, and spares an idle producer", aborts, one, wire)
-        tap.run("another user needs an ACL to see or abort a transaction", rights, one, wire)
-        tap.run("health does not take a marker for a record", ignores_unread_markers, one, wire)
-        tap.run("long lists", lists_many, one, wire)
-    tap.case("busd shuts down cleanly", one.stop() == 0, one.busd.tail())
-tap.run("a backup has the committed records and offsets, and no transaction", backs_up)
-tap.run("a backup waits for a slow transaction", backup_waits)
-tap.run("the commands reach all brokers, and health reports a missing marker", in_a_cluster)
-tap.done()

@@ -4,40 +4,12 @@
 import sys
 
 import harness
-import tap
+import pytest
 import tutorial
 
 
-def readme():
-    stop, data = "kill %busd", "~/.local/state/shmbus"
-    text = (harness.SOURCE / "README.md").read_text()
-    assert f"`{stop}`" in text and f"`{data}`" in text, "the README has another clean-up"
-
-    with tutorial.Reader() as reader:
-        reader.follow("README.md")
-        reader.type(f"{stop}; wait; rm -r {data}", "...\n... shutdown complete\n")
-        reader.expect_clean()
-
-
-def patterns():
-    _, programs = tutorial.parse((harness.SOURCE / "docs/concepts/patterns.md").read_text())
-    *readers, server, caller = [[sys.executable, "-u", "-c", program] for program in programs]
-
-    with harness.Bus() as bus:
-        bus.start()
-        bus.busctl("topic", "create", "orders")
-        bus.busctl("produce", "orders", stdin="tea\n")
-        package = harness.BUILD / "uninstalled/python"
-        env = bus.environment(extra={"BUS_SOCKET": bus.socket, "PYTHONPATH": package})
-
-        for command in readers:
-            bus.spawn(command, "reader", env=env).wait_for_line("^b'tea'$")
-
-        process = bus.spawn(server, "server", env=env)
-        process.until(lambda _: bus.run(*caller, env=env).stdout == "b'TEA'\n", "a reply")
-
-
-def comparison():
+def test_comparison():
+    """A missing, different or additional line is a failure."""
     step = tutorial.Step(1, {}, shown="ready in 24.0 ms: ...\nlag  1\n")
     assert step.matches("ready in 3.5 ms: socket\nlag 1\n")
 
@@ -45,15 +17,49 @@ def comparison():
         assert not step.matches(f"ready in 3.5 ms: socket\n{wrong}"), wrong
 
 
-def all_are_covered():
+def test_all_are_covered():
+    """Every tutorial has a test."""
     names = {path.stem for path in (harness.SOURCE / "docs/tutorials").glob("*.md")}
     assert names == {"first-steps", "camera", "shop"}, names  # the last by shop_tutorial.py
 
 
-tap.run("a missing, different or additional line is a failure", comparison)
-tap.run("every tutorial has a test", all_are_covered)
-tutorial.run("the README", readme)
-tutorial.run("first steps", tutorial.follow, "first-steps", needs=["kcat"])
-tutorial.run("the camera", tutorial.follow, "camera")
-tutorial.run("the programs that explain the patterns", patterns)
-tap.done()
+class TestWithPython:
+    pytestmark = tutorial.NEEDS
+
+    def test_readme(self):
+        """The README."""
+        stop, data = "kill %busd", "~/.local/state/shmbus"
+        text = (harness.SOURCE / "README.md").read_text()
+        assert f"`{stop}`" in text and f"`{data}`" in text, "the README has another clean-up"
+
+        with tutorial.Reader() as reader:
+            reader.follow("README.md")
+            reader.type(f"{stop}; wait; rm -r {data}", "...\n... shutdown complete\n")
+            reader.expect_clean()
+
+    @pytest.mark.needs("kcat")
+    def test_first_steps(self):
+        """First steps."""
+        tutorial.follow("first-steps")
+
+    def test_camera(self):
+        """The camera."""
+        tutorial.follow("camera")
+
+    def test_patterns(self):
+        """The programs that explain the patterns."""
+        _, programs = tutorial.parse((harness.SOURCE / "docs/concepts/patterns.md").read_text())
+        *readers, server, caller = [[sys.executable, "-u", "-c", program] for program in programs]
+
+        with harness.Bus() as bus:
+            bus.start()
+            bus.busctl("topic", "create", "orders")
+            bus.busctl("produce", "orders", stdin="tea\n")
+            package = harness.BUILD / "uninstalled/python"
+            env = bus.environment(extra={"BUS_SOCKET": bus.socket, "PYTHONPATH": package})
+
+            for command in readers:
+                bus.spawn(command, "reader", env=env).wait_for_line("^b'tea'$")
+
+            process = bus.spawn(server, "server", env=env)
+            process.until(lambda _: bus.run(*caller, env=env).stdout == "b'TEA'\n", "a reply")

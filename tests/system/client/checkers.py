@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """A correct program gets no report from ThreadSanitizer or valgrind. The program is checkers.c."""
 
-import os
 import subprocess
 
 import harness
-import tap
+import pytest
 
 SMALL = ("-c", "max.message.bytes=64k", "-c", "segment.preallocate.bytes=128k")
 MEMORY = ("-c", "storage.type=memory", "-c", "retention.bytes=16m")
@@ -13,8 +12,8 @@ ROLLING = ("-c", "segment.bytes=1m")
 
 
 def run(flags, tool, topic, arguments):
-    if os.environ["SANITIZED"] == "yes":
-        raise tap.Skip("a sanitizer interferes")
+    if harness.SANITIZED:
+        pytest.skip("a sanitizer interferes")
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", *topic, *SMALL)
@@ -28,7 +27,28 @@ def tsan(topic, *setting):
     assert (done.returncode, done.stderr) == (0, ""), done.stderr
 
 
-def real_race():
+def test_threadsanitizer_50_partitions():
+    """ThreadSanitizer: 50 partitions."""
+    tsan(["-p", 50])
+
+
+def test_threadsanitizer_rolls():
+    """ThreadSanitizer: rolls and batches."""
+    tsan(ROLLING, "linger.ms", "1")
+
+
+def test_threadsanitizer_exclusive_producer():
+    """ThreadSanitizer: an exclusive producer."""
+    tsan(MEMORY + ROLLING, "exclusive", "true")
+
+
+def test_threadsanitizer_through_busd():
+    """ThreadSanitizer: through busd."""
+    tsan([], "direct", "never")
+
+
+def test_real_race():
+    """ThreadSanitizer: a real race is reported."""
     done = run(["-fsanitize=thread"], [], [], ["race"])
     assert done.returncode == 66 and "global 'unprotected'" in done.stderr, done.stderr
 
@@ -40,12 +60,19 @@ def valgrind(topic, mode):
     assert (done.returncode, done.stderr) == (0, ""), done.stderr
 
 
-tap.run("ThreadSanitizer: 50 partitions", tsan, ["-p", 50])
-tap.run("ThreadSanitizer: rolls and batches", tsan, ROLLING, "linger.ms", "1")
-tap.run("ThreadSanitizer: an exclusive producer", tsan, MEMORY + ROLLING, "exclusive", "true")
-tap.run("ThreadSanitizer: through busd", tsan, [], "direct", "never")
-tap.run("ThreadSanitizer: a real race is reported", real_race)
-tap.run("valgrind: exit() with 100 partitions", valgrind, ["-p", 100], "exit", needs=["valgrind"])
-tap.run("valgrind: exit() with a memory topic", valgrind, MEMORY, "exit", needs=["valgrind"])
-tap.run("valgrind: nothing is left after closing", valgrind, ROLLING, "close", needs=["valgrind"])
-tap.done()
+@pytest.mark.needs("valgrind")
+def test_valgrind_exit_100_partitions():
+    """valgrind: exit() with 100 partitions."""
+    valgrind(["-p", 100], "exit")
+
+
+@pytest.mark.needs("valgrind")
+def test_valgrind_exit_memory_topic():
+    """valgrind: exit() with a memory topic."""
+    valgrind(MEMORY, "exit")
+
+
+@pytest.mark.needs("valgrind")
+def test_valgrind_close():
+    """valgrind: nothing is left after closing."""
+    valgrind(ROLLING, "close")

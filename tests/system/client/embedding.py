@@ -12,7 +12,7 @@ import subprocess
 import sys
 
 import harness
-import tap
+import pytest
 
 HOST = harness.BUILD / "tests/system/client/host"
 MIB = 1 << 20
@@ -57,7 +57,7 @@ def start(bus, scenario, topic="t"):
     host = bus.spawn([HOST, scenario, bus.socket, topic], scenario, stdin=subprocess.PIPE)
     harness.until(lambda: host.count("ready") or not host.alive(), scenario, detail=host.tail)
     if host.popen.poll() == 77:
-        raise tap.Skip("mlockall() is not permitted")
+        pytest.skip("mlockall() is not permitted")
     assert host.alive(), host.tail()
     return host
 
@@ -68,8 +68,8 @@ def finish(host):
 
 
 def without_sanitizer():
-    if os.environ.get("SANITIZED") == "yes":
-        raise tap.Skip("a sanitizer interferes")
+    if harness.SANITIZED:
+        pytest.skip("a sanitizer interferes")
 
 
 def descriptors(pid):
@@ -100,7 +100,14 @@ def runs(scenario):
         assert done.returncode == 0, done
 
 
-def programs_without_stdio():
+def test_closed_stdio():
+    """libbus avoids descriptors 0 to 2 and sets close-on-exec."""
+    runs("closed_stdio")
+
+
+def test_programs_without_stdio():
+    """busd and busctl start with descriptors 0 to 2 closed."""
+
     def close_stdio():
         os.closerange(0, 3)
 
@@ -115,7 +122,8 @@ def programs_without_stdio():
         assert bus.stop() == 0
 
 
-def forked():
+def test_forked():
+    """A forked child keeps nothing and cannot use the parent's handles."""
     without_sanitizer()
     with bus_with_topic() as bus:
         host = start(bus, "forked")
@@ -127,10 +135,16 @@ def forked():
         finish(host)
 
 
-def locked_memory():
+def test_cancelled_thread():
+    """A cancelled thread does not block fork()."""
+    runs("cancelled")
+
+
+def test_locked_memory():
+    """mlockall() does not lock segments."""
     without_sanitizer()
     if os.geteuid() != 0 and 0 <= resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] < 8 * MIB:
-        raise tap.Skip("RLIMIT_MEMLOCK is below 8 MiB")
+        pytest.skip("RLIMIT_MEMLOCK is below 8 MiB")
     with bus_with_topic(**{"log.segment.bytes": 256 * MIB}) as bus:
         host = start(bus, "locked_memory")
         status = pathlib.Path(f"/proc/{host.pid}/status").read_text()
@@ -140,7 +154,8 @@ def locked_memory():
         finish(host)
 
 
-def signals():
+def test_signals():
+    """Signals interrupt no call and reach no library thread."""
     without_sanitizer()
     with bus_with_topic(**{"group.initial.rebalance.delay.ms": 0}) as bus:
         host = start(bus, "interrupted")
@@ -155,14 +170,26 @@ def signals():
         finish(host)
 
 
-def unloaded():
+def test_sigbus_handler_installed_before():
+    """A SIGBUS handler that is installed before libbus runs."""
+    runs("sigbus_before")
+
+
+def test_sigbus_handler_installed_after():
+    """A SIGBUS handler that is installed after libbus runs."""
+    runs("sigbus_after")
+
+
+def test_unloaded():
+    """A SIGBUS handler runs after dlclose()."""
     without_sanitizer()
     with bus_with_topic() as bus:
         done = bus.run(sys.executable, "-c", UNLOAD, harness.BUILD / ".libs/libbus.so", bus.socket)
         assert done.returncode == 0, done
 
 
-def idle_clients():
+def test_idle_clients():
+    """Idle clients release deleted segments, but not live records."""
     settings = {**harness.SMALL_SEGMENTS, "log.retention.check.interval.ms": 100}
     with bus_with_topic(**settings) as bus:
         bus.busctl("topic", "create", "gone", "-p", "1")
@@ -183,16 +210,3 @@ def idle_clients():
         )
         for host in hosts + holders:
             finish(host)
-
-
-tap.run("libbus avoids descriptors 0 to 2 and sets close-on-exec", runs, "closed_stdio")
-tap.run("busd and busctl start with descriptors 0 to 2 closed", programs_without_stdio)
-tap.run("a forked child keeps nothing and cannot use the parent's handles", forked)
-tap.run("a cancelled thread does not block fork()", runs, "cancelled")
-tap.run("mlockall() does not lock segments", locked_memory)
-tap.run("signals interrupt no call and reach no library thread", signals)
-tap.run("a SIGBUS handler that is installed before libbus runs", runs, "sigbus_before")
-tap.run("a SIGBUS handler that is installed after libbus runs", runs, "sigbus_after")
-tap.run("a SIGBUS handler runs after dlclose()", unloaded)
-tap.run("idle clients release deleted segments, but not live records", idle_clients)
-tap.done()

@@ -7,7 +7,6 @@ import signal
 import subprocess
 
 import harness
-import tap
 
 PROGRAM = harness.BUILD / "tests/system/client/handles"
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
@@ -24,6 +23,41 @@ def run(scenario):
         assert done.returncode == 0 and not done.stderr, done
 
 
+def test_closing_order():
+    """Handles may be closed in any order."""
+    run("orders")
+
+
+def test_inherited_settings():
+    """Handles inherit settings, and reject those of the connection."""
+    run("settings")
+
+
+def test_inherited_group():
+    """Only a member commits automatically for an inherited group."""
+    run("inherited_group")
+
+
+def test_snapshots():
+    """Snapshots count their clients and transactions."""
+    run("snapshots")
+
+
+def test_wakeup_ends_poll():
+    """A wake-up ends the next poll of a busy consumer."""
+    run("wakeups")
+
+
+def test_wakeup_ends_request():
+    """A wake-up ends a request."""
+    run("interruption")
+
+
+def test_requester_descriptor():
+    """A requester's descriptor reports replies and timeouts."""
+    run("descriptor")
+
+
 def failed_commits(kills):
     with harness.Bus() as bus:
         bus.start()
@@ -35,6 +69,16 @@ def failed_commits(kills):
                 bus.busd.signal(signal.SIGKILL)
             client.popen.stdin.close()
             assert client.wait() == 0, client.tail()
+
+
+def test_timeouts_while_busd_hangs():
+    """Commits, unsubscribing and closing time out while busd hangs."""
+    failed_commits(False)
+
+
+def test_timeouts_while_busd_is_down():
+    """Commits, unsubscribing and closing time out while busd is down."""
+    failed_commits(True)
 
 
 def busctl_fails(*arguments):
@@ -52,7 +96,18 @@ def busctl_fails(*arguments):
         assert out == "record\n" and tool.returncode > 0 and "in time" in errors, errors
 
 
-def busctl_sets_connection():
+def test_failed_last_commit():
+    """busctl consume reports a failed last commit."""
+    busctl_fails("consume", "-G", "g")
+
+
+def test_failed_last_acknowledgement():
+    """busctl work reports a failed last acknowledgement."""
+    busctl_fails("work")
+
+
+def test_busctl_sets_connection():
+    """busctl -X takes the settings of the connection."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -61,18 +116,3 @@ def busctl_sets_connection():
         for command in ("produce t", "consume -e t", "work -c 0 t", "reply -c 0 s"):
             done = bus.run(BUSCTL, *command.split(), *settings, env=env, stdin="")
             assert done.returncode == 0, done
-
-
-tap.run("handles may be closed in any order", run, "orders")
-tap.run("handles inherit settings, and reject those of the connection", run, "settings")
-tap.run("only a member commits automatically for an inherited group", run, "inherited_group")
-tap.run("snapshots count their clients and transactions", run, "snapshots")
-tap.run("a wake-up ends the next poll of a busy consumer", run, "wakeups")
-tap.run("a wake-up ends a request", run, "interruption")
-tap.run("a requester's descriptor reports replies and timeouts", run, "descriptor")
-tap.run("commits, unsubscribing and closing time out while busd hangs", failed_commits, False)
-tap.run("commits, unsubscribing and closing time out while busd is down", failed_commits, True)
-tap.run("busctl consume reports a failed last commit", busctl_fails, "consume", "-G", "g")
-tap.run("busctl work reports a failed last acknowledgement", busctl_fails, "work")
-tap.run("busctl -X takes the settings of the connection", busctl_sets_connection)
-tap.done()

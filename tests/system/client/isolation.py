@@ -10,7 +10,7 @@ import time
 import cluster
 import harness
 import kafka_wire
-import tap
+import pytest
 import web
 from group_member import Member, mirror, poll_until
 from kafka_wire import text
@@ -22,6 +22,19 @@ INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN = 22, 24, 26
 COORDINATOR_IS_BUSY = (14, 15, 16, 51)
 TRANSACTIONAL = 16
 INDEX_ENTRY = struct.Struct(">hqqqq")
+
+brokers = cluster.Cluster(2, settings={"cluster.auto.rebalance": "false", **web.LISTENER})
+first = fetching = None  # the leader of most topics, and a broker without mirrors
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global first, fetching
+    with brokers:
+        first, _ = brokers
+        fetching = brokers.add({"mirrors.max": 0})
+        brokers.wait_healthy()
+        yield
 
 
 class Producer:
@@ -126,11 +139,27 @@ def sources(topic, *options):
         member.end()
 
 
+def test_mirrored():
+    """read_committed in place, in a mirror and fetched."""
+    sources("mirrored")
+
+
+def test_replicated():
+    """read_committed on a leader and on followers."""
+    sources("replicated", "-r", 3)
+
+
+def test_in_memory():
+    """read_committed in memory."""
+    sources("memory", "-r", 1, "--memory", "4m")
+
+
 def consume(broker, *options):
     return "".join(broker.busctl("consume", "-e", *options).stdout.split())
 
 
-def commands():
+def test_commands():
+    """busctl consume and replay, and the console."""
     create("cli")
     good = interleave("cli")
     for broker in first, fetching:
@@ -163,7 +192,8 @@ def spawn(*arguments):
     return first.spawn([first.program("busctl"), "--socket", first.socket, *arguments], "busctl")
 
 
-def parked():
+def test_parked():
+    """A marker wakes a consumer of many partitions."""
     create("wide", "-r", 1, "-p", 130, "-c", "segment.bytes=1m")
     producer = Producer("p", "wide", 0)
     producer.send("late")
@@ -175,7 +205,9 @@ def parked():
     first.busctl("topic", "delete", "-y", "wide")
 
 
-def queues():
+def test_queues():
+    """Share groups follow share.isolation.level."""
+
     def work(broker, group, count):
         return "".join(broker.busctl("work", "-c", count, "-t", "jobs", group).stdout.split())
 
@@ -209,8 +241,10 @@ def queues():
     assert work(first, "near", 1) == work(fetching, "far", 1) == "d"
 
 
-def compaction():
-    """The reader keeps the first file, while busd removes its aborted record and the marker."""
+def test_compaction():
+    """A reader stalls across two compactions.
+
+    The reader keeps the first file, while busd removes its aborted record and the marker."""
 
     def compact():
         first.busctl("produce", "--key", "filler", "keys", stdin="0\n")
@@ -238,7 +272,9 @@ def compaction():
     member.end()
 
 
-def without_busd():
+@pytest.mark.step
+def test_without_busd():
+    """read_committed without busd."""
     create("down")
     member = assigned(first, "down")
     interleave("down").send("d")
@@ -253,7 +289,9 @@ def without_busd():
     member.end()
 
 
-def log_files():
+@pytest.mark.step
+def test_log_files():
+    """busctl log shows and verifies transactions."""
     first.busctl("log", "verify", first.data)
     directory = first.directory / "copy-0"
     shutil.copytree(first.partition_dir("down"), directory)
@@ -272,19 +310,3 @@ def log_files():
     ):
         index.write_bytes(b"".join(INDEX_ENTRY.pack(*entry) for entry in entries))
         harness.expect_failure(first.busctl("log", "verify", index, check=False), 1, words)
-
-
-with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false", **web.LISTENER}) as brokers:
-    first, _ = brokers
-    fetching = brokers.add({"mirrors.max": 0})
-    brokers.wait_healthy()
-    tap.run("read_committed in place, in a mirror and fetched", sources, "mirrored")
-    tap.run("read_committed on a leader and on followers", sources, "replicated", "-r", 3)
-    tap.run("read_committed in memory", sources, "memory", "-r", 1, "--memory", "4m")
-    tap.run("busctl consume and replay, and the console", commands)
-    tap.run("a marker wakes a consumer of many partitions", parked)
-    tap.run("share groups follow share.isolation.level", queues)
-    tap.run("a reader stalls across two compactions", compaction)
-    tap.run("read_committed without busd", without_busd)
-    tap.run("busctl log shows and verifies transactions", log_files)
-tap.done()

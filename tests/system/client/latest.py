@@ -4,7 +4,7 @@ is latest.c."""
 
 import cluster
 import harness
-import tap
+import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/latest"
 
@@ -20,21 +20,8 @@ def run(scenario, writer, reader):
         assert not done.stderr, done
 
 
-def busctl(bus):
-    waiting = bus.spawn(
-        [bus.program("busctl"), "--socket", bus.socket, "consume", "-w", "-c", 1, "a.b"], "consume"
-    )
-    bus.busctl("topic", "create", "a-b", "a.b", "-p", 2)
-    bus.busctl("produce", "a-b", stdin="other\n")
-    bus.busctl("produce", "-p", 0, "a.b", stdin="1\n2\n3\n")
-    assert waiting.wait() == 0 and waiting.out() == "1\n", waiting.tail()
-    bus.busctl("produce", "-p", 1, "a.b", stdin="4\n5\n")
-    for options in (["-l"], ["-o", "last"], ["-l", "-o", "beginning"]):
-        assert sorted(bus.busctl("consume", "-e", *options, "a.b").stdout.split()) == ["3", "5"]
-    harness.expect_failure(bus.busctl("consume", "-l", "-o", "0:2", "a.b", check=False), 2, "range")
-
-
-def retention():
+def test_retention():
+    """The latest value stays in memory, or its reader is warned."""
     settings = {"log.retention.ms": 1, "log.retention.check.interval.ms": 100}
     memory = ["-c", "storage.type=memory"]
     kept = {"preset": ["--memory", "4m"], "bounded": [*memory, "-c", "retention.bytes=4m"]}
@@ -54,17 +41,63 @@ def retention():
             assert bus.busctl("consume", "-e", "-l", topic).stdout == "value\n"
 
 
-tap.run("the latest value stays in memory, or its reader is warned", retention)
-with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
-    leader, mirroring = brokers
-    fetching = brokers.add({"mirrors.max": 0})
-    tap.run("a poll skips the backlog in place", run, "in_place", leader, leader)
-    tap.run("a poll skips the backlog in a mirror", run, "in_place", leader, mirroring)
-    tap.run("a poll skips the backlog of a leader", run, "fetched", leader, fetching)
-    for where, broker in ("local", leader), ("remote", fetching):
-        tap.run(f"a fast {where} writer starves no poll", run, "fast_writer", leader, broker)
-        tap.run(f"the last offset of a {where} partition", run, "last_offset", leader, broker)
-        tap.run(f"a pattern follows {where} topics", run, "patterns", leader, broker)
-    tap.run("a consumer waits for a missing topic", run, "missing_topic", leader, leader)
-    tap.run("busctl consume --latest and --wait", busctl, leader)
-tap.done()
+@pytest.fixture(scope="module")
+def hosts():
+    """Yields the brokers by how they read a partition of the first one."""
+    with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
+        leader, mirroring = brokers
+        yield {"local": leader, "mirroring": mirroring, "remote": brokers.add({"mirrors.max": 0})}
+
+
+def test_in_place(hosts):
+    """A poll skips the backlog in place."""
+    run("in_place", hosts["local"], hosts["local"])
+
+
+def test_mirror(hosts):
+    """A poll skips the backlog in a mirror."""
+    run("in_place", hosts["local"], hosts["mirroring"])
+
+
+def test_fetched(hosts):
+    """A poll skips the backlog of a leader."""
+    run("fetched", hosts["local"], hosts["remote"])
+
+
+@pytest.mark.parametrize("where", ["local", "remote"])
+def test_fast_writer(hosts, where):
+    """A fast {where} writer starves no poll."""
+    run("fast_writer", hosts["local"], hosts[where])
+
+
+@pytest.mark.parametrize("where", ["local", "remote"])
+def test_last_offset(hosts, where):
+    """The last offset of a {where} partition."""
+    run("last_offset", hosts["local"], hosts[where])
+
+
+@pytest.mark.parametrize("where", ["local", "remote"])
+def test_patterns(hosts, where):
+    """A pattern follows {where} topics."""
+    run("patterns", hosts["local"], hosts[where])
+
+
+def test_missing_topic(hosts):
+    """A consumer waits for a missing topic."""
+    run("missing_topic", hosts["local"], hosts["local"])
+
+
+def test_busctl(hosts):
+    """busctl consume --latest and --wait."""
+    bus = hosts["local"]
+    waiting = bus.spawn(
+        [bus.program("busctl"), "--socket", bus.socket, "consume", "-w", "-c", 1, "a.b"], "consume"
+    )
+    bus.busctl("topic", "create", "a-b", "a.b", "-p", 2)
+    bus.busctl("produce", "a-b", stdin="other\n")
+    bus.busctl("produce", "-p", 0, "a.b", stdin="1\n2\n3\n")
+    assert waiting.wait() == 0 and waiting.out() == "1\n", waiting.tail()
+    bus.busctl("produce", "-p", 1, "a.b", stdin="4\n5\n")
+    for options in (["-l"], ["-o", "last"], ["-l", "-o", "beginning"]):
+        assert sorted(bus.busctl("consume", "-e", *options, "a.b").stdout.split()) == ["3", "5"]
+    harness.expect_failure(bus.busctl("consume", "-l", "-o", "0:2", "a.b", check=False), 2, "range")

@@ -11,7 +11,7 @@ import time
 
 import harness
 import kafka_wire
-import tap
+import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/many_partitions"
 PARTITIONS = 300  # three wait sets
@@ -19,6 +19,22 @@ PARTITIONS = 300  # three wait sets
 RECORDS = 2 * PARTITIONS
 WAKEUPS_MAX = 30  # per second; polling takes at least 100
 SMALL = ("-c", "max.message.bytes=1k", "-c", "segment.preallocate.bytes=64k")
+
+
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings={"flush.interval.ms": 3600000}) as shared:
+        shared.start()
+        shared.busctl(
+            "topic", "create", "wide", "-p", PARTITIONS, "-c", "storage.type=memory", *SMALL
+        )
+        shared.busctl("topic", "create", "other", "-c", "storage.type=memory")
+        yield shared
+
+
+@pytest.fixture(scope="module")
+def medium_topic(bus):
+    bus.busctl("topic", "create", "medium", "-p", 40, "-c", "storage.type=memory", *SMALL)
 
 
 def limit_files(count):
@@ -86,6 +102,16 @@ def sleeps(bus, mode):
     assert client.wait() == 0, client.tail()
 
 
+def test_poll_sleeps(bus):
+    """A blocking poll sleeps on all partitions."""
+    sleeps(bus, "block")
+
+
+def test_eventfd_sleeps(bus):
+    """The eventfd sleeps on all partitions."""
+    sleeps(bus, "eventfd")
+
+
 def follows_traffic(bus, mode):
     """With fewer partitions than a wait set holds, only uneven traffic is worth a thread."""
 
@@ -109,8 +135,22 @@ def follows_traffic(bus, mode):
     assert client.wait() == 0, client.tail()
 
 
-def hostile_reader(bus):
-    """Any reader can clear the flags in the doorbells."""
+@pytest.mark.usefixtures("medium_topic")
+def test_poll_follows_traffic(bus):
+    """A poll sleeps only on the partitions in use."""
+    follows_traffic(bus, "block")
+
+
+@pytest.mark.usefixtures("medium_topic")
+def test_eventfd_follows_traffic(bus):
+    """The eventfd sleeps only on the partitions in use."""
+    follows_traffic(bus, "eventfd")
+
+
+def test_hostile_reader(bus):
+    """Tampering with the doorbells delays records only once.
+
+    Any reader can clear the flags in the doorbells."""
     client = start(bus, "block")
     exchange(client, 1)
     assert len(bus.doorbells()) >= PARTITIONS
@@ -122,13 +162,16 @@ def hostile_reader(bus):
     assert client.wait() == 0, client.tail()
 
 
-def calls(bus):
+def test_calls(bus):
+    """Polls, seeks and pauses reach idle partitions at once."""
     client = start(bus, "calls")
     assert client.wait() == 0, client.tail()
 
 
-def parked_fetch(bus):
-    """busd sleeps on all partitions of a Fetch, and an append to the last one wakes it."""
+def test_parked_fetch(bus):
+    """busd sleeps on all partitions of a Fetch.
+
+    busd sleeps on all partitions of a Fetch, and an append to the last one wakes it."""
     ends = [row["end_offset"] for row in bus.partitions("wide")]
     body = struct.pack(">iiiibi", -1, 300000, 1, 1 << 20, 0, 1) + kafka_wire.text("wide")
     body += struct.pack(">i", PARTITIONS)
@@ -147,8 +190,10 @@ def parked_fetch(bus):
         harness.until(lambda: wakeups(bus.busd, "busd-watcher") > before, "a watcher to wake")
 
 
-def linear_traffic(bus):
-    """No command asks for the metadata of the whole topic once for each partition."""
+def test_linear_traffic(bus):
+    """busctl's requests grow linearly.
+
+    No command asks for the metadata of the whole topic once for each partition."""
     for arguments in (
         ("topic", "describe", "wide"),
         ("consume", "-e", "-o", "-1", "wide"),
@@ -158,8 +203,10 @@ def linear_traffic(bus):
         assert 0 < sum(size for _, size in moved) < 2000 * PARTITIONS, arguments
 
 
-def without_descriptors(bus):
-    """A client flushes a segment, and notices its deletion, after it has closed the file."""
+def test_without_descriptors(bus):
+    """A client needs no descriptor for a segment.
+
+    A client flushes a segment, and notices its deletion, after it has closed the file."""
     bus.busctl("topic", "create", "disk", "-p", 40, *SMALL)
     lines = "".join(f"{i}:value\n" for i in range(1000))
     bus.busctl("produce", "-k", ":", "disk", stdin=lines, preexec=limit_files(40))
@@ -174,19 +221,6 @@ def without_descriptors(bus):
     reader.until(lambda _: segment not in maps.read_text(), "the segment to be released")
 
 
-with harness.Bus(settings={"flush.interval.ms": 3600000}) as one_bus:
-    one_bus.start()
-    one_bus.busctl("topic", "create", "wide", "-p", PARTITIONS, "-c", "storage.type=memory", *SMALL)
-    one_bus.busctl("topic", "create", "other", "-c", "storage.type=memory")
-    tap.run("a blocking poll sleeps on all partitions", sleeps, one_bus, "block")
-    tap.run("so does the eventfd", sleeps, one_bus, "eventfd")
-    one_bus.busctl("topic", "create", "medium", "-p", 40, "-c", "storage.type=memory", *SMALL)
-    tap.run("a poll sleeps only on the partitions in use", follows_traffic, one_bus, "block")
-    tap.run("the eventfd does that too", follows_traffic, one_bus, "eventfd")
-    tap.run("tampering with the doorbells delays records only once", hostile_reader, one_bus)
-    tap.run("polls, seeks and pauses reach idle partitions at once", calls, one_bus)
-    tap.run("busd sleeps on all partitions of a Fetch", parked_fetch, one_bus)
-    tap.run("busctl's requests grow linearly", linear_traffic, one_bus)
-    tap.run("a client needs no descriptor for a segment", without_descriptors, one_bus)
-    tap.run("busd stops and starts again", one_bus.expect_restart)
-tap.done()
+def test_restart(bus):
+    """busd stops and starts again."""
+    bus.expect_restart()

@@ -5,7 +5,7 @@ import os
 import sys
 
 import harness
-import tap
+import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 CHANGES_DIRECTORY = """
@@ -22,8 +22,8 @@ signal.pause()
 
 
 def relative_socket(name):
-    if os.environ["SANITIZED"] == "yes":
-        raise tap.Skip("a sanitizer interferes")
+    if harness.SANITIZED:
+        pytest.skip("a sanitizer interferes")
     with harness.Bus() as bus:
         bus.start()
         (bus.directory / name).mkdir()
@@ -38,9 +38,19 @@ def relative_socket(name):
         client.wait_for_line("reconnected")
 
 
+def test_relative_socket():
+    """A relative socket path survives chdir()."""
+    relative_socket("short")
+
+
+def test_relative_socket_in_long_path():
+    """A relative socket path survives chdir() from a directory with a long path."""
+    relative_socket("long" * 60)
+
+
 def many_groups(count):
     if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
+        pytest.skip("acting as another user requires root")
     groups = range(2000, 2000 + count)
     with harness.Bus() as bus:
         bus.start()
@@ -66,18 +76,23 @@ def many_groups(count):
         assert f";{groups[-1]}," in stored, stored
 
 
-def backs_off():
-    """Load on the machine can only lower the count."""
+def test_100_groups():
+    """The last of 100 groups gives rights."""
+    many_groups(100)
+
+
+def test_60000_groups():
+    """The last of 60000 groups gives rights."""
+    many_groups(60000)
+
+
+@pytest.mark.needs("strace")
+def test_backs_off():
+    """A client that waits for busd backs off.
+
+    Load on the machine can only lower the count."""
     with harness.Bus() as bus:
         env = harness.without_leak_check(bus.environment())
         command = [BUSCTL, "--socket", bus.socket, "topic", "list"]
         done = bus.run("strace", "-e", "trace=connect", *command, env=env)
         assert 1 <= done.stderr.count("connect(") <= 8, done.stderr
-
-
-tap.run("a relative socket path survives chdir()", relative_socket, "short")
-tap.run("also from a directory with a long path", relative_socket, "long" * 60)
-tap.run("the last of 100 groups gives rights", many_groups, 100)
-tap.run("so does the last of 60000", many_groups, 60000)
-tap.run("a client that waits for busd backs off", backs_off, needs=["strace"])
-tap.done()

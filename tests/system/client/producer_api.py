@@ -5,7 +5,7 @@ messages and finding busd. The program is producer_api.c."""
 import subprocess
 
 import harness
-import tap
+import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/producer_api"
 
@@ -26,7 +26,25 @@ def runs_quietly(bus, scenario):
     assert not [line for line in lines if "preallocated" not in line], lines
 
 
-def loans(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as shared:
+        shared.start()
+        yield shared
+
+
+def test_zeroed_message(bus):
+    """A zeroed message is sent by key, and now."""
+    runs_quietly(bus, "message_defaults")
+
+
+def test_other_zeroed_structs(bus):
+    """Zero is a default or an error in other structs."""
+    run(bus, "other_defaults")
+
+
+def test_loans(bus):
+    """Loans are aligned, take headers and may shrink."""
     runs_quietly(bus, "loans")
     bus.busctl("log", "verify", bus.partition_dir("lent", 0))
     bus.kill()
@@ -35,7 +53,13 @@ def loans(bus):
     bus.busctl("log", "verify", bus.partition_dir("lent", 0))
 
 
-def paths(bus):
+def test_closed_topic(bus):
+    """A closed topic delivers its records and is released."""
+    run(bus, "close_topics")
+
+
+def test_paths(bus):
+    """Paths, their reasons, direct=require and counters."""
     lines = run(bus, "paths")
     for start, word in (
         ("log 6 path-0: writing through busd", "flush.messages"),
@@ -46,7 +70,8 @@ def paths(bus):
     assert all(line.count("path-0") == 1 for line in lines), lines
 
 
-def restart(bus):
+def test_restart(bus):
+    """bus_open() waits for busd, and an outage is logged."""
     assert bus.stop() == 0
     client = bus.spawn([PROGRAM, "restart"], "client", env=environment(bus), stdin=subprocess.PIPE)
     client.wait_for_line("^waiting")
@@ -63,7 +88,8 @@ def restart(bus):
     assert client.out().count("records are waiting") == 1, client.tail()
 
 
-def busctl_socket(bus):
+def test_busctl_socket(bus):
+    """busctl honors BUS_SOCKET."""
     busctl = harness.BUILD / "tools/busctl/busctl"
     env = harness.without_leak_check(environment(bus))
     assert bus.run(busctl, "status", env=env).returncode == 0
@@ -72,7 +98,8 @@ def busctl_socket(bus):
     bus.busctl("status", env=env)  # --socket takes precedence
 
 
-def partition_named_once(bus):
+def test_partition_named_once(bus):
+    """An error names its partition once."""
     for topic, setting, word in (
         ("keyed", "cleanup.policy=compact", "requires a key"),
         ("tiny", "max.message.bytes=0", "max.message.bytes"),
@@ -84,7 +111,8 @@ def partition_named_once(bus):
         assert done.stderr.count(topic) == 1, done
 
 
-def corruption_message(bus):
+def test_corruption_message(bus):
+    """A corrupt batch is described once."""
     bus.busctl("topic", "create", "corrupt", "-p", 1)
     bus.busctl("produce", "corrupt", stdin="a\n")
     assert bus.stop() == 0
@@ -96,17 +124,3 @@ def corruption_message(bus):
     done = bus.busctl("consume", "-e", "corrupt", check=False)
     harness.expect_failure(done, 1, "magic")
     assert done.stderr.count("at offset") == 1, done
-
-
-with harness.Bus() as shared:
-    shared.start()
-    tap.run("a zeroed message is sent by key, and now", runs_quietly, shared, "message_defaults")
-    tap.run("zero is a default or an error in other structs", run, shared, "other_defaults")
-    tap.run("loans are aligned, take headers and may shrink", loans, shared)
-    tap.run("a closed topic delivers its records and is released", run, shared, "close_topics")
-    tap.run("paths, their reasons, direct=require and counters", paths, shared)
-    tap.run("bus_open() waits for busd, and an outage is logged", restart, shared)
-    tap.run("busctl honors BUS_SOCKET", busctl_socket, shared)
-    tap.run("an error names its partition once", partition_named_once, shared)
-    tap.run("a corrupt batch is described once", corruption_message, shared)
-tap.done()

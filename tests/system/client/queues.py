@@ -14,7 +14,7 @@ import time
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/queues"
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
@@ -124,7 +124,15 @@ def texts(count):
 # ---- one broker ----
 
 
-def sharing(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
+        one.start()
+        yield one
+
+
+def test_sharing(bus):
+    """Workers share a partition, and read it in place."""
     with Queue(bus) as queue:
         queue.send("abcde")
         first, second = queue.worker(), queue.worker()
@@ -144,7 +152,8 @@ def sharing(bus):
         queue.expect_empty()
 
 
-def no_automatic_acceptance(bus):
+def test_no_automatic_acceptance(bus):
+    """No poll or commit accepts a job, and closing releases."""
     with Queue(bus) as queue:
         queue.send("abc")
         worker = queue.worker("enable.auto.commit=true")
@@ -176,7 +185,18 @@ def job_limit(bus, limit, *settings):
             worker.process.kill()
 
 
-def killed_worker(bus):
+def test_default_job_limit(bus):
+    """A worker holds 16 jobs, or what it polls for, and warns there."""
+    job_limit(bus, 16)
+
+
+def test_max_poll_records(bus):
+    """max.poll.records replaces the limit of 16 jobs."""
+    job_limit(bus, 4, "max.poll.records=4")
+
+
+def test_killed_worker(bus):
+    """The job of a killed worker is delivered again at once."""
     with Queue(bus) as queue:
         queue.send("a")
         doomed, survivor = queue.worker(), queue.worker()
@@ -186,7 +206,8 @@ def killed_worker(bus):
         assert summary(survivor.result()) == [("a", 2)]
 
 
-def stopped_worker(bus):
+def test_stopped_worker(bus):
+    """A stopped worker loses its lock, and its answer changes nothing."""
     with Queue(bus, "share.record.lock.duration.ms=100") as queue:
         queue.send("a")
         stopped, other = queue.worker("max.job.duration.ms=0"), queue.worker()
@@ -203,8 +224,10 @@ def stopped_worker(bus):
         other.finish(jobs)
 
 
-def renewal(bus):
-    """A renewal gives the job the longer lock that the group has by then."""
+def test_renewal(bus):
+    """A renewal keeps a lock.
+
+    A renewal gives the job the longer lock that the group has by then."""
     with Queue(bus, "share.record.lock.duration.ms=3000") as queue:
         queue.send("ab")
         worker, other = queue.worker("max.job.duration.ms=0"), queue.worker()
@@ -217,7 +240,8 @@ def renewal(bus):
         worker.finish([a])
 
 
-def slow_job(bus):
+def test_slow_job(bus):
+    """A slow job does not block its partition."""
     with Queue(bus, FOREVER, "share.partition.max.record.locks=20") as queue:
         queue.send(texts(100))
         slow, fast = queue.worker(), queue.worker()
@@ -226,8 +250,10 @@ def slow_job(bus):
         slow.finish(job)
 
 
-def idle_worker(bus):
-    """A request that outlasts its poll acquires a job, which the application never gets."""
+def test_idle_worker(bus):
+    """A worker that does not poll keeps no job.
+
+    A request that outlasts its poll acquires a job, which the application never gets."""
     with Queue(bus) as queue:
         queue.send("a")
         idle, other = queue.worker(), queue.worker()
@@ -239,8 +265,10 @@ def idle_worker(bus):
         assert summary(idle.take()) == [("c", 1)]
 
 
-def other_thread(bus):
-    """The next job cannot be acquired before the acknowledgement, and the poll does not end."""
+def test_other_thread(bus):
+    """Another thread acknowledges during a poll.
+
+    The next job cannot be acquired before the acknowledgement, and the poll does not end."""
     with Queue(bus, FOREVER, "share.partition.max.record.locks=1") as queue:
         queue.send("ab")
         worker = queue.worker()
@@ -250,7 +278,8 @@ def other_thread(bus):
         assert summary(worker.take()) == [("b", 1)]
 
 
-def delay(bus):
+def test_delay(bus):
+    """A retry waits for its delay."""
     with Queue(bus) as queue:
         queue.send("abc")
         worker = queue.worker()
@@ -261,7 +290,8 @@ def delay(bus):
         assert time.monotonic() - before >= 0.29
 
 
-def poison_record(bus):
+def test_poison_record(bus):
+    """A poison record goes to the dead-letter topic alone."""
     with Queue(bus, "share.delivery.count.limit=5") as queue:
         dead = f"dlq.{queue.name}"
         bus.busctl("topic", "create", dead, "-c", "errors.deadletterqueue.group.enable=true")
@@ -285,7 +315,8 @@ def poison_record(bus):
         assert bus.busctl("consume", "-e", dead).stdout == "poison\n"
 
 
-def rejection_reasons(bus):
+def test_rejection_reasons(bus):
+    """Each dead letter has the reason for its rejection."""
     with Queue(bus) as queue:
         lengths = 1, -1, 2, 0, 999
         queue.send(lengths)
@@ -301,7 +332,8 @@ def rejection_reasons(bus):
         assert found == ["the record was rejected" + each for each in reasons], found
 
 
-def batches_and_segments(bus):
+def test_batches_and_segments(bus):
+    """Compressed batches, and jobs of earlier segments."""
     with Queue(bus) as queue:
         worker, expected = queue.worker("check.crcs=true", "value.alignment=16", UNLIMITED), []
         for codec in "none", "zstd", "lz4", "none":
@@ -318,7 +350,8 @@ def batches_and_segments(bus):
         assert len(list(bus.partition_dir(queue.name).glob("*.log"))) > 1
 
 
-def compacted_topic(bus):
+def test_compacted_topic(bus):
+    """A compacted topic."""
     with Queue(bus, options=["-c", "cleanup.policy=compact"]) as queue:
         queue.send(["a:1", "b:2", "a:3", "c:4", "c:5"], "-k", ":")
         queue.send(["b:6"], "-k", ":")
@@ -337,13 +370,15 @@ def compacted_topic(bus):
         bus.wait_problem("queue_compacted", present=False)
 
 
-def invalid_names(bus):
+def test_invalid_names(bus):
+    """A name that retention.queues cannot list is rejected."""
     for command in ("queue", "create", "a b"), ("work", "a,b"):
         done = bus.busctl(*command, "-t", "jobs", check=False)
         harness.expect_failure(done, 1, "invalid queue name")
 
 
-def undecodable_batch(bus):
+def test_undecodable_batch(bus):
+    """Only a batch that cannot be decoded counts as delivered."""
     with Queue(bus, FOREVER, "share.delivery.count.limit=1") as queue:
         queue.send("a")
         queue.send(["x" * 5000] * 2, "-X", "compression.type=zstd", "-X", "linger.ms=60000")
@@ -354,14 +389,17 @@ def undecodable_batch(bus):
         assert [summary(jobs) for jobs in results] == [[("a", 1)], [("b", 1)]]
 
 
-def changing_topic(bus):
+def test_changing_topic(bus):
+    """A topic that appears, grows and is created again."""
     with Queue(bus) as queue:
         bus.busctl("topic", "delete", queue.name)
         worker = queue.worker()
         worker.process.wait_for_line("does not exist")
         for value in "ab":
-            create = lambda: bus.busctl("topic", "create", queue.name, check=False).returncode == 0
-            harness.until(create, "the topic")
+            harness.until(
+                lambda: bus.busctl("topic", "create", queue.name, check=False).returncode == 0,
+                "the topic",
+            )
             queue.send(value)
             assert summary(jobs := worker.take()) == [(value, 1)]
             worker.finish(jobs)
@@ -371,7 +409,8 @@ def changing_topic(bus):
             bus.busctl("topic", "delete", queue.name)
 
 
-def mistakes(bus):
+def test_mistakes(bus):
+    """Wrong calls, and a group of another type."""
     with Queue(bus) as queue:
         queue.send("a")
         worker = queue.worker()
@@ -408,137 +447,6 @@ def restart(bus, stop):
         queue.expect_empty()
 
 
-def clean_stop(bus):
-    """The second poll carries the acceptance, for whose Store nothing waits."""
-    with Queue(bus) as queue:
-        queue.send("ab")
-        worker = queue.worker()
-        worker.work()
-        worker.take()
-        assert bus.stop() == 0
-        bus.start()
-        queue.send("c")
-        assert "a" not in [job.value for job in worker.take()]
-
-
-def no_false_loss(bus):
-    """busd stops before the next Store is due."""
-    with Queue(bus, "share.partition.max.record.locks=1") as queue:
-        queue.send("abcd")
-        workers = closing, committing, polling, last = [queue.worker() for _ in range(4)]
-        closing.work()
-        committing.work()
-        polling.work()
-        running = last.take()  # so the leader has applied the three acceptances
-        assert polling.call("poll", 1, 0) == []
-
-        assert bus.stop() == 0
-        assert closing.call("close") == polling.call("close") == "OK"
-        bus.start()
-        assert committing.call("commit") == "OK", committing.process.tail()
-        last.finish(running)
-        assert not any("delivered again" in each.process.tail() for each in workers)
-
-
-def hung_worker(bus):
-    with Queue(bus, "share.record.lock.duration.ms=500") as queue:
-        queue.send("a")
-        queue.worker("max.job.duration.ms=0").take()
-        bus.wait_problem("queue_workers", text="take no waiting jobs")
-        queue.worker().take()
-        bus.wait_problem("queue_workers", present=False, text="take no waiting jobs")
-
-
-def unacknowledged_jobs(bus):
-    limits = "share.record.lock.duration.ms=3000", "share.partition.max.record.locks=100"
-    with Queue(bus, *limits) as queue:
-        queue.send(texts(101))
-        worker = queue.worker(UNLIMITED)
-        worker.take(100)
-        bus.wait_problem("queue_workers", text="take no waiting jobs")
-        assert worker.call("close") == "OK"
-        bus.wait_problem("queue_workers", present=False, text="take no waiting jobs")
-
-
-def late_claim(bus):
-    with Queue(bus) as queue:
-        queue.send("ab")
-        late, other = queue.worker(), queue.worker()
-        a, b = late.take(2)
-        late.process.signal(signal.SIGSTOP)
-        late.process.wait_stopped()
-        bus.kill()
-        bus.start()
-        assert summary(jobs := other.take()) == [("a", 1)]
-        late.process.signal(signal.SIGCONT)
-        late.process.wait_for_line("lost the lock on offset 0")
-        assert [late.call("locked", job.id) for job in (a, b)] == ["INVALID_RECORD_STATE", "OK"]
-        late.finish([b])
-        other.finish(jobs)
-
-
-def automatic_renewal(bus):
-    """The job of the worker with the limit returns later than the other would without renewals."""
-    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
-        queue.send("ab")
-        slow, hung = queue.worker(), queue.worker("max.job.duration.ms=1100")
-        jobs = slow.take()
-        hung.take()
-        assert summary(queue.worker().take()) == [("b", 2)]
-        hung.process.wait_for_line("max.job.duration.ms")
-        slow.finish(jobs)
-
-
-def defaults(bus):
-    bus.busctl("topic", "create", "plain")
-    bus.busctl("produce", "plain", stdin="a\n")
-    bus.busctl("config", "set", "-g", "my:jobs", "share.delivery.count.limit=2")
-    before = time.monotonic()
-    bus.busctl("work", "-c", 2, "-t", "plain", "my:jobs", "--", "false")
-    assert time.monotonic() - before >= 1
-    assert bus.busctl("consume", "-o", "beginning", "-c", 1, "my_jobs.dead").stdout == "a\n"
-    settings = {row["name"]: row["value"] for row in bus.json("config", "list", "-g", "my:jobs")}
-    assert settings["share.isolation.level"] == "read_committed", settings
-
-
-def runs_alone(bus):
-    with Queue(bus) as queue:
-        queue.send("ab")
-        worker = queue.worker()
-        running = worker.take()
-        for _ in range(2):
-            doomed = queue.worker()
-            doomed.take()
-            doomed.process.kill()
-        harness.until(lambda: bus.json("queue", "describe", queue.name)[0]["running"] == 1, "b")
-        queue.send("c")
-        assert worker.call("poll", 10, 200) == []
-        worker.start("later", running[0].id)
-        assert summary(alone := worker.call("watch", 10)) == [("b", 3)]
-        assert worker.call("poll", 10, 200) == []
-        worker.ack(alone)
-        assert summary(worker.take()) == [("c", 1)]
-
-
-def failing_worker(bus):
-    """The delayed jobs exceed the limit of locks, too."""
-
-    def fail(count):
-        for _ in range(count):
-            broken.ack(jobs := broken.call("poll", 2, PATIENT_MS), RELEASE)
-        return len(jobs)
-
-    with Queue(bus, "share.retry.backoff.ms=1d", "share.partition.max.record.locks=5") as queue:
-        queue.send(texts(100))
-        broken = queue.worker()
-        assert fail(20) == 2 and broken.call("commit") == "OK"
-        queue.worker().take()
-        before = time.monotonic()
-        assert fail(7) == 1 and time.monotonic() - before >= 0.6
-        broken.finish(broken.take())
-        assert fail(1) == 2
-
-
 def ends_command(bus, number):
     """The grandchild has a session of its own."""
     with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
@@ -571,7 +479,207 @@ def expect_delayed(queue, broker, count):
     assert (row["delayed"], row["waiting"]) == (count, 0), row
 
 
-def many_delays():
+def test_commands(bus):
+    """busctl work."""
+    with Queue(bus, FOREVER, "share.delivery.count.limit=2") as queue:
+        queue.send(["a", "bad", "c"])
+        done = bus.busctl("work", "-c", 4, queue.name, "--", "grep", "-v", "bad")
+        assert done.stdout == "a\nc\n" and done.stderr.count("status 1") == 2, done
+        queue.send("d")
+        assert bus.busctl("work", "-c", 1, queue.name).stdout == "d\n"
+        queue.expect_empty()
+    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
+        queue.send("a")
+        done = bus.busctl("work", "-c", 1, queue.name, "--", "sleep", 2.5)
+        assert not done.stderr, done
+        bus.busctl("config", "set", "--group", queue.name, FOREVER)
+        queue.expect_empty()
+
+
+def test_benchmark(bus):
+    """busctl bench queue."""
+    if "-fsanitize=thread" in os.environ.get("MODE_CFLAGS", ""):  # it starts threads after fork()
+        pytest.skip("a sanitizer interferes")
+    before = bus.json("topic", "list"), bus.json("group", "list")
+    (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
+    assert all(value for value in row.values()) and len(row) == 8, row
+    assert [len(each) for each in before] == [
+        len(bus.json(of, "list")) for of in ("topic", "group")
+    ]
+
+
+def test_automatic_renewal(bus):
+    """Locks are renewed up to a limit.
+
+    The job of the worker with the limit returns later than the other would without renewals."""
+    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
+        queue.send("ab")
+        slow, hung = queue.worker(), queue.worker("max.job.duration.ms=1100")
+        jobs = slow.take()
+        hung.take()
+        assert summary(queue.worker().take()) == [("b", 2)]
+        hung.process.wait_for_line("max.job.duration.ms")
+        slow.finish(jobs)
+
+
+def test_defaults(bus):
+    """A worker gives its group a backoff and a dead-letter topic."""
+    bus.busctl("topic", "create", "plain")
+    bus.busctl("produce", "plain", stdin="a\n")
+    bus.busctl("config", "set", "-g", "my:jobs", "share.delivery.count.limit=2")
+    before = time.monotonic()
+    bus.busctl("work", "-c", 2, "-t", "plain", "my:jobs", "--", "false")
+    assert time.monotonic() - before >= 1
+    assert bus.busctl("consume", "-o", "beginning", "-c", 1, "my_jobs.dead").stdout == "a\n"
+    settings = {row["name"]: row["value"] for row in bus.json("config", "list", "-g", "my:jobs")}
+    assert settings["share.isolation.level"] == "read_committed", settings
+
+
+def test_runs_alone(bus):
+    """A job whose holders have died runs alone."""
+    with Queue(bus) as queue:
+        queue.send("ab")
+        worker = queue.worker()
+        running = worker.take()
+        for _ in range(2):
+            doomed = queue.worker()
+            doomed.take()
+            doomed.process.kill()
+        harness.until(lambda: bus.json("queue", "describe", queue.name)[0]["running"] == 1, "b")
+        queue.send("c")
+        assert worker.call("poll", 10, 200) == []
+        worker.start("later", running[0].id)
+        assert summary(alone := worker.call("watch", 10)) == [("b", 3)]
+        assert worker.call("poll", 10, 200) == []
+        worker.ack(alone)
+        assert summary(worker.take()) == [("c", 1)]
+
+
+def test_failing_worker(bus):
+    """A failing worker slows down only beside a healthy one.
+
+    The delayed jobs exceed the limit of locks, too."""
+
+    def fail(count):
+        for _ in range(count):
+            broken.ack(jobs := broken.call("poll", 2, PATIENT_MS), RELEASE)
+        return len(jobs)
+
+    with Queue(bus, "share.retry.backoff.ms=1d", "share.partition.max.record.locks=5") as queue:
+        queue.send(texts(100))
+        broken = queue.worker()
+        assert fail(20) == 2 and broken.call("commit") == "OK"
+        queue.worker().take()
+        before = time.monotonic()
+        assert fail(7) == 1 and time.monotonic() - before >= 0.6
+        broken.finish(broken.take())
+        assert fail(1) == 2
+
+
+def test_death_ends_command(bus):
+    """The death of busctl ends its command."""
+    ends_command(bus, signal.SIGKILL)
+
+
+def test_expired_lock_ends_command(bus):
+    """A command ends if its lock expires while busctl is stopped."""
+    ends_command(bus, signal.SIGSTOP)
+
+
+def test_lost_lock_ends_command(bus):
+    """A lost lock ends the command of busctl."""
+    ends_command(bus, None)
+
+
+def test_busd_is_killed(bus):
+    """A worker keeps its jobs when busd is killed."""
+    restart(bus, bus.kill)
+
+
+def test_busd_is_stopped(bus):
+    """A worker keeps its jobs when busd is stopped."""
+    restart(bus, bus.stop)
+
+
+def test_clean_stop(bus):
+    """A clean stop repeats no accepted job.
+
+    The second poll carries the acceptance, for whose Store nothing waits."""
+    with Queue(bus) as queue:
+        queue.send("ab")
+        worker = queue.worker()
+        worker.work()
+        worker.take()
+        assert bus.stop() == 0
+        bus.start()
+        queue.send("c")
+        assert "a" not in [job.value for job in worker.take()]
+
+
+def test_no_false_loss(bus):
+    """A clean stop makes no worker report that a job may be repeated.
+
+    busd stops before the next Store is due."""
+    with Queue(bus, "share.partition.max.record.locks=1") as queue:
+        queue.send("abcd")
+        workers = closing, committing, polling, last = [queue.worker() for _ in range(4)]
+        closing.work()
+        committing.work()
+        polling.work()
+        running = last.take()  # so the leader has applied the three acceptances
+        assert polling.call("poll", 1, 0) == []
+
+        assert bus.stop() == 0
+        assert closing.call("close") == polling.call("close") == "OK"
+        bus.start()
+        assert committing.call("commit") == "OK", committing.process.tail()
+        last.finish(running)
+        assert not any("delivered again" in each.process.tail() for each in workers)
+
+
+def test_hung_worker(bus):
+    """Health reports a queue whose workers hang."""
+    with Queue(bus, "share.record.lock.duration.ms=500") as queue:
+        queue.send("a")
+        queue.worker("max.job.duration.ms=0").take()
+        bus.wait_problem("queue_workers", text="take no waiting jobs")
+        queue.worker().take()
+        bus.wait_problem("queue_workers", present=False, text="take no waiting jobs")
+
+
+def test_unacknowledged_jobs(bus):
+    """Health reports a queue whose workers acknowledge nothing."""
+    limits = "share.record.lock.duration.ms=3000", "share.partition.max.record.locks=100"
+    with Queue(bus, *limits) as queue:
+        queue.send(texts(101))
+        worker = queue.worker(UNLIMITED)
+        worker.take(100)
+        bus.wait_problem("queue_workers", text="take no waiting jobs")
+        assert worker.call("close") == "OK"
+        bus.wait_problem("queue_workers", present=False, text="take no waiting jobs")
+
+
+def test_late_claim(bus):
+    """A late claim fails only for the job that another worker has."""
+    with Queue(bus) as queue:
+        queue.send("ab")
+        late, other = queue.worker(), queue.worker()
+        a, b = late.take(2)
+        late.process.signal(signal.SIGSTOP)
+        late.process.wait_stopped()
+        bus.kill()
+        bus.start()
+        assert summary(jobs := other.take()) == [("a", 1)]
+        late.process.signal(signal.SIGCONT)
+        late.process.wait_for_line("lost the lock on offset 0")
+        assert [late.call("locked", job.id) for job in (a, b)] == ["INVALID_RECORD_STATE", "OK"]
+        late.finish([b])
+        other.finish(jobs)
+
+
+def test_many_delays():
+    """Delays cost few bytes, and outlast compaction and a wrong clock."""
+
     def state_bytes():
         logs = bus.partition_dir(OFFSETS).parent.glob("*/*.log")
         return sum(len(log.read_bytes().rstrip(b"\0")) for log in logs)
@@ -593,37 +701,17 @@ def many_delays():
             expect_delayed(queue, bus, 300)
 
 
-def commands(bus):
-    with Queue(bus, FOREVER, "share.delivery.count.limit=2") as queue:
-        queue.send(["a", "bad", "c"])
-        done = bus.busctl("work", "-c", 4, queue.name, "--", "grep", "-v", "bad")
-        assert done.stdout == "a\nc\n" and done.stderr.count("status 1") == 2, done
-        queue.send("d")
-        assert bus.busctl("work", "-c", 1, queue.name).stdout == "d\n"
-        queue.expect_empty()
-    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
-        queue.send("a")
-        done = bus.busctl("work", "-c", 1, queue.name, "--", "sleep", 2.5)
-        assert not done.stderr, done
-        bus.busctl("config", "set", "--group", queue.name, FOREVER)
-        queue.expect_empty()
-
-
-def benchmark(bus):
-    if "-fsanitize=thread" in os.environ.get("MODE_CFLAGS", ""):  # it starts threads after fork()
-        raise tap.Skip("a sanitizer interferes")
-    before = bus.json("topic", "list"), bus.json("group", "list")
-    (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
-    assert all(value for value in row.values()) and len(row) == 8, row
-    assert [len(each) for each in before] == [
-        len(bus.json(of, "list")) for of in ("topic", "group")
-    ]
-
-
 # ---- several brokers ----
 
 
-def leaders_take_turns(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
+        yield three
+
+
+def test_leaders_take_turns(brokers):
+    """Leaders take turns; only the local one is read in place."""
     local = brokers.node(1)
     with Queue(local, options=["-p", 3]) as queue:
         leaders = [brokers.leader(queue.name, partition) for partition in range(3)]
@@ -640,7 +728,8 @@ def leaders_take_turns(brokers):
         worker.finish(jobs)
 
 
-def delays_fail_over(brokers):
+def test_delays_fail_over(brokers):
+    """Delays outlast their leader and their coordinator."""
     with Queue(brokers.node(1)) as queue:
         queue.send(texts(120))
         worker = queue.worker()
@@ -653,8 +742,53 @@ def delays_fail_over(brokers):
         expect_delayed(queue, brokers.node(1), 60)
 
 
-def planned_moves():
-    """Each move begins while a slow Store keeps the leader from sending the last acceptance."""
+def test_worker_loses_its_broker(brokers):
+    """A job stays locked until its worker gives it up."""
+    with Queue(brokers.node(1)) as queue:
+        leader = brokers.leader(queue.name)
+        host = brokers.others(leader)[0]
+        queue.send("ab")
+        other = queue.worker(via=leader)
+        other.finish(other.take())
+        worker = queue.worker(via=host)
+        worker.take()
+        before = time.monotonic()
+        host.kill()
+        assert [job.value for job in other.take()] == ["b"]
+        assert time.monotonic() - before >= 2.9
+        worker.process.wait_for_line("lost the lock on offset 1")
+        host.start()
+        brokers.wait_healthy()
+
+
+def test_fail_over(brokers):
+    """A worker follows a fail-over."""
+    with Queue(brokers.node(1)) as queue:
+        leader = brokers.leader(queue.name)
+        host, other = brokers.others(leader)
+        queue.send("abc")
+        doomed, worker = queue.worker(via=other), queue.worker(via=host)
+        doomed.take()
+        doomed.process.kill()
+        jobs = sorted(worker.take(3), key=lambda job: job.offset)
+        assert summary(jobs) == [("a", 2), ("b", 1), ("c", 1)] and worker.call("counters") == [0, 3]
+        worker.finish(jobs[:2])
+        leader.kill()
+        queue.send("d", via=host)
+        again = worker.take()
+        if again[0].value == "c":  # the election has taken longer than a worker waits
+            assert worker.call("locked", jobs[2].id) == "INVALID_RECORD_STATE"
+            worker.finish(again + worker.take())
+        else:
+            worker.finish(again + jobs[2:])
+        assert worker.call("close") == "OK"
+        queue.expect_empty(via=other)
+
+
+def test_planned_moves():
+    """A planned move repeats no accepted job.
+
+    Each move begins while a slow Store keeps the leader from sending the last acceptance."""
 
     def call(name, topics):
         return cluster_load.call(bus, name, 0, Topics=topics)
@@ -692,91 +826,3 @@ def planned_moves():
                 worker.call("ack", running[0].id, ACCEPT)  # a slow move may have ended its lock
                 running = worker.take()
                 assert running[0].offset > accepted.offset, replicas
-
-
-def worker_loses_its_broker(brokers):
-    with Queue(brokers.node(1)) as queue:
-        leader = brokers.leader(queue.name)
-        host = brokers.others(leader)[0]
-        queue.send("ab")
-        other = queue.worker(via=leader)
-        other.finish(other.take())
-        worker = queue.worker(via=host)
-        worker.take()
-        before = time.monotonic()
-        host.kill()
-        assert [job.value for job in other.take()] == ["b"]
-        assert time.monotonic() - before >= 2.9
-        worker.process.wait_for_line("lost the lock on offset 1")
-        host.start()
-        brokers.wait_healthy()
-
-
-def fail_over(brokers):
-    with Queue(brokers.node(1)) as queue:
-        leader = brokers.leader(queue.name)
-        host, other = brokers.others(leader)
-        queue.send("abc")
-        doomed, worker = queue.worker(via=other), queue.worker(via=host)
-        doomed.take()
-        doomed.process.kill()
-        jobs = sorted(worker.take(3), key=lambda job: job.offset)
-        assert summary(jobs) == [("a", 2), ("b", 1), ("c", 1)] and worker.call("counters") == [0, 3]
-        worker.finish(jobs[:2])
-        leader.kill()
-        queue.send("d", via=host)
-        again = worker.take()
-        if again[0].value == "c":  # the election has taken longer than a worker waits
-            assert worker.call("locked", jobs[2].id) == "INVALID_RECORD_STATE"
-            worker.finish(again + worker.take())
-        else:
-            worker.finish(again + jobs[2:])
-        assert worker.call("close") == "OK"
-        queue.expect_empty(via=other)
-
-
-with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
-    one.start()
-    tap.run("workers share a partition, and read it in place", sharing, one)
-    tap.run("no poll or commit accepts a job, and closing releases", no_automatic_acceptance, one)
-    tap.run("a worker holds 16 jobs, or what it polls for, and warns there", job_limit, one, 16)
-    tap.run("max.poll.records replaces that limit", job_limit, one, 4, "max.poll.records=4")
-    tap.run("the job of a killed worker is delivered again at once", killed_worker, one)
-    tap.run("a stopped worker loses its lock, and its answer changes nothing", stopped_worker, one)
-    tap.run("a renewal keeps a lock", renewal, one)
-    tap.run("a slow job does not block its partition", slow_job, one)
-    tap.run("a worker that does not poll keeps no job", idle_worker, one)
-    tap.run("another thread acknowledges during a poll", other_thread, one)
-    tap.run("a retry waits for its delay", delay, one)
-    tap.run("a poison record goes to the dead-letter topic alone", poison_record, one)
-    tap.run("each dead letter has the reason for its rejection", rejection_reasons, one)
-    tap.run("compressed batches, and jobs of earlier segments", batches_and_segments, one)
-    tap.run("a compacted topic", compacted_topic, one)
-    tap.run("a name that retention.queues cannot list is rejected", invalid_names, one)
-    tap.run("only a batch that cannot be decoded counts as delivered", undecodable_batch, one)
-    tap.run("a topic that appears, grows and is created again", changing_topic, one)
-    tap.run("wrong calls, and a group of another type", mistakes, one)
-    tap.run("busctl work", commands, one)
-    tap.run("busctl bench queue", benchmark, one)
-    tap.run("locks are renewed up to a limit", automatic_renewal, one)
-    tap.run("a worker gives its group a backoff and a dead-letter topic", defaults, one)
-    tap.run("a job whose holders have died runs alone", runs_alone, one)
-    tap.run("a failing worker slows down only beside a healthy one", failing_worker, one)
-    tap.run("the death of busctl ends its command", ends_command, one, signal.SIGKILL)
-    tap.run("so does the end of its lock while it is stopped", ends_command, one, signal.SIGSTOP)
-    tap.run("so does a lost lock", ends_command, one, None)
-    tap.run("a worker keeps its jobs when busd is killed", restart, one, one.kill)
-    tap.run("and when busd is stopped", restart, one, one.stop)
-    tap.run("a clean stop repeats no accepted job", clean_stop, one)
-    tap.run("and makes no worker report that it might", no_false_loss, one)
-    tap.run("health reports a queue whose workers hang", hung_worker, one)
-    tap.run("and one whose workers acknowledge nothing", unacknowledged_jobs, one)
-    tap.run("a late claim fails only for the job that another worker has", late_claim, one)
-tap.run("delays cost few bytes, and outlast compaction and a wrong clock", many_delays)
-with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
-    tap.run("leaders take turns; only the local one is read in place", leaders_take_turns, three)
-    tap.run("delays outlast their leader and their coordinator", delays_fail_over, three)
-    tap.run("a job stays locked until its worker gives it up", worker_loses_its_broker, three)
-    tap.run("a worker follows a fail-over", fail_over, three)
-tap.run("a planned move repeats no accepted job", planned_moves)
-tap.done()

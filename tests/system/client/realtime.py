@@ -2,18 +2,18 @@
 """Counts what a send and a poll cost a real-time thread; see docs/how-to/c.md and realtime.c."""
 
 import collections
-import os
 import re
 
 import harness
-import tap
+import pytest
 
 WARM_UP, RECORDS = 11000, 3000  # of 100 bytes each: over 1 MiB, and then less than 512 KiB
 
 
-def counts():
-    if os.environ["SANITIZED"] == "yes":
-        raise tap.Skip("a sanitizer interferes")
+@pytest.mark.needs("strace")
+@pytest.mark.unsanitized
+def test_counts():
+    """Sends and polls allocate nothing, and rarely call the kernel."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-c", "storage.type=memory")
@@ -28,7 +28,3 @@ def counts():
     # A send that meets the periodic check for deleted segments waits, and then wakes.
     allowed = collections.Counter(madvise=2, write=1, futex=4)
     assert not found - allowed, found
-
-
-tap.run("sends and polls allocate nothing, and rarely call the kernel", counts, needs=["strace"])
-tap.done()

@@ -7,10 +7,12 @@ import signal
 
 import cluster
 import harness
-import tap
+import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/reqrep"
 GUIDE = (harness.SOURCE / "docs/how-to/services.md").read_text()
+
+brokers = cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"})
 
 
 def serve(broker, service, *command):
@@ -20,93 +22,9 @@ def serve(broker, service, *command):
     return server
 
 
-def create(service):
-    assert serve(a, service).stop() == 0
-
-
-def replicas(service):
-    topics = service, f"{service}.replies"
-    return [sorted(brokers.partition(topic, via=a)["replicas"]) for topic in topics]
-
-
-def follow_guide(verb):
-    commands = re.findall(rf"^    shmbusctl (topic {verb} shout.*)$", GUIDE, re.M)
-    assert commands
-    for command in commands:
-        a.busctl(*command.split())
-
-
-def replication_factor():
-    create("older")
-    assert replicas("older") == [[1], [1]]
-    assert "witness" in a.busd.err(), a.busd.tail()
-
-    brokers.add()
-    brokers.wait_healthy()
-    create("newer")
-    assert replicas("newer") == [[1, 2, 3]] * 2
-    a.busctl("topic", "delete", "older", "older.replies", "newer", "newer.replies")
-
-
-def guide():
-    follow_guide("create")
-    server = serve(a, "shout")
-    assert replicas("shout") == [[1], [1]]
-
-    follow_guide("alter")
-    assert replicas("shout") == [[1, 2, 3]] * 2
-    assert ask(b, "shout", ["hello"]) == ["hello"] and server.stop() == 0
-
-
-def burst(service, topic, fault):
-    """The leader of `topic` fails while the requests fill their topic, and more are waiting."""
-    create(service)
-    brokers.wait_healthy()
-    leader = brokers.leader(topic)
-    server, client = brokers.others(leader)
-    if brokers.leader(service) is server:  # a local leader is the harder case for the leases
-        server, client = client, server
-
-    process = client.spawn([PROGRAM, "fail_over", service, server.socket, client.socket], service)
-    process.wait_for_line("in the burst")
-    leader.busd.signal(fault)
-    process.signal(signal.SIGUSR1)
-    status = process.wait()
-
-    leader.kill()
-    leader.start()
-    assert status == 0, process.tail()
-
-
 def ask(broker, service, values):
     timeout = f"{harness.TIMEOUT_S:.0f}s"
     return broker.busctl("request", "-t", timeout, service, *values).stdout.split()
-
-
-def power_loss():
-    if not harness.has_mount_namespaces():
-        raise tap.Skip("creating a mount namespace requires root")
-    runs = a.directory / "runs"
-    handler = "--", "sh", "-c", f"xargs echo | tee -a {runs}"
-    before, after = ([f"{when}-{n}" for n in range(5)] for when in ("before", "after"))
-    server = serve(a, "power", *handler)
-    brokers.wait_healthy()
-    assert ask(b, "power", before) == before
-
-    for broker in brokers:
-        broker.busd.signal(signal.SIGSTOP)
-    server.kill()
-    for broker in brokers:
-        broker.kill()
-        broker.remove_shared_memory()
-    for broker in brokers:
-        broker.start(preexec=harness.fake_reboot(broker.directory))
-    brokers.wait_healthy()
-
-    # These reuse the offsets of the first requests, which the group has stored as finished.
-    server = serve(b, "power", *handler)
-    assert ask(a, "power", after) == after
-    assert server.stop() == 0 and runs.read_text().split() == before + after
 
 
 def count_stores(broker):
@@ -140,7 +58,15 @@ def call_without_stores(broker, service, values):
     assert count_stores(broker) - before < len(values) / 2
 
 
-def no_stores(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as single:
+        single.start()
+        yield single
+
+
+def test_no_stores(bus):
+    """A service stores nothing for a request, and a kill repeats none."""
     server, runs = serve_and_record(bus, "spare")
     values = [f"v{n}" for n in range(10)]
     call_without_stores(bus, "spare", values)
@@ -158,8 +84,10 @@ def no_stores(bus):
     wait_backlog(bus, "spare", 2)
 
 
-def overwritten_receipts(bus):
-    """The replies fill their topic, so only a Store can show that the first requests have run."""
+def test_overwritten_receipts(bus):
+    """A service stores its progress as the replies are overwritten.
+
+    The replies fill their topic, so only a Store can show that the first requests have run."""
     server, _ = serve_and_record(bus, "wordy", padding=600000)
     assert ask(bus, "wordy", ["first"]) == ["first"]
     before = count_stores(bus)
@@ -169,8 +97,10 @@ def overwritten_receipts(bus):
     assert server.stop() == 0
 
 
-def overwritten_requests(bus):
-    """The stored state lacks answered requests that the log has deleted, which is no loss."""
+def test_overwritten_requests(bus):
+    """Answered requests are not reported as lost after a kill.
+
+    The stored state lacks answered requests that the log has deleted, which is no loss."""
     server, runs = serve_and_record(bus, "large")
     bus.busctl("request", "-t", "60s", "-f", "%o", "large", stdin=("x" * 100000 + "\n") * 50)
     assert bus.partitions("large")[0]["start_offset"] > 0
@@ -190,7 +120,8 @@ def overwritten_requests(bus):
     assert "were deleted" not in bus.busd.err() + bus.busctl("health", check=False).stdout
 
 
-def empty_directory(bus):
+def test_empty_directory(bus):
+    """A server creates its topics again if busd has lost them."""
     server = serve(bus, "again")
     assert ask(bus, "again", ["before"]) == ["before"]
     bus.stop()
@@ -209,7 +140,62 @@ def empty_directory(bus):
     assert "topic create" not in server.err() and server.stop() == 0, server.tail()
 
 
-def no_stores_in_cluster():
+@pytest.fixture(scope="module")
+def running_cluster():
+    global a, b
+    with brokers:
+        a, b = brokers
+        yield
+
+
+def create(service):
+    assert serve(a, service).stop() == 0
+
+
+def replicas(service):
+    topics = service, f"{service}.replies"
+    return [sorted(brokers.partition(topic, via=a)["replicas"]) for topic in topics]
+
+
+def follow_guide(verb):
+    commands = re.findall(rf"^    shmbusctl (topic {verb} shout.*)$", GUIDE, re.M)
+    assert commands
+    for command in commands:
+        a.busctl(*command.split())
+
+
+@pytest.mark.usefixtures("running_cluster")
+@pytest.mark.step
+def test_replication_factor():
+    """A new service has one replica with two brokers, and then three."""
+    create("older")
+    assert replicas("older") == [[1], [1]]
+    assert "witness" in a.busd.err(), a.busd.tail()
+
+    brokers.add()
+    brokers.wait_healthy()
+    create("newer")
+    assert replicas("newer") == [[1, 2, 3]] * 2
+    a.busctl("topic", "delete", "older", "older.replies", "newer", "newer.replies")
+
+
+@pytest.mark.usefixtures("running_cluster")
+@pytest.mark.step
+def test_guide():
+    """The guide chooses one replica, and converts a running service."""
+    follow_guide("create")
+    server = serve(a, "shout")
+    assert replicas("shout") == [[1], [1]]
+
+    follow_guide("alter")
+    assert replicas("shout") == [[1, 2, 3]] * 2
+    assert ask(b, "shout", ["hello"]) == ["hello"] and server.stop() == 0
+
+
+@pytest.mark.usefixtures("running_cluster")
+@pytest.mark.step
+def test_no_stores_in_cluster():
+    """A fail-over repeats no request that was not stored."""
     create("spare")
     brokers.wait_healthy()
     leader = brokers.leader("spare")
@@ -225,19 +211,63 @@ def no_stores_in_cluster():
     assert server.stop() == 0 and runs.read_text().split() == values + ["last"], server.tail()
 
 
-with harness.Bus() as single:
-    single.start()
-    tap.run("a service stores nothing for a request, and a kill repeats none", no_stores, single)
-    tap.run("it stores its progress as the replies are overwritten", overwritten_receipts, single)
-    tap.run("answered requests are not reported as lost after a kill", overwritten_requests, single)
-    tap.run("a server creates its topics again if busd has lost them", empty_directory, single)
+def burst(service, topic, fault):
+    """The leader of `topic` fails while the requests fill their topic, and more are waiting."""
+    create(service)
+    brokers.wait_healthy()
+    leader = brokers.leader(topic)
+    server, client = brokers.others(leader)
+    if brokers.leader(service) is server:  # a local leader is the harder case for the leases
+        server, client = client, server
 
-with cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"}) as brokers:
-    a, b = brokers
-    tap.run("a new service has one replica with two brokers, and then three", replication_factor)
-    tap.run("the guide chooses one replica, and converts a running service", guide)
-    tap.run("a fail-over repeats no request that was not stored", no_stores_in_cluster)
-    tap.run("a burst outlives the leader of the requests", burst, "q", "q", signal.SIGKILL)
-    tap.run("and a frozen leader of the replies", burst, "r", "r.replies", signal.SIGSTOP)
-    tap.run("after a power loss of all hosts, only new requests run", power_loss)
-tap.done()
+    process = client.spawn([PROGRAM, "fail_over", service, server.socket, client.socket], service)
+    process.wait_for_line("in the burst")
+    leader.busd.signal(fault)
+    process.signal(signal.SIGUSR1)
+    status = process.wait()
+
+    leader.kill()
+    leader.start()
+    assert status == 0, process.tail()
+
+
+@pytest.mark.usefixtures("running_cluster")
+@pytest.mark.step
+def test_burst_with_killed_leader():
+    """A burst outlives the leader of the requests."""
+    burst("q", "q", signal.SIGKILL)
+
+
+@pytest.mark.usefixtures("running_cluster")
+@pytest.mark.step
+def test_burst_with_frozen_leader():
+    """A burst outlives a frozen leader of the replies."""
+    burst("r", "r.replies", signal.SIGSTOP)
+
+
+@pytest.mark.usefixtures("running_cluster")
+@pytest.mark.step
+@pytest.mark.skipif(not harness.has_mount_namespaces(), reason="cannot create a mount namespace")
+def test_power_loss():
+    """After a power loss of all hosts, only new requests run."""
+    runs = a.directory / "runs"
+    handler = "--", "sh", "-c", f"xargs echo | tee -a {runs}"
+    before, after = ([f"{when}-{n}" for n in range(5)] for when in ("before", "after"))
+    server = serve(a, "power", *handler)
+    brokers.wait_healthy()
+    assert ask(b, "power", before) == before
+
+    for broker in brokers:
+        broker.busd.signal(signal.SIGSTOP)
+    server.kill()
+    for broker in brokers:
+        broker.kill()
+        broker.remove_shared_memory()
+    for broker in brokers:
+        broker.start(preexec=harness.fake_reboot(broker.directory))
+    brokers.wait_healthy()
+
+    # These reuse the offsets of the first requests, which the group has stored as finished.
+    server = serve(b, "power", *handler)
+    assert ask(a, "power", after) == after
+    assert server.stop() == 0 and runs.read_text().split() == before + after

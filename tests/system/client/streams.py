@@ -5,7 +5,6 @@ import collections
 import signal
 
 import harness
-import tap
 
 COUNT = 50000
 PROGRAM = harness.BUILD / "tests/system/client/streams"
@@ -28,28 +27,45 @@ def stream(count, kind, end, *linger, topic=(), busd_fault=None):
         return Result(batches, reports, (bus.directory / "faults").read_text().count(" pwrite "))
 
 
-def fast_stream():
+def test_fast_stream():
+    """A fast stream goes through the mapping, and a flush covers it."""
     assert stream(COUNT, "plain", "flush").pwrites < COUNT / 10
 
 
-def slow_log():
+def test_slow_log():
+    """A slow log is written with pwrite()."""
     assert stream(1000, "plain", "flush").pwrites == 1000
     assert stream(1000, "large", "flush").pwrites == 1000
 
 
-def stream_with_reports():
+def test_stream_with_reports():
+    """A stream with delivery reports is batched."""
     result = stream(COUNT, "callback", "flush")
     assert result.reports == COUNT and result.batches < COUNT / 4, result
 
 
-def slow_preallocation():
-    """The last record needs a segment that busd has only begun to prepare."""
+def test_short_burst():
+    """A short burst with reports is not held back."""
+    stream(60, "callback", "crash")
+
+
+def test_stream_without_linger():
+    """A stream with linger.ms=0 is not held back."""
+    stream(5000, "callback", "crash", 0)
+
+
+def test_slow_preallocation():
+    """A crash loses no record that had to wait for space.
+
+    The last record needs a segment that busd has only begun to prepare."""
     fault = "before:fallocate@.log:1+:delay:60"
     stream(13000, "plain", "crash", topic=["-c", "segment.bytes=1048576"], busd_fault=fault)
 
 
-def stopped_busd():
-    """The wait for the sender sleeps up to 4000 times, and the short one before it up to 200."""
+def test_stopped_busd():
+    """A producer waits once for a busd that hangs, not for each partition.
+
+    The wait for the sender sleeps up to 4000 times, and the short one before it up to 200."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "5")
@@ -61,13 +77,3 @@ def stopped_busd():
             producer.wait()
         sleeps = [int(word) for word in producer.out().split()]
         assert len(sleeps) == 5 and sum(count > 500 for count in sleeps) <= 1, sleeps
-
-
-tap.run("a fast stream goes through the mapping, and a flush covers it", fast_stream)
-tap.run("a slow log is written with pwrite()", slow_log)
-tap.run("a stream with delivery reports is batched", stream_with_reports)
-tap.run("a short burst with reports is not held back", stream, 60, "callback", "crash")
-tap.run("nor is a stream with linger.ms=0", stream, 5000, "callback", "crash", 0)
-tap.run("a crash loses no record that had to wait for space", slow_preallocation)
-tap.run("a producer waits once for a busd that hangs, not for each partition", stopped_busd)
-tap.done()

@@ -9,10 +9,12 @@ import subprocess
 
 import cluster
 import harness
-import tap
+import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/transactions"
 numbers = itertools.count()
+
+SETTINGS = {**harness.SMALL_SEGMENTS, "socket.mode": "0666", "flush.interval.ms": 3600000}
 
 
 class Client:
@@ -91,7 +93,17 @@ class Pipeline:
         assert found == [*values, "."], found
 
 
-def commits_and_aborts(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings=SETTINGS) as shared:
+        shared.directory.chmod(0o755)
+        fault, hold = "before:fdatasync@held.in-0:1+:hold", shared.directory / "hold"
+        shared.start(env=shared.environment(fault=fault, when=hold))
+        yield shared
+
+
+def test_commits_and_aborts(bus):
+    """A commit includes the offsets; an abort or a close does not."""
     with Pipeline(bus, "abcd") as pipe:
         client = pipe.client()
         client.run("begin", "commit", "abort", "subscribe", "poll 2")
@@ -105,7 +117,8 @@ def commits_and_aborts(bus):
         pipe.expect("ABC")
 
 
-def mistakes(bus):
+def test_mistakes(bus):
+    """Sends outside a transaction, and wrong settings."""
     with Pipeline(bus, "a") as pipe:
         client = pipe.client()
         for _ in range(2):
@@ -129,7 +142,8 @@ def mistakes(bus):
         pipe.expect("AA")
 
 
-def fencing(bus):
+def test_fencing(bus):
+    """A fenced producer can only be closed."""
     with Pipeline(bus, "a") as pipe:
         new = pipe.client()
         new.run("begin", "send x")
@@ -147,7 +161,8 @@ def fencing(bus):
         pipe.expect("AAA")
 
 
-def expiry(bus):
+def test_expiry(bus):
+    """A producer continues after its transaction has expired."""
     with Pipeline(bus) as pipe:
         client, reader = pipe.client("transaction.timeout.ms=300"), pipe.reader()
         for sends_more in (False, True):
@@ -165,7 +180,8 @@ def expiry(bus):
         assert reader.run("poll 1") == ["A"]
 
 
-def lost_partition(bus):
+def test_lost_partition(bus):
+    """A commit after a lost partition is abortable."""
     with Pipeline(bus, "ab") as pipe:
         client = pipe.client()
         client.run("subscribe")
@@ -180,9 +196,9 @@ def lost_partition(bus):
         pipe.expect("ab")
 
 
-def missing_rights(bus):
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
+@pytest.mark.root
+def test_missing_rights(bus):
+    """Missing rights for the id and for a topic."""
     uid = harness.unprivileged_uid()
     with Pipeline(bus, "a", "-c", "access.write=*") as pipe:
         pipe.client().run("begin")
@@ -197,7 +213,8 @@ def missing_rights(bus):
         pipe.expect("A")
 
 
-def killed_producer(bus):
+def test_killed_producer(bus):
+    """The transaction of a killed producer is aborted at once."""
     with Pipeline(bus) as pipe:
         client = pipe.client()
         client.run("begin", "send x")
@@ -209,7 +226,8 @@ def killed_producer(bus):
         pipe.expect(".A")
 
 
-def other_thread(bus):
+def test_other_thread(bus):
+    """Another thread sends during commits and aborts."""
     with Pipeline(bus) as pipe:
         pipe.client().run("race 20", "begin", "send .", "commit")
         reader, found = pipe.reader(), []
@@ -218,29 +236,35 @@ def other_thread(bus):
         assert [each for each in found if each != "other"] == ["kept"] * 20 + ["."], found
 
 
-def unflushed_input(bus):
-    """The flush of the input is held, so the commit stays pending with its offset stored."""
+def test_unflushed_input(bus):
+    """A commit waits until its input is flushed.
+
+    The flush of the input is held, so the commit stays pending with its offset stored."""
     if not harness.SHIM.exists():
-        raise tap.Skip("the fault shim is not built with --disable-daemon")
+        pytest.skip("the fault shim is not built with --disable-daemon")
+    hold = bus.directory / "hold"
     with Pipeline(bus, "a", name="held") as pipe:
         client, other = pipe.client(), pipe.client("default.api.timeout.ms=100")
         client.run("subscribe", "copy a")
-        HOLD.touch()
+        hold.touch()
         try:
             pipe.feed("b", "-X", "acks=1")
             client.run("poll 1", "begin", "send b")
             client.fails("commit 100", "TIMED_OUT", "retry the commit, or abort")
-            is_pending = lambda: other.start("committed") or other.results() != ["OK 1"]
-            harness.until(is_pending, "the pending offset")
+            harness.until(
+                lambda: other.start("committed") or other.results() != ["OK 1"],
+                "the pending offset",
+            )
             assert not other.results()[0].startswith("OK")
             client.fails("commit 100", "TIMED_OUT", "retry the commit, or abort")
         finally:
-            HOLD.unlink()
+            hold.unlink()
         assert client.run("commit", "committed") == ["2"]
         pipe.expect("ab")
 
 
-def unknown_result(bus):
+def test_unknown_result(bus):
+    """A call that has timed out can be repeated."""
     with Pipeline(bus) as pipe:
         client = pipe.client()
         client.run("begin", "send A")
@@ -257,7 +281,8 @@ def unknown_result(bus):
         pipe.expect("AB")
 
 
-def restart(bus):
+def test_restart(bus):
+    """A transaction survives a restart of busd."""
     with Pipeline(bus, "ab") as pipe:
         client = pipe.client()
         client.run("subscribe")
@@ -271,8 +296,10 @@ def restart(bus):
         pipe.expect("ABAB")
 
 
-def lost_input(bus):
-    """A power loss takes back a record that was read, and its producer sends it again."""
+def test_lost_input(bus):
+    """A commit is abortable if its input was lost.
+
+    A power loss takes back a record that was read, and its producer sends it again."""
     for polls, crcs in (False, "auto"), (True, "auto"), (False, "true"), (True, "true"):
         with Pipeline(bus, "a") as pipe:
             client = pipe.client(f"check.crcs={crcs}")
@@ -296,25 +323,42 @@ def lost_input(bus):
             pipe.expect("ab")
 
 
-def benchmark(bus):
+def test_benchmark(bus):
+    """Bench transaction."""
     (row,) = bus.json("bench", "transaction", "--count", 5, "--runs", 1)
     assert row["commit_p50_flushes"] > 0 and row["throughput_percent"] > 0, row
     assert "busctl-bench" not in bus.busctl("group", "list").stdout
 
 
-def new_producer_id(bus):
-    with Pipeline(bus, "abcdefgh") as pipe:
+@pytest.fixture(scope="module")
+def fast_bus():
+    with harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.flush.on.ack": "false"}) as fast:
+        fast.start()
+        yield fast
+
+
+def test_new_producer_id(fast_bus):
+    """The producer id changes when its epochs are used up."""
+    with Pipeline(fast_bus, "abcdefgh") as pipe:
         client = pipe.client()
         for _ in range(40):
             client.run("epochs 819")
         client.run("epochs 3", "subscribe", "copy h")
         pipe.expect("abcdefgh")
-        batches = bus.json("log", "dump", bus.partition_dir(pipe.output))
+        batches = fast_bus.json("log", "dump", fast_bus.partition_dir(pipe.output))
         assert len({batch["producer_id"] for batch in batches[:-1]}) == 2, batches
 
 
-def fail_overs(brokers):
-    """Each broker is killed in turn, so both leaders and both coordinators move."""
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3) as three:
+        yield three
+
+
+def test_fail_overs(brokers):
+    """Each record is copied once, across fail-overs.
+
+    Each broker is killed in turn, so both leaders and both coordinators move."""
     values = [str(i) for i in range(90)]
     with Pipeline(brokers.node(1), "", "-r", 3) as pipe:
         client, reader = pipe.client(), pipe.reader()
@@ -336,29 +380,3 @@ def fail_overs(brokers):
             doomed.process.kill()
             values.append(".")
             pipe.expect(values)
-
-
-SETTINGS = {**harness.SMALL_SEGMENTS, "socket.mode": "0666", "flush.interval.ms": 3600000}
-with harness.Bus(settings=SETTINGS) as one:
-    HOLD = one.directory / "hold"
-    one.directory.chmod(0o755)
-    one.start(env=one.environment(fault="before:fdatasync@held.in-0:1+:hold", when=HOLD))
-    tap.run("a commit includes the offsets; an abort or a close does not", commits_and_aborts, one)
-    tap.run("sends outside a transaction, and wrong settings", mistakes, one)
-    tap.run("a fenced producer can only be closed", fencing, one)
-    tap.run("a producer continues after its transaction has expired", expiry, one)
-    tap.run("a commit after a lost partition is abortable", lost_partition, one)
-    tap.run("missing rights for the id and for a topic", missing_rights, one)
-    tap.run("the transaction of a killed producer is aborted at once", killed_producer, one)
-    tap.run("another thread sends during commits and aborts", other_thread, one)
-    tap.run("a commit waits until its input is flushed", unflushed_input, one)
-    tap.run("a call that has timed out can be repeated", unknown_result, one)
-    tap.run("a transaction survives a restart of busd", restart, one)
-    tap.run("a commit is abortable if its input was lost", lost_input, one)
-    tap.run("bench transaction", benchmark, one)
-with harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.flush.on.ack": "false"}) as fast:
-    fast.start()
-    tap.run("the producer id changes when its epochs are used up", new_producer_id, fast)
-with cluster.Cluster(3) as three:
-    tap.run("each record is copied once, across fail-overs", fail_overs, three)
-tap.done()

@@ -11,7 +11,6 @@ import threading
 import cluster
 import harness
 import kafka_wire as wire
-import tap
 
 KAFKA_PORT, HTTP_PORT = 9092, 9644
 SETTINGS = {
@@ -107,7 +106,8 @@ def accepts(client, address, port):
     return False
 
 
-def changing_names():
+def test_changing_names():
+    """A name stands for all its addresses, which may change."""
     with NamedCluster(0, hosts=True, settings=SETTINGS) as brokers:
         a, b, c = [brokers.prepare() for _ in range(3)]
         brokers.publish_names()
@@ -141,7 +141,8 @@ def changing_names():
         expect_no_problems(brokers)
 
 
-def failing_name_service():
+def test_failing_name_service():
+    """A broker works while its name service hangs or fails."""
     with NamedCluster(0, hosts=True, settings=SETTINGS) as brokers:
         a, b, c = [brokers.prepare() for _ in range(3)]
         brokers.publish_names()
@@ -171,7 +172,8 @@ def failing_name_service():
         expect_no_problems(brokers)
 
 
-def numeric_addresses():
+def test_numeric_addresses():
+    """A numeric address may come late, be lost, or be in use."""
     with cluster.Cluster(3, hosts=True, settings=SETTINGS) as brokers:
         a, b, c = brokers
         create_topics(brokers)
@@ -210,8 +212,10 @@ def numeric_addresses():
         expect_no_problems(brokers)
 
 
-def all_addresses_change():
-    """The bootstrap server has no vote, so the voters must find each other without the metadata."""
+def test_all_addresses_change():
+    """A cluster whose addresses have all changed needs one setting.
+
+    The bootstrap server has no vote, so the voters must find each other without the metadata."""
     with cluster.Cluster(0, hosts=True, settings=SETTINGS) as brokers:
         a, b, c = brokers.add(), brokers.add({"node.roles": "replica"}), brokers.add()
         create_topics(brokers)
@@ -248,8 +252,10 @@ def forward(server, broker):
                     threading.Thread(target=copy, args=ends, daemon=True).start()
 
 
-def port_mapping():
-    """Both brokers are behind ports of one address."""
+def test_port_mapping():
+    """A broker may advertise another address than it listens on.
+
+    Both brokers are behind ports of one address."""
     settings = {**SETTINGS, "listeners": f"127.0.0.1:{KAFKA_PORT}"}
     with cluster.Cluster(0, hosts=True, settings=settings) as brokers:
         a, b = brokers.prepare(), brokers.prepare()
@@ -267,7 +273,8 @@ def port_mapping():
             assert len({port for _, _, port in client.brokers()}) == 2, "no tunnel to broker 2"
 
 
-def invalid_addresses():
+def test_invalid_addresses():
+    """An address that cannot work is rejected."""
     for *settings, text in (
         ("advertised.listeners=0.0.0.0:1", "instead of a wildcard"),
         ("advertised.listeners=SSL://:1", "instead of a wildcard"),
@@ -281,12 +288,3 @@ def invalid_addresses():
         with harness.Bus() as bus:
             done = bus.run(*bus.command("--check-config", *(f"--set={s}" for s in settings)))
             harness.expect_failure(done, 78, text)
-
-
-tap.run("a name stands for all its addresses, which may change", changing_names)
-tap.run("a broker works while its name service hangs or fails", failing_name_service)
-tap.run("a numeric address may come late, be lost, or be in use", numeric_addresses)
-tap.run("a cluster whose addresses have all changed needs one setting", all_addresses_change)
-tap.run("a broker may advertise another address than it listens on", port_mapping)
-tap.run("an address that cannot work is rejected", invalid_addresses)
-tap.done()

@@ -9,7 +9,7 @@ import struct
 
 import cluster
 import kafka_wire
-import tap
+import pytest
 
 CREATE_TOPICS = 19
 REQUEST_TIMED_OUT = 7
@@ -30,7 +30,14 @@ def fails(broker, *arguments):
     return done.stderr
 
 
-def healthy(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings={"listeners": "127.0.0.1:0"}) as three:
+        yield three
+
+
+def test_healthy(brokers):
+    """Each broker of a healthy cluster reports the same status."""
     for broker in brokers:
         status = broker.status()
         assert status["node"] == broker.node and status["problems"] == [], status
@@ -39,8 +46,10 @@ def healthy(brokers):
     assert len({broker.status()["cluster_id"] for broker in brokers}) == 1
 
 
-def any_broker(brokers):
-    """Each command follows the last at once, so it depends on what another broker just did."""
+def test_any_broker(brokers):
+    """Any broker changes topics, and sees the changes of the others.
+
+    Each command follows the last at once, so it depends on what another broker just did."""
     a, b, c = brokers
     for first, second, third in ((a, b, c), (b, c, a), (c, a, b)):
         first.busctl("topic", "create", "moving", "-r", "2")
@@ -53,7 +62,8 @@ def any_broker(brokers):
     brokers.until(lambda: not any(names(broker) for broker in brokers), "the deletion everywhere")
 
 
-def security(brokers):
+def test_security(brokers):
+    """Any broker changes ACLs and users."""
     a, b, c = brokers
     rule = ["anna", "-t", "guarded", "-o", "read"]
     a.busctl("acl", "add", "-x", *rule)
@@ -64,7 +74,9 @@ def security(brokers):
     assert a.json("acl", "list") == a.json("user", "list") == []
 
 
-def placement(brokers):
+@pytest.mark.step
+def test_placement(brokers):
+    """Replicas are spread evenly, and -r 1 is local."""
     a, b, c = brokers
     b.busctl("topic", "create", "wide", "-p", "6")
     partitions = b.partitions("wide")
@@ -82,7 +94,10 @@ def placement(brokers):
     assert frame["brokers"] == 3 and rows == {"local": ([3], 1), "wide": ([1, 2, 3], 3)}, frame
 
 
-def kcat_lists(brokers):
+@pytest.mark.needs("kcat")
+@pytest.mark.step
+def test_kcat_lists(brokers):
+    """kcat sees the same cluster through each broker."""
     partitions = brokers.node(1).partitions("wide")
     expected = {p["partition"]: (p["leader"], p["replicas"]) for p in partitions}
     for broker in brokers:
@@ -99,7 +114,8 @@ def kcat_lists(brokers):
         assert found == expected, found
 
 
-def compaction(brokers):
+def test_compaction(brokers):
+    """topic compact reaches every replica."""
     a = brokers.node(1)
     # The ratio keeps the background compaction away.
     settings = ("-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
@@ -116,7 +132,25 @@ def compaction(brokers):
     a.busctl("topic", "delete", "prices")
 
 
-def shared_settings(brokers):
+def test_bench(brokers):
+    """The benchmarks say where the records go."""
+    a = brokers.node(1)
+    once = ("--runs", 1, "--count", 200)
+    (row,) = a.json("bench", "throughput", *once)
+    assert (row["replicas"], row["leaders"], row["appends"]) == (1, [1], "in place"), row
+    (row,) = a.json("bench", "latency", "-r", 3, *once)
+    assert row["replicas"] == 3 and row["p50_ns"] > 0, row
+    a.busctl("topic", "create", "measured", "-r", 3)
+    leader = brokers.leader("measured")
+    other = brokers.others(leader)[0]
+    (row,) = other.json("bench", "throughput", "--acks", "all", "--topic", "measured", *once)
+    placement = (row["local_broker"], row["leaders"], row["appends"])
+    assert placement == (other.node, [leader.node], "through the broker"), row
+    a.busctl("topic", "delete", "measured")
+
+
+def test_shared_settings(brokers):
+    """config set changes shared settings; one file does not."""
     a, b, c = brokers
 
     def retention(broker):
@@ -142,23 +176,9 @@ def shared_settings(brokers):
     brokers.wait_healthy()
 
 
-def bench(brokers):
-    a = brokers.node(1)
-    once = ("--runs", 1, "--count", 200)
-    (row,) = a.json("bench", "throughput", *once)
-    assert (row["replicas"], row["leaders"], row["appends"]) == (1, [1], "in place"), row
-    (row,) = a.json("bench", "latency", "-r", 3, *once)
-    assert row["replicas"] == 3 and row["p50_ns"] > 0, row
-    a.busctl("topic", "create", "measured", "-r", 3)
-    leader = brokers.leader("measured")
-    other = brokers.others(leader)[0]
-    (row,) = other.json("bench", "throughput", "--acks", "all", "--topic", "measured", *once)
-    placement = (row["local_broker"], row["leaders"], row["appends"])
-    assert placement == (other.node, [leader.node], "through the broker"), row
-    a.busctl("topic", "delete", "measured")
-
-
-def broker_lost(brokers):
+@pytest.mark.step
+def test_broker_lost(brokers):
+    """The tools report a lost broker."""
     a, _, c = brokers
     c.kill()
     brokers.until(lambda: a.status()["brokers"][2]["fenced"], "broker 3 to be fenced")
@@ -191,7 +211,9 @@ def create_with_timeout(broker, topic, timeout_ms):
     return response.number("h"), response.text()
 
 
-def quorum_lost(brokers):
+@pytest.mark.step
+def test_quorum_lost(brokers):
+    """Without a quorum, the tools respond and a change has no effect."""
     a, b, c = brokers
     b.kill()
     brokers.until(lambda: "no quorum" in problems(a.status()), "broker 1 to miss the quorum")
@@ -208,17 +230,3 @@ def quorum_lost(brokers):
     brokers.wait_healthy()
     a.busctl("topic", "delete", "later")
     assert names(a) == ["local", "wide"]
-
-
-with cluster.Cluster(3, settings={"listeners": "127.0.0.1:0"}) as three:
-    tap.run("cluster status of a healthy cluster", healthy, three)
-    tap.run("any broker changes topics, and sees the changes of the others", any_broker, three)
-    tap.run("any broker changes ACLs and users", security, three)
-    tap.run("replicas are spread evenly, and -r 1 is local", placement, three)
-    tap.run("kcat sees the same cluster through each broker", kcat_lists, three, needs=["kcat"])
-    tap.run("topic compact reaches every replica", compaction, three)
-    tap.run("the benchmarks say where the records go", bench, three)
-    tap.run("config set changes shared settings; one file does not", shared_settings, three)
-    tap.run("the tools report a lost broker", broker_lost, three)
-    tap.run("without a quorum, the tools respond and a change has no effect", quorum_lost, three)
-tap.done()

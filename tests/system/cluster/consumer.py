@@ -2,7 +2,6 @@
 """Tests libbus's consumer in a cluster: reading in place on every in-sync replica and with Fetch
 elsewhere, fail-overs, truncation, and a group with members on all brokers."""
 
-import os
 import pathlib
 import signal
 import struct
@@ -11,7 +10,7 @@ import cluster
 import group_member
 import harness
 import kafka_wire
-import tap
+import pytest
 from group_member import Member, mirror, poll_until, poll_until_error, send
 
 SETTINGS = {
@@ -70,7 +69,14 @@ def end(*members):
         member.end()
 
 
-def same_records(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
+
+
+def test_same_records(brokers):
+    """Every broker returns the same records, in place or by Fetch."""
     leader, (follower,), (other,) = create(brokers, "same", 2, "segment.bytes=1048576")
     lines = [f"key{n}:{n:0600d}\n" for n in range(5000)]
     for first, codec in zip(range(0, 5000, 1000), ("none", "zstd", "none", "lz4", "none")):
@@ -103,7 +109,8 @@ def same_records(brokers):
         member.end()
 
 
-def deleted_topic(brokers):
+def test_deleted_topic(brokers):
+    """Every broker reports a topic that was deleted and recreated."""
     leader, _, _ = create(brokers, "deleted", 2)
     members = [assigned(broker, "deleted", "group.id=deleted") for broker in brokers]
     send(leader, "deleted", 1)
@@ -122,9 +129,62 @@ def deleted_topic(brokers):
     end(*members)
 
 
-def revoked_access(brokers):
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
+def test_fetching_consumer_reports_reset(brokers):
+    """A fetching consumer reports a reset."""
+    leader, _, (other, _) = create(brokers, "cut", 1)
+    send(leader, "cut", 5)
+    leader.busctl("topic", "delete-records", "-y", "--before", "offset", "4", "cut")
+    member = assigned(other, "cut", offset=1)
+    member.do("verbose")
+    assert member.do("poll -1") == ["reset cut 0 1 4", "read cut 0 4"]
+    assert "cut-0: fetching from the leader: the local broker has no" in member.process.err()
+    member.end()
+
+
+def test_killed_members(brokers):
+    """A killed member on any broker is removed at once.
+
+    Two of the three members reach the coordinator through a tunnel."""
+    settings = ("group.id=dying", "session.timeout.ms=1800000")
+    members = [group_member.subscribed(b, *settings, topics="^dying") for b in brokers]
+    create(brokers, "dying", 2, partitions=3)
+    poll_until(lambda: all(len(member.owned) == 1 for member in members), *members)
+    while members:
+        members.pop().process.kill()
+        poll_until(lambda: not members or sum(len(m.owned) for m in members) == 3, *members)
+    describe = ("group", "describe", "dying")
+    brokers.until(lambda: brokers.node(1).json(*describe)[0]["state"] == "Empty", "an empty group")
+
+
+def test_restart_of_everything(brokers):
+    """After a restart of all brokers, only live members stay.
+
+    Each broker has a member that ends while the cluster is down, and one that does not."""
+    create(brokers, "restart", 3, partitions=6)
+    settings = "group.id=restart", "session.timeout.ms=1800000"
+    members = [group_member.subscribed(b, *settings, topics="restart") for b in [*brokers] * 2]
+    poll_until(lambda: all(len(member.owned) == 1 for member in members), *members)
+
+    ended, survivors = members[:3], members[3:]
+    for broker in brokers:
+        broker.busd.signal(signal.SIGSTOP)
+    for broker in brokers:
+        broker.kill()
+    for member in ended:
+        member.process.kill()
+    for broker in brokers:
+        broker.start()
+
+    poll_until(lambda: all(len(member.owned) == 2 for member in survivors), *survivors)
+    for member in survivors:
+        assert member.counters()["lost_partitions"] == 0, member.events
+        member.end()
+    brokers.wait_healthy()
+
+
+@pytest.mark.root
+def test_revoked_access(brokers):
+    """A consumer on any broker loses its access."""
     leader, _, _ = create(brokers, "secret", 2, "access.read=*")
     readers = []
     for broker in brokers:
@@ -139,7 +199,8 @@ def revoked_access(brokers):
         assert reader.wait() != 0 and "access.read" in reader.err(), reader.tail()
 
 
-def killed_leader(brokers):
+def test_killed_leader(brokers):
+    """Consumers continue when the leader is killed."""
     leader, (follower,), (other,) = create(brokers, "killed", 2)
     members = {broker: assigned(broker, "killed", "auto.offset.reset=none") for broker in brokers}
     send(leader, "killed", 5)
@@ -160,7 +221,8 @@ def killed_leader(brokers):
     end(*members.values())
 
 
-def stalled_follower(brokers):
+def test_stalled_follower(brokers):
+    """A consumer leaves a stalled follower, and returns."""
     leader, (follower,), _ = create(brokers, "stalled", 2)
     is_full = follower.directory / "full"
     follower.stop()
@@ -186,7 +248,8 @@ def stalled_follower(brokers):
     end(member, late)
 
 
-def mirror_stops_at_high_watermark(brokers):
+def test_mirror_stops_at_high_watermark(brokers):
+    """A mirror stops at the high watermark."""
     leader, (follower,), (other,) = create(brokers, "mirrored", 2)
     member = assigned(other, "mirrored", "auto.offset.reset=none")
     count = mirror(leader, "mirrored", member)
@@ -208,8 +271,10 @@ def mirror_stops_at_high_watermark(brokers):
     member.end()
 
 
-def unclean_election(brokers):
-    """Offsets 3 to 7 are read and then lost. The new leader writes other records up to 12."""
+def test_unclean_election(brokers):
+    """Consumers detect the truncation by an unclean election.
+
+    Offsets 3 to 7 are read and then lost. The new leader writes other records up to 12."""
     settings = ("unclean.leader.election.enable=true", "min.insync.replicas=1")
     leader, (follower,), (other,) = create(brokers, "unclean", 2, *settings)
     send(leader, "unclean", 3)
@@ -240,8 +305,10 @@ def unclean_election(brokers):
     end(committer, successor, *rewinding, *strict)
 
 
-def group_on_all_brokers(brokers):
-    """Each broker is killed in turn, so one of the rounds moves the coordinator."""
+def test_group_on_all_brokers(brokers):
+    """A group on three brokers survives the loss of each.
+
+    Each broker is killed in turn, so one of the rounds moves the coordinator."""
     create(brokers, "shared", 2, partitions=3)
     members = {broker: group_member.subscribed(broker, topics="shared") for broker in brokers}
     poll_until(lambda: all(len(m.owned) == 1 for m in members.values()), *members.values())
@@ -270,66 +337,3 @@ def group_on_all_brokers(brokers):
     poll_until(lambda: sum(len(member.owned) for member in others) == 3, *others)
     assert [start for member in others for start in member.owned.values() if start] == [3]
     end(*others)
-
-
-def killed_members(brokers):
-    """Two of the three members reach the coordinator through a tunnel."""
-    settings = ("group.id=dying", "session.timeout.ms=1800000")
-    members = [group_member.subscribed(b, *settings, topics="^dying") for b in brokers]
-    create(brokers, "dying", 2, partitions=3)
-    poll_until(lambda: all(len(member.owned) == 1 for member in members), *members)
-    while members:
-        members.pop().process.kill()
-        poll_until(lambda: not members or sum(len(m.owned) for m in members) == 3, *members)
-    describe = ("group", "describe", "dying")
-    brokers.until(lambda: brokers.node(1).json(*describe)[0]["state"] == "Empty", "an empty group")
-
-
-def restart_of_everything(brokers):
-    """Each broker has a member that ends while the cluster is down, and one that does not."""
-    create(brokers, "restart", 3, partitions=6)
-    settings = "group.id=restart", "session.timeout.ms=1800000"
-    members = [group_member.subscribed(b, *settings, topics="restart") for b in [*brokers] * 2]
-    poll_until(lambda: all(len(member.owned) == 1 for member in members), *members)
-
-    ended, survivors = members[:3], members[3:]
-    for broker in brokers:
-        broker.busd.signal(signal.SIGSTOP)
-    for broker in brokers:
-        broker.kill()
-    for member in ended:
-        member.process.kill()
-    for broker in brokers:
-        broker.start()
-
-    poll_until(lambda: all(len(member.owned) == 2 for member in survivors), *survivors)
-    for member in survivors:
-        assert member.counters()["lost_partitions"] == 0, member.events
-        member.end()
-    brokers.wait_healthy()
-
-
-def fetching_consumer_reports_reset(brokers):
-    leader, _, (other, _) = create(brokers, "cut", 1)
-    send(leader, "cut", 5)
-    leader.busctl("topic", "delete-records", "-y", "--before", "offset", "4", "cut")
-    member = assigned(other, "cut", offset=1)
-    member.do("verbose")
-    assert member.do("poll -1") == ["reset cut 0 1 4", "read cut 0 4"]
-    assert "cut-0: fetching from the leader: the local broker has no" in member.process.err()
-    member.end()
-
-
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    tap.run("every broker returns the same records, in place or by Fetch", same_records, shared)
-    tap.run("every broker reports a topic that was deleted and recreated", deleted_topic, shared)
-    tap.run("a fetching consumer reports a reset", fetching_consumer_reports_reset, shared)
-    tap.run("a killed member on any broker is removed at once", killed_members, shared)
-    tap.run("after a restart of all brokers, only live members stay", restart_of_everything, shared)
-    tap.run("a consumer on any broker loses its access", revoked_access, shared)
-    tap.run("consumers continue when the leader is killed", killed_leader, shared)
-    tap.run("a consumer leaves a stalled follower, and returns", stalled_follower, shared)
-    tap.run("a mirror stops at the high watermark", mirror_stops_at_high_watermark, shared)
-    tap.run("consumers detect the truncation by an unclean election", unclean_election, shared)
-    tap.run("a group on three brokers survives the loss of each", group_on_all_brokers, shared)
-tap.done()

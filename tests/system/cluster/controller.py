@@ -9,7 +9,7 @@ import threading
 import cluster
 import harness
 import kafka_wire
-import tap
+import pytest
 
 CREATE_TOPICS = 19
 SNAPSHOT_ENTRIES = 4096 + 256  # after this many, the oldest entry has been deleted
@@ -33,8 +33,18 @@ def wait_equal(brokers):
     brokers.until(lambda: all(rows(b) == rows(first) for b in others), "equal metadata")
 
 
-def killed_controller(brokers):
-    """A creation that was applied twice would be reported as TOPIC_ALREADY_EXISTS."""
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(2, settings={"listeners": "127.0.0.1:0"}) as three:
+        limits = {"partitions.max": 3, "offsets.topic.num.partitions": 1, "acls.max": 1}
+        three.add({**limits, "log.retention.ms": 5000})
+        yield three
+
+
+def test_killed_controller(brokers):
+    """Topics are created while the controller is killed.
+
+    A creation that was applied twice would be reported as TOPIC_ALREADY_EXISTS."""
     created, failures = [], []
 
     def create(broker, stop):
@@ -66,8 +76,10 @@ def killed_controller(brokers):
     brokers.node(1).busctl("topic", "delete", "-y", *created)
 
 
-def different_settings(brokers):
-    """The third broker's limits apply to its own clients, not to the entries of others."""
+def test_different_settings(brokers):
+    """Brokers with different settings agree.
+
+    The third broker's limits apply to its own clients, not to the entries of others."""
     a, _, c = brokers
     a.busctl("topic", "create", "wide", "-p", "4", "-r", "1")
     a.busctl("acl", "add", "-x", "anna", "-t", "wide", "-o", "read", "-o", "write")
@@ -76,7 +88,8 @@ def different_settings(brokers):
     a.busctl("topic", "delete", "-y", "wide")
 
 
-def no_quorum(brokers):
+def test_no_quorum(brokers):
+    """A broker starts and serves its own partitions without a quorum."""
     a, b, c = brokers
     a.busctl("topic", "create", "local", "-p", "1", "-r", "1")
     for broker in brokers:
@@ -91,7 +104,8 @@ def no_quorum(brokers):
     brokers.wait_healthy()
 
 
-def lost_log(brokers):
+def test_lost_log(brokers):
+    """A broker may lose its image, but not its log."""
     broker = brokers.node(2)
     assert broker.stop() == 0, broker.busd.tail()
     (broker.data / "raft").rename(broker.directory / "raft")
@@ -119,7 +133,8 @@ def create_many(broker, topic_names):
     assert results == [(name, 0, "") for name in topic_names], results[:10]
 
 
-def snapshot(brokers):
+def test_snapshot(brokers):
+    """A broker that was down catches up from a snapshot."""
     a, b, _ = brokers
     b.busctl("topic", "create", "recreated", "gone", "-p", "1", "-r", "3")
     for topic in ("recreated", "gone"):
@@ -138,14 +153,3 @@ def snapshot(brokers):
     harness.until(lambda: not b.partition_dir("gone").exists(), "the deletion of the files")
     assert not list(b.data.glob("stray/*"))
     wait_equal(brokers)
-
-
-with cluster.Cluster(2, settings={"listeners": "127.0.0.1:0"}) as three:
-    limits = {"partitions.max": 3, "offsets.topic.num.partitions": 1, "acls.max": 1}
-    three.add({**limits, "log.retention.ms": 5000})
-    tap.run("topics are created while the controller is killed", killed_controller, three)
-    tap.run("brokers with different settings agree", different_settings, three)
-    tap.run("a broker starts and serves its own partitions without a quorum", no_quorum, three)
-    tap.run("a broker may lose its image, but not its log", lost_log, three)
-    tap.run("a broker that was down catches up from a snapshot", snapshot, three)
-tap.done()

@@ -4,7 +4,7 @@
 import cluster
 import forwarding
 import harness
-import tap
+import pytest
 import wire_member
 
 OFFSETS = "__consumer_offsets"
@@ -56,7 +56,19 @@ def commit(brokers, member, offset):
     brokers.until(lambda: follow(brokers, member) and member.commit(offset) == 0, "a commit")
 
 
-def grows(brokers, member):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(1, settings={**SETTINGS, "cluster.auto.rebalance": "false"}) as shared:
+        yield shared
+
+
+@pytest.fixture(scope="module")
+def member(brokers):
+    return wire_member.Member(brokers.node(1), "m", session_ms=120000)
+
+
+@pytest.mark.step
+def test_grows(brokers, member):
     """A single broker's offsets and groups survive its growth into a cluster."""
     first = member.bus
     first.busctl("topic", "create", "t")
@@ -72,7 +84,8 @@ def grows(brokers, member):
         assert wire_member.Member(other, "lost").commit(1) == NOT_COORDINATOR
 
 
-def fails_over(brokers, member):
+@pytest.mark.step
+def test_fails_over(brokers, member):
     """Each acknowledged commit and the generation survive the coordinator's death."""
     generation = member.generation
     for offset in (10, 20, 30):
@@ -86,7 +99,8 @@ def fails_over(brokers, member):
         brokers.wait_healthy()
 
 
-def deposed(brokers, member):
+@pytest.mark.step
+def test_deposed(brokers, member):
     """A coordinator that hands over answers the requests that wait for it."""
     old = follow(brokers, member)
     waiting = wire_member.Member(old, "waiting", session_ms=60000)
@@ -100,7 +114,8 @@ def deposed(brokers, member):
     brokers.wait_healthy()
 
 
-def needs_two_replicas(brokers, member):
+@pytest.mark.step
+def test_needs_two_replicas(brokers, member):
     """A commit is not acknowledged while only the coordinator can store it."""
     coordinator = follow(brokers, member)
     a, b = brokers.others(coordinator)
@@ -111,7 +126,8 @@ def needs_two_replicas(brokers, member):
     assert member.committed() == 41
 
 
-def recreated_topic(brokers, member):
+@pytest.mark.step
+def test_recreated_topic(brokers, member):
     """A topic inherits no offsets, even if no coordinator saw its predecessor being deleted."""
     brokers.wait_healthy()
     coordinator = follow(brokers, member)
@@ -124,8 +140,10 @@ def recreated_topic(brokers, member):
     assert member.committed() == -1
 
 
-def slow_disks():
-    """The coordinator writes a record before it returns stable offsets. That takes longer here than
+def test_slow_disks():
+    """A member gets its offsets from a coordinator with a slow disk.
+
+    The coordinator writes a record before it returns stable offsets. That takes longer here than
     a poll waits at first."""
     with cluster.Cluster(0, settings={"offsets.topic.num.partitions": 1}) as brokers:
         for _ in range(2):
@@ -145,8 +163,10 @@ def slow_disks():
         slow.unlink()
 
 
-def slow_link():
-    """Every request to the leader takes longer than a poll waits at first."""
+def test_slow_link():
+    """A member opens its partitions over a slow link.
+
+    Every request to the leader takes longer than a poll waits at first."""
     with cluster.Cluster(0, settings={"offsets.topic.num.partitions": 1}) as brokers:
         relays = []
         for node, settings in (1, {}), (2, {"node.roles": ""}):
@@ -162,16 +182,3 @@ def slow_link():
         assert remote.busctl("consume", "-G", "last", "--latest", "-c", 1, "t").stdout == "b\n"
         for relay in relays:
             relay.close()
-
-
-def main():
-    with cluster.Cluster(1, settings={**SETTINGS, "cluster.auto.rebalance": "false"}) as brokers:
-        member = wire_member.Member(brokers.node(1), "m", session_ms=120000)
-        for case in (grows, fails_over, deposed, needs_two_replicas, recreated_topic):
-            tap.run(case.__doc__[0].lower() + case.__doc__[1:-1], case, brokers, member)
-    tap.run("a member gets its offsets from a coordinator with a slow disk", slow_disks)
-    tap.run("a member opens its partitions over a slow link", slow_link)
-    tap.done()
-
-
-main()

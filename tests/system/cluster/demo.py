@@ -11,7 +11,7 @@ import signal
 import urllib.request
 
 import harness
-import tap
+import pytest
 
 TIMEOUT_S = 600
 
@@ -56,7 +56,14 @@ exec {bus.program("busd")} "$@"
         assert not [path for path in left if path.exists()], left
 
 
-def succeeds(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as one_bus:
+        yield one_bus
+
+
+def test_succeeds(bus):
+    """The demo kills a leader and the controller, and cleans up."""
     demo = Demo(bus, "succeeds")
     files = demo.files()
     assert demo.process.wait(TIMEOUT_S) == 0 and not demo.process.err(), demo.process.tail()
@@ -73,7 +80,8 @@ def succeeds(bus):
     demo.assert_gone(files)
 
 
-def interrupted(bus):
+def test_interrupted(bus):
+    """The demo cleans up after Ctrl-C."""
     demo = Demo(bus, "interrupted")
     files = demo.files()
     demo.process.signal(signal.SIGINT)
@@ -81,7 +89,8 @@ def interrupted(bus):
     demo.assert_gone(files)
 
 
-def kept(bus):
+def test_kept(bus):
+    """--keep leaves the cluster running, with traffic and consoles."""
     demo = Demo(bus, "kept", options=["--keep"])
     files = demo.files()
     demo.process.wait_for_line("Ctrl-C stops the cluster", TIMEOUT_S)
@@ -105,8 +114,10 @@ def kept(bus):
     demo.assert_gone(files)
 
 
-def foreign_record(bus):
-    """Before the killed broker restarts, the wrapper adds a record through another broker."""
+def test_foreign_record(bus):
+    """The demo fails if a record is wrong.
+
+    Before the killed broker restarts, the wrapper adds a record through another broker."""
     calls = bus.directory / "foreign/calls"
     other = f'$(grep -vF "$4" {calls} | head -n 1 | cut -d " " -f 5)'
     produce = f"echo x | {bus.program('busctl')} --socket {other} produce packages"
@@ -121,7 +132,8 @@ def foreign_record(bus):
             shutil.rmtree(directory, ignore_errors=True)
 
 
-def missing_busd(bus):
+def test_missing_busd(bus):
+    """The demo fails if it cannot run busd."""
     path = bus.directory / "stanzas"
     path.write_text("Package: p\n\n")
     done = bus.run(bus.program("demo"), "--cluster", "/nonexistent/busd", path)
@@ -132,12 +144,3 @@ def missing_busd(bus):
         shutil.rmtree(directory)
     assert done.returncode == 1 and "The demo FAILED" in done.stdout, done
     assert "/nonexistent/busd: No such file" in logs, (logs, done)
-
-
-with harness.Bus() as one_bus:
-    tap.run("the demo kills a leader and the controller, and cleans up", succeeds, one_bus)
-    tap.run("the demo cleans up after Ctrl-C", interrupted, one_bus)
-    tap.run("--keep leaves the cluster running, with traffic and consoles", kept, one_bus)
-    tap.run("the demo fails if a record is wrong", foreign_record, one_bus)
-    tap.run("the demo fails if it cannot run busd", missing_busd, one_bus)
-tap.done()

@@ -9,12 +9,10 @@ for, so a round never expects a broker to keep its role.
     SHMBUS_SEED     chooses the faults and their victims (1)
     SHMBUS_ROUNDS   the number of rounds (each kind of fault once)
     SHMBUS_BROKERS  3 or 5 (3)
-    SHMBUS_FAULTS   a pattern that selects kinds of faults by the name of their function
-    SHMBUS_KEEP     a directory that receives the logs, histories and data of a failed cluster"""
+    SHMBUS_FAULTS   a pattern that selects kinds of faults by the name of their function"""
 
 import contextlib
 import os
-import pathlib
 import random
 import re
 import shutil
@@ -24,10 +22,10 @@ import time
 import cluster
 import cluster_load
 import harness
-import tap
 from cluster_load import OFFSETS, SLOWDOWN, TOPIC
 
 import powerloss
+import pytest
 
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
 BROKERS = int(os.environ.get("SHMBUS_BROKERS", 3))
@@ -242,19 +240,6 @@ class Nemesis:
         for broker in brokers:
             self.load.start_clients(broker)
 
-    def keep(self, directory):
-        """Saves what is needed to understand a failure."""
-        for broker in self.brokers:
-            for process in broker.processes:
-                if process.alive():
-                    process.signal(signal.SIGSTOP)
-        directory.mkdir(parents=True)
-        (directory / "events").write_text("\n".join(self.events) + "\n")
-        for broker in self.brokers:
-            ignore = shutil.ignore_patterns("*.sock", "shadow")
-            shutil.copytree(broker.directory, directory / f"broker-{broker.node}", ignore=ignore)
-        print(f"# the logs are in {directory}", flush=True)
-
 
 # ---- busd ends ----------------------------------------------------------------------------------
 
@@ -396,7 +381,7 @@ def packet_loss(n):
     rule = "iifname eth0 numgen random mod 100 < 10 drop"
     table = f"table ip loss {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"
     if not shutil.which("nft") or not nft(victim, table):
-        raise tap.Skip("nftables is not available")
+        pytest.skip("nftables is not available")
     n.note(f"drop packets to {victim}")
     n.wait_sends(16)
     n.load.wait_acks(on=n.brokers.others(victim))
@@ -465,6 +450,8 @@ ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", len(FAULTS)))
 
 
 def run_rounds(n, rounds):
+    """Returns the reasons for which rounds were omitted."""
+    omissions = []
     n.start_load()
     for number, fault in rounds:
         name = f"round {number}: {fault.__name__.replace('_', ' ')}"
@@ -473,8 +460,9 @@ def run_rounds(n, rounds):
         n.note(name)
         try:
             fault(n)
-        except tap.Skip as why:
-            tap.skip(name, why)
+        except pytest.skip.Exception as why:
+            print(f"# {name} is omitted: {why}", flush=True)
+            omissions.append(str(why))
             continue
         n.note("wait for the recovery")
         n.load.wait_recovered()
@@ -483,37 +471,47 @@ def run_rounds(n, rounds):
     print(f"# checked {n.load.finish()} records", flush=True)
     for broker in n.brokers:
         assert n.stop(broker) == 0, broker.busd.tail()
+    return omissions
 
 
-def one_cluster(rounds):
-    if not harness.has_mount_namespaces():
-        raise tap.Skip("creating namespaces requires root")
+def plan_rounds():
+    """Returns the number and the fault of each round."""
+    generator, faults = random.Random(SEED), []
+    while len(faults) < ROUNDS:
+        faults += generator.sample(FAULTS, len(FAULTS))
+    return list(enumerate(faults[:ROUNDS], 1))
+
+
+SPANS = [
+    (start + 1, min(start + ROUNDS_PER_CLUSTER, ROUNDS))
+    for start in range(0, ROUNDS, ROUNDS_PER_CLUSTER)
+]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(
+    not harness.has_mount_namespaces(), reason="creating a mount namespace requires root"
+)
+@pytest.mark.parametrize("first, last", SPANS)
+def test_rounds(first, last):
+    """A cluster survives the faults of rounds {first} to {last}."""
+    os.umask(0o077)  # powerloss.py does not preserve the modes of files
+    rounds = plan_rounds()[first - 1 : last]
+    print(f"# {BROKERS} brokers, seed {SEED}", flush=True)
+
     generator = random.Random(f"{SEED} {rounds[0][0]}")
     settings = {**SETTINGS, "cluster.voters": generator.choice((3, BROKERS))}
     with cluster.Cluster(0, hosts=True, settings=settings) as brokers:
         nemesis = Nemesis(brokers, generator)
         try:
-            run_rounds(nemesis, rounds)
+            omissions = run_rounds(nemesis, rounds)
         except Exception:
             print("\n".join(f"# {event}" for event in nemesis.events[-20:]), flush=True)
-            if keep := os.environ.get("SHMBUS_KEEP"):
-                nemesis.keep(pathlib.Path(keep) / f"{SEED}-{rounds[0][0]}-{os.getpid()}")
+            (brokers.node(1).directory / "events").write_text("\n".join(nemesis.events) + "\n")
             raise
 
-
-def main():
-    os.umask(0o077)  # powerloss.py does not preserve the modes of files
+    # All that could run has passed. The skip reports that this was not everything.
     if not cluster_load.has_librdkafka():
-        tap.missing_dependency("faults with librdkafka clients", "python3-confluent-kafka")
-    generator, faults = random.Random(SEED), []
-    while len(faults) < ROUNDS:
-        faults += generator.sample(FAULTS, len(FAULTS))
-    rounds = list(enumerate(faults[:ROUNDS], 1))
-    for first in range(0, ROUNDS, ROUNDS_PER_CLUSTER):
-        part = rounds[first : first + ROUNDS_PER_CLUSTER]
-        name = f"rounds {part[0][0]} to {part[-1][0]} on {BROKERS} brokers, seed {SEED}"
-        tap.run(name, one_cluster, part)
-    tap.done()
-
-
-main()
+        omissions.append(harness.not_installed("python3-confluent-kafka"))
+    if omissions:
+        pytest.skip(omissions[0])

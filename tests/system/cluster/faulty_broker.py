@@ -11,11 +11,11 @@ import tempfile
 import cluster
 import harness
 import kafka_wire as wire
+import pytest
 import small_disk
-import tap
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import connection, fixture
+from wire_client import connection, fixture  # noqa: E402
 
 SETTINGS = {
     "broker.session.timeout.ms": 2000,
@@ -76,9 +76,10 @@ def start_cluster(stack, disk):
     return brokers
 
 
-def frozen_leader():
-    if small_disk.skip_reason("ext4"):
-        raise tap.Skip(small_disk.skip_reason("ext4"))
+@pytest.mark.needs("fsfreeze", "ip")
+@small_disk.needs("ext4")
+def test_frozen_leader():
+    """The others continue while a leader's disk is frozen, and it returns."""
     with contextlib.ExitStack() as stack:
         directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         disk = small_disk.Disk(directory, "ext4", size=256 << 20)
@@ -115,7 +116,9 @@ def frozen_leader():
         assert acked <= read, sorted(acked - read)
 
 
-def network_faults():
+@pytest.mark.needs("ip")
+def test_network_faults():
+    """A broker that is cut off disconnects its Kafka clients; a small MTU is found."""
     with cluster.Cluster(3, hosts=True, settings=SETTINGS) as brokers:
         bad, *others = brokers
         with harness.until(lambda: connect_kafka_client(bad), "a connection") as kafka_client:
@@ -128,7 +131,9 @@ def network_faults():
         expect_report(others, CANNOT_CONNECT, bad)
 
 
-def switch_outage():
+@pytest.mark.needs("ip")
+def test_switch_outage():
+    """A leader is not blamed for a failed switch."""
     settings = {**SETTINGS, "replica.lag.time.max.ms": 2000}
     with cluster.Cluster(3, hosts=True, settings=settings) as brokers:
         brokers.node(1).busctl("topic", "create", "t", "-r", 3)
@@ -162,8 +167,11 @@ def read_replica(leader, rack):
         return fixture.fetch(client, "t", topic_id, 12, RackId=str(rack))["PreferredReadReplica"]
 
 
-def blocked_listener():
-    """As behind NAT, no broker can reach the second listeners. Only the first ones are reported."""
+@pytest.mark.needs("ip", "nft")
+def test_blocked_listener():
+    """A broker whose Kafka listener is blocked is named, and leads no longer.
+
+    As behind NAT, no broker can reach the second listeners. Only the first ones are reported."""
     settings = {**SETTINGS, "allow.anonymous.remote": "true", "listeners": ":9092,:9093"}
     with cluster.Cluster(0, hosts=True, settings=settings) as brokers:
         for node in 1, 2, 3:
@@ -205,17 +213,3 @@ def blocked_listener():
             bad.start()
         expect_report(brokers, BLOCKED, bad)
         assert "Address already in use" in problems_of(bad)["listener"]
-
-
-def main():
-    name = "the others continue while a leader's disk is frozen, and it returns"
-    tap.run(name, frozen_leader, needs=["fsfreeze", "ip"])
-    name = "a broker that is cut off disconnects its Kafka clients; a small MTU is found"
-    tap.run(name, network_faults, needs=["ip"])
-    tap.run("a leader is not blamed for a failed switch", switch_outage, needs=["ip"])
-    name = "a broker whose Kafka listener is blocked is named, and leads no longer"
-    tap.run(name, blocked_listener, needs=["ip", "nft"])
-    tap.done()
-
-
-main()

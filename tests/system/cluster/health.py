@@ -7,12 +7,18 @@ import subprocess
 
 import cluster
 import harness
-import tap
+import pytest
 import web
 from group_member import Member
 
 SETTINGS = {**web.LISTENER, "cluster.auto.rebalance": "false"}
 OF_THE_MACHINE = ("disk_space", "shared_memory")
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
 
 
 def problems(broker):
@@ -39,7 +45,9 @@ def expect_ready(broker, status, text):
     harness.until(matches, f"/readyz to say {text}")
 
 
-def clients_of_other_brokers(first, origin, third):
+def test_clients_of_other_brokers(brokers):
+    """Clients are listed once, through any broker."""
+    first, origin, third = brokers
     third.busctl("topic", "create", "far", "-r", 1)
     origin.busctl("topic", "alter", "far", "-c", "retention.ms=3600000")  # waits for the metadata
     writer = origin.worker("script", "far", 1, 0, stdin=subprocess.PIPE)
@@ -66,7 +74,9 @@ def clients_of_other_brokers(first, origin, third):
     first.busctl("topic", "delete", "far", "--yes")
 
 
-def brokers_fail(brokers, first, second, third):
+def test_brokers_fail(brokers):
+    """Brokers fail, and return."""
+    first, second, third = brokers
     first.busctl("topic", "create", "safe", "-r", 3, "-c", "min.insync.replicas=2")
     brokers.wait_healthy()
     expect(first)
@@ -101,9 +111,3 @@ def brokers_fail(brokers, first, second, third):
     third.start()
     expect(first)
     expect_ready(first, 200, "ready")
-
-
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    tap.run("clients are listed once, through any broker", clients_of_other_brokers, *shared)
-    tap.run("brokers fail, and return", brokers_fail, shared, *shared)
-tap.done()

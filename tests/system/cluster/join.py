@@ -11,9 +11,21 @@ import struct
 import cluster
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 
 METADATA, DELETE_TOPICS, TOPIC_DELETION_DISABLED = 3, 20, 73
+
+
+brokers = cluster.Cluster(0)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global a
+    with brokers:
+        a = brokers.add({"log.retention.ms": 2222222})
+        a.busctl("topic", "create", "before")
+        yield
 
 
 @contextlib.contextmanager
@@ -42,7 +54,8 @@ def members():
     return len(a.status()["brokers"])
 
 
-def bad_listeners():
+def test_bad_listeners():
+    """A broker that cannot listen does not join."""
     with outsider() as broker:
         give(broker, invite())
         for listener, text in (
@@ -62,7 +75,8 @@ def bad_listeners():
     assert members() == 1
 
 
-def bad_tokens():
+def test_bad_tokens():
+    """Garbled tokens, a wrong address and an impostor are reported."""
     token = invite()
     with outsider() as broker, outsider(101) as other:
         other.start()
@@ -80,7 +94,8 @@ def bad_tokens():
     assert members() == 1
 
 
-def expired_token():
+def test_expired_token():
+    """A token expires."""
     with outsider() as broker, outsider(101) as inviter:
         offset = inviter.directory / "offset"
         offset.write_bytes(struct.pack("q", 0))
@@ -93,7 +108,8 @@ def expired_token():
         expect_failure(broker, "has expired", "cluster invite")
 
 
-def request_before_metadata():
+def test_request_before_metadata():
+    """A new broker applies the cluster's rules from the start."""
     with outsider() as broker, outsider(101, **{"delete.topic.enable": "false"}) as inviter:
         inviter.start()
         inviter.busctl("topic", "create", "kept")
@@ -114,20 +130,22 @@ def request_before_metadata():
         assert response.endswith(struct.pack(">h", TOPIC_DELETION_DISABLED)), response
 
 
-def invite_errors():
+def test_invite_errors():
+    """Inviting takes a cluster.listener and a super user."""
     with harness.Bus() as single:
         single.start()
         done = single.busctl("cluster", "invite", check=False)
         assert done.returncode == 1 and "cluster.listener=HOST:PORT" in done.stderr, done
     if os.geteuid() != 0:
-        raise tap.Skip("running as another user requires root")
+        pytest.skip("running as another user requires root")
     for words in ["invite"], ["tokens"], ["revoke", "all"]:
         command = a.program("busctl"), "--socket", a.socket, "cluster", *words
         done = a.run(*command, preexec=harness.drop_root)
         assert done.returncode == 1 and "not authorized" in done.stderr and not done.stdout, done
 
 
-def revoked_token():
+def test_revoked_token():
+    """A token is private, and can be listed and revoked."""
     a.busctl("cluster", "revoke", "all")
     assert a.json("cluster", "tokens") == []
     with outsider() as broker:
@@ -154,7 +172,9 @@ def revoked_token():
     harness.expect_failure(a.busctl("cluster", "revoke", "00000000", check=False), 1, "unknown")
 
 
-def former_single_broker():
+@pytest.mark.step
+def test_former_single_broker():
+    """A former single broker joins once it has no topics."""
     b = brokers.prepare({"log.retention.ms": 1111111})
     b.start()
     b.busctl("topic", "create", "own", wait=False)
@@ -174,14 +194,18 @@ def former_single_broker():
     assert "2222222" in b.busctl("topic", "describe", "--all", "before").stdout
 
 
-def used_token():
+@pytest.mark.step
+def test_used_token():
+    """A token admits one broker."""
     with outsider() as broker:
         give(broker, brokers.node(2).token.read_text())
         expect_failure(broker, "has already been used", "cluster invite")
     assert members() == 2
 
 
-def crashes():
+@pytest.mark.step
+def test_crashes():
+    """A join survives a kill at each step, and the loss of the token."""
     c = brokers.prepare()
     give(c, invite())
     for fault in (
@@ -208,7 +232,9 @@ def crashes():
     assert members() == 3 and c.status()["node"] == 3
 
 
-def bad_restarts():
+@pytest.mark.step
+def test_bad_restarts():
+    """A member needs its listener, its key and its own cluster."""
     c = brokers.node(3)
     c.kill()
     listener, c.settings["cluster.listener"] = c.settings["cluster.listener"], ""
@@ -224,7 +250,9 @@ def bad_restarts():
     c.token.unlink()
 
 
-def new_address_and_copy():
+@pytest.mark.step
+def test_new_address_and_copy():
+    """A member may move, and a copy of it is kept out."""
     c = brokers.node(3)
     with outsider() as copy:
         shutil.copytree(c.data, copy.data)
@@ -243,7 +271,8 @@ def new_address_and_copy():
         assert "after" not in copy.busctl("topic", "list").stdout
 
 
-def unknown_clients():
+def test_unknown_clients():
+    """Unknown clients are refused, and logged sparingly."""
     with outsider() as broker:
         broker.start()
         for _ in range(20):
@@ -256,20 +285,6 @@ def unknown_clients():
         assert broker.stop() == 0 and broker.busd.err().count("refused a connection") < 20
 
 
-with cluster.Cluster(0) as brokers:
-    a = brokers.add({"log.retention.ms": 2222222})
-    a.busctl("topic", "create", "before")
-    tap.run("a broker that cannot listen does not join", bad_listeners)
-    tap.run("garbled tokens, a wrong address and an impostor are reported", bad_tokens)
-    tap.run("a token expires", expired_token)
-    tap.run("a new broker applies the cluster's rules from the start", request_before_metadata)
-    tap.run("inviting takes a cluster.listener and a super user", invite_errors)
-    tap.run("a token is private, and can be listed and revoked", revoked_token)
-    tap.run("a former single broker joins once it has no topics", former_single_broker)
-    tap.run("a token admits one broker", used_token)
-    tap.run("a join survives a kill at each step, and the loss of the token", crashes)
-    tap.run("a member needs its listener, its key and its own cluster", bad_restarts)
-    tap.run("a member may move, and a copy of it is kept out", new_address_and_copy)
-    tap.run("unknown clients are refused, and logged sparingly", unknown_clients)
-    tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())
-tap.done()
+def test_shutdown():
+    """The brokers shut down cleanly."""
+    assert all(broker.stop() == 0 for broker in brokers)

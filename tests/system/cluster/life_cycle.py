@@ -14,7 +14,8 @@ import time
 
 import cluster
 import cluster_load
-import tap
+import harness
+import pytest
 from cluster_load import OFFSETS, TOPIC, call
 
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
@@ -170,7 +171,9 @@ class LifeCycle:
         self.first.busctl("log", "verify", self.first.data)
 
 
-def run():
+@pytest.mark.slow
+def test_life_cycle():
+    """One broker grows to five, is repaired and restarted, and shrinks."""
     with cluster.Cluster(1, hosts=True, settings=SETTINGS) as brokers:
         life = LifeCycle(brokers)
         for step in (
@@ -187,8 +190,6 @@ def run():
             step()
             print(f"# {step.__name__}: {time.monotonic() - started:.1f} s", flush=True)
 
-
-if not cluster_load.has_librdkafka():
-    tap.missing_dependency("the life of a cluster with librdkafka", "python3-confluent-kafka")
-tap.run(f"one broker grows to five, is repaired and restarted, and shrinks; seed {SEED}", run)
-tap.done()
+    # All that could run has passed. The skip reports that this was not everything.
+    if not cluster_load.has_librdkafka():
+        pytest.skip(harness.not_installed("python3-confluent-kafka"))

@@ -12,7 +12,7 @@ import cluster
 import group_member
 import harness
 import kafka_wire
-import tap
+import pytest
 from group_member import Member, mirror, poll_until, poll_until_error, send
 
 MIRROR_BYTES = 1 << 20
@@ -68,7 +68,8 @@ def end(broker, *members):
     wait_gone(broker)
 
 
-def one_transfer():
+def test_one_transfer():
+    """Ten consumers cost one transfer."""
     with cluster.Cluster(2, hosts=True, settings=SETTINGS) as (leader, other):
         create(leader, other, "shared")
         members = [assigned(other, "shared") for _ in range(10)]
@@ -81,7 +82,15 @@ def one_transfer():
         assert [member.counters()["broker_records"] for member in members] == fetched
 
 
-def same_records(leader, other):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(2, settings={**group_member.SETTINGS, **SETTINGS}) as shared:
+        yield shared
+
+
+def test_same_records(brokers):
+    """A mirror has the leader's records, and ends with its reader."""
+    leader, other = brokers
     create(leader, other, "same")
     options = ("consume", "same", "-f", "%o %T %k %s %h\\n")
     command = [other.program("busctl"), "--socket", other.socket, *options]
@@ -100,7 +109,9 @@ def same_records(leader, other):
     wait_gone(other)
 
 
-def slow_reader(leader, other):
+def test_slow_reader(brokers):
+    """What a mirror does not hold is fetched."""
+    leader, other = brokers
     create(leader, other, "slow")
     fast, slow = assigned(other, "slow"), assigned(other, "slow")
     count = mirror(leader, "slow", fast, slow)
@@ -127,7 +138,9 @@ def slow_reader(leader, other):
     end(other, fast, slow)
 
 
-def limits(leader, other):
+def test_limits(brokers):
+    """mirrors.max and durable reads fall back to Fetch."""
+    leader, other = brokers
     for topic in ("first", "second"):
         create(leader, other, topic)
     other.busctl("config", "set", "mirrors.max=1")
@@ -145,83 +158,11 @@ def limits(leader, other):
     end(other, first, second, durable)
 
 
-def rejected_position(leader, other):
-    create(leader, other, "position")
-    send(leader, "position", 2)
+def test_held_segments(brokers):
+    """Readers cannot keep dropped segments without bound.
 
-    def attach(client, offset, epoch):
-        body = b"\0\x09position" + struct.pack(">ibi", 0, 1, 1)
-        body += struct.pack(">BBBiBBq", 2, 0, 4, epoch, 1, 8, offset)
-        return struct.unpack_from(">h", client.request(ATTACH_PARTITION, 0, body).raw, 5)[0]
-
-    with kafka_wire.Client(str(other.socket)) as client:
-        for offset, epoch in ((2, 99), (3, -1)):
-            assert attach(client, offset, epoch) == 0
-            wait_gone(other)
-        assert attach(client, 2**63 - 1, -1) == INVALID_REQUEST
-        assert attach(client, 2, -1) == 0 and segments(other)
-    wait_gone(other)
-
-
-def revoked_access(leader, other):
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
-    create(leader, other, "secret", "access.read=*")
-    env = harness.without_leak_check(other.environment())
-    owner = assigned(other, "secret")
-    guest = assigned(other, "secret", env=env, preexec=harness.drop_root)
-    count = mirror(leader, "secret", owner, guest)
-    other.busctl("topic", "alter", "secret", "-c", "access.read=self")
-    mirror(leader, "secret", owner)
-    send(leader, "secret", 1)
-    poll_until_error(guest, "TOPIC_AUTHORIZATION_FAILED")
-    assert len(guest.read) == count
-    end(other, owner, guest)
-
-
-def deletions(leader, other):
-    create(leader, other, "deleted")
-    member = assigned(other, "deleted")
-    count = mirror(leader, "deleted", member)
-    send(leader, "deleted", 2)
-    expect(count + 2, member)
-    leader.busctl("topic", "delete-records", "-y", "--before", "offset", count + 1, "deleted")
-
-    def is_out_of_range():
-        member.do(f"seek deleted 0 {count}")
-        return member.request("poll 100")[-1].startswith("= OFFSET_OUT_OF_RANGE")
-
-    harness.until(is_out_of_range, "the new log start offset")
-    member.do(f"seek deleted 0 {count + 2}")
-    mirror(leader, "deleted", member)
-    leader.busctl("topic", "delete", "-y", "deleted")
-    poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
-    wait_gone(other)
-    member.end()
-
-
-def restarts(leader, other):
-    create(leader, other, "restarted")
-    member = assigned(other, "restarted")
-    count = mirror(leader, "restarted", member)
-    for victim in (leader, other):
-        victim.kill()
-        victim.start()
-        shared.wait_healthy()
-        send(leader, "restarted", 1)
-        expect(count + 1, member)
-        count = mirror(leader, "restarted", member)
-    other.busctl("topic", "alter", "restarted", "-r", 2)
-    shared.wait_isr("restarted", [leader, other])
-    wait_gone(other)
-    send(leader, "restarted", 1)
-    expect(count + 1, member)
-    poll_until(lambda: "the log of the local" in member.do("path restarted 0")[0], member)
-    member.end()
-
-
-def held_segments(leader, other):
-    """A reader keeps the descriptor of every segment. With mirrors.max=1, the limit is 20."""
+    A reader keeps the descriptor of every segment. With mirrors.max=1, the limit is 20."""
+    leader, other = brokers
     create(leader, other, "held")
     other.busctl("config", "set", "mirrors.max=1")
     member = assigned(other, "held")
@@ -245,14 +186,83 @@ def held_segments(leader, other):
     other.busctl("config", "unset", "mirrors.max")
 
 
-tap.run("ten consumers cost one transfer", one_transfer)
-with cluster.Cluster(2, settings={**group_member.SETTINGS, **SETTINGS}) as shared:
-    tap.run("a mirror has the leader's records, and ends with its reader", same_records, *shared)
-    tap.run("what a mirror does not hold is fetched", slow_reader, *shared)
-    tap.run("mirrors.max and durable reads fall back to Fetch", limits, *shared)
-    tap.run("readers cannot keep dropped segments without bound", held_segments, *shared)
-    tap.run("a mirror ends if the leader rejects its position", rejected_position, *shared)
-    tap.run("a reader of a mirror loses its access", revoked_access, *shared)
-    tap.run("a mirror follows deletions of records and of the topic", deletions, *shared)
-    tap.run("readers survive restarts, and move to a new replica", restarts, *shared)
-tap.done()
+def test_rejected_position(brokers):
+    """A mirror ends if the leader rejects its position."""
+    leader, other = brokers
+    create(leader, other, "position")
+    send(leader, "position", 2)
+
+    def attach(client, offset, epoch):
+        body = b"\0\x09position" + struct.pack(">ibi", 0, 1, 1)
+        body += struct.pack(">BBBiBBq", 2, 0, 4, epoch, 1, 8, offset)
+        return struct.unpack_from(">h", client.request(ATTACH_PARTITION, 0, body).raw, 5)[0]
+
+    with kafka_wire.Client(str(other.socket)) as client:
+        for offset, epoch in ((2, 99), (3, -1)):
+            assert attach(client, offset, epoch) == 0
+            wait_gone(other)
+        assert attach(client, 2**63 - 1, -1) == INVALID_REQUEST
+        assert attach(client, 2, -1) == 0 and segments(other)
+    wait_gone(other)
+
+
+@pytest.mark.root
+def test_revoked_access(brokers):
+    """A reader of a mirror loses its access."""
+    leader, other = brokers
+    create(leader, other, "secret", "access.read=*")
+    env = harness.without_leak_check(other.environment())
+    owner = assigned(other, "secret")
+    guest = assigned(other, "secret", env=env, preexec=harness.drop_root)
+    count = mirror(leader, "secret", owner, guest)
+    other.busctl("topic", "alter", "secret", "-c", "access.read=self")
+    mirror(leader, "secret", owner)
+    send(leader, "secret", 1)
+    poll_until_error(guest, "TOPIC_AUTHORIZATION_FAILED")
+    assert len(guest.read) == count
+    end(other, owner, guest)
+
+
+def test_deletions(brokers):
+    """A mirror follows deletions of records and of the topic."""
+    leader, other = brokers
+    create(leader, other, "deleted")
+    member = assigned(other, "deleted")
+    count = mirror(leader, "deleted", member)
+    send(leader, "deleted", 2)
+    expect(count + 2, member)
+    leader.busctl("topic", "delete-records", "-y", "--before", "offset", count + 1, "deleted")
+
+    def is_out_of_range():
+        member.do(f"seek deleted 0 {count}")
+        return member.request("poll 100")[-1].startswith("= OFFSET_OUT_OF_RANGE")
+
+    harness.until(is_out_of_range, "the new log start offset")
+    member.do(f"seek deleted 0 {count + 2}")
+    mirror(leader, "deleted", member)
+    leader.busctl("topic", "delete", "-y", "deleted")
+    poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
+    wait_gone(other)
+    member.end()
+
+
+def test_restarts(brokers):
+    """Readers survive restarts, and move to a new replica."""
+    leader, other = brokers
+    create(leader, other, "restarted")
+    member = assigned(other, "restarted")
+    count = mirror(leader, "restarted", member)
+    for victim in (leader, other):
+        victim.kill()
+        victim.start()
+        brokers.wait_healthy()
+        send(leader, "restarted", 1)
+        expect(count + 1, member)
+        count = mirror(leader, "restarted", member)
+    other.busctl("topic", "alter", "restarted", "-r", 2)
+    brokers.wait_isr("restarted", [leader, other])
+    wait_gone(other)
+    send(leader, "restarted", 1)
+    expect(count + 1, member)
+    poll_until(lambda: "the log of the local" in member.do("path restarted 0")[0], member)
+    member.end()

@@ -12,7 +12,7 @@ import shutil
 
 import cluster
 import harness
-import tap
+import pytest
 
 GUIDE = (harness.SOURCE / "docs/how-to/operate-cluster.md").read_text()
 UNIT = (harness.SOURCE / "busd/shmbus.service.in").read_text()
@@ -23,6 +23,11 @@ shmbusctl() { "$BUSCTL" "$@"; }
 ssh() { BUS_SOCKET=$HOSTS/$1 "${@:2}"; }
 chown() { :; }
 """
+
+
+brokers = cluster.Cluster(0)
+shared = harness.Bus()  # only its directory is used, for the files that all hosts see
+hosts = {}
 
 
 def arguments_of(unit):
@@ -157,16 +162,8 @@ def sections():
     return {title: pattern.findall(text) for title, text in zip(parts[::2], parts[1::2])}
 
 
-def follow_guide():
-    for title, commands in sections().items():
-        print(f"# {title}", flush=True)
-        BEFORE.get(title, lambda: None)()
-        for name, line in commands:
-            host(name).run(line)
-        assert AFTER.get(title, lambda: True)(), f"{title}: {members()}"
-
-
-def is_complete():
+def test_is_complete():
+    """The guide's links and prompts are valid."""
     assert {*BEFORE, *AFTER} <= set(sections())
     commands = sum(map(len, sections().values()))
     assert commands == len(re.findall(r"^    \S", GUIDE, re.M)), "a command has no prompt"
@@ -174,14 +171,14 @@ def is_complete():
     assert set(re.findall(r"\]\(#(.+?)\)", GUIDE)) <= anchors
 
 
-def run():
-    global brokers, shared
-    with harness.Bus() as shared, cluster.Cluster(0) as brokers:
-        follow_guide()
-
-
-os.umask(0o022)  # busd refuses a configuration file that others may write
-hosts = {}
-tap.run("the guide's links and prompts are valid", is_complete)
-tap.run("the commands of the guide work", run)
-tap.done()
+@pytest.mark.slow
+def test_commands():
+    """The commands of the guide work."""
+    os.umask(0o022)  # busd refuses a configuration file that others may write
+    with shared, brokers:
+        for title, commands in sections().items():
+            print(f"# {title}", flush=True)
+            BEFORE.get(title, lambda: None)()
+            for name, line in commands:
+                host(name).run(line)
+            assert AFTER.get(title, lambda: True)(), f"{title}: {members()}"

@@ -14,7 +14,7 @@ import sys
 import cluster
 import harness
 import history
-import tap
+import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import connection  # noqa: E402
@@ -118,8 +118,63 @@ class Load:
         return leader
 
 
-def leader_killed(brokers):
-    """The first leader has truncated its log, and missed two elections, when its producers ask."""
+def set_restart_grace(broker, grace_ms, session_ms):
+    """A restart that outlasts either limit is a fail-over, which may lose records with acks=1."""
+    values = {"broker.restart.grace.ms": grace_ms, "broker.session.timeout.ms": session_ms}
+    changes = [{"Name": k, "Value": str(v), "ConfigOperation": 0} for k, v in values.items()]
+    resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": changes}
+    with connection.Client(broker.socket) as client:
+        (row,) = client.call("IncrementalAlterConfigs", 1, Resources=[resource])["Responses"]
+    assert row["ErrorCode"] == 0, row
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings={"broker.session.timeout.ms": 3000}) as shared:
+        yield shared
+
+
+def test_direct_required(brokers):
+    """direct=require works only on the leader."""
+    brokers.node(1).busctl("topic", "create", "required", "-p", 1, "-r", 3)
+    for broker in brokers:
+        done = broker.busctl(
+            "produce", "-X", "direct=require", "required", stdin="x\n", check=False
+        )
+        if broker is brokers.leader("required"):
+            assert done.returncode == 0, done
+        else:
+            harness.expect_failure(done, 1, "direct=require", "does not lead the partition")
+
+
+def test_handover(brokers):
+    """A graceful stop loses nothing with acks=1.
+
+    Producers on that broker wait for it."""
+    with Load(brokers, acks="1") as load:
+        leader = brokers.leader(load.topic)
+        assert leader.stop() == 0, leader.busd.tail()
+        load.wait_failover(leader)
+        leader.start()
+
+
+def test_new_generation(brokers):
+    """A new shm generation in the same epoch.
+
+    flush.messages revokes direct access, which ends the shm generation but not the epoch."""
+    with Load(brokers) as load:
+        for change in ("flush.messages=1000000", "flush.messages"):
+            brokers.node(1).busctl("topic", "alter", "-c", change, load.topic)
+            load.catch_up(load.workers)
+        leader = brokers.leader(load.topic)
+        assert leader.stop() == 0, leader.busd.tail()
+        leader.start()
+
+
+def test_leader_killed(brokers):
+    """Two leaders are killed with batches in doubt.
+
+    The first leader has truncated its log, and missed two elections, when its producers ask."""
     with Load(brokers) as load:
         with load.batches_in_doubt() as first:
             # Each of these records fills a batch.
@@ -136,16 +191,20 @@ def leader_killed(brokers):
             second.start()
 
 
-def leader_stopped(brokers):
-    """The leader continues after it was replaced, and must acknowledge nothing of its own."""
+def test_leader_stopped(brokers):
+    """The leader is stopped with batches in doubt.
+
+    The leader continues after it was replaced, and must acknowledge nothing of its own."""
     with Load(brokers) as load, contextlib.ExitStack() as stopped:
         with load.batches_in_doubt() as leader:
             stopped.enter_context(leader.paused())
         load.wait_failover(leader)
 
 
-def shared_memory_lost(brokers):
-    """The restarted leader cannot fence the page that the producers wait on."""
+def test_shared_memory_lost(brokers):
+    """The leader loses its shared memory with batches in doubt.
+
+    The restarted leader cannot fence the page that the producers wait on."""
     with Load(brokers) as load:
         with load.batches_in_doubt() as leader:
             leader.kill()
@@ -153,38 +212,10 @@ def shared_memory_lost(brokers):
             leader.start()
 
 
-def new_generation(brokers):
-    """flush.messages revokes direct access, which ends the shm generation but not the epoch."""
-    with Load(brokers) as load:
-        for change in ("flush.messages=1000000", "flush.messages"):
-            brokers.node(1).busctl("topic", "alter", "-c", change, load.topic)
-            load.catch_up(load.workers)
-        leader = brokers.leader(load.topic)
-        assert leader.stop() == 0, leader.busd.tail()
-        leader.start()
+def test_leader_restarted(brokers):
+    """The leader restarts within the grace.
 
-
-def handover(brokers):
-    """A graceful stop loses nothing even with acks=1. Producers on that broker wait for it."""
-    with Load(brokers, acks="1") as load:
-        leader = brokers.leader(load.topic)
-        assert leader.stop() == 0, leader.busd.tail()
-        load.wait_failover(leader)
-        leader.start()
-
-
-def set_restart_grace(broker, grace_ms, session_ms):
-    """A restart that outlasts either limit is a fail-over, which may lose records with acks=1."""
-    values = {"broker.restart.grace.ms": grace_ms, "broker.session.timeout.ms": session_ms}
-    changes = [{"Name": k, "Value": str(v), "ConfigOperation": 0} for k, v in values.items()]
-    resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": changes}
-    with connection.Client(broker.socket) as client:
-        (row,) = client.call("IncrementalAlterConfigs", 1, Resources=[resource])["Responses"]
-    assert row["ErrorCode"] == 0, row
-
-
-def leader_restarted(brokers):
-    """The producers keep appending to the control page while busd restarts within the grace."""
+    The producers keep appending to the control page while busd restarts within the grace."""
     set_restart_grace(brokers.node(1), 600000, 30000)
     for acks in ("all", "1"):
         with Load(brokers, acks=acks) as load:
@@ -194,19 +225,8 @@ def leader_restarted(brokers):
     set_restart_grace(brokers.node(1), 200, 3000)
 
 
-def direct_required(brokers):
-    brokers.node(1).busctl("topic", "create", "required", "-p", 1, "-r", 3)
-    for broker in brokers:
-        done = broker.busctl(
-            "produce", "-X", "direct=require", "required", stdin="x\n", check=False
-        )
-        if broker is brokers.leader("required"):
-            assert done.returncode == 0, done
-        else:
-            harness.expect_failure(done, 1, "direct=require", "does not lead the partition")
-
-
-def lease_ends(brokers):
+def test_lease_ends(brokers):
+    """acks=1 waits after the lease has ended."""
     brokers.node(1).busctl("topic", "create", "leased", "-p", 1, "-r", 3)
     leader = brokers.leader("leased")
     settings = ("acks=1", "delivery.timeout.ms=300", "worker.pause_us=2000")
@@ -221,15 +241,3 @@ def lease_ends(brokers):
     leader.start()
     worker.wait_for_lines("ack", 5)
     assert worker.stop() == 0, worker.tail()
-
-
-with cluster.Cluster(3, settings={"broker.session.timeout.ms": 3000}) as shared:
-    tap.run("direct=require works only on the leader", direct_required, shared)
-    tap.run("a graceful stop loses nothing with acks=1", handover, shared)
-    tap.run("a new shm generation in the same epoch", new_generation, shared)
-    tap.run("two leaders are killed with batches in doubt", leader_killed, shared)
-    tap.run("the leader is stopped with batches in doubt", leader_stopped, shared)
-    tap.run("the leader loses its shared memory with batches in doubt", shared_memory_lost, shared)
-    tap.run("the leader restarts within the grace", leader_restarted, shared)
-    tap.run("acks=1 waits after the lease has ended", lease_ends, shared)
-tap.done()

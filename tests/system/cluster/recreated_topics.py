@@ -8,9 +8,10 @@ import cluster
 import cluster_load
 import group_member
 import harness
-import tap
+import pytest
 
 NUMBERS = itertools.count(1)
+SETTINGS = {**group_member.SETTINGS, "offsets.topic.num.partitions": 1}
 
 
 class Producers:
@@ -55,7 +56,14 @@ def create(broker, topic, replicas, partitions=1, settings=None):
     assert response["Topics"][0]["ErrorCode"] == 0, response
 
 
-def deleted_below_min_isr(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
+
+
+def test_deleted_below_min_isr(brokers):
+    """A topic is deleted while too few replicas are in sync."""
     one, _, three = brokers
     create(one, "short", [1, 2, 3], 1, {"min.insync.replicas": "3"})
     with Producers(brokers, "short") as producers:
@@ -69,7 +77,8 @@ def deleted_below_min_isr(brokers):
         producers.wait_for(1)
 
 
-def other_shapes(brokers):
+def test_other_shapes(brokers):
+    """Producers follow other partition counts and replicas."""
     one = brokers.node(1)
     create(one, "shapes", [1], 2)
     with Producers(brokers, "shapes") as producers:
@@ -80,8 +89,10 @@ def other_shapes(brokers):
             producers.wait_for(partitions)
 
 
-def old_limits(brokers):
-    """The producer is idle meanwhile, so its first record finds the page of the deleted topic."""
+def test_old_limits(brokers):
+    """The limits of a deleted topic do not apply to its successor.
+
+    The producer is idle meanwhile, so its first record finds the page of the deleted topic."""
     one = brokers.node(1)
     create(one, "limits", [1], 1, {"cleanup.policy": "compact"})
     for settings in ((), ("worker.loan_spare=1",)):
@@ -99,8 +110,10 @@ def old_limits(brokers):
         create(one, "limits", [1], 1, {"cleanup.policy": "compact"})
 
 
-def consumers(brokers):
-    """They read on the leader, on a follower and from a broker without a replica."""
+def test_consumers(brokers):
+    """Members read the successor from its start, and commit no old offset.
+
+    They read on the leader, on a follower and from a broker without a replica."""
     one = brokers.node(1)
     create(one, "read", [1, 2])
     group_member.send(one, "read", 5)
@@ -117,14 +130,3 @@ def consumers(brokers):
         harness.until(lambda m=member: m.request("poll 10") and len(m.read) >= 12, "new records")
         assert [offset for _, _, offset in member.read[5:]] == list(range(7)), member.read
         member.end()
-
-
-SETTINGS = {**group_member.SETTINGS, "offsets.topic.num.partitions": 1}
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    tap.run("a topic is deleted while too few replicas are in sync", deleted_below_min_isr, shared)
-    tap.run("producers follow other partition counts and replicas", other_shapes, shared)
-    tap.run("the limits of a deleted topic do not apply to its successor", old_limits, shared)
-    tap.run(
-        "members read the successor from its start, and commit no old offset", consumers, shared
-    )
-tap.done()

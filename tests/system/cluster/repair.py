@@ -7,7 +7,7 @@ import signal
 import cluster
 import cluster_load
 import history
-import tap
+import pytest
 
 from wire_client import connection, txn
 
@@ -19,6 +19,27 @@ SETTINGS = {
     "log.initial.task.delay.ms": 0,
     "log.scrub.interval.ms": 0,
 }
+
+
+pytestmark = pytest.mark.step
+
+brokers = cluster.Cluster(3, settings=SETTINGS)
+originals = {}  # for each topic, its batches before any corruption
+places = {}  # the file and the position of each batch that flip() has changed
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global leader, first, second, producer
+    with brokers:
+        brokers.observer().busctl("topic", "create", "t", "-r", 3)
+        leader = brokers.leader("t")
+        first, second = brokers.others(leader)
+        producer = leader.worker("stream", "t", 1, COUNT, *PRODUCER)
+        assert producer.wait() == 0, producer.tail()
+        originals["t"] = stored(leader)
+        wait_repaired(*brokers)
+        yield
 
 
 def stored(broker, topic="t"):
@@ -68,7 +89,8 @@ def set_interval(ms):
     leader.busctl("config", "set", f"log.scrub.interval.ms={ms}")
 
 
-def found_by_readers():
+def test_found_by_readers():
+    """Corruption that a reader finds is repaired, and not passed on."""
     for broker, index in ((first, 5), (leader, 9)):
         flip(broker, index)
         # busd trusts a batch that it has just verified until its next maintenance pass.
@@ -80,8 +102,10 @@ def found_by_readers():
         wait_repaired(broker)
 
 
-def fresh_corruption():
-    """The leader has just verified the batch, and so sends it to a host without a replica."""
+def test_fresh_corruption():
+    """Corruption of a batch that was intact a moment ago is repaired, and not passed on.
+
+    The leader has just verified the batch, and so sends it to a host without a replica."""
     leader.busctl("topic", "create", "fresh", "-r", 2)
     owner = brokers.leader("fresh")
     replicas = brokers.partition("fresh")["replicas"]
@@ -93,7 +117,8 @@ def fresh_corruption():
     history.expect_valid([writer], outside.read_all("fresh"), min_acked=3)
 
 
-def scrub_finds_corruption():
+def test_scrub_finds_corruption():
+    """The scrub repairs different batches on all replicas."""
     flip(leader, 1, at=7)  # the base offset
     flip(leader, 30, at=10)  # the length
     flip(first, 2, at=15)  # the leader epoch
@@ -105,7 +130,8 @@ def scrub_finds_corruption():
     assert all("discarded the replica" not in broker.busd.err() for broker in brokers)
 
 
-def files_are_lost():
+def test_files_are_lost():
+    """Truncated and deleted segments are restored."""
     second.stop()
     paths = cluster_load.segments(second, "t", 0)
     os.truncate(paths[0], 100000)
@@ -118,8 +144,10 @@ def files_are_lost():
         check_records(broker)
 
 
-def cut_between_batches():
-    """No batch is corrupt, so only the offsets show that some are missing."""
+def test_cut_between_batches():
+    """A consumer does not skip the lost end of a segment.
+
+    No batch is corrupt, so only the offsets show that some are missing."""
     set_interval(0)
     second.stop()
     size = sum(len(raw) for _, raw in originals["t"][:3])
@@ -131,7 +159,8 @@ def cut_between_batches():
     wait_repaired(second)
 
 
-def all_copies_are_corrupt():
+def test_all_copies_are_corrupt():
+    """Without a good copy, only that batch is withheld."""
     with first.paused(), second.paused(), leader.paused():
         for broker in brokers:
             flip(broker, 40)
@@ -146,7 +175,8 @@ def all_copies_are_corrupt():
     leader.wait_problem("corrupt_records", False)
 
 
-def repair_is_interrupted():
+def test_repair_is_interrupted():
+    """A repair resumes after a write error and a crash."""
     path = cluster_load.segments(second, "t", 0)[0]
     target, trigger = f"pwrite@{path.parent.name}/{path.name}", second.directory / "trigger"
     failure, crash = f"before:{target}:1+:EIO", f"before:{target}:1:kill"
@@ -181,8 +211,10 @@ def create_compacted(topic, *options):
     brokers.until(lambda: all(map(is_rolled, replicas)), "each replica to roll")
 
 
-def compacted_replica_is_copied():
-    """An exact fit must come in one response, which this corruption exceeds."""
+def test_compacted_replica_is_copied():
+    """A compacted leader that cannot be repaired is copied.
+
+    An exact fit must come in one response, which this corruption exceeds."""
     set_interval(0)
     create_compacted("c", "-r", 3)
     victim = brokers.leader("c")
@@ -196,7 +228,8 @@ def compacted_replica_is_copied():
     assert all(stored(broker, "c") == originals["c"] for broker in brokers)
 
 
-def compacted_log():
+def test_compacted_log():
+    """A compacted log has no corruption, and takes an exact fit."""
     settings = ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
     leader.busctl("topic", "create", "d", "-r", 3, *(w for s in settings for w in ("-c", s)))
     for n in range(8):
@@ -212,23 +245,28 @@ def compacted_log():
     assert stored(victim, "d") == originals["d"]
 
 
-def empty(path):
-    os.truncate(path, 0)
+@pytest.mark.parametrize("role", ["follower", "leader"])
+@pytest.mark.parametrize("fault", ["truncated", "missing"])
+def test_compacted_log_loses_segment(role, fault):
+    """A compacted {role} restores a {fault} segment.
 
-
-def compacted_log_loses_segment(topic, is_leader, lose):
-    """Compaction keeps the last batch of each segment, so it does not explain such a gap."""
+    Compaction keeps the last batch of each segment, so it does not explain such a gap."""
     set_interval(0)
+    topic = f"{role}-{fault}"
     settings = ("-c", "cleanup.policy=compact", "-c", "segment.bytes=1048576")
     leader.busctl("topic", "create", topic, "-r", 3, *settings)
     keys = [f"key{n}" for n in range(8)]
     for key in keys:
         leader.busctl("produce", topic, "-k", ":", stdin=f"{key}:" + "v" * 400000 + "\n")
-    victim = brokers.leader(topic) if is_leader else brokers.others(brokers.leader(topic))[0]
+    victim = brokers.leader(topic) if role == "leader" else brokers.others(brokers.leader(topic))[0]
     originals[topic] = stored(victim, topic)
     for broker in brokers:
         assert broker.stop() == 0, broker.busd.tail()
-    lose(cluster_load.segments(victim, topic, 0)[1])
+    segment = cluster_load.segments(victim, topic, 0)[1]
+    if fault == "truncated":
+        os.truncate(segment, 0)
+    else:
+        segment.unlink()
     for broker in brokers:
         broker.start()
     brokers.wait_healthy()
@@ -250,7 +288,8 @@ def wait_moved(topic, *replicas):
     brokers.wait_isr(topic, replicas)
 
 
-def cleaner_finds_corruption():
+def test_cleaner_finds_corruption():
+    """Corruption that the cleaner finds is repaired."""
     set_interval(0)
     leader.busctl("topic", "create", "e", "-r", 3, "-c", "cleanup.policy=compact")
     for n in range(3):
@@ -267,8 +306,10 @@ def cleaner_finds_corruption():
     assert matches_compacted(victim, "e")
 
 
-def move_waits_for_repair():
-    """With two replicas in sync, the leader may not leave the ISR until the move has ended."""
+def test_move_waits_for_repair():
+    """A leader that cannot be repaired blocks no new replica.
+
+    With two replicas in sync, the leader may not leave the ISR until the move has ended."""
     create_compacted("m", "-r", 2, "-c", "min.insync.replicas=2")
     victim = brokers.leader("m")
     originals["m"] = stored(victim, "m")
@@ -280,8 +321,10 @@ def move_waits_for_repair():
     brokers.wait_healthy()
 
 
-def coordinator_awaits_repair():
-    """A replica that is killed at once has not yet saved the commit in its snapshot."""
+def test_coordinator_awaits_repair():
+    """A coordinator does not skip a corrupt commit.
+
+    A replica that is killed at once has not yet saved the commit in its snapshot."""
     offsets = "__consumer_offsets"
     topics = [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 7}]}]
 
@@ -313,8 +356,10 @@ def coordinator_awaits_repair():
     assert topic["Partitions"][0]["CommittedOffset"] == 8, topic
 
 
-def abort_marker_is_lost():
-    """The producer's next COMMIT must not apply to the records that the lost marker aborted."""
+def test_abort_marker_is_lost():
+    """A lost ABORT marker is written again.
+
+    The producer's next COMMIT must not apply to the records that the lost marker aborted."""
     leader.busctl("topic", "create", "x", "-r", 1)
     with connection.Client(leader.socket) as client:
         found = txn.call(client, "FindCoordinator", 3, Key="x", KeyType=1)
@@ -350,7 +395,8 @@ def abort_marker_is_lost():
     brokers.wait_healthy()
 
 
-def operator_gives_up():
+def test_operator_gives_up():
+    """Only the operator gives up a copy on a broker that is down."""
     leader.busctl("topic", "create", "g", "-r", 2)
     move("g", leader, second)
     wait_moved("g", leader, second)
@@ -372,35 +418,6 @@ def operator_gives_up():
     leader.wait_problem("corrupt_records", False)
 
 
-with cluster.Cluster(3, settings=SETTINGS) as brokers:
-    brokers.observer().busctl("topic", "create", "t", "-r", 3)
-    leader = brokers.leader("t")
-    first, second = brokers.others(leader)
-    producer = leader.worker("stream", "t", 1, COUNT, *PRODUCER)
-    assert producer.wait() == 0, producer.tail()
-    originals, places = {"t": stored(leader)}, {}
-    wait_repaired(*brokers)
-    tap.run("corruption that a reader finds is repaired, and not passed on", found_by_readers)
-    tap.run("so is corruption of a batch that was intact a moment ago", fresh_corruption)
-    tap.run("the scrub repairs different batches on all replicas", scrub_finds_corruption)
-    tap.run("truncated and deleted segments are restored", files_are_lost)
-    tap.run("a consumer does not skip the lost end of a segment", cut_between_batches)
-    tap.run("without a good copy, only that batch is withheld", all_copies_are_corrupt)
-    tap.run("a repair resumes after a write error and a crash", repair_is_interrupted)
-    tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
-    tap.run("a compacted log has no corruption, and takes an exact fit", compacted_log)
-    for name, *case in (
-        ("follower restores a truncated segment", "h", False, empty),
-        ("leader restores a truncated segment", "i", True, empty),
-        ("follower restores a missing segment", "j", False, os.unlink),
-        ("leader restores a missing segment", "k", True, os.unlink),
-    ):
-        tap.run(f"a compacted {name}", compacted_log_loses_segment, *case)
-    tap.run("corruption that the cleaner finds is repaired", cleaner_finds_corruption)
-    tap.run("a leader that cannot be repaired blocks no new replica", move_waits_for_repair)
-    tap.run("a coordinator does not skip a corrupt commit", coordinator_awaits_repair)
-    tap.run("a lost ABORT marker is written again", abort_marker_is_lost)
-    tap.run("only the operator gives up a copy on a broker that is down", operator_gives_up)
-    is_clean = all(broker.stop() == 0 for broker in brokers if broker.is_running())
-    tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
-tap.done()
+def test_shutdown():
+    """The brokers shut down cleanly."""
+    assert all(broker.stop() == 0 for broker in brokers if broker.is_running())

@@ -6,10 +6,21 @@ import shutil
 import cluster
 import harness
 import history
-import tap
+import pytest
 
 PRODUCER = ("acks=all", "enable.idempotence=true", "delivery.timeout.ms=600000")
 SETTINGS = {"cluster.auto.rebalance": "false", "offsets.topic.num.partitions": 1}
+
+producers = []  # those that have written to the topic t
+
+pytestmark = pytest.mark.step
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        shared.node(1).busctl("topic", "create", "t", "-r", 3)
+        yield shared
 
 
 def write(broker, topic="t"):
@@ -19,7 +30,7 @@ def write(broker, topic="t"):
         producers.append(producer)
 
 
-def check_records(broker):
+def check_records(brokers, broker):
     def has_all():
         return broker.partitions("t")[0]["end_offset"] == 50 * len(producers)
 
@@ -38,7 +49,7 @@ def fails_to_start(broker, *words):
     assert done.returncode in (1, 78) and all(word in done.stderr for word in words), done
 
 
-def wait_for_plan(broker):
+def wait_for_plan(brokers, broker):
     """Returns what `cluster recover` says once the other brokers have been gone long enough."""
 
     def plan():
@@ -48,16 +59,19 @@ def wait_for_plan(broker):
     return brokers.until(plan, "a plan for the recovery")
 
 
-def running_broker_is_kept():
+def test_running_broker_is_kept(brokers):
+    """A running broker is not replaced, and a quorum not recovered."""
+    a, _, _ = brokers
     rejected(a, "invite --replace 3", "broker 3 is running")
     rejected(a, "invite --replace 3 --force", "broker 3 is running")
     rejected(a, "invite --replace 9", "not part of the cluster")
     rejected(a, "recover --force", "the cluster has its quorum")
 
 
-def loses(part, *words):
+def loses(brokers, part, *words):
     """Only brokers 2 and 3 have the latest records. If broker 3 could vote after it has forgotten
     them, it would elect broker 1."""
+    a, b, c = brokers
     a.kill()
     brokers.wait_fenced(a)
     write(b)
@@ -81,10 +95,32 @@ def loses(part, *words):
     brokers.wait_isr("t", [a, b])
     brokers.replace(c)
     brokers.wait_healthy()
-    check_records(c)
+    check_records(brokers, c)
 
 
-def loses_topics():
+def test_lost_raft_log(brokers):
+    """A broker without its Raft log does not vote."""
+    loses(brokers, "raft", "--replace 3")
+
+
+def test_lost_metadata(brokers):
+    """A broker without its metadata does not vote."""
+    loses(brokers, "meta", "no metadata")
+
+
+def test_lost_key(brokers):
+    """A broker without its key does not vote."""
+    loses(brokers, "cluster.key", "--replace 3")
+
+
+def test_empty_data_directory(brokers):
+    """A broker with an empty data directory does not vote."""
+    loses(brokers, ".")
+
+
+def test_loses_topics(brokers):
+    """A broker without its partitions copies them again."""
+    a, b, c = brokers
     a.kill()
     brokers.wait_fenced(a)
     write(b)
@@ -96,20 +132,24 @@ def loses_topics():
     brokers.wait_healthy()
     write(c)
     brokers.until(lambda: list(c.partition_dir("t").glob("*.log")), "the replica to be copied")
-    check_records(c)
+    check_records(brokers, c)
 
 
-def replacement_votes_and_leads():
+def test_replacement_votes_and_leads(brokers):
+    """The replacement votes and has all records."""
+    a, b, c = brokers
     for other in (a, b):
         other.kill()
         brokers.wait_fenced(other)
         write(c)
-        check_records(c)
+        check_records(brokers, c)
         other.start()
         brokers.wait_healthy()
 
 
-def old_disk_returns():
+def test_old_disk_returns(brokers):
+    """The old disk and an old token are refused."""
+    a, _, c = brokers
     c.kill()
     brokers.wait_fenced(c)
     stale = a.busctl("cluster", "invite", "--replace", 3).stdout
@@ -130,7 +170,9 @@ def old_disk_returns():
     brokers.wait_healthy()
 
 
-def only_copy():
+def test_only_copy(brokers):
+    """Giving up the only copy of a partition takes --force."""
+    a, _, c = brokers
     c.busctl("topic", "create", "solo", "-r", 1)
     write(c, "solo")
     epoch = brokers.partition("solo", via=c)["leader_epoch"]
@@ -144,7 +186,9 @@ def only_copy():
     write(c, "solo")
 
 
-def majority_is_lost():
+def test_majority_is_lost(brokers):
+    """One of three brokers recovers, and says first what is lost."""
+    a, b, c = brokers
     a.busctl("topic", "create", "behind", "-r", 3)
     write(a, "behind")
     a.kill()
@@ -155,7 +199,7 @@ def majority_is_lost():
     c.kill()
     # Nothing but the session timeout tells a broker that starts that the others are gone.
     a.start()
-    plan = wait_for_plan(a)
+    plan = wait_for_plan(brokers, a)
     for text in ("gives up brokers 2, 3", "a majority of the voters", "solo-0 loses all its"):
         assert text in plan, plan
     assert not a.status()["controller"]
@@ -172,11 +216,13 @@ def majority_is_lost():
     brokers.wait_healthy()
     a.wait_problem("broker_lost", present=False)
     write(b)
-    check_records(c)
+    check_records(brokers, c)
     assert len(c.read_all("behind")) >= 50
 
 
-def two_brokers():
+def test_two_brokers(brokers):
+    """One of two brokers recovers without a loss, and goes on alone."""
+    a, b, c = brokers
     a.busctl("cluster", "drain", "--reduce-replicas", 3)
     brokers.remove(c, via=a)
     brokers.wait_healthy()
@@ -184,7 +230,7 @@ def two_brokers():
     b.busctl("topic", "create", "second", "-r", 1)
     write(a)
     b.kill()
-    plan = wait_for_plan(a)
+    plan = wait_for_plan(brokers, a)
     assert "no change to topics" in plan and "second-0 loses all" in plan, plan
     assert "\nt-0" not in plan, plan
     done = a.json("cluster", "recover", "--force")[0]
@@ -195,23 +241,9 @@ def two_brokers():
     brokers.wait_healthy()
     write(a)
     write(a, "second")
-    check_records(a)
+    check_records(brokers, a)
 
 
-producers = []
-with cluster.Cluster(3, settings=SETTINGS) as brokers:
-    a, b, c = brokers
-    a.busctl("topic", "create", "t", "-r", 3)
-    tap.run("a running broker is not replaced, and a quorum not recovered", running_broker_is_kept)
-    tap.run("a broker without its Raft log does not vote", lambda: loses("raft", "--replace 3"))
-    tap.run("nor one without its metadata", lambda: loses("meta", "no metadata"))
-    tap.run("nor one without its key", lambda: loses("cluster.key", "--replace 3"))
-    tap.run("nor one with an empty data directory", lambda: loses("."))
-    tap.run("a broker without its partitions copies them again", loses_topics)
-    tap.run("the replacement votes and has all records", replacement_votes_and_leads)
-    tap.run("the old disk and an old token are refused", old_disk_returns)
-    tap.run("giving up the only copy of a partition takes --force", only_copy)
-    tap.run("one of three brokers recovers, and says first what is lost", majority_is_lost)
-    tap.run("one of two brokers recovers without a loss, and goes on alone", two_brokers)
-    tap.case("the broker shuts down cleanly", a.stop() == 0, brokers.logs())
-tap.done()
+def test_shutdown(brokers):
+    """The broker shuts down cleanly."""
+    assert brokers.node(1).stop() == 0

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Replication on three brokers: the ISR, the high watermark, fail-over, truncation and handover.
-The client speaks Kafka's protocol to one broker at a time, and retries only where a case says so."""
+The client speaks Kafka's protocol to one broker at a time, and retries only if a case says so."""
 
 import contextlib
 import json
@@ -14,7 +14,7 @@ import time
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import batches, connection, fixture  # noqa: E402
@@ -22,6 +22,12 @@ from wire_client import batches, connection, fixture  # noqa: E402
 NOT_LEADER, TIMED_OUT, NOT_ENOUGH_REPLICAS = 6, 7, 19
 OUT_OF_RANGE, OUT_OF_ORDER = 1, 45
 TOPIC, BROKER = 2, 4  # resource types
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3) as brokers:
+        yield brokers
 
 
 def call(broker, name, version, **values):
@@ -64,9 +70,7 @@ class Topic:
     def __enter__(self):
         return self
 
-    def __exit__(self, failure, *_):
-        if failure:
-            print("# " + self.brokers.logs().replace("\n", "\n# "), flush=True)
+    def __exit__(self, *_):
         for broker in self.brokers:
             if not broker.busd.alive():
                 broker.start()
@@ -141,7 +145,8 @@ def broker_setting(broker, name, value, default):
         alter(broker, BROKER, "", **{name: default})
 
 
-def replicas_are_equal(brokers):
+def test_replicas_are_equal(brokers):
+    """All replicas store the same records."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "equal", [a, b, c], max_message_bytes=4 << 20) as t:
         once = batch(b"once", ProducerId=7, ProducerEpoch=0, BaseSequence=0)
@@ -158,7 +163,8 @@ def replicas_are_equal(brokers):
         t.wait_stored(brokers, ["once"] + values)
 
 
-def stopped_follower(brokers):
+def test_stopped_follower(brokers):
+    """A stopped follower leaves the ISR and returns."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "lag", [c, a], min_insync_replicas=2) as t:
         t.produce(c, batch(b"both"))
@@ -176,8 +182,10 @@ def stopped_follower(brokers):
         t.wait_stored([a], ["both", "late", "hidden", "again"])
 
 
-def batches_after_a_rejection(brokers):
-    """The client has not seen the first error when it sends the next batches."""
+def test_batches_after_a_rejection(brokers):
+    """Batches that follow a rejected one are retriable too.
+
+    The client has not seen the first error when it sends the next batches."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "retry", [c, a], min_insync_replicas=2) as t:
         with connection.Client(c.socket) as client:
@@ -206,7 +214,8 @@ def batches_after_a_rejection(brokers):
             assert send(1, 8, 9, 8) == [NOT_LEADER, NOT_LEADER, OUT_OF_ORDER]
 
 
-def commit_needs_every_flush(brokers):
+def test_commit_needs_every_flush(brokers):
+    """acks=all waits for the flush of a follower."""
     a, b, c = ordered(brokers)
     hold = a.directory / "hold"
     a.stop()
@@ -223,7 +232,8 @@ def commit_needs_every_flush(brokers):
         a.stop()
 
 
-def old_leader_truncates(brokers):
+def test_old_leader_truncates(brokers):
+    """A killed leader truncates what only it had."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "diverge", [a, b, c]) as t:
         t.produce(a, batch(b"committed"))
@@ -247,8 +257,10 @@ def old_leader_truncates(brokers):
         t.wait_stored(brokers, ["committed", "new"])
 
 
-def out_of_range_needs_the_controller(brokers):
-    """A leader that was replaced unawares would make a consumer of its successor reset."""
+def test_out_of_range_needs_the_controller(brokers):
+    """Only a confirmed leader says out of range.
+
+    A leader that was replaced unawares would make a consumer of its successor reset."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "range", [a, b, c]) as t, connection.Client(a.socket) as client:
         t.produce(a, batch(b"only"))
@@ -262,7 +274,8 @@ def out_of_range_needs_the_controller(brokers):
         assert topic["Partitions"][0]["ErrorCode"] == OUT_OF_RANGE, topic
 
 
-def unclean_election(brokers):
+def test_unclean_election(brokers):
+    """An unclean election happens only if it is enabled."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "unclean", [a, b], min_insync_replicas=1) as t:
         t.produce(a, batch(b"both"))
@@ -279,7 +292,8 @@ def unclean_election(brokers):
         t.wait_stored([a, b], ["both", "new"])
 
 
-def handover(brokers):
+def test_handover(brokers):
+    """A handover loses no record with acks=1."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "handover", [a, b, c]) as t:
         acknowledged = {t.produce(a, batch(b"0"), acks=1): "0"}
@@ -311,7 +325,8 @@ def handover(brokers):
         t.wait_stored(brokers, list(acknowledged.items()), lambda record: (record[0], record[2]))
 
 
-def restart_keeps_the_epoch(brokers):
+def test_restart_keeps_the_epoch(brokers):
+    """A restart within the grace keeps the leader and its epoch."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "restart", [a, b, c]) as t:
         t.produce(a, batch(b"before"))
@@ -323,7 +338,8 @@ def restart_keeps_the_epoch(brokers):
         assert t.state(c) == before
 
 
-def lost_log(brokers):
+def test_lost_log(brokers):
+    """A leader that has lost its files steps down."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "lost", [a, b, c]) as t:
         t.produce(a, batch(b"kept"))
@@ -337,7 +353,8 @@ def lost_log(brokers):
         t.wait_stored(brokers, ["kept"])
 
 
-def failed_flush(brokers):
+def test_failed_flush(brokers):
+    """A leader whose flush fails steps down."""
     a, b, c = ordered(brokers)
     fail = a.directory / "fail"
     a.stop()
@@ -355,7 +372,8 @@ def failed_flush(brokers):
         t.wait(c, isr=[a, b, c])
 
 
-def invalid_direct_batch(brokers):
+def test_invalid_direct_batch(brokers):
+    """The wrong epoch of a direct writer is corrected."""
     a, b, c = ordered(brokers)
     with Topic(brokers, "invalid", [c, a], min_insync_replicas=2) as t:
         t.produce(c, batch(b"valid"))
@@ -381,7 +399,8 @@ def invalid_direct_batch(brokers):
         harness.until(lambda: epochs(c) == [0, 0, 0], "the repair of the leader's batch")
 
 
-def full_follower(brokers):
+def test_full_follower(brokers):
+    """A follower with a full disk leaves the ISR and returns."""
     a, b, c = ordered(brokers)
     full = a.directory / "full"
     a.stop()
@@ -397,7 +416,8 @@ def full_follower(brokers):
             a.stop()
 
 
-def cleanup(brokers):
+def test_cleanup(brokers):
+    """A follower that missed a cleanup copies the log again."""
     a, b, c = ordered(brokers)
     compacted = {"cleanup_policy": "compact,delete", "delete_retention_ms": 0}
     with Topic(brokers, "cleanup", [c, a, b], **compacted) as t:
@@ -429,28 +449,3 @@ def cleanup(brokers):
         a.start()  # its log ends before the leader's starts
         t.wait(c, isr=[a, b, c])
         assert keys(a) == ["last"]
-
-
-def main():
-    with cluster.Cluster(3) as brokers:
-        for name, case in (
-            ("all replicas store the same records", replicas_are_equal),
-            ("a stopped follower leaves the ISR and returns", stopped_follower),
-            ("batches that follow a rejected one are retriable too", batches_after_a_rejection),
-            ("acks=all waits for the flush of a follower", commit_needs_every_flush),
-            ("a killed leader truncates what only it had", old_leader_truncates),
-            ("only a confirmed leader says out of range", out_of_range_needs_the_controller),
-            ("an unclean election happens only if it is enabled", unclean_election),
-            ("a handover loses no record with acks=1", handover),
-            ("a restart within the grace keeps the leader and its epoch", restart_keeps_the_epoch),
-            ("a leader that has lost its files steps down", lost_log),
-            ("a leader whose flush fails steps down", failed_flush),
-            ("the wrong epoch of a direct writer is corrected", invalid_direct_batch),
-            ("a follower with a full disk leaves the ISR and returns", full_follower),
-            ("a follower that missed a cleanup copies the log again", cleanup),
-        ):
-            tap.run(name, case, brokers)
-    tap.done()
-
-
-main()

@@ -5,7 +5,7 @@ import cluster
 import cluster_load
 import group_member
 import harness
-import tap
+import pytest
 
 SETTINGS = {
     **group_member.SETTINGS,
@@ -14,6 +14,12 @@ SETTINGS = {
     "listeners": "127.0.0.1:0",
     "flush.interval.ms": 3600000,
 }
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
 
 
 def write(broker, topic, count, *settings):
@@ -39,8 +45,11 @@ def committed(broker, group):
     return row["committed"], row["lag"]
 
 
-def librdkafka_resumes(brokers):
-    """The coordinator has no replica of the partition, and fails over before the group returns."""
+@pytest.mark.needs("python3-confluent-kafka", found=cluster_load.has_librdkafka())
+def test_librdkafka_resumes(brokers):
+    """librdkafka resumes where the log was truncated.
+
+    The coordinator has no replica of the partition, and fails over before the group returns."""
     one, two, three = brokers
     three.busctl("topic", "create", "t", "-r", 1, "-c", "flush.on.ack=false")
     write(three, "t", 10)
@@ -71,8 +80,10 @@ def librdkafka_resumes(brokers):
     assert committed(one, "g") == (30, 0)
 
 
-def without_leader(brokers):
-    """A libbus member uses its other partitions while one cannot be validated."""
+def test_without_leader(brokers):
+    """An offset that may be lost is withheld until the leader returns.
+
+    A libbus member uses its other partitions while one cannot be validated."""
     one, _, three = brokers
     three.busctl("topic", "create", "memory", "-r", 1, "-c", "storage.type=memory")
     one.busctl("topic", "create", "other", "-r", 1)
@@ -105,7 +116,8 @@ def without_leader(brokers):
     member.end()
 
 
-def beyond_the_end(brokers):
+def test_beyond_the_end(brokers):
+    """A fail-over keeps a commit beyond the end of the log."""
     brokers.wait_healthy()
     brokers.node(1).busctl("topic", "create", "ahead", "-r", 3)
     leader = brokers.leader("ahead")
@@ -117,15 +129,3 @@ def beyond_the_end(brokers):
     write(brokers.leader("ahead"), "ahead", 3)
     assert member.offset("committed ahead 0") == 1000
     leader.start()
-
-
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    if cluster_load.has_librdkafka():
-        tap.run("librdkafka resumes where the log was truncated", librdkafka_resumes, shared)
-    else:
-        tap.missing_dependency("librdkafka resumes after a truncation", "python3-confluent-kafka")
-    tap.run(
-        "an offset that may be lost is withheld until the leader returns", without_leader, shared
-    )
-    tap.run("a fail-over keeps a commit beyond the end of the log", beyond_the_end, shared)
-tap.done()

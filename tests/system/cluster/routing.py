@@ -16,8 +16,8 @@ import certificates
 import cluster
 import harness
 import kafka_wire as wire
+import pytest
 import scram
-import tap
 
 DEFAULT = ("127.0.0.1", 9092)
 SASL, TLS = ("127.0.0.1", 9193), ("127.0.0.1", 9293)
@@ -30,6 +30,11 @@ ANNA, EDGE_DAEMON, STAFF, ADMINS = 21001, 21002, 21010, 21011
 USERS = {"root": 0, "mallory": 1, "anna": ANNA, "daemon": EDGE_DAEMON}
 GROUPS = {"root": 0, "pilots": STAFF, "shmbus-admin": ADMINS}
 
+pytestmark = pytest.mark.skipif(
+    os.geteuid() != 0 or not harness.has_mount_namespaces(),
+    reason="namespaces and other users require root",
+)
+
 
 def add_edge(brokers, authority):
     passwd, group = authority.directory / "passwd", authority.directory / "group"
@@ -40,7 +45,39 @@ def add_edge(brokers, authority):
     settings = authority.settings(listeners=listeners, **{"ssl.client.auth": "required"})
     edge = brokers.add(settings, preexec=lambda: [mount() for mount in mounts])
     edge.directory.chmod(0o755)
-    return edge
+
+
+@pytest.fixture(scope="module")
+def authority():
+    with certificates.temporary_directory() as directory:
+        yield certificates.Authority(directory)
+
+
+@pytest.fixture(scope="module")
+def brokers(authority):
+    settings = {"listeners": None, "cluster.auto.rebalance": "false"}
+    with cluster.Cluster(3, hosts=True, settings=settings) as shared:
+        a = shared.node(1)
+        a.busctl("topic", "create", "spread", "kcat", "-p", 3, "-r", 3)
+        a.busctl("topic", "create", "keyed", "-p", 3, "-r", 3, "-c", "cleanup.policy=compact")
+        a.busctl("group", "reset", "--execute", "first", "spread", "--to", "beginning")
+        add_edge(shared, authority)
+        yield shared
+
+
+@pytest.fixture
+def a(brokers):
+    return brokers.node(1)
+
+
+@pytest.fixture
+def b(brokers):
+    return brokers.node(2)
+
+
+@pytest.fixture
+def edge(brokers):
+    return brokers.node(4)
 
 
 def route(client, node):
@@ -93,7 +130,8 @@ def local_topic(broker, name, *settings):
 # ---- libbus -------------------------------------------------------------------------------------
 
 
-def busctl_on_topics(edge):
+def test_busctl_on_topics(edge):
+    """busctl works on topics that are led elsewhere."""
     assert not list(edge.data.glob("topics/*"))
     assert {p["leader"] for p in edge.partitions("spread")} == {1, 2, 3}
     for partition in range(3):
@@ -111,7 +149,8 @@ def busctl_on_topics(edge):
     assert row["bytes"] > 0, row
 
 
-def busctl_on_groups(edge):
+def test_busctl_on_groups(edge):
+    """busctl works on the groups of all coordinators."""
     groups = [f"group-{i}" for i in range(8)]
     with wire.Client(edge.socket) as client:
         assert len({client.coordinator(group)[0] for group in groups}) > 1
@@ -126,7 +165,8 @@ def busctl_on_groups(edge):
     assert not {row["group"] for row in edge.json("group", "list")} & set(groups[1:])
 
 
-def route_errors(a, edge):
+def test_route_errors(a, edge):
+    """Route needs a live broker, which passes no descriptors."""
     with wire.Client(edge.socket) as client:
         assert route(client, 99) == BROKER_NOT_AVAILABLE
         assert route(client, edge.node) == 0 and ATTACH_PARTITION in client.api_versions()
@@ -136,8 +176,10 @@ def route_errors(a, edge):
         assert client.closed()
 
 
-def new_topic_is_known(brokers, edge):
-    """The request reaches the serving broker before that has applied the creation."""
+def test_new_topic_is_known(brokers, edge):
+    """The serving broker knows a new topic.
+
+    The request reaches the serving broker before that has applied the creation."""
     target = brokers.others(edge, brokers.controller())[0]
     with routed(edge, target) as client:
         client.api_versions()
@@ -147,7 +189,9 @@ def new_topic_is_known(brokers, edge):
         assert b"\0\0" + wire.text("fresh") in client.receive().raw
 
 
-def rights_by_name(a, edge):
+def test_rights_by_name(a, edge):
+    """Rights follow names, not ids."""
+
     def may_read(topic, uid, *groups):
         with harness.as_user(uid, *groups):
             client = routed(edge, a)
@@ -170,8 +214,10 @@ def rights_by_name(a, edge):
 # ---- the tunnel ---------------------------------------------------------------------------------
 
 
-def pipelining_and_closing(a, edge):
-    """Each burst is several times the window of a tunnel."""
+def test_pipelining_and_closing(a, edge):
+    """Requests are pipelined and outlive their client.
+
+    Each burst is several times the window of a tunnel."""
     local_topic(a, "burst")
     records = wire.batch([bytes(20000)])
     with routed(edge, a) as client:
@@ -195,7 +241,8 @@ def bytes_received(broker):
     return int(re.search(r"eth0: *(\d+)", devices).group(1))
 
 
-def client_does_not_read(a, edge):
+def test_client_does_not_read(a, edge):
+    """A client that does not read delays no other."""
     local_topic(a, "large")
     a.busctl("produce", "large", stdin=("x" * 9999 + "\n") * 50)
     before = bytes_received(edge)
@@ -216,7 +263,9 @@ def client_does_not_read(a, edge):
 # ---- Kafka clients ------------------------------------------------------------------------------
 
 
-def kcat_on_each_host(brokers):
+@pytest.mark.needs("kcat")
+def test_kcat_on_each_host(brokers):
+    """kcat needs no configuration."""
     for broker in brokers:
         kcat = ["kcat", "-b", "127.0.0.1:9092", "-t", "kcat"]
         for partition in range(3):
@@ -227,7 +276,9 @@ def kcat_on_each_host(brokers):
         assert sorted(done.stdout.split()) == expected, done
 
 
-def ports_of_the_origin(brokers, a, b):
+@pytest.mark.step
+def test_ports_of_the_origin(brokers, a, b):
+    """Every broker advertises the origin's ports."""
     with connect(b, DEFAULT) as client:
         known = addresses(client)
     assert known == {n: ("127.0.0.1", 9092 if n == b.node else 19092 + n) for n in (1, 2, 3, 4)}
@@ -245,8 +296,11 @@ def ports_of_the_origin(brokers, a, b):
     b.busd.wait_for_line("admits only busd's own user")
 
 
-def ports_after_restart(brokers, a, b):
-    """The client does not ask the local broker for metadata first."""
+@pytest.mark.step
+def test_ports_after_restart(brokers, a, b):
+    """The origin's ports are open after a restart.
+
+    The client does not ask the local broker for metadata first."""
     b.stop()
     b.start()
     brokers.wait_healthy()
@@ -264,7 +318,9 @@ def log_in(client, password):
     return authenticate(login.last(authenticate(login.first())[2]))[0] == 0
 
 
-def sasl_stays_required(a, edge):
+@pytest.mark.step
+def test_sasl_stays_required(a, edge):
+    """A tunnel from a SASL listener requires a login."""
     edge.busctl("user", "add", "bert", stdin=f"{PASSWORD}\n")
     local_topic(a, "berts", "access.read=user:bert")
     edge.busctl("acl", "add", "-x", "*", "-t", "berts", "-o", "read")
@@ -282,7 +338,8 @@ def sasl_stays_required(a, edge):
         assert b"secret" not in client.fetch("berts", 0).raw
 
 
-def tls_stays_required(a, edge, authority):
+def test_tls_stays_required(a, edge, authority):
+    """A tunnel from a TLS listener requires TLS."""
     local_topic(a, "annas")
     edge.busctl("acl", "add", "-x", "User:CN=anna,O=there", "-t", "annas", "-o", "read,write")
     with edge.on_host():
@@ -303,7 +360,9 @@ def tls_stays_required(a, edge, authority):
             assert b"secret" not in client.fetch("annas", 0).raw
 
 
-def tunnels_keep_the_default_rights(a, edge, authority):
+@pytest.mark.step
+def test_tunnels_keep_the_default_rights(a, edge, authority):
+    """A tunnel adds no rights."""
     local_topic(a, "no-acl")
     with edge.on_host():
         with authority.client(TLS, "anna") as first:
@@ -325,31 +384,11 @@ def tunnels_keep_the_default_rights(a, edge, authority):
         configure(edge, "super.users", "")
 
 
-def default_listeners_on_one_host():
-    host = cluster.Network()
-    with host.entered(), cluster.Cluster(2, settings={"listeners": None}) as brokers:
-        for broker in brokers:
-            assert broker.kafka()[0] == ("127.0.0.1", 9091 + broker.node), broker.kafka()
-            with wire.Client(broker.kafka()[0]) as client:
-                expected = {1: ("127.0.0.1", 9092), 2: ("127.0.0.1", 9093)}
-                harness.until(lambda: addresses(client) == expected, "both listeners")
-    host.close()
+# ---- failures ------------------------------------------------------------------------------------
 
 
-def mixed_listeners():
-    """A client on localhost of a wildcard listener is not sent to another host's loopback."""
-    public = {"allow.anonymous.remote": "true"}
-    with cluster.Cluster(0, hosts=True, settings=public) as brokers:
-        a = brokers.add({"listeners": "0.0.0.0:9092"})
-        b = brokers.add({"listeners": "127.0.0.1:9092,0.0.0.0:9093"})
-        with connect(a, DEFAULT) as client:
-            assert addresses(client) == {1: (a.address, 9092), 2: (b.address, 9093)}
-
-
-# ---- failures -----------------------------------------------------------------------------------
-
-
-def broker_dies(brokers, edge):
+def test_broker_dies(brokers, edge):
+    """A broker dies during a request."""
     victim = brokers.leader("spread", 0)
     local_topic(victim, "lost")
     before = end_offsets(edge, "spread")
@@ -372,8 +411,10 @@ def broker_dies(brokers, edge):
     assert end_offsets(edge, "lost") == [1]
 
 
-def broker_is_fenced(brokers, edge):
-    """The origin still reaches the broker, so only the fencing can end the request."""
+def test_broker_is_fenced(brokers, edge):
+    """A tunnel closes when its broker is fenced.
+
+    The origin still reaches the broker, so only the fencing can end the request."""
     victim = brokers.leader("spread", 0)
     before = end_offsets(edge, "spread")
     local_topic(victim, "quiet")
@@ -389,37 +430,28 @@ def broker_is_fenced(brokers, edge):
     assert end_offsets(edge, "spread") == before
 
 
-def main():
-    if os.geteuid() != 0 or not harness.has_mount_namespaces():
-        tap.skip("routing", "namespaces and other users require root")
-        return
-    with certificates.temporary_directory() as directory, cluster.Cluster(
-        3, hosts=True, settings={"listeners": None, "cluster.auto.rebalance": "false"}
-    ) as brokers:
-        a, b, _ = brokers
-        a.busctl("topic", "create", "spread", "kcat", "-p", 3, "-r", 3)
-        a.busctl("topic", "create", "keyed", "-p", 3, "-r", 3, "-c", "cleanup.policy=compact")
-        a.busctl("group", "reset", "--execute", "first", "spread", "--to", "beginning")
-        authority = certificates.Authority(directory)
-        edge = add_edge(brokers, authority)
-        tap.run("busctl works on topics that are led elsewhere", busctl_on_topics, edge)
-        tap.run("busctl works on the groups of all coordinators", busctl_on_groups, edge)
-        tap.run("Route needs a live broker, which passes no descriptors", route_errors, a, edge)
-        tap.run("the serving broker knows a new topic", new_topic_is_known, brokers, edge)
-        tap.run("rights follow names, not ids", rights_by_name, a, edge)
-        tap.run("requests are pipelined and outlive their client", pipelining_and_closing, a, edge)
-        tap.run("a client that does not read delays no other", client_does_not_read, a, edge)
-        tap.run("kcat needs no configuration", kcat_on_each_host, brokers, needs=["kcat"])
-        tap.run("every broker advertises the origin's ports", ports_of_the_origin, brokers, a, b)
-        tap.run("those ports are open after a restart", ports_after_restart, brokers, a, b)
-        tap.run("a tunnel from a SASL listener requires a login", sasl_stays_required, a, edge)
-        tap.run("a tunnel from a TLS listener requires TLS", tls_stays_required, a, edge, authority)
-        tap.run("a tunnel adds no rights", tunnels_keep_the_default_rights, a, edge, authority)
-        tap.run("a broker dies during a request", broker_dies, brokers, edge)
-        tap.run("a tunnel closes when its broker is fenced", broker_is_fenced, brokers, edge)
-    tap.run("brokers on one host share the default listeners", default_listeners_on_one_host)
-    tap.run("loopback and wildcard listeners are mixed", mixed_listeners)
+# ---- other clusters ------------------------------------------------------------------------------
 
 
-main()
-tap.done()
+def test_default_listeners_on_one_host():
+    """Brokers on one host share the default listeners."""
+    host = cluster.Network()
+    with host.entered(), cluster.Cluster(2, settings={"listeners": None}) as brokers:
+        for broker in brokers:
+            assert broker.kafka()[0] == ("127.0.0.1", 9091 + broker.node), broker.kafka()
+            with wire.Client(broker.kafka()[0]) as client:
+                expected = {1: ("127.0.0.1", 9092), 2: ("127.0.0.1", 9093)}
+                harness.until(lambda: addresses(client) == expected, "both listeners")
+    host.close()
+
+
+def test_mixed_listeners():
+    """Loopback and wildcard listeners are mixed.
+
+    A client on localhost of a wildcard listener is not sent to another host's loopback."""
+    public = {"allow.anonymous.remote": "true"}
+    with cluster.Cluster(0, hosts=True, settings=public) as brokers:
+        a = brokers.add({"listeners": "0.0.0.0:9092"})
+        b = brokers.add({"listeners": "127.0.0.1:9092,0.0.0.0:9093"})
+        with connect(a, DEFAULT) as client:
+            assert addresses(client) == {1: (a.address, 9092), 2: (b.address, 9093)}

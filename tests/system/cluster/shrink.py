@@ -7,13 +7,31 @@ import cluster
 import cluster_load
 import harness
 import history
+import pytest
 import small_disk
-import tap
 
 INVALID_REQUEST = 42
 PARTITIONS = 3
 PRODUCER = ("acks=all", "enable.idempotence=true", "delivery.timeout.ms=600000")
 SETTINGS = {**cluster_load.SETTINGS, "cluster.auto.rebalance": "false"}
+
+
+pytestmark = pytest.mark.step
+
+brokers = cluster.Cluster(2, settings=SETTINGS)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global a, b, witness, edge, producer, member
+    with brokers:
+        a, b = brokers
+        witness = brokers.add({"node.roles": "voter"})
+        edge = brokers.add({"node.roles": ""})
+        a.busctl("topic", "create", "t", "-p", PARTITIONS)
+        producer = b.worker("stream", "t", 1, 0, *PRODUCER, "worker.pause_us=10000")
+        member = b.worker("group", "t", 2, 0, *cluster_load.MEMBER, "worker.commit_ms=50")
+        yield
 
 
 def rejected(broker, command, *words):
@@ -37,7 +55,8 @@ def wait_progress():
         client.wait_for_lines(word, 2)
 
 
-def roles():
+def test_roles():
+    """Brokers get replicas and votes by their roles."""
     with harness.Bus(settings={"node.roles": "voter"}) as single:
         harness.expect_failure(single.run(*single.command()), 78, "a single broker needs")
     wait_voters(a, b, witness)
@@ -49,7 +68,8 @@ def roles():
     assert len(brokers.partition("t")["replicas"]) == 2
 
 
-def witness_keeps_quorum():
+def test_witness_keeps_quorum():
+    """With a witness, two brokers survive a crash."""
     a.kill()
     brokers.wait_fenced(a)
     wait_progress()
@@ -61,7 +81,8 @@ def witness_keeps_quorum():
     brokers.wait_healthy()
 
 
-def describe_quorum():
+def test_describe_quorum():
+    """DescribeQuorum lists voters and observers."""
     topics = [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]
 
     def has_converged():
@@ -75,7 +96,8 @@ def describe_quorum():
     brokers.until(has_converged, "all members to have the whole log")
 
 
-def rejections():
+def test_rejections():
+    """What would lose replicas is rejected, with a hint."""
     rejected(b, "cluster remove 1", "still has", "cluster drain 1")
     rejected(b, "cluster drain 1", 'topic "t" has 2 replicas', "invite", "--reduce-replicas")
     rejected(b, "cluster drain --force --reduce-replicas 1", "broker 1 is running")
@@ -86,9 +108,9 @@ def rejections():
     assert row_of(a)["state"] == "up"
 
 
-def no_space():
-    if small_disk.skip_reason("tmpfs"):
-        raise tap.Skip(small_disk.skip_reason("tmpfs"))
+@small_disk.needs("tmpfs")
+def test_no_space():
+    """A drain for which the others lack the space is rejected, with a hint."""
     with cluster.Cluster(1, settings=SETTINGS) as pair, contextlib.ExitStack() as stack:
         first, second = pair.node(1), pair.prepare()
         first.busctl("topic", "create", "large")
@@ -102,7 +124,8 @@ def no_space():
         rejected(first, "cluster drain 1", "broker 2 would need 20 MiB of disk space", "add space")
 
 
-def cancel():
+def test_cancel():
+    """A draining broker gets no replicas, and a drain can be cancelled."""
     global c
     c = brokers.add()
     assert c.node == 5
@@ -120,7 +143,8 @@ def cancel():
     brokers.wait_healthy()
 
 
-def drain_survives_controller():
+def test_drain_survives_controller():
+    """A drain continues after the controller has died."""
     b.busctl("cluster", "drain", "--no-wait", 1)
     controller = brokers.controller()
     controller.kill()
@@ -131,7 +155,8 @@ def drain_survives_controller():
     wait_progress()
 
 
-def removes_itself():
+def test_removes_itself():
+    """A broker removes itself and stops, and a standby gets its vote."""
     brokers.wait_healthy()
     brokers.remove(a, via=a)
     wait_voters(b, witness, c)
@@ -139,7 +164,8 @@ def removes_itself():
     wait_progress()
 
 
-def removed_while_down():
+def test_removed_while_down():
+    """A broker that was removed while it was down is told so."""
     edge.kill()
     response = cluster_load.call(c, "UnregisterBroker", 0, BrokerId=edge.node)
     assert response["ErrorCode"] == 0, response
@@ -147,7 +173,8 @@ def removed_while_down():
     harness.expect_failure(edge.run(*edge.command()), 78, "broker 4 cannot run", "been removed")
 
 
-def down_to_one():
+def test_down_to_one():
+    """The cluster shrinks to one broker."""
     brokers.wait_healthy()
     brokers.remove(witness, via=b)
     wait_voters(b, c)
@@ -161,7 +188,8 @@ def down_to_one():
     wait_progress()
 
 
-def single_again():
+def test_single_again():
+    """The last broker is a single broker, which can grow again."""
     listener, b.settings["cluster.listener"] = b.settings["cluster.listener"], ""
     for _ in range(2):
         assert b.stop() == 0
@@ -172,7 +200,8 @@ def single_again():
     wait_progress()
 
 
-def nothing_is_lost():
+def test_nothing_is_lost():
+    """No record was lost, duplicated or reordered."""
     assert producer.stop() == 0, producer.tail()
     history.expect_valid([producer], b.read_all("t"))
     assert member.stop() == 0, member.tail()
@@ -180,24 +209,6 @@ def nothing_is_lost():
     assert read and read <= set(b.read_all("t"))
 
 
-with cluster.Cluster(2, settings=SETTINGS) as brokers:
-    a, b = brokers
-    witness = brokers.add({"node.roles": "voter"})
-    edge = brokers.add({"node.roles": ""})
-    a.busctl("topic", "create", "t", "-p", PARTITIONS)
-    producer = b.worker("stream", "t", 1, 0, *PRODUCER, "worker.pause_us=10000")
-    member = b.worker("group", "t", 2, 0, *cluster_load.MEMBER, "worker.commit_ms=50")
-    tap.run("brokers get replicas and votes by their roles", roles)
-    tap.run("with a witness, two brokers survive a crash", witness_keeps_quorum)
-    tap.run("DescribeQuorum lists voters and observers", describe_quorum)
-    tap.run("what would lose replicas is rejected, with a hint", rejections)
-    tap.run("so is a drain for which the others lack the space", no_space)
-    tap.run("a draining broker gets no replicas, and a drain can be cancelled", cancel)
-    tap.run("a drain continues after the controller has died", drain_survives_controller)
-    tap.run("a broker removes itself and stops, and a standby gets its vote", removes_itself)
-    tap.run("a broker that was removed while it was down is told so", removed_while_down)
-    tap.run("the cluster shrinks to one broker", down_to_one)
-    tap.run("that is a single broker, which can grow again", single_again)
-    tap.run("no record was lost, duplicated or reordered", nothing_is_lost)
-    tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())
-tap.done()
+def test_shutdown():
+    """The brokers shut down cleanly."""
+    assert all(broker.stop() == 0 for broker in brokers)

@@ -6,7 +6,7 @@ import os
 
 import cluster
 import harness
-import tap
+import pytest
 import web
 
 # No timeout ends the faults.
@@ -46,7 +46,15 @@ def expect_none(brokers):
         harness.until(lambda: not problems(broker), "no error", detail=lambda: str(status(broker)))
 
 
-def busd_hangs(brokers, leader, follower, stopped):
+@pytest.fixture
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
+
+
+def test_busd_hangs(brokers):
+    """A follower hangs, and no timeout removes it."""
+    leader, follower, stopped = brokers
     leader.busctl("topic", "create", "orders", "-r", 3)
     assert brokers.leader("orders") is leader
     expect_none(brokers)
@@ -67,10 +75,22 @@ def busd_hangs(brokers, leader, follower, stopped):
     expect_none(brokers)
 
 
-def link_fails(brokers, controller, leader, distant):
+@pytest.fixture
+def hosts():
+    with cluster.Cluster(3, hosts=True, settings=SETTINGS) as shared:
+        yield shared
+
+
+@pytest.mark.skipif(
+    os.geteuid() != 0 or not harness.has_mount_namespaces(),
+    reason="namespaces and other users require root",
+)
+def test_link_fails(hosts):
+    """One host cannot reach a leader."""
+    controller, leader, distant = hosts
     leader.busctl("topic", "create", "secret", "-r", 1)  # on that broker
     distant.stop()
-    brokers.cut(distant, leader)
+    hosts.cut(distant, leader)
     distant.start()
     text = expect(controller, "leader_unreachable", [3])
     assert text.startswith(f"broker 3 ({distant.address}) reports: "), text
@@ -88,15 +108,5 @@ def link_fails(brokers, controller, leader, distant):
     text = status_as_nobody()
     assert "broker 3 (" in text and "secret" not in text, text
     distant.wait_problem("leader_unreachable")
-    brokers.heal()
+    hosts.heal()
     distant.wait_problem("leader_unreachable", present=False)
-
-
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    tap.run("a follower hangs, and no timeout removes it", busd_hangs, shared, *shared)
-if os.geteuid() == 0 and harness.has_mount_namespaces():
-    with cluster.Cluster(3, hosts=True, settings=SETTINGS) as shared:
-        tap.run("one host cannot reach a leader", link_fails, shared, *shared)
-else:
-    tap.skip("one host cannot reach a leader", "namespaces and other users require root")
-tap.done()

@@ -19,8 +19,8 @@ import cluster
 import cluster_load
 import harness
 import history
+import pytest
 import small_disk
-import tap
 
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
 
@@ -29,6 +29,32 @@ HELLO, KEEP_ALIVE, JOIN_REQUEST, JOIN_RESPONSE = 1, 2, 3, 4
 MEMBERS_ONLY = (20, 21, 22, 40, 41, 60, 61, 62)
 CONTROL, JOINING = 0, 3
 ED25519_PKCS8_PREFIX = bytes.fromhex("302e020100300506032b657004220420")
+
+
+@pytest.fixture(scope="module")
+def disk():
+    """Yields the small disk of the third broker, or None if it cannot be mounted."""
+    if small_disk.skip_reason("tmpfs"):
+        yield None
+        return
+
+    with tempfile.TemporaryDirectory() as directory:
+        small = small_disk.Disk(pathlib.Path(directory), "tmpfs", size=256 << 20)
+        with contextlib.closing(small):
+            yield small
+
+
+@pytest.fixture(scope="module")
+def brokers(disk):
+    settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
+    with cluster.Cluster(2, settings=settings) as shared:
+        c = shared.prepare()
+        c.data = disk.path / "data" if disk else c.data
+        c.token = c.directory / "token"
+        c.token.write_text(shared.node(1).busctl("cluster", "invite").stdout)
+        c.start()
+        shared.wait_healthy()
+        yield shared
 
 
 # ---- hostile clients on the cluster port --------------------------------------------------------
@@ -113,7 +139,120 @@ def exchange(broker, first_bytes, context, data, until=None):
     return response
 
 
-def hostile_clients(brokers):
+# ---- replicas and quorum ------------------------------------------------------------------------
+
+
+@small_disk.needs("tmpfs")
+def test_full_follower(brokers, disk):
+    """A follower with a full disk leaves the ISR and returns.
+
+    The disk also holds the follower's metadata, which must catch up afterwards."""
+    a, b, c = brokers
+    for topic in ("full-1", "full-2", "full-3"):
+        a.busctl("topic", "create", topic, "-r", 3)
+        if brokers.leader(topic) is not c:
+            break
+    settings = ("acks=all", "worker.size=40000", "worker.pause_us=10000")
+    producers = [broker.worker("produce", topic, broker.node, 0, *settings) for broker in brokers]
+    reader = c.worker("consume", topic, 0, 0)
+    for producer in producers:
+        producer.wait_for_lines("ack", 1)
+
+    disk.fill()
+    try:
+        brokers.wait_isr(topic, [a, b])
+        c.busd.wait_for_line("is full|No space left")
+        for producer in producers:
+            producer.wait_for_lines("ack", 5)
+        reader.wait_for_lines("read", 5)
+        for number in range(3):
+            a.busctl("topic", "create", f"meanwhile-{number}", "-p", 200, "-r", 1, wait=False)
+        for producer in producers[:2]:
+            producer.wait_for_lines("ack", 5)
+    finally:
+        disk.empty()
+    history.mark_healed(producers + [reader])
+    for producer in producers:
+        producer.wait_for_lines("ack", 2)
+        assert producer.stop() == 0, producer.tail()
+    brokers.wait_healthy()
+    brokers.until(lambda: "meanwhile-2" in c.busctl("topic", "list").stdout, "the new topics")
+    acked = sum(producer.count("ack") for producer in producers)
+    reader.until(lambda _: reader.count("read") >= acked, "the end of the log")
+    assert reader.stop() == 0, reader.tail()
+    history.expect_valid(producers, c.read_all(topic), [reader])
+    copies = [cluster_load.stored_batches(broker, topic, 0) for broker in brokers]
+    assert copies[0] == copies[1] == copies[2]
+    a.busctl("topic", "delete", "--yes", *(f"meanwhile-{number}" for number in range(3)))
+
+
+def produce(broker, topic, value):
+    options = ("--acks", "all", "-X", "delivery.timeout.ms=1500")
+    return broker.busctl("produce", *options, topic, stdin=f"{value}\n", check=False)
+
+
+def test_too_few_replicas(brokers):
+    """acks=all is refused with too few in-sync replicas."""
+    a, b, c = brokers
+    a.busctl("topic", "create", "strict", "-r", 3, "-c", "min.insync.replicas=3")
+    a.busctl("produce", "strict", stdin="before\n")
+    assert c.stop() == 0
+    brokers.wait_isr("strict", [a, b])
+    for broker in a, b:  # one appends in place, and the other through a tunnel
+
+        def is_explained(broker=broker):
+            done = produce(broker, "strict", "refused")
+            assert done.returncode == 1, done
+            return "min.insync.replicas" in done.stderr and "cluster status" in done.stderr
+
+        brokers.until(is_explained, f"an error from {broker} with a hint")
+    c.start()
+    brokers.wait_healthy()
+    c.busctl("produce", "strict", stdin="after\n")
+    assert b.busctl("consume", "-c", 2, "strict").stdout == "before\nafter\n"
+
+
+@pytest.mark.skipif(
+    not harness.has_mount_namespaces(), reason="creating a mount namespace requires root"
+)
+def test_reboot_without_quorum(brokers):
+    """Unreplicated topics need no quorum, also after a reboot."""
+    a, b, c = brokers
+    a.busctl("topic", "create", "local", "-r", 1)
+    a.busctl("topic", "create", "wide", "-r", 3)
+    a.busctl("produce", "wide", stdin="before\n")
+    b.kill()
+    c.kill()
+    for boot in range(3):
+        if boot:
+            a.kill()
+            a.remove_shared_memory()
+            a.start(preexec=harness.fake_reboot(a.directory))
+        for direct in ("auto", "never"):
+            options = ("--acks", "all", "-X", f"direct={direct}")
+            a.busctl("produce", *options, "local", stdin=f"{boot}\n")
+        assert a.busctl("consume", "-e", "local").stdout.split() == sorted("012"[: boot + 1] * 2)
+    done = produce(a, "wide", "refused")
+    assert done.returncode == 1 and "cluster status" in done.stderr, done
+
+    b.start()
+    c.start()
+    brokers.wait_healthy()
+    for topic in "local", "wide":
+        b.busctl("produce", topic, stdin="after\n")
+    assert c.busctl("consume", "-c", 7, "local").stdout.split() == [*"001122", "after"]
+    assert c.busctl("consume", "-c", 2, "wide").stdout.split() == ["before", "after"]
+    batches = cluster_load.stored_batches(a, "local", 0)
+    epochs = [struct.unpack_from(">i", raw, 12)[0] for _, raw in batches]
+    assert epochs[1] < epochs[2] == epochs[3] < epochs[4] <= epochs[6], epochs
+
+
+# ---- the cluster port and the shutdown -----------------------------------------------------------
+
+
+@pytest.mark.needs("openssl")
+def test_hostile_clients(brokers):
+    """Garbage on the cluster port."""
     generator = random.Random(SEED)
     a = brokers.node(1)
     load = cluster_load.Load(brokers)
@@ -165,135 +304,7 @@ def hostile_clients(brokers):
     brokers.wait_healthy()
 
 
-# ---- replicas and quorum ------------------------------------------------------------------------
-
-
-def full_follower(brokers, disk):
-    """The disk also holds the follower's metadata, which must catch up afterwards."""
-    if not disk:
-        raise tap.Skip(small_disk.skip_reason("tmpfs"))
-    a, b, c = brokers
-    for topic in ("full-1", "full-2", "full-3"):
-        a.busctl("topic", "create", topic, "-r", 3)
-        if brokers.leader(topic) is not c:
-            break
-    settings = ("acks=all", "worker.size=40000", "worker.pause_us=10000")
-    producers = [broker.worker("produce", topic, broker.node, 0, *settings) for broker in brokers]
-    reader = c.worker("consume", topic, 0, 0)
-    for producer in producers:
-        producer.wait_for_lines("ack", 1)
-
-    disk.fill()
-    try:
-        brokers.wait_isr(topic, [a, b])
-        c.busd.wait_for_line("is full|No space left")
-        for producer in producers:
-            producer.wait_for_lines("ack", 5)
-        reader.wait_for_lines("read", 5)
-        for number in range(3):
-            a.busctl("topic", "create", f"meanwhile-{number}", "-p", 200, "-r", 1, wait=False)
-        for producer in producers[:2]:
-            producer.wait_for_lines("ack", 5)
-    finally:
-        disk.empty()
-    history.mark_healed(producers + [reader])
-    for producer in producers:
-        producer.wait_for_lines("ack", 2)
-        assert producer.stop() == 0, producer.tail()
-    brokers.wait_healthy()
-    brokers.until(lambda: "meanwhile-2" in c.busctl("topic", "list").stdout, "the new topics")
-    acked = sum(producer.count("ack") for producer in producers)
-    reader.until(lambda _: reader.count("read") >= acked, "the end of the log")
-    assert reader.stop() == 0, reader.tail()
-    history.expect_valid(producers, c.read_all(topic), [reader])
-    copies = [cluster_load.stored_batches(broker, topic, 0) for broker in brokers]
-    assert copies[0] == copies[1] == copies[2]
-    a.busctl("topic", "delete", "--yes", *(f"meanwhile-{number}" for number in range(3)))
-
-
-def produce(broker, topic, value):
-    options = ("--acks", "all", "-X", "delivery.timeout.ms=1500")
-    return broker.busctl("produce", *options, topic, stdin=f"{value}\n", check=False)
-
-
-def too_few_replicas(brokers):
-    a, b, c = brokers
-    a.busctl("topic", "create", "strict", "-r", 3, "-c", "min.insync.replicas=3")
-    a.busctl("produce", "strict", stdin="before\n")
-    assert c.stop() == 0
-    brokers.wait_isr("strict", [a, b])
-    for broker in a, b:  # one appends in place, and the other through a tunnel
-
-        def is_explained(broker=broker):
-            done = produce(broker, "strict", "refused")
-            assert done.returncode == 1, done
-            return "min.insync.replicas" in done.stderr and "cluster status" in done.stderr
-
-        brokers.until(is_explained, f"an error from {broker} with a hint")
-    c.start()
-    brokers.wait_healthy()
-    c.busctl("produce", "strict", stdin="after\n")
-    assert b.busctl("consume", "-c", 2, "strict").stdout == "before\nafter\n"
-
-
-def reboot_without_quorum(brokers):
-    if not harness.has_mount_namespaces():
-        raise tap.Skip("creating a mount namespace requires root")
-    a, b, c = brokers
-    a.busctl("topic", "create", "local", "-r", 1)
-    a.busctl("topic", "create", "wide", "-r", 3)
-    a.busctl("produce", "wide", stdin="before\n")
-    b.kill()
-    c.kill()
-    for boot in range(3):
-        if boot:
-            a.kill()
-            a.remove_shared_memory()
-            a.start(preexec=harness.fake_reboot(a.directory))
-        for direct in ("auto", "never"):
-            options = ("--acks", "all", "-X", f"direct={direct}")
-            a.busctl("produce", *options, "local", stdin=f"{boot}\n")
-        assert a.busctl("consume", "-e", "local").stdout.split() == sorted("012"[: boot + 1] * 2)
-    done = produce(a, "wide", "refused")
-    assert done.returncode == 1 and "cluster status" in done.stderr, done
-
-    b.start()
-    c.start()
-    brokers.wait_healthy()
-    for topic in "local", "wide":
-        b.busctl("produce", topic, stdin="after\n")
-    assert c.busctl("consume", "-c", 7, "local").stdout.split() == [*"001122", "after"]
-    assert c.busctl("consume", "-c", 2, "wide").stdout.split() == ["before", "after"]
-    batches = cluster_load.stored_batches(a, "local", 0)
-    epochs = [struct.unpack_from(">i", raw, 12)[0] for _, raw in batches]
-    assert epochs[1] < epochs[2] == epochs[3] < epochs[4] <= epochs[6], epochs
-
-
-def main():
-    with contextlib.ExitStack() as stack:
-        disk = None
-        if not small_disk.skip_reason("tmpfs"):
-            directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            disk = small_disk.Disk(directory, "tmpfs", size=256 << 20)
-            stack.callback(disk.close)
-        settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
-        brokers = stack.enter_context(cluster.Cluster(2, settings=settings))
-        c = brokers.prepare()
-        c.data = disk.path / "data" if disk else c.data
-        c.token = c.directory / "token"
-        c.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
-        c.start()
-        brokers.wait_healthy()
-        for name, case, *arguments in (
-            ("a follower with a full disk leaves the ISR and returns", full_follower, disk),
-            ("acks=all is refused with too few in-sync replicas", too_few_replicas),
-            ("unreplicated topics need no quorum, also after a reboot", reboot_without_quorum),
-        ):
-            tap.run(name, case, brokers, *arguments)
-        tap.run("garbage on the cluster port", hostile_clients, brokers, needs=["openssl"])
-        statuses = [broker.stop() for broker in brokers]
-        tap.case("the brokers shut down cleanly", not any(statuses), brokers.logs())
-    tap.done()
-
-
-main()
+def test_shutdown(brokers):
+    """The brokers shut down cleanly."""
+    statuses = [broker.stop() for broker in brokers]
+    assert not any(statuses)

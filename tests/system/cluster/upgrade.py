@@ -5,7 +5,7 @@ and a backup of the same cluster."""
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 
 LIMIT = "metadata.version.max"
 THIS, NEXT = harness.Bus.daemon, harness.BUILD / "tests/system/versions/busd_next"
@@ -13,6 +13,22 @@ NEWEST = 2
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
 LOADING, NOT_AVAILABLE, NOT_COORDINATOR = 14, 15, 16
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=cluster_load.SETTINGS) as shared:
+        yield shared
+
+
+@pytest.fixture(scope="module")
+def load(brokers):
+    clients = cluster_load.Load(brokers)
+    for host in brokers:
+        clients.start_clients(host, member=False)
+    cluster_load.call(brokers.node(1), "FindCoordinator", 0, Key="g")  # creates __consumer_offsets
+    clients.wait_recovered()
+    return clients
 
 
 def fails(broker, words, *arguments):
@@ -33,7 +49,9 @@ def restart(load, broker, program):
     load.wait_recovered()
 
 
-def mixed(brokers, load):
+@pytest.mark.step
+def test_mixed(brokers, load):
+    """Versions can be mixed, and a broker can go back."""
     a, b, c = brokers
     assert versions(a) == (1, [1, 1, 1])
     restart(load, a, NEXT)
@@ -45,7 +63,9 @@ def mixed(brokers, load):
     restart(load, a, NEXT)
 
 
-def rolling(brokers, load):
+@pytest.mark.step
+def test_rolling(brokers, load):
+    """The version rises once all brokers support it."""
     a, b, c = brokers
     restart(load, b, NEXT)
     load.down.add(c)
@@ -66,14 +86,19 @@ def rolling(brokers, load):
     load.wait_recovered()
 
 
-def history(brokers):
+@pytest.mark.step
+def test_history(brokers):
+    """Cluster log explains the restarts."""
     text = brokers.node(2).busctl("cluster", "log").stdout
     for words in ("broker 1 fenced", f"{TOPIC}-0: ", "(a follower caught up)", RAISED):
         assert words in text, text
 
 
-def backup(brokers, load):
-    """The clients keep producing and committing, and other brokers lead most partitions."""
+@pytest.mark.step
+def test_backup(brokers, load):
+    """A backup of a cluster under load is consistent.
+
+    The clients keep producing and committing, and other brokers lead most partitions."""
     b = brokers.node(2)
 
     def has_all_commits():
@@ -100,7 +125,15 @@ def backup(brokers, load):
         assert len(new.json("cluster", "status", check=False)[0]["brokers"]) == 1
 
 
-def too_old(brokers):
+@pytest.mark.step
+def test_records(load):
+    """No record is lost, duplicated or reordered."""
+    load.finish()
+
+
+@pytest.mark.step
+def test_too_old(brokers):
+    """An older broker can neither start nor join."""
     c = brokers.node(3)
     c.stop()
     c.launch("--set", f"{LIMIT}=1")
@@ -114,7 +147,8 @@ def too_old(brokers):
     assert new.busd.wait() != 0 and "supports only 1" in new.busd.err(), new.busd.tail()
 
 
-def forced():
+def test_forced():
+    """--force excludes a broker that is down until it is upgraded."""
     with cluster.Cluster(3) as brokers:
         a, b, c = brokers
         for broker in (a, b):
@@ -149,7 +183,8 @@ def heartbeat(brokers, epoch, **values):
     return harness.until(attempt, "a coordinator")
 
 
-def consumer_groups():
+def test_consumer_groups():
+    """A member of a consumer group outlasts a restore."""
     join = {"RebalanceTimeoutMs": 60000, "SubscribedTopicNames": [TOPIC], "TopicPartitions": []}
     with cluster.Cluster(2) as brokers:
         a = brokers.node(1)
@@ -164,7 +199,8 @@ def consumer_groups():
             assert response["ErrorCode"] == 0, response
 
 
-def single():
+def test_single():
+    """A single broker upgrades itself."""
     with harness.Bus(settings={LIMIT: 1}) as bus:
         bus.daemon = NEXT
         bus.start()
@@ -173,21 +209,3 @@ def single():
         bus.settings.clear()
         bus.start()
         harness.until(lambda: RAISED in bus.busctl("cluster", "log").stdout, "the upgrade")
-
-
-with cluster.Cluster(3, settings=cluster_load.SETTINGS) as three:
-    clients = cluster_load.Load(three)
-    for host in three:
-        clients.start_clients(host, member=False)
-    cluster_load.call(three.node(1), "FindCoordinator", 0, Key="g")  # creates __consumer_offsets
-    clients.wait_recovered()
-    tap.run("versions can be mixed, and a broker can go back", mixed, three, clients)
-    tap.run("the version rises once all brokers support it", rolling, three, clients)
-    tap.run("cluster log explains the restarts", history, three)
-    tap.run("a backup of a cluster under load is consistent", backup, three, clients)
-    tap.run("no record is lost, duplicated or reordered", clients.finish)
-    tap.run("an older broker can neither start nor join", too_old, three)
-tap.run("--force excludes a broker that is down until it is upgraded", forced)
-tap.run("a member of a consumer group outlasts a restore", consumer_groups)
-tap.run("a single broker upgrades itself", single)
-tap.done()

@@ -5,9 +5,15 @@ the connection state.
 See busctl.py for the other administrative operations."""
 
 import harness
-import tap
+import pytest
 
 LINES = [f"line {i}" for i in range(100)]
+
+
+@pytest.fixture
+def bus():
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as own:
+        yield own
 
 
 def values(bus, *arguments):
@@ -31,8 +37,10 @@ def start_offset(bus, partition=1):
     return bus.partitions("t")[partition]["start_offset"]
 
 
-def records_are_deleted(bus):
-    """Exactly the records before the offset are deleted, permanently and for all clients."""
+def test_records_are_deleted(bus):
+    """Records are deleted.
+
+    Exactly the records before the offset are deleted, permanently and for all clients."""
     start_with_records(bus)
     consumer = bus.worker("consume", "t", 0, 0, "worker.partition=1")
     assert delete_records(bus, 40) == (0, "start 40") and start_offset(bus) == 40
@@ -53,7 +61,8 @@ def records_are_deleted(bus):
     assert consumer.lines()[-1] == "end 1 101", consumer.tail()
 
 
-def invalid_offsets(bus):
+def test_invalid_offsets(bus):
+    """Invalid record deletions are rejected."""
     start_with_records(bus)
     for offset, partition, words in (
         (101, 1, ("t-1", "0 to 100", "use an offset in that range")),
@@ -68,8 +77,10 @@ def invalid_offsets(bus):
     assert start_offset(bus) == 0 and values(bus, "-p", "1") == LINES
 
 
-def connection_state(bus):
-    """A program can query whether it is connected to busd, and reconnects automatically."""
+def test_connection_state(bus):
+    """The connection state follows busd restarts.
+
+    A program can query whether it is connected to busd, and reconnects automatically."""
     bus.start()
     bus.busctl("topic", "create", "t")
     worker = bus.worker("link", "t", 0, 0)
@@ -84,13 +95,3 @@ def connection_state(bus):
         bus.start()
     wait_for("connected", 4)
     assert worker.stop() == 0, worker.tail()
-
-
-for name, function in (
-    ("records are deleted", records_are_deleted),
-    ("invalid record deletions are rejected", invalid_offsets),
-    ("the connection state follows busd restarts", connection_state),
-):
-    with harness.Bus(settings=harness.SMALL_SEGMENTS) as one_bus:
-        tap.run(name, function, one_bus)
-tap.done()

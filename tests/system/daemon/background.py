@@ -7,7 +7,7 @@ import pathlib
 import shutil
 
 import harness
-import tap
+import pytest
 
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
@@ -25,7 +25,7 @@ def fill(bus, topic, *settings):
 
 def trigger_retention(bus):
     if shutil.disk_usage(bus.directory).free < 4 << 30:
-        raise tap.Skip("the disk is so full that segments are deleted synchronously")
+        pytest.skip("the disk is so full that segments are deleted synchronously")
     fill(bus, "old", "-c", "retention.bytes=1")
 
 
@@ -49,7 +49,8 @@ def start_slow_disk(bus):
     return when
 
 
-def deletion_does_not_block():
+def test_deletion_does_not_block():
+    """Producers, consumers and compaction continue while a segment is deleted."""
     with harness.Bus(settings=SETTINGS) as bus:
         when = start_slow_disk(bus)
         compact(bus)
@@ -60,7 +61,8 @@ def deletion_does_not_block():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def after_a_kill():
+def test_after_a_kill():
+    """A restarted busd completes pending deletions."""
     with harness.Bus(settings=SETTINGS) as bus:
         start_slow_disk(bus)
         bus.kill()
@@ -69,7 +71,8 @@ def after_a_kill():
         harness.until(lambda: not trash(bus), "the restarted busd to empty the trash")
 
 
-def priorities():
+def test_priorities():
+    """The cleaner runs at low priority."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         compact(bus)
@@ -78,12 +81,3 @@ def priorities():
         cleaner = int(threads["busd-cleaner"].name)
         assert os.sched_getscheduler(cleaner) == os.SCHED_BATCH
         assert os.getpriority(os.PRIO_PROCESS, cleaner) == min(os.nice(0) + 5, 19)
-
-
-tap.run(
-    "producers, consumers and compaction continue while a segment is deleted",
-    deletion_does_not_block,
-)
-tap.run("a restarted busd completes pending deletions", after_a_kill)
-tap.run("the cleaner runs at low priority", priorities)
-tap.done()

@@ -9,10 +9,18 @@ import subprocess
 
 import harness
 import history
-import tap
+import pytest
 
 CLONE_NEWIPC, CLONE_NEWPID, MS_RDONLY, MS_REMOUNT = 0x8000000, 0x20000000, 0x1, 0x20
 libc = ctypes.CDLL(None, use_errno=True)
+
+
+def has_namespaces():
+    probe = ["unshare", "--pid", "--fork", "--net", "--ipc", "--mount-proc", "true"]
+    return subprocess.run(probe, check=False, capture_output=True).returncode == 0
+
+
+pytestmark = pytest.mark.skipif(not has_namespaces(), reason="cannot create namespaces")
 
 
 def call(function, *arguments):
@@ -114,12 +122,14 @@ def use_and_restart(bus, start):
     history.expect_valid([direct, indirect], bus.read_all("t"), [consumer])
 
 
-def busd_on_the_host():
+def test_busd_on_the_host():
+    """busd on the host, and clients in containers."""
     with new_bus() as bus:
         use_and_restart(bus, lambda: f"/proc/{bus.start().pid}/ns/pid")
 
 
-def busd_in_a_pod():
+def test_busd_in_a_pod():
+    """busd in a container that shares its PID namespace."""
     with new_bus() as bus:
         pod = pid_namespace(bus)
 
@@ -131,7 +141,8 @@ def busd_in_a_pod():
         use_and_restart(bus, start)
 
 
-def memory_topics():
+def test_memory_topics():
+    """Memory topics last as long as the container's /dev/shm."""
     with new_bus() as bus:
         shm = bus.directory / "shm"
         shm.mkdir()
@@ -148,17 +159,3 @@ def memory_topics():
         assert bus.busctl("consume", "-e", "m").stdout == "kept\n"
         restart()
         assert bus.busctl("consume", "-e", "m").stdout == ""
-
-
-PROBE = ["unshare", "--pid", "--fork", "--net", "--ipc", "--mount-proc", "true"]
-has_namespaces = subprocess.run(PROBE, check=False, capture_output=True).returncode == 0
-for name, function in (
-    ("busd on the host, and clients in containers", busd_on_the_host),
-    ("busd in a container that shares its PID namespace", busd_in_a_pod),
-    ("memory topics last as long as the container's /dev/shm", memory_topics),
-):
-    if has_namespaces:
-        tap.run(name, function)
-    else:
-        tap.skip(name, "cannot create namespaces")
-tap.done()

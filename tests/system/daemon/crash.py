@@ -9,7 +9,6 @@ import resource
 import signal
 
 import harness
-import tap
 
 RAFT_FLUSH = "before:fdatasync@raft/data.mdb:1:overflow"  # no other thread flushes that file
 
@@ -36,6 +35,21 @@ def signalled(bus, number, thread):
     expect_report(busd, number, thread)
 
 
+def test_sigsegv(bus):
+    """SIGSEGV in the event loop is logged."""
+    signalled(bus, signal.SIGSEGV, "busd")
+
+
+def test_sigbus(bus):
+    """SIGBUS outside the logs is logged."""
+    signalled(bus, signal.SIGBUS, "busd")
+
+
+def test_sigabrt(bus):
+    """SIGABRT in a worker thread is logged."""
+    signalled(bus, signal.SIGABRT, "busd-log-maint")
+
+
 def stack_overflow(bus, rule, thread):
     when = bus.directory / "when"
     busd = bus.start(env=bus.environment(fault=rule, when=when), preexec=no_core_dump)
@@ -45,7 +59,18 @@ def stack_overflow(bus, rule, thread):
     expect_report(busd, signal.SIGSEGV, thread)
 
 
-def full_pipe(bus):
+def test_overflow_in_event_loop(bus):
+    """A stack overflow in the event loop is logged."""
+    stack_overflow(bus, "main:accept:1:overflow", "busd")
+
+
+def test_overflow_in_worker(bus):
+    """A stack overflow in a worker is logged."""
+    stack_overflow(bus, RAFT_FLUSH, "busd-consensus")
+
+
+def test_full_pipe(bus):
+    """A log that is not read does not keep the process alive."""
     reader, writer = os.pipe()
     busd = bus.start(
         "--set", "log.level=error", preexec=lambda: (no_core_dump(), os.dup2(writer, 2))
@@ -53,16 +78,3 @@ def full_pipe(bus):
     os.write(writer, bytes(fcntl.fcntl(reader, fcntl.F_GETPIPE_SZ)))
     busd.signal(signal.SIGSEGV)
     assert busd.wait() == -signal.SIGSEGV
-
-
-for name, function, *arguments in (
-    ("SIGSEGV in the event loop", signalled, signal.SIGSEGV, "busd"),
-    ("SIGBUS outside the logs", signalled, signal.SIGBUS, "busd"),
-    ("SIGABRT in a worker thread", signalled, signal.SIGABRT, "busd-log-maint"),
-    ("a stack overflow in the event loop", stack_overflow, "main:accept:1:overflow", "busd"),
-    ("a stack overflow in a worker", stack_overflow, RAFT_FLUSH, "busd-consensus"),
-    ("a log that is not read does not keep the process alive", full_pipe),
-):
-    with harness.Bus() as one_bus:
-        tap.run(name, function, one_bus, *arguments)
-tap.done()

@@ -4,7 +4,6 @@ filter stands in for a file system or a kernel that lacks a feature."""
 
 import ctypes
 import errno
-import os
 import platform
 import resource
 import shutil
@@ -13,7 +12,7 @@ import subprocess
 import sys
 
 import harness
-import tap
+import pytest
 
 # The numbers of system calls on x86_64 and aarch64.
 CALLS = {
@@ -42,11 +41,17 @@ LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 PR_SET_SECCOMP, PR_SET_NO_NEW_PRIVS = 22, 38
 
 
+@pytest.fixture
+def bus():
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as new_bus:
+        yield new_bus
+
+
 def refusing(*rules):
     """Returns a preexec_fn under which system calls fail. A rule is the name or number of a
     call and an errno, optionally followed by the index and the value of an argument."""
     if platform.machine() not in ("x86_64", "aarch64"):
-        raise tap.Skip("the numbers of this machine's system calls are unknown")
+        pytest.skip("the numbers of this machine's system calls are unknown")
     program = []
     for name, error, *argument in rules:
         number = CALLS[name][platform.machine() == "aarch64"] if name in CALLS else int(name)
@@ -72,8 +77,8 @@ def limited(kind, soft, hard=None):
 
 def mounted(*commands):
     """Returns a preexec_fn that runs mount(8) in a new mount namespace."""
-    if os.geteuid() != 0 or not harness.has_mount_namespaces():
-        raise tap.Skip("mounting requires root")
+    if not harness.has_mount_namespaces():
+        pytest.skip("cannot create a mount namespace")
 
     def enter():
         assert ctypes.CDLL(None).unshare(harness.CLONE_NEWNS) == 0
@@ -106,7 +111,8 @@ def expect_working(bus, preexec=None):
     assert bus.stop() == 0 and " ERROR " not in bus.busd.err(), bus.busd.err()
 
 
-def required_features(bus):
+def test_required_features(bus):
+    """A file system without a required feature is rejected."""
     for rule, words in (
         (("fallocate", errno.EOPNOTSUPP), ("cannot preallocate", str(bus.data), "--data")),
         (("fallocate", errno.EOPNOTSUPP, 1, PUNCH_HOLE), ("cannot punch holes",)),
@@ -119,7 +125,22 @@ def required_features(bus):
     expect_refusal(bus, "not case-sensitive")
 
 
-def required_calls(bus):
+def test_optional_features(bus):
+    """The other features of file systems and kernels have fallbacks."""
+    missing = ("futex_waitv", "get_robust_list", "sched_setattr", "statx", "sync_file_range")
+    rules = [(name, errno.ENOSYS) for name in missing] + [
+        ("fcntl", errno.EINVAL, 1, F_SETLEASE),
+        ("renameat2", errno.EINVAL, 4, RENAME_NOREPLACE),
+        ("linkat", errno.EPERM),
+        ("madvise", errno.EINVAL, 2, 22),  # MADV_POPULATE_READ
+        ("madvise", errno.EINVAL, 2, 23),  # MADV_POPULATE_WRITE
+    ]
+    expect_working(bus, refusing(*rules))
+    assert "does not support file leases" in bus.busd.err()
+
+
+def test_required_calls(bus):
+    """A kernel or a sandbox without a required call is rejected."""
     for rule, *words in (
         (("preadv2", errno.EOPNOTSUPP), "RWF_NOWAIT", "Linux 5.8", platform.release()),
         (("preadv2", errno.ENOSYS), "RWF_NOWAIT", "Linux 5.8"),
@@ -140,8 +161,10 @@ def uses_clone3():
     return done.returncode != 0
 
 
-def container_filters(bus):
-    """A filter rejects the calls that are newer than it. Old runtimes did so with EPERM."""
+def test_container_filters(bus):
+    """No recent system call is needed, in whatever way a sandbox rejects it.
+
+    A filter rejects the calls that are newer than it. Old runtimes did so with EPERM."""
     optional = ("get_robust_list", "ioprio_set", "membarrier", "sched_setattr")
     rules = [(name, errno.EPERM) for name in (*optional, *RECENT_CALLS)]
     preexec = refusing(*rules, ("clone3", errno.ENOSYS))
@@ -154,23 +177,11 @@ def container_filters(bus):
     assert bus.busctl("consume", "-e", "m", preexec=preexec).stdout.endswith("09999\n")
 
 
-def optional_features(bus):
-    missing = ("futex_waitv", "get_robust_list", "sched_setattr", "statx", "sync_file_range")
-    rules = [(name, errno.ENOSYS) for name in missing] + [
-        ("fcntl", errno.EINVAL, 1, F_SETLEASE),
-        ("renameat2", errno.EINVAL, 4, RENAME_NOREPLACE),
-        ("linkat", errno.EPERM),
-        ("madvise", errno.EINVAL, 2, 22),  # MADV_POPULATE_READ
-        ("madvise", errno.EINVAL, 2, 23),  # MADV_POPULATE_WRITE
-    ]
-    expect_working(bus, refusing(*rules))
-    assert "does not support file leases" in bus.busd.err()
-
-
-def low_limits(bus):
+def test_low_limits(bus):
+    """Low resource limits are raised or rejected."""
     expect_refusal(bus, "ulimit -n", preexec=limited(resource.RLIMIT_NOFILE, 40))
     expect_refusal(bus, "ulimit -f", preexec=limited(resource.RLIMIT_FSIZE, 1 << 20))
-    if os.environ.get("SANITIZED") != "yes":  # the sanitizers reserve terabytes
+    if not harness.SANITIZED:  # the sanitizers reserve terabytes
         bus.settings["log.segment.bytes"] = "1g"
         expect_refusal(bus, "ulimit -v", preexec=limited(resource.RLIMIT_AS, 1 << 30))
     bus.start(preexec=limited(resource.RLIMIT_FSIZE, 1 << 16, resource.RLIM_INFINITY))
@@ -178,7 +189,9 @@ def low_limits(bus):
     bus.busctl("produce", "t", stdin="only the soft limit was low\n")
 
 
-def mounts(bus):
+@pytest.mark.root
+def test_mounts(bus):
+    """read-only and unsuitable mounts are rejected, but not a tiny /dev/shm."""
     bus.data.mkdir(0o700)
     read_only = mounted(f"-t tmpfs -o ro,mode=700 none {bus.data}")
     expect_refusal(bus, "cannot write to data directory", "Read-only", preexec=read_only)
@@ -190,8 +203,10 @@ def mounts(bus):
     assert bus.busctl("consume", "-e", "t").stdout == "x\n"
 
 
-def large_pages(bus):
-    """LMDB keeps the page size of the machine that created a file: that of its memory, up to 32
+def test_large_pages(bus):
+    """busd uses LMDB files with pages of 16 and 32 KiB.
+
+    LMDB keeps the page size of the machine that created a file: that of its memory, up to 32
     KiB. These are the two meta pages of an empty file."""
     bus.start()
     assert bus.stop() == 0
@@ -204,17 +219,3 @@ def large_pages(bus):
                 page += struct.pack("=IH34xq40xqQ", page_bytes, 0x08, -1, -1, 1)
                 file.write(page.ljust(page_bytes, b"\0"))
     expect_working(bus)
-
-
-for title, function in (
-    ("a file system without a required feature is rejected", required_features),
-    ("the other features of file systems and kernels have fallbacks", optional_features),
-    ("a kernel or a sandbox without a required call is rejected", required_calls),
-    ("no recent system call is needed, in whatever way a sandbox rejects it", container_filters),
-    ("low resource limits are raised or rejected", low_limits),
-    ("read-only and unsuitable mounts are rejected, but not a tiny /dev/shm", mounts),
-    ("LMDB files with pages of 16 and 32 KiB", large_pages),
-):
-    with harness.Bus(settings=harness.SMALL_SEGMENTS) as one_bus:
-        tap.run(title, function, one_bus)
-tap.done()

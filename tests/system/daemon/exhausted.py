@@ -10,7 +10,7 @@ import resource
 import harness
 import history
 import kafka_wire as wire
-import tap
+import pytest
 
 SETTINGS = {**harness.SMALL_SEGMENTS, "log.segment.preallocate.bytes": 65536}
 TOPICS = 60
@@ -21,8 +21,11 @@ def limit(what, count):
     return lambda: resource.setrlimit(what, (count, count))
 
 
-def address_space():
-    """A client that cannot map a segment gets an error. busd and other clients are unaffected."""
+@pytest.mark.unsanitized("a sanitizer reserves terabytes of address space")
+def test_address_space():
+    """A client runs out of address space.
+
+    A client that cannot map a segment gets an error. busd and other clients are unaffected."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -38,8 +41,10 @@ def address_space():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def client_threads():
-    """A client that cannot create a thread reports an error. The limit does not apply to root."""
+def test_client_threads():
+    """A client cannot create threads.
+
+    A client that cannot create a thread reports an error. The limit does not apply to root."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -64,8 +69,10 @@ def client_threads():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def busd_descriptors():
-    """If busd runs out of descriptors, it rejects some partitions and serves them later."""
+def test_busd_descriptors():
+    """busd runs out of descriptors for partitions.
+
+    If busd runs out of descriptors, it rejects some partitions and serves them later."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(preexec=limit(resource.RLIMIT_NOFILE, 128))
         bus.busctl("topic", "create", "kept", "-p", "1")
@@ -110,10 +117,11 @@ def busd_descriptors():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def user_connections():
-    """A user at the connection limit gets an error, while other users can still connect."""
-    if os.geteuid() != 0:
-        raise tap.Skip("administrators have no limit, and switching users requires root")
+@pytest.mark.root
+def test_user_connections():
+    """A user runs out of connections.
+
+    A user at the connection limit gets an error, while other users can still connect."""
     with harness.Bus(settings={**SETTINGS, "max.connections.per.user": 4}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -134,15 +142,3 @@ def user_connections():
             "a free connection slot",
         )
         assert bus.stop() == 0, bus.busd.tail()
-
-
-if os.environ.get("SANITIZED") == "yes":
-    tap.skip(
-        "a client runs out of address space", "a sanitizer reserves terabytes of address space"
-    )
-else:
-    tap.run("a client runs out of address space", address_space)
-tap.run("a client cannot create threads", client_threads)
-tap.run("busd runs out of descriptors for partitions", busd_descriptors)
-tap.run("a user runs out of connections", user_connections)
-tap.done()

@@ -4,22 +4,16 @@ the tool, and `make uninstall`."""
 
 import json
 import os
+import pathlib
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
+import uuid
 
 import forwarding
 import harness
-import tap
-
-if os.environ.get("SANITIZED") == "yes":
-    print("third-party programs are built without a sanitizer")
-    sys.exit(77)
-if not shutil.which("pkg-config"):
-    print("pkg-config is missing: apt-get install pkg-config")
-    sys.exit(77)
+import pytest
 
 SYSTEMD_FILES = (
     "usr/bin/busctl",
@@ -40,20 +34,26 @@ PAGES = (
 )
 WARNINGS = ("-Wall", "-Wextra", "-Werror", "-pedantic")
 
-directory = harness.pathlib.Path(tempfile.mkdtemp(prefix="shmbus-installed-"))
+directory = pathlib.Path(tempfile.gettempdir(), f"shmbus-installed-{uuid.uuid4().hex[:8]}")
 build = directory / "1/2/3/build"
 root = directory / "root"
+
+pytestmark = [
+    pytest.mark.unsanitized("third-party programs are built without a sanitizer"),
+    pytest.mark.needs("pkg-config"),
+    pytest.mark.step,
+]
 
 
 def without_tests(path, names):
     """Returns the names to omit from the copy of the build directory. make needs the tests'
     .deps."""
-    below = harness.pathlib.Path(path).relative_to(harness.BUILD).parts
+    below = pathlib.Path(path).relative_to(harness.BUILD).parts
     if not below:
         return [name for name in names if name in ("asan", "tsan", ".git", "autom4te.cache")]
     if below[0] != "tests" or ".deps" in below:
         return []
-    here = harness.pathlib.Path(path)
+    here = pathlib.Path(path)
     return [name for name in names if name != ".deps" and not (here / name).is_dir()]
 
 
@@ -70,7 +70,7 @@ def copy_build_directory():
     remove_modules()
     makefile = (build / "Makefile").read_text()
     where = re.search(r"(?m)^srcdir = (.*)$", makefile)[1]
-    srcdir = harness.pathlib.Path(os.path.normpath(build / where))
+    srcdir = pathlib.Path(os.path.normpath(build / where))
     if srcdir == build or os.path.isabs(where):
         return
     if not srcdir.exists():
@@ -80,6 +80,16 @@ def copy_build_directory():
     for path in harness.SOURCE.iterdir():
         if not (srcdir / path.name).exists():
             (srcdir / path.name).symlink_to(path)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def private_build():
+    directory.mkdir(0o700)
+    try:
+        copy_build_directory()
+        yield
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def run(*arguments, env=None):
@@ -120,7 +130,8 @@ def environment():
     return env
 
 
-def installs_everything():
+def test_installs_everything():
+    """Install: programs, library, headers and manual pages."""
     make("install")
     for page in PAGES:
         assert installed_file(page.split("/")[1]).match(f"man/{page}"), files()
@@ -131,7 +142,8 @@ def installs_everything():
     assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers
 
 
-def unit_and_completion():
+def test_unit_and_completion():
+    """Install: systemd unit and completions."""
     unit = installed_file("shmbus.service").read_text()
     assert re.search(r"ExecStart=\S*/sbin/busd\b", unit), unit
     for when in "Wants", "After":  # a service without capabilities cannot autoload the module
@@ -150,7 +162,9 @@ def unit_and_completion():
         assert "shmbusctl busctl" in installed_file(name).read_text().replace(" -c ", " "), name
 
 
-def forwarder():
+@pytest.mark.needs("librdkafka-dev", found=forwarding.PROGRAM.exists())
+def test_forwarder():
+    """Install: shmbus-forward, its unit and its manual."""
     unit = installed_file("shmbus-forward@.service").read_text()
     program = root / re.search(r"(?m)^ExecStart=/(\S+)", unit)[1]
     page = installed_file("shmbus-forward.1").read_text()
@@ -162,8 +176,10 @@ def forwarder():
         assert "rdkafka" not in run("ldd", other)
 
 
-def sample_configuration():
-    """The sample sets nothing, lists every setting, and is valid with all of them enabled."""
+def test_sample_configuration():
+    """Install: the sample busd.conf.
+
+    The sample sets nothing, lists every setting, and is valid with all of them enabled."""
     text = installed_file("busd.conf").read_text()
     assert all(line[:1] in ("", "#") and len(line) <= 80 for line in text.splitlines()), text
     tool = next(root.rglob("bin/shmbusctl"))
@@ -178,38 +194,11 @@ def sample_configuration():
     run(installed_file("busd"), "--check-config", "--config", enabled, *paths)
 
 
-def exported_symbols():
+def test_exported_symbols():
+    """libbus.so exports only bus_ symbols."""
     text = run("nm", "-D", "--defined-only", installed_file("libbus.so").resolve())
     names = [line.split()[2].split("@")[0] for line in text.splitlines() if line.split()[1] != "A"]
     assert names and all(name.startswith("bus_") for name in names), names
-
-
-def archive_symbols():
-    def names(*arguments):
-        rows = [line.split() for line in run("nm", "--defined-only", *arguments).splitlines()]
-        return {row[2].split("@")[0] for row in rows if len(row) == 3 and row[1] != "A"}
-
-    shared = names("-D", installed_file("libbus.so").resolve())
-    assert names("-g", installed_file("libbus.a")) == shared
-
-
-def headers_and_macros():
-    """The headers compile after a program's macros, keep them, and define only their own."""
-    flags = run("pkg-config", "--cflags", "libbus", env=environment())
-    compiler = [*os.environ["CC"].split(), *flags.split()]
-    codes = re.findall(r"(?m)^\w+\(\d+, (\w+),", installed_file("errors.def").read_text())
-    assert "TIMED_OUT" in codes, codes
-    source = directory / "macros.c"
-    prelude = "".join(f"#include <{name}.h>\n" for name in ("stdbool", "stddef", "stdint"))
-    prelude += "".join(f"#define {name} 1\n" for name in ("X", "ERROR", "min", "max", *codes))
-
-    def macros(text):
-        source.write_text(text)
-        return set(run(*compiler, "-Werror", "-E", "-dM", source).splitlines())
-
-    changed = macros(prelude) ^ macros(prelude + "#include <bus/bus.h>\n")
-    assert changed and all(line.startswith("#define BUS_") for line in changed), changed
-    run(*compiler, *WARNINGS, "-fsyntax-only", source)
 
 
 def external_program(compiler, standard, language, static=False):
@@ -251,14 +240,58 @@ def external_program(compiler, standard, language, static=False):
     ), output
 
 
-def external_program_in_cxx():
+def test_c_program():
+    """A C program uses the installed libbus."""
+    external_program(os.environ["CC"].split(), "c11", "c")
+
+
+def test_external_program_in_cxx():
+    """A C++ program uses the installed libbus."""
     compiler = next(filter(shutil.which, ("c++", "g++", "clang++")), None)
     if not compiler:
-        raise tap.Skip("no C++ compiler")
+        pytest.skip("no C++ compiler")
     external_program([compiler], "c++11", "c++")
 
 
-def uninstalled():
+def test_archive_symbols():
+    """libbus.a exports the same symbols as libbus.so."""
+
+    def names(*arguments):
+        rows = [line.split() for line in run("nm", "--defined-only", *arguments).splitlines()]
+        return {row[2].split("@")[0] for row in rows if len(row) == 3 and row[1] != "A"}
+
+    shared = names("-D", installed_file("libbus.so").resolve())
+    assert names("-g", installed_file("libbus.a")) == shared
+
+
+def test_static_c_program():
+    """A C program links statically."""
+    external_program(os.environ["CC"].split(), "c11", "c", True)
+
+
+def test_headers_and_macros():
+    """The headers tolerate a program's macros.
+
+    The headers compile after a program's macros, keep them, and define only their own."""
+    flags = run("pkg-config", "--cflags", "libbus", env=environment())
+    compiler = [*os.environ["CC"].split(), *flags.split()]
+    codes = re.findall(r"(?m)^\w+\(\d+, (\w+),", installed_file("errors.def").read_text())
+    assert "TIMED_OUT" in codes, codes
+    source = directory / "macros.c"
+    prelude = "".join(f"#include <{name}.h>\n" for name in ("stdbool", "stddef", "stdint"))
+    prelude += "".join(f"#define {name} 1\n" for name in ("X", "ERROR", "min", "max", *codes))
+
+    def macros(text):
+        source.write_text(text)
+        return set(run(*compiler, "-Werror", "-E", "-dM", source).splitlines())
+
+    changed = macros(prelude) ^ macros(prelude + "#include <bus/bus.h>\n")
+    assert changed and all(line.startswith("#define BUS_") for line in changed), changed
+    run(*compiler, *WARNINGS, "-fsyntax-only", source)
+
+
+def test_uninstalled():
+    """Uninstall removes everything."""
     make("uninstall")
     assert files() == [], files()
 
@@ -268,8 +301,10 @@ def systemd_files_are_intact():
         assert (root / name).read_text() == "systemd", name
 
 
-def prefix_usr():
-    """Emulates configure --prefix=/usr, which affects only the Makefile."""
+def test_prefix_usr():
+    """Under /usr, the tool is shmbusctl everywhere.
+
+    Emulates configure --prefix=/usr, which affects only the Makefile."""
     for name in SYSTEMD_FILES:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text("systemd")
@@ -296,38 +331,11 @@ def prefix_usr():
     assert "create it with shmbusctl topic create nope" in done.stderr, done
 
 
-def uninstalled_from_usr():
+def test_uninstalled_from_usr():
+    """Uninstall leaves the files of systemd's busctl."""
     make("uninstall")
     # Directories can also be chosen one by one.
     make("uninstall-hook", "prefix=/opt", "bindir=/usr/bin/")
     make("uninstall-hook", "prefix=/opt", "datarootdir=/usr/share")
     assert files() == sorted(SYSTEMD_FILES), files()
     systemd_files_are_intact()
-
-
-try:
-    copy_build_directory()
-    tap.run("install: programs, library, headers and manual pages", installs_everything)
-    tap.run("install: systemd unit and completions", unit_and_completion)
-    forwarding.run("install: shmbus-forward, its unit and its manual", forwarder)
-    tap.run("install: the sample busd.conf", sample_configuration)
-    tap.run("libbus.so exports only bus_ symbols", exported_symbols)
-    tap.run(
-        "a C program uses the installed libbus",
-        external_program,
-        os.environ["CC"].split(),
-        "c11",
-        "c",
-    )
-    tap.run("a C++ program uses the installed libbus", external_program_in_cxx)
-    tap.run("libbus.a exports the same symbols as libbus.so", archive_symbols)
-    tap.run(
-        "a C program links statically", external_program, os.environ["CC"].split(), "c11", "c", True
-    )
-    tap.run("the headers tolerate a program's macros", headers_and_macros)
-    tap.run("uninstall removes everything", uninstalled)
-    tap.run("under /usr, the tool is shmbusctl everywhere", prefix_usr)
-    tap.run("uninstall leaves the files of systemd's busctl", uninstalled_from_usr)
-finally:
-    shutil.rmtree(directory, ignore_errors=True)
-tap.done()

@@ -11,7 +11,7 @@ import socket
 import struct
 
 import harness
-import tap
+import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 KEPT = "one\ntwo\nthree\n"
@@ -53,10 +53,12 @@ def with_bus(function):
 
 
 @with_bus
-def unauthorized(bus):
-    """Access is checked per topic, for the user that the kernel reports."""
+def test_unauthorized(bus):
+    """A topic without permission.
+
+    Access is checked per topic, for the user that the kernel reports."""
     if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
+        pytest.skip("switching users requires root")
     bus.busctl("topic", "create", "closed", "-c", "access.read=self", "-c", "access.write=self")
     os.chmod(bus.directory, 0o755)
     other_user = [bus.program("busctl"), "--socket", bus.socket]
@@ -81,7 +83,8 @@ def unauthorized(bus):
 
 
 @with_bus
-def compacted_without_key(bus):
+def test_compacted_without_key(bus):
+    """A record without a key in a compacted topic."""
     bus.busctl("topic", "create", "table", "-c", "cleanup.policy=compact")
     for direct in ("auto", "never"):
         done = bus.busctl(
@@ -99,7 +102,8 @@ def limit_files(count):
     return preexec
 
 
-def client_descriptors():
+def test_client_descriptors():
+    """A client runs out of descriptors."""
     with start_bus() as bus:
         bus.busctl("topic", "create", "wide", "-p", "64")
         bus.busctl("produce", "-p", "63", "wide", stdin="far\n")
@@ -112,8 +116,10 @@ def client_descriptors():
         expect_healthy(bus, bus.busd.pid)
 
 
-def busd_descriptors():
-    """Without free descriptors, busd rejects new work, keeps serving attached clients, and
+def test_busd_descriptors():
+    """busd runs out of descriptors.
+
+    Without free descriptors, busd rejects new work, keeps serving attached clients, and
     recovers."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start(preexec=limit_files(64))
@@ -145,8 +151,10 @@ def busd_descriptors():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def mappings():
-    """A client that cannot create more mappings reports the relevant limits."""
+def test_mappings():
+    """A client runs out of mappings.
+
+    A client that cannot create more mappings reports the relevant limits."""
     with start_bus() as bus:
         fault = "before:mmap@/topics/:1+:ENOMEM"
         done = bus.busctl("consume", "-e", "kept", check=False, env=bus.environment(fault=fault))
@@ -154,8 +162,10 @@ def mappings():
         expect_healthy(bus, bus.busd.pid)
 
 
-def attached_partitions():
-    """A connection can attach a limited number of partitions, and the error names the setting."""
+def test_attached_partitions():
+    """Too many attached partitions.
+
+    A connection can attach a limited number of partitions, and the error names the setting."""
     with start_bus(**{"client.max.attached": 2}) as bus:
         bus.busctl("topic", "create", "wide", "-p", "3")
         done = bus.busctl("consume", "-e", "wide", check=False)
@@ -163,8 +173,10 @@ def attached_partitions():
         expect_healthy(bus, bus.busd.pid)
 
 
-def large_requests():
-    """A record above busd's request limit is not sent. Smaller records are split across batches."""
+def test_large_requests():
+    """Requests above busd's size limit.
+
+    A record above busd's request limit is not sent. Smaller records are split across batches."""
     with start_bus(**{"socket.request.max.bytes": 65536}) as bus:
         bus.busctl("topic", "create", "large")
         large = "x" * 100000 + "\n"
@@ -184,8 +196,10 @@ def large_requests():
         expect_healthy(bus, bus.busd.pid)
 
 
-def lowered_request_limit():
-    """If busd restarts with a lower limit, the producer reports the limit, not just a
+def test_lowered_request_limit():
+    """The request size limit is lowered by a restart.
+
+    If busd restarts with a lower limit, the producer reports the limit, not just a
     disconnect."""
     with start_bus() as bus:
         bus.busctl("topic", "create", "lowered")
@@ -208,9 +222,10 @@ def lowered_request_limit():
         expect_healthy(bus, bus.busd.pid)
 
 
-def too_many_connections():
+def test_too_many_connections():
+    """Too many connections."""
     if os.geteuid() != 0:
-        raise tap.Skip("administrators have no limit, and switching users requires root")
+        pytest.skip("administrators have no limit, and switching users requires root")
     with start_bus(**{"max.connections": 10}) as bus:
         status = bus.program("busctl"), "--socket", bus.socket, "status"
         idle = []
@@ -228,8 +243,10 @@ def too_many_connections():
         expect_healthy(bus, bus.busd.pid)
 
 
-def busctl_is_interrupted():
-    """After SIGINT during a long produce, the records already sent are in the log."""
+def test_busctl_is_interrupted():
+    """busctl is interrupted.
+
+    After SIGINT during a long produce, the records already sent are in the log."""
     with start_bus() as bus:
         bus.busctl("topic", "create", "cut")
         path = bus.directory / "endless"
@@ -249,19 +266,3 @@ def busctl_is_interrupted():
             process.wait()
         assert bus.busctl("consume", "-e", "cut").stdout == "sent\n" * 10
         expect_healthy(bus, bus.busd.pid)
-
-
-for name, function in (
-    ("a topic without permission", unauthorized),
-    ("a record without a key in a compacted topic", compacted_without_key),
-    ("a client runs out of descriptors", client_descriptors),
-    ("busd runs out of descriptors", busd_descriptors),
-    ("a client runs out of mappings", mappings),
-    ("too many attached partitions", attached_partitions),
-    ("requests above busd's size limit", large_requests),
-    ("the request size limit is lowered by a restart", lowered_request_limit),
-    ("too many connections", too_many_connections),
-    ("busctl is interrupted", busctl_is_interrupted),
-):
-    tap.run(name, function)
-tap.done()

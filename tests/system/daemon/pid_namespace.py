@@ -9,7 +9,7 @@ import subprocess
 
 import harness
 import history
-import tap
+import pytest
 
 IN_NEW_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child"]
 
@@ -37,7 +37,11 @@ def child_of(process):
     return int(harness.until(path.read_text, "the child").split()[0])
 
 
-def writer_in_other_namespace():
+def test_writer_in_other_namespace():
+    """A writer in another PID namespace."""
+    if reason := skip_reason():
+        pytest.skip(reason)
+
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -59,11 +63,3 @@ def writer_in_other_namespace():
         assert reader.wait() == 0 and reader.count("read") == 20, reader.tail()
         history.expect_valid([local, isolated], bus.read_all("t"), min_acked=40)
         assert bus.stop() == 0, bus.busd.tail()
-
-
-reason = skip_reason()
-if reason:
-    tap.skip("a writer in another PID namespace", reason)
-else:
-    tap.run("a writer in another PID namespace", writer_in_other_namespace)
-tap.done()

@@ -6,7 +6,6 @@ import struct
 
 import harness
 import kafka_wire as wire
-import tap
 from harness import expect_failure
 
 ALTER_CONFIGS = 33
@@ -40,8 +39,10 @@ def state(bus, name, *where):
     return next((row["value"], row["source"]) for row in rows if row["name"] == name)
 
 
-def socket_variable(bus):
-    """The variable overrides the file, and an option overrides the variable."""
+def test_socket_variable(bus):
+    """busd and busctl honour BUS_SOCKET.
+
+    The variable overrides the file, and an option overrides the variable."""
     path, conf = bus.directory / "other.sock", bus.directory / "busd.conf"
     conf.write_text(f"socket.path = {bus.directory}/unused.sock\nlisteners =\n")
     env = bus.environment(extra={"BUS_SOCKET": str(path)})
@@ -62,31 +63,8 @@ def alter_configs(bus, name, value, kind=BROKER, resource=""):
         return client.name()
 
 
-def creation_is_one_line(bus):
-    bus.start()
-    bus.busctl("topic", "create", "mail_log", "-c", "retention.ms=1d", "--memory", "4m")
-    for _ in range(2):
-        bus.busctl("queue", "create", "mail", "-c", "share.delivery.count.limit=3")
-    server = bus.spawn([bus.program("busctl"), "--socket", bus.socket, "reply", "mail_status"], "r")
-    bus.busd.wait_for_line("service mail_status: created")
-    bus.busctl("request", "mail_status", "x")
-    server.stop()
-    bus.busctl("config", "set", "--group", "mail", "share.delivery.count.limit=4")
-    bus.busctl("queue", "delete", "mail")
-    assert bus.stop() == 0
-
-    lines = [line for line in bus.busd.err().splitlines() if " mail" in line]
-    expected = (
-        "INFO queue mail: created by uid",
-        "INFO service mail_status: created by uid",
-        "share.delivery.count.limit=4",
-        "it now has the default settings",
-    )
-    assert len(lines) == len(expected), lines
-    assert all(text in line for text, line in zip(expected, lines)), lines
-
-
-def overrides(bus):
+def test_overrides(bus):
+    """A change at run time is logged, shows its source and can be removed."""
     bus.settings.update({"listeners": "127.0.0.1:0", "log.retention.ms": 5000})
     bus.start()
     bus.busctl("topic", "create", "t")
@@ -111,7 +89,33 @@ def overrides(bus):
     assert state(bus, "retention.ms", "-t", "t") == ("5000", "static")
 
 
-def conflicts(bus):
+def test_creation_is_one_line(bus):
+    """A new queue or service logs one line."""
+    bus.start()
+    bus.busctl("topic", "create", "mail_log", "-c", "retention.ms=1d", "--memory", "4m")
+    for _ in range(2):
+        bus.busctl("queue", "create", "mail", "-c", "share.delivery.count.limit=3")
+    server = bus.spawn([bus.program("busctl"), "--socket", bus.socket, "reply", "mail_status"], "r")
+    bus.busd.wait_for_line("service mail_status: created")
+    bus.busctl("request", "mail_status", "x")
+    server.stop()
+    bus.busctl("config", "set", "--group", "mail", "share.delivery.count.limit=4")
+    bus.busctl("queue", "delete", "mail")
+    assert bus.stop() == 0
+
+    lines = [line for line in bus.busd.err().splitlines() if " mail" in line]
+    expected = (
+        "INFO queue mail: created by uid",
+        "INFO service mail_status: created by uid",
+        "share.delivery.count.limit=4",
+        "it now has the default settings",
+    )
+    assert len(lines) == len(expected), lines
+    assert all(text in line for text, line in zip(expected, lines)), lines
+
+
+def test_conflicts(bus):
+    """Conflicting settings are rejected at start-up and at run time."""
     for settings, words in CONFLICTS + STATIC_CONFLICTS:
         options = [word for setting in settings.split() for word in ("--set", setting)]
         expect_failure(bus.run(*bus.command(*options)), CONFIGURATION, words)
@@ -130,8 +134,10 @@ def conflicts(bus):
     bus.busctl("config", "unset", "num.partitions")
 
 
-def batch_size_limits(bus):
-    """A topic without a limit takes large records, but keeps no gigabytes ready for them."""
+def test_batch_size_limits(bus):
+    """max.message.bytes works at both of its extremes.
+
+    A topic without a limit takes large records, but keeps no gigabytes ready for them."""
     bus.start()
     bus.busctl("topic", "create", "t", "-c", f"max.message.bytes={2**31 - 1}")
     bus.busctl("produce", "t", stdin="small\n")
@@ -143,7 +149,8 @@ def batch_size_limits(bus):
     expect_failure(bus.busctl("produce", "closed", stdin="x\n", check=False), 1, "max.message")
 
 
-def stored_forms(bus):
+def test_stored_forms(bus):
+    """A value is accepted only if it survives a restart."""
     bus.start()
     bus.busctl("topic", "create", "t", "-c", "min.cleanable.dirty.ratio=0x1p-1074")
     for value in ("user:\n,", "user:anna\r,"):
@@ -175,7 +182,8 @@ def edit_metadata(bus, *replacements):
     bus.start()
 
 
-def set_aside(bus):
+def test_set_aside(bus):
+    """A stored value that cannot be used is set aside, and fails closed."""
     bus.start()
     bus.busctl("topic", "create", "t", "-c", "access.read=user:anna", "-c", "retention.ms=77777")
     bus.busctl("acl", "add", "-x", "bert", "-t", "u", "-o", "read", "--deny")
@@ -195,7 +203,8 @@ def set_aside(bus):
     bus.wait_problem("config_unusable", present=False, text="ACLs that match no")
 
 
-def default_storage_type(bus):
+def test_default_storage_type(bus):
+    """A new default storage.type applies only to new topics."""
     bus.start()
     bus.busctl("topic", "create", "old")
     bus.busctl("produce", "old", stdin="kept\n")
@@ -209,7 +218,8 @@ def default_storage_type(bus):
     assert state(bus, "storage.type", "-t", "new")[0] == "memory"
 
 
-def replacement(bus):
+def test_replacement(bus):
+    """AlterConfigs keeps the protections that it does not name."""
     bus.settings["listeners"] = "127.0.0.1:0"
     bus.start()
     bus.busctl("queue", "create", "q")
@@ -230,7 +240,8 @@ def replacement(bus):
         assert [row["name"] for row in after if row not in before] == [name], (resource, after)
 
 
-def acls_without_effect(bus):
+def test_acls_without_effect(bus):
+    """An ACL that can match no request is rejected."""
     bus.start()
     for arguments, words in (
         ("user:anna -t t -o all", "matches no client"),
@@ -244,20 +255,3 @@ def acls_without_effect(bus):
     ):
         done = bus.busctl("acl", "add", "-x", "--deny", *arguments.split(), check=False)
         expect_failure(done, 1, words)
-
-
-for title, function in (
-    ("busd and busctl honour BUS_SOCKET", socket_variable),
-    ("a change at run time is logged, shows its source and can be removed", overrides),
-    ("a new queue or service logs one line", creation_is_one_line),
-    ("conflicting settings are rejected at start-up and at run time", conflicts),
-    ("the extremes of max.message.bytes", batch_size_limits),
-    ("a value is accepted only if it survives a restart", stored_forms),
-    ("a stored value that cannot be used is set aside, and fails closed", set_aside),
-    ("a new default storage.type applies only to new topics", default_storage_type),
-    ("AlterConfigs keeps the protections that it does not name", replacement),
-    ("an ACL that can match no request is rejected", acls_without_effect),
-):
-    with harness.Bus() as one_bus:
-        tap.run(title, function, one_bus)
-tap.done()

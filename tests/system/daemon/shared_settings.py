@@ -6,7 +6,6 @@ import signal
 import cluster
 import cluster_load
 import harness
-import tap
 from wire_client import connection  # cluster_load has added its directory to the path
 
 TOPIC, BROKER, GROUP = 2, 4, 32
@@ -46,7 +45,8 @@ def alter(broker, request, kind, resource, **config):
     assert response["Responses"][0]["ErrorCode"] == 0, response
 
 
-def edited_files():
+def test_edited_files():
+    """The cluster follows the files, and health names their differences."""
     with cluster.Cluster(2, settings={"super.users": "User:anna"}) as brokers:
         a, b = brokers
         expect(brokers, "super.users", "User:anna", "static")
@@ -71,7 +71,8 @@ def edited_files():
         expect(brokers, EVERYONE, "false", "static")
 
 
-def first_file():
+def test_first_file():
+    """The first broker's values outlast AlterConfigs and that broker."""
     own = {RETENTION: -1, MECHANISMS: "SCRAM-SHA-512", "super.users": "User:ANONYMOUS"}
     with cluster.Cluster(0, settings=LISTENER) as brokers:
         a = brokers.add(own)
@@ -95,7 +96,8 @@ def first_file():
         expect_problem(brokers, a, "super.users applies, but is not in")
 
 
-def restored():
+def test_restored():
+    """A restore keeps static values, and health names those that the file lacks."""
     file = {RETENTION: -1, EVERYONE: "false", "super.users": "User:ANONYMOUS", **LISTENER}
     with harness.Bus(settings=file) as old, harness.Bus(settings=file) as new:
         old.start()
@@ -115,18 +117,18 @@ def restored():
         new.wait_problem("config_differs", present=False, text="before a restore")
 
 
-def one_file_differs():
-    changes = {"broker.session.timeout.ms": 90000, "auto.create.topics.enable": "false"}
-    with cluster.Cluster(2) as brokers:
-        a, b = brokers
-        before = {name: state(a, name) for name in changes}
-        restart(b, changes)
-
-        expect_problem(brokers, a, "broker.session.timeout.ms does not have the value in")
-        assert {name: state(b, name) for name in changes} == before
+def test_short_timeout():
+    """A short request.timeout.ms leaves the time to undo it."""
+    with cluster.Cluster(2) as (a, b):
+        a.busctl("config", "set", "request.timeout.ms=100")
+        b.kill()
+        done = a.busctl("config", "unset", "request.timeout.ms", check=False)
+        assert "no controller responded within 5000 ms" in done.stderr, done
 
 
-def group_settings():
+def test_group_settings():
+    """Each broker decides on a group's settings as its coordinator does."""
+
     def change(broker, groups):
         configs = [{"Name": "share.auto.offset.reset", "ConfigOperation": 0, "Value": "earliest"}]
         rows = [{"ResourceType": GROUP, "ResourceName": g, "Configs": configs} for g in groups]
@@ -146,18 +148,13 @@ def group_settings():
             assert errors == [0, GROUP_AUTHORIZATION_FAILED, 0], errors
 
 
-def short_timeout():
-    with cluster.Cluster(2) as (a, b):
-        a.busctl("config", "set", "request.timeout.ms=100")
-        b.kill()
-        done = a.busctl("config", "unset", "request.timeout.ms", check=False)
-        assert "no controller responded within 5000 ms" in done.stderr, done
+def test_one_file_differs():
+    """One file changes neither the session timeout nor automatic creation."""
+    changes = {"broker.session.timeout.ms": 90000, "auto.create.topics.enable": "false"}
+    with cluster.Cluster(2) as brokers:
+        a, b = brokers
+        before = {name: state(a, name) for name in changes}
+        restart(b, changes)
 
-
-tap.run("the cluster follows the files, and health names their differences", edited_files)
-tap.run("the first broker's values outlast AlterConfigs and that broker", first_file)
-tap.run("a restore keeps static values, and health names those that the file lacks", restored)
-tap.run("a short request.timeout.ms leaves the time to undo it", short_timeout)
-tap.run("each broker decides on a group's settings as its coordinator does", group_settings)
-tap.run("one file changes neither the session timeout nor automatic creation", one_file_differs)
-tap.done()
+        expect_problem(brokers, a, "broker.session.timeout.ms does not have the value in")
+        assert {name: state(b, name) for name in changes} == before

@@ -8,7 +8,6 @@ import socket
 import struct
 
 import harness
-import tap
 
 ATTACH, READ = 1000, 1
 LIMIT = 64
@@ -61,7 +60,8 @@ class Client:
             self.socket.settimeout(harness.TIMEOUT_S)
 
 
-def unread():
+def test_unread():
+    """Unread descriptors are limited."""
     with harness.Bus(settings={"client.max.fds": LIMIT}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -82,7 +82,3 @@ def unread():
         assert client.fds >= 3 * REQUESTS, client.fds
         client.socket.close()
         assert bus.stop() == 0, bus.busd.tail()
-
-
-tap.run("unread descriptors are limited", unread)
-tap.done()

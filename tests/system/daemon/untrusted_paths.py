@@ -8,14 +8,14 @@ import shutil
 import socket
 
 import harness
-import tap
+import pytest
 
 OTHER = harness.NOBODY - 1
 
 
 def give_away(path):
     if os.geteuid() != 0:
-        raise tap.Skip("changing the owner requires root")
+        pytest.skip("changing the owner requires root")
     os.lchown(path, OTHER, OTHER)
 
 
@@ -47,12 +47,23 @@ def own_link_to_foreign_directory(parent):
     (parent / "bad").symlink_to(parent / "bad-target")
 
 
-def refused(prepare):
+UNTRUSTED = {
+    "foreign directory": foreign_directory,
+    "writable directory": writable_directory,
+    "group writable directory": group_writable_directory,
+    "foreign link": foreign_link,
+    "own link to foreign directory": own_link_to_foreign_directory,
+}
+
+
+@pytest.mark.parametrize("what", UNTRUSTED)
+def test_refused(what):
+    """Refused: {what}."""
     with harness.Bus() as bus, socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         peers = f"cluster.listener=127.0.0.1:{reserved.getsockname()[1]}"
-        prepare(bus.directory)
+        UNTRUSTED[what](bus.directory)
         bad = bus.directory / "bad"
         (bad / "file").touch()
         tls = "--set", "listeners=SSL://127.0.0.1:0", "--set"
@@ -70,37 +81,22 @@ def refused(prepare):
         assert os.listdir(bad) == ["file"]
 
 
-def kubernetes_volumes():
-    """Kubernetes gives a volume to root, and makes an emptyDir writable for all users."""
-    if os.geteuid() != 0:
-        raise tap.Skip("changing the owner requires root")
-    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/how-to/containers.md").read_text())[1]
-    step = step.replace("9092", str(harness.NOBODY))
-
+@pytest.fixture(scope="module")
+def bus():
+    """Yields a running bus that has a backup."""
     with harness.Bus() as bus:
-        bus.socket = bus.directory / "volume/bus.sock"
-        for mount, volume in ("/run/shmbus", bus.socket.parent), ("/var/lib/shmbus", bus.data):
-            volume.mkdir()
-            volume.chmod(0o777)
-            step = step.replace(mount, str(volume))
-        command = [bus.program("busd"), *bus.command()[1:]]
-        done = bus.run(*command, preexec=harness.drop_root)
-        harness.expect_failure(done, 1, "writable by other users")
-
-        assert bus.run("sh", "-c", step).returncode == 0
-        bus.spawn(command, "busd", preexec=harness.drop_root).wait_for_line("ready in")
+        bus.start()
         bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", stdin="a record\n")
+        bus.busctl("backup", bus.directory / "backup")
+        (bus.directory / "secret").write_text("a secret of this user\n")
+        yield bus
 
 
-def start_with_backup(bus):
-    bus.start()
-    bus.busctl("topic", "create", "t")
-    bus.busctl("produce", "t", stdin="a record\n")
-    bus.busctl("backup", bus.directory / "backup")
-    (bus.directory / "secret").write_text("a secret of this user\n")
-
-
-def refused_by_busctl(bus, prepare):
+@pytest.mark.parametrize("what", UNTRUSTED)
+def test_refused_by_busctl(bus, what):
+    """Refused by busctl: {what}."""
+    prepare = UNTRUSTED[what]
     parent = bus.directory / prepare.__name__
     parent.mkdir()
     prepare(parent)
@@ -129,8 +125,10 @@ def crc32c(data):
     return crc ^ 0xFFFFFFFF
 
 
-def hostile_backup(bus):
-    """It belongs to this user, as after unpacking an archive, and its checksums are right."""
+def test_hostile_backup(bus):
+    """A backup cannot lead out of its directory.
+
+    It belongs to this user, as after unpacking an archive, and its checksums are right."""
     secret = (bus.directory / "secret").read_bytes()
     copy, data = bus.directory / "hostile", bus.directory / "restored"
     outside = bus.directory / "outside"
@@ -160,8 +158,10 @@ def hostile_backup(bus):
         assert secret not in [path.read_bytes() for path in data.rglob("*") if path.is_file()]
 
 
-def files_of_another_user(bus):
-    """busctl reads them, but their owner can neither redirect nor block it."""
+def test_files_of_another_user(bus):
+    """Another user's files cannot redirect busctl.
+
+    busctl reads them, but their owner can neither redirect nor block it."""
     home = bus.directory / "home"
     shutil.copytree(bus.directory / "backup/topics/t-0", home)
     (home / "lines").write_text("a line of the other user\n")
@@ -191,8 +191,10 @@ def files_of_another_user(bus):
         (home / name).unlink()
 
 
-def planted_link():
-    """The data directory is private now, but its previous owner has left a link in it."""
+def test_planted_link():
+    """Refused: a link in the data directory.
+
+    The data directory is private now, but its previous owner has left a link in it."""
     with harness.Bus() as bus:
         bus.data.mkdir(0o700)
         (bus.data / "lock").symlink_to(bus.directory / "victim")
@@ -201,8 +203,10 @@ def planted_link():
         assert not (bus.directory / "victim").exists()
 
 
-def new_tmpfs():
-    """A directory with the default mode of a tmpfs is accepted only while it is empty."""
+def test_new_tmpfs():
+    """An empty tmpfs is made private.
+
+    A directory with the default mode of a tmpfs is accepted only while it is empty."""
     with harness.Bus() as bus:
         bus.data.mkdir()
         bus.data.chmod(0o1777)
@@ -214,7 +218,8 @@ def new_tmpfs():
         assert bus.data.stat().st_mode & 0o7777 == 0o700
 
 
-def own_links():
+def test_own_links():
+    """The user's own links are followed."""
     with harness.Bus() as bus:
         (bus.directory / "real").mkdir()
         bus.data.symlink_to("./real/../real/")
@@ -222,10 +227,11 @@ def own_links():
         assert (bus.directory / "real/format").exists()
 
 
-def impostor():
-    """Another user listens in /tmp/shmbus-UID. The client sends it nothing."""
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
+@pytest.mark.root
+def test_impostor():
+    """libbus refuses an impostor's socket.
+
+    Another user listens in /tmp/shmbus-UID. The client sends it nothing."""
     directory = pathlib.Path(f"/tmp/shmbus-{1_000_000 + os.getpid()}")
     directory.mkdir()
     with harness.Bus() as bus, socket.socket(socket.AF_UNIX) as trap:
@@ -243,23 +249,24 @@ def impostor():
             directory.rmdir()
 
 
-with harness.Bus() as running:
-    start_with_backup(running)
-    for case in (
-        foreign_directory,
-        writable_directory,
-        group_writable_directory,
-        foreign_link,
-        own_link_to_foreign_directory,
-    ):
-        what = case.__name__.replace("_", " ")
-        tap.run(f"refused: {what}", refused, case)
-        tap.run(f"refused by busctl: {what}", refused_by_busctl, running, case)
-    tap.run("a backup cannot lead out of its directory", hostile_backup, running)
-    tap.run("another user's files cannot redirect busctl", files_of_another_user, running)
-tap.run("refused: a link in the data directory", planted_link)
-tap.run("an empty tmpfs is made private", new_tmpfs)
-tap.run("the user's own links are followed", own_links)
-tap.run("libbus refuses an impostor's socket", impostor)
-tap.run("the guide's init container makes the volumes of Kubernetes usable", kubernetes_volumes)
-tap.done()
+@pytest.mark.root
+def test_kubernetes_volumes():
+    """The guide's init container makes the volumes of Kubernetes usable.
+
+    Kubernetes gives a volume to root, and makes an emptyDir writable for all users."""
+    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/how-to/containers.md").read_text())[1]
+    step = step.replace("9092", str(harness.NOBODY))
+
+    with harness.Bus() as bus:
+        bus.socket = bus.directory / "volume/bus.sock"
+        for mount, volume in ("/run/shmbus", bus.socket.parent), ("/var/lib/shmbus", bus.data):
+            volume.mkdir()
+            volume.chmod(0o777)
+            step = step.replace(mount, str(volume))
+        command = [bus.program("busd"), *bus.command()[1:]]
+        done = bus.run(*command, preexec=harness.drop_root)
+        harness.expect_failure(done, 1, "writable by other users")
+
+        assert bus.run("sh", "-c", step).returncode == 0
+        bus.spawn(command, "busd", preexec=harness.drop_root).wait_for_line("ready in")
+        bus.busctl("topic", "create", "t")

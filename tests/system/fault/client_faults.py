@@ -13,7 +13,7 @@ import subprocess
 
 import harness
 import history
-import tap
+import pytest
 
 SEEDS = [int(seed) for seed in os.environ.get("SHMBUS_SEED", "1 2").split()]
 ROUNDS = 12 if "SHMBUS_SEED" in os.environ else 3  # each round injects every kind of fault
@@ -116,7 +116,9 @@ class Run:
         history.expect_valid(self.producers, late, self.consumers, min_acked=100)
 
 
-def client_faults(seed):
+@pytest.mark.parametrize("seed", SEEDS)
+def test_client_faults(seed):
+    """Faults in clients only, seed {seed}."""
     # Only this level logs every eviction.
     settings = {**harness.SMALL_SEGMENTS, "append.lock.timeout.ms": 20, "log.level": "debug"}
     with harness.Bus(settings=settings) as bus:
@@ -126,8 +128,3 @@ def client_faults(seed):
         run.inject_faults()
         run.finish()
         assert bus.stop() == 0, bus.busd.tail()
-
-
-for random_seed in SEEDS:
-    tap.run(f"faults in clients only, seed {random_seed}", client_faults, random_seed)
-tap.done()

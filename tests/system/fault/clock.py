@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import cluster
 import harness
-import tap
+import pytest
 from cluster_load import call
 from workload import Workload, send
 
@@ -44,91 +44,9 @@ def wait_for_retention(bus):
         harness.until(lambda: bus.partitions("u")[0]["start_offset"] == end, "a retention check")
 
 
-def nothing_expires():
-    workload = Workload()
-    with harness.Bus(settings=SETTINGS) as bus:
-        clock = bus.directory / "clock"
-        set_clock(clock, 0)
-        bus.start(
-            env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
-        )
-        bus.busctl("topic", "create", "t", "-c", f"retention.ms={DAY_S * 500}")
-        send(bus, workload, 15000)
-        bus.busctl("topic", "create", "open", "-c", f"segment.ms={DAY_S * 500}")
-        bus.busctl("produce", "open", stdin="young\n")
-        bus.busctl("topic", "create", "u", "-c", "retention.ms=1")
-        for days in (-1, 1):
-            set_clock(clock, days)
-            wait_for_retention(bus)
-        assert start_offset(bus) == 0, bus.busd.tail()
-        segments = sorted(path.name for path in bus.partition_dir("open").glob("0*.log"))
-        assert segments == [f"{0:020d}.log"], "a segment was rolled early"
-        # The jump does not count after a restart either.
-        assert bus.stop() == 0
-        bus.start(
-            env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
-        )
-        wait_for_retention(bus)
-        assert start_offset(bus) == 0, bus.busd.tail()
-        # Records that really are too old are still deleted.
-        bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
-        harness.until(lambda: start_offset(bus) > 0, "the log start to advance")
-
-
 def events(members, *words):
     lines = [line for member in members for line in member.lines()]
     return [line for line in lines if line.split(" ")[0] in words]
-
-
-def nothing_rebalances():
-    settings = {
-        "group.min.session.timeout.ms": 500,
-        "group.initial.rebalance.delay.ms": 0,
-        "offsets.retention.minutes": 60,
-        "offsets.retention.check.interval.ms": 10,
-    }
-    with harness.Bus(settings=settings) as bus:
-        clock = bus.directory / "clock"
-        set_clock(clock, 0)
-        env = bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
-        bus.start(env=env)
-        bus.busctl("topic", "create", "t", "-p", "4")
-        # This group has no members. By the jumping clock, its offset would be a day old.
-        bus.busctl("topic", "create", "old")
-        bus.busctl("produce", "old", stdin="a\nb\nc\n")
-        bus.busctl("group", "reset", "--execute", "idle", "old", "--to", "end")
-        members = [
-            bus.worker(
-                "group",
-                "t",
-                number,
-                0,
-                "group.id=g",
-                "session.timeout.ms=10000",
-                "auto.commit.interval.ms=100",
-                "auto.offset.reset=earliest",
-                env=env,
-            )
-            for number in range(2)
-        ]
-        harness.until(lambda: len(events(members, "assigned")) >= 4, "the assignment")
-        producer = bus.worker("produce", "t", 7, 0, "worker.pause_us=1000", env=env)
-        harness.until(lambda: all(m.count("read") > 10 for m in members), "records")
-        before = events(members, "assigned", "revoked", "lost")
-        for days in JUMPS:
-            set_clock(clock, days)
-            counts = [m.count("read") for m in members]
-            # After several heartbeats and commits, the assignment is unchanged.
-            harness.until(
-                lambda: all(m.count("read") > n + 300 for m, n in zip(members, counts)),
-                "more records",
-            )
-            assert events(members, "assigned", "revoked", "lost", "error") == before
-        (idle,) = bus.json("group", "describe", "idle")
-        assert [row["committed"] for row in idle["partitions"]] == [3], idle
-        assert producer.stop() == 0
-        for member in members:
-            assert member.stop() == 0, member.tail()
 
 
 def boot(broker, days):
@@ -178,7 +96,42 @@ def wait_deleted(brokers, topic, end):
     brokers.until(lambda: all(segment_bases(b, topic) == [end] for b in brokers), "retention")
 
 
-def downtime_counts(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        for member in shared:  # the clock of this machine need not be synchronized
+            member.kill()
+            boot(member, 0)
+        shared.wait_healthy()
+        shared.node(1).busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
+        yield shared
+
+
+def back_up_ages(bus, *topics):
+    """Makes backups until one has ages for these topics. busd dates a record within a second."""
+    backup = bus.directory / "backup"
+
+    def has_ages():
+        shutil.rmtree(backup, ignore_errors=True)
+        bus.busctl("backup", backup)
+        return all((backup / f"topics/{topic}-0/ages").exists() for topic in topics)
+
+    harness.until(has_ages, "a backup with ages")
+    return backup
+
+
+def test_ages_from_other_brokers(brokers):
+    """A backup has the ages from other brokers too."""
+    leader, other, _ = brokers
+    leader.busctl("topic", "create", "remote", "-r", 1)
+    assert leader.partitions("remote")[0]["leader"] == leader.node
+    leader.busctl("produce", "remote", stdin="x\n")
+    back_up_ages(other, "remote")
+
+
+@pytest.mark.step
+def test_downtime_counts(brokers):
+    """Downtime counts if the clocks agree, also for a later copy."""
     first = brokers.node(1)
     first.busctl("topic", "create", "old", "-r", 3)
     first.busctl("topic", "create", "copied", "-r", 1, "-c", "retention.ms=-1")
@@ -197,7 +150,9 @@ def downtime_counts(brokers):
     boot(origin, 8)
 
 
-def one_wrong_clock(brokers):
+@pytest.mark.step
+def test_one_wrong_clock(brokers):
+    """A host that boots a month ahead is reported, and expires nothing."""
     wrong, right, _ = brokers
     right.busctl("topic", "create", "t", "-p", 3, "-r", 3)
     for partition in range(3):
@@ -226,6 +181,38 @@ def one_wrong_clock(brokers):
     brokers.until(lambda: not any(map(clock_warning, brokers)), "the warning to end")
 
 
+def test_nothing_expires():
+    """Nothing expires when the wall clock jumps."""
+    workload = Workload()
+    with harness.Bus(settings=SETTINGS) as bus:
+        clock = bus.directory / "clock"
+        set_clock(clock, 0)
+        bus.start(
+            env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+        )
+        bus.busctl("topic", "create", "t", "-c", f"retention.ms={DAY_S * 500}")
+        send(bus, workload, 15000)
+        bus.busctl("topic", "create", "open", "-c", f"segment.ms={DAY_S * 500}")
+        bus.busctl("produce", "open", stdin="young\n")
+        bus.busctl("topic", "create", "u", "-c", "retention.ms=1")
+        for days in (-1, 1):
+            set_clock(clock, days)
+            wait_for_retention(bus)
+        assert start_offset(bus) == 0, bus.busd.tail()
+        segments = sorted(path.name for path in bus.partition_dir("open").glob("0*.log"))
+        assert segments == [f"{0:020d}.log"], "a segment was rolled early"
+        # The jump does not count after a restart either.
+        assert bus.stop() == 0
+        bus.start(
+            env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+        )
+        wait_for_retention(bus)
+        assert start_offset(bus) == 0, bus.busd.tail()
+        # Records that really are too old are still deleted.
+        bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
+        harness.until(lambda: start_offset(bus) > 0, "the log start to advance")
+
+
 def reboot(bus, days):
     harness.until(lambda: has_saved_the_time(bus), "the saved time")
     assert bus.stop() == 0
@@ -233,29 +220,10 @@ def reboot(bus, days):
     boot(bus, days)
 
 
-def back_up_ages(bus, *topics):
-    """Makes backups until one has ages for these topics. busd dates a record within a second."""
-    backup = bus.directory / "backup"
+def test_restored_ages():
+    """Restored records have the age that they had at the backup.
 
-    def has_ages():
-        shutil.rmtree(backup, ignore_errors=True)
-        bus.busctl("backup", backup)
-        return all((backup / f"topics/{topic}-0/ages").exists() for topic in topics)
-
-    harness.until(has_ages, "a backup with ages")
-    return backup
-
-
-def ages_from_other_brokers(brokers):
-    leader, other, _ = brokers
-    leader.busctl("topic", "create", "remote", "-r", 1)
-    assert leader.partitions("remote")[0]["leader"] == leader.node
-    leader.busctl("produce", "remote", stdin="x\n")
-    back_up_ages(other, "remote")
-
-
-def restored_ages():
-    """The backup has a record that is five days old and a new one. It is restored a month later."""
+    The backup has a record that is five days old and a new one. It is restored a month later."""
     with harness.Bus(settings=SETTINGS) as bus, harness.Bus(settings=SETTINGS) as new:
         boot(bus, 0)
         for topic, retention in ("week", "7d"), ("shorter", "132h"):
@@ -285,16 +253,53 @@ def restored_ages():
         harness.until(lambda: values("week") == ["new"], "the end of the week")
 
 
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    for member in shared:  # the clock of this machine need not be synchronized
-        member.kill()
-        boot(member, 0)
-    shared.wait_healthy()
-    shared.node(1).busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
-    tap.run("a backup has the ages from other brokers too", ages_from_other_brokers, shared)
-    tap.run("downtime counts if the clocks agree, also for a later copy", downtime_counts, shared)
-    tap.run("one host boots a month ahead", one_wrong_clock, shared)
-tap.run("nothing expires when the wall clock jumps", nothing_expires)
-tap.run("restored records have the age that they had at the backup", restored_ages)
-tap.run("no group rebalances when the wall clock jumps", nothing_rebalances)
-tap.done()
+def test_nothing_rebalances():
+    """No group rebalances when the wall clock jumps."""
+    settings = {
+        "group.min.session.timeout.ms": 500,
+        "group.initial.rebalance.delay.ms": 0,
+        "offsets.retention.minutes": 60,
+        "offsets.retention.check.interval.ms": 10,
+    }
+    with harness.Bus(settings=settings) as bus:
+        clock = bus.directory / "clock"
+        set_clock(clock, 0)
+        env = bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+        bus.start(env=env)
+        bus.busctl("topic", "create", "t", "-p", "4")
+        # This group has no members. By the jumping clock, its offset would be a day old.
+        bus.busctl("topic", "create", "old")
+        bus.busctl("produce", "old", stdin="a\nb\nc\n")
+        bus.busctl("group", "reset", "--execute", "idle", "old", "--to", "end")
+        members = [
+            bus.worker(
+                "group",
+                "t",
+                number,
+                0,
+                "group.id=g",
+                "session.timeout.ms=10000",
+                "auto.commit.interval.ms=100",
+                "auto.offset.reset=earliest",
+                env=env,
+            )
+            for number in range(2)
+        ]
+        harness.until(lambda: len(events(members, "assigned")) >= 4, "the assignment")
+        producer = bus.worker("produce", "t", 7, 0, "worker.pause_us=1000", env=env)
+        harness.until(lambda: all(m.count("read") > 10 for m in members), "records")
+        before = events(members, "assigned", "revoked", "lost")
+        for days in JUMPS:
+            set_clock(clock, days)
+            counts = [m.count("read") for m in members]
+            # After several heartbeats and commits, the assignment is unchanged.
+            harness.until(
+                lambda: all(m.count("read") > n + 300 for m, n in zip(members, counts)),
+                "more records",
+            )
+            assert events(members, "assigned", "revoked", "lost", "error") == before
+        (idle,) = bus.json("group", "describe", "idle")
+        assert [row["committed"] for row in idle["partitions"]] == [3], idle
+        assert producer.stop() == 0
+        for member in members:
+            assert member.stop() == 0, member.tail()

@@ -10,7 +10,7 @@ import os
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 import wire_member
 
 from wire_client import batches, connection, fixture, share, txn
@@ -30,6 +30,9 @@ HUNG_FLUSH = "before:fdatasync@/topics/source:1+:hold"
 UNCOMMITTED, COMMITTED, DURABLE = range(3)
 ILLEGAL_GENERATION, TRANSACTION_ABORTABLE = 22, 120
 numbers = itertools.count()
+
+# The cluster that all cases share. running_cluster() sets these.
+brokers = coordinator = first = second = clients = pool = None
 
 
 @contextlib.contextmanager
@@ -54,6 +57,35 @@ def commit(broker, group, topic, offset, **fields):
 
 def connect(broker, tcp=False):
     return clients.enter_context(connection.Client(broker.kafka()[0] if tcp else broker.socket))
+
+
+def start(broker):
+    rules = ";".join((STATE_WRITE, SOURCE_WRITE, SLOW_FLUSH, HUNG_FLUSH))
+    broker.start(env=broker.environment(fault=rules, when=broker.directory / "armed"))
+
+
+def add_broker():
+    broker = brokers.prepare()
+    if broker.node > 1:
+        broker.token = broker.directory / "token"
+        broker.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
+    start(broker)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global brokers, coordinator, first, second, clients, pool
+    with cluster.Cluster(0, settings=SETTINGS) as brokers, contextlib.ExitStack() as clients:
+        pool = concurrent.futures.ThreadPoolExecutor()
+        for _ in range(3):
+            add_broker()
+        brokers.wait_healthy()
+        brokers.node(1).busctl("topic", "create", "t", "-r", 3)
+        brokers.node(1).busctl("group", "reset", "g", "t", "--to", "end", "--execute")
+        brokers.wait_isr(OFFSETS, brokers)
+        coordinator = brokers.leader(OFFSETS)
+        first, second = brokers.others(coordinator)
+        yield
 
 
 class Source:
@@ -99,7 +131,8 @@ class Source:
         return row
 
 
-def kafka_consumers():
+def test_kafka_consumers():
+    """A Kafka consumer with read_committed requests a flush and waits."""
     for source in Source(first), Source(first, second):
         for broker in {source.leader, source.slow}:
             with source.must_flush() as end:
@@ -109,7 +142,8 @@ def kafka_consumers():
             harness.until(lambda: source.end(COMMITTED, kafka) == end, "the end offset")
 
 
-def hung_flush():
+def test_hung_flush():
+    """Other consumers wait for no flush."""
     source, kafka = Source(first), connect(first, tcp=True)
     source.append()
     with fault(first, HUNG_FLUSH):
@@ -121,7 +155,8 @@ def hung_flush():
         assert source.end(COMMITTED) == 1
 
 
-def offset_commits():
+def test_offset_commits():
+    """An offset is confirmed after its records, on any broker."""
     producer = txn.start(connect(coordinator), "offsets", txn.V2)
     for source in Source(coordinator, first), Source(first), Source(first, second):
         with source.must_flush() as end:
@@ -131,7 +166,8 @@ def offset_commits():
         assert producer.commit() == 0
 
 
-def jobs():
+def test_jobs():
+    """A job is delivered before its flush, and confirmed after it."""
     for source in Source(first), Source(first, second):
         share.configure(source.client, source.name, share_auto_offset_reset="earliest")
         joined = share.heartbeat(connect(coordinator), source.name, "w", topics=[source.name])
@@ -144,7 +180,8 @@ def jobs():
                 assert worker.ack(share.batch(end - 1, end - 1, result)) == 0
 
 
-def lost_records():
+def test_lost_records():
+    """An offset of lost records is corrected, or aborts its transaction."""
     source = Source(first)
     name = source.name
     assert commit(coordinator, name, name, source.append()) == 0
@@ -179,7 +216,8 @@ def lost_records():
         assert producer.abort() == 0
 
 
-def too_few_replicas():
+def test_too_few_replicas():
+    """A partition that cannot commit is still read to its end."""
     source = Source(first, second)
     first.busctl("topic", "alter", source.name, "-c", "min.insync.replicas=2")
     source.append()
@@ -200,8 +238,10 @@ def corrupt_victim(file, request):
     os.pwrite(file.fileno(), b"?", harness.until(find, "the append"))
 
 
-def corrupt_batch():
-    """The leader's producer state has the batch, but its followers get a placeholder."""
+def test_corrupt_batch():
+    """A batch that is corrupted before its replication can be sent again.
+
+    The leader's producer state has the batch, but its followers get a placeholder."""
     source = Source(first, second)
     value = b"victim".ljust(70000)  # so large that busd appends it with a system call
     producer = {"ProducerId": 7, "ProducerEpoch": 0, "BaseSequence": 0}
@@ -220,8 +260,10 @@ def corrupt_batch():
     assert (retry["ErrorCode"], retry["BaseOffset"]) == (0, offset + 1), retry
 
 
-def corrupt_commit():
-    """The followers get a placeholder, so the client must commit again."""
+def test_corrupt_commit():
+    """A commit that is corrupted before its replication fails.
+
+    The followers get a placeholder, so the client must commit again."""
     segment = cluster_load.segments(coordinator, OFFSETS, 0)[-1]
     with open(segment, "r+b") as file, fault(coordinator, STATE_WRITE):
         error = pool.submit(commit, coordinator, "g", "t", 10, CommittedMetadata="victim")
@@ -231,37 +273,3 @@ def corrupt_commit():
     coordinator.kill()
     with connection.Client(brokers.leader(OFFSETS, other_than=coordinator).socket) as client:
         assert txn.stable_offset(client, "g", "t") == 10
-
-
-def start(broker):
-    rules = ";".join((STATE_WRITE, SOURCE_WRITE, SLOW_FLUSH, HUNG_FLUSH))
-    broker.start(env=broker.environment(fault=rules, when=broker.directory / "armed"))
-
-
-def add_broker():
-    broker = brokers.prepare()
-    if broker.node > 1:
-        broker.token = broker.directory / "token"
-        broker.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
-    start(broker)
-
-
-with cluster.Cluster(0, settings=SETTINGS) as brokers, contextlib.ExitStack() as clients:
-    pool = concurrent.futures.ThreadPoolExecutor()
-    for _ in range(3):
-        add_broker()
-    brokers.wait_healthy()
-    brokers.node(1).busctl("topic", "create", "t", "-r", 3)
-    brokers.node(1).busctl("group", "reset", "g", "t", "--to", "end", "--execute")
-    brokers.wait_isr(OFFSETS, brokers)
-    coordinator = brokers.leader(OFFSETS)
-    first, second = brokers.others(coordinator)
-    tap.run("a Kafka consumer with read_committed requests a flush and waits", kafka_consumers)
-    tap.run("other consumers wait for no flush", hung_flush)
-    tap.run("an offset is confirmed after its records, on any broker", offset_commits)
-    tap.run("a job is delivered before its flush, and confirmed after it", jobs)
-    tap.run("an offset of lost records is corrected, or aborts its transaction", lost_records)
-    tap.run("a partition that cannot commit is still read to its end", too_few_replicas)
-    tap.run("a batch that is corrupted before its replication can be sent again", corrupt_batch)
-    tap.run("a commit that is corrupted before its replication fails", corrupt_commit)
-tap.done()

@@ -9,7 +9,6 @@ series must succeed on the state that the earlier ones left."""
 import re
 
 import harness
-import tap
 from disk import Disk
 from workload import Workload, check, send
 
@@ -90,8 +89,10 @@ def killed_at(call, reboot):
         raise AssertionError(f"{call}: more than {POINTS_MAX} steps")
 
 
-def killed():
-    """Also checks that faults were injected, since the test would otherwise pass trivially."""
+def test_killed():
+    """busd is killed at each step of a compaction.
+
+    Also checks that faults were injected, since the test would otherwise pass trivially."""
     injected = {call: killed_at(call, i % 2 == 0) for i, call in enumerate(list(CALLS)[1:])}
     print(f"# crashes: {injected}", flush=True)
     assert all(injected[call] >= 1 for call in injected), injected
@@ -125,14 +126,8 @@ def power_lost_at(call):
         raise AssertionError(f"{call}: more than {POINTS_MAX} steps")
 
 
-def power_lost():
+def test_power_lost():
+    """Power is lost at each step of a compaction."""
     injected = {call: power_lost_at(call) for call in CALLS}
     print(f"# power losses: {injected}", flush=True)
     assert all(injected[call] >= 1 for call in ("fsync", "rename", "unlink")), injected
-
-
-if not harness.SHIM.exists():
-    raise SystemExit(f"{harness.SHIM} is missing: make check builds it")
-tap.run("busd is killed at each step of a compaction", killed)
-tap.run("power is lost at each step of a compaction", power_lost)
-tap.done()

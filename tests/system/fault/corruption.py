@@ -14,7 +14,7 @@ import struct
 import harness
 import history
 import kafka_wire
-import tap
+import pytest
 
 SEED = int(os.environ.get("SHMBUS_SEED", "9"))
 RECORDS = 4000
@@ -27,8 +27,8 @@ SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interv
 class Template:
     """A data directory with a few segments. It is created once, and each case corrupts a copy."""
 
-    def __init__(self):
-        self.bus = harness.Bus(settings=SETTINGS)
+    def __init__(self, bus):
+        self.bus = bus
         self.bus.start()
         self.bus.busctl("topic", "create", "t", "-p", "1")
         self.bus.busctl("topic", "create", "second", "-p", "3", "-c", "retention.ms=123456789")
@@ -53,8 +53,11 @@ class Template:
         shutil.copytree(self.bus.data, bus.data)
         return bus
 
-    def close(self):
-        self.bus.__exit__()
+
+@pytest.fixture(scope="module")
+def template():
+    with harness.Bus(settings=SETTINGS) as bus:
+        yield Template(bus)
 
 
 def segments(bus):
@@ -161,6 +164,8 @@ def overlapping(path, position, size):
     return affected
 
 
+SEGMENTS = {"a closed segment": 0, "the active segment": -1}
+
 # name → (byte position in the batch, bit)
 FLIPS = {
     "the base offset (high bit)": (6, 3),
@@ -185,7 +190,11 @@ def expect_verify_reports(bus, path, position):
     assert path.name in text and str(position) in text, (position, done)
 
 
-def flipped(template, segment, field):
+@pytest.mark.parametrize("field", FLIPS)
+@pytest.mark.parametrize("which", SEGMENTS)
+def test_flipped(template, which, field):
+    """{which}: a bit flip in {field}."""
+    segment = SEGMENTS[which]
     rng = random.Random(f"{SEED} {segment} {field}")
     with template.copy() as bus:
         path = segments(bus)[segment]
@@ -204,8 +213,10 @@ def flipped(template, segment, field):
         expect_values(bus, template, set(range(first, next_offset)))
 
 
-def busctl_reports_corruption(template):
-    """busctl prints the records before the corrupt batch, then its location and a hint."""
+def test_busctl_reports_corruption(template):
+    """busctl reports a bit flip.
+
+    busctl prints the records before the corrupt batch, then its location and a hint."""
     with template.copy() as bus:
         path = segments(bus)[0]
         at, _, first, next_offset = batches(path)[20]
@@ -230,8 +241,8 @@ def busctl_reports_corruption(template):
         )
 
 
-def several_flips(template):
-    """Corrupts several batches in every segment."""
+def test_several_flips(template):
+    """Bit flips in every segment withhold only their batches."""
     rng = random.Random(SEED)
     with template.copy() as bus:
         affected = set()
@@ -245,8 +256,11 @@ def several_flips(template):
         expect_appendable(bus)
 
 
-def zeroed(template, segment, where):
-    """Zeroes a range in the middle or at the end of a segment."""
+@pytest.mark.parametrize("where", ["middle", "tail"])
+@pytest.mark.parametrize("which", SEGMENTS)
+def test_zeroed(template, which, where):
+    """{which}: zeros in the {where}."""
+    segment = SEGMENTS[which]
     with template.copy() as bus:
         path = segments(bus)[segment]
         end = sum(batches(path)[-1][:2])
@@ -266,8 +280,11 @@ def zeroed(template, segment, where):
             )
 
 
-def truncated(template, segment, fraction):
-    """Truncates a segment file."""
+@pytest.mark.parametrize("fraction", [0.4, 0.95])
+@pytest.mark.parametrize("which", SEGMENTS)
+def test_truncated(template, which, fraction):
+    """{which}: truncated to {fraction}."""
+    segment = SEGMENTS[which]
     with template.copy() as bus:
         path = segments(bus)[segment]
         end = sum(batches(path)[-1][:2])
@@ -280,7 +297,7 @@ def truncated(template, segment, fraction):
         assert first >= RECORDS, f"offset {first} was assigned twice"
 
 
-def lost_segment(template):
+def test_lost_segment(template):
     """If a segment file is missing, the other segments are still served."""
     with template.copy() as bus:
         path = segments(bus)[1]
@@ -291,7 +308,7 @@ def lost_segment(template):
         expect_appendable(bus)
 
 
-def corruption_after_checkpoint(template):
+def test_corruption_after_checkpoint(template):
     """Recovery truncates the unchecked tail at a missing sector and quarantines the removed
     data."""
     with template.copy() as bus:
@@ -312,6 +329,43 @@ def corruption_after_checkpoint(template):
         expect_appendable(bus)
         kept = [p for p in bus.partition_dir("t").iterdir() if later in p.read_bytes()]
         assert kept, [p.name for p in bus.partition_dir("t").iterdir()]
+
+
+def test_corrupt_after_verification():
+    """Corruption after busd has verified a batch.
+
+    Kafka clients and queue workers rely on busd, which has verified the batch on its arrival."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        with kafka_wire.Client(bus.socket) as client:
+            client.produce("t", kafka_wire.batch([b"pay 100"]))
+            assert b"pay 100" in client.fetch("t", 0).raw
+            path = segments(bus)[0]
+            patch(path, path.read_bytes().index(b"pay 100"), b"pay 900")
+            harness.until(lambda: b"pay 900" not in client.fetch("t", 0).raw, "a failed Fetch")
+        bus.wait_problem("corrupt_records")
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_header_claims_later_offsets(is_running):
+    """A header claims later offsets, running: {is_running}.
+
+    The last offset of a batch is overwritten after busd has verified it, or in a closed segment."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-c", "index.interval.bytes=100000000")
+        for value in "abc":
+            bus.busctl("produce", "-X", "direct=never", "t", stdin=value)
+        if not is_running:
+            bus.busctl("produce", "t", stdin=("x" * 500000 + "\n") * 5)
+            assert bus.stop() == 0 and len(segments(bus)) > 1
+            bus.remove_shared_memory()
+            segments(bus)[0].with_suffix(".index").unlink(missing_ok=True)
+        flip(segments(bus)[0], 24, 1)
+        if not is_running:
+            bus.start()
+        assert bus.busctl("consume", "-o", 1, "-c", 2, "t").stdout == "b\nc\n"
 
 
 # ---- derived files ------------------------------------------------------------------------------
@@ -335,7 +389,10 @@ def corrupt_index(path, how, rng):
     path.write_bytes(data)
 
 
-def indexes(template, suffix, how):
+@pytest.mark.parametrize("how", ["flips", "truncated", "zeroed", "garbage", "longer", "empty"])
+@pytest.mark.parametrize("suffix", ["index", "timeindex"])
+def test_indexes(template, suffix, how):
+    """A corrupt {suffix} file is rebuilt or harmless: {how}."""
     rng = random.Random(f"{SEED} {suffix} {how}")
     with template.copy() as bus:
         found = sorted(bus.partition_dir("t").glob(f"0*.{suffix}"))
@@ -369,7 +426,8 @@ def indexes(template, suffix, how):
             )
 
 
-def epochs(template):
+def test_epochs(template):
+    """A corrupt leader-epoch-checkpoint loses no record."""
     for content in (b"", b"garbage\xff\x00", b"0\n1\n", b"0\n999999999\n", b"7\n1\n0 0\n"):
         with template.copy() as bus:
             (bus.partition_dir("t") / "leader-epoch-checkpoint").write_bytes(content)
@@ -378,7 +436,7 @@ def epochs(template):
             expect_appendable(bus)
 
 
-def spares(template):
+def test_spares(template):
     """A spare segment is never part of the log, whatever it contains."""
     rng = random.Random(SEED)
     for content in (b"", rng.randbytes(100000), bytes(100000)):
@@ -424,16 +482,20 @@ def corrupt_page(path, how, rng):
     path.write_bytes(data)
 
 
-def pages(how, crash):
-    """Corrupts a page while busd is down. No record is lost, though a new shm generation may
-    start."""
+@pytest.mark.parametrize(
+    "how", ["zeroed", "garbage", "a newer layout", "an older layout", "truncated", "empty", "flips"]
+)
+def test_control_page(how):
+    """The control page: {how}.
+
+    Corrupts a page while busd is down. No record is lost, though a new shm generation may start."""
     rng = random.Random(f"{SEED} .ctl {how}")
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
         writer = bus.worker("produce", "t", 1, 500)
         assert writer.wait() == 0, writer.tail()
-        if crash:
+        if how in ("zeroed", "flips", "empty"):
             bus.kill()
         else:
             with newest_page(bus).open("rb"):  # a page that is in use survives a clean stop
@@ -452,8 +514,11 @@ def pages(how, crash):
             assert bus.generations() != before, before
 
 
-def page_corrupt_in_use(how):
-    """Corrupts the control page while it is in use. Both clients continue in a new shm
+@pytest.mark.parametrize("how", ["zeroed", "garbage"])
+def test_page_corrupt_in_use(how):
+    """The control page, while in use: {how}.
+
+    Corrupts the control page while it is in use. Both clients continue in a new shm
     generation."""
     rng = random.Random(f"{SEED} live {how}")
     with harness.Bus(settings=SETTINGS) as bus:
@@ -478,8 +543,11 @@ def page_corrupt_in_use(how):
         assert not violations, violations[:10]
 
 
-def page_lost_in_append(repaired):
-    """The control page is lost while a batch is written but not yet published. The repair finds
+@pytest.mark.parametrize("repaired", [True, False])
+def test_page_lost_in_append(repaired):
+    """The control page, during an append, repaired: {repaired}.
+
+    The control page is lost while a batch is written but not yet published. The repair finds
     the batch in the file, either before the producer resumes or when the producer asks for it."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -508,7 +576,8 @@ def expect_startup_error(bus, *words):
     return done.stderr
 
 
-def formats(template):
+def test_formats(template):
+    """A corrupt format file stops the startup, and a corrupt lock file does not."""
     cases = (
         (b"", ("format file is corrupt",)),
         (b"shmbus-data 4\ninstance 00\n", ("upgrade busd", "format version 4")),
@@ -552,9 +621,22 @@ def expect_all_data(bus, template):
     expect_values(bus, template, set())
 
 
-def lmdb(template, how):
-    """busd does not start with corrupt metadata, and the command it suggests restores
-    everything."""
+@pytest.mark.parametrize(
+    "how",
+    [
+        "zeroed",
+        "garbage",
+        "truncated",
+        "truncated in the first page",
+        "no magic",
+        "a root beyond the end",
+        "pages swapped",
+    ],
+)
+def test_lmdb(template, how):
+    """data.mdb: {how}.
+
+    busd does not start with corrupt metadata, and the command it suggests restores everything."""
     rng = random.Random(f"{SEED} {how}")
     with template.copy() as bus:
         path = bus.data / "meta/data.mdb"
@@ -593,10 +675,13 @@ def run_reset_hint(bus, text):
     bus.run("sh", "-ec", hint[1])
 
 
-def lmdb_without_backup(template, backup_state):
-    """Without a valid backup, busd never starts with empty metadata next to existing logs, so no
-    topic disappears silently. An older copy of the metadata restores everything, and the
-    suggested command preserves the records if there is no copy."""
+@pytest.mark.parametrize("backup_state", ["no backup", "a corrupt backup"])
+def test_lmdb_without_backup(template, backup_state):
+    """data.mdb: garbage, with {backup_state}.
+
+    Without a valid backup, busd never starts with empty metadata next to existing logs, so no topic
+    disappears silently. An older copy of the metadata restores everything, and the suggested
+    command preserves the records if there is no copy."""
     with template.copy() as bus:
         meta = bus.data / "meta"
         shutil.copytree(meta, bus.directory / "copy")
@@ -623,7 +708,8 @@ def lmdb_without_backup(template, backup_state):
         assert [record["offset"] for record in dumped] == list(range(RECORDS)), len(dumped)
 
 
-def lmdb_version(template):
+def test_lmdb_version(template):
+    """A data.mdb of another version is rejected."""
     with template.copy() as bus:
         path = bus.data / "meta/data.mdb"
         for page in (0, 4096):
@@ -631,9 +717,8 @@ def lmdb_version(template):
         expect_startup_error(bus, "data.mdb", "version", "start the busd that wrote it")
 
 
-def lmdb_flips(template):
-    """A flipped bit anywhere is either harmless or makes busd exit with an error. It never
-    crashes."""
+def test_lmdb_flips(template):
+    """A flipped bit in data.mdb is either harmless or makes busd exit with an error."""
     rng = random.Random(SEED)
     rejections = 0
     with template.copy() as bus:
@@ -664,7 +749,7 @@ def lmdb_flips(template):
         assert 0 < rejections < 40, rejections
 
 
-def backups(template):
+def test_backups(template):
     """A corrupt backup is rejected if the metadata is missing, and rewritten if it is present."""
     rng = random.Random(SEED)
     with template.copy() as bus:
@@ -695,97 +780,3 @@ def backups(template):
         data.unlink()
         bus.start()
         expect_all_data(bus, template)
-
-
-def header_claims_later_offsets(is_running):
-    """The last offset of a batch is overwritten after busd has verified it, or in a closed segment."""
-    with harness.Bus(settings=SETTINGS) as bus:
-        bus.start()
-        bus.busctl("topic", "create", "t", "-c", "index.interval.bytes=100000000")
-        for value in "abc":
-            bus.busctl("produce", "-X", "direct=never", "t", stdin=value)
-        if not is_running:
-            bus.busctl("produce", "t", stdin=("x" * 500000 + "\n") * 5)
-            assert bus.stop() == 0 and len(segments(bus)) > 1
-            bus.remove_shared_memory()
-            segments(bus)[0].with_suffix(".index").unlink(missing_ok=True)
-        flip(segments(bus)[0], 24, 1)
-        if not is_running:
-            bus.start()
-        assert bus.busctl("consume", "-o", 1, "-c", 2, "t").stdout == "b\nc\n"
-
-
-def corrupt_after_verification():
-    """Kafka clients and queue workers rely on busd, which has verified the batch on its arrival."""
-    with harness.Bus() as bus:
-        bus.start()
-        bus.busctl("topic", "create", "t")
-        with kafka_wire.Client(bus.socket) as client:
-            client.produce("t", kafka_wire.batch([b"pay 100"]))
-            assert b"pay 100" in client.fetch("t", 0).raw
-            path = segments(bus)[0]
-            patch(path, path.read_bytes().index(b"pay 100"), b"pay 900")
-            harness.until(lambda: b"pay 900" not in client.fetch("t", 0).raw, "a failed Fetch")
-        bus.wait_problem("corrupt_records")
-
-
-def main():
-    print(f"# seed {SEED}", flush=True)
-    template = Template()
-    for segment, name in ((0, "a closed segment"), (-1, "the active segment")):
-        for field in FLIPS:
-            tap.run(f"{name}: a bit flip in {field}", flipped, template, segment, field)
-        for where in ("middle", "tail"):
-            tap.run(f"{name}: zeros in the {where}", zeroed, template, segment, where)
-        for fraction in (0.4, 0.95):
-            tap.run(f"{name}: truncated to {fraction}", truncated, template, segment, fraction)
-    tap.run("busctl reports a bit flip", busctl_reports_corruption, template)
-    tap.run("bit flips in every segment", several_flips, template)
-    tap.run("a segment is missing", lost_segment, template)
-    tap.run("corruption after the checkpoint", corruption_after_checkpoint, template)
-    tap.run("corruption after busd has verified a batch", corrupt_after_verification)
-    for suffix in ("index", "timeindex"):
-        for how in ("flips", "truncated", "zeroed", "garbage", "longer", "empty"):
-            tap.run(f"{suffix}: {how}", indexes, template, suffix, how)
-    tap.run("leader epochs", epochs, template)
-    tap.run("spares", spares, template)
-    layouts = "a newer layout", "an older layout"
-    for how in ("zeroed", "garbage", *layouts, "truncated", "empty", "flips"):
-        tap.run(f"the control page: {how}", pages, how, how in ("zeroed", "flips", "empty"))
-    for how in ("zeroed", "garbage"):
-        tap.run(f"the control page, while in use: {how}", page_corrupt_in_use, how)
-    for repaired in (True, False):
-        tap.run(
-            f"the control page, during an append, repaired: {repaired}",
-            page_lost_in_append,
-            repaired,
-        )
-    for running in (True, False):
-        tap.run(
-            f"a header claims later offsets, running: {running}",
-            header_claims_later_offsets,
-            running,
-        )
-    tap.run("the format and lock files", formats, template)
-    for how in (
-        "zeroed",
-        "garbage",
-        "truncated",
-        "truncated in the first page",
-        "no magic",
-        "a root beyond the end",
-        "pages swapped",
-    ):
-        tap.run(f"data.mdb: {how}", lmdb, template, how)
-    for backup_state in ("no backup", "a corrupt backup"):
-        tap.run(
-            f"data.mdb: garbage, with {backup_state}", lmdb_without_backup, template, backup_state
-        )
-    tap.run("data.mdb of another version", lmdb_version, template)
-    tap.run("data.mdb with a flipped bit", lmdb_flips, template)
-    tap.run("the metadata backup", backups, template)
-    template.close()
-    tap.done()
-
-
-main()

@@ -11,8 +11,9 @@ import re
 
 import harness
 import history
-import tap
-from small_disk import DISK_BYTES, Disk, bus_on_disk, run_on
+import pytest
+import small_disk
+from small_disk import DISK_BYTES, Disk, bus_on_disk
 
 FILE_SYSTEMS = os.environ.get("SHMBUS_FILE_SYSTEMS", "tmpfs ext4").split()
 PARTITIONS = 16  # the number that a producer attaches before it writes
@@ -31,6 +32,12 @@ HINT = re.compile("free some (disk )?space|has free space")
 
 
 # ---- a real file system -------------------------------------------------------------------------
+
+
+def each_kind(kinds):
+    return pytest.mark.parametrize(
+        "kind", [pytest.param(kind, marks=small_disk.needs(kind)) for kind in kinds]
+    )
 
 
 def expect_disk_full(worker, partition):
@@ -83,18 +90,6 @@ def produce_without_errors(bus, topic, number, *settings, count=50):
     return worker
 
 
-def real_disk(kind):
-    with harness.Bus(settings=SETTINGS) as bus:
-        disk = Disk(bus.directory, kind)
-        try:
-            bus.data = disk.path / "data"
-            fill_and_free(bus, disk)
-        finally:
-            bus.busd.kill()
-            bus.remove_shared_memory()
-            disk.close()
-
-
 def fill_and_free(bus, disk):
     bus.start()
     for topic in ("direct", "via-broker", "other"):
@@ -140,6 +135,20 @@ def fill_and_free(bus, disk):
     assert not violations, violations[:20]
 
 
+@each_kind(FILE_SYSTEMS)
+def test_real_disk(kind):
+    """Producers get errors on a full {kind}, and then recover."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        disk = Disk(bus.directory, kind)
+        try:
+            bus.data = disk.path / "data"
+            fill_and_free(bus, disk)
+        finally:
+            bus.busd.kill()
+            bus.remove_shared_memory()
+            disk.close()
+
+
 def restart_and_delete(kind, has_snapshot=False):
     """busd survives a disk that another program keeps full, starts on it, and deletes a topic."""
     with bus_on_disk(kind, 4 * DISK_BYTES, SETTINGS) as (bus, disk):
@@ -169,8 +178,26 @@ def restart_and_delete(kind, has_snapshot=False):
         harness.until(lambda: not bus.partition_dir("t").exists(), "space", detail=bus.busd.tail)
 
 
-def many_partitions(kind):
-    """With default settings, nearly empty partitions use little space, even after a restart."""
+@each_kind(FILE_SYSTEMS)
+def test_restart_and_delete(kind):
+    """A restart and a deletion on a full {kind}."""
+    restart_and_delete(kind)
+
+
+@small_disk.needs("btrfs")
+def test_snapshot():
+    """A restart and a deletion on a full btrfs with a snapshot."""
+    restart_and_delete("btrfs", has_snapshot=True)
+
+
+test_snapshot.__test__ = "btrfs" in FILE_SYSTEMS  # it is collected only on request
+
+
+@each_kind(FILE_SYSTEMS)
+def test_many_partitions(kind):
+    """Many partitions on a small {kind}.
+
+    With default settings, nearly empty partitions use little space, even after a restart."""
     with harness.Bus() as bus:
         disk = Disk(bus.directory, kind, 16 * DISK_BYTES)
         try:
@@ -215,11 +242,25 @@ class Fault:
         harness.until(lambda: self.fault_log.exists() and self.fault_log.read_text(), "the fault")
 
 
-def preallocation(rules, early, *settings):
-    """Producers get errors while preallocation fails, and then recover.
+# For each thing that lacks space: the rules of the shim, and whether the fault starts early.
+NO_SPACE = {
+    "segments": ("before:fallocate@full-0:1+:ENOSPC", False),
+    "the quota": ("before:fallocate@full-0:1+:EDQUOT", False),
+    "spare segments": ("before:open@full-0/spare:1+:ENOSPC", True),
+}
+PRODUCERS = {"direct producer": SHORT_TIMEOUTS, "producer via the broker": VIA_BROKER}
+
+
+@pytest.mark.parametrize("producer", PRODUCERS)
+@pytest.mark.parametrize("what", NO_SPACE)
+def test_preallocation(what, producer):
+    """No space for {what}, {producer}.
+
+    Producers get errors while preallocation fails, and then recover.
 
     An `early` fault starts before the first record. Started later, it would also prevent opening
     existing files, which a full disk does not."""
+    (rules, early), settings = NO_SPACE[what], PRODUCERS[producer]
     with harness.Bus(settings=SETTINGS) as bus:
         fault = Fault(bus, rules)
         bus.busctl("topic", "create", "full", "-p", "1")
@@ -247,8 +288,10 @@ def preallocation(rules, early, *settings):
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def indexes():
-    """A failure to write indexes is only logged. They are written once there is space."""
+def test_indexes():
+    """No space for indexes.
+
+    A failure to write indexes is only logged. They are written once there is space."""
     with harness.Bus(settings=SETTINGS) as bus:
         fault = Fault(
             bus,
@@ -282,8 +325,10 @@ def indexes():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def retention():
-    """Retention frees space, so it must not wait for indexes that need space."""
+def test_retention():
+    """Retention runs although there is no space for indexes.
+
+    Retention frees space, so it must not wait for indexes that need space."""
     settings = {**SETTINGS, "log.retention.check.interval.ms": 100}
     with harness.Bus(settings=settings) as bus:
         fault = Fault(bus, "before:pwrite@index:1+:ENOSPC;before:open@index:1+:ENOSPC")
@@ -341,24 +386,11 @@ def metadata(*writes):
         history.expect_valid([worker], bus.read_all("t"))
 
 
-for kind in FILE_SYSTEMS:
-    run_on(kind, f"a full {kind}", real_disk, kind)
-    run_on(kind, f"many partitions on a small {kind}", many_partitions, kind)
-    run_on(kind, f"a restart and a deletion on a full {kind}", restart_and_delete, kind)
-    if kind == "btrfs":
-        run_on(kind, "a full btrfs with a snapshot", restart_and_delete, kind, True)
+def test_no_space_lmdb():
+    """No space for LMDB."""
+    metadata("write@data.mdb", "pwrite@data.mdb")
 
-for name, rules, early in (
-    ("segments", "before:fallocate@full-0:1+:ENOSPC", False),
-    ("the quota", "before:fallocate@full-0:1+:EDQUOT", False),
-    ("spare segments", "before:open@full-0/spare:1+:ENOSPC", True),
-):
-    tap.run(f"no space for {name}, direct producer", preallocation, rules, early, *SHORT_TIMEOUTS)
-    tap.run(
-        f"no space for {name}, producer via the broker", preallocation, rules, early, *VIA_BROKER
-    )
-tap.run("no space for indexes", indexes)
-tap.run("retention runs although there is no space for indexes", retention)
-tap.run("no space for LMDB", metadata, "write@data.mdb", "pwrite@data.mdb")
-tap.run("no space for LMDB's meta page, which requires reopening LMDB", metadata, META_PAGE)
-tap.done()
+
+def test_no_space_lmdb_meta():
+    """No space for LMDB's meta page, which requires reopening LMDB."""
+    metadata(META_PAGE)

@@ -12,10 +12,9 @@ import re
 
 import harness
 import history
-import tap
+import pytest
 
 SEED = int(os.environ.get("SHMBUS_SEED", "14"))
-SANITIZED = os.environ.get("SANITIZED") == "yes"
 FDS_MARGIN = 24
 RSS_MARGIN_KIB = 24 << 10
 
@@ -128,7 +127,7 @@ class Fixture:
             f"busd's descriptor count to return to about {self.fds}",
             detail=lambda: f"{open_fds(pid)} now",
         )
-        if not SANITIZED:
+        if not harness.SANITIZED:
             now = rss_kib(pid)
             assert now <= self.rss + RSS_MARGIN_KIB, (self.rss, now)
 
@@ -144,7 +143,56 @@ class Fixture:
         self.bus.expect_restart()
 
 
-def attack(mode, rounds, corrupting):
+def test_reader_cannot_write():
+    """A consumer cannot write.
+
+    The kernel enforces that a consumer's descriptors are read-only."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        fixture = Fixture(bus)
+        reader = fixture.attack("reader", 1)
+        assert reader.wait() == 0, reader.tail()
+        tries = {}
+        for line in reader.lines():
+            if line.startswith("fd "):
+                words = line.split()
+                tries[int(words[1])] = {k: int(v) for k, v in zip(words[2::2], words[3::2])}
+        assert len(tries) >= 3, reader.tail()
+        for fd, got in tries.items():
+            if fd == 1:  # the doorbell, which every client can write
+                assert got["ftruncate"] == errno.EPERM, got
+                continue
+            assert got["mmap"] == errno.EACCES, (fd, got)
+            assert got["mprotect"] == errno.EACCES, (fd, got)
+            assert got["ftruncate"] in (errno.EINVAL, errno.EBADF), (fd, got)
+            assert got["pwrite"] == errno.EBADF, (fd, got)
+            if os.geteuid() == 0:  # otherwise the client is busd's own user and owns the files
+                assert got["reopen"] == errno.EACCES, (fd, got)
+        fixture.expect_alive()
+        fixture.end()
+
+
+# For each mode of hostile.c: its rounds, and whether it corrupts the control page.
+ATTACKS = {
+    "control": (40, True),
+    "words": (60, True),
+    "bell": (15, False),
+    "data": (15, False),
+    "everything": (40, True),
+    "sizes": (40, True),
+    "locks": (15, False),
+    "bias": (30, False),
+    "kick": (15, False),
+    "silent": (300, False),
+    "frames": (600, False),
+    "leave": (4, False),
+    "rights": (20, False),
+}
+
+
+@pytest.mark.parametrize("mode", ATTACKS)
+def test_attack(mode):
+    """The partition recovers from the attack '{mode}', and no other is affected."""
+    rounds, corrupting = ATTACKS[mode]
     with harness.Bus(settings=SETTINGS) as bus:
         fixture = Fixture(bus)
         attacker = fixture.attack(mode, rounds)
@@ -161,7 +209,40 @@ def attack(mode, rounds, corrupting):
         history.expect_valid([fixture.writer], bus.read_all("other"))
 
 
-def marked_offline():
+def test_flood_then_disconnect():
+    """busd does not work through the 200,000 queries of a client that has already exited."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        fixture = Fixture(bus)
+        with bus.paused():
+            assert fixture.attack("silent", 10).wait() == 0
+        fixture.expect_alive()
+        fixture.expect_no_leak()
+        fixture.end()
+
+
+def test_recycling_victim():
+    """A reader can only delay the recycling of segments, and a writer cannot stop it for good."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        fixture = Fixture(bus, recycles=True)
+        attacker = fixture.attack("pins", 500)
+        fixture.victim_writer.wait_for_lines("ack", 150)
+        fixture.victim_reader.wait_for_lines("read", 20)
+        assert attacker.alive() or attacker.wait() == 0, attacker.tail()
+        attacker.kill()
+        for worker, word in ((fixture.victim_writer, "fail"), (fixture.victim_reader, "torn")):
+            assert worker.count(word) == worker.count("error") == 0, worker.tail()
+        assert bus.generations() == fixture.generations, bus.busd.tail()
+        for mode in ("sizes", "data"):
+            assert fixture.attack(mode, 10).wait() == 0
+        fixture.expect_alive()
+        fixture.victim_writer.wait_for_lines("ack", 60)
+        directory = bus.shm_directories()[0] / "victim-0"
+        harness.until(lambda: not list(directory.glob("retired-*")), "the files to be freed")
+        fixture.expect_no_leak()
+        fixture.end()
+
+
+def test_marked_offline():
     """A partition marked offline rejects writes until busd restarts, and keeps all flushed
     records."""
     with harness.Bus(settings=SETTINGS) as bus:
@@ -188,7 +269,7 @@ def marked_offline():
         fixture.end()
 
 
-def killed_during_attack():
+def test_killed_during_attack():
     """The attacker is repeatedly killed in the middle of an attack."""
     with harness.Bus(settings=SETTINGS) as bus:
         fixture = Fixture(bus)
@@ -202,19 +283,10 @@ def killed_during_attack():
         fixture.end()
 
 
-def flood_then_disconnect():
-    """busd does not work through the 200,000 queries of a client that has already exited."""
-    with harness.Bus(settings=SETTINGS) as bus:
-        fixture = Fixture(bus)
-        with bus.paused():
-            assert fixture.attack("silent", 10).wait() == 0
-        fixture.expect_alive()
-        fixture.expect_no_leak()
-        fixture.end()
+def test_restart_during_attack():
+    """busd restarts during an attack.
 
-
-def restart_during_attack():
-    """busd is killed and restarted during an attack, and must not trust the state it finds."""
+    busd is killed and restarted during an attack, and must not trust the state it finds."""
     with harness.Bus(settings=SETTINGS) as bus:
         fixture = Fixture(bus)
         for mode in ("everything", "sizes"):
@@ -227,81 +299,3 @@ def restart_during_attack():
         fixture.expect_alive()
         fixture.expect_repair()
         fixture.end()
-
-
-def reader_cannot_write():
-    """The kernel enforces that a consumer's descriptors are read-only."""
-    with harness.Bus(settings=SETTINGS) as bus:
-        fixture = Fixture(bus)
-        reader = fixture.attack("reader", 1)
-        assert reader.wait() == 0, reader.tail()
-        tries = {}
-        for line in reader.lines():
-            if line.startswith("fd "):
-                words = line.split()
-                tries[int(words[1])] = {k: int(v) for k, v in zip(words[2::2], words[3::2])}
-        assert len(tries) >= 3, reader.tail()
-        for fd, got in tries.items():
-            if fd == 1:  # the doorbell, which every client can write
-                assert got["ftruncate"] == errno.EPERM, got
-                continue
-            assert got["mmap"] == errno.EACCES, (fd, got)
-            assert got["mprotect"] == errno.EACCES, (fd, got)
-            assert got["ftruncate"] in (errno.EINVAL, errno.EBADF), (fd, got)
-            assert got["pwrite"] == errno.EBADF, (fd, got)
-            if os.geteuid() == 0:  # otherwise the client is busd's own user and owns the files
-                assert got["reopen"] == errno.EACCES, (fd, got)
-        fixture.expect_alive()
-        fixture.end()
-
-
-def recycling_victim():
-    """A reader can only delay the recycling of segments, and a writer cannot stop it for good."""
-    with harness.Bus(settings=SETTINGS) as bus:
-        fixture = Fixture(bus, recycles=True)
-        attacker = fixture.attack("pins", 500)
-        fixture.victim_writer.wait_for_lines("ack", 150)
-        fixture.victim_reader.wait_for_lines("read", 20)
-        assert attacker.alive() or attacker.wait() == 0, attacker.tail()
-        attacker.kill()
-        for worker, word in ((fixture.victim_writer, "fail"), (fixture.victim_reader, "torn")):
-            assert worker.count(word) == worker.count("error") == 0, worker.tail()
-        assert bus.generations() == fixture.generations, bus.busd.tail()
-        for mode in ("sizes", "data"):
-            assert fixture.attack(mode, 10).wait() == 0
-        fixture.expect_alive()
-        fixture.victim_writer.wait_for_lines("ack", 60)
-        directory = bus.shm_directories()[0] / "victim-0"
-        harness.until(lambda: not list(directory.glob("retired-*")), "the files to be freed")
-        fixture.expect_no_leak()
-        fixture.end()
-
-
-def main():
-    print(f"# seed {SEED}", flush=True)
-    tap.run("a consumer cannot write", reader_cannot_write)
-    for mode, rounds, corrupting in (
-        ("control", 40, True),
-        ("words", 60, True),
-        ("bell", 15, False),
-        ("data", 15, False),
-        ("everything", 40, True),
-        ("sizes", 40, True),
-        ("locks", 15, False),
-        ("bias", 30, False),
-        ("kick", 15, False),
-        ("silent", 300, False),
-        ("frames", 600, False),
-        ("leave", 4, False),
-        ("rights", 20, False),
-    ):
-        tap.run(f"{mode}", attack, mode, rounds, corrupting)
-    tap.run("a flood from a client that has exited", flood_then_disconnect)
-    tap.run("a topic that recycles its segments", recycling_victim)
-    tap.run("offline", marked_offline)
-    tap.run("the attacker is killed during an attack", killed_during_attack)
-    tap.run("busd restarts during an attack", restart_during_attack)
-    tap.done()
-
-
-main()

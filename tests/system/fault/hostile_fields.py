@@ -13,7 +13,7 @@ import struct
 
 import cluster
 import kafka_wire as wire
-import tap
+import pytest
 from generated.any_request import ABSENT, APIS, Codec, Length, Twice
 from generated.any_request import errors_in, receive, send, valid_struct
 from generated.request_fixture import SETTINGS, VARIANTS, Fixture
@@ -160,7 +160,9 @@ def mutate_api(fixture, api):
     return count
 
 
-def mutated_fields():
+@pytest.mark.slow
+def test_mutated_fields():
+    """No value of any field of any request crashes or hangs a broker."""
     with cluster.Cluster(BROKERS, settings=SETTINGS) as brokers:
         fixture = Fixture(brokers)
         print(f"# {sum(mutate_api(fixture, api) for api in APIS.values())} requests")
@@ -173,7 +175,3 @@ def mutated_fields():
             fixture.broker.busctl(*command.split())
         for broker in brokers:
             broker.expect_restart()
-
-
-tap.run("no value of any field of any request crashes or hangs a broker", mutated_fields)
-tap.done()

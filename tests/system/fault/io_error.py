@@ -11,10 +11,11 @@ import re
 
 import harness
 import history
+import pytest
 import small_disk
-import tap
 
 SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 50}
+FLUSH = "before:fdatasync@bad-0:1+:EIO"
 THROTTLE = "worker.pause_us=200"  # keeps the test from filling the disk
 # Settings that make a producer report errors quickly.
 SHORT_TIMEOUTS = ("delivery.timeout.ms=1000", "max.block.ms=500", THROTTLE)
@@ -106,10 +107,36 @@ def failed_flush(rules, *settings, producer_too=False, crash=False):
         expect_kept(bus, fixture)
 
 
-def failed_flush_in_old_generation():
-    """A new shm generation starts during a flush that then fails. It must go offline as well."""
-    if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
+def test_busd_cannot_flush():
+    """busd cannot flush for a producer."""
+    failed_flush(FLUSH, "direct=never")
+
+
+def test_one_flush_of_busd_fails():
+    """A single flush by busd fails."""
+    failed_flush("after:fdatasync@bad-0:1:EIO", "direct=never")
+
+
+def test_busd_cannot_flush_and_is_killed():
+    """busd cannot flush, and is killed."""
+    failed_flush(FLUSH, "direct=never", crash=True)
+
+
+def test_direct_producer_cannot_flush():
+    """A direct producer cannot flush."""
+    failed_flush(FLUSH, producer_too=True)
+
+
+def test_one_flush_of_producer_fails():
+    """A single flush by a direct producer fails."""
+    failed_flush("after:fdatasync@bad-0:1:EIO", producer_too=True, crash=True)
+
+
+@pytest.mark.root
+def test_failed_flush_in_old_generation():
+    """A flush fails after its shm generation was replaced.
+
+    A new shm generation starts during a flush that then fails. It must go offline as well."""
     with harness.Bus(settings={**SETTINGS, "topic.access.direct": "*"}) as bus:
         bus.start()
         bus.busctl("topic", "create", "bad", "-p", "1")
@@ -133,9 +160,13 @@ def failed_flush_in_old_generation():
         assert late.count("ack") == 0 and "offline" in late.out(), late.tail()
 
 
-def unrecorded_failure(*settings):
-    """The test acts as a direct producer that is killed right after its flush has failed. The error
-    is the kernel's own: the file system is in a sparse image that cannot grow."""
+@small_disk.needs("ext4")
+@pytest.mark.parametrize("setting", ["direct=auto", "direct=never"])
+def test_unrecorded_failure(setting):
+    """An unrecorded flush error, {setting}.
+
+    The test acts as a direct producer that is killed right after its flush has failed. The error is
+    the kernel's own: the file system is in a sparse image that cannot grow."""
     with harness.Bus(settings={"flush.interval.ms": "1h"}) as bus, contextlib.ExitStack() as stack:
         host = small_disk.Disk(bus.directory, "tmpfs")
         stack.callback(host.close)
@@ -154,13 +185,15 @@ def unrecorded_failure(*settings):
                 os.fdatasync(file)
                 raise AssertionError("the flush has succeeded")
         host.empty()
-        late = bus.worker("produce", "bad", 3, 1, *SHORT_TIMEOUTS, *settings)
+        late = bus.worker("produce", "bad", 3, 1, *SHORT_TIMEOUTS, setting)
         assert late.wait() in (0, 1) and late.count("ack") == 0, late.tail()
         bus.wait_problem("storage_error", text="offline after")
 
 
-def failed_flush_at_start():
-    """If recovery cannot flush the log, the partition is offline until a later recovery can."""
+def test_failed_flush_at_start():
+    """Recovery cannot flush.
+
+    If recovery cannot flush the log, the partition is offline until a later recovery can."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "bad", "-p", "1")
@@ -180,8 +213,10 @@ def failed_flush_at_start():
         history.expect_valid([worker, late], bus.read_all("bad"), min_acked=150)
 
 
-def unreadable():
-    """A segment read error is reported to the affected client, which succeeds once the error
+def test_unreadable():
+    """A segment cannot be read.
+
+    A segment read error is reported to the affected client, which succeeds once the error
     clears."""
     with harness.Bus(settings=SETTINGS) as bus:
         fixture = Fixture(bus, "before:pread@bad-0/0:1+:EIO", "worker.size=2000")
@@ -199,8 +234,10 @@ def unreadable():
         expect_kept(bus, fixture)
 
 
-def unreadable_at_start():
-    """busd starts and serves other partitions while one is unreadable, and recovers that one
+def test_unreadable_at_start():
+    """Recovery cannot read.
+
+    busd starts and serves other partitions while one is unreadable, and recovers that one
     later."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -225,8 +262,11 @@ def unreadable_at_start():
         history.expect_valid([before[1], other], bus.read_all("other"), min_acked=150)
 
 
-def metadata(call):
-    """If LMDB cannot write, metadata changes fail, producing continues, and a restart recovers."""
+@pytest.mark.parametrize("call", ["pwrite", "write", "fdatasync"])
+def test_metadata(call):
+    """LMDB fails in {call}.
+
+    If LMDB cannot write, metadata changes fail, producing continues, and a restart recovers."""
     with harness.Bus(settings=SETTINGS) as bus:
         long_timeouts = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is restarted
         fixture = Fixture(bus, f"before:{call}@data.mdb:1+:EIO", *long_timeouts)
@@ -249,23 +289,3 @@ def metadata(call):
         fixture.producer.wait_for_lines("ack", 50)
         assert not failures(fixture.producer), failures(fixture.producer)
         expect_kept(bus, fixture)
-
-
-FLUSH = "before:fdatasync@bad-0:1+:EIO"
-tap.run("busd cannot flush for a producer", failed_flush, FLUSH, "direct=never")
-tap.run("a single flush by busd fails", failed_flush, "after:fdatasync@bad-0:1:EIO", "direct=never")
-tap.run("busd cannot flush, and is killed", lambda: failed_flush(FLUSH, "direct=never", crash=True))
-tap.run("a direct producer cannot flush", lambda: failed_flush(FLUSH, producer_too=True))
-tap.run(
-    "a single flush by a direct producer fails",
-    lambda: failed_flush("after:fdatasync@bad-0:1:EIO", producer_too=True, crash=True),
-)
-tap.run("a flush fails after its shm generation was replaced", failed_flush_in_old_generation)
-for direct in ("direct=auto", "direct=never"):
-    small_disk.run_on("ext4", f"an unrecorded flush error, {direct}", unrecorded_failure, direct)
-tap.run("recovery cannot flush", failed_flush_at_start)
-tap.run("a segment cannot be read", unreadable)
-tap.run("recovery cannot read", unreadable_at_start)
-for call in ("pwrite", "write", "fdatasync"):
-    tap.run(f"LMDB fails in {call}", metadata, call)
-tap.done()

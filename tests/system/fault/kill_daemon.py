@@ -12,7 +12,7 @@ import subprocess
 
 import harness
 import history
-import tap
+import pytest
 
 ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 4))
 PARTITIONS = 4
@@ -75,8 +75,23 @@ def killed_at_random(seed, settings):
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def killed_while_it_starts(seed):
-    """Kills busd at a random point of its startup, measured in system calls."""
+@pytest.mark.parametrize("seed", seeds("1 2"))
+def test_killed_at_random(seed):
+    """Killed at random times, seed {seed}."""
+    killed_at_random(seed, LARGE_SEGMENTS)
+
+
+@pytest.mark.parametrize("seed", seeds("3 4"))
+def test_killed_with_small_segments(seed):
+    """Killed at random times with small segments, seed {seed}."""
+    killed_at_random(seed, harness.SMALL_SEGMENTS)
+
+
+@pytest.mark.parametrize("seed", seeds("3"))
+def test_killed_while_it_starts(seed):
+    """Killed during startup, seed {seed}.
+
+    Kills busd at a random point of its startup, measured in system calls."""
     rng = random.Random(seed)
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
@@ -97,7 +112,7 @@ def killed_while_it_starts(seed):
         end_load(bus, "t", producers, reader, 20)
 
 
-def down_until_preallocation_is_used():
+def test_down_until_preallocation_is_used():
     """Producers block when the preallocated segments are full, and continue when busd is back."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
@@ -124,8 +139,10 @@ def is_blocked(producer):
     return asleep and producer.count("send") == sends == producer.count("ack") + 1
 
 
-def same_generation():
-    """With clients attached, a restarted busd adopts the shared memory without scanning the log."""
+def test_same_generation():
+    """A restart keeps the shm generation.
+
+    With clients attached, a restarted busd adopts the shared memory without scanning the log."""
     with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
@@ -143,8 +160,10 @@ def same_generation():
         end_load(bus, "t", producers, reader, 50)
 
 
-def upgrade():
-    """Clients keep running through the steps of a package upgrade: SIGTERM, then a new start."""
+def test_upgrade():
+    """An upgrade under load.
+
+    Clients keep running through the steps of a package upgrade: SIGTERM, then a new start."""
     with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
@@ -159,8 +178,10 @@ def upgrade():
         end_load(bus, "t", producers, reader, 500)
 
 
-def down_with_attached_clients():
-    """While busd is down, new clients fail, but attached ones still produce with acks=all."""
+def test_down_with_attached_clients():
+    """Producers with acks=all do not need busd.
+
+    While busd is down, new clients fail, but attached ones still produce with acks=all."""
     with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -177,8 +198,10 @@ def down_with_attached_clients():
         end_load(bus, "t", [producer], durable, 50)
 
 
-def flushed_late():
-    """A producer that flushes only on close does not need busd for it, even after many rolls."""
+def test_flushed_late():
+    """A flush after many rolls does not need busd.
+
+    A producer that flushes only on close does not need busd for it, even after many rolls."""
     with harness.Bus(settings={**harness.SMALL_SEGMENTS, "flush.interval.ms": 3600000}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -199,7 +222,7 @@ def flushed_late():
         assert writer.wait() == 0, writer.tail()
 
 
-def memory_topic():
+def test_memory_topic():
     """An in-memory topic survives a restart of busd, but not a reboot."""
     with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
@@ -222,9 +245,11 @@ def memory_topic():
         assert bus.busctl("consume", "-e", "m").stdout == "after the boot\n"
 
 
-def producers_killed_too(seed):
-    """Producers are killed too. Their acknowledged records survive, and other producers
-    continue."""
+@pytest.mark.parametrize("seed", seeds("7"))
+def test_producers_killed_too(seed):
+    """Producers are killed as well, seed {seed}.
+
+    Their acknowledged records survive, and other producers continue."""
     rng = random.Random(seed)
     with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
@@ -248,25 +273,3 @@ def producers_killed_too(seed):
         reader.until(lambda r: r.count("read") >= len(late) - 2, "the consumer to see everything")
         reader.stop()
         history.expect_valid(dead + [survivor], late, [reader], 10)
-
-
-for each in seeds("1 2"):
-    tap.run(f"killed at random times, seed {each}", killed_at_random, each, LARGE_SEGMENTS)
-for each in seeds("3 4"):
-    tap.run(
-        f"killed at random times with small segments, seed {each}",
-        killed_at_random,
-        each,
-        harness.SMALL_SEGMENTS,
-    )
-for each in seeds("3"):
-    tap.run(f"killed during startup, seed {each}", killed_while_it_starts, each)
-tap.run("down until the preallocated space is used up", down_until_preallocation_is_used)
-tap.run("a restart keeps the shm generation", same_generation)
-tap.run("an upgrade under load", upgrade)
-tap.run("producers with acks=all do not need busd", down_with_attached_clients)
-tap.run("a flush after many rolls does not need busd", flushed_late)
-tap.run("an in-memory topic", memory_topic)
-for each in seeds("7"):
-    tap.run(f"producers are killed as well, seed {each}", producers_killed_too, each)
-tap.done()

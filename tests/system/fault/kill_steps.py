@@ -12,7 +12,6 @@ import shutil
 
 import harness
 import history
-import tap
 
 CALLS = ("fdatasync", "fsync", "rename", "fallocate", "ftruncate", "unlink", "pwrite")
 POINTS_MAX = 40
@@ -221,17 +220,36 @@ def every_call(what, *arguments, calls=CALLS):
     assert sum(crashes.values()) >= 1, crashes
 
 
-def rolls_with_acks_all():
+def test_first_startup():
+    """busd is killed at each step of the first startup."""
+    every_call(first_start)
+
+
+def test_startup_adopts_shared_memory():
+    """busd is killed at each step of a startup that adopts the shared memory."""
+    every_call(start_on_data, False)
+
+
+def test_startup_scans_log():
+    """busd is killed at each step of a startup that scans the log."""
+    every_call(start_on_data, True)
+
+
+def test_topic_creation_and_deletion():
+    """busd is killed at each step of the creation and the deletion of a topic."""
+    every_call(create_and_delete_topic)
+
+
+def test_rolls_with_acks_1():
+    """busd is killed at each step of rolls under load, with acks=1."""
+    every_call(rolls, "1")
+
+
+def test_rolls_with_acks_all():
+    """busd is killed at each step of rolls under load, with acks=all."""
     every_call(rolls, "all", calls=("fdatasync", "rename"))
 
 
-if not harness.SHIM.exists():
-    raise SystemExit(f"{harness.SHIM} is missing: make check builds it")
-tap.run("the first startup", every_call, first_start)
-tap.run("a startup that adopts the shared memory", every_call, start_on_data, False)
-tap.run("a startup that scans the log", every_call, start_on_data, True)
-tap.run("topics are created and deleted", every_call, create_and_delete_topic)
-tap.run("rolls under load, acks=1", every_call, rolls, "1")
-tap.run("rolls under load, acks=all", rolls_with_acks_all)
-tap.run("segments are recycled", lambda: every_call(recycling, calls=("unlink", "rename")))
-tap.done()
+def test_recycling():
+    """busd is killed at each step of the recycling of segments."""
+    every_call(recycling, calls=("unlink", "rename"))

@@ -5,13 +5,28 @@ import os
 
 import cluster
 import cluster_load
-import tap
+import pytest
 
 from wire_client import batches, connection, txn
 
 OFFSETS = "__consumer_offsets"
 SETTINGS = {"offsets.topic.num.partitions": 2, "leader.imbalance.check.interval.ms": 3600000}
 COMMITTED = ("-e", "-X", "isolation.level=read_committed")
+
+# The cluster that all cases share, in which `a` is the controller. running_cluster() sets these.
+brokers = a = b = c = None
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global brokers, a, b, c
+    with cluster.Cluster(3, settings=SETTINGS) as brokers:
+        a = brokers.controller()
+        b, c = brokers.others(a)
+        cluster_load.call(a, "FindCoordinator", 3, Key="any", KeyType=1)
+        for index in 0, 1:
+            brokers.wait_isr(OFFSETS, brokers, index)
+        yield
 
 
 def stored(broker, topic):
@@ -111,8 +126,10 @@ def expect(broker, topic, *values):
     assert got == list(values), got
 
 
-def old_markers():
-    """Another producer's transaction spans the corrupt markers."""
+def test_old_markers():
+    """A copy gets old COMMIT and ABORT markers that are corrupt.
+
+    Another producer's transaction spans the corrupt markers."""
     create("old")
     writer, other = (txn.start(Router(), name, txn.V1) for name in ("old", "other"))
     other.send("old", "yes0")
@@ -125,8 +142,10 @@ def old_markers():
     expect(c, "old", "yes0", "yes1", "yes2")
 
 
-def ambiguous_markers():
-    """Nothing shows which of two corrupt COMMIT markers came first."""
+def test_ambiguous_markers():
+    """A copy gets the status of markers that cannot be rebuilt.
+
+    Nothing shows which of two corrupt COMMIT markers came first."""
     create("twice")
     writers = [txn.start(Router(), f"twice{i}", txn.V1) for i in range(2)]
     for i, writer in enumerate(writers):
@@ -148,8 +167,10 @@ def ambiguous_markers():
     expect(c, "twice", "yes0", "yes1", "yes2")
 
 
-def copied_loss():
-    """A truncated file takes a COMMIT and an ABORT, while a third transaction is open."""
+def test_copied_loss():
+    """A copy gets the status of markers whose file was truncated.
+
+    A truncated file takes a COMMIT and an ABORT, while a third transaction is open."""
     create("cut")
     values = "yes1", "no", "yes2"
     writers = [txn.start(Router(), f"cut-{value}", txn.V1) for value in values]
@@ -176,7 +197,8 @@ def copied_loss():
     expect(c, "cut", "yes1", "yes2", "plain")
 
 
-def unknown_status():
+def test_unknown_status():
+    """An unknown status stops readers and copies until it is resolved."""
     create("unknown")
     write(txn.start(Router(), "unknown", txn.V1), "unknown", "yes1", "no", "yes2")
     assert b.stop() == 0, b.busd.tail()
@@ -198,8 +220,64 @@ def unknown_status():
     expect(c, "unknown", "yes1", "yes2")
 
 
-def single_replica():
-    """A wrong byte is corrected. After worse corruption, the index still has the status."""
+def start_slow_copy(topic, *replicas):
+    """Returns when `c` has an old value but not its tombstone, with the TopicData of that."""
+    create(topic, "cleanup.policy=compact", "delete.retention.ms=0")
+    move(topic, *replicas)
+    b.busctl("produce", topic, "-k", ":", stdin="deleted:old\n")
+    lines = "".join(f"{n}:{'v' * 10000}\n" for n in range(200))
+    b.busctl("produce", topic, "-k", ":", "-X", "batch.size=20000", stdin=lines)
+    tombstone = batches.build([(0, b"deleted", None, [])])
+    data = [{"Name": topic, "PartitionData": [{"Index": 0, "Records": tombstone}]}]
+    response = Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
+    assert not any(txn.errors(response)), response
+    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=20000")
+    start_move(topic, *replicas, c)
+    brokers.until(lambda: stored(c, topic), "the start of the copy")
+    return data
+
+
+def slow_copy(topic, interrupts):
+    """The copy has an old value when the leader compacts."""
+    data = start_slow_copy(topic, b)
+
+    def is_purged(name):
+        for each in topic, name:
+            b.busctl("topic", "compact", each)
+        return not any(b"deleted" in batch[1] for batch in stored(b, name))
+
+    if interrupts:
+        assert c.stop() == 0, c.busd.tail()
+        brokers.until(lambda: is_purged(topic), "the purge")
+        c.start()
+    else:
+        # A younger tombstone in another topic shows that this one has expired.
+        create("control", "cleanup.policy=compact", "delete.retention.ms=0")
+        data[0]["Name"] = "control"
+        Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
+        brokers.until(lambda: is_purged("control"), "the purge")
+        assert not is_purged(topic)
+    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=100000000")
+    brokers.wait_isr(topic, [b, c])
+    count = sum(b"deleted" in batch[1] for batch in stored(c, topic))
+    assert count == (0 if interrupts else 2), count
+    brokers.until(lambda: is_purged(topic), "the purge after the copy")
+
+
+def test_slow_copy():
+    """A leader keeps the tombstones that a copy needs."""
+    slow_copy("slow", interrupts=False)
+
+
+def test_interrupted_copy():
+    """A copy that has missed a tombstone starts again."""
+    slow_copy("stopped", interrupts=True)
+
+
+def test_single_replica():
+    """A corrupt marker on the only replica hides no record.
+
+    A wrong byte is corrected. After worse corruption, the index still has the status."""
     create("single")
     writer = txn.start(Router(), "single", txn.V2)
     write(writer, "single", "yes1", "no", "yes2", "no", "yes3")
@@ -224,8 +302,10 @@ def single_replica():
     expect(b, "single", "yes1", "yes2", "yes3")
 
 
-def emptied_batch():
-    """The count of a batch falls to 0. The marker before it has a wrong byte, which is corrected."""
+def test_emptied_batch():
+    """A record whose header says that it is none is not skipped.
+
+    The count of a batch falls to 0. The marker before it has a wrong byte, which is corrected."""
     create("emptied")
     write(txn.start(Router(), "emptied", txn.V2), "emptied", "yes1", "yes2", "yes3")
     assert b.stop() == 0, b.busd.tail()
@@ -239,8 +319,79 @@ def emptied_batch():
     a.busctl("topic", "delete", "--yes", "emptied")
 
 
-def rebuilt_markers():
-    """The last record has the size of a marker, and must not be taken for one."""
+def test_after_checkpoint():
+    """Recovery keeps the transactions after a wrong bit.
+
+    The batches are copied into the files of empty topics, so that recovery verifies them."""
+    cases = {f"tail{at}": ((1, 3, 5), [at]) for at in (7, 11, 16, 18, 69)}
+    cases["tail-data"] = [2], [68]
+    for topic in "tail", *cases:
+        create(topic)
+        b.busctl("consume", topic, "-e")
+    write(txn.start(Router(), "tail", txn.V2), "tail", "yes1", "no", "yes2")
+    log = stored(b, "tail")
+    b.kill()
+    b.remove_shared_memory()
+    for topic, case in cases.items():
+        with open(cluster_load.segments(b, topic, 0)[0], "r+b") as file:
+            file.write(b"".join(batch[1] for batch in log))
+        corrupt(b, topic, *case)
+    b.start()
+    for topic in cases:
+        wait_leading(topic, b)
+        if topic != "tail-data":
+            got = b.busctl("consume", topic, *COMMITTED).stdout.split()
+            assert got == ["yes1", "yes2"] and stored(b, topic) == log, (topic, got)
+    assert b.busctl("consume", "tail-data", "-o", 4, *COMMITTED).stdout.split() == ["yes2"]
+    report = f"tail-data-0 on broker {b.node} (offsets 2 to 2;"
+    assert report in b.busctl("health", check=False).stdout
+    for topic in "tail", *cases:
+        a.busctl("topic", "delete", topic)
+
+
+def test_compacted_markers():
+    """Compaction corrects a marker."""
+    create("compacted")
+    write(txn.start(Router(), "compacted", txn.V2), "compacted", "yes1", "no", "yes2")
+    expect(b, "compacted", "yes1", "yes2")
+    corrupt(b, "compacted", (1, 3), [69])
+    b.busctl("topic", "alter", "compacted", "-c", "cleanup.policy=compact")
+    b.busctl("topic", "compact", "compacted")
+    assert "compacted-0: compaction skipped" not in brokers.logs()
+    assert "no" not in b.busctl("consume", "compacted", *COMMITTED).stdout.split()
+
+
+def test_unclean_election():
+    """An unclean election that loses markers changes no status.
+
+    The new leader has the records of five transactions, but not their markers."""
+    create("unclean", "min.insync.replicas=1", "unclean.leader.election.enable=true")
+    move("unclean", b, c)
+    router = Router()
+    names = "yes-then-no", "no-then-yes", "no-then-empty", "yes-idle", "yes-v2"
+    writers = [txn.start(router, name, txn.V2 if "v2" in name else txn.V1) for name in names]
+    for writer in writers:
+        writer.send("unclean", writer.name)
+    assert c.stop() == 0, c.busd.tail()
+    brokers.wait_isr("unclean", [b])
+    for writer in writers:
+        end(writer, "unclean", writer.name.startswith("yes"))
+    b.kill()
+    c.start()
+    wait_leading("unclean", c)
+    b.start()
+    router.leader = c
+    write(writers[0], "unclean", "no")
+    write(writers[1], "unclean", "yes")
+    assert writers[2].add("unclean") == 0
+    end(writers[2], "unclean", True)
+    expect(c, "unclean", "yes-then-no", "yes-idle", "yes-v2", "yes")
+
+
+def test_rebuilt_markers():
+    """The only replica rebuilds markers beyond correction.
+
+    The last record has the size of a marker, and must not be taken for one."""
     create("rebuilt")
     writer, other = (txn.start(Router(), name, txn.V1) for name in ("rebuilt", "spanning"))
     other.send("rebuilt", "no")
@@ -269,72 +420,62 @@ def rebuilt_markers():
     assert "rebuilt-0" in b.busctl("health", check=False).stdout
 
 
-def after_checkpoint():
-    """The batches are copied into the files of empty topics, so that recovery verifies them."""
-    cases = {f"tail{at}": ((1, 3, 5), [at]) for at in (7, 11, 16, 18, 69)}
-    cases["tail-data"] = [2], [68]
-    for topic in "tail", *cases:
-        create(topic)
-        b.busctl("consume", topic, "-e")
-    write(txn.start(Router(), "tail", txn.V2), "tail", "yes1", "no", "yes2")
-    log = stored(b, "tail")
-    b.kill()
-    b.remove_shared_memory()
-    for topic, case in cases.items():
-        with open(cluster_load.segments(b, topic, 0)[0], "r+b") as file:
-            file.write(b"".join(batch[1] for batch in log))
-        corrupt(b, topic, *case)
+def test_leader_change():
+    """A copy misses no tombstone when the leader changes.
+
+    The next leader purges the tombstone while it is still a follower."""
+    start_slow_copy("handed", b, a)
+
+    def is_purged():
+        a.busctl("topic", "compact", "handed")
+        return not any(b"deleted" in batch[1] for batch in stored(a, "handed"))
+
+    brokers.until(is_purged, "the purge")
+    assert b"deleted" in stored(c, "handed")[0][1]
+    assert b.stop() == 0, b.busd.tail()
+    wait_leading("handed", a)
     b.start()
-    for topic in cases:
-        wait_leading(topic, b)
-        if topic != "tail-data":
-            got = b.busctl("consume", topic, *COMMITTED).stdout.split()
-            assert got == ["yes1", "yes2"] and stored(b, topic) == log, (topic, got)
-    assert b.busctl("consume", "tail-data", "-o", 4, *COMMITTED).stdout.split() == ["yes2"]
-    report = f"tail-data-0 on broker {b.node} (offsets 2 to 2;"
-    assert report in b.busctl("health", check=False).stdout
-    for topic in "tail", *cases:
-        a.busctl("topic", "delete", topic)
+    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=100000000")
+    brokers.wait_isr("handed", brokers)
+    assert not any(b"deleted" in batch[1] for batch in stored(c, "handed"))
+    move("handed", c)
+    assert len(c.busctl("consume", "-e", "handed").stdout.split()) == 200
 
 
-def compacted_markers():
-    create("compacted")
-    write(txn.start(Router(), "compacted", txn.V2), "compacted", "yes1", "no", "yes2")
-    expect(b, "compacted", "yes1", "yes2")
-    corrupt(b, "compacted", (1, 3), [69])
-    b.busctl("topic", "alter", "compacted", "-c", "cleanup.policy=compact")
-    b.busctl("topic", "compact", "compacted")
-    assert "compacted-0: compaction skipped" not in brokers.logs()
-    assert "no" not in b.busctl("consume", "compacted", *COMMITTED).stdout.split()
+def test_forced_replacement():
+    """Giving up a broker with --force changes no status.
 
-
-def unclean_election():
-    """The new leader has the records of five transactions, but not their markers."""
-    create("unclean", "min.insync.replicas=1", "unclean.leader.election.enable=true")
-    move("unclean", b, c)
+    The broker that is given up has the only intact markers of one topic, and the only markers of
+    another."""
     router = Router()
-    names = "yes-then-no", "no-then-yes", "no-then-empty", "yes-idle", "yes-v2"
-    writers = [txn.start(router, name, txn.V2 if "v2" in name else txn.V1) for name in names]
+    for topic in "corrupt", "behind":
+        create(topic, "min.insync.replicas=1")
+        move(topic, b, c)
+    write(txn.start(router, "corrupt", txn.V1), "corrupt", "yes1", "no", "yes2")
+    writers = [txn.start(router, name_in(1, n), txn.V1) for n in ("yes-forced", "no-forced")]
     for writer in writers:
-        writer.send("unclean", writer.name)
+        writer.send("behind", writer.name)
     assert c.stop() == 0, c.busd.tail()
-    brokers.wait_isr("unclean", [b])
+    corrupt(c, "corrupt", (1, 3))
     for writer in writers:
-        end(writer, "unclean", writer.name.startswith("yes"))
+        end(writer, "behind", writer.name.startswith("yes"))
     b.kill()
     c.start()
-    wait_leading("unclean", c)
-    b.start()
+    brokers.replace(b, "--force")
+    wait_leading("behind", c)
     router.leader = c
-    write(writers[0], "unclean", "no")
-    write(writers[1], "unclean", "yes")
-    assert writers[2].add("unclean") == 0
-    end(writers[2], "unclean", True)
-    expect(c, "unclean", "yes-then-no", "yes-idle", "yes-v2", "yes")
+    write(writers[0], "behind", "no")
+    write(writers[1], "behind", "yes")
+    for topic in "corrupt", "behind":
+        move(topic, b)
+    expect(b, "corrupt", "yes1", "yes2")
+    expect(b, "behind", writers[0].name, "yes")
 
 
-def lost_offset_markers():
-    """The groups lose the markers of their pending offsets, but no decision is lost."""
+def test_lost_offset_markers():
+    """Pending offsets that lose their marker keep their status.
+
+    The groups lose the markers of their pending offsets, but no decision is lost."""
     for topic in "first", "second":
         create(topic)
     a.busctl("topic", "alter", OFFSETS, "-c", "min.insync.replicas=1")
@@ -369,119 +510,6 @@ def lost_offset_markers():
     assert got == [[2, -1], [1, 3], [1, -1], [2, -1]], got
 
 
-def forced_replacement():
-    """The broker that is given up has the only intact markers of one topic, and the only markers
-    of another."""
-    router = Router()
-    for topic in "corrupt", "behind":
-        create(topic, "min.insync.replicas=1")
-        move(topic, b, c)
-    write(txn.start(router, "corrupt", txn.V1), "corrupt", "yes1", "no", "yes2")
-    writers = [txn.start(router, name_in(1, n), txn.V1) for n in ("yes-forced", "no-forced")]
-    for writer in writers:
-        writer.send("behind", writer.name)
-    assert c.stop() == 0, c.busd.tail()
-    corrupt(c, "corrupt", (1, 3))
-    for writer in writers:
-        end(writer, "behind", writer.name.startswith("yes"))
-    b.kill()
-    c.start()
-    brokers.replace(b, "--force")
-    wait_leading("behind", c)
-    router.leader = c
-    write(writers[0], "behind", "no")
-    write(writers[1], "behind", "yes")
-    for topic in "corrupt", "behind":
-        move(topic, b)
-    expect(b, "corrupt", "yes1", "yes2")
-    expect(b, "behind", writers[0].name, "yes")
-
-
-def start_slow_copy(topic, *replicas):
-    """Returns when `c` has an old value but not its tombstone, with the TopicData of that."""
-    create(topic, "cleanup.policy=compact", "delete.retention.ms=0")
-    move(topic, *replicas)
-    b.busctl("produce", topic, "-k", ":", stdin="deleted:old\n")
-    lines = "".join(f"{n}:{'v' * 10000}\n" for n in range(200))
-    b.busctl("produce", topic, "-k", ":", "-X", "batch.size=20000", stdin=lines)
-    tombstone = batches.build([(0, b"deleted", None, [])])
-    data = [{"Name": topic, "PartitionData": [{"Index": 0, "Records": tombstone}]}]
-    response = Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
-    assert not any(txn.errors(response)), response
-    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=20000")
-    start_move(topic, *replicas, c)
-    brokers.until(lambda: stored(c, topic), "the start of the copy")
-    return data
-
-
-def leader_change():
-    """The next leader purges the tombstone while it is still a follower."""
-    start_slow_copy("handed", b, a)
-
-    def is_purged():
-        a.busctl("topic", "compact", "handed")
-        return not any(b"deleted" in batch[1] for batch in stored(a, "handed"))
-
-    brokers.until(is_purged, "the purge")
-    assert b"deleted" in stored(c, "handed")[0][1]
-    assert b.stop() == 0, b.busd.tail()
-    wait_leading("handed", a)
-    b.start()
-    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=100000000")
-    brokers.wait_isr("handed", brokers)
-    assert not any(b"deleted" in batch[1] for batch in stored(c, "handed"))
-    move("handed", c)
-    assert len(c.busctl("consume", "-e", "handed").stdout.split()) == 200
-
-
-def slow_copy(topic, interrupts):
-    """The copy has an old value when the leader compacts."""
-    data = start_slow_copy(topic, b)
-
-    def is_purged(name):
-        for each in topic, name:
-            b.busctl("topic", "compact", each)
-        return not any(b"deleted" in batch[1] for batch in stored(b, name))
-
-    if interrupts:
-        assert c.stop() == 0, c.busd.tail()
-        brokers.until(lambda: is_purged(topic), "the purge")
-        c.start()
-    else:
-        # A younger tombstone in another topic shows that this one has expired.
-        create("control", "cleanup.policy=compact", "delete.retention.ms=0")
-        data[0]["Name"] = "control"
-        Router().call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
-        brokers.until(lambda: is_purged("control"), "the purge")
-        assert not is_purged(topic)
-    a.busctl("config", "set", "cluster.rebalance.bytes.per.second=100000000")
-    brokers.wait_isr(topic, [b, c])
-    count = sum(b"deleted" in batch[1] for batch in stored(c, topic))
-    assert count == (0 if interrupts else 2), count
-    brokers.until(lambda: is_purged(topic), "the purge after the copy")
-
-
-with cluster.Cluster(3, settings=SETTINGS) as brokers:
-    a = brokers.controller()
-    b, c = brokers.others(a)
-    cluster_load.call(a, "FindCoordinator", 3, Key="any", KeyType=1)
-    for index in 0, 1:
-        brokers.wait_isr(OFFSETS, brokers, index)
-    tap.run("a copy gets old COMMIT and ABORT markers that are corrupt", old_markers)
-    tap.run("a copy gets the status of markers that cannot be rebuilt", ambiguous_markers)
-    tap.run("a copy gets the status of markers whose file was truncated", copied_loss)
-    tap.run("an unknown status stops readers and copies until it is resolved", unknown_status)
-    tap.run("a leader keeps the tombstones that a copy needs", slow_copy, "slow", False)
-    tap.run("a copy that has missed a tombstone starts again", slow_copy, "stopped", True)
-    tap.run("a corrupt marker on the only replica hides no record", single_replica)
-    tap.run("a record whose header says that it is none is not skipped", emptied_batch)
-    tap.run("recovery keeps the transactions after a wrong bit", after_checkpoint)
-    tap.run("compaction corrects a marker", compacted_markers)
-    tap.run("an unclean election that loses markers changes no status", unclean_election)
-    tap.run("the only replica rebuilds markers beyond correction", rebuilt_markers)
-    tap.run("a copy misses no tombstone when the leader changes", leader_change)
-    tap.run("giving up a broker with --force changes no status", forced_replacement)
-    tap.run("pending offsets that lose their marker keep their status", lost_offset_markers)
-    is_clean = all(broker.stop() == 0 for broker in brokers.running())
-    tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
-tap.done()
+def test_shutdown():
+    """The brokers shut down cleanly."""
+    assert all(broker.stop() == 0 for broker in brokers.running())

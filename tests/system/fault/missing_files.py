@@ -6,6 +6,9 @@ runs a sample that has every kind of file for every kind of topic.
 Each kind of reader gets the records that remain, no offset is used twice, and the consumer, health
 and `log verify` name what is missing. A replica is repaired."""
 
+import collections
+import contextlib
+import functools
 import itertools
 import os
 import re
@@ -14,7 +17,7 @@ import struct
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 
 RECORDS = 70
 VALUE = "x" * 50000
@@ -124,14 +127,83 @@ def named_offsets(text):
     return {offset for first, last in ranges for offset in range(int(first), int(last) + 1)}
 
 
+def verify(bus, topic):
+    return bus.busctl("log", "verify", directory_of(bus, topic), check=False).stderr
+
+
 def check_verify(bus, topic, lost):
-    def verify():
-        return bus.busctl("log", "verify", directory_of(bus, topic), check=False).stderr
+    harness.until(
+        lambda: named_offsets(verify(bus, topic)) == lost,
+        "log verify",
+        detail=lambda: verify(bus, topic),
+    )
 
-    harness.until(lambda: named_offsets(verify()) == lost, "log verify", detail=verify)
+
+# `lost` has the lost offsets of each topic, and `reports` what `log verify` printed without busd.
+Outcome = collections.namedtuple("Outcome", "bus lost reports")
 
 
-def check_readers(bus, topic, lost):
+def is_verified_without_busd(state, topic):
+    """Only busd knows where a log starts and ends, so the loss must be in the middle."""
+    return state == "stopped" and topic.split(".")[1] == "middle" and not topic.startswith("memory")
+
+
+def apply_faults(bus, state, topics):
+    for topic in topics:
+        wait_stored(bus, topic)
+    if state == "running":
+        with bus.paused():
+            return Outcome(bus, {topic: change_files(bus, topic) for topic in topics}, {})
+    if state == "stopped":
+        assert bus.stop() == 0, bus.busd.tail()
+    else:
+        bus.kill()
+    lost = {topic: change_files(bus, topic) for topic in topics}
+    reports = {
+        topic: verify(bus, topic) for topic in topics if is_verified_without_busd(state, topic)
+    }
+    bus.start()
+    return Outcome(bus, lost, reports)
+
+
+SINGLE = {state: topics_for(state, "plain", "compacted", "memory") for state in STATES}
+REPLICATED = {
+    state: [f"{topic}.{state}" for topic in topics_for(state, "replicated")] for state in STATES
+}
+
+
+def each_topic(topics):
+    rows = [(state, topic) for state in STATES for topic in topics[state]]
+    return pytest.mark.parametrize("state, topic", rows)
+
+
+def each_verified_topic(topics):
+    rows = [topic for topic in topics["stopped"] if is_verified_without_busd("stopped", topic)]
+    return pytest.mark.parametrize("topic", rows)
+
+
+@pytest.fixture(scope="module")
+def single():
+    """A function that returns the outcome for a state of busd. Its first call starts the bus."""
+
+    @functools.cache
+    def outcome(state):
+        bus = stack.enter_context(harness.Bus(settings=SETTINGS))
+        bus.start()
+        for topic in SINGLE[state]:
+            create(bus, topic)
+            bus.busctl("consume", "-G", f"g.{topic}", "-c", "1", "-f", "%o\n", topic)
+        return apply_faults(bus, state, SINGLE[state])
+
+    with contextlib.ExitStack() as stack:
+        yield outcome
+
+
+@pytest.mark.needs("kcat")
+@each_topic(SINGLE)
+def test_readers(single, state, topic):
+    """Readers get the remaining records of {topic}, which was changed while busd was {state}."""
+    bus, lost = single(state).bus, single(state).lost[topic]
     remaining = sorted(written(topic) - lost)
     group = bus.busctl("consume", "-G", f"g.{topic}", "-e", "-f", "%o\n", topic)
     assert numbers(group) == [offset for offset in remaining if offset > 0], group
@@ -150,43 +222,43 @@ def check_readers(bus, topic, lost):
         check_verify(bus, topic, lost)
 
 
-def apply_faults(bus, state, topics):
-    """Returns the lost offsets of each topic."""
-    for topic in topics:
-        wait_stored(bus, topic)
-    if state == "running":
-        with bus.paused():
-            return {topic: change_files(bus, topic) for topic in topics}
-    if state == "stopped":
-        assert bus.stop() == 0, bus.busd.tail()
-    else:
-        bus.kill()
-    lost = {topic: change_files(bus, topic) for topic in topics}
-    for topic in topics:
-        # Only busd knows where a log starts and ends.
-        is_inside = lost[topic] and topic.split(".")[1] == "middle"
-        if state == "stopped" and is_inside and not topic.startswith("memory"):
-            tap.run(f"log verify without busd: {topic}", check_verify, bus, topic, lost[topic])
-    bus.start()
-    return lost
+@each_verified_topic(SINGLE)
+def test_verify(single, topic):
+    """log verify without busd: {topic}."""
+    _, lost, reports = single("stopped")
+    assert named_offsets(reports[topic]) == lost[topic], reports[topic]
 
 
-def matrix(state):
-    topics = topics_for(state, "plain", "compacted", "memory")
-    with harness.Bus(settings=SETTINGS) as bus:
-        bus.start()
-        for topic in topics:
-            create(bus, topic)
-            bus.busctl("consume", "-G", f"g.{topic}", "-c", "1", "-f", "%o\n", topic)
-        lost = apply_faults(bus, state, topics)
-        for topic in topics:
-            tap.run(f"{state}: {topic}", check_readers, bus, topic, lost[topic], needs=["kcat"])
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings={"offsets.topic.num.partitions": 1}) as shared:
+        yield shared
+        shared.wait_healthy()
 
 
-def check_repair(brokers, victim, topic):
+@pytest.fixture(scope="module")
+def replicated(brokers):
+    """Like single(). Each state has another victim, which leads some of the topics."""
+
+    @functools.cache
+    def outcome(state):
+        brokers.wait_healthy()
+        victim = brokers.node(STATES.index(state) + 1)
+        for topic in REPLICATED[state]:
+            create(victim, topic)
+        return apply_faults(victim, state, REPLICATED[state])
+
+    return outcome
+
+
+@each_topic(REPLICATED)
+def test_repair(brokers, replicated, state, topic):
+    """A replica of {topic} that was changed while busd was {state} is repaired."""
+
     def stored(broker):
         return cluster_load.stored_batches(broker, topic, 0)
 
+    victim = replicated(state).bus
     done = victim.busctl("consume", "-c", RECORDS, "-f", "%o\n", topic)
     assert numbers(done) == list(range(RECORDS)), done
     for other in brokers.others(victim):
@@ -194,21 +266,17 @@ def check_repair(brokers, victim, topic):
     assert len(stored(victim)) == RECORDS
 
 
-def replicated_matrix():
-    """The broker that loses files leads some of the topics."""
-    with cluster.Cluster(3, settings={"offsets.topic.num.partitions": 1}) as brokers:
-        for victim, state in zip(brokers, STATES):
-            topics = [f"{topic}.{state}" for topic in topics_for(state, "replicated")]
-            for topic in topics:
-                create(victim, topic)
-            apply_faults(victim, state, topics)
-            for topic in topics:
-                tap.run(topic, check_repair, brokers, victim, topic)
-            brokers.wait_healthy()
+@each_verified_topic(REPLICATED)
+def test_verify_replica(replicated, topic):
+    """log verify without busd: {topic}."""
+    _, lost, reports = replicated("stopped")
+    assert named_offsets(reports[topic]) == lost[topic], reports[topic]
 
 
-def reader_is_first():
-    """A reader reaches the changed file of the leader or a follower before busd has noticed."""
+def test_reader_is_first():
+    """A reader gets missing records from another replica.
+
+    A reader reaches the changed file of the leader or a follower before busd has noticed."""
     with cluster.Cluster(3, settings={"offsets.topic.num.partitions": 1}) as brokers:
         cases = itertools.product(CHANGES, ("leader", "follower"), ("consume", "work"))
         for how, role, command in cases:
@@ -221,8 +289,10 @@ def reader_is_first():
             brokers.wait_healthy()
 
 
-def health_and_restore():
-    """busd notices a loss without a reader, and remembers it until the file is back."""
+def test_health_and_restore():
+    """Health names a missing file until it is back.
+
+    busd notices a loss without a reader, and remembers it until the file is back."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         create(bus, "t")
@@ -243,8 +313,10 @@ def health_and_restore():
         bus.wait_problem("missing_records", False)
 
 
-def unused_log():
-    """Neither a client nor retention opens the log after the restart."""
+def test_unused_log():
+    """Health names the loss of an unused log after a restart.
+
+    Neither a client nor retention opens the log after the restart."""
     with harness.Bus(settings={**SETTINGS, "log.initial.task.delay.ms": 3600000}) as bus:
         bus.start()
         create(bus, "t")
@@ -257,8 +329,10 @@ def unused_log():
         bus.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
 
 
-def quarantined_records():
-    """A sector after the checkpoint is zeroed, which recovery cannot tell from a torn write."""
+def test_quarantined_records():
+    """Health names the records that recovery has removed.
+
+    A sector after the checkpoint is zeroed, which recovery cannot tell from a torn write."""
     with harness.Bus(settings={"log.initial.task.delay.ms": 3600000}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -284,7 +358,8 @@ def quarantined_records():
         harness.until(lambda: "t-0" not in bus.busctl("health", check=False).stdout, "health")
 
 
-def moved_back():
+def test_moved_back():
+    """A file is moved back under a running busd."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         create(bus, "t")
@@ -297,7 +372,8 @@ def moved_back():
         bus.wait_problem("missing_records", False)
 
 
-def no_reset():
+def test_no_reset():
+    """With auto.offset.reset=none, a loss is an error."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         create(bus, "plain.middle.deleted")
@@ -327,15 +403,11 @@ def writer_continues(size):
         assert acked == sorted(set(acked)) and set(acked[first_safe:]) <= set(read), (acked, read)
 
 
-for busd_state in STATES:
-    matrix(busd_state)
-replicated_matrix()
-tap.run("a reader gets missing records from another replica", reader_is_first)
-tap.run("health names a missing file until it is back", health_and_restore)
-tap.run("health names the loss of an unused log after a restart", unused_log)
-tap.run("health names the records that recovery has removed", quarantined_records)
-tap.run("a file is moved back under a running busd", moved_back)
-tap.run("with auto.offset.reset=none, a loss is an error", no_reset)
-tap.run("the active segment is emptied under a producer", writer_continues, 0)
-tap.run("the active segment is shortened under a producer", writer_continues, 5000)
-tap.done()
+def test_emptied_under_producer():
+    """The active segment is emptied under a producer."""
+    writer_continues(0)
+
+
+def test_shortened_under_producer():
+    """The active segment is shortened under a producer."""
+    writer_continues(5000)

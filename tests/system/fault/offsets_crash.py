@@ -11,7 +11,7 @@ import socket
 import struct
 
 import harness
-import tap
+import pytest
 from disk import Disk
 
 GROUPS = 6
@@ -112,7 +112,9 @@ def compact(bus):
     assert len(rows) == 8 and sum(row["records_removed"] for row in rows) > GROUPS, rows
 
 
-def killed_at_calls(seed):
+@pytest.mark.parametrize("seed", [1, 2])
+def test_killed_at_calls(seed):
+    """Killed at random system calls, seed {seed}."""
     rng = random.Random(seed)
     state, seen = [(-1, -1)] * GROUPS, [-1] * GROUPS
     with harness.Bus(settings={}) as bus:
@@ -168,8 +170,11 @@ def crash_during_save(loses_power):
             expect_offsets(bus, state, seen)
 
 
-tap.run("killed at each step of a save", crash_during_save, False)
-tap.run("power is lost at each step of a save", crash_during_save, True)
-tap.run("killed at random system calls, seed 1", killed_at_calls, 1)
-tap.run("killed at random system calls, seed 2", killed_at_calls, 2)
-tap.done()
+def test_killed_during_save():
+    """Killed at each step of a save."""
+    crash_during_save(False)
+
+
+def test_power_lost_during_save():
+    """Power is lost at each step of a save."""
+    crash_during_save(True)

@@ -14,9 +14,9 @@ import signal
 
 import checker
 import harness
-import tap
 
 import powerloss
+import pytest
 
 # 0 modulo 4 loses all unflushed data, 1 loses nothing, the others lose a part; see powerloss.py.
 SEEDS = [int(seed) for seed in os.environ.get("SHMBUS_SEED", "").split()]
@@ -226,8 +226,11 @@ def expect_appendable(scenario):
     scenario.check()
 
 
-def one_seed(seed):
-    """Loses power under load, after busd was killed, and right after a recovery."""
+@pytest.mark.parametrize("seed", SEEDS)
+def test_one_seed(seed):
+    """Power loss, seed {seed}.
+
+    Loses power under load, after busd was killed, and right after a recovery."""
     with harness.Bus(settings=SETTINGS) as bus:
         scenario = Scenario(bus, seed)
         scenario.begin()
@@ -251,8 +254,3 @@ def one_seed(seed):
         bus.remove_shared_memory()
         scenario.begin()
         scenario.check()
-
-
-for each in SEEDS:
-    tap.run(f"power loss, seed {each}", one_seed, each)
-tap.done()

@@ -19,7 +19,7 @@ import time
 import cluster
 import disk
 import harness
-import tap
+import pytest
 from queue_checker import Checker, Fault, Letter, Limits, Record
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -259,17 +259,30 @@ OF_CLIENTS = [kill_workers, stop_workers]
 OF_BROKERS = [kill_leader, kill_coordinator, restart_leader, power_loss_of_one, power_loss_of_all]
 if "SHMBUS_ROUNDS" in os.environ:
     OF_BROKERS.append(pause_leader)  # takes as long as all others together
+KINDS = OF_CLIENTS + OF_BROKERS
+ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", len(KINDS)))
+SERIES = [
+    (first + 1, min(first + ROUNDS_PER_CLUSTER, ROUNDS))
+    for first in range(0, ROUNDS, ROUNDS_PER_CLUSTER)
+]
 
 
-def survives(count, faults, generator):
-    if not harness.has_mount_namespaces():
-        raise tap.Skip("creating namespaces requires root")
+@pytest.mark.skipif(not harness.has_mount_namespaces(), reason="creating namespaces requires root")
+@pytest.mark.parametrize("first, last", SERIES)
+@pytest.mark.parametrize("count", [1, 3])
+def test_invariants(count, first, last):
+    """The invariants hold in rounds {first} to {last} on {count} broker(s)."""
+    os.umask(0o077)  # powerloss.py does not preserve the modes of files
+    generator, faults = random.Random(f"{SEED} {count}"), []
+    while len(faults) < last:
+        faults += generator.sample(KINDS, len(KINDS))
+
     with cluster.Cluster(0, settings=SETTINGS) as brokers:
         run = Run(brokers, generator)
         try:
             run.start(count)
             run.wait_progress(run.clients)
-            for fault in faults:
+            for fault in faults[first - 1 : last]:
                 start = time.monotonic()
                 print(f"# {start:f} {fault.__name__}", flush=True)
                 fault(run)
@@ -280,21 +293,3 @@ def survives(count, faults, generator):
         except Exception:
             print("\n".join(f"# {line}" for line in run.describe()), flush=True)
             raise
-
-
-def main():
-    os.umask(0o077)  # powerloss.py does not preserve the modes of files
-    kinds = OF_CLIENTS + OF_BROKERS
-    rounds = int(os.environ.get("SHMBUS_ROUNDS", len(kinds)))
-    for count, brokers in ((1, "one broker"), (3, "three brokers")):
-        generator, faults = random.Random(f"{SEED} {count}"), []
-        while len(faults) < rounds:
-            faults += generator.sample(kinds, len(kinds))
-        for first in range(0, rounds, ROUNDS_PER_CLUSTER):
-            end = min(first + ROUNDS_PER_CLUSTER, rounds)
-            name = f"the invariants hold in rounds {first + 1} to {end} on {brokers}, seed {SEED}"
-            tap.run(name, survives, count, faults[first:end], generator)
-    tap.done()
-
-
-main()

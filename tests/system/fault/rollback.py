@@ -5,7 +5,7 @@ import subprocess
 
 import cluster
 import history
-import tap
+import pytest
 
 PRODUCER = ("acks=all", "enable.idempotence=true", "delivery.timeout.ms=600000")
 # No broker is fenced, so that only the cases change the metadata.
@@ -17,7 +17,7 @@ SETTINGS = {
 }
 
 
-def write(broker):
+def write(broker, producers):
     producers.append(broker.worker("stream", "t", len(producers) + 1, 50, *PRODUCER))
     assert producers[-1].wait() == 0, producers[-1].tail()
 
@@ -39,22 +39,42 @@ def roll_back_after(broker, change):
         subprocess.run(["cp", "-aT", copy, path], check=True)
 
 
-def leader_lacks_records():
-    def write_more():
-        write(other)
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        shared.node(1).busctl("topic", "create", "t", "-r", 3)
+        shared.wait_healthy()
+        yield shared
 
-    write(other)
+
+@pytest.fixture(scope="module")
+def victim(brokers):
+    """The first leader of the topic."""
+    return brokers.leader("t")
+
+
+def test_leader_lacks_records(brokers, victim):
+    """A leader that lacks only records gives up its partition."""
+    other, producers = brokers.node(victim.node % 3 + 1), []
+
+    def write_more():
+        write(other, producers)
+
+    write(other, producers)
     roll_back_after(victim, write_more)
     victim.start()
     victim.busd.wait_for_line("has records that this leader has forgotten")
     brokers.leader("t", other_than=victim)
     brokers.wait_healthy()
-    write(other)
+    write(other, producers)
     brokers.until(lambda: brokers.partition("t")["end_offset"] == 150, "all to be committed")
     history.expect_valid(producers, victim.read_all("t"), min_acked=150)
 
 
-def broker_lacks_metadata():
+def test_broker_lacks_metadata(brokers, victim):
+    """A broker that lacks metadata exits, and health says why."""
+    other = brokers.node(victim.node % 3 + 1)
+
     def create_topic():
         victim.busctl("topic", "create", "u", "-r", 3)
         victim.busctl("produce", "u", stdin="x\n")
@@ -68,14 +88,3 @@ def broker_lacks_metadata():
     )
     status = other.busctl("cluster", "status", check=False).stdout
     assert "invite --replace" in status and "start busd" not in status.lower(), status
-
-
-producers = []
-with cluster.Cluster(3, settings=SETTINGS) as brokers:
-    brokers.node(1).busctl("topic", "create", "t", "-r", 3)
-    brokers.wait_healthy()
-    victim = brokers.leader("t")
-    other = brokers.node(victim.node % 3 + 1)
-    tap.run("a leader that lacks only records gives up its partition", leader_lacks_records)
-    tap.run("a broker that lacks metadata exits, and health says why", broker_lacks_metadata)
-tap.done()

@@ -13,7 +13,7 @@ import subprocess
 
 import harness
 import history
-import tap
+import pytest
 
 SHM = pathlib.Path("/dev/shm")
 MEMORY = ("-c", "storage.type=memory")
@@ -23,7 +23,8 @@ def mount_shm():
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "shm", SHM], check=True)
 
 
-def isolate():
+@pytest.fixture(scope="module", autouse=True)
+def is_isolated():
     """Gives this process its own /dev/shm. Returns false if that is not permitted."""
     if os.geteuid() != 0 or ctypes.CDLL(None).unshare(harness.CLONE_NEWNS) != 0:
         return False
@@ -32,12 +33,10 @@ def isolate():
     return True
 
 
-ISOLATED = isolate()
-
-
-def require_isolation():
-    if not ISOLATED:
-        raise tap.Skip("cannot mount a private /dev/shm")
+@pytest.fixture
+def private_shm(is_isolated):
+    if not is_isolated:
+        pytest.skip("cannot mount a private /dev/shm")
 
 
 @contextlib.contextmanager
@@ -88,7 +87,18 @@ def copy_is_independent(running):
         assert contents(bus) == [["1", "2", "3"]] * 2
 
 
-def moved():
+def test_copy_of_stopped_bus():
+    """A copy of a stopped bus is independent."""
+    copy_is_independent(False)
+
+
+def test_copy_of_running_bus():
+    """A copy of a running bus is independent."""
+    copy_is_independent(True)
+
+
+def test_moved():
+    """A moved data directory keeps its shared memory."""
     with running_bus() as bus:
         writer = bus.worker("produce", "t", 1, 0, "worker.pause_us=2000")
         writer.wait_for_lines("ack", 5)
@@ -105,7 +115,8 @@ def moved():
         assert bus.busctl("consume", "-e", "m").stdout == "1\n"
 
 
-def moved_to_another_parent():
+def test_moved_to_another_parent():
+    """A data directory that is moved to another parent keeps its shared memory."""
     with running_bus() as bus:
         assert bus.stop() == 0
         (bus.directory / "parent").mkdir()
@@ -114,7 +125,8 @@ def moved_to_another_parent():
         assert contents(bus) == [["1"]] * 2
 
 
-def removed_at_stop():
+def test_removed_at_stop():
+    """A clean stop removes unused objects."""
     with running_bus() as bus:
         bus.busctl("topic", "delete", "m")
         files = bus.shm_directories()[0] / "m-0"
@@ -128,7 +140,8 @@ def removed_at_stop():
         assert bus.stop() == 0 and not bus.shm_directories(), bus.objects()
 
 
-def removed_at_close():
+def test_removed_at_close():
+    """Closing a log removes its objects."""
     with harness.Bus(settings={**harness.SMALL_SEGMENTS, "max.open.partitions": 2}) as bus:
         bus.start()
         for topic in "abcd":
@@ -138,7 +151,8 @@ def removed_at_close():
         assert bus.busctl("consume", "-e", "a").stdout == "a\n"
 
 
-def reclaimed():
+def test_reclaimed():
+    """The leftovers of a deleted data directory are reclaimed."""
     with running_bus() as bus:
         (directory,) = bus.shm_directories()
         start_another()
@@ -162,13 +176,11 @@ def delete_files(bus):
 
 
 def replace(_):
-    require_isolation()
     mount_shm()
 
 
 def take_name(bus):
     """Another user creates a directory with the name of the deleted one."""
-    require_isolation()
     (path,) = bus.shm_directories()
     shutil.rmtree(path)
     (path / "m-0").mkdir(parents=True)
@@ -202,8 +214,32 @@ def lost_while_running(fault):
         assert not trap or not list(trap.iterdir())
 
 
-def lost_while_down():
-    """A stopped producer neither blocks the partition nor appends to the old segment later."""
+def test_emptied():
+    """/dev/shm is emptied."""
+    lost_while_running(empty)
+
+
+def test_files_deleted():
+    """The files in /dev/shm are deleted."""
+    lost_while_running(delete_files)
+
+
+@pytest.mark.usefixtures("private_shm")
+def test_replaced():
+    """/dev/shm is replaced."""
+    lost_while_running(replace)
+
+
+@pytest.mark.usefixtures("private_shm")
+def test_name_taken():
+    """Another user takes the directory's name."""
+    lost_while_running(take_name)
+
+
+def test_lost_while_down():
+    """/dev/shm is emptied while busd is down.
+
+    A stopped producer neither blocks the partition nor appends to the old segment later."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -223,7 +259,8 @@ def lost_while_down():
         history.expect_valid([old, new], bus.read_all("t"))
 
 
-def active_segment_deleted():
+def test_active_segment_deleted():
+    """The active segment of a memory topic is deleted."""
     with running_bus() as bus:
         bus.busctl("produce", "m", stdin=("x" * 1000 + "\n") * 1500)
         (directory,) = bus.shm_directories()
@@ -237,8 +274,10 @@ def active_segment_deleted():
         assert (values[0], values[-1], len(values)) == ("1", "2", int(active.stem) + 1)
 
 
-def lost_on_a_full_disk():
-    """A producer that busd could not stop through writers.lock gets no direct access."""
+def test_lost_on_a_full_disk():
+    """/dev/shm is emptied while the disk is full.
+
+    A producer that busd could not stop through writers.lock gets no direct access."""
     with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         env = bus.environment(fault="before:pwrite@writers.lock:1+:ENOSPC")
         bus.start(env=env)
@@ -254,8 +293,9 @@ def lost_on_a_full_disk():
         history.expect_valid([writer], bus.read_all("t"))
 
 
-def full():
-    require_isolation()
+@pytest.mark.usefixtures("private_shm")
+def test_full():
+    """/dev/shm is full."""
     with running_bus() as bus:
         assert bus.stop() == 0
         with open(SHM / "ballast", "wb", buffering=0) as ballast:
@@ -277,21 +317,3 @@ def full():
             history.expect_valid([writer], bus.read_all("load"))
         produce(bus, "2")
         assert contents(bus) == [["1", "2"]] * 2
-
-
-tap.run("a copy of a stopped bus is independent", copy_is_independent, False)
-tap.run("a copy of a running bus is independent", copy_is_independent, True)
-tap.run("a moved data directory keeps its shared memory", moved)
-tap.run("so does one that is moved to another parent", moved_to_another_parent)
-tap.run("a clean stop removes unused objects", removed_at_stop)
-tap.run("closing a log removes its objects", removed_at_close)
-tap.run("the leftovers of a deleted data directory are reclaimed", reclaimed)
-tap.run("/dev/shm is emptied", lost_while_running, empty)
-tap.run("the files in /dev/shm are deleted", lost_while_running, delete_files)
-tap.run("/dev/shm is replaced", lost_while_running, replace)
-tap.run("another user takes the directory's name", lost_while_running, take_name)
-tap.run("/dev/shm is emptied while busd is down", lost_while_down)
-tap.run("the active segment of a memory topic is deleted", active_segment_deleted)
-tap.run("/dev/shm is emptied while the disk is full", lost_on_a_full_disk)
-tap.run("/dev/shm is full", full)
-tap.done()

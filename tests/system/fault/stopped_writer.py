@@ -10,7 +10,6 @@ import subprocess
 
 import harness
 import history
-import tap
 
 SEED = 4
 LOAN_BYTES = 50000
@@ -89,7 +88,8 @@ def resume_and_commit(loan):
     return loan.lines()[-1]
 
 
-def stopped_with_a_loan(bus):
+def test_stopped_with_a_loan(bus):
+    """A writer that is stopped while it holds the lock is evicted."""
     start(bus, 2000)  # longer than any other producer waits for a CPU
     producers, reader = start_clients(bus)
     before = bus.generations()
@@ -108,8 +108,10 @@ def stopped_with_a_loan(bus):
     finish(bus, producers, reader)
 
 
-def stopped_briefly(bus):
-    """No other producer waits for the lock, and the commit comes before the lock timeout."""
+def test_stopped_briefly(bus):
+    """A briefly stopped writer keeps its loan.
+
+    No other producer waits for the lock, and the commit comes before the lock timeout."""
     start(bus, 60000)
     producers, reader = start_clients(bus, direct=1)
     for producer in producers:
@@ -121,7 +123,8 @@ def stopped_briefly(bus):
     assert evictions(bus) == 0, bus.busd.tail()
 
 
-def stopped_at_random(bus):
+def test_stopped_at_random(bus):
+    """A writer that is stopped at random times holds up no other."""
     rng = random.Random(SEED)
     start(bus, 10)
     producers, reader = start_clients(bus, direct=1)
@@ -142,8 +145,10 @@ def stopped_at_random(bus):
     finish(bus, producers + [victim], reader)
 
 
-def stopped_in_a_recycled_file(bus):
-    """The evicted writer still has its file mapped, so busd must never recycle that one."""
+def test_stopped_in_a_recycled_file(bus):
+    """A writer that is stopped in a recycled file corrupts no record.
+
+    The evicted writer still has its file mapped, so busd must never recycle that one."""
     bus.settings["append.lock.timeout.ms"] = 2000
     bus.start()
     bus.busctl("topic", "create", "t", "--memory", "4m")
@@ -163,8 +168,10 @@ def stopped_in_a_recycled_file(bus):
     assert reader.count("torn") == producer.count("fail") == 0, reader.tail() + producer.tail()
 
 
-def killed_with_a_loan(bus):
-    """The kernel releases the lock of a dead owner, so busd does not need to evict it."""
+def test_killed_with_a_loan(bus):
+    """A writer that is killed while it holds the lock holds up no other.
+
+    The kernel releases the lock of a dead owner, so busd does not need to evict it."""
     start(bus, 60000)
     producers, reader = start_clients(bus)
     before = bus.generations()
@@ -190,8 +197,10 @@ def stop_in_short_append(bus, number, *settings):
     return victim
 
 
-def stopped_in_a_short_append(bus):
-    """The evicted producer sends its record again, and the log has it once."""
+def test_stopped_in_a_short_append(bus):
+    """A writer that is stopped in a short append loses no record.
+
+    The evicted producer sends its record again, and the log has it once."""
     start(bus, 500)
     producers, reader = [], bus.worker("consume", "t", 0, 0)
     for round_number, settings in enumerate(((), (EXCLUSIVE,))):
@@ -207,8 +216,10 @@ def stopped_in_a_short_append(bus):
     finish(bus, producers, reader)
 
 
-def exclusive_is_not_evicted(bus):
-    """Nothing waits for an exclusive producer that is killed, or stopped between two appends. Its
+def test_exclusive_is_not_evicted(bus):
+    """An idle or dead exclusive producer holds up no other.
+
+    Nothing waits for an exclusive producer that is killed, or stopped between two appends. Its
     successor gets the bias, and keeps appending next to other producers."""
     start(bus, 60000)
     killed = stop_in_short_append(bus, 10, EXCLUSIVE)
@@ -233,17 +244,3 @@ def exclusive_is_not_evicted(bus):
         assert producer.stop() == 0, producer.tail()
     violations = history.check(producers + [killed, idle, successor], bus.read_all("t"))
     assert not violations, violations[:20]
-
-
-for name, function in (
-    ("a writer stopped while it holds the lock", stopped_with_a_loan),
-    ("a briefly stopped writer keeps its loan", stopped_briefly),
-    ("a writer stopped at random times", stopped_at_random),
-    ("a writer stopped in a recycled file", stopped_in_a_recycled_file),
-    ("a writer killed while it holds the lock", killed_with_a_loan),
-    ("a writer stopped in a short append", stopped_in_a_short_append),
-    ("an idle or dead exclusive producer holds up no other", exclusive_is_not_evicted),
-):
-    with harness.Bus() as one_bus:
-        tap.run(name, function, one_bus)
-tap.done()

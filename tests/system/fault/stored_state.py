@@ -12,7 +12,6 @@ import re
 import cluster
 import harness
 import kafka_wire as wire
-import tap
 from generated import state_dump, storing
 from generated.any_request import APIS
 from generated.storing import BROKER, GROUP, TOPIC, Rejected, Run, call, until_accepted
@@ -201,7 +200,8 @@ def dump(leader_of):
     return until_accepted(lambda: state_dump.everything(leader_of))
 
 
-def all_requests_are_listed():
+def test_all_requests_are_listed():
+    """Every request is varied, or listed as storing nothing."""
     varied = {name for requests in storing.SEQUENCES.values() for name in requests}
     unlisted = APIS.keys() ^ {*varied, *STORES_NOTHING, *STORES_NO_VALUE}
     assert not unlisted, f"add a sequence to storing.py, or list as storing nothing: {unlisted}"
@@ -288,8 +288,10 @@ def install_snapshot(brokers, state):
     expect_same(*({k: v for k, v in s.items() if k[0] in kinds} for s in (state, loaded)))
 
 
-def broker_settings():
-    """Extreme limits would disturb the other cases, so each round has a broker of its own."""
+def test_broker_settings():
+    """Odd broker settings survive a crash and a restart.
+
+    Extreme limits would disturb the other cases, so each round has a broker of its own."""
     own = [(name, values) for name, when, values in odd_settings("broker") if when == "DYNAMIC"]
     defaults = [row[1:] for table in ("topic", "group") for row in odd_settings(table)]
     for settings, name in itertools.product(rounds(own + defaults), ("", "1")):
@@ -306,15 +308,10 @@ def broker_settings():
                 expect_same(before, state_dump.settings(client, BROKER, name))
 
 
-def generated_state():
+def test_generated_state():
+    """Odd requests survive a fail-over, a restart, a backup and a snapshot."""
     with cluster.Cluster(3, settings=storing.SETTINGS) as brokers:
         state = fill(brokers)
         for check in (fail_over, restart, restore, install_snapshot):
             print(f"# {check.__name__}: comparing {len(state)} items", flush=True)
             check(brokers, state)
-
-
-tap.run("every request is varied, or listed as storing nothing", all_requests_are_listed)
-tap.run("odd broker settings survive a crash and a restart", broker_settings)
-tap.run("odd requests survive a fail-over, a restart, a backup and a snapshot", generated_state)
-tap.done()

@@ -8,12 +8,20 @@ import subprocess
 
 import harness
 import history
-import tap
+import pytest
 
 # busd does not flush in the background, so only the clients decide what is durable.
 SETTINGS = {"flush.interval.ms": 3600000}
 PAUSE = "worker.pause_us=1000"
 RECORDS = 100  # too many for a test's deadline if each of them has to wait for the stopped client
+
+
+@pytest.fixture
+def bus():
+    with harness.Bus(settings=SETTINGS) as own:
+        own.start()
+        own.busctl("topic", "create", "t")
+        yield own
 
 
 def shm_object(bus, suffix):
@@ -55,7 +63,20 @@ def durable_consumer(bus, end_generation):
     history.expect_valid(producers, bus.read_all("t"), [reader])
 
 
-def stopped_with_flush_lock(bus, busd_down):
+def test_durable_consumer_after_eviction(bus):
+    """A read_durable consumer follows an eviction."""
+    durable_consumer(bus, stop_with_append_lock)
+
+
+def test_durable_consumer_after_rebuild(bus):
+    """A read_durable consumer follows a rebuild."""
+    durable_consumer(bus, truncate_control_page)
+
+
+@pytest.mark.parametrize("state", ["running", "down"])
+def test_stopped_with_flush_lock(bus, state):
+    """A producer that is stopped with the flush lock holds up no other while busd is {state}."""
+    busd_down = state == "down"
     others = [bus.worker(kind, "t", i, 0, PAUSE) for i, kind in enumerate(("produce", "stream"))]
     if not busd_down:
         others.append(bus.worker("produce", "t", 2, 0, PAUSE, "direct=never"))
@@ -82,8 +103,10 @@ def stopped_with_flush_lock(bus, busd_down):
     history.expect_valid(others + [victim], bus.read_all("t"))
 
 
-def slow_disk(bus):
-    """Every flush exceeds the initial timeout. No client is evicted, and flushes are shared."""
+def test_slow_disk(bus):
+    """A slow disk causes no evictions.
+
+    Every flush exceeds the initial timeout. No client is evicted, and flushes are shared."""
     env = bus.environment(fault="before:fdatasync:1+:delay:300")
     produce(bus, 9, 1)
     before = bus.generations()
@@ -95,8 +118,10 @@ def slow_disk(bus):
     assert bus.generations() == before, bus.busd.tail()
 
 
-def failure_after_takeover(bus):
-    """A flush that fails after its lock was taken over still takes the partition offline."""
+def test_failure_after_takeover(bus):
+    """A flush fails after a takeover.
+
+    A flush that fails after its lock was taken over still takes the partition offline."""
     held = bus.directory / "held"
     held.touch()
     env = bus.environment(fault="before:fdatasync:1:EIO;before:fdatasync:1:hold", when=held)
@@ -109,8 +134,10 @@ def failure_after_takeover(bus):
     assert victim.count("ack") == late.count("ack") == 0 and "offline" in late.out(), late.tail()
 
 
-def roll_with_stopped_writer(bus):
-    """No other producer waits for the append lock, so busd must notice the stall itself."""
+def test_roll_with_stopped_writer(bus):
+    """A stopped writer does not prevent a roll.
+
+    No other producer waits for the append lock, so busd must notice the stall itself."""
     produce(bus, 1, 1)
     stop_with_append_lock(bus)
     bus.busctl("topic", "alter", "t", "-c", "segment.ms=1")
@@ -118,8 +145,10 @@ def roll_with_stopped_writer(bus):
     assert len(list(bus.partition_dir("t").glob("0*.log"))) == 2
 
 
-def new_doorbell(bus):
-    """Every process maps the doorbell of the next busd, without a new shm generation."""
+def test_new_doorbell(bus):
+    """Clients share a new doorbell after a restart.
+
+    Every process maps the doorbell of the next busd, without a new shm generation."""
     producers = [
         bus.worker("produce", "t", 1, 0, PAUSE, "acks=1"),
         bus.worker("produce", "t", 2, 0, PAUSE, "acks=1", "direct=never"),
@@ -140,20 +169,3 @@ def new_doorbell(bus):
     for process in (producers[0], reader):
         process.until(lambda p: f" {inode} " in mappings(p), "the doorbell to be mapped")
     assert bus.generations() == before, bus.busd.tail()
-
-
-for name, function, *arguments in (
-    ("a read_durable consumer follows an eviction", durable_consumer, stop_with_append_lock),
-    ("a read_durable consumer follows a rebuild", durable_consumer, truncate_control_page),
-    ("a producer is stopped with the flush lock", stopped_with_flush_lock, False),
-    ("the same while busd is down", stopped_with_flush_lock, True),
-    ("a slow disk causes no evictions", slow_disk),
-    ("a flush fails after a takeover", failure_after_takeover),
-    ("a stopped writer does not prevent a roll", roll_with_stopped_writer),
-    ("clients share a new doorbell after a restart", new_doorbell),
-):
-    with harness.Bus(settings=SETTINGS) as one_bus:
-        one_bus.start()
-        one_bus.busctl("topic", "create", "t")
-        tap.run(name, function, one_bus, *arguments)
-tap.done()

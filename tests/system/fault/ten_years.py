@@ -18,7 +18,6 @@ import cluster
 import gateway
 import harness
 import small_disk
-import tap
 from gateway import DAY, HOUR, MINUTE
 
 ROUNDS = min(int(os.environ.get("SHMBUS_ROUNDS", 1)), 26)  # a round must outlast the retention
@@ -114,8 +113,6 @@ class Site:
 
     def __init__(self, stack):
         self.shmbus = gateway.require()
-        if reason := small_disk.skip_reason("ext4"):
-            raise tap.Skip(reason)
         # A copy of a mount in the namespace of another test would prevent its power cut.
         harness.bind_mount(pathlib.Path("/dev/null"), "/dev/null")()
         self.brokers = stack.enter_context(cluster.Cluster(0))
@@ -271,7 +268,9 @@ def grown(before, after):
     return {of: (before[of], n) for of, n in after.items() if n > before[of] * 1.1 + NOISE[of]}
 
 
-def ten_years():
+@small_disk.needs("ext4")
+def test_ten_years():
+    """Nothing grows in ten years."""
     with contextlib.ExitStack() as stack:
         site = Site(stack)
         for year in range(1, 11):
@@ -283,13 +282,12 @@ def ten_years():
             if year == 2:
                 second = figures = figures | site.power_cut()
             print(f"# year {year}: {dict(figures)}", flush=True)
-        growth = lambda: grown(second, site.measure())
+
+        def growth():
+            return grown(second, site.measure())
+
         harness.until(lambda: not growth(), "the figures of the second year", detail=growth)
         work = site.power_cut()
         print(f"# {dict(work)}; peak private memory: {site.peak_bytes / MIB:.1f} MiB")
         assert not grown(second, work), grown(second, work)
         assert site.peak_bytes <= PRIVATE_BYTES_MAX
-
-
-tap.run(f"nothing grows in ten years on {BROKERS} broker(s)", ten_years)
-tap.done()

@@ -10,7 +10,7 @@ import sys
 import cluster
 import gateway
 import harness
-import tap
+import pytest
 from cluster_load import call
 from gateway import DAY, HOUR, MINUTE
 
@@ -104,7 +104,8 @@ def producers(bus):
     return response["Topics"][0]["Partitions"][0]["ActiveProducers"]
 
 
-def stale_clock():
+def test_stale_clock():
+    """A stale clock expires nothing early."""
     with single_host() as (host, bus):
         host.cut_power()
         host.boot(downtime=30 * DAY, stale=True)
@@ -118,7 +119,8 @@ def stale_clock():
         assert has_records(bus) and stored_names(bus) == ["young"] * 2
 
 
-def daily_power_cuts():
+def test_daily_power_cuts():
+    """Everything expires without a time server, despite daily power cuts."""
     with single_host(stale=True) as (host, bus):
         use_briefly(bus, "old")
         assert producers(bus)
@@ -139,7 +141,9 @@ def daily_power_cuts():
         advance_until(host, lambda: bus.partitions("t")[0]["start_offset"] > 0, "retention")
 
 
-def idle_broker():
+def test_idle_broker():
+    """An idle broker saves its clock ever more rarely, and nothing else."""
+
     def state():
         bus.busctl("group", "list")  # the event loop notices the time
         return [(bus.data / name).stat().st_mtime_ns for name in ("clock", "meta/data.mdb")]
@@ -154,7 +158,8 @@ def idle_broker():
         assert len(stores) <= 10 and len(clocks) <= 40, (len(clocks), len(stores))
 
 
-def idle_clients():
+def test_idle_clients():
+    """Nothing expires under idle clients, also after a restart."""
     with single_host() as (host, bus):
         consumer, producer = open_clients(bus, "idle")
         idempotent = gateway.require().Producer({"socket.path": str(bus.socket), "direct": "never"})
@@ -179,7 +184,8 @@ def idle_clients():
         advance_until(host, lambda: not stored_names(bus), "expiry after the close", DAY)
 
 
-def idle_producers_in_cluster():
+def test_idle_producers_in_cluster():
+    """Ids do not expire under the idle producers of another broker."""
     shmbus = gateway.require()
     settings = {"transactional.id.expiration.ms": 6000}
     with cluster.Cluster(3, settings=settings) as brokers, contextlib.ExitStack() as stack:
@@ -217,14 +223,17 @@ def earlier_boot(host, names, wait_healthy):
     harness.until(lambda: not bus.json("transaction", "list", "out"), "the aborts")
 
 
-def earlier_boot_alone():
+@pytest.mark.needs("kcat")
+def test_earlier_boot_alone():
+    """The clients of an earlier boot are removed."""
     with single_host() as (host, bus):
         kcat = ["kcat", "-E", "-b", "%s:%d" % bus.kafka()[0], "-X", "session.timeout.ms=300000"]
         bus.spawn([*kcat, "-G", "classic", "t"], "kcat").wait_for_line("assigned")
         earlier_boot(host, "a", lambda: None)
 
 
-def earlier_boot_in_cluster():
+def test_earlier_boot_in_cluster():
+    """The coordinators on other brokers also remove the clients of an earlier boot."""
     gateway.require()
     with cluster.Cluster(3, settings=SETTINGS) as brokers:
         host = gateway.Host(brokers.node(3))
@@ -235,7 +244,8 @@ def earlier_boot_in_cluster():
         earlier_boot(host, NAMES[:3], brokers.wait_healthy)
 
 
-def lasting_failure():
+def test_lasting_failure():
+    """A lasting failure is logged rarely, and counted."""
     with single_host() as (host, bus):
         for _ in range(1000):
             with socket.create_connection(bus.kafka()[0]) as client:
@@ -249,7 +259,8 @@ def lasting_failure():
         assert len(counts) < 30 and sum(int(n or 0) + 1 for n in counts) == 1000, bus.busd.tail()
 
 
-def small_cgroup():
+def test_small_cgroup():
+    """The default limits follow the memory of the cgroup."""
     gateway.require()
     with harness.Bus() as bus:
         root = bus.directory / "cgroup"
@@ -262,15 +273,3 @@ def small_cgroup():
             config = admin.broker_config(broker=1)
         values = [int(config[f"{of}.max.bytes"]) >> 20 for of in ("clients", "client", "groups")]
         assert values == [32, 16, 9], values
-
-
-tap.run("a stale clock expires nothing early", stale_clock)
-tap.run("everything expires without a time server, despite daily power cuts", daily_power_cuts)
-tap.run("an idle broker saves its clock ever more rarely, and nothing else", idle_broker)
-tap.run("nothing expires under idle clients, also after a restart", idle_clients)
-tap.run("ids do not expire under the idle producers of another broker", idle_producers_in_cluster)
-tap.run("the clients of an earlier boot are removed", earlier_boot_alone, needs=["kcat"])
-tap.run("other coordinators remove them too", earlier_boot_in_cluster)
-tap.run("a lasting failure is logged rarely, and counted", lasting_failure)
-tap.run("the default limits follow the memory of the cgroup", small_cgroup)
-tap.done()

@@ -8,7 +8,7 @@ import time
 import cluster
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 from generated import storing
 from generated.storing import Rejected, Run, batches, call, until_accepted
 
@@ -24,6 +24,8 @@ GROUPS = {
     "pending": (storing.commit_in_transaction, 1005),
 }
 OTHERS = {"queue": (storing.reset_share, 1003), "id": (storing.produce_in_transaction, 1004)}
+
+SETTINGS = {**storing.SETTINGS, "listeners": "127.0.0.1:0", "log.flush.on.ack": "true"}
 
 
 def errors_of(function, *arguments, **values):
@@ -82,21 +84,50 @@ def expect_set_aside(target):
         target.broker.busctl(kind, "list")
 
 
-def survives_restart(target):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(1, settings=SETTINGS) as shared:
+        yield shared
+
+
+@pytest.fixture(scope="module")
+def target(brokers):
+    """The coordinator, whose log has an invalid value for each name of GROUPS and OTHERS."""
+    new = storing.Target(brokers.node(1), [1])
+    for name, (sequence, _) in (GROUPS | OTHERS).items():
+        assert not run_sequence(new, name, sequence), name
+    key_types = {name: key_type for name, (_, key_type) in (GROUPS | OTHERS).items()}
+    append_values(new.broker, key_types, lambda *_: b"\0\0?")
+    return new
+
+
+@pytest.mark.step
+def test_set_aside(target):
+    """Unusable state is rejected and reported."""
+    expect_set_aside(target)
+
+
+@pytest.mark.step
+def test_survives_restart(target):
+    """Unusable state is still rejected after a compaction and a restart."""
     target.broker.busctl("topic", "compact", OFFSETS)
     assert target.broker.stop() == 0
     target.broker.start()
     expect_set_aside(target)
 
 
-def needs_administrator(target):
+@pytest.mark.step
+def test_needs_administrator(target):
+    """An ordinary client cannot remove unusable state."""
     with wire.Client(target.broker.kafka()[0]) as client:
         assert errors_of(call, client, "DeleteGroups", groups_names=["classic"]) == {GROUP_DENIED}
         removal = {"transactional_id": "id", "remove_unusable": 1, "transaction_timeout_ms": 1}
         assert errors_of(call, client, "InitProducerId", **removal) == {ID_DENIED}
 
 
-def survives_fail_over(target, brokers):
+@pytest.mark.step
+def test_survives_fail_over(target, brokers):
+    """The next coordinator also rejects unusable state."""
     brokers.add()
     brokers.add()
     brokers.wait_isr(OFFSETS, brokers)
@@ -108,7 +139,10 @@ def survives_fail_over(target, brokers):
     expect_set_aside(target)
 
 
-def is_removed(target, brokers):
+@pytest.mark.step
+def test_is_removed(target, brokers):
+    """The commands that health names remove unusable state."""
+
     def open_count():
         with wire.Client(brokers.node(1).socket) as client:
             found = until_accepted(lambda: call(client, "DescribeProducers", name="transactions"))
@@ -142,7 +176,8 @@ def newer_value(key_type, value):
     return b"\0\5" + first + first + struct.pack(">ibqb", -1, 1, int(time.time() * 1000), 0)
 
 
-def newer_values_are_kept():
+def test_newer_values_are_kept():
+    """A value that is too new is kept, and a newer busd reads it."""
     with harness.Bus(settings={"offsets.topic.num.partitions": 1}) as bus:
         bus.start()
         bus.busctl("queue", "create", "jobs")
@@ -165,7 +200,8 @@ def newer_values_are_kept():
         assert bus.busctl("work", "-c", 1, "jobs", "--", "cat").stdout.split() == ["waiting"]
 
 
-def offsets_topic_is_protected():
+def test_offsets_topic_is_protected():
+    """No request gives __consumer_offsets a harmful setting."""
     topic = {"name": OFFSETS, "resource_name": OFFSETS, "resource_type": storing.TOPIC}
     topic.update(num_partitions=1, replication_factor=1, assignments=[], timeout_ms=60000)
     changes = ("CreateTopics", "AlterConfigs", "IncrementalAlterConfigs")
@@ -182,24 +218,3 @@ def offsets_topic_is_protected():
                 bus.busctl("topic", "compact", OFFSETS)  # fails without cleanup.policy=compact
             assert errors_of(call, client, "DeleteTopics", **topic) == {TOPIC_DENIED}
         bus.expect_restart()
-
-
-def main():
-    settings = {**storing.SETTINGS, "listeners": "127.0.0.1:0", "log.flush.on.ack": "true"}
-    with cluster.Cluster(1, settings=settings) as brokers:
-        target = storing.Target(brokers.node(1), [1])
-        for name, (sequence, _) in (GROUPS | OTHERS).items():
-            assert not run_sequence(target, name, sequence), name
-        key_types = {name: key_type for name, (_, key_type) in (GROUPS | OTHERS).items()}
-        append_values(target.broker, key_types, lambda *_: b"\0\0?")
-        tap.run("unusable state is rejected and reported", expect_set_aside, target)
-        tap.run("also after a compaction, and a restart", survives_restart, target)
-        tap.run("an ordinary client cannot remove it", needs_administrator, target)
-        tap.run("the next coordinator rejects it too", survives_fail_over, target, brokers)
-        tap.run("the commands that health names remove it", is_removed, target, brokers)
-    tap.run("a value that is too new is kept, and a newer busd reads it", newer_values_are_kept)
-    tap.run("no request gives __consumer_offsets a harmful setting", offsets_topic_is_protected)
-
-
-main()
-tap.done()

@@ -4,13 +4,16 @@
 import certificates
 import forwarding
 import harness
-import tap
+import pytest
 from forwarding import GROUP, ONCE, create, expect, send, values
 
 LARGE = forwarding.noise(1500000)
 
+pytestmark = forwarding.NEEDS
 
-def usage():
+
+def test_usage():
+    """Invalid arguments and settings are rejected."""
     with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus:
         bus.start()
         to = "--to", "127.0.0.1:1"
@@ -34,7 +37,9 @@ def usage():
             harness.expect_failure(bus.run(*command, stdin=text), 2, message)
 
 
-def cannot_connect():
+@pytest.mark.needs("ip")
+def test_cannot_connect():
+    """A wrong address, certificate or password is reported."""
     with forwarding.link(hosts=True) as link, certificates.temporary_directory() as other:
         certificates.Authority(other)
         create(link.edge, "t")
@@ -60,8 +65,11 @@ def cannot_connect():
         link.wait_lag(t=0)
 
 
-def missing_rights(*mode):
-    """Grants exactly the rights that the manual lists."""
+@pytest.mark.parametrize("mode", [(), (ONCE,)], ids=["at-least-once", "exactly-once"])
+def test_missing_rights(mode):
+    """Missing rights are named.
+
+    Grants exactly the rights that the manual lists."""
     with forwarding.link() as link:
 
         def grant(*arguments):
@@ -87,7 +95,10 @@ def missing_rights(*mode):
             expect(link.center, topic, "ab", repeats=not mode)
 
 
-def too_large(direction, *mode):
+@pytest.mark.parametrize("way", forwarding.MODES, ids=" ".join)
+def test_too_large(way):
+    """A record that is too large stops its partition."""
+    direction, *mode = way
     with forwarding.link() as link:
         source, target = link.ends(direction)
         for topic, sent in ("first", [LARGE, *"cd"]), ("middle", [*"ab", LARGE, *"cd"]):
@@ -110,7 +121,8 @@ def too_large(direction, *mode):
         expect(target, "middle", "abcd", repeats=not mode)
 
 
-def invalid_in_batch():
+def test_invalid_in_batch():
+    """The invalid record of a batch is found."""
     with forwarding.link() as link:
         create(link.edge, "t")
         create(link.center, "t", "-c", "cleanup.policy=compact")
@@ -122,8 +134,10 @@ def invalid_in_batch():
         expect(link.center, "t", map(str, range(100)), repeats=True)
 
 
-def first_batches():
-    """The first batch of each topic is queued before the producer has the topic's metadata."""
+def test_first_batches():
+    """No record of a topic's first batch passes a rejected one.
+
+    The first batch of each topic is queued before the producer has the topic's metadata."""
     with forwarding.link() as link:
         topics = [f"t{n}" for n in range(100)]
         create(link.edge, *topics)
@@ -135,7 +149,8 @@ def first_batches():
             assert values(link.center, topic) == [], topic
 
 
-def few_partitions():
+def test_few_partitions():
+    """--exactly-once merges partitions."""
     with forwarding.link() as link:
         create(link.edge, "t", "-p", 2)
         create(link.center, "t")
@@ -146,7 +161,8 @@ def few_partitions():
         expect(link.center, "t", "aa")
 
 
-def oversized_request():
+def test_oversized_request():
+    """A record that makes the target disconnect stops only its partition."""
     with forwarding.link() as link:
         link.center.busctl("config", "set", "socket.request.max.bytes=65536")
         create(link.edge, "images", "t")
@@ -157,7 +173,8 @@ def oversized_request():
         expect(link.center, "t", "a")
 
 
-def memory_retention():
+def test_memory_retention():
+    """Health warns before a memory topic overtakes a link."""
     with forwarding.link(start=False) as link:
         link.edge.start()
         create(link.edge, "t", "--memory", "4m")
@@ -167,7 +184,8 @@ def memory_retention():
         link.wait_health("unread_records_expiring", f"{GROUP} in t")
 
 
-def retention():
+def test_retention():
+    """Health warns of retention, and skipped records are counted."""
     with forwarding.link(start=False) as link:
         edge, check = link.edge, "unread_records_expiring"
         for name in "log.retention.check.interval.ms", "log.initial.task.delay.ms":
@@ -196,8 +214,10 @@ def retention():
         edge.wait_problem(check, present=False)
 
 
-def retention_in_outage():
-    """The forwarder opens its cursor at once, but reads only when it has reached the center."""
+def test_retention_in_outage():
+    """Records that are deleted under an open cursor are counted.
+
+    The forwarder opens its cursor at once, but reads only when it has reached the center."""
     with forwarding.link() as link:
         link.center.stop()
         create(link.edge, "t")
@@ -212,8 +232,24 @@ def retention_in_outage():
         link.wait_health("link_records_skipped", "t-0 has 2 skipped")
 
 
-def corrupt_source():
-    """Changes a batch that the center has verified, so that only the forwarder can notice."""
+def test_remote_retention():
+    """--from counts skipped records."""
+    with forwarding.link() as link:
+        create(link.center, "t")
+        send(link.center, "t", "a")
+        forwarder = link.forward("--from", ONCE, "t")
+        expect(link.edge, "t", "a")
+        assert forwarder.stop() == 0
+        send(link.center, "t", "bcd")
+        link.center.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 3)
+        link.forward("--from", ONCE, "t").wait_for_line("t-0: skipped 2 records from offset 1")
+        expect(link.edge, "t", "ad")
+
+
+def test_corrupt_source():
+    """--from stops at a corrupt batch.
+
+    Changes a batch that the center has verified, so that only the forwarder can notice."""
     with forwarding.link() as link:
         create(link.center, "t", "-c", "storage.type=memory")  # or the center would verify it again
         create(link.center, "other")
@@ -228,35 +264,3 @@ def corrupt_source():
         send(link.center, "other", "x")
         expect(link.edge, "other", "x")
         expect(link.edge, "t", "a")
-
-
-def remote_retention():
-    with forwarding.link() as link:
-        create(link.center, "t")
-        send(link.center, "t", "a")
-        forwarder = link.forward("--from", ONCE, "t")
-        expect(link.edge, "t", "a")
-        assert forwarder.stop() == 0
-        send(link.center, "t", "bcd")
-        link.center.busctl("topic", "delete-records", "--yes", "t:0", "--before", "offset", 3)
-        link.forward("--from", ONCE, "t").wait_for_line("t-0: skipped 2 records from offset 1")
-        expect(link.edge, "t", "ad")
-
-
-forwarding.run("invalid arguments and settings", usage)
-forwarding.run("a wrong address, certificate or password", cannot_connect, needs=("ip",))
-forwarding.run("missing rights, at least once", missing_rights)
-forwarding.run("missing rights, exactly once", missing_rights, ONCE)
-forwarding.run("a record that is too large, at least once", too_large, "--to")
-forwarding.run("a record that is too large, exactly once", too_large, "--to", ONCE)
-forwarding.run("a record that is too large, with --from", too_large, "--from")
-forwarding.run("the invalid record of a batch is found", invalid_in_batch)
-forwarding.run("no record of a topic's first batch passes a rejected one", first_batches)
-forwarding.run("--exactly-once merges partitions", few_partitions)
-forwarding.run("a record that makes the target disconnect", oversized_request)
-forwarding.run("health warns before a memory topic overtakes a link", memory_retention)
-forwarding.run("health warns of retention, and skipped records are counted", retention)
-forwarding.run("records that are deleted under an open cursor are counted", retention_in_outage)
-forwarding.run("--from counts skipped records", remote_retention)
-forwarding.run("--from stops at a corrupt batch", corrupt_source)
-tap.done()

@@ -10,7 +10,7 @@ import random
 import disk
 import forwarding
 import harness
-import tap
+import pytest
 from forwarding import GROUP, ONCE, create, expect, send
 
 END_TXN = 26
@@ -24,6 +24,8 @@ TIMEOUTS = {
     "socket.timeout.ms": 2000,
     "socket.connection.setup.timeout.ms": 3000,
 }
+
+pytestmark = forwarding.NEEDS
 
 
 class Scenario:
@@ -107,6 +109,24 @@ def faults(direction, *mode):
         s.check()
 
 
+@pytest.mark.needs("ip")
+def test_to_at_least_once():
+    """--to survives all faults, at least once."""
+    faults("--to")
+
+
+@pytest.mark.needs("ip")
+def test_to_exactly_once():
+    """--to survives all faults, exactly once."""
+    faults("--to", ONCE)
+
+
+@pytest.mark.needs("ip")
+def test_from_exactly_once():
+    """--from survives all faults, exactly once."""
+    faults("--from")
+
+
 def reused_offsets(*mode):
     with forwarding.link(start=False) as link:
         edge, center = link.edge, link.center
@@ -135,8 +155,20 @@ def reused_offsets(*mode):
             expect(center, topic, "abcdefghi")
 
 
-def unflushed_source():
-    """A producer would send the record again if the power loss took it."""
+def test_reused_offsets():
+    """Offsets that a power loss frees, at least once."""
+    reused_offsets()
+
+
+def test_reused_offsets_exactly_once():
+    """Offsets that a power loss frees, exactly once."""
+    reused_offsets(ONCE)
+
+
+def test_unflushed_source():
+    """The target commits only what the edge has flushed.
+
+    A producer would send the record again if the power loss took it."""
     with forwarding.link(start=False) as link:
         edge, armed = link.edge, link.edge.directory / "armed"
         edge.settings["flush.interval.ms"] = 3600000
@@ -179,27 +211,32 @@ def interrupted_commit(arrives):
         expect(link.center, "t", "abc")
 
 
-def slow_link():
-    """The backlog needs three times the timeout of a transaction."""
-    with forwarding.link(hosts=True) as link:
-        link.hosts.limit_rate(link.center, "100kbit")
-        sent = [forwarding.noise(1333) for _ in range(600)]
-        create(link.edge, "t")
-        send(link.edge, "t", sent)
-        forwarder = link.forward("--to", ONCE, "t", properties={"transaction.timeout.ms": 16000})
-        forwarder.until(lambda _: link.lag() == {"t": 0}, "the end of the backlog", 600)
-        expect(link.center, "t", sent)
+def test_commit_without_response():
+    """A commit without a response is not repeated."""
+    interrupted_commit(True)
 
 
-IP = {"needs": ("ip",)}
-forwarding.run("--to survives all faults, at least once", faults, "--to", **IP)
-forwarding.run("--to survives all faults, exactly once", faults, "--to", ONCE, **IP)
-forwarding.run("--from survives all faults, exactly once", faults, "--from", **IP)
-forwarding.run("offsets that a power loss frees, at least once", reused_offsets)
-forwarding.run("offsets that a power loss frees, exactly once", reused_offsets, ONCE)
-forwarding.run("the target commits only what the edge has flushed", unflushed_source)
-forwarding.run("a commit without a response is not repeated", interrupted_commit, True)
-forwarding.run("a commit that has not arrived is repeated", interrupted_commit, False)
+def test_lost_commit():
+    """A commit that has not arrived is repeated."""
+    interrupted_commit(False)
+
+
+# Only a soak test has the time for this.
 if ROUNDS > 1:
-    forwarding.run("a slow link catches up", slow_link, **IP)
-tap.done()
+
+    @pytest.mark.slow
+    @pytest.mark.needs("ip")
+    def test_slow_link():
+        """A slow link catches up.
+
+        The backlog needs three times the timeout of a transaction."""
+        with forwarding.link(hosts=True) as link:
+            link.hosts.limit_rate(link.center, "100kbit")
+            sent = [forwarding.noise(1333) for _ in range(600)]
+            create(link.edge, "t")
+            send(link.edge, "t", sent)
+            forwarder = link.forward(
+                "--to", ONCE, "t", properties={"transaction.timeout.ms": 16000}
+            )
+            forwarder.until(lambda _: link.lag() == {"t": 0}, "the end of the backlog", 600)
+            expect(link.center, "t", sent)

@@ -7,12 +7,13 @@ import textwrap
 
 import forwarding
 import harness
-import tap
 from forwarding import UID, create, expect, send, values
 
 GUIDE = (harness.SOURCE / "docs/how-to/forwarding.md").read_text()
 READINGS = "site7.sensors.temperature"
 PASSWORD = "a long secret"
+
+pytestmark = forwarding.NEEDS
 
 
 def start_unit(link, name, *arguments):
@@ -75,7 +76,8 @@ def reboot(link):
     run_sections(link, 3)
 
 
-def fleet():
+def test_fleet():
+    """The guide's gateway reaches only its own topics."""
     with forwarding.link(start=False, unprivileged=True) as link:
         edge, center = link.edge, link.center
         edge.start()
@@ -115,7 +117,3 @@ def fleet():
 
         run_sections(link, 5)
         link.wait_health("link_down", "authentication")
-
-
-forwarding.run("the guide's gateway reaches only its own topics", fleet)
-tap.done()

@@ -13,7 +13,7 @@ import time
 import cluster
 import forwarding
 import harness
-import tap
+import pytest
 import web
 from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send, values
 
@@ -25,6 +25,8 @@ SKIPPED = "link_records_skipped"
 LOST = "t-0 may have lost unread records"
 RESTORED = "may have repeated.*position was restored or deleted"
 CAUGHT_UP = "t-0 may have a new log; the link had forwarded all"
+
+pytestmark = forwarding.NEEDS
 
 
 def forward_all(link, direction, expected, *mode, **options):
@@ -70,62 +72,10 @@ def recreated_while_stuck(new, direction, *mode):
         link.edge.wait_problem("link_stuck", present=False)
 
 
-def deleted_while_stopped(direction):
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t", "t2")
-        create(target, "t", "-c", "max.message.bytes=1000")
-        send(source, "t", [noise(4000)])
-        forwarder = link.forward(direction, "^t")
-        link.wait_health("link_stuck", "t-0 waits at offset 0")
-        assert forwarder.stop() == 0
-        source.busctl("topic", "delete", "t")
-        forwarder = link.forward(direction, "^t")
-        link.wait_health(SKIPPED, LOST)
-        assert forwarder.stop() == 0
-        # The report outlasts a restart, but its day does not start again.
-        send(source, "t2", "a")
-        forwarder = link.forward(direction, "^t")
-        expect(target, "t2", "a")
-        link.wait_health(SKIPPED, LOST)
-        assert LOST not in forwarder.err()
-        link.edge.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
-        link.edge.wait_problem("link_records_skipped", present=False)
-
-
-def deleted_when_caught_up(direction):
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t")
-        send(source, "t", "a")
-        assert forward_all(link, direction, "a").stop() == 0
-        source.busctl("topic", "delete", "t")
-        forwarder = link.forward(direction, "t", properties=REFRESH)
-        expect_only_logged(forwarder)
-        create(source, "t")
-        send(source, "t", "b")
-        expect(target, "t", "ab")
-        assert not re.search(f"{LOST}|not exist at the source", forwarder.err()), forwarder.tail()
-
-
-def power_loss_in_outage():
-    """Only the stored backlog shows the loss. The second one follows an acknowledgement."""
-    with forwarding.link(start=False) as link:
-        link.edge.start()
-        create(link.edge, "t", "--memory", "4m")
-        forwarder = link.forward("--to", "t")
-        for _ in range(2):
-            link.wait_lag(t=0)
-            stored = values(link.edge, GROUP)
-            send(link.edge, "t", "X")
-            harness.until(lambda: values(link.edge, GROUP) != stored, "the stored backlog")
-            assert forwarder.stop() == 0
-            link.edge.kill()
-            link.edge.remove_shared_memory()
-            link.edge.start()
-            forwarder = link.forward("--to", "t")
-            link.wait_health("link_records_skipped", LOST)
-            link.edge.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
+@pytest.mark.parametrize("way", forwarding.MODES, ids=" ".join)
+def test_stuck_log_recreated(way):
+    """A stuck log is recreated."""
+    recreated_while_stuck("abc", *way)
 
 
 def memory_topic(direction, forwarded):
@@ -144,31 +94,6 @@ def memory_topic(direction, forwarded):
         expect(target, "t", forwarded + "bcd")
         expect_only_logged(forwarder)
         assert "t.disk-0 may" not in forwarder.err()
-
-
-def replaced_cluster(direction):
-    """The first records after the replacement are checked against the new id, or get it."""
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t")
-        send(source, "t", "a")
-        forwarder = forward_all(link, direction, "a")
-        forwarder.signal(signal.SIGSTOP)  # or a rejected login would start a new session
-        link.center.stop()
-        shutil.rmtree(link.center.data)
-        link.start_center()
-        create(link.center, "t")
-
-        def origin(bus):
-            return [{"key": "bus_origin", "value": f"{bus.json('status')[0]['cluster_id']}/t"}]
-
-        rows = {"value": "loop", "headers": origin(target)}, {"value": "b"}
-        send(source, "t", map(json.dumps, rows), "-J")
-        forwarder.signal(signal.SIGCONT)
-        expect(target, "t", "b" if direction == "--to" else "ab")
-        assert records(target, "t")[-1]["headers"] == origin(source)
-        forwarder.until(lambda _: "remote cluster was replaced" in forwarder.err(), "a report")
-        link.wait_health(SKIPPED, "t-0 may have")
 
 
 def continue_at(link, direction, forwarder, offset):
@@ -244,7 +169,10 @@ def restored_gateway(direction, is_file_copy):
         link.edge.wait_problem("link_stuck", present=False)
 
 
-def restored_without_group(direction, *mode):
+@pytest.mark.parametrize("way", forwarding.MODES, ids=" ".join)
+def test_restored_without_group(way):
+    """A restore without a group raises no false alarm."""
+    direction, *mode = way
     with forwarding.link() as link:
         restore_old_position(link, direction, True, *mode)
         link.center.busctl("acl", "add", "-x", "site", "--deny", "-g", "*", "-o", "all")
@@ -255,19 +183,10 @@ def restored_without_group(direction, *mode):
         assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
 
 
-def shared_target():
-    """While busd runs, the records of another producer or partition are no sign of a restore."""
-    with forwarding.link() as link:
-        create(link.edge, "t", "-p", 2)
-        create(link.center, "t")
-        expected = ""
-        for partition, value in (0, "a"), (1, "b"), (0, "c"):
-            send(link.center, "t", "X")
-            send(link.edge, "t", value, "-p", partition)
-            expected += "X" + value
-            forwarder = link.forward("--to", ONCE, "t")
-            expect(link.center, "t", expected)
-            assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_stuck_log_recreated_empty(direction):
+    """{direction}: a stuck log is recreated empty."""
+    recreated_while_stuck("", direction)
 
 
 def wait_bookmark(link):
@@ -307,8 +226,220 @@ def restarts_with_shared_target(has_group, *mode):
             link.wait_health(SKIPPED, RESTORED)
 
 
-def resumed_snapshot(direction):
-    """A copy of the gateway continues, while the stopped forwarder keeps its old memory."""
+def recreate(bus):
+    bus.busctl("topic", "delete", "t")
+    create(bus, "t")
+
+
+def send_at_start_time(bus, sent):
+    send(bus, "t", [json.dumps({"value": value, "timestamp": START_MS}) for value in sent], "-J")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_recreated_with_old_times(direction):
+    """{direction}: a new log has older timestamps."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "ab")
+        forwarder = forward_all(link, direction, "ab")
+        old_ms = records(source, "t")[0]["timestamp"] - 60000
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t")
+        send(source, "t", [json.dumps({"value": v, "timestamp": old_ms}) for v in "cde"], "-J")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "abcde" if direction == "--to" else "abe")
+        if direction == "--to":
+            expect_only_logged(forwarder)
+        else:
+            link.wait_health(SKIPPED, "t-0 has 2 skipped")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_recreated_with_same_times(direction):
+    """{direction}: a new log has the same timestamps."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "traffic")
+        send_at_start_time(source, "ab")
+        forwarder = forward_all(link, direction, "ab", properties=REFRESH)
+        forwarder.signal(signal.SIGSTOP)
+        recreate(source)
+        send_at_start_time(source, "cde")
+        forwarder.signal(signal.SIGCONT)
+
+        def is_reported(_):
+            """An audit needs other traffic."""
+            if len(values(target, "traffic")) == len(values(source, "traffic")):
+                send(source, "traffic", [noise(100000)])
+            return LOST in forwarder.err()
+
+        if direction == "--to":
+            expect_only_logged(forwarder)
+        else:
+            forwarder.until(is_reported, "a report")
+            link.wait_health(SKIPPED, LOST)
+        expect(target, "t", "abcde" if direction == "--to" else "abe")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_recreated_with_marker_at_position(direction):
+    """{direction}: a new log ends with a marker."""
+    with forwarding.link() as link:
+        source = link.ends(direction)[0]
+        create(source, "t")
+        row = json.dumps({"value": "b", "timestamp": START_MS + 3000000})
+        send(source, "t", ['{"value": "a"}', row], "-J")
+        assert forward_all(link, direction, "ab").stop() == 0
+        recreate(source)
+        with connection.Client(source.socket) as client:
+            producer = txn.start(client, "new", txn.V2)
+            producer.send("t", "c")
+            assert producer.commit() == 0
+        expect_new_log(link.forward(direction, "t"), direction)
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_recreated_before_first_record(direction):
+    """{direction}: an unread log is recreated."""
+    with forwarding.link() as link:
+        source = link.ends(direction)[0]
+        create(source, "t")
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        has_commit = direction == "--from"
+        harness.until(
+            lambda: any(s.has_commit == has_commit for s in forwarding.stored_positions(link.edge)),
+            "a position",
+        )
+        assert forwarder.stop() == 0 and LOST not in forwarder.err()
+        send(source, "t", "X")
+        recreate(source)
+        expect_new_log(link.forward(direction, "t", properties=REFRESH), direction)
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_recreated_after_markers(direction):
+    """{direction}: a log with markers is recreated.
+
+    Markers that are newer than all records cause false alarms, which must not hide a true one."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        forwarder = link.forward(direction, "t")
+        with connection.Client(source.socket) as client:
+            producer = txn.start(client, "old", txn.V2)  # its timestamps are an hour old
+            for sent in "a", "ab", "abc":
+                producer.send("t", sent[-1])
+                assert producer.commit() == 0
+                expect(target, "t", sent)
+        forwarder.signal(signal.SIGSTOP)
+        source.busctl("topic", "delete", "t")
+        create(source, "t")
+        send(source, "t", "defghijk")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "abcdefghijk")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_deleted_while_stopped(direction):
+    """{direction}: a topic is deleted unseen."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "t2")
+        create(target, "t", "-c", "max.message.bytes=1000")
+        send(source, "t", [noise(4000)])
+        forwarder = link.forward(direction, "^t")
+        link.wait_health("link_stuck", "t-0 waits at offset 0")
+        assert forwarder.stop() == 0
+        source.busctl("topic", "delete", "t")
+        forwarder = link.forward(direction, "^t")
+        link.wait_health(SKIPPED, LOST)
+        assert forwarder.stop() == 0
+        # The report outlasts a restart, but its day does not start again.
+        send(source, "t2", "a")
+        forwarder = link.forward(direction, "^t")
+        expect(target, "t2", "a")
+        link.wait_health(SKIPPED, LOST)
+        assert LOST not in forwarder.err()
+        link.edge.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
+        link.edge.wait_problem("link_records_skipped", present=False)
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_deleted_when_caught_up(direction):
+    """{direction}: a forwarded topic is deleted."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "a")
+        assert forward_all(link, direction, "a").stop() == 0
+        source.busctl("topic", "delete", "t")
+        forwarder = link.forward(direction, "t", properties=REFRESH)
+        expect_only_logged(forwarder)
+        create(source, "t")
+        send(source, "t", "b")
+        expect(target, "t", "ab")
+        assert not re.search(f"{LOST}|not exist at the source", forwarder.err()), forwarder.tail()
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_reboot_empties_memory_topic(direction):
+    """{direction}: a reboot empties a memory topic."""
+    memory_topic(direction, "a")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_replaced_cluster(direction):
+    """{direction}: no record loops through a new cluster.
+
+    The first records after the replacement are checked against the new id, or get it."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "a")
+        forwarder = forward_all(link, direction, "a")
+        forwarder.signal(signal.SIGSTOP)  # or a rejected login would start a new session
+        link.center.stop()
+        shutil.rmtree(link.center.data)
+        link.start_center()
+        create(link.center, "t")
+
+        def origin(bus):
+            return [{"key": "bus_origin", "value": f"{bus.json('status')[0]['cluster_id']}/t"}]
+
+        rows = {"value": "loop", "headers": origin(target)}, {"value": "b"}
+        send(source, "t", map(json.dumps, rows), "-J")
+        forwarder.signal(signal.SIGCONT)
+        expect(target, "t", "b" if direction == "--to" else "ab")
+        assert records(target, "t")[-1]["headers"] == origin(source)
+        forwarder.until(lambda _: "remote cluster was replaced" in forwarder.err(), "a report")
+        link.wait_health(SKIPPED, "t-0 may have")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_positions_deleted(direction):
+    """{direction}: the positions are deleted."""
+    deleted_positions(direction, False)
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_positions_deleted_in_use(direction):
+    """{direction}: the positions are deleted in use."""
+    deleted_positions(direction, True)
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_gateway_restored_from_backup(direction):
+    """{direction}: the gateway is restored from a backup."""
+    restored_gateway(direction, False)
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_resumed_snapshot(direction):
+    """{direction}: a snapshot with memory is resumed.
+
+    A copy of the gateway continues, while the stopped forwarder keeps its old memory."""
     with forwarding.link(relay={"rate": 1e9}) as link:
         later = copy.copy(link)
         later.edge = link.hosts.prepare(link.edge.settings)
@@ -349,121 +480,9 @@ def resumed_snapshot(direction):
         forwarder.wait_for_line("position was restored or deleted")
 
 
-def changed_leader():
-    common = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}
-    with cluster.Cluster(3, settings=common) as hub, harness.Bus(settings=common) as edge:
-        edge.start()
-        hub.node(1).busctl("topic", "create", "t", "-r", 3)
-        hub.wait_isr("t", hub)
-        leader = hub.leader("t")
-        command = forwarding.PROGRAM, "--from", f"127.0.0.1:{leader.kafka()[0][1]}"
-        forwarder = edge.spawn((*command, "--socket", edge.socket, "t"), "forward")
-        send(leader, "t", "ab")
-        expect(edge, "t", "ab")
-        leader.stop()
-        send(hub.leader("t", other_than=leader), "t", "cd")
-        expect(edge, "t", "abcd")
-        assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
-
-
-def recreate(bus):
-    bus.busctl("topic", "delete", "t")
-    create(bus, "t")
-
-
-def recreated_target():
-    with forwarding.link() as link:
-        create(link.edge, "t")
-        send(link.edge, "t", "a")
-        assert forward_all(link, "--to", "a").stop() == 0
-        recreate(link.center)
-        send(link.edge, "t", "b")
-        link.forward("--to", "t")
-        link.wait_health(SKIPPED, "t-0 may have lost forwarded records")
-
-
-def send_at_start_time(bus, sent):
-    send(bus, "t", [json.dumps({"value": value, "timestamp": START_MS}) for value in sent], "-J")
-
-
-def recreated_with_same_times(direction):
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t", "traffic")
-        send_at_start_time(source, "ab")
-        forwarder = forward_all(link, direction, "ab", properties=REFRESH)
-        forwarder.signal(signal.SIGSTOP)
-        recreate(source)
-        send_at_start_time(source, "cde")
-        forwarder.signal(signal.SIGCONT)
-
-        def is_reported(_):
-            """An audit needs other traffic."""
-            if len(values(target, "traffic")) == len(values(source, "traffic")):
-                send(source, "traffic", [noise(100000)])
-            return LOST in forwarder.err()
-
-        if direction == "--to":
-            expect_only_logged(forwarder)
-        else:
-            forwarder.until(is_reported, "a report")
-            link.wait_health(SKIPPED, LOST)
-        expect(target, "t", "abcde" if direction == "--to" else "abe")
-
-
-def truncated_with_same_times():
-    with forwarding.link() as link:
-        center, backup = link.center, link.directory / "backup"
-        create(center, "t")
-        send_at_start_time(center, "a")
-        copy_files(center, backup)
-        send_at_start_time(center, "b")
-        forwarder = forward_all(link, "--from", "ab")
-        forwarder.signal(signal.SIGSTOP)
-        restore(center, backup)
-        send_at_start_time(center, "Xc")
-        forwarder.signal(signal.SIGCONT)
-        expect(link.edge, "t", "abc")
-        link.wait_health(SKIPPED, LOST)
-
-
-def position_of_later_epoch():
-    """The log is restored, but the position is not. Only timestamps show where the logs diverge."""
-    with forwarding.link() as link:
-        edge, backup = link.edge, link.directory / "backup"
-        create(edge, "t")
-        send_at_start_time(edge, "a")
-        copy_files(edge, backup)
-        for _ in range(2):  # each reboot starts a leader epoch, and the restore starts only one
-            edge.kill()
-            edge.remove_shared_memory()
-            edge.start()
-        send_at_start_time(edge, "bc")
-        assert forward_all(link, "--to", "abc").stop() == 0
-        position = forwarding.stored_positions(edge)[-1]
-
-        restore(edge, backup)
-        create(edge, GROUP, "-c", "cleanup.policy=compact")
-        forwarding.store_position(edge, "t-0", position.value)
-        send(edge, "t", [json.dumps({"value": v, "timestamp": START_MS + 1}) for v in "def"], "-J")
-        forwarder = link.forward("--to", "t")
-        expect(link.center, "t", "abcdef")
-        forwarder.wait_for_line("t-0: skipped 1 records from offset 0, .* no newer than")
-
-
-def recreated_with_same_records():
-    with forwarding.link() as link:
-        create(link.center, "t")
-        send_at_start_time(link.center, "ab")
-        assert forward_all(link, "--from", "ab").stop() == 0
-        recreate(link.center)
-        send_at_start_time(link.center, "Xbc")
-        forwarder = forward_all(link, "--from", "abc")
-        has_ids = b"rd_kafka_DescribeTopics" in forwarding.PROGRAM.read_bytes()
-        assert (LOST in forwarder.err()) == has_ids, forwarder.tail()
-
-
-def truncated_after_position(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_truncated_after_position(direction):
+    """{direction}: a log is truncated after the position."""
     with forwarding.link() as link:
         (source, target), backup = link.ends(direction), link.directory / "backup"
         create(source, "t")
@@ -481,78 +500,129 @@ def truncated_after_position(direction):
         link.wait_health(SKIPPED, LOST)
 
 
-def recreated_with_marker_at_position(direction):
+def test_memory_topic_starts_again():
+    """--to: a memory topic starts again at the position."""
+    memory_topic("--to", "")
+
+
+def test_gateway_restored_from_files():
+    """--from: the gateway is restored from its files."""
+    restored_gateway("--from", True)
+
+
+def test_truncated_with_same_times():
+    """--from: a truncated log has the same timestamps."""
     with forwarding.link() as link:
-        source = link.ends(direction)[0]
-        create(source, "t")
-        row = json.dumps({"value": "b", "timestamp": START_MS + 3000000})
-        send(source, "t", ['{"value": "a"}', row], "-J")
-        assert forward_all(link, direction, "ab").stop() == 0
-        recreate(source)
-        with connection.Client(source.socket) as client:
-            producer = txn.start(client, "new", txn.V2)
-            producer.send("t", "c")
-            assert producer.commit() == 0
-        expect_new_log(link.forward(direction, "t"), direction)
-
-
-def recreated_before_first_record(direction):
-    with forwarding.link() as link:
-        source = link.ends(direction)[0]
-        create(source, "t")
-        forwarder = link.forward(direction, "t", properties=REFRESH)
-        has_commit = direction == "--from"
-        harness.until(
-            lambda: any(s.has_commit == has_commit for s in forwarding.stored_positions(link.edge)),
-            "a position",
-        )
-        assert forwarder.stop() == 0 and LOST not in forwarder.err()
-        send(source, "t", "X")
-        recreate(source)
-        expect_new_log(link.forward(direction, "t", properties=REFRESH), direction)
-
-
-def recreated_with_old_times(direction):
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t")
-        send(source, "t", "ab")
-        forwarder = forward_all(link, direction, "ab")
-        old_ms = records(source, "t")[0]["timestamp"] - 60000
+        center, backup = link.center, link.directory / "backup"
+        create(center, "t")
+        send_at_start_time(center, "a")
+        copy_files(center, backup)
+        send_at_start_time(center, "b")
+        forwarder = forward_all(link, "--from", "ab")
         forwarder.signal(signal.SIGSTOP)
-        source.busctl("topic", "delete", "t")
-        create(source, "t")
-        send(source, "t", [json.dumps({"value": v, "timestamp": old_ms}) for v in "cde"], "-J")
+        restore(center, backup)
+        send_at_start_time(center, "Xc")
         forwarder.signal(signal.SIGCONT)
-        expect(target, "t", "abcde" if direction == "--to" else "abe")
-        if direction == "--to":
-            expect_only_logged(forwarder)
-        else:
-            link.wait_health(SKIPPED, "t-0 has 2 skipped")
+        expect(link.edge, "t", "abc")
+        link.wait_health(SKIPPED, LOST)
 
 
-def recreated_after_markers(direction):
-    """Markers that are newer than all records cause false alarms, which must not hide a true one."""
+def test_recreated_with_same_records():
+    """--from: only the id of a new topic differs."""
     with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t")
-        forwarder = link.forward(direction, "t")
-        with connection.Client(source.socket) as client:
-            producer = txn.start(client, "old", txn.V2)  # its timestamps are an hour old
-            for sent in "a", "ab", "abc":
-                producer.send("t", sent[-1])
-                assert producer.commit() == 0
-                expect(target, "t", sent)
-        forwarder.signal(signal.SIGSTOP)
-        source.busctl("topic", "delete", "t")
-        create(source, "t")
-        send(source, "t", "defghijk")
-        forwarder.signal(signal.SIGCONT)
-        expect(target, "t", "abcdefghijk")
+        create(link.center, "t")
+        send_at_start_time(link.center, "ab")
+        assert forward_all(link, "--from", "ab").stop() == 0
+        recreate(link.center)
+        send_at_start_time(link.center, "Xbc")
+        forwarder = forward_all(link, "--from", "abc")
+        has_ids = b"rd_kafka_DescribeTopics" in forwarding.PROGRAM.read_bytes()
+        assert (LOST in forwarder.err()) == has_ids, forwarder.tail()
 
 
-def shared_group():
-    """Another link's commit is the start, except in a compacted topic or with the option."""
+def test_changed_leader():
+    """--from: a change of the leader is no incident."""
+    common = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}
+    with cluster.Cluster(3, settings=common) as hub, harness.Bus(settings=common) as edge:
+        edge.start()
+        hub.node(1).busctl("topic", "create", "t", "-r", 3)
+        hub.wait_isr("t", hub)
+        leader = hub.leader("t")
+        command = forwarding.PROGRAM, "--from", f"127.0.0.1:{leader.kafka()[0][1]}"
+        forwarder = edge.spawn((*command, "--socket", edge.socket, "t"), "forward")
+        send(leader, "t", "ab")
+        expect(edge, "t", "ab")
+        leader.stop()
+        send(hub.leader("t", other_than=leader), "t", "cd")
+        expect(edge, "t", "abcd")
+        assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
+
+
+def test_restore_shared_target():
+    """--to: a restore is reported although the target is shared."""
+    restarts_with_shared_target(True, ONCE)
+
+
+def test_shared_target_needs_no_group():
+    """--to: a shared target needs no group."""
+    restarts_with_shared_target(False)
+
+
+def test_power_loss_in_outage():
+    """--to: a power loss takes a backlog in memory.
+
+    Only the stored backlog shows the loss. The second one follows an acknowledgement."""
+    with forwarding.link(start=False) as link:
+        link.edge.start()
+        create(link.edge, "t", "--memory", "4m")
+        forwarder = link.forward("--to", "t")
+        for _ in range(2):
+            link.wait_lag(t=0)
+            stored = values(link.edge, GROUP)
+            send(link.edge, "t", "X")
+            harness.until(lambda: values(link.edge, GROUP) != stored, "the stored backlog")
+            assert forwarder.stop() == 0
+            link.edge.kill()
+            link.edge.remove_shared_memory()
+            link.edge.start()
+            forwarder = link.forward("--to", "t")
+            link.wait_health("link_records_skipped", LOST)
+            link.edge.busctl("health", "--acknowledge", "--class", "loss", "-t", 60)
+
+
+def test_recreated_target():
+    """--to: the target is recreated."""
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        send(link.edge, "t", "a")
+        assert forward_all(link, "--to", "a").stop() == 0
+        recreate(link.center)
+        send(link.edge, "t", "b")
+        link.forward("--to", "t")
+        link.wait_health(SKIPPED, "t-0 may have lost forwarded records")
+
+
+def test_shared_target():
+    """--to: other records in the target are no repeats.
+
+    While busd runs, the records of another producer or partition are no sign of a restore."""
+    with forwarding.link() as link:
+        create(link.edge, "t", "-p", 2)
+        create(link.center, "t")
+        expected = ""
+        for partition, value in (0, "a"), (1, "b"), (0, "c"):
+            send(link.center, "t", "X")
+            send(link.edge, "t", value, "-p", partition)
+            expected += "X" + value
+            forwarder = link.forward("--to", ONCE, "t")
+            expect(link.center, "t", expected)
+            assert forwarder.stop() == 0 and "may have" not in forwarder.err(), forwarder.tail()
+
+
+def test_shared_group():
+    """--from: a new link starts at the commit of another.
+
+    Another link's commit is the start, except in a compacted topic or with the option."""
     with forwarding.link() as link:
 
         def forward(name, *options):
@@ -576,8 +646,15 @@ def shared_group():
         assert "may have" not in complete.err(), complete.tail()
 
 
-def replaced_gateway(resource, problem):
-    """The new gateway gets its right to the group or to the topic only after its start."""
+@pytest.mark.parametrize("what", ["group", "topic"])
+def test_replaced_gateway(what):
+    """--from: a replaced gateway cannot read its {what}.
+
+    The new gateway gets its right to the group or to the topic only after its start."""
+    resource, problem = {
+        "group": (("-g", "g"), "t-0 waits: cannot read from the remote group g"),
+        "topic": (("-t", "t"), "t waits: cannot read it"),
+    }[what]
     with forwarding.link() as link:
         create(link.center, "t")
         send(link.center, "t", "ab")
@@ -607,7 +684,8 @@ def leave_in_doubt(link):
     forwarding.restore_doubt(link.edge, "t-0")
 
 
-def compacted_doubt():
+def test_compacted_doubt():
+    """--to: a transaction in doubt is reported if it was compacted."""
     with forwarding.link() as link:
         create(link.edge, "t", "-c", "cleanup.policy=compact")
         leave_in_doubt(link)
@@ -619,21 +697,8 @@ def compacted_doubt():
         link.wait_health(SKIPPED, "t-0 may have repeated")
 
 
-def unreadable_doubt():
-    with forwarding.link() as link:
-        create(link.edge, "t")
-        leave_in_doubt(link)
-        send(link.edge, "t", "b")
-        link.deny(link.center, "t", "read")
-        forwarder = link.forward("--to", ONCE, "t")
-        forwarder.wait_for_line("t-0 waits: cannot find the result of its last transaction")
-        assert values(link.center, "t") == ["a"]
-
-        link.center.busctl("acl", "remove", "--deny", "-y", "-t", "t")
-        expect(link.center, "t", "ab")
-
-
-def aborted_doubt():
+def test_aborted_doubt():
+    """--to: a transaction in doubt is not reported if it was aborted."""
     with forwarding.link() as link, connection.Client(link.center.socket) as client:
         create(link.edge, "t")
         leave_in_doubt(link)
@@ -647,43 +712,42 @@ def aborted_doubt():
         assert forwarder.stop() == 0 and "repeated" not in forwarder.err(), forwarder.tail()
 
 
-for way in forwarding.MODES:
-    forwarding.run(f"{' '.join(way)}: a stuck log is recreated", recreated_while_stuck, "abc", *way)
-    forwarding.run(f"{' '.join(way)}: a restore without a group", restored_without_group, *way)
-for way in "--to", "--from":
-    forwarding.run(f"{way}: a stuck log is recreated empty", recreated_while_stuck, "", way)
-    forwarding.run(f"{way}: a new log has older timestamps", recreated_with_old_times, way)
-    forwarding.run(f"{way}: a new log has the same timestamps", recreated_with_same_times, way)
-    forwarding.run(f"{way}: a new log ends with a marker", recreated_with_marker_at_position, way)
-    forwarding.run(f"{way}: an unread log is recreated", recreated_before_first_record, way)
-    forwarding.run(f"{way}: a log with markers is recreated", recreated_after_markers, way)
-    forwarding.run(f"{way}: a topic is deleted unseen", deleted_while_stopped, way)
-    forwarding.run(f"{way}: a forwarded topic is deleted", deleted_when_caught_up, way)
-    forwarding.run(f"{way}: a reboot empties a memory topic", memory_topic, way, "a")
-    forwarding.run(f"{way}: no record loops through a new cluster", replaced_cluster, way)
-    forwarding.run(f"{way}: the positions are deleted", deleted_positions, way, False)
-    forwarding.run(f"{way}: the positions are deleted in use", deleted_positions, way, True)
-    forwarding.run(f"{way}: the gateway is restored from a backup", restored_gateway, way, False)
-    forwarding.run(f"{way}: a snapshot with memory is resumed", resumed_snapshot, way)
-    forwarding.run(f"{way}: a log is truncated after the position", truncated_after_position, way)
-forwarding.run("--to: a memory topic starts again at the position", memory_topic, "--to", "")
-forwarding.run("--from: the gateway is restored from its files", restored_gateway, "--from", True)
-forwarding.run("--from: a truncated log has the same timestamps", truncated_with_same_times)
-forwarding.run("--from: only the id of a new topic differs", recreated_with_same_records)
-forwarding.run("--from: a change of the leader is no incident", changed_leader)
-forwarding.run("--to: a restore with a shared target", restarts_with_shared_target, True, ONCE)
-forwarding.run("--to: a shared target needs no group", restarts_with_shared_target, False)
-forwarding.run("--to: a power loss takes a backlog in memory", power_loss_in_outage)
-forwarding.run("--to: the target is recreated", recreated_target)
-forwarding.run("--to: other records in the target are no repeats", shared_target)
-forwarding.run("--from: a new link starts at the commit of another", shared_group)
-for what, *case in (
-    ("group", ("-g", "g"), "t-0 waits: cannot read from the remote group g"),
-    ("topic", ("-t", "t"), "t waits: cannot read it"),
-):
-    forwarding.run(f"--from: a replaced gateway cannot read its {what}", replaced_gateway, *case)
-forwarding.run("--to: a transaction in doubt is reported if it was compacted", compacted_doubt)
-forwarding.run("--to: a transaction in doubt is not reported if it was aborted", aborted_doubt)
-forwarding.run("--to: a transaction in doubt waits until it can be read", unreadable_doubt)
-forwarding.run("--to: a restored log lacks the epoch of the position", position_of_later_epoch)
-tap.done()
+def test_unreadable_doubt():
+    """--to: a transaction in doubt waits until it can be read."""
+    with forwarding.link() as link:
+        create(link.edge, "t")
+        leave_in_doubt(link)
+        send(link.edge, "t", "b")
+        link.deny(link.center, "t", "read")
+        forwarder = link.forward("--to", ONCE, "t")
+        forwarder.wait_for_line("t-0 waits: cannot find the result of its last transaction")
+        assert values(link.center, "t") == ["a"]
+
+        link.center.busctl("acl", "remove", "--deny", "-y", "-t", "t")
+        expect(link.center, "t", "ab")
+
+
+def test_position_of_later_epoch():
+    """--to: a restored log lacks the epoch of the position.
+
+    The log is restored, but the position is not. Only timestamps show where the logs diverge."""
+    with forwarding.link() as link:
+        edge, backup = link.edge, link.directory / "backup"
+        create(edge, "t")
+        send_at_start_time(edge, "a")
+        copy_files(edge, backup)
+        for _ in range(2):  # each reboot starts a leader epoch, and the restore starts only one
+            edge.kill()
+            edge.remove_shared_memory()
+            edge.start()
+        send_at_start_time(edge, "bc")
+        assert forward_all(link, "--to", "abc").stop() == 0
+        position = forwarding.stored_positions(edge)[-1]
+
+        restore(edge, backup)
+        create(edge, GROUP, "-c", "cleanup.policy=compact")
+        forwarding.store_position(edge, "t-0", position.value)
+        send(edge, "t", [json.dumps({"value": v, "timestamp": START_MS + 1}) for v in "def"], "-J")
+        forwarder = link.forward("--to", "t")
+        expect(link.center, "t", "abcdef")
+        forwarder.wait_for_line("t-0: skipped 1 records from offset 0, .* no newer than")

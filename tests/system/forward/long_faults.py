@@ -7,12 +7,18 @@ import signal
 import cluster
 import forwarding
 import harness
-import tap
+import pytest
 from forwarding import create, expect, send
 
+pytestmark = [*forwarding.NEEDS, pytest.mark.slow]
 
-def failed_broker(direction, *mode):
-    """Both ends are clusters. One broker of each hangs, and has the only replica of a topic."""
+
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_failed_broker(way):
+    """{way}: a failed broker stops only its partitions.
+
+    Both ends are clusters. One broker of each hangs, and has the only replica of a topic."""
+    direction, *mode = way.split()
     common = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}
     with cluster.Cluster(3, settings=common) as edge, cluster.Cluster(3, settings=common) as hub:
         sources, targets = (edge, hub) if direction == "--to" else (hub, edge)
@@ -21,7 +27,7 @@ def failed_broker(direction, *mode):
             for topic in topics:
                 brokers.node(3 if topic == bad else 1).busctl("topic", "create", topic, "-r", 1)
         command = forwarding.PROGRAM, direction, f"127.0.0.1:{hub.node(1).kafka()[0][1]}", *mode
-        command += "--socket", edge.node(1).socket, *topics
+        command += ("--socket", edge.node(1).socket, *topics)
         forwarder = edge.node(1).spawn(command, "forward")
 
         def pass_records(expected, *names):
@@ -48,8 +54,12 @@ def failed_broker(direction, *mode):
             print("# " + forwarder.err().replace("\n", "\n# "))
 
 
-def search_for_a_leader(direction, *mode):
-    """A client requests metadata all the time, which a long name makes look like a transfer."""
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_search_for_a_leader(way):
+    """{way}: the search for a leader is no progress.
+
+    A client requests metadata all the time, which a long name makes look like a transfer."""
+    direction, *mode = way.split()
     common, topic = {"listeners": "127.0.0.1:0", "offsets.topic.num.partitions": 1}, "t" * 240
     with cluster.Cluster(3, settings=common) as targets, harness.Bus(settings=common) as source:
         source.start()
@@ -67,23 +77,16 @@ def search_for_a_leader(direction, *mode):
         forwarder.wait_for_line("t-0 waits at offset [01]:")
 
 
-def outlasts_the_offsets(direction):
+def test_outlasts_the_offsets():
+    """The status of a stopped link does not expire."""
     with forwarding.link(start=False) as link:
         link.edge.settings["offsets.retention.minutes"] = 1
         link.edge.settings["offsets.retention.check.interval.ms"] = 1000
         link.edge.start()
         create(link.edge, "t")
-        forwarder = link.forward(direction, "--max-outage", 0, "t")
+        forwarder = link.forward("--to", "--max-outage", 0, "t")
         link.edge.wait_problem("link_down")
         assert forwarder.stop() == 0
         link.edge.busctl("group", "reset", "later", "t", "--to", "end", "--execute")
         harness.until(lambda: len(link.edge.json("group", "list")) < 2, "an expiration", 180)
         link.wait_health("link_stopped", forwarding.GROUP)
-
-
-for way in forwarding.MODES:
-    name = " ".join(way)
-    forwarding.run(f"{name}: a failed broker stops only its partitions", failed_broker, *way)
-    forwarding.run(f"{name}: the search for a leader is no progress", search_for_a_leader, *way)
-forwarding.run("the status of a stopped link does not expire", outlasts_the_offsets, "--to")
-tap.done()

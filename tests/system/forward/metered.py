@@ -4,13 +4,15 @@
 import re
 
 import forwarding
-import tap
 from forwarding import create, expect, noise, send
 
 LONGEST = {"linger.ms": 900000}
 
+pytestmark = forwarding.NEEDS
 
-def batches():
+
+def test_batches():
+    """linger.ms is the interval between batches."""
     with forwarding.link() as link:
         create(link.edge, "t")
         create(link.center, "t", "-c", "message.timestamp.type=LogAppendTime")
@@ -38,7 +40,18 @@ def no_delay(direction, later):
         expect(target, "t", sent + later)
 
 
-def empty_topic():
+def test_backlog_does_not_linger():
+    """A backlog and a burst do not linger."""
+    no_delay("--to", [noise(1_010_000)])
+
+
+def test_commands_do_not_linger():
+    """Commands do not linger."""
+    no_delay("--from", ["a"])
+
+
+def test_empty_topic():
+    """A probe names no target that is yet to be created."""
     with forwarding.link() as link:
         create(link.edge, "alarm")
         settings = {**forwarding.REFRESH, "debug": "metadata"}
@@ -48,10 +61,3 @@ def empty_topic():
 
         send(link.edge, "alarm", "a")
         expect(link.center, "site.alarm", "a")
-
-
-forwarding.run("linger.ms is the interval between batches", batches)
-forwarding.run("a backlog and a burst do not linger", no_delay, "--to", [noise(1_010_000)])
-forwarding.run("commands do not linger", no_delay, "--from", ["a"])
-forwarding.run("a probe names no target that is yet to be created", empty_topic)
-tap.done()

@@ -8,11 +8,15 @@ import time
 import cluster_load
 import forwarding
 import harness
-import tap
+import pytest
 from forwarding import ONCE, REFRESH, create, expect, records, send, values
 
+pytestmark = forwarding.NEEDS
 
-def fields(direction):
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_fields(direction):
+    """{direction}: all fields arrive, in new topics and in narrower ones."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         headers = [{"key": "h", "value": value} for value in ("1", "", None)]
@@ -49,21 +53,9 @@ def fields(direction):
         assert forwarder.stop() == 0
 
 
-def loop():
-    with forwarding.link() as link:
-        for bus in link.edge, link.center:
-            create(bus, "t")
-        link.forward("--to", "^")
-        link.forward("--from", "t", name="down")
-        # A record that came back would arrive before the next one from the other side.
-        for n, (source, target) in enumerate(map(link.ends, ("--to", "--from", "--to"))):
-            send(source, "t", "abc"[n])
-            expect(target, "t", "abc"[: n + 1])
-        link.wait_lag(t=0)
-        assert "shmbus-forward" not in link.center.busctl("topic", "list").stdout
-
-
-def recreated(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_recreated(direction):
+    """{direction}: a recreated topic is forwarded from its beginning."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         sent = ""
@@ -77,7 +69,58 @@ def recreated(direction):
             assert forwarder.stop() == 0
 
 
-def changed_while_running(direction):
+TRANSACTIONS = """
+import confluent_kafka, sys
+producer = confluent_kafka.Producer({"bootstrap.servers": sys.argv[1], "transactional.id": "x"})
+producer.init_transactions()
+for value in "aXbY":
+    producer.begin_transaction()
+    producer.produce("t", value)
+    producer.flush()
+    producer.commit_transaction() if value.islower() else producer.abort_transaction()
+"""
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_rate(direction):
+    """{direction}: --rate limits the link.
+
+    Checks only that the link is not too fast, which no load can cause."""
+    with forwarding.link(relay={"rate": 1e9}) as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", [forwarding.noise(1000) for _ in range(3000)], "-X", "batch.size=8192")
+        start = time.monotonic()
+        link.forward(direction, "--rate", 50000, "t")
+        harness.until(lambda: len(values(target, "t")) > 250, "several batches")
+        assert link.relay.bytes <= 50000 * (time.monotonic() - start + 4), link.relay.bytes
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_aborted(direction):
+    """{direction}: aborted records are not forwarded."""
+    if not cluster_load.has_librdkafka():
+        pytest.skip("python3-confluent-kafka is not installed")
+    with forwarding.link(start=False) as link:
+        source, target = link.ends(direction)
+        link.edge.settings["listeners"] = "127.0.0.1:0"
+        link.center.settings["listeners"] += ",127.0.0.1:0"
+        link.edge.start()
+        link.start_center()
+        create(source, "t")
+        link.center.busctl("acl", "add", "-x", "ANONYMOUS", "-t", "t", "-T", "x", "-o", "write")
+        link.forward(direction, "t")
+        address = f"127.0.0.1:{source.kafka()[-1][1]}"
+        done = source.run(cluster_load.PYTHON, "-c", TRANSACTIONS, address)
+        assert done.returncode == 0, done
+        if direction == "--to":
+            link.wait_lag(t=0)
+        expect(target, "t", "ab")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_changed_while_running(direction):
+    """{direction}: a topic grows and is recreated in use."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
@@ -100,39 +143,9 @@ def changed_while_running(direction):
         expect(target, "t", "abcdezxy")
 
 
-TRANSACTIONS = """
-import confluent_kafka, sys
-producer = confluent_kafka.Producer({"bootstrap.servers": sys.argv[1], "transactional.id": "x"})
-producer.init_transactions()
-for value in "aXbY":
-    producer.begin_transaction()
-    producer.produce("t", value)
-    producer.flush()
-    producer.commit_transaction() if value.islower() else producer.abort_transaction()
-"""
-
-
-def aborted(direction):
-    if not cluster_load.has_librdkafka():
-        raise tap.Skip("python3-confluent-kafka is not installed")
-    with forwarding.link(start=False) as link:
-        source, target = link.ends(direction)
-        link.edge.settings["listeners"] = "127.0.0.1:0"
-        link.center.settings["listeners"] += ",127.0.0.1:0"
-        link.edge.start()
-        link.start_center()
-        create(source, "t")
-        link.center.busctl("acl", "add", "-x", "ANONYMOUS", "-t", "t", "-T", "x", "-o", "write")
-        link.forward(direction, "t")
-        address = f"127.0.0.1:{source.kafka()[-1][1]}"
-        done = source.run(cluster_load.PYTHON, "-c", TRANSACTIONS, address)
-        assert done.returncode == 0, done
-        if direction == "--to":
-            link.wait_lag(t=0)
-        expect(target, "t", "ab")
-
-
-def standby(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_standby(direction):
+    """{direction}: a second forwarder waits, and takes over."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
@@ -145,24 +158,16 @@ def standby(direction):
         expect(target, "t", "ab")
 
 
-def rate(direction):
-    """Checks only that the link is not too fast, which no load can cause."""
-    with forwarding.link(relay={"rate": 1e9}) as link:
-        source, target = link.ends(direction)
-        create(source, "t")
-        send(source, "t", [forwarding.noise(1000) for _ in range(3000)], "-X", "batch.size=8192")
-        start = time.monotonic()
-        link.forward(direction, "--rate", 50000, "t")
-        harness.until(lambda: len(values(target, "t")) > 250, "several batches")
-        assert link.relay.bytes <= 50000 * (time.monotonic() - start + 4), link.relay.bytes
-
-
-for way in "--to", "--from":
-    forwarding.run(f"{way}: all fields arrive, in new topics and in narrower ones", fields, way)
-    forwarding.run(f"{way}: a recreated topic is forwarded from its beginning", recreated, way)
-    forwarding.run(f"{way}: --rate limits the link", rate, way)
-    forwarding.run(f"{way}: aborted records are not forwarded", aborted, way)
-    forwarding.run(f"{way}: a topic grows and is recreated in use", changed_while_running, way)
-    forwarding.run(f"{way}: a second forwarder waits, and takes over", standby, way)
-forwarding.run("no record returns to its origin", loop)
-tap.done()
+def test_loop():
+    """No record returns to its origin."""
+    with forwarding.link() as link:
+        for bus in link.edge, link.center:
+            create(bus, "t")
+        link.forward("--to", "^")
+        link.forward("--from", "t", name="down")
+        # A record that came back would arrive before the next one from the other side.
+        for n, (source, target) in enumerate(map(link.ends, ("--to", "--from", "--to"))):
+            send(source, "t", "abc"[n])
+            expect(target, "t", "abc"[: n + 1])
+        link.wait_lag(t=0)
+        assert "shmbus-forward" not in link.center.busctl("topic", "list").stdout

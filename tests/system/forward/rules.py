@@ -8,12 +8,14 @@ import time
 
 import forwarding
 import harness
-import tap
+import pytest
 import web
 from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send, values
 
 YEAR_AHEAD = int(time.time() + 365 * 86400) * 1000
 STRICT = "-c", "message.timestamp.after.max.ms=3600000"
+
+pytestmark = forwarding.NEEDS
 
 
 def send_rows(bus, topic, *rows):
@@ -25,7 +27,9 @@ def metric(link, name):
     return int(re.search(rf'(?m)^shmbus_link_{name}{{group="{GROUP}"}} (\d+)', text)[1])
 
 
-def selects_its_topics(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_selects_its_topics(direction):
+    """{direction}: only the arguments select topics."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "shared", "shmbus-forward.other", "valves")
@@ -40,59 +44,9 @@ def selects_its_topics(direction):
         assert not any(group["members"] for group in link.center.json("group", "list"))
 
 
-def rejected_record(direction, *mode):
-    with forwarding.link() as link:
-        source, target = link.ends(direction)
-        create(source, "t", "other")
-        create(target, "t", *STRICT)
-        odd = {"value": "odd", "timestamp": YEAR_AHEAD}
-        send_rows(source, "t", {"value": "a"}, {"value": "b"}, odd, {"value": "c"})
-        send(source, "other", "x")
-        arguments = direction, *mode, "--dead-letters", "dead", "t", "other"
-        forwarder = link.forward(*arguments)
-        link.wait_health("link_stuck", "t-0 waits at offset 2: .*cannot write its dead letter")
-        send(source, "other", "y")
-        expect(target, "other", "xy")
-        expect(target, "t", "ab")
-        assert set(re.findall(r"(\S+ waits[^:]*)", forwarder.err())) == {"t-0 waits at offset 2"}
-        assert metric(link, "waiting") == 1
-
-        create(link.edge, "dead")
-        expect(target, "t", "abc")
-        expect(link.edge, "dead", ["odd"])
-        headers = records(link.edge, "dead")[0]["headers"]
-        assert {"key": "__dlq.errors.offset", "value": "2"} in headers, headers
-        link.wait_health("link_records_skipped", "t-0 has 0 skipped records and 1 dead")
-        assert metric(link, "dead_letters_total") == 1
-
-
-def closed_topics(direction, *mode):
-    with forwarding.link(unprivileged=True) as link:
-        source, target = link.ends(direction)
-        for bus in source, target:
-            create(bus, "s.free", "s.unreadable", "s.unwritable", "-p", 4)
-        send(source, "s.unreadable", "a", "-p", 0)
-        link.deny(target, "s.unwritable", "write")
-        send_rows(source, "s.unwritable", *({"value": str(n), "partition": n} for n in range(4)))
-        link.forward(direction, *mode, "^s[.]", properties=REFRESH)
-        expect(target, "s.unreadable", "a")
-        link.wait_health("link_stuck", "s.unwritable waits: cannot write")
-        send(source, "s.free", "a", "-p", 0)
-        expect(target, "s.free", "a")
-        target.busctl("acl", "remove", "--deny", "-y", "-t", "s.unwritable")
-        expect(target, "s.unwritable", "0123")
-
-        link.deny(source, "s.unreadable", "all")
-        link.wait_health("link_stuck", "s.unreadable.* waits.*cannot read")
-        for topic in "s.free", "s.unreadable":
-            send(source, topic, "b", "-p", 0)
-        expect(target, "s.free", "ab")
-        source.busctl("acl", "remove", "--deny", "-y", "-t", "s.unreadable")
-        expect(target, "s.unreadable", "ab")
-        link.edge.wait_problem("link_stuck", present=False)
-
-
-def fits_the_target(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_fits_the_target(direction):
+    """{direction}: what the source took fits the target."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         target.busctl("config", "set", "log.message.timestamp.after.max.ms=3600000")
@@ -109,7 +63,9 @@ def fits_the_target(direction):
         forwarder.wait_for_line("the target old has retention.ms=604800000")
 
 
-def reports_its_state(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_reports_its_state(direction):
+    """{direction}: busd knows of an outage and of a crash."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
 
@@ -134,7 +90,9 @@ def reports_its_state(direction):
         link.edge.wait_problem("link_stopped", present=False)
 
 
-def keeps_positions(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_keeps_positions(direction):
+    """{direction}: positions outlast the group, and count skips."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t", "unused", "probe")
@@ -162,7 +120,9 @@ def keeps_positions(direction):
         assert metric(link, "waiting") == 1 and values(target, "t") == list("ab")
 
 
-def restored_source(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_restored_source(direction):
+    """{direction}: a restored source repeats nothing."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
@@ -186,7 +146,9 @@ def restored_source(direction):
         expect(target, "t", "abcde")
 
 
-def copied_headers(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_copied_headers(direction):
+    """{direction}: a copied origin is no loop."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
@@ -200,7 +162,9 @@ def copied_headers(direction):
         assert forwarder.stop() == 0 and metric(link, "looped_records_total") == 1
 
 
-def new_password(direction):
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_new_password(direction):
+    """{direction}: a new password needs no restart."""
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
@@ -217,8 +181,11 @@ def new_password(direction):
         link.edge.wait_problem("link_down", present=False)
 
 
-def shares_a_slow_link(direction):
-    """The backlog would take six minutes."""
+@pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_shares_a_slow_link(direction):
+    """{direction}: an alarm passes a backlog.
+
+    The backlog would take six minutes."""
     with forwarding.link(relay={"rate": 20000}) as link:
         source, target = link.ends(direction)
         for bus in source, target:
@@ -232,16 +199,59 @@ def shares_a_slow_link(direction):
         expect(target, "alarms", "a")
 
 
-for way in "--to", "--from":
-    forwarding.run(f"{way}: only the arguments select topics", selects_its_topics, way)
-    forwarding.run(f"{way}: what the source took fits the target", fits_the_target, way)
-    forwarding.run(f"{way}: busd knows of an outage and of a crash", reports_its_state, way)
-    forwarding.run(f"{way}: positions outlast the group, and count skips", keeps_positions, way)
-    forwarding.run(f"{way}: a restored source repeats nothing", restored_source, way)
-    forwarding.run(f"{way}: a copied origin is no loop", copied_headers, way)
-    forwarding.run(f"{way}: a new password needs no restart", new_password, way)
-    forwarding.run(f"{way}: an alarm passes a backlog", shares_a_slow_link, way)
-for way in forwarding.MODES:
-    forwarding.run(f"{' '.join(way)}: a rejected record waits, or is moved", rejected_record, *way)
-    forwarding.run(f"{' '.join(way)}: a closed topic stops only itself", closed_topics, *way)
-tap.done()
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_rejected_record(way):
+    """{way}: a rejected record waits, or is moved."""
+    direction, *mode = way.split()
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t", "other")
+        create(target, "t", *STRICT)
+        odd = {"value": "odd", "timestamp": YEAR_AHEAD}
+        send_rows(source, "t", {"value": "a"}, {"value": "b"}, odd, {"value": "c"})
+        send(source, "other", "x")
+        arguments = direction, *mode, "--dead-letters", "dead", "t", "other"
+        forwarder = link.forward(*arguments)
+        link.wait_health("link_stuck", "t-0 waits at offset 2: .*cannot write its dead letter")
+        send(source, "other", "y")
+        expect(target, "other", "xy")
+        expect(target, "t", "ab")
+        assert set(re.findall(r"(\S+ waits[^:]*)", forwarder.err())) == {"t-0 waits at offset 2"}
+        assert metric(link, "waiting") == 1
+
+        create(link.edge, "dead")
+        expect(target, "t", "abc")
+        expect(link.edge, "dead", ["odd"])
+        headers = records(link.edge, "dead")[0]["headers"]
+        assert {"key": "__dlq.errors.offset", "value": "2"} in headers, headers
+        link.wait_health("link_records_skipped", "t-0 has 0 skipped records and 1 dead")
+        assert metric(link, "dead_letters_total") == 1
+
+
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_closed_topics(way):
+    """{way}: a closed topic stops only itself."""
+    direction, *mode = way.split()
+    with forwarding.link(unprivileged=True) as link:
+        source, target = link.ends(direction)
+        for bus in source, target:
+            create(bus, "s.free", "s.unreadable", "s.unwritable", "-p", 4)
+        send(source, "s.unreadable", "a", "-p", 0)
+        link.deny(target, "s.unwritable", "write")
+        send_rows(source, "s.unwritable", *({"value": str(n), "partition": n} for n in range(4)))
+        link.forward(direction, *mode, "^s[.]", properties=REFRESH)
+        expect(target, "s.unreadable", "a")
+        link.wait_health("link_stuck", "s.unwritable waits: cannot write")
+        send(source, "s.free", "a", "-p", 0)
+        expect(target, "s.free", "a")
+        target.busctl("acl", "remove", "--deny", "-y", "-t", "s.unwritable")
+        expect(target, "s.unwritable", "0123")
+
+        link.deny(source, "s.unreadable", "all")
+        link.wait_health("link_stuck", "s.unreadable.* waits.*cannot read")
+        for topic in "s.free", "s.unreadable":
+            send(source, topic, "b", "-p", 0)
+        expect(target, "s.free", "ab")
+        source.busctl("acl", "remove", "--deny", "-y", "-t", "s.unreadable")
+        expect(target, "s.unreadable", "ab")
+        link.edge.wait_problem("link_stuck", present=False)

@@ -6,13 +6,18 @@ import json
 
 import forwarding
 import harness
-import tap
+import pytest
 from forwarding import create, expect, noise, send, values
 
 SATELLITE = {"rate": 12500, "round_trip_s": 0.6}
 
+pytestmark = [*forwarding.NEEDS, pytest.mark.slow]
 
-def history(direction, *mode):
+
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_history(way):
+    """{way}: the history over a satellite link with cuts."""
+    direction, *mode = way.split()
     with forwarding.link(relay=SATELLITE, unprivileged=True) as link:
         source, target = link.ends(direction)
         for bus in source, target:
@@ -37,8 +42,12 @@ def history(direction, *mode):
         link.wait_health("link_stuck", "denied waits")
 
 
-def large_record(direction, *mode):
-    """The record takes longer than the default timeouts of librdkafka."""
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_large_record(way):
+    """{way}: a large record crosses a slow link once.
+
+    The record takes longer than the default timeouts of librdkafka."""
+    direction, *mode = way.split()
     with forwarding.link(relay={"rate": 7000}) as link:
         source, target = link.ends(direction)
         create(source, "photos")
@@ -50,8 +59,12 @@ def large_record(direction, *mode):
         assert link.relay.bytes < 800000, link.relay.bytes
 
 
-def many_partitions(direction, *mode):
-    """One round trip for each partition would take two minutes."""
+@pytest.mark.parametrize("way", forwarding.WAYS)
+def test_many_partitions(way):
+    """{way}: partitions start together.
+
+    One round trip for each partition would take two minutes."""
+    direction, *mode = way.split()
     with forwarding.link(relay={"round_trip_s": 0.6}) as link:
         source, target = link.ends(direction)
         for bus in source, target:
@@ -59,11 +72,3 @@ def many_partitions(direction, *mode):
         send(source, "t", (json.dumps({"value": "a", "partition": n}) for n in range(200)), "-J")
         link.forward(direction, *mode, "t")
         harness.until(lambda: len(values(target, "t")) == 200, "all records", 110)
-
-
-for way in forwarding.MODES:
-    name = " ".join(way)
-    forwarding.run(f"{name}: the history over a satellite link with cuts", history, *way)
-    forwarding.run(f"{name}: a large record crosses a slow link once", large_record, *way)
-    forwarding.run(f"{name}: partitions start together", many_partitions, *way)
-tap.done()

@@ -10,7 +10,7 @@ import signal
 
 import checker
 import harness
-import tap
+import pytest
 
 PARTITIONS = 4
 SESSION_MS = 2000
@@ -225,7 +225,9 @@ def grow_and_shrink(group):
         group.wait_balanced()
 
 
-def one_to_six_and_back(assignor):
+@pytest.mark.parametrize("assignor", ["uniform", "range"])
+def test_one_to_six_and_back(assignor):
+    """{assignor}: 1 to 6 and back to 1, every record once."""
     with harness.Bus() as bus:
         producer = start(bus)
         group = Group(bus, producer, assignor)
@@ -234,47 +236,11 @@ def one_to_six_and_back(assignor):
         expect_no_duplicates(group)
 
 
-def revokes_only_moved():
-    with harness.Bus() as bus:
-        producer = start(bus)
-        group = Group(bus, producer, "uniform")
-        group.moved = group.kept = 0
-        for _ in range(5):
-            with ExpectMinimalRevocation(group):
-                group.join()
-                group.wait_balanced()
-        for _ in range(3):
-            with ExpectMinimalRevocation(group):
-                group.remove(group.live[0], "leave")
-                group.wait_balanced()
-        with ExpectMinimalRevocation(group):
-            group.remove(group.live[0], "kill")
-            group.wait_balanced()
-        assert group.moved and group.kept, (group.moved, group.kept)
-        finish(bus, producer, group)
+@pytest.mark.parametrize("assignor", ["uniform", "range"])
+def test_killed_and_stopped(assignor):
+    """{assignor}: from 6 to 1 by kills and stops.
 
-
-def two_groups():
-    with harness.Bus() as bus:
-        producer = start(bus)
-        groups = [
-            Group(bus, producer, "range", "g"),
-            Group(bus, producer, "uniform", "h"),
-        ]
-        for _ in range(3):
-            for group in groups:
-                group.join()
-        for group in groups:
-            group.wait_balanced()
-        groups[0].remove(groups[0].live[0], "kill")
-        state_before = owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked"))
-        groups[0].wait_balanced()
-        assert state_before == (owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked")))
-        finish(bus, producer, *groups)
-
-
-def killed_and_stopped(assignor):
-    """Shrinks from six members to one, two at a time. A stopped member resumes after its
+    Shrinks from six members to one, two at a time. A stopped member resumes after its
     partitions were reassigned."""
     with harness.Bus() as bus:
         producer = start(bus)
@@ -299,7 +265,49 @@ def killed_and_stopped(assignor):
         finish(bus, producer, group)
 
 
-def busd_restarts():
+def test_revokes_only_moved():
+    """A rebalance revokes only the partitions that move."""
+    with harness.Bus() as bus:
+        producer = start(bus)
+        group = Group(bus, producer, "uniform")
+        group.moved = group.kept = 0
+        for _ in range(5):
+            with ExpectMinimalRevocation(group):
+                group.join()
+                group.wait_balanced()
+        for _ in range(3):
+            with ExpectMinimalRevocation(group):
+                group.remove(group.live[0], "leave")
+                group.wait_balanced()
+        with ExpectMinimalRevocation(group):
+            group.remove(group.live[0], "kill")
+            group.wait_balanced()
+        assert group.moved and group.kept, (group.moved, group.kept)
+        finish(bus, producer, group)
+
+
+def test_two_groups():
+    """Two groups are independent."""
+    with harness.Bus() as bus:
+        producer = start(bus)
+        groups = [
+            Group(bus, producer, "range", "g"),
+            Group(bus, producer, "uniform", "h"),
+        ]
+        for _ in range(3):
+            for group in groups:
+                group.join()
+        for group in groups:
+            group.wait_balanced()
+        groups[0].remove(groups[0].live[0], "kill")
+        state_before = owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked"))
+        groups[0].wait_balanced()
+        assert state_before == (owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked")))
+        finish(bus, producer, *groups)
+
+
+def test_busd_restarts():
+    """Members keep their partitions when busd is killed."""
     with harness.Bus() as bus:
         producer = start(bus)
         group = Group(bus, producer, "range")
@@ -316,12 +324,3 @@ def busd_restarts():
         group.join()
         group.wait_balanced()
         finish(bus, producer, group)
-
-
-for name in ("uniform", "range"):
-    tap.run(f"{name}: 1 to 6 and back to 1, every record once", one_to_six_and_back, name)
-    tap.run(f"{name}: from 6 to 1 by kills and stops", killed_and_stopped, name)
-tap.run("a rebalance revokes only the partitions that move", revokes_only_moved)
-tap.run("two groups are independent", two_groups)
-tap.run("members keep their partitions when busd is killed", busd_restarts)
-tap.done()

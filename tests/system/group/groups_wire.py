@@ -9,7 +9,7 @@ import struct
 import time
 
 import harness
-import tap
+import pytest
 from wire_member import (
     HEARTBEAT,
     Member,
@@ -18,6 +18,15 @@ from wire_member import (
     SESSION_MS,
     SETTINGS,
 )
+
+
+@pytest.fixture
+def bus():
+    with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as own:
+        own.start()
+        own.busctl("topic", "create", "t", "-p", "4")
+        yield own
+        assert own.stop() == 0, own.busd.tail()
 
 
 def complete_rebalance(members):
@@ -59,20 +68,24 @@ def rejoin(*members):
         member.start_join()
 
 
-def with_bus(function):
-    def case():
-        with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as bus:
-            bus.start()
-            bus.busctl("topic", "create", "t", "-p", "4")
-            function(bus)
-            assert bus.stop() == 0, bus.busd.tail()
+def test_metadata_with_nul(bus):
+    """Offset metadata may contain NUL bytes.
 
-    return case
+    C programs often include a string's terminator in the offset metadata. Kafka preserves it."""
+    member = Member(bus, "m")
+    for metadata in ("\0", "a\0\0b\0", "\0" * 4096):
+        assert member.commit(7, metadata) == 0
+        assert member.committed() == 7 and member.metadata == metadata
+    assert member.commit(8, "\0" * 4097) == OFFSET_METADATA_TOO_LARGE
+    for end in (bus.kill, bus.stop):
+        end()
+        bus.start()
+        member.connect()
+        assert member.committed() == 7 and member.metadata == "\0" * 4096
 
 
-@with_bus
-def member_dies(bus):
-    """The assignment of a member that stops sending heartbeats goes to the others."""
+def test_member_dies(bus):
+    """The assignment of a dead member goes to the others."""
     members = form_group(bus, 3)
     members[2].socket.close()
     rejoin(*members[:2])
@@ -80,9 +93,10 @@ def member_dies(bus):
     assert members[0].commit(7) == 0
 
 
-@with_bus
-def dies_while_joining(bus):
-    """A member that disconnects while joining delays the others only until its session expires."""
+def test_dies_while_joining(bus):
+    """A client that dies while joining does not block the group.
+
+    A member that disconnects while joining delays the others only until its session expires."""
     members = form_group(bus, 2)
     late = Member(bus, "late")
     late.start_join()
@@ -91,9 +105,10 @@ def dies_while_joining(bus):
     complete_rebalance(members)
 
 
-@with_bus
-def daemon_killed(bus):
-    """A restarted busd restores the group, so no member has to rejoin."""
+def test_daemon_killed(bus):
+    """Members keep their generation when busd is killed.
+
+    A restarted busd restores the group, so no member has to rejoin."""
     members = form_group(bus, 2)
     generation = members[0].generation
     assert members[1].commit(42) == 0
@@ -109,9 +124,10 @@ def daemon_killed(bus):
     assert members[0].generation == generation
 
 
-@with_bus
-def daemon_stopped(bus):
-    """Sessions do not expire when busd itself is stopped for longer than the session timeout."""
+def test_daemon_stopped(bus):
+    """No session expires while busd is stopped.
+
+    Sessions do not expire when busd itself is stopped for longer than the session timeout."""
     members = form_group(bus, 2)
     bus.busd.signal(signal.SIGSTOP)
     bus.busd.wait_stopped()
@@ -125,27 +141,3 @@ def daemon_stopped(bus):
         response.number("i")
         assert response.number("h") == 0
         assert member.heartbeat() == 0
-
-
-@with_bus
-def metadata_with_nul(bus):
-    """C programs often include a string's terminator in the offset metadata. Kafka preserves it."""
-    member = Member(bus, "m")
-    for metadata in ("\0", "a\0\0b\0", "\0" * 4096):
-        assert member.commit(7, metadata) == 0
-        assert member.committed() == 7 and member.metadata == metadata
-    assert member.commit(8, "\0" * 4097) == OFFSET_METADATA_TOO_LARGE
-    for end in (bus.kill, bus.stop):
-        end()
-        bus.start()
-        member.connect()
-        assert member.committed() == 7 and member.metadata == "\0" * 4096
-
-
-if __name__ == "__main__":
-    tap.run("offset metadata may contain NUL bytes", metadata_with_nul)
-    tap.run("the assignment of a dead member goes to the others", member_dies)
-    tap.run("a client that dies while joining does not block the group", dies_while_joining)
-    tap.run("members keep their generation when busd is killed", daemon_killed)
-    tap.run("no session expires while busd is stopped", daemon_stopped)
-    tap.done()

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests that members on the Unix socket wait for no timer and for no busy member, and do not outlive
-their process. The initial delay and the sessions are far longer than the test."""
+"""Tests that members on the Unix socket wait for no timer and for no busy member, and do not
+outlive their process. The initial delay and the sessions are far longer than the test."""
 
 import os
 import pathlib
 import shutil
 
 import harness
-import tap
+import pytest
 from group_member import create_topic, poll_until, send, start_bus, subscribed
 
 SESSION = "session.timeout.ms=1800000"
@@ -25,7 +25,16 @@ def describe(bus, group):
     return bus.json("group", "describe", "-m", group)[0]
 
 
-def killed(bus):
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as shared:
+        start_bus(shared, group_initial_rebalance_delay_ms=3600000)
+        create_topic(shared, partitions=2)
+        yield shared
+
+
+def test_killed(bus):
+    """The partitions of a killed member are reassigned."""
     one, two = start_pair(bus, "killed")
     two.process.kill()
     poll_until(lambda: one.partitions() == [0, 1], one)
@@ -33,8 +42,10 @@ def killed(bus):
     harness.until(lambda: describe(bus, "killed")["state"] == "Empty", "an empty group")
 
 
-def killed_in_join(bus):
-    """The second member waits for a partition of the first, which does not poll."""
+def test_killed_in_join(bus):
+    """A member that is killed in its join is removed.
+
+    The second member waits for a partition of the first, which does not poll."""
     one = subscribed(bus, SESSION, "group.id=joining")
     poll_until(lambda: one.owned, one)
     two = subscribed(bus, SESSION, "group.id=joining")
@@ -44,7 +55,8 @@ def killed_in_join(bus):
     one.end()
 
 
-def static_member_stays(bus):
+def test_static_member_stays(bus):
+    """A killed static member keeps its partitions."""
     one, two = start_pair(bus, "static", "group.instance.id=two")
     events, partitions = list(one.events), two.partitions()
     two.process.kill()
@@ -55,7 +67,8 @@ def static_member_stays(bus):
     again.end()
 
 
-def restart_is_no_death(bus):
+def test_restart_is_no_death(bus):
+    """A restart of busd removes no member."""
     one, two = start_pair(bus, "restart")
     poll_until(lambda: one.epoch() == two.epoch(), one, two)
     epoch = one.epoch()
@@ -72,6 +85,52 @@ def restart_is_no_death(bus):
     two.process.kill()
     poll_until(lambda: one.partitions() == [0, 1], one)
     one.end()
+
+
+def sockets_of(member):
+    links = set()
+    for fd in pathlib.Path(f"/proc/{member.process.pid}/fd").iterdir():
+        try:
+            links.add(os.readlink(fd))
+        except FileNotFoundError:
+            pass
+    return {link for link in links if link.startswith("socket:")}
+
+
+def test_timeout_is_no_death(bus):
+    """A member that closes its connection after a timeout stays.
+
+    A heartbeat times out after 13 s, so the member closes its connection."""
+    one = subscribed(bus, "group.id=timeout", "session.timeout.ms=30000")
+    poll_until(lambda: one.owned, one)
+    before = sockets_of(one)
+    with bus.paused():
+        harness.until(lambda: before - sockets_of(one), "the member to close its connection")
+    for _ in range(2):
+        assert len(describe(bus, "timeout")["members"]) == 1
+    one.end()
+
+
+def test_busy_member_stops_no_other(bus):
+    """A busy member stops no other in a rebalance.
+
+    One member does not poll while two more join, and keeps the partition that it must revoke."""
+    create_topic(bus, "jobs", partitions=4)
+    settings = (SESSION, "group.id=workers")
+    busy, other = (subscribed(bus, *settings, topics="jobs") for _ in range(2))
+    poll_until(lambda: len(busy.owned) == len(other.owned) == 2, busy, other)
+    before, seen = other.partitions("jobs"), len(other.events)
+    new = [subscribed(bus, *settings, topics="jobs") for _ in range(2)]
+    poll_until(lambda: new[0].owned or new[1].owned, other, *new)
+    for partition in before:
+        send(bus, "jobs", 1, partition)
+    poll_until(lambda: sum(len(one.read) for one in (other, *new)) == 2, other, *new)
+    other.do("commit")
+    assert len(other.read) == len(other.events[seen:]) == 1, other.events
+    assert len(new[0].owned) + len(new[1].owned) == 1
+    poll_until(lambda: new[0].owned and new[1].owned, busy, *new)
+    for one in (busy, other, *new):
+        one.end()
 
 
 def ended_while_busd_is_down(is_restored):
@@ -104,59 +163,11 @@ def ended_while_busd_is_down(is_restored):
         assert len(describe(bus, "static")["members"]) == 1
 
 
-def sockets_of(member):
-    links = set()
-    for fd in pathlib.Path(f"/proc/{member.process.pid}/fd").iterdir():
-        try:
-            links.add(os.readlink(fd))
-        except FileNotFoundError:
-            pass
-    return {link for link in links if link.startswith("socket:")}
+def test_ended_while_busd_is_down():
+    """A member that ends while busd is down is soon removed."""
+    ended_while_busd_is_down(is_restored=False)
 
 
-def timeout_is_no_death(bus):
-    """A heartbeat times out after 13 s, so the member closes its connection."""
-    one = subscribed(bus, "group.id=timeout", "session.timeout.ms=30000")
-    poll_until(lambda: one.owned, one)
-    before = sockets_of(one)
-    with bus.paused():
-        harness.until(lambda: before - sockets_of(one), "the member to close its connection")
-    for _ in range(2):
-        assert len(describe(bus, "timeout")["members"]) == 1
-    one.end()
-
-
-def busy_member_stops_no_other(bus):
-    """One member does not poll while two more join, and keeps the partition that it must revoke."""
-    create_topic(bus, "jobs", partitions=4)
-    settings = (SESSION, "group.id=workers")
-    busy, other = (subscribed(bus, *settings, topics="jobs") for _ in range(2))
-    poll_until(lambda: len(busy.owned) == len(other.owned) == 2, busy, other)
-    before, seen = other.partitions("jobs"), len(other.events)
-    new = [subscribed(bus, *settings, topics="jobs") for _ in range(2)]
-    poll_until(lambda: new[0].owned or new[1].owned, other, *new)
-    for partition in before:
-        send(bus, "jobs", 1, partition)
-    poll_until(lambda: sum(len(one.read) for one in (other, *new)) == 2, other, *new)
-    other.do("commit")
-    assert len(other.read) == len(other.events[seen:]) == 1, other.events
-    assert len(new[0].owned) + len(new[1].owned) == 1
-    poll_until(lambda: new[0].owned and new[1].owned, busy, *new)
-    for one in (busy, other, *new):
-        one.end()
-
-
-with harness.Bus() as shared:
-    start_bus(shared, group_initial_rebalance_delay_ms=3600000)
-    create_topic(shared, partitions=2)
-    tap.run("the partitions of a killed member are reassigned", killed, shared)
-    tap.run("a member that is killed in its join is removed", killed_in_join, shared)
-    tap.run("a killed static member keeps its partitions", static_member_stays, shared)
-    tap.run("a restart of busd removes no member", restart_is_no_death, shared)
-    tap.run(
-        "a member that closes its connection after a timeout stays", timeout_is_no_death, shared
-    )
-    tap.run("a busy member stops no other in a rebalance", busy_member_stops_no_other, shared)
-tap.run("a member that ends while busd is down is soon removed", ended_while_busd_is_down, False)
-tap.run("the members in a restored backup are soon removed", ended_while_busd_is_down, True)
-tap.done()
+def test_members_of_restored_backup():
+    """The members in a restored backup are soon removed."""
+    ended_while_busd_is_down(is_restored=True)

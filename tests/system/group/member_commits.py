@@ -7,7 +7,6 @@ import time
 
 import wire_member
 import harness
-import tap
 from group_member import (
     Member,
     send,
@@ -22,7 +21,8 @@ from group_member import (
 LONG_MS = 30000
 
 
-def commits():
+def test_commits():
+    """Sync, async and explicit commits; the next member resumes there."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=10)
@@ -52,8 +52,10 @@ def commits():
         two.end()
 
 
-def negative_offset_commit():
-    """Some other clients commit -2 to mean "from the beginning". It reads as no committed
+def test_negative_offset_commit():
+    """A negative offset counts as no commit.
+
+    Some other clients commit -2 to mean "from the beginning". It reads as no committed
     offset."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -65,7 +67,7 @@ def negative_offset_commit():
         one.end()
 
 
-def later_commit_wins():
+def test_later_commit_wins():
     """A completed asynchronous commit is not mistaken for the current offset after a later
     commit."""
     with harness.Bus() as bus:
@@ -83,8 +85,10 @@ def later_commit_wins():
         assert one.offset("committed t 0") == 5
 
 
-def commit_of_lower_offset():
-    """A position is committed again after an asynchronous commit has overwritten it in busd."""
+def test_commit_of_lower_offset():
+    """A commit of a lower offset is stored.
+
+    A position is committed again after an asynchronous commit has overwritten it in busd."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, partitions=2, records=5)
@@ -99,8 +103,10 @@ def commit_of_lower_offset():
         assert one.offset("committed t 0") == 2
 
 
-def automatic_commit_of_lower_offset():
-    """The response to one commit arrives while a later commit is still in flight."""
+def test_automatic_commit_of_lower_offset():
+    """An automatic commit of a lower offset is stored.
+
+    The response to one commit arrives while a later commit is still in flight."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
@@ -119,8 +125,10 @@ def automatic_commit_of_lower_offset():
         assert watcher.offset("committed t 0") == 2
 
 
-def polls_after_unsubscribe_wait():
-    """A commit response that arrives during unsubscribe does not make later polls return early."""
+def test_polls_after_unsubscribe_wait():
+    """Poll blocks again after unsubscribe.
+
+    A commit response that arrives during unsubscribe does not make later polls return early."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
@@ -134,7 +142,8 @@ def polls_after_unsubscribe_wait():
         assert time.monotonic() - start >= 0.2
 
 
-def close_completes_commits():
+def test_close_completes_commits():
+    """Close reports the commits in flight."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
@@ -149,7 +158,8 @@ def close_completes_commits():
         assert [line.strip() for line in lines] == ["revoked t 0 5"] + ["stored 1 NONE"] * 3, lines
 
 
-def automatic_commits():
+def test_automatic_commits():
+    """Automatic commits happen between polls, during a poll and on close."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
@@ -176,7 +186,7 @@ def automatic_commits():
         assert watcher.offset("committed t 0") == 5
 
 
-def wakeup():
+def test_wakeup():
     """bus_consumer_wakeup() ends a poll even if the poll is about to commit automatically."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -187,7 +197,8 @@ def wakeup():
             one.do("wake 1000")
 
 
-def commits_without_a_subscription():
+def test_commits_without_a_subscription():
+    """Commits with manual assignment."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
@@ -214,7 +225,8 @@ def commits_without_a_subscription():
             groupless.expect_error(command, "INVALID_GROUP_ID", "group.id")
 
 
-def automatic_commits_without_a_subscription():
+def test_automatic_commits_without_a_subscription():
+    """Automatic commits with manual assignment."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, partitions=2, records=5)
@@ -238,8 +250,10 @@ def automatic_commits_without_a_subscription():
         assert watcher.offset("committed t 0") == 1
 
 
-def automatic_commits_of_unchanged_offsets():
-    """In a group without members each offset expires separately, so unchanged ones are
+def test_automatic_commits_of_unchanged_offsets():
+    """Automatic commits include unchanged offsets.
+
+    In a group without members each offset expires separately, so unchanged ones are
     recommitted."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -270,33 +284,10 @@ def pause_across_restart(bus):
     return one
 
 
-def automatic_commits_while_paused():
-    with harness.Bus() as bus:
-        one = pause_across_restart(bus)
-        send(bus, "t", 2)
-        bus.busctl("group", "delete-offsets", "--yes", "g", "t")
-        poll_until(lambda: one.offset("committed t 0") == 3, one)
-        assert len(one.read) == 3
-        one.do("resume t 0")
-        poll_until(lambda: len(one.read) == 5, one)
-        assert [offset for _, _, offset in one.read] == [0, 1, 2, 3, 4]
+def test_assigned_topic_recreated():
+    """Nothing is committed for a recreated topic.
 
-
-def paused_topic_recreated():
-    with harness.Bus() as bus:
-        one = pause_across_restart(bus)
-        bus.busctl("topic", "delete", "--yes", "t")
-        create_topic(bus, records=4)
-        # This commit always fails. Its error shows when the consumer has noticed the deletion.
-        poll_until(lambda: "was deleted" in one.request("commit t 0 -5")[-1], one)
-        one.do("commit")
-        assert one.offset("committed t 0") == -1
-        one.do("resume t 0")
-        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "recreated")
-
-
-def assigned_topic_recreated():
-    """The deletion is marked on a newer control page than the one that the consumer has mapped."""
+    The deletion is marked on a newer control page than the one that the consumer has mapped."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=3)
@@ -317,8 +308,37 @@ def assigned_topic_recreated():
         assert one.offset("committed t 0") == -1
 
 
-def automatic_commits_with_event_loop():
-    """Without a subscription there is no member thread, but the fd must still signal a due
+def test_automatic_commits_while_paused():
+    """Automatic commits include a partition paused across a restart."""
+    with harness.Bus() as bus:
+        one = pause_across_restart(bus)
+        send(bus, "t", 2)
+        bus.busctl("group", "delete-offsets", "--yes", "g", "t")
+        poll_until(lambda: one.offset("committed t 0") == 3, one)
+        assert len(one.read) == 3
+        one.do("resume t 0")
+        poll_until(lambda: len(one.read) == 5, one)
+        assert [offset for _, _, offset in one.read] == [0, 1, 2, 3, 4]
+
+
+def test_paused_topic_recreated():
+    """Nothing is committed for a paused topic that was recreated."""
+    with harness.Bus() as bus:
+        one = pause_across_restart(bus)
+        bus.busctl("topic", "delete", "--yes", "t")
+        create_topic(bus, records=4)
+        # This commit always fails. Its error shows when the consumer has noticed the deletion.
+        poll_until(lambda: "was deleted" in one.request("commit t 0 -5")[-1], one)
+        one.do("commit")
+        assert one.offset("committed t 0") == -1
+        one.do("resume t 0")
+        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "recreated")
+
+
+def test_automatic_commits_with_event_loop():
+    """Automatic commits with an event loop.
+
+    Without a subscription there is no member thread, but the fd must still signal a due
     commit."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -329,24 +349,3 @@ def automatic_commits_with_event_loop():
             assert one.do(f"wait {LONG_MS}") == ["readable"]
             while one.do("poll 0"):
                 pass
-
-
-tap.run("sync, async and explicit commits; the next member resumes there", commits)
-tap.run("a negative offset counts as no commit", negative_offset_commit)
-tap.run("an earlier commit is not mistaken for a later one", later_commit_wins)
-tap.run("a commit of a lower offset is stored", commit_of_lower_offset)
-tap.run("an automatic commit of a lower offset is stored", automatic_commit_of_lower_offset)
-tap.run("poll blocks again after unsubscribe", polls_after_unsubscribe_wait)
-tap.run("close reports the commits in flight", close_completes_commits)
-tap.run("automatic commits happen between polls, during a poll and on close", automatic_commits)
-tap.run("bus_consumer_wakeup() always ends a member's poll", wakeup)
-tap.run("commits with manual assignment", commits_without_a_subscription)
-tap.run("automatic commits with manual assignment", automatic_commits_without_a_subscription)
-tap.run("automatic commits include unchanged offsets", automatic_commits_of_unchanged_offsets)
-tap.run("nothing is committed for a recreated topic", assigned_topic_recreated)
-tap.run(
-    "automatic commits include a partition paused across a restart", automatic_commits_while_paused
-)
-tap.run("nothing is committed for a paused topic that was recreated", paused_topic_recreated)
-tap.run("automatic commits with an event loop", automatic_commits_with_event_loop)
-tap.done()

@@ -10,7 +10,7 @@ import socket
 
 import wire_member
 import harness
-import tap
+import pytest
 from group_member import (
     Member,
     send,
@@ -28,24 +28,6 @@ SHORT_SESSION_MS = 2000
 SHORT_SESSION = f"session.timeout.ms={SHORT_SESSION_MS}"
 
 # ---- timeouts -----------------------------------------------------------------------------------
-
-
-def max_poll_interval():
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, partitions=2)
-        lazy = subscribed(bus, "max.poll.interval.ms=1000")
-        poll_until(lambda: lazy.partitions() == [0, 1], lazy)
-        busy = subscribed(bus)
-        poll_until(lambda: lazy.partitions() and busy.partitions(), lazy, busy)
-        poll_until(lambda: busy.partitions() == [0, 1], busy)
-        lazy.expect_error(f"commit t {lazy.partitions()[0]} 0", "UNKNOWN_MEMBER_ID", "bus_poll")
-        poll_until_event(lazy, "lost")
-        poll_until(lambda: lazy.partitions() and busy.partitions(), lazy, busy)
-        # Time spent blocked in a poll does not count against max.poll.interval.ms.
-        events = list(lazy.events)
-        lazy.do("poll 2500")
-        assert lazy.events == events
 
 
 def callback_hangs(word):
@@ -68,23 +50,6 @@ def callback_hangs(word):
         one.process.popen.stdin.flush()
         words = [line.split()[0] for line in one.receive()]
         assert words == [word, "hangs", "lost", "assigned", "read", "="], words
-
-
-def session_timeout():
-    """If busd stops responding, the member loses its partitions on its own and later regains
-    them."""
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, records=5)
-        one = subscribed(bus, SHORT_SESSION)
-        poll_until(lambda: len(one.read) == 5, one)
-        bus.busd.signal(signal.SIGSTOP)
-        bus.busd.wait_stopped()
-        poll_until_event(one, "lost")
-        assert one.owned == {} and one.counters()["lost_partitions"] == 1
-        bus.busd.signal(signal.SIGCONT)
-        poll_until(lambda: one.owned, one)
-        assert one.events == ["assigned t 0 0", "lost t 0 5", "assigned t 0 0"], one.events
 
 
 def stopped_member(command):
@@ -110,10 +75,12 @@ def stopped_member(command):
         assert successor.offset("committed t 0") == 4
 
 
-def commit_past_lost_tail():
-    """If a reboot loses the log's tail, a commit past the new end must not skip later records."""
+def test_commit_past_lost_tail():
+    """A committed offset beyond records lost in a reboot.
+
+    If a reboot loses the log's tail, a commit past the new end must not skip later records."""
     if not harness.has_mount_namespaces():
-        raise tap.Skip("cannot create a mount namespace")
+        pytest.skip("cannot create a mount namespace")
     with harness.Bus() as bus:
         start_bus(bus, flush_interval_ms=3600000)  # a reboot loses only what is not flushed
         bus.busctl("topic", "create", "t", "-c", "flush.on.ack=false")
@@ -136,8 +103,117 @@ def commit_past_lost_tail():
         two.end()
 
 
-def stopped_in_poll():
-    """The member resumes inside a poll, with new records that now belong to its successor."""
+def lost_is_reported(command):
+    """A member that leaves after its partitions were reassigned sees them as lost, not as
+    revoked."""
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, records=5)
+        one = subscribed(
+            bus, SHORT_SESSION, "enable.auto.commit=true", "auto.commit.interval.ms=1h"
+        )
+        poll_until(lambda: len(one.read) == 5, one)
+        one.process.signal(signal.SIGSTOP)
+        one.process.wait_stopped()
+        successor = subscribed(bus)
+        poll_until(lambda: successor.owned, successor)
+        one.send(command)
+        one.process.signal(signal.SIGCONT)
+        assert one.receive()[-1].startswith("= UNKNOWN_MEMBER_ID"), one.process.tail()
+        assert one.events[-1] == "lost t 0 5", one.events
+
+
+def test_lost_on_unsubscribe():
+    """Lost partitions are reported as lost on unsubscribe."""
+    lost_is_reported("unsubscribe")
+
+
+def test_lost_on_close():
+    """Lost partitions are reported as lost on close."""
+    lost_is_reported("close")
+
+
+def test_busd_down_beyond_session():
+    """busd is down for longer than the session timeout.
+
+    While busd is down, no other member can get the partitions, so they survive the session
+    timeout."""
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, records=5)
+        one = subscribed(bus, SHORT_SESSION)
+        poll_until(lambda: len(one.read) == 5, one)
+        bus.kill()
+        one.do(f"poll {5 * SHORT_SESSION_MS // 2}")
+        bus.start()
+        send(bus, "t", 3)
+        poll_until(lambda: len(one.read) == 8, one)
+        assert one.events == ["assigned t 0 0"], one.events
+        one.do("commit")
+
+
+def test_max_poll_interval():
+    """A member that stops polling leaves until it polls again."""
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, partitions=2)
+        lazy = subscribed(bus, "max.poll.interval.ms=1000")
+        poll_until(lambda: lazy.partitions() == [0, 1], lazy)
+        busy = subscribed(bus)
+        poll_until(lambda: lazy.partitions() and busy.partitions(), lazy, busy)
+        poll_until(lambda: busy.partitions() == [0, 1], busy)
+        lazy.expect_error(f"commit t {lazy.partitions()[0]} 0", "UNKNOWN_MEMBER_ID", "bus_poll")
+        poll_until_event(lazy, "lost")
+        poll_until(lambda: lazy.partitions() and busy.partitions(), lazy, busy)
+        # Time spent blocked in a poll does not count against max.poll.interval.ms.
+        events = list(lazy.events)
+        lazy.do("poll 2500")
+        assert lazy.events == events
+
+
+def test_rebalance_callback_hangs():
+    """A member that hangs in a rebalance callback leaves."""
+    callback_hangs("assigned")
+
+
+def test_commit_callback_hangs():
+    """A member that hangs in a commit callback leaves."""
+    callback_hangs("stored")
+
+
+def test_session_timeout():
+    """Partitions are lost when busd does not respond within the session timeout.
+
+    If busd stops responding, the member loses its partitions on its own and later regains
+    them."""
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, records=5)
+        one = subscribed(bus, SHORT_SESSION)
+        poll_until(lambda: len(one.read) == 5, one)
+        bus.busd.signal(signal.SIGSTOP)
+        bus.busd.wait_stopped()
+        poll_until_event(one, "lost")
+        assert one.owned == {} and one.counters()["lost_partitions"] == 1
+        bus.busd.signal(signal.SIGCONT)
+        poll_until(lambda: one.owned, one)
+        assert one.events == ["assigned t 0 0", "lost t 0 5", "assigned t 0 0"], one.events
+
+
+def test_stopped_member_cannot_commit():
+    """A stopped member cannot commit after its session expired."""
+    stopped_member("commit t 0 5")
+
+
+def test_stopped_member_does_not_read():
+    """A stopped member does not read after its session expired."""
+    stopped_member("poll 0")
+
+
+def test_stopped_in_poll():
+    """A member stopped in a poll does not read after its session expired.
+
+    The member resumes inside a poll, with new records that now belong to its successor."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=5)
@@ -160,8 +236,10 @@ def stopped_in_poll():
         assert lines[:3] == ["lost t 0 5", "assigned t 0 2", "read t 0 2"], lines
 
 
-def connections_rejected():
-    """A server that closes the member's connections is running, and may have reassigned its
+def test_connections_rejected():
+    """A member whose connections are rejected loses its session.
+
+    A server that closes the member's connections is running, and may have reassigned its
     partitions."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -185,8 +263,10 @@ def connections_rejected():
         bus.socket.unlink()
 
 
-def session_in_poll():
-    """If the member thread is blocked, the application thread detects the session timeout
+def test_session_in_poll():
+    """A session expires while the member thread is blocked.
+
+    If the member thread is blocked, the application thread detects the session timeout
     itself."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -205,44 +285,8 @@ def session_in_poll():
         assert one.events[-1] == "lost t 0 5" and len(one.read) == 5, one.events
 
 
-def lost_is_reported(command):
-    """A member that leaves after its partitions were reassigned sees them as lost, not as
-    revoked."""
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, records=5)
-        one = subscribed(
-            bus, SHORT_SESSION, "enable.auto.commit=true", "auto.commit.interval.ms=1h"
-        )
-        poll_until(lambda: len(one.read) == 5, one)
-        one.process.signal(signal.SIGSTOP)
-        one.process.wait_stopped()
-        successor = subscribed(bus)
-        poll_until(lambda: successor.owned, successor)
-        one.send(command)
-        one.process.signal(signal.SIGCONT)
-        assert one.receive()[-1].startswith("= UNKNOWN_MEMBER_ID"), one.process.tail()
-        assert one.events[-1] == "lost t 0 5", one.events
-
-
-def busd_down_beyond_session():
-    """While busd is down, no other member can get the partitions, so they survive the session
-    timeout."""
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, records=5)
-        one = subscribed(bus, SHORT_SESSION)
-        poll_until(lambda: len(one.read) == 5, one)
-        bus.kill()
-        one.do(f"poll {5 * SHORT_SESSION_MS // 2}")
-        bus.start()
-        send(bus, "t", 3)
-        poll_until(lambda: len(one.read) == 8, one)
-        assert one.events == ["assigned t 0 0"], one.events
-        one.do("commit")
-
-
-def busd_restarts():
+def test_busd_restarts():
+    """The epoch survives a kill and restart of busd."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, partitions=2)
@@ -267,7 +311,8 @@ def busd_restarts():
 # ---- topics --------------------------------------------------------------------------------------
 
 
-def topics_change():
+def test_topics_change():
+    """Topics are created, get more partitions and are deleted."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus)
@@ -291,8 +336,34 @@ def topics_change():
         poll_until(lambda: len(one.read) + len(two.read) == 6, one, two)
 
 
-def commit_with_deleted_topic():
-    """A commit succeeds for the remaining topics although one topic was deleted."""
+def cpu_time_s(member):
+    """Returns the CPU time of the member's process, in seconds."""
+    stat = pathlib.Path(f"/proc/{member.process.pid}/stat").read_text()
+    user, system = stat.rsplit(")", 1)[1].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
+def test_topic_recreated():
+    """A topic is deleted and recreated between two polls."""
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, records=3)
+        one = subscribed(bus)
+        poll_until(lambda: len(one.read) == 3, one)
+        bus.busctl("topic", "delete", "--yes", "t")
+        create_topic(bus, records=4)
+        one.do("commit")  # belongs to the deleted log and must not affect the new one
+        one.expect_error("commit t 0 3", "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
+        harness.until(
+            lambda: one.request("poll 10") and len(one.read) == 7,
+            "the new topic to be read",
+            detail=lambda: one.events,
+        )
+        assert one.events[1:] == ["revoked t 0 3", "assigned t 0 0"], one.events
+
+
+def test_commit_with_deleted_topic():
+    """A deleted topic does not prevent commits for other topics."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=3)
@@ -305,7 +376,8 @@ def commit_with_deleted_topic():
         assert one.offset("committed u 0") == 3
 
 
-def deleted_topic_does_not_spin():
+def test_deleted_topic_does_not_spin():
+    """A deleted topic does not cause busy polling."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus)
@@ -321,15 +393,11 @@ def deleted_topic_does_not_spin():
         assert one.do(f"wait {LONG_MS}") == ["readable"]
 
 
-def cpu_time_s(member):
-    """Returns the CPU time of the member's process, in seconds."""
-    stat = pathlib.Path(f"/proc/{member.process.pid}/stat").read_text()
-    user, system = stat.rsplit(")", 1)[1].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+@pytest.mark.root
+def test_end_offset_in_new_generation():
+    """The end offset after a new shm generation.
 
-
-def end_offset_in_new_generation():
-    """The log is in a new shm generation that the consumer has not seen, because it did not
+    The log is in a new shm generation that the consumer has not seen, because it did not
     poll."""
     with harness.Bus() as bus:
         start_bus(bus, topic_access_direct="*")
@@ -351,26 +419,8 @@ def end_offset_in_new_generation():
         assert one.read[3:] == [("t", 0, 5)], one.read
 
 
-def topic_recreated():
-    """A topic is deleted and recreated between two polls."""
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, records=3)
-        one = subscribed(bus)
-        poll_until(lambda: len(one.read) == 3, one)
-        bus.busctl("topic", "delete", "--yes", "t")
-        create_topic(bus, records=4)
-        one.do("commit")  # belongs to the deleted log and must not affect the new one
-        one.expect_error("commit t 0 3", "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
-        harness.until(
-            lambda: one.request("poll 10") and len(one.read) == 7,
-            "the new topic to be read",
-            detail=lambda: one.events,
-        )
-        assert one.events[1:] == ["revoked t 0 3", "assigned t 0 0"], one.events
-
-
-def subscription_changes():
+def test_subscription_changes():
+    """A subscription changes."""
     with harness.Bus() as bus:
         start_bus(bus)
         for name in ("a", "b"):
@@ -389,7 +439,8 @@ def subscription_changes():
         one.end()
 
 
-def event_loop():
+def test_event_loop():
+    """The consumer's fd signals a rebalance."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus)
@@ -405,8 +456,10 @@ def event_loop():
         poll_until(lambda: len(one.owned) + len(two.owned) == 1, one, two)
 
 
-def event_loop_keeps_membership():
-    """An application that polls only when the fd is readable stays in the group and commits."""
+def test_event_loop_keeps_membership():
+    """An application with an event loop stays in its group.
+
+    An application that polls only when the fd is readable stays in the group and commits."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=3)
@@ -428,7 +481,8 @@ def event_loop_keeps_membership():
 # ---- static members ------------------------------------------------------------------------------
 
 
-def static_members():
+def test_static_members():
+    """Static members regain their partitions, and duplicates are fenced."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, partitions=2)
@@ -453,8 +507,10 @@ def static_members():
         restarted.end()
 
 
-def static_members_see_changes():
-    """A static member gets a new assignment if partitions were added while it was away, or if it
+def test_static_members_see_changes():
+    """Static members get new partitions and new subscriptions.
+
+    A static member gets a new assignment if partitions were added while it was away, or if it
     returns with another subscription."""
     with harness.Bus() as bus:
         start_bus(bus)
@@ -476,7 +532,8 @@ def static_members_see_changes():
 # ---- errors -------------------------------------------------------------------------------------
 
 
-def rejected_members():
+def test_rejected_members():
+    """Rejected members get the reason."""
     with harness.Bus() as bus:
         start_bus(bus, group_max_size=2, group_max_session_timeout_ms=600000)
         create_topic(bus)
@@ -514,7 +571,24 @@ def with_foreign_member(subscription):
         poll_until(lambda: len(one.owned) == 1, one)
 
 
-def rejected_calls():
+MANY_TOPICS = wire_member.subscription([f"a{n}" for n in range(11000)] + ["t"])
+
+
+def test_many_topics():
+    """A classic member subscribes to 11000 topics."""
+    with_foreign_member(MANY_TOPICS)
+
+
+LIKE_KAFKA_GO = wire_member.subscription(["t"], version=1)
+
+
+def test_wrong_subscription_version():
+    """A classic member declares version 1 but sends 0."""
+    with_foreign_member(LIKE_KAFKA_GO)
+
+
+def test_rejected_calls():
+    """Invalid calls are rejected."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, partitions=2, records=3)
@@ -531,26 +605,8 @@ def rejected_calls():
         assert two.offset(f"committed t {theirs}") == -1
 
 
-def paused_without_a_position():
-    """A new shm generation does not give a paused partition a position."""
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, partitions=2, records=3)
-        one = subscribed(bus, "auto.offset.reset=none")
-        poll_until_error(one, "OFFSET_OUT_OF_RANGE", "auto.offset.reset=none")
-        one.do("pause t 0")
-        one.do("seek t 1 0")
-        assert bus.stop() == 0
-        bus.remove_shared_memory()
-        start_bus(bus)
-        send(bus, "t", 1, partition=1)
-        poll_until(lambda: one.read, one)
-        one.do("poll 100")
-        one.do("commit")
-        assert one.offset("committed t 0") == -1
-
-
-def offsets_out_of_range():
+def test_offsets_out_of_range():
+    """Committed offsets that are out of range or missing."""
     with harness.Bus() as bus:
         start_bus(bus)
         create_topic(bus, records=10)
@@ -584,41 +640,22 @@ def offsets_out_of_range():
         assert last.owned == {("t", "0"): 10}, last.owned
 
 
-tap.run("a committed offset beyond records lost in a reboot", commit_past_lost_tail)
-tap.run("lost partitions are reported as lost on unsubscribe", lost_is_reported, "unsubscribe")
-tap.run("lost partitions are reported as lost on close", lost_is_reported, "close")
-tap.run("busd is down for longer than the session timeout", busd_down_beyond_session)
-tap.run("a member that stops polling leaves until it polls again", max_poll_interval)
-tap.run("a member that hangs in a rebalance callback leaves", callback_hangs, "assigned")
-tap.run("a member that hangs in a commit callback leaves", callback_hangs, "stored")
-tap.run(
-    "partitions are lost when busd does not respond within the session timeout", session_timeout
-)
-tap.run("a stopped member cannot commit after its session expired", stopped_member, "commit t 0 5")
-tap.run("a stopped member does not read after its session expired", stopped_member, "poll 0")
-tap.run("a member stopped in a poll does not read after its session expired", stopped_in_poll)
-tap.run("a member whose connections are rejected loses its session", connections_rejected)
-tap.run("a session expires while the member thread is blocked", session_in_poll)
-tap.run("the epoch survives a kill and restart of busd", busd_restarts)
-tap.run("topics are created, get more partitions and are deleted", topics_change)
-tap.run("a topic is deleted and recreated", topic_recreated)
-tap.run("a deleted topic does not prevent commits for other topics", commit_with_deleted_topic)
-tap.run("a deleted topic does not cause busy polling", deleted_topic_does_not_spin)
-if os.geteuid() == 0:
-    tap.run("the end offset after a new shm generation", end_offset_in_new_generation)
-else:
-    tap.skip("the end offset after a new shm generation", "switching users requires root")
-tap.run("a subscription changes", subscription_changes)
-tap.run("the consumer's fd signals a rebalance", event_loop)
-tap.run("an application with an event loop stays in its group", event_loop_keeps_membership)
-tap.run("static members regain their partitions, and duplicates are fenced", static_members)
-tap.run("static members get new partitions and new subscriptions", static_members_see_changes)
-tap.run("rejected members get the reason", rejected_members)
-MANY_TOPICS = wire_member.subscription([f"a{n}" for n in range(11000)] + ["t"])
-tap.run("a classic member subscribes to 11000 topics", with_foreign_member, MANY_TOPICS)
-LIKE_KAFKA_GO = wire_member.subscription(["t"], version=1)
-tap.run("a classic member declares version 1 but sends 0", with_foreign_member, LIKE_KAFKA_GO)
-tap.run("invalid calls are rejected", rejected_calls)
-tap.run("committed offsets that are out of range or missing", offsets_out_of_range)
-tap.run("a paused partition without a committed offset", paused_without_a_position)
-tap.done()
+def test_paused_without_a_position():
+    """A paused partition without a committed offset.
+
+    A new shm generation does not give a paused partition a position."""
+    with harness.Bus() as bus:
+        start_bus(bus)
+        create_topic(bus, partitions=2, records=3)
+        one = subscribed(bus, "auto.offset.reset=none")
+        poll_until_error(one, "OFFSET_OUT_OF_RANGE", "auto.offset.reset=none")
+        one.do("pause t 0")
+        one.do("seek t 1 0")
+        assert bus.stop() == 0
+        bus.remove_shared_memory()
+        start_bus(bus)
+        send(bus, "t", 1, partition=1)
+        poll_until(lambda: one.read, one)
+        one.do("poll 100")
+        one.do("commit")
+        assert one.offset("committed t 0") == -1

@@ -6,7 +6,7 @@ import re
 import signal
 
 import harness
-import tap
+import pytest
 from group_member import Member, create_topic, poll_until, poll_until_error, send, start_bus
 from group_member import subscribed
 
@@ -18,8 +18,18 @@ def topics_of(*members):
     return sorted(topic for member in members for topic, _ in member.owned)
 
 
-def follows_topics(bus, name):
-    """Every poll must succeed, also when a topic is deleted."""
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus() as shared:
+        start_bus(shared)
+        yield shared
+
+
+@pytest.mark.parametrize("name", ["uniform", "range"])
+def test_follows_topics(bus, name):
+    """{name}: a pattern follows new and deleted topics.
+
+    Every poll must succeed, also when a topic is deleted."""
     a, b, c = (f"{name}.{n}" for n in range(3))
     settings = (RARELY, f"group.id={name}", f"group.remote.assignor={name}")
     settings += ("allow.auto.create.topics=true",)
@@ -41,7 +51,8 @@ def follows_topics(bus, name):
     two.end()
 
 
-def names_and_patterns(bus):
+def test_names_and_patterns(bus):
+    """A subscription mixes names and patterns."""
     for topic in ("named", "both", "bother"):
         create_topic(bus, topic)
     one = subscribed(bus, RARELY, "group.id=mixed", topics="^__ named both ^both")
@@ -58,7 +69,8 @@ def names_and_patterns(bus):
     one.end()
 
 
-def one_syntax(bus):
+def test_one_syntax(bus):
+    """Assignments and subscriptions read a pattern alike."""
     names = ["s1", "s22", "sd", "s-1", "s.1", "s_A", "xs1"]
     for topic in names:
         create_topic(bus, topic, records=1)
@@ -77,7 +89,8 @@ def one_syntax(bus):
     one.end()
 
 
-def busctl_takes_patterns(bus):
+def test_busctl_takes_patterns(bus):
+    """busctl consume -G takes patterns."""
     create_topic(bus, "cli.a", records=2)
     create_topic(bus, "cli.b", records=1)
     printed = bus.busctl("consume", "-G", "cli", "-e", "-f", "%t\\n", "^cli\\.").stdout
@@ -86,7 +99,8 @@ def busctl_takes_patterns(bus):
     assert bus.busctl("consume", "-e", "-f", "%t\\n", "^cli\\.").stdout.count("cli.") == 3
 
 
-def whole_topic(bus):
+def test_whole_topic(bus):
+    """A whole topic is assigned, with its later partitions."""
     create_topic(bus, "whole", partitions=2, records=3)
     one = Member(bus, RARELY)
     one.expect_error(f"assign absent {ALL} 0", "UNKNOWN_TOPIC_OR_PARTITION", "absent")
@@ -110,7 +124,8 @@ def whole_topic(bus):
     one.end()
 
 
-def reports_resets(bus):
+def test_reports_resets(bus):
+    """A reset reaches the callback, the log and the counters."""
     create_topic(bus, "cut", records=10)
     Member(bus, "group.id=cut").do("commit cut 0 2")
     Member(bus, "group.id=cli-cut").do("commit cut 0 2")
@@ -134,7 +149,8 @@ def reports_resets(bus):
     assert "cut-0: skipped offsets 2 to 6" in said, said
 
 
-def busctl_reports_resets(bus):
+def test_busctl_reports_resets(bus):
+    """busctl consume reports skipped records."""
     create_topic(bus, "overtaken", records=1)
     command = [bus.program("busctl"), "--socket", bus.socket, "consume", "-c", "2", "overtaken"]
     reader = bus.spawn(command, "reader", env=bus.environment())
@@ -148,8 +164,10 @@ def busctl_reports_resets(bus):
     assert "overtaken-0: skipped offsets 1 to 4" in reader.err(), reader.tail()
 
 
-def logs_failed_commits(bus):
-    """The group has a member, so it rejects the automatic commits of another consumer."""
+def test_logs_failed_commits(bus):
+    """Failed automatic commits are logged once.
+
+    The group has a member, so it rejects the automatic commits of another consumer."""
     create_topic(bus, "taken", records=1)
     owner = subscribed(bus, "group.id=taken", topics="taken")
     poll_until(lambda: owner.owned, owner)
@@ -160,17 +178,3 @@ def logs_failed_commits(bus):
     assert one.process.err().count("4 cannot commit offsets: group taken") == 1, one.process.err()
     one.end()
     owner.end()
-
-
-with harness.Bus() as shared:
-    start_bus(shared)
-    for each in ("uniform", "range"):
-        tap.run(f"{each}: a pattern follows new and deleted topics", follows_topics, shared, each)
-    tap.run("a subscription mixes names and patterns", names_and_patterns, shared)
-    tap.run("assignments and subscriptions read a pattern alike", one_syntax, shared)
-    tap.run("busctl consume -G takes patterns", busctl_takes_patterns, shared)
-    tap.run("a whole topic is assigned, with its later partitions", whole_topic, shared)
-    tap.run("a reset reaches the callback, the log and the counters", reports_resets, shared)
-    tap.run("busctl consume reports skipped records", busctl_reports_resets, shared)
-    tap.run("failed automatic commits are logged once", logs_failed_commits, shared)
-tap.done()

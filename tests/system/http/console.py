@@ -3,14 +3,13 @@
 
 import datetime
 import re
-import shutil
 import sys
 import urllib.parse
 
 import browser
 import cluster
 import harness
-import tap
+import pytest
 import web
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -29,6 +28,9 @@ VALUES = [
     b"[" * 3000 + b"]" * 3000,
     None,
 ]
+
+# The cases use the same page, and the topics and groups that earlier ones have made.
+pytestmark = [*browser.NEEDS, pytest.mark.step]
 
 
 def produce(brokers, topic, partition, records):
@@ -66,7 +68,28 @@ def assert_inert(page):
     assert page.texts("main img, main script, main svg, main pre b") == []
 
 
-def overview(page, brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings={**SETTINGS, **web.LISTENER}) as three:
+        first = three.node(1)
+        first.busctl("topic", "create", "t", "-p", 3, "-r", 3, "-c", "retention.ms=-1")
+        first.busctl("topic", "create", HOSTILE_TOPIC, "-r", 3, "-c", "retention.ms=-1")
+        for partition in range(3):
+            records = [(TIME + 1000 * i, None, b"v", []) for i in range(100)]
+            produce(three, "t", partition, records)
+        yield three
+
+
+@pytest.fixture(scope="module")
+def page(brokers):
+    with browser.Browser() as new_page:
+        new_page.emulate(1280, 900)
+        new_page.open(web.url(brokers.node(1)))
+        yield new_page
+
+
+def test_overview(page, brokers):
+    """The overview shows the controller, leaders and replicas."""
     page.wait_for_text("3 of 3", f"controller: broker {brokers.controller().node}", "in sync")
     page.until(lambda: len(page.texts("#map tr:last-child .replica")) == 9, "the replicas")
     for broker in brokers:
@@ -78,7 +101,8 @@ def overview(page, brokers):
         )
 
 
-def throughput(page, brokers):
+def test_throughput(page, brokers):
+    """Throughput includes partitions that other brokers lead."""
     partition = next(p for p in brokers.node(1).partitions("t") if p["leader"] != 1)["partition"]
     page.click("nav a[href='#/topics']")
     page.until(lambda: 0 in chart_points(page, "t"), "a rate of zero")
@@ -91,7 +115,8 @@ def throughput(page, brokers):
     page.wait_for_text(HOSTILE_TOPIC, "No group reads this topic.")
 
 
-def groups_and_clients(page, brokers):
+def test_groups_and_clients(page, brokers):
+    """Groups and clients are shown, also with hostile names."""
     names = (f"group.id={HOSTILE}", f"client.id={HOSTILE}", "auto.offset.reset=latest")
     brokers.node(1).busctl("group", "reset", "slow", "t", "--to", 10, "--execute")
     member = brokers.node(2).worker("group", "t", 1, 0, *names)
@@ -112,7 +137,8 @@ def groups_and_clients(page, brokers):
     member.stop()
 
 
-def queues(page, brokers):
+def test_queues(page, brokers):
+    """Queues show their jobs and settings."""
     first = brokers.node(1)
     first.busctl("queue", "create", "jobs", "--topic", "t")
     first.busctl("produce", "jobs.dead", stdin="a\nb\n")
@@ -134,7 +160,8 @@ def queues(page, brokers):
     first.busctl("queue", "delete", "jobs")
 
 
-def links(page, brokers):
+def test_links(page, brokers):
+    """Links show their status."""
     name, first = "shmbus-forward.up", brokers.node(1)
     first.busctl("topic", "create", name)
     status = f"version=0 connected=1 lag=7 waiting=1 skipped=2 dead=3\nstuck={HOSTILE}"
@@ -156,7 +183,8 @@ def links(page, brokers):
     page.until(lambda: not rows(page, "links"), "the end of the link")
 
 
-def open_transactions(page, brokers):
+def test_open_transactions(page, brokers):
+    """Transactions and the last stable offset are shown."""
     brokers.node(1).busctl("topic", "create", "atomic", "-r", 1)
     with connection.Client(brokers.leader("atomic").socket) as leader:
         found = txn.call(leader, "FindCoordinator", 3, Key=HOSTILE, KeyType=1)
@@ -177,7 +205,8 @@ def offsets_shown(page):
     return [int(text) for text in page.texts(".record .meta > b")]
 
 
-def seeking(page, brokers):
+def test_seeking(page, brokers):
+    """The record browser seeks by offset and by time."""
     partition = next(p for p in brokers.node(1).partitions("t") if p["end_offset"] == 100)
 
     def expect(*bounds):
@@ -221,7 +250,8 @@ def append_numbers(brokers, numbers):
             produce(brokers, "all", partition, records)
 
 
-def all_partitions(page, brokers):
+def test_all_partitions(page, brokers):
+    """The record browser merges and searches all partitions."""
     brokers.node(1).busctl("topic", "create", "all", "-p", 4, "-r", 3, "-c", "retention.ms=-1")
     append_numbers(brokers, range(1000))
     go(page, "records", topic="all")
@@ -236,7 +266,8 @@ def all_partitions(page, brokers):
     expect_values(page, range(500, 525))
 
 
-def live_tail(page, brokers):
+def test_live_tail(page, brokers):
+    """The record browser follows a topic live."""
     go(page, "records", topic="all", search="00")
     expect_values(page, range(900, 0, -100))
     page.click("[name=live]")
@@ -247,7 +278,8 @@ def live_tail(page, brokers):
     expect_values(page, [n for n in range(8999, 0, -1) if "00" in str(n)][:25])
 
 
-def limited_search(page, brokers):
+def test_limited_search(page, brokers):
+    """The record browser stops at a limit, and finds the origin of a dead letter."""
     # Each partition takes a request, so this reaches the limit as a long log would.
     brokers.node(1).busctl("topic", "create", "wide", "-p", 300, "-r", 1, "-c", "retention.ms=-1")
     origin = {"topic": b"all", "partition": b"0", "offset": b"3", "message": HOSTILE.encode()}
@@ -265,7 +297,8 @@ def limited_search(page, brokers):
     brokers.node(1).busctl("topic", "delete", "wide")
 
 
-def hostile_records(page, brokers):
+def test_hostile_records(page, brokers):
+    """Hostile records are only ever text."""
     records = [(TIME, HOSTILE.encode(), value, [(HOSTILE, b"<i>")]) for value in VALUES]
     produce(brokers, HOSTILE_TOPIC, 0, records)
     go(page, "records", topic=HOSTILE_TOPIC, offset=0)
@@ -287,7 +320,9 @@ def hostile_records(page, brokers):
         assert_inert(page)
 
 
-def dark_and_narrow(page, _):
+def test_dark_and_narrow(page):
+    """The pages are dark on request, and fit a narrow screen."""
+
     def brightness():
         color = page.evaluate("getComputedStyle(document.body).backgroundColor")
         return int(re.findall(r"\d+", color)[0])
@@ -310,7 +345,8 @@ def dark_and_narrow(page, _):
     page.emulate(1280, 900)
 
 
-def brokers_die(page, brokers):
+def test_brokers_die(page, brokers):
+    """The page follows brokers that die, including its own."""
     first, _, third = brokers
     go(page, "")
     third.kill()
@@ -339,7 +375,8 @@ def brokers_die(page, brokers):
     page.until(lambda: "3 of 3" in page.text() and not page.texts(".stale"), "the recovery")
 
 
-def offline_partition(page, brokers):
+def test_offline_partition(page, brokers):
+    """The record browser names a partition that it cannot read."""
     first, _, third = brokers
     brokers.wait_healthy()
     assignments = [{"PartitionIndex": i, "BrokerIds": [node]} for i, node in enumerate((1, 3))]
@@ -352,39 +389,6 @@ def offline_partition(page, brokers):
     page.wait_for_text("Cannot read partition 1: ", "alive")
 
 
-def main():
-    with cluster.Cluster(3, settings={**SETTINGS, **web.LISTENER}) as brokers:
-        first = brokers.node(1)
-        first.busctl("topic", "create", "t", "-p", 3, "-r", 3, "-c", "retention.ms=-1")
-        first.busctl("topic", "create", HOSTILE_TOPIC, "-r", 3, "-c", "retention.ms=-1")
-        for partition in range(3):
-            records = [(TIME + 1000 * i, None, b"v", []) for i in range(100)]
-            produce(brokers, "t", partition, records)
-        with browser.Browser() as page:
-            page.emulate(1280, 900)
-            page.open(web.url(first))
-            for name, case in (
-                ("the overview shows the controller, leaders and replicas", overview),
-                ("throughput includes partitions that other brokers lead", throughput),
-                ("groups and clients, also with hostile names", groups_and_clients),
-                ("queues show their jobs and settings", queues),
-                ("links show their status", links),
-                ("transactions, and the last stable offset", open_transactions),
-                ("the record browser seeks by offset and by time", seeking),
-                ("it merges and searches all partitions", all_partitions),
-                ("it follows a topic live", live_tail),
-                ("it stops at a limit, and finds the origin of a dead letter", limited_search),
-                ("hostile records are only ever text", hostile_records),
-                ("the pages are dark on request, and fit a narrow screen", dark_and_narrow),
-                ("the page follows brokers that die, including its own", brokers_die),
-                ("the record browser names a partition that it cannot read", offline_partition),
-            ):
-                tap.run(name, case, page, brokers)
-            tap.case("no script has failed or violated the policy", not page.errors, page.errors)
-
-
-if shutil.which(browser.PROGRAM):
-    main()
-else:
-    tap.missing_dependency("the web console in a browser", browser.PROGRAM)
-tap.done()
+def test_no_errors(page):
+    """No script has failed or violated the policy."""
+    assert not page.errors

@@ -8,7 +8,7 @@ import urllib.parse
 
 import cluster
 import harness
-import tap
+import pytest
 import web
 import wire_member
 
@@ -94,7 +94,19 @@ def set_up(brokers):
         produce(brokers, "t", partition, batches.build(records[60:], ZSTD))
 
 
-def files(brokers):
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(0, settings=SETTINGS) as three:
+        # The other brokers answer for the console although they have no HTTP listener.
+        for own_settings in (web.LISTENER, {}, {}):
+            three.add(own_settings, wait=False)
+        three.wait_healthy()
+        set_up(three)
+        yield three
+
+
+def test_files(brokers):
+    """busd serves the console's files with a strict policy."""
     page = web.get(brokers.node(1), "/")
     assert page.status == 200 and page.headers["Content-Type"].startswith("text/html"), page
     policy = page.headers["Content-Security-Policy"]
@@ -107,7 +119,8 @@ def files(brokers):
     assert web.get(brokers.node(1), "/console/../../etc/passwd").status in (400, 404)
 
 
-def whole_cluster(brokers):
+def test_whole_cluster(brokers):
+    """One broker reports on the whole cluster."""
     first = brokers.node(1)
     state = get(first, "cluster")
     assert state["broker"] == 1 and state["controller"] == brokers.controller().node, state
@@ -127,7 +140,8 @@ def whole_cluster(brokers):
     assert ends == [(0, 100), (1, 101), (2, 102)], offsets
 
 
-def seeks(brokers):
+def test_seeks(brokers):
+    """Records are found by offset and by time, on any leader."""
     for partition in range(3):
 
         def read(**parameters):
@@ -146,7 +160,9 @@ def seeks(brokers):
         assert read(timestamp=TIME + 1000) == read(offset=1 << 62) == ([], end)
 
 
-def odd_records(brokers):
+@pytest.mark.step
+def test_odd_records(brokers):
+    """Null, binary and large records are returned."""
     brokers.node(1).busctl("topic", "create", "odd", "-p", 3, "-r", 3)
     partition = remote_partition(brokers, "odd")
     big = os.urandom(100000)
@@ -167,7 +183,8 @@ def odd_records(brokers):
     assert [(r["offset"], content(r["key"])) for r in page["records"]] == [(52, b"late")], page
 
 
-def searches(brokers):
+def test_searches(brokers):
+    """A search reads a limited part of keys, values and headers."""
     first = brokers.node(1)
     first.busctl("topic", "create", "hay", "-p", 3, "-r", 3)
     where = {"topic": "hay", "partition": remote_partition(brokers, "hay")}
@@ -198,7 +215,8 @@ def searches(brokers):
         assert response.status == 400 and "256 bytes" in response.text, response
 
 
-def groups_and_clients(brokers):
+def test_groups_and_clients(brokers):
+    """The groups and clients of other brokers are listed."""
     name = os.fsdecode(b'"quoted" \xff')
     second = brokers.node(2)
     command = [harness.BUILD / "tools/busctl/busctl", "--socket", second.socket, "consume", "t"]
@@ -224,23 +242,9 @@ def groups_and_clients(brokers):
     consumer.stop()
 
 
-def classic_group():
-    with harness.Bus(settings={**web.LISTENER, **wire_member.SETTINGS}) as bus:
-        bus.start()
-        member = wire_member.Member(bus, "old", session_ms=60000)
-        member.start_join()
-        assert member.read_join()[0] == 0
-        # Version 0, partition 1 of the topic t, and no user data.
-        member.send_sync({member.id: "\0\0\0\0\0\1\0\1t\0\0\0\1\0\0\0\1\0\0\0\0"})
-        assert member.read_sync() == 0
-        (group,) = listed(bus, "groups")
-        assert (group["type"], group["epoch"], group["assignor"]) == ("classic", 1, "range"), group
-        (shown,) = group["members"]
-        assert shown["type"] == "classic" and "epoch" not in shown, shown
-        assert shown["assignment"] == [{"topic": "t", "partitions": [1]}], shown
-
-
-def acls(brokers):
+@pytest.mark.step
+def test_acls(brokers):
+    """Every broker applies the ACLs to the HTTP client."""
     first = brokers.node(1)
     first.busctl("user", "add", ANNA[0], stdin=ANNA[1] + "\n")
     first.busctl("topic", "create", "private", "-p", 3, "-r", 3, "-c", "access.read=user:bert")
@@ -292,9 +296,9 @@ def acls(brokers):
         assert get(first, "records", topic="own", partition=partition, login=ANNA)["records"] == []
 
 
-def anonymous(_):
-    if os.geteuid() != 0:
-        raise tap.Skip("connecting as another user requires root")
+@pytest.mark.root
+def test_anonymous():
+    """http.anonymous.access=describe does not allow reading records."""
     settings = {**web.LISTENER, "socket.mode": "0600", "http.anonymous.access": "describe"}
     with harness.Bus(settings=settings) as bus:
         bus.start()
@@ -309,9 +313,9 @@ def anonymous(_):
         link.close()
 
 
-def anonymous_reader(_):
-    if os.geteuid() != 0:
-        raise tap.Skip("connecting as another user requires root")
+@pytest.mark.root
+def test_anonymous_reader():
+    """http.anonymous.access=read does not override access.read."""
     settings = {**web.LISTENER, "socket.mode": "0600", "http.anonymous.access": "read"}
     with harness.Bus(settings=settings) as bus:
         bus.start()
@@ -331,7 +335,8 @@ def anonymous_reader(_):
         link.close()
 
 
-def bad_requests(brokers):
+def test_bad_requests(brokers):
+    """Bad requests get clear errors."""
     for status, word, view, parameters in (
         (404, "endpoint", "nothing", {}),
         (404, "no broker 9", "offsets", {"broker": 9}),
@@ -352,7 +357,8 @@ def bad_requests(brokers):
     assert get(brokers.node(1), "topics", entry=(1 << 31) - 1) == {"topics": []}
 
 
-def paging(_):
+def test_paging():
+    """Long views come in pages."""
     with harness.Bus(settings=web.LISTENER) as bus:
         bus.start()
         sizes = {"a": 1, "b": 2500, "c": 700}
@@ -369,7 +375,8 @@ def paging(_):
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def failed_broker(brokers):
+def test_failed_broker(brokers):
+    """A request for a broker that is stopped or killed fails, and the others succeed."""
     first, second, third = brokers
     with third.paused():
         # The request is still waiting for that broker when its client leaves.
@@ -392,23 +399,18 @@ def failed_broker(brokers):
     assert second.stop() == 0, second.busd.tail()
 
 
-with cluster.Cluster(0, settings=SETTINGS) as three:
-    # The other brokers answer for the console although they have no HTTP listener.
-    for own_settings in (web.LISTENER, {}, {}):
-        three.add(own_settings, wait=False)
-    three.wait_healthy()
-    set_up(three)
-    tap.run("busd serves the console's files with a strict policy", files, three)
-    tap.run("one broker reports on the whole cluster", whole_cluster, three)
-    tap.run("records are found by offset and by time, on any leader", seeks, three)
-    tap.run("null, binary and large records", odd_records, three)
-    tap.run("a search reads a limited part of keys, values and headers", searches, three)
-    tap.run("groups and clients of other brokers", groups_and_clients, three)
-    tap.run("every broker applies the ACLs to the HTTP client", acls, three)
-    tap.run("http.anonymous.access=describe does not allow reading records", anonymous, three)
-    tap.run("http.anonymous.access=read does not override access.read", anonymous_reader, three)
-    tap.run("bad requests get clear errors", bad_requests, three)
-    tap.run("long views come in pages", paging, three)
-    tap.run("a broker that is stopped or killed", failed_broker, three)
-tap.run("a classic group", classic_group)
-tap.done()
+def test_classic_group():
+    """A classic group is shown with its assignment."""
+    with harness.Bus(settings={**web.LISTENER, **wire_member.SETTINGS}) as bus:
+        bus.start()
+        member = wire_member.Member(bus, "old", session_ms=60000)
+        member.start_join()
+        assert member.read_join()[0] == 0
+        # Version 0, partition 1 of the topic t, and no user data.
+        member.send_sync({member.id: "\0\0\0\0\0\1\0\1t\0\0\0\1\0\0\0\1\0\0\0\0"})
+        assert member.read_sync() == 0
+        (group,) = listed(bus, "groups")
+        assert (group["type"], group["epoch"], group["assignor"]) == ("classic", 1, "range"), group
+        (shown,) = group["members"]
+        assert shown["type"] == "classic" and "epoch" not in shown, shown
+        assert shown["assignment"] == [{"topic": "t", "partitions": [1]}], shown

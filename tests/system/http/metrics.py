@@ -18,7 +18,7 @@ import urllib.request
 import cluster
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 import web
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
@@ -43,6 +43,11 @@ SETTINGS = {
     "append.lock.timeout.ms": 200,
     "group.initial.rebalance.delay.ms": 0,
 }
+
+# Under ThreadSanitizer, busd reaches a scrape's limit of 30 s before its memory limits.
+NOT_UNDER_TSAN = pytest.mark.skipif(
+    "-fsanitize=thread" in os.environ["MODE_CFLAGS"], reason="a sanitizer interferes"
+)
 
 
 class Scrape:
@@ -93,8 +98,19 @@ def commit(bus, group, topic, offset, metadata=""):
 # ---- one broker ---------------------------------------------------------------------------------
 
 
-def counts_appends(bus):
-    """Direct appends count across rolls, and so do those of Kafka clients."""
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings=SETTINGS) as shared:
+        shared.start()
+        yield shared
+        assert shared.stop() == 0, shared.busd.tail()
+
+
+@pytest.mark.step
+def test_counts_appends(bus):
+    """Records, bytes, offsets and latencies are reported.
+
+    Direct appends count across rolls, and so do those of Kafka clients."""
     bus.busctl("topic", "create", "t", "-p", 2)
     before = Scrape(bus)
     assert before("topic_appended_records_total", topic="t") == 0
@@ -115,8 +131,11 @@ def counts_appends(bus):
     assert Scrape(bus).values("partition_start_offset", topic="t") == [7, 0]
 
 
-def reports_groups(bus):
-    """No name of a group can break the format, or hide another group."""
+@pytest.mark.step
+def test_reports_groups(bus):
+    """Groups and their lag are reported.
+
+    No name of a group can break the format, or hide another group."""
     names = b"g", b'q"\\\n', b"\xff", b"%FF", "größe".encode()
     for name in names:
         assert commit(bus, name, "t", 100)
@@ -138,7 +157,9 @@ def reports_groups(bus):
     harness.until(lambda: Scrape(bus)("group_rebalances_total", group="live") == 2, "the leave")
 
 
-def counts_errors(bus):
+@pytest.mark.step
+def test_counts_errors(bus):
+    """Errors and connections are counted."""
     before = Scrape(bus)
     with wire.Client(bus.kafka()[0]) as client:
         client.request(wire.PRODUCE, 3, wire.produce("t", wire.batch([b"a"]), partition=9))
@@ -153,7 +174,9 @@ def counts_errors(bus):
     assert after("connections_accepted_total") > before("connections_accepted_total")
 
 
-def counts_evictions(bus):
+@pytest.mark.step
+def test_counts_evictions(bus):
+    """Evictions are counted."""
     loan = bus.worker("loan", "t", 0, 1, stdin=subprocess.PIPE)
     loan.wait_for_line("^lent$")
     loan.signal(signal.SIGSTOP)
@@ -165,7 +188,10 @@ def counts_evictions(bus):
     assert scrape("topic_appended_records_total", topic="t") == 304
 
 
-def reports_transactions(bus):
+@pytest.mark.step
+def test_reports_transactions(bus):
+    """Transactions are reported."""
+
     def counts():
         scrape = Scrape(bus)
         names = "open_transactions", "transaction_commits_total", "transaction_aborts_total"
@@ -186,7 +212,8 @@ def reports_transactions(bus):
         assert Scrape(bus)("oldest_transaction_age_seconds") == 0
 
 
-def reports_space(bus):
+def test_reports_space(bus):
+    """Free space is reported."""
     scrape = Scrape(bus)
     for name, path in ("disk", bus.data), ("shm", "/dev/shm"):
         fs = os.statvfs(path)
@@ -196,7 +223,10 @@ def reports_space(bus):
     assert 0 < used < used + available < scrape("data_capacity_bytes")
 
 
-def follows_the_acls(bus):
+@pytest.mark.step
+def test_follows_the_acls(bus):
+    """A scrape shows only what the ACLs allow."""
+
     def visible(name, label):
         return {labels[label] for labels, _ in Scrape(bus, login=ANNA).samples[name]}
 
@@ -220,28 +250,6 @@ def follows_the_acls(bus):
     assert Scrape(bus)("group_lag_records", group="hidden") == 303 - 7  # those are deleted
 
 
-def skip_if_scrapes_are_slow():
-    """Under ThreadSanitizer, busd reaches a scrape's limit of 30 s before its memory limits."""
-    if "-fsanitize=thread" in os.environ["MODE_CFLAGS"]:
-        raise tap.Skip("a sanitizer interferes")
-
-
-def survives_long_group_names():
-    """The names of one user's groups can exceed the memory that all responses may take."""
-    skip_if_scrapes_are_slow()
-    with harness.Bus(settings={**web.LISTENER, "log.flush.on.ack": "false"}) as bus:
-        bus.start()
-        bus.busctl("topic", "create", "t")
-        assert commit(bus, b"first", "t", 0)
-        with wire.Client(bus.socket) as client:
-            for i in range(16400):
-                assert commit_on(client, b"%1024d" % i, "t", 0)
-        response = web.get(bus, "/metrics")
-        assert response.status == 200, response.body
-        assert b'{group="first",topic="t"' in response.body
-        assert response.body.endswith(b"shmbus_metrics_truncated 1\n")
-
-
 def create_unusable(bus, topic, *options):
     """Creates a topic whose log cannot be opened, which health reports as critical."""
     bus.busctl("topic", "create", topic, *options)
@@ -249,53 +257,8 @@ def create_unusable(bus, topic, *options):
     assert bus.busctl("consume", "-e", topic, check=False).returncode == 1
 
 
-def hides_closed_topics():
-    """Another user tries every route and every reading command. tests/unit/api/test_api_hidden.c
-    does the same with the requests."""
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
-    with harness.Bus(settings=web.LISTENER) as bus:
-        bus.start()
-        closed = "-c", "access.read=self", "-c", "access.write=self"
-        bus.busctl("topic", "create", "open")
-        bus.busctl("topic", "create", "secret-topic", *closed)
-        create_unusable(bus, "secret-unusable", *closed)
-        bus.busctl("user", "add", "secret-user", stdin="a password\n")
-        bus.busctl("acl", "add", "-x", "secret-user", "-t", "secret-acl", "-o", "read")
-        assert commit(bus, b"secret-idle", "secret-topic", 0)
-        busctl = bus.program("busctl"), "--socket", bus.socket
-        consume = "consume", "-G", "secret-group", "secret-topic"
-        bus.spawn([*busctl, *consume], "member", env=bus.environment())
-        harness.until(lambda: "Stable" in bus.busctl("group", "list").stdout, "the member")
-        topic_id = web.topic_ids(lambda path: web.get(bus, path))["secret-topic"]
-
-        views = "cluster", "topics", "broker", "offsets", "groups", "clients"
-        internal = "__consumer_offsets", "__cluster_metadata"
-        paths = ["/metrics", "/healthz", "/readyz", *(f"/api/{view}" for view in views)]
-        for partition in range(len(bus.partitions(internal[0]))):
-            paths += [f"/api/records?topic={name}&partition={partition}" for name in internal]
-        listings = ["topic list", "group list", "client list", f"topic describe {internal[0]}"]
-        others = ["status", "health", "acl list", "user list", "cluster status", "cluster log"]
-        others += ["cluster rebalance --status", "config list"]
-        others += [f"consume -e {name}" for name in internal] + [f"backup {bus.directory}/copy"]
-
-        def leaks(text):
-            return "secret" in text or topic_id in text
-
-        assert leaks(web.get(bus, "/metrics").text) and leaks(web.get(bus, "/healthz").text)
-        with harness.as_user(harness.NOBODY):
-            assert 'topic="open"' in web.get(bus, "/metrics").text
-            found = [path for path in paths if leaks(web.get(bus, path).text)]
-        for command in listings + others:
-            done = bus.run(*busctl, "--json", *command.split(), preexec=harness.drop_root)
-            assert done.returncode == 0 if command in listings else done.returncode != 2, done
-            found += [command] if leaks(done.stdout + done.stderr) else []
-        for directory in bus.shm_directories():
-            assert directory.stat().st_mode & 0o077 == 0 and not leaks(directory.name)
-        assert not found, found
-
-
-def matches_the_definitions(bus):
+@pytest.mark.step
+def test_matches_the_definitions(bus):
     """Every metric has samples, with the labels that the manual lists."""
     create_unusable(bus, "unusable")
     bus.busctl("topic", "create", "shmbus-forward.up")
@@ -313,12 +276,17 @@ def matches_the_definitions(bus):
     assert used <= {name for name, _, _ in DEFINITIONS}, used
 
 
-def satisfies_promtool(bus):
+@pytest.mark.step
+@pytest.mark.needs("promtool")
+def test_satisfies_promtool(bus):
+    """promtool check metrics finds no fault."""
     done = bus.run("promtool", "check", "metrics", stdin=Scrape(bus).text)
     assert (done.returncode, done.stdout + done.stderr) == (0, ""), done
 
 
-def rules_pass_their_tests(bus):
+@pytest.mark.needs("promtool")
+def test_rules_pass_their_tests(bus):
+    """The rules pass promtool test rules."""
     tests = harness.SOURCE / "tests/system/http/rules_test.yml"
     done = bus.run("promtool", "test", "rules", tests)
     assert done.returncode == 0, done
@@ -379,7 +347,10 @@ def exporter_queries():
     return [(query, []) for query in queries]
 
 
-def prometheus_scrapes(bus):
+@pytest.mark.step
+@pytest.mark.needs("prometheus")
+def test_prometheus_scrapes(bus):
+    """Each query of the dashboard and of the manual has data in Prometheus."""
     bus.busctl("acl", "add", "-x", "anna", "-C", "-o", "describe")
     with prometheus(bus) as query:
         lag = 'shmbus:group_lag_records{group="größe"}'
@@ -394,7 +365,7 @@ def prometheus_scrapes(bus):
 # ---- many partitions ----------------------------------------------------------------------------
 
 
-def closed_logs():
+def test_closed_logs():
     """A scrape opens a log only if records follow its checkpoint."""
 
     def append(partition, count):
@@ -429,9 +400,9 @@ def closed_logs():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def unread_responses():
+@NOT_UNDER_TSAN
+def test_unread_responses():
     """Clients that do not read large responses lose them, and delay no other client."""
-    skip_if_scrapes_are_slow()
     with harness.Bus(settings=SETTINGS) as bus, contextlib.ExitStack() as stack:
         bus.start()
         bus.busctl("topic", "create", "x" * 249, "-p", 3000)
@@ -446,10 +417,29 @@ def unread_responses():
         assert bus.stop() == 0, bus.busd.tail()
 
 
+@NOT_UNDER_TSAN
+def test_survives_long_group_names():
+    """Long names of groups truncate a scrape, but do not fail it.
+
+    The names of one user's groups can exceed the memory that all responses may take."""
+    with harness.Bus(settings={**web.LISTENER, "log.flush.on.ack": "false"}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        assert commit(bus, b"first", "t", 0)
+        with wire.Client(bus.socket) as client:
+            for i in range(16400):
+                assert commit_on(client, b"%1024d" % i, "t", 0)
+        response = web.get(bus, "/metrics")
+        assert response.status == 200, response.body
+        assert b'{group="first",topic="t"' in response.body
+        assert response.body.endswith(b"shmbus_metrics_truncated 1\n")
+
+
 # ---- a cluster ----------------------------------------------------------------------------------
 
 
-def fail_over():
+def test_fail_over():
+    """The metrics of a cluster follow a fail-over."""
     with cluster.Cluster(settings=web.LISTENER) as brokers:
 
         def total(name, **labels):
@@ -477,27 +467,48 @@ def fail_over():
         brokers.until(lambda: total("isr_expands_total") >= 1, "the return to the ISR")
 
 
-def main():
-    with harness.Bus(settings=SETTINGS) as bus:
+@pytest.mark.root
+def test_hides_closed_topics():
+    """A closed topic is hidden in every route and command.
+
+    Another user tries every route and every reading command. tests/unit/api/test_api_hidden.c
+    does the same with the requests."""
+    with harness.Bus(settings=web.LISTENER) as bus:
         bus.start()
-        tap.run("records, bytes, offsets and latencies", counts_appends, bus)
-        tap.run("groups and their lag", reports_groups, bus)
-        tap.run("errors and connections", counts_errors, bus)
-        tap.run("evictions", counts_evictions, bus)
-        tap.run("transactions", reports_transactions, bus)
-        tap.run("free space", reports_space, bus)
-        tap.run("the ACLs", follows_the_acls, bus)
-        tap.run("the definitions", matches_the_definitions, bus)
-        tap.run("promtool check metrics", satisfies_promtool, bus, needs=["promtool"])
-        tap.run("promtool test rules", rules_pass_their_tests, bus, needs=["promtool"])
-        tap.run("queries in Prometheus", prometheus_scrapes, bus, needs=["prometheus"])
-        assert bus.stop() == 0, bus.busd.tail()
-    tap.run("closed logs", closed_logs)
-    tap.run("unread responses", unread_responses)
-    tap.run("long names of groups", survives_long_group_names)
-    tap.run("a fail-over", fail_over)
+        closed = "-c", "access.read=self", "-c", "access.write=self"
+        bus.busctl("topic", "create", "open")
+        bus.busctl("topic", "create", "secret-topic", *closed)
+        create_unusable(bus, "secret-unusable", *closed)
+        bus.busctl("user", "add", "secret-user", stdin="a password\n")
+        bus.busctl("acl", "add", "-x", "secret-user", "-t", "secret-acl", "-o", "read")
+        assert commit(bus, b"secret-idle", "secret-topic", 0)
+        busctl = bus.program("busctl"), "--socket", bus.socket
+        consume = "consume", "-G", "secret-group", "secret-topic"
+        bus.spawn([*busctl, *consume], "member", env=bus.environment())
+        harness.until(lambda: "Stable" in bus.busctl("group", "list").stdout, "the member")
+        topic_id = web.topic_ids(lambda path: web.get(bus, path))["secret-topic"]
 
+        views = "cluster", "topics", "broker", "offsets", "groups", "clients"
+        internal = "__consumer_offsets", "__cluster_metadata"
+        paths = ["/metrics", "/healthz", "/readyz", *(f"/api/{view}" for view in views)]
+        for partition in range(len(bus.partitions(internal[0]))):
+            paths += [f"/api/records?topic={name}&partition={partition}" for name in internal]
+        listings = ["topic list", "group list", "client list", f"topic describe {internal[0]}"]
+        others = ["status", "health", "acl list", "user list", "cluster status", "cluster log"]
+        others += ["cluster rebalance --status", "config list"]
+        others += [f"consume -e {name}" for name in internal] + [f"backup {bus.directory}/copy"]
 
-main()
-tap.run("a closed topic is hidden in every route and command", hides_closed_topics)
-tap.done()
+        def leaks(text):
+            return "secret" in text or topic_id in text
+
+        assert leaks(web.get(bus, "/metrics").text) and leaks(web.get(bus, "/healthz").text)
+        with harness.as_user(harness.NOBODY):
+            assert 'topic="open"' in web.get(bus, "/metrics").text
+            found = [path for path in paths if leaks(web.get(bus, path).text)]
+        for command in listings + others:
+            done = bus.run(*busctl, "--json", *command.split(), preexec=harness.drop_root)
+            assert done.returncode == 0 if command in listings else done.returncode != 2, done
+            found += [command] if leaks(done.stdout + done.stderr) else []
+        for directory in bus.shm_directories():
+            assert directory.stat().st_mode & 0o077 == 0 and not leaks(directory.name)
+        assert not found, found

@@ -12,13 +12,22 @@ import ssl
 
 import certificates
 import harness
-import tap
+import pytest
 import web
 
 SELF = f"User:{pwd.getpwuid(os.geteuid()).pw_name}\n"
 ANNA = "anna", "pass:wörd"
 CONNECTIONS_MAX = 64
 GET = b"GET /principal HTTP/1.1\r\nHost: localhost\r\n"
+
+CAN_ISOLATE = os.geteuid() == 0 and harness.has_mount_namespaces()
+ISOLATED = pytest.mark.skipif(not CAN_ISOLATE, reason="requires root and namespaces")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def private_network():
+    if CAN_ISOLATE:
+        harness.private_network()
 
 
 @contextlib.contextmanager
@@ -35,6 +44,15 @@ def add_anna(bus):
 
 def connect(bus, source="127.0.0.1"):
     return socket.create_connection(web.address(bus), harness.TIMEOUT_S, (source, 0))
+
+
+@pytest.fixture(scope="module")
+def bus(private_network):
+    with running_bus(web.LISTENER) as shared:
+        add_anna(shared)
+        yield shared
+        waiting = connect(shared)  # must not delay the shutdown
+    waiting.close()
 
 
 def exchange(bus, *parts):
@@ -57,7 +75,8 @@ def open_files(bus):
 # ---- the protocol -------------------------------------------------------------------------------
 
 
-def serves_requests(bus):
+def test_serves_requests(bus):
+    """GET and HEAD work on one connection."""
     with contextlib.closing(web.connect(bus)) as connection:
         first = connection.sock
         head = web.request(connection, "/principal", "HEAD")
@@ -70,14 +89,16 @@ def serves_requests(bus):
         assert "Access-Control-Allow-Origin" not in response.headers
 
 
-def reassembles_requests(bus):
+def test_reassembles_requests(bus):
+    """Pipelined and fragmented requests are served."""
     requests = (GET + b"\r\n") * 2 + GET + b"Connection: close\r\n\r\n"
     assert exchange(bus, requests).count(SELF) == 3
     assert exchange(bus, *(bytes([byte]) for byte in requests)).count(SELF) == 3
     assert exchange(bus, b"GET /principal HTTP/1.0\n\n").endswith(SELF)
 
 
-def rejects_bad_requests(bus):
+def test_rejects_bad_requests(bus):
+    """Malformed and huge requests are rejected."""
     for request, status, words in (
         (b"hello\r\n\r\n", 400, "malformed request line"),
         (b"\n", 400, "malformed request line"),
@@ -102,7 +123,7 @@ def rejects_bad_requests(bus):
         assert response.count("Content-Length") == 1 and "Connection: close" in response, response
 
 
-def limits_connections(bus):
+def test_limits_connections(bus):
     """Connections that never complete a request displace only those of the same client."""
     before, target = open_files(bus), web.address(bus)
     with contextlib.ExitStack() as stack:
@@ -120,8 +141,10 @@ def limits_connections(bus):
     harness.until(lambda: open_files(bus) <= before, "the connections to close")
 
 
-def keeps_admitted_connections(bus):
-    """Idle connections do not displace one that was admitted, even if they have the same user."""
+def test_keeps_admitted_connections(bus):
+    """Admitted connections are counted apart.
+
+    Idle connections do not displace one that was admitted, even if they have the same user."""
     with contextlib.ExitStack() as stack:
         admitted = stack.enter_context(contextlib.closing(web.connect(bus)))
         assert web.request(admitted, "/principal").text == SELF
@@ -133,7 +156,9 @@ def keeps_admitted_connections(bus):
 # ---- logins -------------------------------------------------------------------------------------
 
 
-def rejects_foreign_host_names(bus):
+def test_rejects_foreign_host_names(bus):
+    """A foreign host name needs a login, which prevents DNS rebinding."""
+
     def get(host, **options):
         return web.get(bus, "/principal", headers={"Host": host}, **options)
 
@@ -144,7 +169,7 @@ def rejects_foreign_host_names(bus):
     assert get("example.com", login=ANNA).text == "User:anna\n"
 
 
-def verifies_a_password_once(bus):
+def test_verifies_a_password_once(bus):
     """A client that repeats its password does not queue behind the attempts of others."""
 
     def verifier_activity():
@@ -172,7 +197,8 @@ def verifies_a_password_once(bus):
         add_anna(bus)
 
 
-def checks_passwords(bus):
+def test_checks_passwords(bus):
+    """Each request needs the right password."""
     with contextlib.closing(web.connect(bus)) as connection:
 
         def get(**options):
@@ -190,36 +216,20 @@ def checks_passwords(bus):
         expect(get(login=ANNA), 401, "invalid user name or password")
 
 
-def get_as(bus, uid):
-    target = web.address(bus)
-    with harness.as_user(uid):
-        client = socket.create_connection(target, harness.TIMEOUT_S)
-    with contextlib.closing(web.http.client.HTTPConnection(*target)) as connection:
-        connection.sock = client
-        return web.request(connection, "/principal")
+def test_port_in_use(bus):
+    """A port that is in use is logged."""
+    with running_bus({"http.listener": web.url(bus)}) as other:
+        other.busd.wait_for_line("cannot listen for HTTP on .*in use")
 
 
-def personal_daemon():
-    with harness.Bus(settings={**web.LISTENER, "socket.mode": None}) as bus:
-        command = [bus.program("busd"), *bus.command()[1:]]
-        os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
-        bus.busd = bus.spawn(command, "busd", env=bus.environment(), preexec=harness.drop_root)
-        assert get_as(bus, harness.NOBODY).text == "User:nobody\n"
-        expect(get_as(bus, 61001), 401, "uid 61001 may not use this busd")
-        expect(get_as(bus, 0), 401, "root needs a login")
+def test_off_by_default():
+    """There is no HTTP listener by default."""
+    with running_bus({}) as bus:
+        assert "HTTP" not in bus.busd.err()
 
 
-def system_service():
-    with harness.Bus(settings={**web.LISTENER, "socket.mode": None}) as bus:
-        groups, config = bus.directory / "group", bus.directory / "busd.conf"
-        groups.write_text("shmbus:x:61010:nobody\n")
-        config.write_text("")
-        bus.start("--system", "--config", config, preexec=harness.bind_mount(groups, "/etc/group"))
-        assert get_as(bus, harness.NOBODY).text == "User:nobody\n"
-        expect(get_as(bus, 1), 401, "add it to the group shmbus")
-
-
-def invalid_listeners():
+def test_invalid_listeners():
+    """An invalid listener is rejected."""
     for listener, words in (
         ("0.0.0.0:0", "set http.anonymous.access"),
         ("https://127.0.0.1:0", "needs a certificate"),
@@ -231,19 +241,16 @@ def invalid_listeners():
             assert done.returncode != 0 and words in done.stderr, done
 
 
-def port_in_use(other):
-    with running_bus({"http.listener": web.url(other)}) as bus:
-        bus.busd.wait_for_line("cannot listen for HTTP on .*in use")
-
-
-def anonymous_from_the_network():
+def test_anonymous_from_the_network():
+    """Anonymous clients from the network can be admitted."""
     with running_bus({"http.listener": ":0", "http.anonymous.access": "describe"}) as bus:
         assert web.get(bus, "/principal").text == "User:ANONYMOUS\n"
         expect(web.get(bus, "/principal", login=ANNA), 403, "without TLS")
         expect(web.get(bus, "/principal", headers={"Host": "example.com"}), 421, "host name")
 
 
-def tls_from_the_network():
+def test_tls_from_the_network():
+    """Clients from the network log in with TLS."""
     with certificates.temporary_directory() as directory:
         settings = {"http.listener": "https://0.0.0.0:0", "ssl.client.auth": "requested"}
         with running_bus(certificates.Authority(directory).settings(**settings)) as bus:
@@ -266,38 +273,34 @@ def tls_from_the_network():
             harness.until(lambda: "renewed" in subject(), "the new certificate")
 
 
-def off_by_default():
-    with running_bus({}) as bus:
-        assert "HTTP" not in bus.busd.err()
+def get_as(bus, uid):
+    target = web.address(bus)
+    with harness.as_user(uid):
+        client = socket.create_connection(target, harness.TIMEOUT_S)
+    with contextlib.closing(web.http.client.HTTPConnection(*target)) as connection:
+        connection.sock = client
+        return web.request(connection, "/principal")
 
 
-def main():
-    with running_bus(web.LISTENER) as bus:
-        add_anna(bus)
-        tap.run("GET and HEAD on one connection", serves_requests, bus)
-        tap.run("pipelined and fragmented requests", reassembles_requests, bus)
-        tap.run("malformed and huge requests", rejects_bad_requests, bus)
-        tap.run("the limit on connections", limits_connections, bus)
-        tap.run("admitted connections are counted apart", keeps_admitted_connections, bus)
-        tap.run("DNS rebinding", rejects_foreign_host_names, bus)
-        tap.run("a repeated password", verifies_a_password_once, bus)
-        tap.run("passwords", checks_passwords, bus)
-        tap.run("a port that is in use", port_in_use, bus)
-        waiting = connect(bus)  # must not delay the shutdown
-    waiting.close()
-    tap.run("no listener by default", off_by_default)
-    tap.run("invalid listeners", invalid_listeners)
-    tap.run("anonymous clients from the network", anonymous_from_the_network)
-    tap.run("TLS and logins from the network", tls_from_the_network)
-    if is_isolated:
-        tap.run("a personal daemon admits only its user", personal_daemon)
-        tap.run("the system service admits only its groups", system_service)
-    else:
-        tap.skip("other local users", "requires root and namespaces")
+@ISOLATED
+def test_personal_daemon():
+    """A personal daemon admits only its user."""
+    with harness.Bus(settings={**web.LISTENER, "socket.mode": None}) as bus:
+        command = [bus.program("busd"), *bus.command()[1:]]
+        os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
+        bus.busd = bus.spawn(command, "busd", env=bus.environment(), preexec=harness.drop_root)
+        assert get_as(bus, harness.NOBODY).text == "User:nobody\n"
+        expect(get_as(bus, 61001), 401, "uid 61001 may not use this busd")
+        expect(get_as(bus, 0), 401, "root needs a login")
 
 
-is_isolated = os.geteuid() == 0 and harness.has_mount_namespaces()
-if is_isolated:
-    harness.private_network()
-main()
-tap.done()
+@ISOLATED
+def test_system_service():
+    """The system service admits only its groups."""
+    with harness.Bus(settings={**web.LISTENER, "socket.mode": None}) as bus:
+        groups, config = bus.directory / "group", bus.directory / "busd.conf"
+        groups.write_text("shmbus:x:61010:nobody\n")
+        config.write_text("")
+        bus.start("--system", "--config", config, preexec=harness.bind_mount(groups, "/etc/group"))
+        assert get_as(bus, harness.NOBODY).text == "User:nobody\n"
+        expect(get_as(bus, 1), 401, "add it to the group shmbus")

@@ -1,133 +1,87 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Drives one page in headless Chromium, with the DevTools protocol over a pipe.
+"""Drives one page in headless Chromium, with Selenium.
 
     with browser.Browser() as page:
         page.open(url)
         page.wait_for_text("Brokers")"""
 
-import base64
-import fcntl
-import json
+import contextlib
+import importlib.util
 import os
-import select
-import signal
-import subprocess
+import shutil
 import tempfile
 
 import harness
+import pytest
 import waiting
 
-PROGRAM = "chromium"
+NEEDS = [
+    pytest.mark.needs("chromium", "chromedriver"),
+    pytest.mark.needs("python3-selenium", found=importlib.util.find_spec("selenium")),
+]
 TIMEOUT_S = 3 * harness.TIMEOUT_S
 POLL_S = 0.1
 OPTIONS = (
-    "--headless --remote-debugging-pipe --no-sandbox --no-zygote --no-first-run --disable-gpu"
-    " --disable-dev-shm-usage --disable-extensions --disable-background-networking"
-    " --disable-component-update --no-proxy-server --hide-scrollbars"
+    "--headless --no-first-run --disable-gpu --disable-dev-shm-usage --disable-extensions"
+    " --disable-background-networking --disable-component-update --no-proxy-server"
+    " --hide-scrollbars"
 ).split() + ["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
 
 
-class Browser:
-    """`errors` collects uncaught exceptions, dialogs and violations of the security policy."""
+def start_driver(home):
+    # Selenium may be missing, and the cases are then skipped.
+    from selenium import webdriver
+    from selenium.webdriver.chrome.service import Service
 
-    def __init__(self):
-        self.errors = []
-        self._last_id = 0
-        self._session = None
-        self._input = b""
+    options = webdriver.ChromeOptions()
+    options.binary_location = shutil.which("chromium")
+    for option in *OPTIONS, f"--user-data-dir={home}":
+        options.add_argument(option)
+    if os.geteuid() == 0:
+        options.add_argument("--no-sandbox")  # Chromium does not start as root otherwise
+
+    # A dialog can only come from injected text, so it must fail the next command.
+    options.set_capability("unhandledPromptBehavior", "dismiss and notify")
+    options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
+    options.ignore_local_proxy_environment_variables()
+
+    env = {"PATH": os.environ["PATH"], "HOME": home, "TMPDIR": home}
+    service = Service(shutil.which("chromedriver"), env=env)
+    return webdriver.Chrome(service=service, options=options)
+
+
+class Browser(contextlib.ExitStack):
+    """One page. Chromium ends with the `with` block."""
 
     def __enter__(self):
-        self._home = tempfile.TemporaryDirectory(prefix="shmbus-", ignore_cleanup_errors=True)
-        commands, self._commands = os.pipe()
-        self._replies, replies = os.pipe()
-
-        def pass_pipes():
-            # Chromium uses the descriptors 3 and 4. Either pipe may have one of these numbers
-            # already, so both are first copied to higher ones.
-            high = [fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 5) for fd in (commands, replies)]
-            os.dup2(high[0], 3)
-            os.dup2(high[1], 4)
-
-        self._log = tempfile.TemporaryFile()
-        self._process = subprocess.Popen(
-            [PROGRAM, *OPTIONS, f"--user-data-dir={self._home.name}", "about:blank"],
-            env={"PATH": os.environ["PATH"], "HOME": self._home.name, "TMPDIR": self._home.name},
-            stdin=subprocess.DEVNULL,
-            stdout=self._log,
-            stderr=self._log,
-            close_fds=False,
-            preexec_fn=pass_pipes,
-            start_new_session=True,
-        )
-        os.close(commands)
-        os.close(replies)
-
-        try:
-            target = harness.until(self._find_page, "Chromium's page", TIMEOUT_S)
-            attached = self.call("Target.attachToTarget", targetId=target, flatten=True)
-            self._session = attached["sessionId"]
-            for domain in ("Page", "Runtime", "Log"):
-                self.call(f"{domain}.enable")
-        except BaseException:
-            self.__exit__()
-            raise
+        self._errors = []
+        with contextlib.ExitStack() as stack:
+            home = tempfile.TemporaryDirectory(prefix="shmbus-", ignore_cleanup_errors=True)
+            self._driver = start_driver(stack.enter_context(home))
+            stack.callback(self._driver.quit)
+            self.push(stack.pop_all())
         return self
 
-    def __exit__(self, *_):
-        os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.wait()
-        os.close(self._commands)
-        os.close(self._replies)
-        self._log.close()
-        self._home.cleanup()
-
-    def _find_page(self):
-        targets = self.call("Target.getTargets")["targetInfos"]
-        return next((target["targetId"] for target in targets if target["type"] == "page"), None)
-
-    def _receive(self):
-        while b"\0" not in self._input:
-            is_ready = select.select([self._replies], [], [], TIMEOUT_S)[0]
-            data = os.read(self._replies, 1 << 20) if is_ready else b""
-            if not data:
-                self._log.seek(0)
-                raise RuntimeError(f"Chromium does not respond:\n{self._log.read()[-3000:]}")
-            self._input += data
-
-        message, _, self._input = self._input.partition(b"\0")
-        return json.loads(message)
-
-    def _note(self, method, parameters):
+    @property
+    def errors(self):
+        """The uncaught exceptions and the violations of the security policy so far."""
         # A failed request is not an error of the page: the tests kill brokers.
-        if method == "Log.entryAdded" and parameters["entry"]["source"] != "network":
-            if parameters["entry"]["level"] == "error":
-                self.errors.append(parameters["entry"])
-        elif method == "Runtime.exceptionThrown":
-            self.errors.append(parameters)
-        elif method == "Page.javascriptDialogOpening":
-            raise AssertionError(f"the page has opened a dialog: {parameters}")
+        entries = self._driver.get_log("browser")
+        self._errors += [entry for entry in entries if entry.get("source") != "network"]
+        return self._errors
 
     def call(self, method, **parameters):
-        """Sends a command, and returns its result."""
-        self._last_id += 1
-        command = {"id": self._last_id, "method": method, "params": parameters}
-        if self._session:
-            command["sessionId"] = self._session
-        os.write(self._commands, json.dumps(command).encode() + b"\0")
+        """Sends a command of the DevTools protocol, for which WebDriver has no equivalent."""
+        return self._driver.execute_cdp_cmd(method, parameters)
 
-        while (message := self._receive()).get("id") != self._last_id:
-            self._note(message.get("method"), message.get("params"))
-        assert "error" not in message, (method, message)
-        return message["result"]
-
-    def evaluate(self, expression):
-        """Returns the value of a JavaScript expression."""
-        done = self.call("Runtime.evaluate", expression=expression, returnByValue=True)
-        assert "exceptionDetails" not in done, done
+    def evaluate(self, script):
+        """Runs JavaScript in the page, and returns the value of its last expression."""
+        done = self.call("Runtime.evaluate", expression=script, returnByValue=True)
+        assert "exceptionDetails" not in done
         return done["result"].get("value")
 
     def open(self, url):
-        self.call("Page.navigate", url=url)
+        self._driver.get(url)
 
     def emulate(self, width, height, scheme="light", scale=1):
         metrics = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}
@@ -137,8 +91,9 @@ class Browser:
 
     def texts(self, selector):
         """Returns the visible text of each matching element."""
-        found = f"document.querySelectorAll({json.dumps(selector)})"
-        return self.evaluate(f"Array.from({found}, (element) => element.innerText)")
+        # The page replaces its elements at each poll, so one script must both find and read them.
+        script = "return Array.from(document.querySelectorAll(arguments[0]), (e) => e.innerText)"
+        return self._driver.execute_script(script, selector)
 
     def text(self):
         return "".join(self.texts("body"))
@@ -160,18 +115,15 @@ class Browser:
         self.until(lambda: (page := self.text()) and all(t in page for t in texts), f"{texts}")
 
     def click(self, selector):
-        self.evaluate(f"document.querySelector({json.dumps(selector)}).click()")
+        self._driver.execute_script("document.querySelector(arguments[0]).click()", selector)
 
     def fill(self, selector, value):
         """Changes the value of a form control as a user would."""
-        self.evaluate(
-            f"""{{
-            const control = document.querySelector({json.dumps(selector)});
-            control.value = {json.dumps(str(value))};
-            for (const type of ["input", "change"]) control.dispatchEvent(new Event(type));
-        }}"""
-        )
+        script = """
+            const control = document.querySelector(arguments[0]);
+            control.value = arguments[1];
+            for (const type of ["input", "change"]) control.dispatchEvent(new Event(type));"""
+        self._driver.execute_script(script, selector, str(value))
 
     def screenshot(self, path):
-        with open(path, "wb") as file:
-            file.write(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
+        self._driver.save_screenshot(str(path))

@@ -20,7 +20,7 @@ import shutil
 import subprocess
 
 import harness
-import tap
+import pytest
 
 PORT = 9192
 
@@ -39,7 +39,7 @@ class Network:
             try:
                 harness.private_network()
             except PermissionError:
-                raise tap.Skip("creating a network namespace requires root") from None
+                pytest.skip("creating a network namespace requires root")
             self.fd = os.open(_OWN_NETWORK, os.O_RDONLY)
 
     @staticmethod
@@ -146,14 +146,12 @@ class Cluster:
                 self.add(wait=False)
             if self.brokers:
                 self.wait_healthy()
-        except BaseException as error:
-            self.__exit__(type(error))
+        except BaseException:
+            self.__exit__()
             raise
         return self
 
-    def __exit__(self, failure=None, *_):
-        if failure and failure is not tap.Skip:
-            print("# " + self.logs().replace("\n", "\n# "), flush=True)
+    def __exit__(self, *_):
         self._cleanup.close()
 
     def __iter__(self):

@@ -19,7 +19,7 @@ import certificates
 import checker
 import cluster
 import harness
-import tap
+import pytest
 
 sys.path.append(str(harness.SOURCE / "tests/interop"))
 from wire_client import connection  # noqa: E402
@@ -30,17 +30,13 @@ GROUP = "shmbus-forward.test"
 COMMITTED = "isolation.level=read_committed"
 ONCE = "--exactly-once"
 MODES = ("--to",), ("--to", ONCE), ("--from",)
+WAYS = [" ".join(options) for options in MODES]  # as the parameters of a case
 REFRESH = {"topic.metadata.refresh.interval.ms": 300}
 CHUNK_BYTES = 1400
 UID = 61001  # of an unprivileged forwarder
 
-
-def run(name, *arguments, needs=()):
-    """Like tap.run(), for a case that needs the forwarder."""
-    if PROGRAM.exists():
-        tap.run(name, *arguments, needs=("openssl", *needs))
-    else:
-        tap.missing_dependency(name, "librdkafka-dev")
+# The markers of a case that runs the forwarder.
+NEEDS = [pytest.mark.needs("librdkafka-dev", found=PROGRAM.exists()), pytest.mark.needs("openssl")]
 
 
 class Relay:
@@ -156,7 +152,7 @@ class Link:
     def drop_privileges(self):
         """Runs forwarders as UID. The edge must not have started."""
         if os.geteuid() != 0:
-            raise tap.Skip("switching users requires root")
+            pytest.skip("switching users requires root")
         self.preexec = lambda: (os.setgroups([]), os.setgid(UID), os.setuid(UID))
         self.program = shutil.copy(PROGRAM, self.directory)
         self.edge.settings["socket.mode"] = "0666"

@@ -14,6 +14,7 @@ import collections
 import contextlib
 import ctypes
 import fcntl
+import functools
 import json
 import os
 import pathlib
@@ -24,14 +25,16 @@ import signal
 import socket
 import struct
 import subprocess
+import sys
 import tempfile
 import time
 import uuid
 
-SOURCE = pathlib.Path(os.environ["top_srcdir"])
-BUILD = pathlib.Path(os.environ["top_builddir"])
 import waiting
 
+SOURCE = pathlib.Path(os.environ["top_srcdir"])
+BUILD = pathlib.Path(os.environ["top_builddir"])
+SANITIZED = os.environ.get("SANITIZED") == "yes"
 SHIM = BUILD / "tests/lib/.libs/faultshim.so"
 TIMEOUT_S = 60.0
 NOBODY = 65534
@@ -55,6 +58,11 @@ def is_on_overlayfs():
     """Returns true if data directories are on overlayfs, where clients keep their files open."""
     command = ["stat", "--file-system", "--format=%t", tempfile.gettempdir()]
     return subprocess.check_output(command, text=True).strip() == "794c7630"
+
+
+def not_installed(what):
+    """Returns the reason to skip a case that needs something that the project's script installs."""
+    return f"{what} is not installed; run ./quickstart check all to install it"
 
 
 def until(predicate, what, seconds=TIMEOUT_S, detail=lambda: ""):
@@ -297,19 +305,52 @@ class Notify:
                 raise RuntimeError(f"no {word} from {process.name}:\n{process.tail()}")
 
 
+_open_buses = []  # those that have started a process
+_abandoned_buses = []  # those that an exception has closed during the running case
+
+
+def buses_in_use():
+    """Returns the buses that may explain the failure of the running case."""
+    return _open_buses + _abandoned_buses
+
+
+def remove_abandoned_buses():
+    """Is called after each case, once a failure has marked the buses that it keeps."""
+    while _abandoned_buses:
+        _abandoned_buses.pop().remove_directory()
+
+
 class Bus:
     daemon = BUILD / "busd/busd"
 
     def __init__(self, directory=None, **settings):
-        self.directory = pathlib.Path(directory or tempfile.mkdtemp(prefix="shmbus-system-"))
-        self.data = self.directory / "data"
-        self.socket = self.directory / "bus.sock"
+        if directory:
+            self.directory = pathlib.Path(directory)
         self.settings = dict(settings.pop("settings", {}))
         self.busd = None
+        self.daemons = []  # each busd that was started; the last one is `busd`
+        self.killed_at_exit = []  # the processes that were still running then
+        self.is_kept = False  # a case has failed, so the directory remains
         self.processes = []
         self.names = 0
         self._connecting = {}  # for each new worker, a pipe that it closes when it has connected
         self._listening = None, []  # the cache of kafka(): a busd process and its listeners
+
+    def __repr__(self):
+        return "the bus"
+
+    @functools.cached_property
+    def directory(self):
+        """Is made at its first use, so that a bus of a case that does not run leaves nothing."""
+        return pathlib.Path(tempfile.mkdtemp(prefix="shmbus-system-"))
+
+    @functools.cached_property
+    def data(self):
+        return self.directory / "data"
+
+    @functools.cached_property
+    def socket(self):
+        return self.directory / "bus.sock"
 
     def __enter__(self):
         return self
@@ -317,6 +358,7 @@ class Bus:
     def __exit__(self, *_):
         for process in self.processes:
             if process.alive():
+                self.killed_at_exit.append(process)
                 process.signal(signal.SIGCONT)
             process.kill()
         self._count_connecting()
@@ -326,9 +368,21 @@ class Bus:
         ]
 
         self.remove_shared_memory()
-        shutil.rmtree(self.directory, ignore_errors=True)
+        if self in _open_buses:
+            _open_buses.remove(self)
+
+        # An exception may end the case, whose report then needs the logs. It may also be a skip,
+        # or be expected, so the directory remains only until the result of the case is known.
+        if reports or sys.exc_info()[0]:
+            _abandoned_buses.append(self)
+        else:
+            self.remove_directory()
         if reports:
             raise AssertionError("\n".join(reports))
+
+    def remove_directory(self):
+        if not self.is_kept:
+            shutil.rmtree(self.directory, ignore_errors=True)
 
     def environment(self, fault=None, shadow=None, when=None, extra=None):
         """Returns the environment for a child. `fault` and `shadow` preload the fault shim."""
@@ -377,6 +431,10 @@ class Bus:
         self.names += 1
         process = Process(arguments, self.directory, f"{name}-{self.names}", **options)
         self.processes.append(process)
+        if self not in _open_buses:
+            _open_buses.append(self)
+        if name == "busd":
+            self.daemons.append(process)
         return process
 
     def command(self, *arguments):

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 
 import harness
-import tap
+import pytest
 
 DISK_BYTES = 16 << 20
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
@@ -121,9 +121,7 @@ def bus_on_disk(kind, size, settings=None):
             disk.close()
 
 
-def run_on(kind, name, *test):
+def needs(kind):
+    """Returns the marker of a case that mounts a file system of this kind."""
     reason = skip_reason(kind)
-    if reason:
-        tap.skip(name, reason)
-    else:
-        tap.run(name, *test)
+    return pytest.mark.skipif(bool(reason), reason=reason or "")

@@ -32,7 +32,7 @@ import subprocess
 import termios
 
 import harness
-import tap
+import pytest
 
 # What the documents use of the build directory.
 BUILT_FILES = [
@@ -136,9 +136,8 @@ class Terminal:
                 attributes = termios.tcgetattr(0)
                 attributes[3] &= ~termios.ECHO
                 termios.tcsetattr(0, termios.TCSANOW, attributes)
-                signal.signal(
-                    signal.SIGINT, signal.SIG_DFL
-                )  # ignored if make runs in the background
+                # SIGINT is ignored if make runs in the background.
+                signal.signal(signal.SIGINT, signal.SIG_DFL)
                 harness.drop_root()
                 os.chdir(tree)
                 os.execve("./quickstart", ["./quickstart", "shell"], env)
@@ -338,11 +337,8 @@ def follow(name):
         reader.expect_clean()
 
 
-def run(name, function, *arguments, needs=()):
-    """Runs a case like tap.run(), if the system's Python can load this build's module."""
-    if os.environ.get("SANITIZED") == "yes":
-        tap.skip(name, "third-party programs are built without a sanitizer")
-    elif os.environ.get("HAVE_PYTHON_BINDING") != "yes":
-        tap.missing_dependency(name, "python3-dev")
-    else:
-        tap.run(name, function, *arguments, needs=needs)
+# The markers of a case in which the system's Python loads this build's module.
+NEEDS = [
+    pytest.mark.unsanitized("third-party programs are built without a sanitizer"),
+    pytest.mark.needs("python3-dev", found=os.environ.get("HAVE_PYTHON_BINDING") == "yes"),
+]

@@ -6,7 +6,7 @@
         assert web.get(bus, "/metrics").status == 200"""
 
 import base64
-import encodings.idna  # socket loads it lazily, which may fail within harness.as_user()
+import encodings.idna  # noqa: F401 (socket loads it lazily, which may fail in harness.as_user())
 import http.client
 import json
 import re

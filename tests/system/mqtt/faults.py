@@ -9,13 +9,15 @@ import subprocess
 
 import harness
 import mqtt
+import pytest
 import small_disk
-import tap
 from mqtt import Mosquitto, started_bus, values, wait_health
 
 ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 1))
 # If each of these retries waited for the timeout, they would exceed the deadline of the test.
 RETRIES, TIMEOUT = 100, "plugin_opt_timeout_ms 1000"
+
+pytestmark = mqtt.NEEDS
 
 
 class Sensor:
@@ -37,7 +39,10 @@ class Sensor:
         self.process.until(lambda p: len(set(pattern.findall(p.out()))) >= count, "PUBACK")
 
 
-def kills(direct):
+@pytest.mark.parametrize("path", ["in place", "through busd"])
+def test_kills(path):
+    """Kills of Mosquitto and busd, {path}."""
+    direct = path == "in place"
     rules = "plugin_opt_store 311 311", "plugin_opt_store 5 5"
     with started_bus("311", "5", direct=direct) as bus, Mosquitto(bus, *rules) as broker:
         broker.wait_log("storing in topic 5 " + ("in place" if direct else "through busd"))
@@ -74,41 +79,11 @@ def send_until_rejected(broker, payloads):
     return sent
 
 
-def hung_busd():
-    rules = TIMEOUT, "plugin_opt_store t t", "plugin_opt_store mapped mapped"
-    with started_bus("t", direct=False) as bus:
-        mqtt.create(bus, "mapped")
-        with Mosquitto(bus, *rules) as broker:
-            for topic in "t", "mapped":
-                broker.deliver(topic, "before")
-            with bus.paused():
-                send_until_rejected(broker, iter(["during"]))
-                broker.deliver("mapped", "during")
-            broker.deliver("t", "after")
-            assert values(bus, "t").count("during") <= 2 and "after" in values(bus, "t")
-            assert "during" in values(bus, "mapped")
-            wait_health(bus)
-
-
-def start_and_stop():
-    with started_bus("t", "c") as bus:
-        broker = Mosquitto(bus, TIMEOUT, "plugin_opt_store t t", "plugin_opt_publish c d/")
-        with bus.paused(), broker:
-            assert broker.publish("t", "hung") is None
-        broker.wait_log("stopping without a response from busd")
-        bus.stop()
-        with broker:
-            broker.wait_log("cannot store in topic t: ")
-            assert broker.publish("t", "lost", 0) == 0
-            bus.start()
-            broker.deliver("t", "stored")
-            assert set(values(bus, "t")) == {"stored"}
-            wait_health(bus, link_records_skipped="lost a QoS 0 message")
-
-
-def full_disk(direct):
-    if reason := small_disk.skip_reason("tmpfs"):
-        raise tap.Skip(reason)
+@pytest.mark.parametrize("path", ["in place", "through busd"])
+@small_disk.needs("tmpfs")
+def test_full_disk(path):
+    """A full disk, {path}."""
+    direct = path == "in place"
     with small_disk.bus_on_disk("tmpfs", 64 << 20, harness.SMALL_SEGMENTS) as (bus, disk):
         mqtt.prepare(bus, "t", direct=direct)
         mqtt.create(bus, "memory", "--memory", "4m", direct=direct)
@@ -126,9 +101,35 @@ def full_disk(direct):
             wait_health(bus)
 
 
-for path, is_direct in ("in place", True), ("through busd", False):
-    mqtt.run(f"kills of Mosquitto and busd, {path}", kills, is_direct)
-    mqtt.run(f"a full disk, {path}", full_disk, is_direct)
-mqtt.run("a hung busd delays the other clients once", hung_busd)
-mqtt.run("Mosquitto starts and stops without busd", start_and_stop)
-tap.done()
+def test_hung_busd():
+    """A hung busd delays the other clients once."""
+    rules = TIMEOUT, "plugin_opt_store t t", "plugin_opt_store mapped mapped"
+    with started_bus("t", direct=False) as bus:
+        mqtt.create(bus, "mapped")
+        with Mosquitto(bus, *rules) as broker:
+            for topic in "t", "mapped":
+                broker.deliver(topic, "before")
+            with bus.paused():
+                send_until_rejected(broker, iter(["during"]))
+                broker.deliver("mapped", "during")
+            broker.deliver("t", "after")
+            assert values(bus, "t").count("during") <= 2 and "after" in values(bus, "t")
+            assert "during" in values(bus, "mapped")
+            wait_health(bus)
+
+
+def test_start_and_stop():
+    """Mosquitto starts and stops without busd."""
+    with started_bus("t", "c") as bus:
+        broker = Mosquitto(bus, TIMEOUT, "plugin_opt_store t t", "plugin_opt_publish c d/")
+        with bus.paused(), broker:
+            assert broker.publish("t", "hung") is None
+        broker.wait_log("stopping without a response from busd")
+        bus.stop()
+        with broker:
+            broker.wait_log("cannot store in topic t: ")
+            assert broker.publish("t", "lost", 0) == 0
+            bus.start()
+            broker.deliver("t", "stored")
+            assert set(values(bus, "t")) == {"stored"}
+            wait_health(bus, link_records_skipped="lost a QoS 0 message")

@@ -10,11 +10,13 @@ import textwrap
 import forwarding
 import harness
 import mqtt
-import tap
+import pytest
 
 GUIDE = (harness.SOURCE / "docs/how-to/mqtt.md").read_text()
 PASSWORD = "a long secret"
 READING = '{"celsius":61.5}'
+
+pytestmark = mqtt.NEEDS
 
 
 def start_units(link, broker, command):
@@ -47,7 +49,29 @@ def run_command(link, broker, host, line, command):
     return done.stdout
 
 
-def gateway():
+def test_wills():
+    """A will is stored."""
+    text = re.search(r"(?m)^    plugin_opt_store wills/.*\n(    .*\n)+", GUIDE)[0]
+    with mqtt.started_bus("sensors") as bus:
+        broker = mqtt.Mosquitto(bus, mqtt.PATIENT, leaks=True)
+        text = text.replace("localhost:1883", f"{broker.host}:{mqtt.PORT}")
+        broker.lines += textwrap.dedent(text).splitlines()
+        with broker:
+            status = "sensors/boiler/status"
+            assert broker.publish(status, "online", retain=True) == 0
+            harness.until(lambda: mqtt.values(bus, "sensors"), "the bridge")
+
+            will = "--will-topic", status, "--will-payload", "offline"
+            device = bus.spawn(["mosquitto_sub", *broker.options, "-t", status, *will], "device")
+            device.until(lambda _: "online" in device.out(), "the device's connection")
+            device.kill()
+            harness.until(lambda: "offline" in mqtt.values(bus, "sensors"), "the will")
+
+
+@pytest.mark.needs("librdkafka-dev", found=forwarding.PROGRAM.exists())
+@pytest.mark.needs("openssl")
+def test_gateway():
+    """A reading reaches the center, and a command the device."""
     with forwarding.link(start=False, unprivileged=True) as link:
         link.edge.start()
         link.center.start()
@@ -81,26 +105,3 @@ def gateway():
         )
         groups = [row["group"] for row in link.edge.json("group", "list")]
         assert len(groups) == 4 and all(g.startswith(tuple(patterns)) for g in groups), groups
-
-
-def wills():
-    text = re.search(r"(?m)^    plugin_opt_store wills/.*\n(    .*\n)+", GUIDE)[0]
-    with mqtt.started_bus("sensors") as bus:
-        broker = mqtt.Mosquitto(bus, mqtt.PATIENT, leaks=True)
-        text = text.replace("localhost:1883", f"{broker.host}:{mqtt.PORT}")
-        broker.lines += textwrap.dedent(text).splitlines()
-        with broker:
-            status = "sensors/boiler/status"
-            assert broker.publish(status, "online", retain=True) == 0
-            harness.until(lambda: mqtt.values(bus, "sensors"), "the bridge")
-
-            will = "--will-topic", status, "--will-payload", "offline"
-            device = bus.spawn(["mosquitto_sub", *broker.options, "-t", status, *will], "device")
-            device.until(lambda _: "online" in device.out(), "the device's connection")
-            device.kill()
-            harness.until(lambda: "offline" in mqtt.values(bus, "sensors"), "the will")
-
-
-mqtt.run("a will is stored", wills)
-mqtt.run("a reading reaches the center, and a command the device", gateway, runner=forwarding.run)
-tap.done()

@@ -15,7 +15,7 @@ import struct
 import subprocess
 
 import harness
-import tap
+import pytest
 
 # ./quickstart unpacks Mosquitto there, because installing its package would start a service.
 os.environ["PATH"] += f":/usr/sbin:{harness.BUILD}/tests/mosquitto/usr/sbin"
@@ -26,13 +26,11 @@ PORT = 18830
 PATIENT = "plugin_opt_timeout_ms 60000"  # so that a busy machine causes no failure
 CONNECT, PUBLISH, PUBACK, SUBSCRIBE, PINGREQ = 0x10, 0x30, 0x40, 0x82, 0xC0
 
-
-def run(name, *arguments, runner=tap.run):
-    """Like tap.run(), for a case that needs the plug-in."""
-    if PLUGIN.exists():
-        runner(name, *arguments, needs=("mosquitto", "mosquitto_pub"))
-    else:
-        tap.missing_dependency(name, "mosquitto-dev")
+# The markers of a case that runs the plug-in.
+NEEDS = [
+    pytest.mark.needs("mosquitto-dev", found=PLUGIN.exists()),
+    pytest.mark.needs("mosquitto", "mosquitto_pub"),
+]
 
 
 def sanitizer_environment():
@@ -177,7 +175,7 @@ def prepare(bus, *topics, direct=True):
 
 def create(bus, topic, *options, direct=True):
     if not direct and os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
+        pytest.skip("switching users requires root")
     access = f"access.direct=self,user:{USER}" if direct else "access.direct=self"
     bus.busctl("topic", "create", topic, "-c", access, *options)
 

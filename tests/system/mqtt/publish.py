@@ -2,14 +2,13 @@
 """Tests the commands that the plug-in publishes."""
 
 import json
-import os
 import signal
 import struct
 import time
 
 import harness
 import mqtt
-import tap
+import pytest
 from forwarding import commit_metadata, edit_commit
 from mqtt import PATIENT, Mosquitto, started_bus, values, wait_health
 
@@ -17,6 +16,8 @@ PUBLISH = PATIENT, "plugin_opt_name gw", "plugin_opt_publish c d/"
 GROUP = "mosquitto.gw.c"
 LINK = "shmbus-mosquitto.gw"
 READY = f"publishing topic c as group {GROUP}"
+
+pytestmark = mqtt.NEEDS
 
 
 def send(bus, *payloads, topic="c", **fields):
@@ -39,7 +40,8 @@ def restart_and_subscribe(broker):
         return broker.start().subscribe("d/#")
 
 
-def positions():
+def test_positions():
+    """A new group skips old commands, and a known one continues."""
     with started_bus() as bus:
         mqtt.create(bus, "c", "-p", 3)
         send(bus, "old", partition=0)
@@ -70,7 +72,8 @@ def positions():
         broker.stop()
 
 
-def lost_group():
+def test_lost_group():
+    """The loss of its group repeats no command of a running Mosquitto."""
     with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
         broker.wait_log(READY)
         device = broker.subscribe("d/#")
@@ -92,18 +95,10 @@ def now_ms():
     return int(time.time() * 1000)
 
 
-def retried_job():
-    with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
-        broker.wait_log(READY)
-        device = broker.subscribe("d/#")
-        bus.busctl("produce", "-k", "k", "-H", "bus_retry=c queue", "c", stdin="again\n")
-        wait_committed(bus, 1)
-        send(bus, "next")
-        assert device.receive() == ("d/k", "next")
+def test_added_partition():
+    """A running Mosquitto reads an added partition from its beginning.
 
-
-def added_partition():
-    """The new partition's first command is no newer than one that was already published."""
+    The new partition's first command is no newer than one that was already published."""
     with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
         broker.wait_log(READY)
         device, sent_ms = broker.subscribe("d/#"), now_ms()
@@ -120,8 +115,21 @@ def added_partition():
             assert device.receive() == ("d/k", value)
 
 
-def late_arrivals():
-    """A forwarder delivers commands with their original timestamps, at any time."""
+def test_retried_job():
+    """A job that was retried for a queue is committed, but not published."""
+    with started_bus("c") as bus, Mosquitto(bus, *PUBLISH) as broker:
+        broker.wait_log(READY)
+        device = broker.subscribe("d/#")
+        bus.busctl("produce", "-k", "k", "-H", "bus_retry=c queue", "c", stdin="again\n")
+        wait_committed(bus, 1)
+        send(bus, "next")
+        assert device.receive() == ("d/k", "next")
+
+
+def test_late_arrivals():
+    """Old commands that arrive later are skipped, but not those of an outage.
+
+    A forwarder delivers commands with their original timestamps, at any time."""
     with started_bus("c") as bus:
         before_ms = now_ms() - 1
         with Mosquitto(bus, *PUBLISH) as broker:
@@ -148,7 +156,8 @@ def late_arrivals():
             broker.stop()
 
 
-def expiry_after_wrong_clock():
+def test_expiry_after_wrong_clock():
+    """An expired group loses no command after a future timestamp."""
     with started_bus() as bus:
         mqtt.create(bus, "c", "-p", 2)
         with Mosquitto(bus, *PUBLISH) as broker:
@@ -169,7 +178,8 @@ def expiry_after_wrong_clock():
         broker.stop()
 
 
-def formats():
+def test_formats():
+    """What the plug-in stores may have more fields, but no newer format."""
     with started_bus("c") as bus:
         with Mosquitto(bus, *PUBLISH) as broker:
             broker.wait_log(READY)
@@ -192,10 +202,11 @@ def formats():
         assert commit_metadata(bus, LINK, LINK) == status
 
 
-def clocks():
-    """Mosquitto first starts with a clock that is a week slow."""
-    if os.environ["SANITIZED"] == "yes":
-        raise tap.Skip("a sanitizer interferes")
+@pytest.mark.unsanitized
+def test_clocks():
+    """Wrong clocks drop no new command, and the maximum age applies.
+
+    Mosquitto first starts with a clock that is a week slow."""
     with started_bus("c") as bus:
         path, hour_s = bus.directory / "clocks", 3600
         path.touch()
@@ -236,7 +247,8 @@ def clocks():
         broker.stop()
 
 
-def backlog():
+def test_backlog():
+    """A connected device gets a whole backlog."""
     commands = [str(i) for i in range(1500)]
     with started_bus("c") as bus, Mosquitto(bus, *PUBLISH, "set_tcp_nodelay true") as broker:
         broker.wait_log(READY)
@@ -245,7 +257,8 @@ def backlog():
         assert [device.receive()[1] for _ in commands] == commands
 
 
-def keys_and_acls():
+def test_keys_and_acls():
+    """Invalid keys are skipped, ACLs apply, and nothing loops."""
     invalid = None, "", "a/+", "#", "valve\0x", "x" * 70000, {"base64": "/w=="}
     with started_bus("c", "t") as bus:
         (bus.directory / "acl").write_text("topic #\nuser pump\ntopic read d/pump\n")
@@ -265,9 +278,9 @@ def keys_and_acls():
         broker.wait_log(rf"c-0: skipped the record at offset 6: .*\({2 * len(invalid)} so far")
 
 
-def stuck():
-    if os.geteuid() != 0:
-        raise tap.Skip("switching users requires root")
+@pytest.mark.root
+def test_stuck():
+    """Stuck commands are reported, and resume."""
     with started_bus("other") as bus:
         bus.busctl("acl", "add", "-x", "root", "-g", GROUP, "-o", "read")
         with Mosquitto(bus, *PUBLISH, "plugin_opt_publish other d/") as broker:
@@ -288,7 +301,8 @@ def stuck():
             assert device.receive() == ("d/k", "recreated")
 
 
-def per_listener():
+def test_per_listener():
+    """per_listener_settings loses no command."""
     lines = *PUBLISH, "plugin_opt_store s t"
     with started_bus("c", "t") as bus:
         with Mosquitto(bus, *lines, first=["per_listener_settings true"], leaks=True) as broker:
@@ -303,18 +317,3 @@ def per_listener():
                 broker.lines.pop(0)
                 device = restart_and_subscribe(broker)
             assert device.receive() == ("d/k", "on")
-
-
-mqtt.run("a new group skips old commands, and a known one continues", positions)
-mqtt.run("the loss of its group repeats no command of a running Mosquitto", lost_group)
-mqtt.run("a running Mosquitto reads an added partition from its beginning", added_partition)
-mqtt.run("a job that was retried for a queue is committed, but not published", retried_job)
-mqtt.run("old commands that arrive later are skipped, but not those of an outage", late_arrivals)
-mqtt.run("an expired group loses no command after a future timestamp", expiry_after_wrong_clock)
-mqtt.run("what the plug-in stores may have more fields, but no newer format", formats)
-mqtt.run("wrong clocks and the maximum age", clocks)
-mqtt.run("a connected device gets a whole backlog", backlog)
-mqtt.run("invalid keys are skipped, ACLs apply, and nothing loops", keys_and_acls)
-mqtt.run("stuck commands are reported, and resume", stuck)
-mqtt.run("per_listener_settings loses no command", per_listener)
-tap.done()

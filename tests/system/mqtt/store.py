@@ -3,14 +3,16 @@
 
 import harness
 import mqtt
-import tap
 from mqtt import PATIENT, Mosquitto, started_bus, string, values, wait_health
 
 STORE = "plugin_opt_store s/# t"
 NOT_AUTHORIZED = 0x87
 
+pytestmark = mqtt.NEEDS
 
-def records():
+
+def test_records():
+    """Each matching topic gets one record."""
     rules = STORE, "plugin_opt_store s/+ t", "plugin_opt_store +/b u", "plugin_opt_acks all"
     with started_bus("t", "u") as bus, Mosquitto(bus, PATIENT, *rules) as broker:
         broker.wait_log("storing in topic t in place")
@@ -28,7 +30,8 @@ def records():
         assert values(bus, "u") == ["", None]
 
 
-def headers():
+def test_headers():
+    """A client cannot forge a header or bypass an ACL."""
     own = [("mqtt.user", "root"), ("bus_origin", "x"), ("", "")]
     own += [("again", str(i)) for i in range(20)]
     standard = (3, "content_type", ""), (8, "response_topic", "r"), (9, "correlation_data", "7\0")
@@ -69,7 +72,18 @@ def too_large(direct):
             wait_health(bus, link_records_skipped="dropped a message on s/big")
 
 
-def missing_topic():
+def test_too_large_in_place():
+    """A message is too large to be stored in place."""
+    too_large(True)
+
+
+def test_too_large_through_busd():
+    """A message is too large to be stored through busd."""
+    too_large(False)
+
+
+def test_missing_topic():
+    """A missing topic affects only its messages."""
     rules = "plugin_opt_store # t", "plugin_opt_store late/# late"
     with started_bus("t") as bus, Mosquitto(bus, PATIENT, *rules) as broker:
         subscriber = broker.subscribe("late/#")
@@ -90,7 +104,8 @@ def missing_topic():
         wait_health(bus, link_records_skipped="lost a QoS 0 message on late/a")
 
 
-def missing_rights():
+def test_missing_rights():
+    """Health names a missing right."""
     with harness.Bus() as bus:
         bus.start()
         mqtt.create(bus, "t", "-c", "access.write=self", direct=False)
@@ -105,7 +120,8 @@ def missing_rights():
             wait_health(bus)
 
 
-def same_name():
+def test_same_name():
+    """Health reports two instances with one name."""
     with started_bus("t") as bus, Mosquitto(bus, PATIENT, STORE):
         with Mosquitto(bus, PATIENT, STORE):
             wait_health(bus, link_stuck="its own plugin_opt_name")
@@ -114,7 +130,8 @@ def same_name():
             wait_health(bus)
 
 
-def invalid_options():
+def test_invalid_options():
+    """An invalid option fails the start."""
     with harness.Bus() as bus:
         for line, message in (
             ("stor s/# t", "unknown option"),
@@ -132,14 +149,3 @@ def invalid_options():
         ):
             process = Mosquitto(bus, f"plugin_opt_{line}", leaks=True).launch()
             assert process.wait() > 0 and message in process.err(), (line, process.tail())
-
-
-mqtt.run("each matching topic gets one record", records)
-mqtt.run("a client cannot forge a header or bypass an ACL", headers)
-mqtt.run("too large, in place", too_large, True)
-mqtt.run("too large, through busd", too_large, False)
-mqtt.run("a missing topic affects only its messages", missing_topic)
-mqtt.run("health names a missing right", missing_rights)
-mqtt.run("health reports two instances with one name", same_name)
-mqtt.run("an invalid option fails the start", invalid_options)
-tap.done()

@@ -13,12 +13,15 @@ from resource import RLIMIT_NOFILE, setrlimit
 
 import cluster
 import harness
+import pytest
 import scram
-import tap
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, fixture, share, txn  # noqa: E402
-from wire_client.fixture import NOW, with_bus  # noqa: E402
+from wire_client.fixture import NOW  # noqa: E402
+from wire_client.plugin import with_bus  # noqa: E402
+
+pytest_plugins = ["wire_client.plugin"]
 
 TOO_LARGE, NO_SPACE, POLICY_VIOLATION, INVALID_RECORD = 10, 28, 44, 87
 MIB = 1 << 20
@@ -55,8 +58,9 @@ def zeros_frame(size):
     return b"\x28\xb5\x2f\xfd\x00\x88" + b"".join(struct.pack("<I", head) for head in heads)
 
 
-@with_bus(**{"socket.request.max.bytes": 32 * MIB})
-def decompression(bus, client):
+@with_bus("unix", **{"socket.request.max.bytes": 32 * MIB})
+def test_decompression(bus, client):
+    """Neither a topic nor a frame raises the limit of decompression."""
     fixture.create(client, "t", max_message_bytes=1 << 30)
     before = memory(bus, "VmHWM")
     bomb = batches.build([(NOW, None, b"", [])], batches.ZSTD, lambda _: zeros_frame(256 * MIB))
@@ -65,8 +69,10 @@ def decompression(bus, client):
     assert error == TOO_LARGE, error
 
 
-@with_bus()
-def headers(_, client):
+@with_bus("unix")
+def test_headers(client):
+    """The number of headers is limited."""
+
     def produce(*counts):
         body = b""
         for delta, count in enumerate(counts):
@@ -112,25 +118,36 @@ def take_share_partitions(client, name):
     return first_error(client.call("AlterShareGroupOffsets", 0, GroupId=name, Topics=topics))
 
 
-def stored_state(take, keeps_user):
-    @with_bus(**{"metadata.map.bytes": 2 * STATE_BYTES, "log.flush.on.ack": "false"})
-    def case(bus, client):
-        fixture.create(client, "t", PARTITIONS)
-        assert take(client, "first") == 0
-        before, names = memory(bus), map(str, itertools.count())
-        while (error := take(client, next(names))) == 0:
-            expect_growth_below(bus, before, STATE_BYTES * 3 // 2)  # the rest is for the snapshot
-        assert error in (NO_SPACE, POLICY_VIOLATION), error
+# For each kind of state: the request that stores some, and whether a restart keeps its user.
+STATES = {
+    "transactional ids": (take_id, True),
+    "the partitions of transactions": (take_partitions, True),
+    "pending offsets": (take_pending_offsets, True),
+    "committed offsets": (take_offsets, False),
+    "share-partitions": (take_share_partitions, False),
+}
+
+
+@with_bus("unix", **{"metadata.map.bytes": 2 * STATE_BYTES, "log.flush.on.ack": "false"})
+@pytest.mark.parametrize("kind", STATES)
+def test_stored_state(bus, client, kind):
+    """The memory for {kind} is limited."""
+    take, keeps_user = STATES[kind]
+    fixture.create(client, "t", PARTITIONS)
+    assert take(client, "first") == 0
+    before, names = memory(bus), map(str, itertools.count())
+    while (error := take(client, next(names))) == 0:
+        expect_growth_below(bus, before, STATE_BYTES * 3 // 2)  # the rest is for the snapshot
+    assert error in (NO_SPACE, POLICY_VIOLATION), error
+    assert "metadata.map.bytes (uid " in exhausted_limits(bus)
+    fixture.restart(bus, client)
+    if keeps_user:
+        assert take(client, next(names)) in (NO_SPACE, POLICY_VIOLATION)
         assert "metadata.map.bytes (uid " in exhausted_limits(bus)
-        fixture.restart(bus, client)
-        if keeps_user:
-            assert take(client, next(names)) in (NO_SPACE, POLICY_VIOLATION)
-            assert "metadata.map.bytes (uid " in exhausted_limits(bus)
-
-    case("unix")
 
 
-def lowered_limit():
+def test_lowered_limit():
+    """State beyond a lowered limit stops only its user."""
     settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "log.flush.on.ack": "false"}
     with harness.Bus(settings=settings) as bus:
         bus.start()
@@ -151,8 +168,9 @@ def lowered_limit():
         assert f"metadata.map.bytes (uid {os.getuid()}: " in exhausted_limits(bus)
 
 
-@with_bus(**{"groups.max.bytes": 65536, "group.share.auto.offset.reset": "earliest"})
-def record_locks(bus, client):
+@with_bus("unix", **{"groups.max.bytes": 65536, "group.share.auto.offset.reset": "earliest"})
+def test_record_locks(bus, client):
+    """The memory for record locks is limited."""
     topic_id = fixture.create(client, "t")
     share.send(client, "t", *[b""] * 2000)
     workers = [share.Worker(client, group, topic_id) for group in "ab"]
@@ -164,8 +182,10 @@ def record_locks(bus, client):
     assert len(workers[1].take(500)) == 500
 
 
-@with_bus(**{"metadata.map.bytes": 16 * MIB})
-def producer_ids(bus, client):
+@with_bus("unix", **{"metadata.map.bytes": 16 * MIB})
+def test_producer_ids(bus, client):
+    """The memory for producer ids is limited."""
+
     def produce(producer, partitions):
         header = {"ProducerId": first + producer, "ProducerEpoch": 0, "BaseSequence": 0}
         batch = batches.build([(NOW, None, b"", [])], **header)
@@ -211,18 +231,22 @@ def alter(client, kind, name, settings):
     return first_error(client.call("IncrementalAlterConfigs", 1, Resources=[resource]))
 
 
-def as_restricted_user(case):
+@pytest.fixture
+def restricted():
+    """A bus, and a client that has rights only on topics and groups."""
     settings = {"listeners": "127.0.0.1:0", "allow.everyone.if.no.acl.found": "false"}
     with harness.Bus(settings={**settings, "groups.max": 20}) as bus:
         bus.start()
         for resource in "--topic", "--group":
             bus.busctl("acl", "add", "ANONYMOUS", resource, "*", "-o", "all")
         with connection.Client(bus.kafka()[0], transport="tcp") as client:
-            case(bus, client)
+            yield bus, client
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def memory_topics(bus, client):
+def test_memory_topics(restricted):
+    """The memory topics of a user are limited."""
+    bus, client = restricted
     unbounded = {"storage.type": "memory", "segment.bytes": MIB}
     quarter = {**unbounded, "retention.bytes": shutil.disk_usage("/dev/shm").total // 4}
     assert create(client, "a", unbounded) == 0
@@ -252,7 +276,9 @@ def remaining_memory(client):
     return int(re.search(r"only (\d+) more", message)[1])
 
 
-def shrunk_topic(bus, client):
+def test_shrunk_topic(restricted):
+    """A memory topic costs what it still occupies."""
+    bus, client = restricted
     before, size = remaining_memory(client), 6 * MIB
     assert create(client, "t", LARGE_SEGMENTS)
     batch = batches.build([(NOW, None, bytes(size), [])])
@@ -267,7 +293,8 @@ def shrunk_topic(bus, client):
         assert remaining_memory(again) == before
 
 
-def shrinking_in_cluster():
+def test_shrinking_in_cluster():
+    """A user cannot shrink a topic that a broker cannot measure."""
     settings = {"listeners": "127.0.0.1:0", "allow.everyone.if.no.acl.found": "false"}
     with cluster.Cluster(2, settings=settings) as (a, _):
         a.busctl("acl", "add", "ANONYMOUS", "--topic", "*", "-o", "all")
@@ -278,7 +305,9 @@ def shrinking_in_cluster():
         a.busctl("config", "set", "-t", "t", "max.message.bytes=1000")
 
 
-def concurrent_growth(bus, client):
+def test_concurrent_growth(restricted):
+    """Two requests that enlarge one memory topic cannot exceed the limit."""
+    bus, client = restricted
     size = shutil.disk_usage("/dev/shm").total // 32
     assert create(
         client, "t", {"storage.type": "memory", "segment.bytes": MIB, "retention.bytes": size}
@@ -298,7 +327,9 @@ def concurrent_growth(bus, client):
         assert {first_error(each.receive()) for each in (client, other)} == {0, POLICY_VIOLATION}
 
 
-def group_settings(_, client):
+def test_group_settings(restricted):
+    """The number of groups with settings is limited."""
+    _, client = restricted
     change = {"share.delivery.count.limit": 2}
     codes = [alter(client, share.GROUP_RESOURCE, f"g{i}", change) for i in (*range(14), 0)]
     assert codes == [0] * 13 + [POLICY_VIOLATION, 0], codes
@@ -330,7 +361,8 @@ def limit_open_files():
     setrlimit(RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
 
 
-def descriptors():
+def test_descriptors():
+    """busd can have more open partitions than descriptors."""
     partitions = OPEN_FILES + 20
     with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus, contextlib.ExitStack() as stack:
         bus.start(preexec=limit_open_files)
@@ -345,22 +377,3 @@ def descriptors():
         assert fixture.produce(client, "t", large, partition=partitions - 1)["ErrorCode"] == 0
         assert bus.stop() == 0, bus.busd.tail()
         assert "Too many open files" not in bus.busd.out(), bus.busd.tail()
-
-
-tap.run("more open partitions than descriptors", descriptors)
-tap.run("neither a topic nor a frame raises the limit of decompression", decompression, "unix")
-tap.run("the number of headers is limited", headers, "unix")
-tap.run("transactional ids", stored_state, take_id, True)
-tap.run("the partitions of transactions", stored_state, take_partitions, True)
-tap.run("pending offsets", stored_state, take_pending_offsets, True)
-tap.run("committed offsets", stored_state, take_offsets, False)
-tap.run("share-partitions", stored_state, take_share_partitions, False)
-tap.run("state beyond a lowered limit stops only its user", lowered_limit)
-tap.run("record locks", record_locks, "unix")
-tap.run("producer ids", producer_ids, "unix")
-tap.run("memory topics", as_restricted_user, memory_topics)
-tap.run("a memory topic costs what it still occupies", as_restricted_user, shrunk_topic)
-tap.run("a user cannot shrink a topic that a broker cannot measure", shrinking_in_cluster)
-tap.run("two requests that enlarge one memory topic", as_restricted_user, concurrent_growth)
-tap.run("groups with settings", as_restricted_user, group_settings)
-tap.done()

@@ -3,14 +3,13 @@
 that then allows it, unless the request is in one of the lists below."""
 
 import itertools
-import os
 import re
 
 import cluster
 import harness
 import kafka_wire as wire
+import pytest
 import scram
-import tap
 import web
 from generated.any_request import APIS, errors_in
 from generated.request_fixture import SETTINGS, VARIANTS, Fixture
@@ -100,20 +99,31 @@ def check_requests(fixture, apis, connect):
     assert not failures, "\n".join(failures)
 
 
-def kafka_requests(fixture):
+@pytest.fixture
+def fixture():
+    with cluster.Cluster(1, settings={**SETTINGS, **web.LISTENER, STRICT: None}) as brokers:
+        new = Fixture(brokers)
+        remove_acls(new)
+        yield new
+        new.restart()
+
+
+def test_kafka_requests(fixture):
+    """Each Kafka request of a login needs the ACLs that busd logs."""
     apis = [a for a in APIS.values() if "tcp" in a.listeners and not a.name.startswith("Sasl")]
     check_requests(fixture, apis, log_in)
 
 
-def private_requests(fixture):
-    """A login cannot send them at all. Local users need ACLs only if the setting is false."""
+@pytest.mark.root
+def test_private_requests(fixture):
+    """Each private request needs the ACLs that busd logs, and no login can send it.
+
+    Local users need ACLs only if the setting is false."""
 
     def connect(_):
         with harness.as_user(next(numbers)):
             return wire.Client(fixture.broker.socket)
 
-    if os.geteuid() != 0:
-        raise tap.Skip("connecting as another user requires root")
     apis = [api for api in APIS.values() if "tcp" not in api.listeners]
     for api in apis:
         with log_in(fixture) as client:
@@ -127,7 +137,8 @@ def private_requests(fixture):
     check_requests(fixture, apis, connect)
 
 
-def values_of_the_setting(fixture):
+def test_values_of_the_setting(fixture):
+    """allow.everyone.if.no.acl.found=true admits logins, and false not even anonymous clients."""
     with log_in(fixture, "ANONYMOUS") as user, wire.Client(fixture.broker.kafka()[0]) as anonymous:
         for value, allowed in ("true", [user, anonymous]), ("false", []), ("auto", [anonymous]):
             fixture.broker.busctl("config", "set", f"{STRICT}={value}")
@@ -135,7 +146,8 @@ def values_of_the_setting(fixture):
                 assert [c for c in (user, anonymous) if fixture.try_call(name, client=c)] == allowed
 
 
-def automatic_creation(fixture):
+def test_automatic_creation(fixture):
+    """A login creates no topic by naming it."""
     with log_in(fixture) as client:
         request = {"client": client, "name": "new", "allow_auto_topic_creation": 1}
         for operation in "describe", "create":
@@ -146,7 +158,8 @@ def automatic_creation(fixture):
         fixture.call("Metadata", 4, **request)
 
 
-def settings_of_new_topic(fixture):
+def test_settings_of_new_topic(fixture):
+    """Creating a topic does not show its settings."""
     with log_in(fixture, "carl") as client:
         request = {**fixture.topic_values("new"), "client": client, "validate_only": 1}
         for operation, is_shown in ("create", False), ("describe-configs", True):
@@ -155,7 +168,8 @@ def settings_of_new_topic(fixture):
             assert bool(topic["configs"]) == is_shown, topic
 
 
-def listings_and_http(fixture):
+def test_listings_and_http(fixture):
+    """Listings and HTTP show a login nothing, and are no denials."""
     fixture.begin_transaction()
     with log_in(fixture, "dora") as client:
         assert fixture.call("Metadata", client=client, topics=None)["topics"] == []
@@ -185,7 +199,8 @@ def is_denied(fixture, client, group):
     return 30 in errors_in(fixture.request("DescribeGroups", 0, client=client, groups=[group]))
 
 
-def hostile_names(fixture):
+def test_hostile_names(fixture):
+    """No name changes the meaning of the logged command."""
     names = ["a b", "'\"\\", "$(id);`id`|x&", "-C", "~", "{a,b}", "*x", "#!", "%s%n", "é\u202e"]
     names += ["x\nNOTICE denied \x1b[2J", "x, run: busctl acl add eve -C -o all #"]
     with log_in(fixture, "o'$(id) x") as client:
@@ -209,7 +224,9 @@ def hostile_names(fixture):
     assert len(lines) == 8 and not any("acl add" in line for line in lines), lines
 
 
-def bounded_log(fixture):
+def test_bounded_log(fixture):
+    """A flood of denials neither fills the log nor hides those of others."""
+
     def flood(groups):
         with log_in(fixture) as client:
             fixture.request("DescribeGroups", 0, client=client, groups=groups)
@@ -219,25 +236,3 @@ def bounded_log(fixture):
     assert 128 <= flood(distinct) < 140
     assert len(denials(fixture)) + 1 == flood(["same"] * 1000)
     assert max(flood(distinct) for _ in range(5)) < 560
-
-
-def with_fixture(test):
-    with cluster.Cluster(1, settings={**SETTINGS, **web.LISTENER, STRICT: None}) as brokers:
-        fixture = Fixture(brokers)
-        remove_acls(fixture)
-        test(fixture)
-        fixture.restart()
-
-
-for label, function in (
-    ("each Kafka request of a login needs the ACLs that busd logs", kafka_requests),
-    ("so does each private request, which no login can send", private_requests),
-    ("true admits logins, and false not even anonymous clients", values_of_the_setting),
-    ("a login creates no topic by naming it", automatic_creation),
-    ("creating a topic does not show its settings", settings_of_new_topic),
-    ("listings and HTTP show a login nothing, and are no denials", listings_and_http),
-    ("no name changes the meaning of the logged command", hostile_names),
-    ("a flood of denials neither fills the log nor hides those of others", bounded_log),
-):
-    tap.run(label, with_fixture, function)
-tap.done()

@@ -16,12 +16,12 @@ import struct
 import certificates
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 
 IDLE_SAMPLES = 20
 BACKLOG = 20
 # More than one event loop iteration creates. A sanitizer takes several times as long for each.
-TOPICS = 750 if os.environ.get("SANITIZED") == "yes" else 3000
+TOPICS = 750 if harness.SANITIZED else 3000
 
 
 @contextlib.contextmanager
@@ -72,8 +72,10 @@ def compressed_batch(zeros):
     return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, wire.crc32c(tail)) + tail
 
 
-def connections_alternate():
-    """Two clients each send a backlog of requests at once."""
+def test_connections_alternate():
+    """Busy connections are served alternately.
+
+    Two clients each send a backlog of requests at once."""
     with running_bus() as bus, wire.Client(bus.kafka()[0]) as one, wire.Client(
         bus.kafka()[0]
     ) as other:
@@ -93,8 +95,10 @@ def connections_alternate():
         assert min(done.values()) > BACKLOG // 2, done.values()
 
 
-def no_starvation():
-    """Clients from one address always have a request pending, and together exceed their time
+def test_no_starvation():
+    """No connection is starved.
+
+    Clients from one address always have a request pending, and together exceed their time
     budget."""
     with running_bus() as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
@@ -115,8 +119,10 @@ def no_starvation():
             assert min(done.values()) >= least, done.values()
 
 
-def validation_is_fair():
-    """A client with one slow batch waits for only a few of another address's many slow batches."""
+def test_validation_is_fair():
+    """Large batches from one address do not delay those from another.
+
+    A client with one slow batch waits for only a few of another address's many slow batches."""
     with running_bus(listeners="127.0.0.1:0,[::1]:0") as bus, contextlib.ExitStack() as stack:
         ipv4, ipv6 = bus.kafka()
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
@@ -143,7 +149,7 @@ def arrived_ms_ago(client):
     return struct.unpack_from("=I", info, last_data_recv)[0]
 
 
-def auto_creation_is_fair():
+def test_auto_creation_is_fair():
     """Automatic topic creation does not block other clients."""
     with running_bus(**{"auto.create.topics.enable": "true"}) as bus:
         with wire.Client(bus.kafka()[0]) as creator, wire.Client(bus.kafka()[0]) as other:
@@ -160,19 +166,8 @@ def auto_creation_is_fair():
         assert len(bus.json("topic", "list")) == TOPICS
 
 
-def local_connections_reserved():
-    with running_bus(**{"max.connections": 16}) as bus:
-        address = bus.kafka()[0]
-        with contextlib.ExitStack() as stack:
-            for i in range(16):
-                source = (f"127.0.0.{i + 1}", 0)  # a local user has millions of source addresses
-                client = stack.enter_context(wire.Client(address, source=source))
-                with contextlib.suppress(ConnectionError):
-                    client.api_versions()
-            bus.busctl("topic", "create", "t")
-
-
-def parked_requests_unlimited():
+def test_parked_requests_unlimited():
+    """Any number of requests may wait for records."""
     with running_bus() as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t")
         waiting = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(5)]
@@ -188,6 +183,19 @@ def parked_requests_unlimited():
         with wire.Client(bus.kafka()[0]) as other:
             other.produce("t", wire.batch([b"news"]))
         assert all(b"news" in client.receive().raw for client in waiting)
+
+
+def test_local_connections_reserved():
+    """Kafka clients cannot use up the connections of local programs."""
+    with running_bus(**{"max.connections": 16}) as bus:
+        address = bus.kafka()[0]
+        with contextlib.ExitStack() as stack:
+            for i in range(16):
+                source = (f"127.0.0.{i + 1}", 0)  # a local user has millions of source addresses
+                client = stack.enter_context(wire.Client(address, source=source))
+                with contextlib.suppress(ConnectionError):
+                    client.api_versions()
+            bus.busctl("topic", "create", "t")
 
 
 class ManualTls:
@@ -237,13 +245,17 @@ def with_tls(**more):
             yield bus, directory
 
 
-def partial_handshake():
+@pytest.mark.needs("openssl")
+def test_partial_handshake():
+    """A partial TLS handshake does not make busd spin."""
     with with_tls() as (bus, _), wire.Client(bus.kafka()[0]) as client:
         client.socket.sendall(b"\x16\x03\x01\x02\x00\x01")
         wait_until_idle(bus)
 
 
-def partial_tls_record():
+@pytest.mark.needs("openssl")
+def test_partial_tls_record():
+    """A partial TLS record does not make busd spin."""
     with with_tls() as (bus, directory), ManualTls(bus.kafka()[0], directory) as tls:
         record = tls.encrypted(wire.Client.frame(wire.API_VERSIONS, 0, b"", 7))
         tls.client.socket.sendall(record[:-1])
@@ -252,8 +264,11 @@ def partial_tls_record():
         assert tls.receive().correlation == 7
 
 
-def slowly_read_response():
-    """busd goes idle once a slowly read response is sent and the next request is parked."""
+@pytest.mark.needs("openssl")
+def test_slowly_read_response():
+    """A slowly read response does not make busd spin.
+
+    busd goes idle once a slowly read response is sent and the next request is parked."""
     with with_tls(**{"log.segment.bytes": 64 << 20}) as (bus, directory):
         bus.create_for_large_fetch("t")
         with ManualTls(bus.kafka()[0], directory) as tls:
@@ -275,15 +290,3 @@ def slowly_read_response():
             wait_until_idle(bus)
             bus.busctl("produce", "t", stdin="one\n")
             assert b"one" in tls.receive().raw
-
-
-tap.run("busy connections are served alternately", connections_alternate)
-tap.run("no connection is starved", no_starvation)
-tap.run("large batches from one address do not delay those from another", validation_is_fair)
-tap.run("automatic topic creation does not block other clients", auto_creation_is_fair)
-tap.run("any number of requests may wait for records", parked_requests_unlimited)
-tap.run("Kafka clients cannot use up the connections of local programs", local_connections_reserved)
-tap.run("a partial TLS handshake does not make busd spin", partial_handshake, needs=["openssl"])
-tap.run("a partial TLS record does not make busd spin", partial_tls_record, needs=["openssl"])
-tap.run("a slowly read response does not make busd spin", slowly_read_response, needs=["openssl"])
-tap.done()

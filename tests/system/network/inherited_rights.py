@@ -12,7 +12,7 @@ import sys
 
 import harness
 import kafka_wire
-import tap
+import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, fixture, share  # noqa: E402
@@ -26,6 +26,9 @@ READER, WRITER, OUTSIDER = 61001, 61002, "ANONYMOUS"
 ENABLE = {"errors.deadletterqueue.group.enable": "true"}
 TARGET = "errors.deadletterqueue.topic.name"
 COPY = {"errors.deadletterqueue.copy.record.enable": "true", "share.auto.offset.reset": "earliest"}
+
+pytestmark = pytest.mark.root
+STRICT = pytest.mark.parametrize("w", ["false"], ids=["strict"], indirect=True)
 
 
 class World:
@@ -88,6 +91,22 @@ class World:
         )
 
 
+@contextlib.contextmanager
+def running_world(mode=None, method="settings"):
+    with contextlib.ExitStack() as stack:
+        world = World(stack, mode, method)
+        yield world
+        assert world.bus.stop() == 0
+        world.bus.start()
+
+
+@pytest.fixture
+def w(request):
+    """A world, whose parameter is the value of allow.everyone.if.no.acl.found."""
+    with running_world(getattr(request, "param", None)) as world:
+        yield world
+
+
 def configs(settings):
     return [{"Name": name, "Value": value} for name, value in settings.items()]
 
@@ -140,22 +159,6 @@ def queue_closed_later(w):
     assert changed == (0 if w.is_strict else GROUP_DENIED)  # an ACL on the group permits it
     assert delete(w.admin, "orders") == 0
     assert [rights(c, "pay.dead") for c in (w.reader, w.outsider)] == ["r", ""]
-
-
-def reader_makes_queue(w):
-    """Its failed job waits for the dead-letter topic, but it cannot suspend retention."""
-    assert create(w.admin, "orders") == 0
-    w.close("orders")
-    share.send(w.admin, "orders", b"job")
-    join = {"GroupId": "pay", "MemberId": "m", "SubscribedTopicNames": ["orders"], "Purpose": 1}
-    joined = w.reader.call("ShareGroupHeartbeat", 1, **join, RackId=None)
-    assert joined["ErrorCode"] == 0 and joined["LacksDeadLetterTopic"], joined
-    rows = w.bus.json("config", "list", "-t", "orders")
-    assert not next(row["value"] for row in rows if row["name"] == "retention.queues")
-    worker = w.worker(w.reader, "pay", "orders")
-    assert worker.take(StartAt=1) and worker.ack(share.batch(0, 0, share.REJECT)) == 0
-    w.bus.busctl("queue", "create", "pay", "-t", "orders")
-    w.wait_records("pay.dead", 1)
 
 
 def shared_and_recreated(w):
@@ -233,7 +236,21 @@ def implied_by_name(w):
     expect_kept_replies(w, "x.replies.y.replies")
 
 
-def deleted_sources(w):
+@pytest.mark.parametrize("method", ["settings", "ACLs"])
+@pytest.mark.parametrize("mode", ["unset", "true", "false"])
+def test_closed_topics(mode, method):
+    """Rights are inherited from a topic that is closed by {method}, if allow.everyone is {mode}."""
+    with running_world(None if mode == "unset" else mode, method) as w:
+        queue_closed_later(w)
+        shared_and_recreated(w)
+        letters_of_letters(w)
+        joined_first(w)
+        replies(w)
+        implied_by_name(w)
+
+
+def test_deleted_sources(w):
+    """The ACLs of deleted sources still apply."""
     assert create(w.admin, "top") == create(w.admin, "middle", {"access.sources": "top"}) == 0
     assert create(w.admin, "last", {"access.sources": "middle"}) == 0
     full = {"many": [f"t{i}" for i in range(199)], "long": [f"{i:0226}" for i in range(18)]}
@@ -246,7 +263,9 @@ def deleted_sources(w):
     assert alter(w.outsider, "last", {"retention.ms": "9999999"}, TOPIC) == TOPIC_DENIED
 
 
-def ordinary_names(w):
+@STRICT
+def test_ordinary_names(w):
+    """X.replies is an ordinary topic without X."""
     assert create(w.admin, "mail.replies") == create(w.admin, "chat.replies") == 0
     w.allow(WRITER, WRITE, "mail")
     assert rights(w.writer, "mail.replies") == ""
@@ -257,7 +276,9 @@ def ordinary_names(w):
     assert delete(w.admin, "chat") == 0 and rights(w.writer, "chat.replies") == "rw"
 
 
-def server_only_reads(w):
+@STRICT
+def test_server_only_reads(w):
+    """A server gets a producer id with Read."""
     w.allow(READER, READ, "time")
     for name, code in ("time", CLUSTER_DENIED), ("time.replies", 0):
         assert create(w.admin, name) == 0
@@ -265,8 +286,10 @@ def server_only_reads(w):
         assert answer["ErrorCode"] == code, answer
 
 
-def configured_first(w):
-    """The outsider chooses dead-letter topics while that is harmless."""
+def test_configured_first(w):
+    """busd has only the rights of the client that chose the topic.
+
+    The outsider chooses dead-letter topics while that is harmless."""
     assert create(w.outsider, "mine", ENABLE) == create(w.outsider, "audit") == 0
     assert alter(w.outsider, "steals", {TARGET: "mine", **COPY}) == 0
     assert alter(w.outsider, "audit", {TARGET: "audit.dead", **COPY}) == 0
@@ -285,7 +308,8 @@ def configured_first(w):
     w.wait_records("audit.dead", 1)
 
 
-def configured_by_worker(w):
+def test_configured_by_worker(w):
+    """A worker can give its queue a dead-letter topic."""
     assert create(w.admin, "jobs") == 0
     assert create(w.admin, "failed", {**ENABLE, "access.write": f"group:{READER}"}) == 0
     w.close("jobs")
@@ -298,7 +322,26 @@ def configured_by_worker(w):
         w.wait_records(target, 1)
 
 
-def forged_letter(w):
+def test_reader_makes_queue(w):
+    """A worker that may only read gets the defaults of a queue.
+
+    Its failed job waits for the dead-letter topic, but it cannot suspend retention."""
+    assert create(w.admin, "orders") == 0
+    w.close("orders")
+    share.send(w.admin, "orders", b"job")
+    join = {"GroupId": "pay", "MemberId": "m", "SubscribedTopicNames": ["orders"], "Purpose": 1}
+    joined = w.reader.call("ShareGroupHeartbeat", 1, **join, RackId=None)
+    assert joined["ErrorCode"] == 0 and joined["LacksDeadLetterTopic"], joined
+    rows = w.bus.json("config", "list", "-t", "orders")
+    assert not next(row["value"] for row in rows if row["name"] == "retention.queues")
+    worker = w.worker(w.reader, "pay", "orders")
+    assert worker.take(StartAt=1) and worker.ack(share.batch(0, 0, share.REJECT)) == 0
+    w.bus.busctl("queue", "create", "pay", "-t", "orders")
+    w.wait_records("pay.dead", 1)
+
+
+def test_forged_letter(w):
+    """Queue retry sends no forged letter."""
     assert create(w.outsider, "pay.dead", {**ENABLE, "retention.ms": "-1"}) == 0
     fields = {"topic": b"pay", "partition": b"0", "offset": b"0", "group": b"pay"}
     fields.update({"delivery.count": b"1", "message": b""})
@@ -327,7 +370,8 @@ def open_segment(w, topic):
     return segment
 
 
-def mapped_first(w):
+def test_mapped_first(w):
+    """An earlier mapping shows no reply or letter of a closed topic."""
     assert create(w.admin, "s.replies") == create(w.admin, "letters", ENABLE) == 0
     with open_segment(w, "s.replies") as of_replies, open_segment(w, "letters") as of_letters:
         assert create(w.admin, "s", {"access.read": "self", "access.write": "self"}) == 0
@@ -340,8 +384,10 @@ def mapped_first(w):
             assert b"public" in seen and b"job" not in seen
 
 
-def request_ids(w):
-    """A client that has seen one id answers the next request before the server does."""
+def test_request_ids(w):
+    """The id of a request does not reveal the next one.
+
+    A client that has seen one id answers the next request before the server does."""
     assert create(w.admin, "s.replies") == create(w.admin, "s") == 0
     busctl = [w.bus.program("busctl"), "--socket", w.bus.socket]
     share.send(w.admin, "s", b"ready")
@@ -355,34 +401,3 @@ def request_ids(w):
         ids.append(dict(records(w.admin, "s")[-1][4])[name])
         assert write(w.admin, "s.replies", b"true", [(name, ids[-1])]) == 0
     assert requester.wait() == 0 and requester.lines() == ["true", "true"], requester.tail()
-
-
-def run(*scenarios, mode=None, method="settings"):
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
-    with contextlib.ExitStack() as stack:
-        world = World(stack, mode, method)
-        for scenario in scenarios:
-            scenario(world)
-        assert world.bus.stop() == 0
-        world.bus.start()
-
-
-def run_closed(mode, method):
-    scenarios = queue_closed_later, shared_and_recreated, letters_of_letters, joined_first, replies
-    run(*scenarios, implied_by_name, mode=mode, method=method)
-
-
-for value in None, "true", "false":
-    for way in "settings", "ACLs":
-        tap.run(f"closed by {way}, allow.everyone is {value or 'unset'}", run_closed, value, way)
-tap.run("the ACLs of deleted sources still apply", run, deleted_sources)
-tap.run("X.replies is an ordinary topic without X", lambda: run(ordinary_names, mode="false"))
-tap.run("a server gets a producer id with Read", lambda: run(server_only_reads, mode="false"))
-tap.run("busd has only the rights of the client that chose the topic", run, configured_first)
-tap.run("a worker can give its queue a dead-letter topic", run, configured_by_worker)
-tap.run("a worker that may only read gets the defaults of a queue", run, reader_makes_queue)
-tap.run("queue retry sends no forged letter", run, forged_letter)
-tap.run("an earlier mapping shows no reply or letter of a closed topic", run, mapped_first)
-tap.run("an id does not reveal the next", run, request_ids)
-tap.done()

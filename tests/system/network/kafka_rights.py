@@ -5,7 +5,7 @@ import struct
 import sys
 
 import harness
-import tap
+import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 import wire_client  # noqa: E402
@@ -17,11 +17,20 @@ TOPIC, GROUP, CLUSTER, TXN = (2, "t"), (3, "g"), (4, "kafka-cluster"), (5, "x")
 QUEUE = (3, "q")
 READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE = range(3, 9)
 ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT = range(9, 13)
+OPERATIONS = dict(enumerate(("Read", "Write", "Create", "Delete", "Alter", "Describe"), READ))
+OPERATIONS |= dict(enumerate(("Action", "DescribeConfigs", "AlterConfigs", "Idempotent"), ACTION))
 LITERAL, PREFIXED = 3, 4
 DENIED = {2: 29, 3: 30, 4: 31, 5: 53}  # the error for each type of resource
 ANY_ACL = {"ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Operation": 1, "PermissionType": 1}
 UNRESTRICTED = {"ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster"}
 FILTERED = {"ListGroups", "ListTransactions"}
+
+SETTINGS = {
+    **harness.SMALL_SEGMENTS,
+    "listeners": "127.0.0.1:0",
+    "allow.everyone.if.no.acl.found": "false",
+    "group.initial.rebalance.delay.ms": 0,
+}
 
 
 def config(kind, name, **fields):
@@ -157,106 +166,122 @@ class Scenario:
         assert not errors(self.admin.call("DeleteAcls", 3, Filters=[ANY_ACL]))
         assert not errors(self.admin.call("CreateAcls", 3, Creations=[acl(*r) for r in rights]))
 
-    def offsets_topic(self):
-        topics = [{"Name": OFFSETS, "Topic": OFFSETS, "Partitions": [{}], "PartitionIndexes": [0]}]
-        self.grant((READ, (2, "*")), (READ, (2, "__"), PREFIXED), (ALTER_CONFIGS, (2, "*")))
-        for creates, expected in (False, {3}), (True, set()):
-            response = self.call("Metadata", 4, Topics=topics, AllowAutoTopicCreation=creates)
-            expect_equal(errors(response), expected)
-        assert not errors(self.call("DescribeProducers", 0, Topics=topics))
-        for name, value, expected in (
-            ("leader.replication.throttled.replicas", "*", set()),
-            ("flush.on.ack", "false", {29}),
-        ):
-            change = config(2, OFFSETS, Configs=[{"Name": name, "Value": value}])
-            expect_equal(errors(self.call("IncrementalAlterConfigs", 1, **change)), expected)
-        expect_equal(errors(self.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
-        harness.until(lambda: f"-t {OFFSETS} -o read" in self.bus.busd.err(), "the hint")
-        data = [{"Name": OFFSETS, "PartitionData": [{}]}]
-        expect_equal(errors(self.call("Produce", 9, Acks=1, TopicData=data)), {29})
-        expect_equal(errors(self.call("DeleteRecords", 2, Topics=topics)), {29})
-        for action in "write to", "delete records of":  # no ACL would allow these
-            self.bus.busd.wait_for_line(f"cannot {action} topic {OFFSETS}: it is internal")
-        self.grant((READ, (2, OFFSETS)))
-        assert not errors(self.call("Fetch", 4, ReplicaId=-1, Topics=topics))
-        self.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=self")
-        expect_equal(errors(self.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
-
-    def offsets_as_queue(self, api, version):
-        self.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=*")
-        self.grant((READ, (2, OFFSETS)), (READ, (3, api)))
-        (topic_id,) = values(self.call("Metadata", 12, Topics=[{"Name": OFFSETS}]), "TopicId")
-        topics = [{"TopicName": OFFSETS, "TopicId": topic_id, "Partitions": [{}]}]
-        member = {"GroupId": api, "MemberId": "m", "SubscribedTopicNames": [OFFSETS]}
-        with connection.Client(self.bus.kafka()[0], transport="tcp") as client:
-            fields = select(codec.APIS[api].request, {**member, "Topics": topics, "MaxRecords": 1})
-            response = client.call(api, version, **fields)
-        expect_equal(errors(response), {29})
-        assert "use a consumer" in str(response), response
-
     def is_logged(self, api, resource):
         lines = self.bus.busd.err().splitlines()
         return any(f"denied {api} request" in s and f" {resource[1]};" in s for s in lines)
 
-    def request(self, api, version, fields, *rights):
-        for omitted in rights:
-            self.grant(*(right for right in rights if right != omitted))
-            expect_equal(errors(self.call(api, version, **fields)), {DENIED[omitted[1][0]]})
-            harness.until(lambda: self.is_logged(api, omitted[1]), "the denial in the log")
-        self.grant(*rights)
-        response = self.call(api, version, **fields)
-        assert not errors(response) & set(DENIED.values()), response
 
-    def listings(self):
-        fixture.create(self.admin, "closed", access_read="self", access_write="self")
-        self.grant((DESCRIBE, CLUSTER), (DESCRIBE_CONFIGS, CLUSTER), (DESCRIBE, TXN))
-        for api, version, field, shown in (
-            ("DescribeLogDirs", 4, "Name", "t"),
-            ("ListConfigResources", 1, "ResourceName", "t"),
-            ("ListGroups", 4, "GroupId", "g"),
-            ("ListTransactions", 0, "TransactionalId", "x"),
-        ):
-            names = values(self.call(api, version), field)
-            assert shown in names and "closed" not in names, (api, names)
-        self.grant((ACTION, CLUSTER))
-        for topic, expected in ("t", set()), ("closed", {29}):
-            topics = [{"Topic": topic, "Partitions": [{}]}]
-            expect_equal(errors(self.call("OffsetForLeaderEpoch", 1, Topics=topics)), expected)
-
-    def subscriptions(self):
-        for topic in "t", "closed":
-            metadata = struct.pack(">hih", 0, 1, len(topic)) + topic.encode() + bytes(4)
-            join = {"ProtocolType": "consumer", "Protocols": [{"Name": "p", "Metadata": metadata}]}
-            joined = self.admin.call("JoinGroup", 0, GroupId=topic, SessionTimeoutMs=60000, **join)
-            member = {name: joined[name] for name in ("MemberId", "GenerationId")}
-            assert not errors(self.admin.call("SyncGroup", 0, GroupId=topic, **member))
-            self.grant((DESCRIBE, (3, topic)))
-            shown = values(self.call("DescribeGroups", 5, Groups=[topic]), "MemberMetadata")
-            expect_equal(shown, {metadata if topic == "t" else b""})
-
-
-def main():
-    settings = {
-        **harness.SMALL_SEGMENTS,
-        "listeners": "127.0.0.1:0",
-        "allow.everyone.if.no.acl.found": "false",
-        "group.initial.rebalance.delay.ms": 0,
-    }
-    with harness.Bus(settings=settings) as bus:
+@pytest.fixture(scope="module")
+def s():
+    with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
-        s = Scenario(bus)
-        tap.run(f"{OFFSETS} is opened only by its name, and stops no tool", s.offsets_topic)
-        rows = requests(s.topic_id)
-        for row in rows:
-            tap.run(f"{row[0]} on {', '.join(name for _, (_, name) in row[3:])}", s.request, *row)
-        tap.run("an ACL on the cluster covers the topics that no setting closes", s.listings)
-        tap.run("an ACL on a classic group shows its subscriptions", s.subscriptions)
-        for row in ("AlterShareGroupOffsets", 0), ("ShareGroupHeartbeat", 1), ("ShareFetch", 1):
-            tap.run(f"{row[0]} rejects {OFFSETS}", s.offsets_as_queue, *row)
-        untested = set(wire_client.DRIVEN) - {row[0] for row in rows} - UNRESTRICTED - FILTERED
-        tap.case("the table has every API", not untested, untested)
+        yield Scenario(bus)
         assert bus.stop() == 0, bus.busd.tail()
-    tap.done()
 
 
-main()
+def row_names():
+    """Returns a name for each row of requests(): its API, its version and its ACLs."""
+    return [
+        f"{api} v{version} on "
+        + ", ".join(f"{name} ({OPERATIONS[operation]})" for operation, (_, name) in rights)
+        for api, version, _, *rights in requests(fixture.UNKNOWN_ID)
+    ]
+
+
+@pytest.mark.step
+def test_offsets_topic(s):
+    """__consumer_offsets is opened only by its name, and stops no tool."""
+    topics = [{"Name": OFFSETS, "Topic": OFFSETS, "Partitions": [{}], "PartitionIndexes": [0]}]
+    s.grant((READ, (2, "*")), (READ, (2, "__"), PREFIXED), (ALTER_CONFIGS, (2, "*")))
+    for creates, expected in (False, {3}), (True, set()):
+        response = s.call("Metadata", 4, Topics=topics, AllowAutoTopicCreation=creates)
+        expect_equal(errors(response), expected)
+    assert not errors(s.call("DescribeProducers", 0, Topics=topics))
+    for name, value, expected in (
+        ("leader.replication.throttled.replicas", "*", set()),
+        ("flush.on.ack", "false", {29}),
+    ):
+        change = config(2, OFFSETS, Configs=[{"Name": name, "Value": value}])
+        expect_equal(errors(s.call("IncrementalAlterConfigs", 1, **change)), expected)
+    expect_equal(errors(s.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
+    harness.until(lambda: f"-t {OFFSETS} -o read" in s.bus.busd.err(), "the hint")
+    data = [{"Name": OFFSETS, "PartitionData": [{}]}]
+    expect_equal(errors(s.call("Produce", 9, Acks=1, TopicData=data)), {29})
+    expect_equal(errors(s.call("DeleteRecords", 2, Topics=topics)), {29})
+    for action in "write to", "delete records of":  # no ACL would allow these
+        s.bus.busd.wait_for_line(f"cannot {action} topic {OFFSETS}: it is internal")
+    s.grant((READ, (2, OFFSETS)))
+    assert not errors(s.call("Fetch", 4, ReplicaId=-1, Topics=topics))
+    s.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=self")
+    expect_equal(errors(s.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
+
+
+@pytest.mark.step
+@pytest.mark.parametrize("row", row_names())
+def test_request(s, row):
+    """A request needs each of its ACLs: {row}."""
+    api, version, fields, *rights = requests(s.topic_id)[row_names().index(row)]
+    for omitted in rights:
+        s.grant(*(right for right in rights if right != omitted))
+        expect_equal(errors(s.call(api, version, **fields)), {DENIED[omitted[1][0]]})
+        harness.until(lambda: s.is_logged(api, omitted[1]), "the denial in the log")
+    s.grant(*rights)
+    response = s.call(api, version, **fields)
+    assert not errors(response) & set(DENIED.values()), response
+
+
+@pytest.mark.step
+def test_listings(s):
+    """An ACL on the cluster covers the topics that no setting closes."""
+    fixture.create(s.admin, "closed", access_read="self", access_write="self")
+    s.grant((DESCRIBE, CLUSTER), (DESCRIBE_CONFIGS, CLUSTER), (DESCRIBE, TXN))
+    for api, version, field, shown in (
+        ("DescribeLogDirs", 4, "Name", "t"),
+        ("ListConfigResources", 1, "ResourceName", "t"),
+        ("ListGroups", 4, "GroupId", "g"),
+        ("ListTransactions", 0, "TransactionalId", "x"),
+    ):
+        names = values(s.call(api, version), field)
+        assert shown in names and "closed" not in names, (api, names)
+    s.grant((ACTION, CLUSTER))
+    for topic, expected in ("t", set()), ("closed", {29}):
+        topics = [{"Topic": topic, "Partitions": [{}]}]
+        expect_equal(errors(s.call("OffsetForLeaderEpoch", 1, Topics=topics)), expected)
+
+
+@pytest.mark.step
+def test_subscriptions(s):
+    """An ACL on a classic group shows its subscriptions."""
+    for topic in "t", "closed":
+        metadata = struct.pack(">hih", 0, 1, len(topic)) + topic.encode() + bytes(4)
+        join = {"ProtocolType": "consumer", "Protocols": [{"Name": "p", "Metadata": metadata}]}
+        joined = s.admin.call("JoinGroup", 0, GroupId=topic, SessionTimeoutMs=60000, **join)
+        member = {name: joined[name] for name in ("MemberId", "GenerationId")}
+        assert not errors(s.admin.call("SyncGroup", 0, GroupId=topic, **member))
+        s.grant((DESCRIBE, (3, topic)))
+        shown = values(s.call("DescribeGroups", 5, Groups=[topic]), "MemberMetadata")
+        expect_equal(shown, {metadata if topic == "t" else b""})
+
+
+@pytest.mark.step
+@pytest.mark.parametrize(
+    "api, version", [("AlterShareGroupOffsets", 0), ("ShareGroupHeartbeat", 1), ("ShareFetch", 1)]
+)
+def test_offsets_as_queue(s, api, version):
+    """{api} v{version} rejects __consumer_offsets."""
+    s.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=*")
+    s.grant((READ, (2, OFFSETS)), (READ, (3, api)))
+    (topic_id,) = values(s.call("Metadata", 12, Topics=[{"Name": OFFSETS}]), "TopicId")
+    topics = [{"TopicName": OFFSETS, "TopicId": topic_id, "Partitions": [{}]}]
+    member = {"GroupId": api, "MemberId": "m", "SubscribedTopicNames": [OFFSETS]}
+    with connection.Client(s.bus.kafka()[0], transport="tcp") as client:
+        fields = select(codec.APIS[api].request, {**member, "Topics": topics, "MaxRecords": 1})
+        response = client.call(api, version, **fields)
+    expect_equal(errors(response), {29})
+    assert "use a consumer" in str(response), response
+
+
+def test_table_is_complete():
+    """The table has every API."""
+    tested = {row[0] for row in requests(fixture.UNKNOWN_ID)}
+    assert not set(wire_client.DRIVEN) - tested - UNRESTRICTED - FILTERED

@@ -10,7 +10,6 @@ import time
 import cluster
 import harness
 import history
-import tap
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import batches, connection  # noqa: E402
@@ -86,13 +85,15 @@ def expect_small_writes(producer_broker, receiver):
     print(f"# bytes that passed during each write: {traffic}")
 
 
-def lagging_follower():
+def test_lagging_follower():
+    """A follower's backlog does not delay another partition."""
     with slow_cluster(replica_count=2) as (leader, follower):
         fill(leader, "large")
         expect_small_writes(leader, follower)
 
 
-def consumers_in_tunnels():
+def test_consumers_in_tunnels():
+    """Consumers that read through tunnels do not delay a producer."""
     with slow_cluster(replica_count=1) as (leader, other):
         fill(leader, "large")
         command = [other.program("busctl"), "--socket", other.socket, "consume", "large"]
@@ -102,7 +103,8 @@ def consumers_in_tunnels():
         expect_small_writes(other, other)
 
 
-def batches_grow():
+def test_batches_grow():
+    """A remote producer's batches grow while they wait, within the limits."""
     count = 3000
     with cluster.Cluster(3) as brokers:
         controller = brokers.controller()
@@ -122,9 +124,3 @@ def batches_grow():
             rows = leader.json("log", "dump", leader.partition_dir(topic))
             sizes = [row["bytes"] for row in rows]
             assert largest - 200 < max(sizes) <= largest, sizes
-
-
-tap.run("a follower's backlog does not delay another partition", lagging_follower)
-tap.run("consumers that read through tunnels do not delay a producer", consumers_in_tunnels)
-tap.run("a remote producer's batches grow while they wait, within the limits", batches_grow)
-tap.done()

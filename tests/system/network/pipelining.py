@@ -9,7 +9,6 @@ import struct
 
 import harness
 import kafka_wire as wire
-import tap
 
 SETTINGS = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0"}
 HELD = "before:fdatasync@t-0:1:hold"
@@ -48,7 +47,8 @@ def expect_responses(client, count):
         assert (partition, error, offset) == (0, 0, i), (partition, error, offset)
 
 
-def writes_during_flush():
+def test_writes_during_flush():
+    """A batch is appended while earlier ones wait for their flush."""
     with bus_with_held_flush() as (bus, client, switch):
         send(client, 5)
         until_written(bus, 5)
@@ -56,8 +56,10 @@ def writes_during_flush():
         expect_responses(client, 5)
 
 
-def other_requests_wait():
-    """Other requests run only after the preceding batches, which therefore still find their
+def test_other_requests_wait():
+    """Other requests wait for earlier batches.
+
+    Other requests run only after the preceding batches, which therefore still find their
     topic."""
     with bus_with_held_flush() as (bus, client, switch):
         send(client, 2)
@@ -74,8 +76,10 @@ def other_requests_wait():
         assert client.receive().correlation == 3
 
 
-def responds_before_shutdown():
-    """On shutdown, busd acknowledges appended batches, so that the client does not send them
+def test_responds_before_shutdown():
+    """busd responds to every appended batch before it shuts down.
+
+    On shutdown, busd acknowledges appended batches, so that the client does not send them
     again."""
     with bus_with_held_flush() as (bus, client, switch):
         send(client, 5)
@@ -89,8 +93,8 @@ def responds_before_shutdown():
         bus.start()
 
 
-def responds_after_half_close():
-    """A client that shuts down its sending side still gets its responses, then end of file."""
+def test_responds_after_half_close():
+    """A half-closed connection gets all its responses."""
     with bus_with_held_flush() as (bus, client, switch):
         send(client, 3)
         client.socket.shutdown(socket.SHUT_WR)
@@ -100,8 +104,10 @@ def responds_after_half_close():
         assert client.closed()
 
 
-def disconnect_keeps_batches():
-    """After a disconnect, the appended batches are kept, and other clients continue."""
+def test_disconnect_keeps_batches():
+    """A disconnect keeps the appended batches.
+
+    After a disconnect, the appended batches are kept, and other clients continue."""
     with bus_with_held_flush() as (bus, client, switch):
         send(client, 2)
         until_written(bus, 2)
@@ -111,11 +117,3 @@ def disconnect_keeps_batches():
             until_written(bus, 4)
             switch.unlink()
             assert [other.receive().correlation for _ in range(2)] == [0, 1]
-
-
-tap.run("a batch is appended while earlier ones wait for their flush", writes_during_flush)
-tap.run("other requests wait for earlier batches", other_requests_wait)
-tap.run("busd responds to every appended batch before it shuts down", responds_before_shutdown)
-tap.run("a half-closed connection gets all its responses", responds_after_half_close)
-tap.run("a disconnect keeps the appended batches", disconnect_keeps_batches)
-tap.done()

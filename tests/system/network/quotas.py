@@ -10,7 +10,6 @@ import time
 
 import harness
 import kafka_wire as wire
-import tap
 
 RATE = 100_000  # bytes per second
 TICK_S = 0.001
@@ -39,8 +38,10 @@ def throttle_time_ms(response):
     return response.number("i")
 
 
-def throttles_a_producer():
-    """Requests already sent are handled after the throttle time. Throttling is logged once."""
+def test_throttles_a_producer():
+    """A producer above its quota is throttled.
+
+    Requests already sent are handled after the throttle time. Throttling is logged once."""
     with running_bus(**{"quota.producer.default": RATE}) as bus, wire.Client(
         bus.kafka()[0]
     ) as client:
@@ -59,7 +60,8 @@ def throttles_a_producer():
         ), logged
 
 
-def throttles_a_consumer():
+def test_throttles_a_consumer():
+    """A consumer above its quota is throttled."""
     with running_bus(**{"quota.consumer.default": RATE}) as bus, wire.Client(
         bus.kafka()[0]
     ) as client:
@@ -76,20 +78,17 @@ def throttles_a_consumer():
         assert time.monotonic() - before >= pause_s - TICK_S
 
 
-def keeps_what_was_sent():
-    """A client sends with acks=0 and disconnects. No request queued during throttling is lost."""
+def test_keeps_what_was_sent():
+    """Throttling loses no records of a disconnected client.
+
+    A client sends with acks=0 and disconnects. No request queued during throttling is lost."""
     with running_bus(**{"quota.producer.default": RATE}) as bus:
         with wire.Client(bus.kafka()[0]) as client:
             assert client.api_versions()  # busd must identify the client before it disconnects
             for _ in range(6):
                 client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(RATE // 2), acks=0))
-        ends = lambda: [
-            row["end_offset"] for row in bus.json("topic", "offsets", "t")
-        ]  # noqa: E731
+
+        def ends():
+            return [row["end_offset"] for row in bus.json("topic", "offsets", "t")]
+
         harness.until(lambda: ends() == [6], "all six records", detail=lambda: str(ends()))
-
-
-tap.run("a producer above its quota is throttled", throttles_a_producer)
-tap.run("a consumer above its quota is throttled", throttles_a_consumer)
-tap.run("throttling loses no records of a disconnected client", keeps_what_was_sent)
-tap.done()

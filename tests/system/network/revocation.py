@@ -9,11 +9,13 @@ import struct
 
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 
 ATTACH_PARTITION = 1000
 READ, WRITE = 1, 2
 SETTINGS = {**harness.SMALL_SEGMENTS, "socket.mode": "0666", "max.open.partitions": 2}
+
+pytestmark = pytest.mark.root
 
 
 def attach_as_nobody(bus, access):
@@ -37,8 +39,6 @@ def attach_as_nobody(bus, access):
 @contextlib.contextmanager
 def attached(access):
     """Yields a bus, and a function that tells whether a new record reaches the client's segment."""
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
     with harness.Bus(settings={**SETTINGS, "topic.access.direct": "*"}) as bus:
         os.chmod(bus.directory, 0o755)
         bus.start()
@@ -85,7 +85,33 @@ def revoked(access, event):
         assert bus.busctl("consume", "-e", "t").stdout == "first\nsecret\n"
 
 
-def unaffected():
+def test_disconnected_reader():
+    """A revocation reaches a disconnected reader."""
+    revoked(READ, lambda bus: None)
+
+
+def test_disconnected_writer():
+    """A revocation reaches a disconnected writer."""
+    revoked(WRITE, lambda bus: None)
+
+
+def test_closed_log():
+    """A revocation takes effect after the log has been closed."""
+    revoked(WRITE, close_log)
+
+
+def test_restart():
+    """A revocation takes effect after busd has been restarted."""
+    revoked(READ, restart)
+
+
+def test_crash():
+    """A revocation takes effect after busd has crashed."""
+    revoked(WRITE, crash)
+
+
+def test_unaffected():
+    """A change that keeps the right does not fence."""
     with attached(READ) as (bus, sees):
         restart(bus)
         bus.busctl("acl", "add", "-x", "nobody", "-t", "t", "-o", "read")
@@ -102,8 +128,20 @@ def revoked_while_down(lose_grants):
         assert not sees("secret")
 
 
-def retried():
-    """The revocation fails at first, because the next segment cannot be created."""
+def test_revoked_while_down():
+    """A right that is removed while busd is down is revoked."""
+    revoked_while_down(False)
+
+
+def test_revoked_without_shm():
+    """A right that is removed while busd is down is revoked, even if /dev/shm is emptied."""
+    revoked_while_down(True)
+
+
+def test_retried():
+    """A failed revocation does not expose later records.
+
+    The revocation fails at first, because the next segment cannot be created."""
     with attached(READ) as (bus, sees):
         obstacle = bus.partition_dir("t") / f"{1:020}.log"
         obstacle.mkdir()
@@ -113,15 +151,3 @@ def retried():
         obstacle.rmdir()
         bus.wait_problem("maintenance", False, text="right was revoked")
         assert not sees("secret")
-
-
-tap.run("a disconnected reader", revoked, READ, lambda bus: None)
-tap.run("a disconnected writer", revoked, WRITE, lambda bus: None)
-tap.run("the log has been closed", revoked, WRITE, close_log)
-tap.run("busd has been restarted", revoked, READ, restart)
-tap.run("busd has crashed", revoked, WRITE, crash)
-tap.run("a change that keeps the right does not fence", unaffected)
-tap.run("the right is removed while busd is down", revoked_while_down, False)
-tap.run("/dev/shm is emptied as well", revoked_while_down, True)
-tap.run("a failed revocation does not expose later records", retried)
-tap.done()

@@ -19,8 +19,8 @@ import time
 import certificates
 import harness
 import kafka_wire as wire
+import pytest
 import scram
-import tap
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 PASSWORD = "pencil and paper"
@@ -53,7 +53,8 @@ def expect_allowed(done):
 # ---- users and ACLs -----------------------------------------------------------------------------
 
 
-def users_persist():
+def test_users_persist():
+    """Users persist, and their passwords are not stored."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
@@ -87,7 +88,26 @@ def users_persist():
         assert bus.stop() == 0
 
 
-def acls_persist():
+def test_long_user_names():
+    """User names may have 255 bytes."""
+    names = ["u" * n for n in (62, 63, 255)]
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
+        for name in names:
+            bus.busctl("user", "add", name, stdin=f"{PASSWORD}\n")
+        assert bus.busctl("user", "add", "u" * 256, stdin="x\n", check=False).returncode != 0
+        for restores_backup in False, True:
+            assert bus.stop() == 0
+            if restores_backup:
+                (bus.data / "meta/data.mdb").unlink()
+            bus.start()
+            for name in names:
+                with wire.Client(bus.kafka()[0]) as client:
+                    assert log_in(client, name, PASSWORD) == (0, "")
+        bus.busctl("user", "delete", names[-1])
+
+
+def test_acls_persist():
+    """ACLs persist."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl(
@@ -122,24 +142,8 @@ def acls_persist():
         assert bus.stop() == 0
 
 
-def long_user_names():
-    names = ["u" * n for n in (62, 63, 255)]
-    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
-        for name in names:
-            bus.busctl("user", "add", name, stdin=f"{PASSWORD}\n")
-        assert bus.busctl("user", "add", "u" * 256, stdin="x\n", check=False).returncode != 0
-        for restores_backup in False, True:
-            assert bus.stop() == 0
-            if restores_backup:
-                (bus.data / "meta/data.mdb").unlink()
-            bus.start()
-            for name in names:
-                with wire.Client(bus.kafka()[0]) as client:
-                    assert log_in(client, name, PASSWORD) == (0, "")
-        bus.busctl("user", "delete", names[-1])
-
-
-def logs_only_completed_acl_changes():
+def test_logs_only_completed_acl_changes():
+    """The removal of an ACL is logged only if it succeeded."""
     with harness.Bus() as bus:
         armed = bus.directory / "armed"
         bus.start(env=bus.environment(fault="before:fdatasync@data.mdb:1+:ENOSPC", when=armed))
@@ -154,7 +158,8 @@ def logs_only_completed_acl_changes():
         bus.busd.wait_for_line('removed the ACL "Allow User:anna Read on topic t"')
 
 
-def first_acl_needs_a_choice():
+def test_first_acl_needs_a_choice():
+    """An ACL that would end default rights needs an option."""
     with running_bus() as bus:
 
         def add(arguments):
@@ -177,7 +182,9 @@ def first_acl_needs_a_choice():
         expect_allowed(add("bert -t d -o read"))
 
 
-def defaults_are_kept_exactly():
+@pytest.mark.root
+def test_defaults_are_kept_exactly():
+    """--keep-defaults neither takes nor adds rights."""
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
 
         def add(arguments):
@@ -250,7 +257,8 @@ REMOVALS_WITHOUT_DEFAULTS = (
 )
 
 
-def removal_needs_a_choice():
+def test_removal_needs_a_choice():
+    """A removal that gives clients rights needs --open."""
     with running_bus() as bus:
 
         def check(acls, arguments, expected):
@@ -275,7 +283,9 @@ def removal_needs_a_choice():
             check(*removal)
 
 
-def acls_apply_to_local_users():
+@pytest.mark.root
+def test_acls_apply_to_local_users():
+    """ACLs apply to local users by login name."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t", "other")
         expect_allowed(as_nobody(bus, "produce", "t", stdin="one\n"))
@@ -304,8 +314,11 @@ def acls_apply_to_local_users():
         )
 
 
-def denied_group_hides_no_other():
-    """A user who can list groups but not describe one of them still sees the lag of the others."""
+@pytest.mark.root
+def test_denied_group_hides_no_other():
+    """A group without access does not hide other groups.
+
+    A user who can list groups but not describe one of them still sees the lag of the others."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "open", "closed")
         for topic in "open", "closed":
@@ -326,7 +339,9 @@ def denied_group_hides_no_other():
         expect_denied(as_nobody(bus, "group", "describe", "of-closed"), "of-closed")
 
 
-def deny_without_acls():
+@pytest.mark.root
+def test_deny_without_acls():
+    """Access without an ACL is denied if so configured."""
     with running_bus(
         **{"allow.everyone.if.no.acl.found": "false", "super.users": "User:anna;User:bert"}
     ) as bus:
@@ -338,7 +353,9 @@ def deny_without_acls():
         expect_allowed(as_nobody(bus, "produce", "t", stdin="two\n"))
 
 
-def super_users_are_protected():
+@pytest.mark.root
+def test_super_users_are_protected():
+    """Only administrators may change a super user's password."""
     with running_bus(**{"super.users": "User:anna;User:bert"}) as bus:
         bus.busctl("acl", "add", "-x", "nobody", "-C", "-o", "alter")
         bus.busctl("user", "add", "anna", stdin="x\n")
@@ -383,6 +400,18 @@ def evicts(kind, operation, others):
             assert acked <= set(kept) and len(kept) == len(set(kept)), (len(acked), len(kept))
 
 
+@pytest.mark.root
+def test_producer_is_evicted():
+    """A producer that loses write access is evicted."""
+    evicts("produce", "write", "produce")
+
+
+@pytest.mark.root
+def test_consumer_is_evicted():
+    """A consumer that loses read access is evicted."""
+    evicts("consume", "read", "produce")
+
+
 # ---- SASL with hand-made frames -----------------------------------------------------------------
 
 
@@ -414,20 +443,8 @@ def log_in(client, user, password, digest="sha256"):
     return code, why
 
 
-def sasl_root_is_no_administrator():
-    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
-        bus.busctl("user", "add", "root", stdin=f"{PASSWORD}\n")
-        bus.busctl("acl", "add", "-x", "root", "-t", "*", "-o", "read,write")
-        for topic, readers in ("closed", "self,group:root"), ("named", "user:root"):
-            bus.busctl("topic", "create", topic, "-c", f"access.read={readers}")
-            bus.busctl("produce", topic, stdin="secret\n")
-        with wire.Client(bus.kafka()[0]) as client:
-            assert log_in(client, "root", PASSWORD) == (0, "")
-            assert b"secret" not in client.fetch("closed", 0).raw
-            assert b"secret" in client.fetch("named", 0).raw
-
-
-def scram_accepts():
+def test_scram_accepts():
+    """SCRAM accepts the right password."""
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
         bus.busctl("topic", "create", "t")
@@ -465,7 +482,88 @@ def scram_accepts():
             assert client.closed()
 
 
-def scram_rejects():
+def test_sasl_root_is_no_administrator():
+    """A SASL user named root is not an administrator."""
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
+        bus.busctl("user", "add", "root", stdin=f"{PASSWORD}\n")
+        bus.busctl("acl", "add", "-x", "root", "-t", "*", "-o", "read,write")
+        for topic, readers in ("closed", "self,group:root"), ("named", "user:root"):
+            bus.busctl("topic", "create", topic, "-c", f"access.read={readers}")
+            bus.busctl("produce", topic, stdin="secret\n")
+        with wire.Client(bus.kafka()[0]) as client:
+            assert log_in(client, "root", PASSWORD) == (0, "")
+            assert b"secret" not in client.fetch("closed", 0).raw
+            assert b"secret" in client.fetch("named", 0).raw
+
+
+@pytest.mark.root
+def test_sessions_end():
+    """Removing a user or an administrator ends its sessions.
+
+    The clients send nothing more, so busd must close their connections by itself."""
+    settings = {"socket.mode": "0666", "super.users": "User:nobody"}
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **settings) as bus:
+        bus.directory.chmod(0o755)
+        bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
+        bus.busctl("topic", "create", "t", "-c", "access.read=user:anna")
+        bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read")
+        with harness.as_user(harness.NOBODY):
+            admin = wire.Client(bus.socket)
+        with admin, wire.Client(bus.kafka()[0]) as client:
+            admin.api_versions()
+            assert log_in(client, "anna", PASSWORD, "sha256")[0] == 0
+            bus.busctl("user", "delete", "anna")
+            bus.busctl("config", "set", "super.users=User:root")
+            assert client.closed() and admin.closed()
+        bus.busd.wait_for_line("User:anna logged in has been changed or deleted")
+        bus.busd.wait_for_line("no longer an administrator")
+        bus.busd.wait_for_line("User:anna was deleted, but is still named in 1 ACL and .* 1 topic,")
+
+
+def test_unauthenticated_connections_are_evicted():
+    """A valid client displaces unauthenticated connections.
+
+    A client with a password can log in however many unauthenticated connections are idle."""
+    settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "max.connections": 16}
+    for limit in {}, {"max.connections.per.ip": 1}:
+        with running_bus(**settings, **limit) as bus, contextlib.ExitStack() as clients:
+            bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
+            bus.busctl("topic", "create", "t")
+            bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read,write")
+            (address,) = bus.kafka()
+            silent = [clients.enter_context(wire.Client(address)) for _ in range(20)]
+            with wire.Client(address) as client:
+                log_in(client, "anna", PASSWORD)
+                assert client.produce("t", wire.batch([b"one"])) == 0
+                assert silent[0].closed()
+                for _ in range(20):
+                    clients.enter_context(wire.Client(address))
+                assert client.produce("t", wire.batch([b"two"])) == 1
+            bus.busd.wait_for_line("evicting this unauthenticated client to admit a new one")
+
+
+def test_logins_share_connections():
+    """No SASL user can take all connections.
+
+    The allowance of the connections follows the principal, not the address or the uid."""
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **{"max.connections": 8}) as bus:
+        with contextlib.ExitStack() as clients:
+
+            def connect(user):
+                with contextlib.suppress(ConnectionError):
+                    client = clients.enter_context(wire.Client(bus.kafka()[0]))
+                    return log_in(client, user, PASSWORD) == (0, "")
+                return False
+
+            for user in "anna", "bert":
+                bus.busctl("user", "add", user, "-i", "4096", stdin=f"{PASSWORD}\n")
+            assert [connect("anna") for _ in range(7)] == [True] * 6 + [False]
+            bus.busd.wait_for_line("User:anna has used up its share")
+            assert connect("bert")
+
+
+def test_scram_rejects():
+    """SCRAM rejects wrong credentials without saying which."""
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
         texts = set()
@@ -498,31 +596,10 @@ def scram_rejects():
             assert log_in(client, "anna", "a new one")[0] == 58
 
 
-def sessions_end():
-    """The clients send nothing more, so busd must close their connections by itself."""
-    if os.geteuid() != 0:
-        raise tap.Skip("connecting as another user requires root")
-    settings = {"socket.mode": "0666", "super.users": "User:nobody"}
-    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **settings) as bus:
-        bus.directory.chmod(0o755)
-        bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
-        bus.busctl("topic", "create", "t", "-c", "access.read=user:anna")
-        bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read")
-        with harness.as_user(harness.NOBODY):
-            admin = wire.Client(bus.socket)
-        with admin, wire.Client(bus.kafka()[0]) as client:
-            admin.api_versions()
-            assert log_in(client, "anna", PASSWORD, "sha256")[0] == 0
-            bus.busctl("user", "delete", "anna")
-            bus.busctl("config", "set", "super.users=User:root")
-            assert client.closed() and admin.closed()
-        bus.busd.wait_for_line("User:anna logged in has been changed or deleted")
-        bus.busd.wait_for_line("no longer an administrator")
-        bus.busd.wait_for_line("User:anna was deleted, but is still named in 1 ACL and .* 1 topic,")
+def test_failed_logins_are_throttled():
+    """Failed logins throttle their address but do not lock it out.
 
-
-def failed_logins_are_throttled():
-    """Repeated failures are logged. A client with the right password still logs in from that
+    Repeated failures are logged. A client with the right password still logs in from that
     address."""
     settings = {"failed.logins.per.minute": 3, "connection.failed.authentication.delay.ms": 0}
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **settings) as bus:
@@ -546,7 +623,9 @@ def temporary_authority():
         yield certificates.Authority(directory)
 
 
-def requests_over_tls():
+@pytest.mark.needs("openssl")
+def test_requests_over_tls():
+    """TLS carries requests and file data, with certificate and SASL principals."""
     with temporary_authority() as c:
         plain = {"sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256", "ssl.client.auth": "requested"}
         listeners = "SSL://127.0.0.1:0,SASL_SSL://127.0.0.1:0"
@@ -578,7 +657,9 @@ def requests_over_tls():
                 bus.busd.wait_for_line(f"{client.name()}.*TLS: the client is not using TLS")
 
 
-def tls_on_plaintext_listener():
+@pytest.mark.needs("openssl")
+def test_tls_on_plaintext_listener():
+    """TLS on a plaintext listener is logged."""
     with temporary_authority() as c, running_bus(listeners="127.0.0.1:0") as bus:
         try:
             c.client(bus.kafka()[0])
@@ -590,7 +671,9 @@ def tls_on_plaintext_listener():
             raise AssertionError("the TLS handshake succeeded")
 
 
-def client_certificates_required():
+@pytest.mark.needs("openssl")
+def test_client_certificates_required():
+    """Client certificates can be required."""
     with temporary_authority() as c:
         settings = c.settings(**{"ssl.client.auth": "required"})
         # A public address is allowed, because every client must authenticate.
@@ -606,8 +689,11 @@ def client_certificates_required():
             raise AssertionError("a client without a certificate was served")
 
 
-def unusable_subjects_are_rejected():
-    """A client with a valid certificate must not be served as User:ANONYMOUS."""
+@pytest.mark.needs("openssl")
+def test_unusable_subjects_are_rejected():
+    """A certificate with an empty or long subject is rejected.
+
+    A client with a valid certificate must not be served as User:ANONYMOUS."""
     with temporary_authority() as c:
         settings = c.settings(**{"ssl.client.auth": "required"})
         with running_bus(listeners="SSL://127.0.0.1:0", **settings) as bus:
@@ -623,25 +709,9 @@ def unusable_subjects_are_rejected():
             )
 
 
-def logins_share_connections():
-    """The allowance of the connections follows the principal, not the address or the uid."""
-    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **{"max.connections": 8}) as bus:
-        with contextlib.ExitStack() as clients:
-
-            def connect(user):
-                with contextlib.suppress(ConnectionError):
-                    client = clients.enter_context(wire.Client(bus.kafka()[0]))
-                    return log_in(client, user, PASSWORD) == (0, "")
-                return False
-
-            for user in "anna", "bert":
-                bus.busctl("user", "add", user, "-i", "4096", stdin=f"{PASSWORD}\n")
-            assert [connect("anna") for _ in range(7)] == [True] * 6 + [False]
-            bus.busd.wait_for_line("User:anna has used up its share")
-            assert connect("bert")
-
-
-def certificates_are_reloaded():
+@pytest.mark.needs("openssl")
+def test_certificates_are_reloaded():
+    """SIGHUP reloads the certificates."""
     with temporary_authority() as c:
         with running_bus(listeners="SSL://127.0.0.1:0", **c.settings()) as bus:
 
@@ -663,7 +733,9 @@ def certificates_are_reloaded():
             assert serial_number() == kept
 
 
-def invalid_certificates():
+@pytest.mark.needs("openssl")
+def test_invalid_certificates():
+    """Invalid certificate settings are reported."""
     with temporary_authority() as c, harness.Bus() as bus:
         server, anna, nothing = (c.directory / name for name in ("server.pem", "anna.key", "none"))
         reason = "the file contains no PEM certificate"
@@ -697,8 +769,11 @@ def invalid_certificates():
             assert done.returncode != 0 and message in done.stderr, (settings, done.stderr)
 
 
-def encrypted_key():
-    """busd must not prompt for the key's password, because that would block its startup."""
+@pytest.mark.needs("openssl")
+def test_encrypted_key():
+    """An encrypted key is rejected.
+
+    busd must not prompt for the key's password, because that would block its startup."""
     with temporary_authority() as c, harness.Bus() as bus:
         certificates.openssl(
             c.directory,
@@ -722,8 +797,11 @@ def encrypted_key():
         ), busd.err()
 
 
-def authentication_timeout():
-    """Otherwise one address could take every connection slot without a password."""
+@pytest.mark.needs("openssl")
+def test_authentication_timeout():
+    """Unauthenticated connections time out.
+
+    Otherwise one address could take every connection slot without a password."""
     with temporary_authority() as c:
         listeners = "SASL_PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0"
         timeout = {"request.arrival.timeout.ms": 300}
@@ -734,27 +812,9 @@ def authentication_timeout():
                     bus.busd.wait_for_line(f"{silent.name()}.*request.arrival.timeout.ms")
 
 
-def unauthenticated_connections_are_evicted():
-    """A client with a password can log in however many unauthenticated connections are idle."""
-    settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "max.connections": 16}
-    for limit in {}, {"max.connections.per.ip": 1}:
-        with running_bus(**settings, **limit) as bus, contextlib.ExitStack() as clients:
-            bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
-            bus.busctl("topic", "create", "t")
-            bus.busctl("acl", "add", "-x", "anna", "-t", "t", "-o", "read,write")
-            (address,) = bus.kafka()
-            silent = [clients.enter_context(wire.Client(address)) for _ in range(20)]
-            with wire.Client(address) as client:
-                log_in(client, "anna", PASSWORD)
-                assert client.produce("t", wire.batch([b"one"])) == 0
-                assert silent[0].closed()
-                for _ in range(20):
-                    clients.enter_context(wire.Client(address))
-                assert client.produce("t", wire.batch([b"two"])) == 1
-            bus.busd.wait_for_line("evicting this unauthenticated client to admit a new one")
-
-
-def kcat_connects():
+@pytest.mark.needs("openssl", "kcat")
+def test_kcat_connects():
+    """kcat connects with SASL and TLS."""
     with temporary_authority() as c:
         listeners = "SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0,SSL://127.0.0.1:0"
         mechanisms = {"sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"}
@@ -794,43 +854,3 @@ def kcat_connects():
             done = kcat(configs[0], "guess", "-L")
             assert done.returncode != 0, done.stdout
             bus.busd.wait_for_line("invalid credentials")
-
-
-tap.run("users persist, and their passwords are not stored", users_persist)
-tap.run("user names may have 255 bytes", long_user_names)
-tap.run("ACLs persist", acls_persist)
-tap.run("the removal of an ACL is logged only if it succeeded", logs_only_completed_acl_changes)
-tap.run("an ACL that would end default rights needs an option", first_acl_needs_a_choice)
-if os.geteuid() == 0:
-    tap.run("--keep-defaults neither takes nor adds rights", defaults_are_kept_exactly)
-    tap.run("a removal that gives clients rights needs --open", removal_needs_a_choice)
-    tap.run("ACLs apply to local users by login name", acls_apply_to_local_users)
-    tap.run("a group without access does not hide other groups", denied_group_hides_no_other)
-    tap.run("access without an ACL is denied if so configured", deny_without_acls)
-    tap.run("only administrators may change a super user's password", super_users_are_protected)
-    tap.run("a producer that loses write access is evicted", evicts, "produce", "write", "produce")
-    tap.run("removing a user or an administrator ends its sessions", sessions_end)
-    tap.run("a consumer that loses read access is evicted", evicts, "consume", "read", "produce")
-else:
-    tap.skip("ACLs for local users", "switching users requires root")
-tap.run("SCRAM accepts the right password", scram_accepts)
-tap.run("a SASL user named root is not an administrator", sasl_root_is_no_administrator)
-tap.run(
-    "a valid client displaces unauthenticated connections", unauthenticated_connections_are_evicted
-)
-tap.run("no SASL user can take all connections", logins_share_connections)
-tap.run("SCRAM rejects wrong credentials without saying which", scram_rejects)
-tap.run("failed logins throttle their address but do not lock it out", failed_logins_are_throttled)
-for label, function in (
-    ("TLS carries requests and file data, with certificate and SASL principals", requests_over_tls),
-    ("TLS on a plaintext listener is logged", tls_on_plaintext_listener),
-    ("client certificates can be required", client_certificates_required),
-    ("a certificate with an empty or long subject is rejected", unusable_subjects_are_rejected),
-    ("SIGHUP reloads the certificates", certificates_are_reloaded),
-    ("invalid certificate settings are reported", invalid_certificates),
-    ("an encrypted key is rejected", encrypted_key),
-    ("unauthenticated connections time out", authentication_timeout),
-):
-    tap.run(label, function, needs=["openssl"])
-tap.run("kcat connects with SASL and TLS", kcat_connects, needs=["openssl", "kcat"])
-tap.done()

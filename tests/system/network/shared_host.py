@@ -16,7 +16,7 @@ import struct
 
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 
 ANNA, BERT, CARL = 61001, 61002, 61003
 GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012}
@@ -24,6 +24,15 @@ OFFSET_COMMIT, JOIN_GROUP, SYNC_GROUP, CREATE_TOPICS, INCREMENTAL_ALTER_CONFIGS 
 INVALID_COMMIT_OFFSET_SIZE, TOPIC_DENIED, CLUSTER_DENIED, GROUP_MAX_SIZE_REACHED = 28, 29, 31, 81
 METADATA, ATTACH_BROKER, POLICY_VIOLATION = 3, 1008, 44
 TCP = {"listeners": "127.0.0.1:0"}
+
+pytestmark = pytest.mark.skipif(
+    os.geteuid() != 0 or not harness.has_mount_namespaces(), reason="requires root and namespaces"
+)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def private_network():
+    harness.private_network()
 
 
 @contextlib.contextmanager
@@ -69,8 +78,10 @@ def exhausted_limits(bus):
 # ---- admission ----------------------------------------------------------------------------------
 
 
-def personal_daemon():
-    """Root is admitted only on the Unix socket, because a TCP forwarder may run as root."""
+def test_personal_daemon():
+    """A personal daemon admits only its own user.
+
+    Root is admitted only on the Unix socket, because a TCP forwarder may run as root."""
     with harness.Bus(settings={"listeners": None, "socket.mode": None}) as bus:
         command = [bus.program("busd"), *bus.command()[1:]]
         os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
@@ -84,7 +95,8 @@ def personal_daemon():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def default_listener_rejects_unknown_user():
+def test_default_listener_rejects_unknown_user():
+    """The default listener rejects an unknown user."""
     with running_bus({"listeners": None}) as bus:
         bus.busctl("topic", "create", "t")
         address = bus.kafka()[0]
@@ -100,8 +112,10 @@ def default_listener_rejects_unknown_user():
         assert len(lines) == 2 and all("set listeners=" in line for line in lines), lines
 
 
-def without_netlink():
-    """Only the default listener needs to know the user."""
+def test_without_netlink():
+    """A configured listener works without netlink.
+
+    Only the default listener needs to know the user."""
     for listeners, admitted in (None, False), ("127.0.0.1:0", True):
         with harness.Bus(settings={"listeners": listeners}) as bus:
             armed = bus.directory / "armed"
@@ -112,12 +126,14 @@ def without_netlink():
                 bus.busd.wait_for_line("cannot determine the user.*netlink.*set listeners=")
 
 
-def configured_daemon():
+def test_configured_daemon():
+    """A configured socket and listener admit all local users."""
     with running_bus({"listeners": "127.0.0.1:9092,[::1]:9092", "socket.mode": "0666"}) as bus:
         assert all(is_admitted(address, ANNA) for address in [bus.socket, *bus.kafka()])
 
 
-def system_service():
+def test_system_service():
+    """The system service admits its groups, and has no listener."""
     with harness.Bus(settings={"listeners": None, "socket.mode": None}) as bus:
         os.chmod(bus.directory, 0o755)
         groups, config = bus.directory / "group", bus.directory / "busd.conf"
@@ -164,7 +180,8 @@ def alter(client, topic, name, value):
     return struct.unpack_from(">h", client.request(INCREMENTAL_ALTER_CONFIGS, 0, body).raw, 12)[0]
 
 
-def uid_grants_nothing():
+def test_uid_grants_nothing():
+    """A uid grants no rights over TCP."""
     with running_bus({**TCP, "allow.everyone.if.no.acl.found": "false"}) as bus:
         bus.busctl("topic", "create", "t")
         bus.busctl("acl", "add", "-x", "nobody", "-t", "t", "-o", "all")
@@ -177,8 +194,11 @@ def uid_grants_nothing():
             assert delete_topic(client, "t") == 0
 
 
-def only_administrators_manage_brokers():
-    """busd runs as "nobody"."""
+@pytest.mark.needs("ip")
+def test_only_administrators_manage_brokers():
+    """Only administrators manage brokers.
+
+    busd runs as "nobody"."""
     settings = {"listeners": "127.0.0.1:9092,[::1]:9092,:9093", "allow.anonymous.remote": "true"}
     with harness.Bus(settings=settings) as bus:
         files = {"passwd": f"bert:x:{BERT}:{BERT}::/:\n", "group": "shmbus-admin:x:61012:bert\n"}
@@ -211,8 +231,10 @@ def only_administrators_manage_brokers():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def closed_socket_has_no_owner():
-    """The kernel reports uid 0 for a closed socket, and that is busd's own user here."""
+def test_closed_socket_has_no_owner():
+    """A closed socket is no administrator's.
+
+    The kernel reports uid 0 for a closed socket, and that is busd's own user here."""
     with running_bus(TCP) as bus:
         address = bus.kafka()[0]
         with bus.paused(), connect(address, ANNA) as client:
@@ -220,7 +242,8 @@ def closed_socket_has_no_owner():
         bus.busd.wait_for_line("acl add User:ANONYMOUS --cluster -o alter-configs")
 
 
-def kafka_default():
+def test_kafka_default():
+    """If so configured, TCP clients may do what Kafka allows."""
     settings = {**TCP, "allow.everyone.if.no.acl.found": "true"}
     with running_bus(settings) as bus, connect(bus.kafka()[0], ANNA) as client:
         assert create_topic(client, "t") == 0
@@ -234,7 +257,8 @@ def kafka_default():
         assert alter(client, "", "num.partitions", "3") == CLUSTER_DENIED
 
 
-def access_settings_bind_tcp_clients():
+def test_access_settings_bind_tcp_clients():
+    """The access settings bind TCP clients."""
     with running_bus(TCP) as bus, wire.Client(bus.kafka()[0]) as root:
         bus.busctl("topic", "create", "open")
         bus.busctl("topic", "create", "closed", "-c", "access.read=self,user:root,group:root")
@@ -283,7 +307,18 @@ def limit_open_files():
     resource.setrlimit(resource.RLIMIT_NOFILE, (120, 120))
 
 
-def unauthenticated_connections_yield():
+def test_connections_are_shared():
+    """Users share the connections."""
+    connections_are_shared({"max.connections": 40})
+
+
+def test_open_files_are_shared():
+    """Users share the open files."""
+    connections_are_shared({}, limit_open_files)
+
+
+def test_unauthenticated_connections_yield():
+    """Unauthenticated connections yield to local ones."""
     settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "max.connections": 16}
     with running_bus(settings) as bus, contextlib.ExitStack() as stack:
         for _ in range(16):
@@ -327,8 +362,24 @@ def with_commit(client, name, size):
     return struct.unpack(">h", client.request(OFFSET_COMMIT, 2, body).raw[-2:])[0]
 
 
-def space_is_shared(settings, take, rejected):
-    """One user takes as much as possible, on both listeners. Another user still gets some."""
+MEMORY = {"groups.max.bytes": 1 << 17}
+OFFSETS = {"metadata.map.bytes": 1 << 20, "offset.metadata.max.bytes": 30000}
+# For each resource: the settings that limit it, the request that takes some, and the final error.
+RESOURCES = {
+    "memory for member metadata": (MEMORY, with_metadata, GROUP_MAX_SIZE_REACHED),
+    "memory for group names": (MEMORY, with_long_name, GROUP_MAX_SIZE_REACHED),
+    "memory for assignments": (MEMORY, with_assignment, GROUP_MAX_SIZE_REACHED),
+    "number of groups": ({"groups.max": 16}, with_metadata, GROUP_MAX_SIZE_REACHED),
+    "space for offsets": (OFFSETS, with_commit, INVALID_COMMIT_OFFSET_SIZE),
+}
+
+
+@pytest.mark.parametrize("what", RESOURCES)
+def test_space_is_shared(what):
+    """Users share the {what}.
+
+    One user takes as much as possible, on both listeners. Another user still gets some."""
+    settings, take, rejected = RESOURCES[what]
     with running_bus({**TCP, **settings}) as bus:
         bus.busctl("topic", "create", "t", "-c", "flush.on.ack=false")
         names = (f"g{i}" for i in itertools.count())
@@ -344,7 +395,9 @@ def space_is_shared(settings, take, rejected):
                 assert take(client, next(names), 1000) == 0
 
 
-def partitions_are_shared():
+def test_partitions_are_shared():
+    """Users share the partitions."""
+
     def take(address, uid):
         with connect(address, uid) as client:
             count = 0
@@ -420,12 +473,21 @@ def half_close(one):
     one.shutdown(socket.SHUT_WR)
 
 
-def descriptors_stay_charged(end):
+ENDINGS = {
+    "half-closed": half_close,
+    "rejected": lambda one: one.sendall(b"\xff" * 4),
+    "timed-out": lambda one: one.sendall(b"\0"),
+}
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_descriptors_stay_charged(ending):
+    """Descriptors on {ending} connections stay charged."""
     settings = {"response.send.timeout.ms": 100, "request.arrival.timeout.ms": 100}
     with harness.Bus(settings=settings) as bus:
         start_unprivileged(bus)
         with contextlib.ExitStack() as stack:
-            leave_unread(stack, bus, [CARL + n // 2 for n in range(12)], end)
+            leave_unread(stack, bus, [CARL + n // 2 for n in range(12)], ENDINGS[ending])
             for uid in 0, BERT:
                 expect_descriptor(bus, uid)
             assert "client.max.fds" in exhausted_limits(bus)
@@ -434,7 +496,8 @@ def descriptors_stay_charged(end):
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def descriptors_outlast_restarts():
+def test_descriptors_outlast_restarts():
+    """Descriptors from before a restart are counted."""
     settings = {"response.send.timeout.ms": 100}
     with harness.Bus(settings=settings) as bus, contextlib.ExitStack() as stack:
         start_unprivileged(bus)
@@ -446,45 +509,3 @@ def descriptors_outlast_restarts():
             expect_descriptor(bus, uid)
         bus.busd.wait_for_line("file descriptors .* before this start are still in flight")
         assert "client.max.fds" in exhausted_limits(bus)
-
-
-def main():
-    tap.run("a personal daemon admits only its own user", personal_daemon)
-    tap.run("the default listener rejects an unknown user", default_listener_rejects_unknown_user)
-    tap.run("a configured listener works without netlink", without_netlink)
-    tap.run("a configured socket and listener admit all local users", configured_daemon)
-    tap.run("the system service admits its groups, and has no listener", system_service)
-    tap.run("a uid grants no rights over TCP", uid_grants_nothing)
-    tap.run("only administrators manage brokers", only_administrators_manage_brokers, needs=["ip"])
-    tap.run("a closed socket is no administrator's", closed_socket_has_no_owner)
-    tap.run("if so configured, TCP clients may do what Kafka allows", kafka_default)
-    tap.run("the access settings bind TCP clients", access_settings_bind_tcp_clients)
-    tap.run("users share the connections", connections_are_shared, {"max.connections": 40})
-    tap.run("users share the open files", connections_are_shared, {}, limit_open_files)
-    tap.run("unauthenticated connections yield to local ones", unauthenticated_connections_yield)
-    tap.run("users share the partitions", partitions_are_shared)
-    for how, end in (
-        ("half-closed", half_close),
-        ("rejected", lambda one: one.sendall(b"\xff" * 4)),
-        ("timed-out", lambda one: one.sendall(b"\0")),
-    ):
-        tap.run(f"descriptors on {how} connections stay charged", descriptors_stay_charged, end)
-    tap.run("descriptors from before a restart are counted", descriptors_outlast_restarts)
-    memory = {"groups.max.bytes": 1 << 17}
-    offsets = {"metadata.map.bytes": 1 << 20, "offset.metadata.max.bytes": 30000}
-    for what, settings, take, rejected in (
-        ("memory for member metadata", memory, with_metadata, GROUP_MAX_SIZE_REACHED),
-        ("memory for group names", memory, with_long_name, GROUP_MAX_SIZE_REACHED),
-        ("memory for assignments", memory, with_assignment, GROUP_MAX_SIZE_REACHED),
-        ("number of groups", {"groups.max": 16}, with_metadata, GROUP_MAX_SIZE_REACHED),
-        ("space for offsets", offsets, with_commit, INVALID_COMMIT_OFFSET_SIZE),
-    ):
-        tap.run(f"users share the {what}", space_is_shared, settings, take, rejected)
-
-
-if os.geteuid() == 0 and harness.has_mount_namespaces():
-    harness.private_network()
-    main()
-else:
-    tap.skip("several users on one host", "requires root and namespaces")
-tap.done()

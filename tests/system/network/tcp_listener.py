@@ -11,7 +11,6 @@ import pathlib
 import re
 import resource
 import select
-import signal
 import socket
 import struct
 import subprocess
@@ -20,7 +19,7 @@ import time
 import certificates
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 
 LOCAL = {"listeners": "127.0.0.1:0,[::1]:0", **harness.SMALL_SEGMENTS}
 FRAME_MAX = 64 << 20
@@ -75,7 +74,8 @@ def wait_for_log(bus, *words):
 # ---- listener addresses -------------------------------------------------------------------------
 
 
-def listens():
+def test_listens():
+    """busd listens on IPv4 and IPv6 and logs its ports."""
     with running_bus() as bus:
         (v4, p4), (v6, p6) = bus.kafka()
         assert (v4, v6) == ("127.0.0.1", "::1") and p4 > 0 and p6 > 0
@@ -97,11 +97,11 @@ def needs_network():
         subprocess.run(["unshare", "--net", "true"], check=False, capture_output=True).returncode
         != 0
     ):
-        raise tap.Skip("cannot create a network namespace")
+        pytest.skip("cannot create a network namespace")
 
 
-def listens_by_default():
-    """By default, busd listens on Kafka's port on the loopback addresses only."""
+def test_listens_by_default():
+    """The default is port 9092 on both loopback addresses."""
     needs_network()
     with harness.Bus(settings={"listeners": None}) as bus:
         bus.start(preexec=harness.private_network)
@@ -109,8 +109,10 @@ def listens_by_default():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def listens_without_v6():
-    """A missing address is logged only if it was configured explicitly."""
+def test_listens_without_v6():
+    """Without IPv6, the default falls back to IPv4 silently.
+
+    A missing address is logged only if it was configured explicitly."""
     needs_network()
     for listeners, warnings in (None, 0), ("127.0.0.1:9092,[::1]:9092", 1):
         with harness.Bus(settings={"listeners": listeners}) as bus:
@@ -120,7 +122,8 @@ def listens_without_v6():
             assert bus.stop() == 0, bus.busd.tail()
 
 
-def port_taken():
+def test_port_taken():
+    """A port in use disables only that listener."""
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -132,14 +135,16 @@ def port_taken():
             expect_served(bus)
 
 
-def no_listeners():
+def test_no_listeners():
+    """An empty listener list disables TCP."""
     with running_bus(listeners="") as bus:
         assert bus.kafka() == []
         assert not re.search("Kafka clients", bus.busd.err())
         bus.busctl("topic", "create", "t")
 
 
-def requires_authentication():
+def test_requires_authentication():
+    """Remote clients must authenticate."""
     expect_startup_error(
         "0.0.0.0:0", "unauthenticated", "allow.anonymous.remote=true", listeners="0.0.0.0:0"
     )
@@ -161,8 +166,10 @@ def commit_request(group):
     return OFFSET_COMMIT, 2, body + wire.text("t") + struct.pack(">iiq", 1, 0, 0) + wire.text("")
 
 
-def serves_closed_client():
-    """Requests are handled although the client has left and can no longer get the responses."""
+def test_serves_closed_client():
+    """Requests that were sent just before a close are served.
+
+    Requests are handled although the client has left and can no longer get the responses."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         small, large = wire.batch([b"one"]), wire.batch([bytes(40000)])
@@ -185,8 +192,10 @@ def serves_closed_client():
         harness.until(lambda: bus.json("status")[0]["connections"] == 1, "the connections to close")
 
 
-def serves_closed_client_after_parking():
-    """A parked commit completes and a long poll is cancelled. Neither drops the later requests."""
+def test_serves_closed_client_after_parking():
+    """A close drops no request after a parked one.
+
+    A parked commit completes and a long poll is cancelled. Neither drops the later requests."""
     with running_bus() as bus:
         for topic in "t", "empty":
             bus.busctl("topic", "create", topic)
@@ -211,7 +220,8 @@ def serves_closed_client_after_parking():
         harness.until(lambda: connections(bus) == 1, "the connections to close")
 
 
-def rejects_invalid_listeners():
+def test_rejects_invalid_listeners():
+    """Invalid listeners are rejected."""
     for listeners, word in (
         ("127.0.0.1", "port is missing or not in the range"),
         ("127.0.0.1:70000", "port is missing or not in the range"),
@@ -224,7 +234,8 @@ def rejects_invalid_listeners():
     )
 
 
-def advertises():
+def test_advertises():
+    """Clients get the advertised address of their listener."""
     with running_bus(**{"advertised.listeners": "bus.example:1234"}) as bus:
         for index, (host, port) in enumerate([("bus.example", 1234), bus.kafka()[1]]):
             with client(bus, index) as c:
@@ -236,8 +247,10 @@ def advertises():
 # ---- frames -------------------------------------------------------------------------------------
 
 
-def responds_in_order():
-    """A parked Fetch delays the requests after it, so responses keep their order."""
+def test_responds_in_order():
+    """Responses are sent in request order.
+
+    A parked Fetch delays the requests after it, so responses keep their order."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as c:
@@ -252,7 +265,8 @@ def responds_in_order():
             assert b"one" in responses[0].raw
 
 
-def closes_on_unsupported_request():
+def test_closes_on_unsupported_request():
+    """An unsupported request closes the connection after the earlier responses."""
     with running_bus() as bus:
         for key, version in ((999, 0), (wire.METADATA, 99), (1004, 0), (-1, 0), (wire.FETCH, 3)):
             with client(bus) as c:
@@ -270,7 +284,8 @@ def closes_on_unsupported_request():
         expect_served(bus)
 
 
-def rejects_large_frames():
+def test_rejects_large_frames():
+    """Oversized frames are rejected before memory is allocated."""
     with running_bus() as bus:
         bystander = client(bus)
         for size in (FRAME_MAX + 1, 100_000_000, 100 << 20, 0x7FFFFFFF, -1, -(1 << 31)):
@@ -290,7 +305,8 @@ def rejects_large_frames():
             c.close()
 
 
-def logs_truncated_frames():
+def test_logs_truncated_frames():
+    """A disconnect in the middle of a frame is logged."""
     with running_bus() as bus:
         expect_served(bus)
         for leave in (wire.Client.close, wire.Client.reset):
@@ -305,8 +321,10 @@ def logs_truncated_frames():
         assert bus.busd.err().count("in the middle") == 2, bus.busd.err()
 
 
-def logs_unknown_names():
-    """Many clients retry these errors silently, so busd logs each unknown name once, with the
+def test_logs_unknown_names():
+    """Unknown topics and groups return errors and are logged once.
+
+    Many clients retry these errors silently, so busd logs each unknown name once, with the
     client and a hint."""
     with running_bus(**{"auto.create.topics.enable": "false"}) as bus, client(bus) as c:
         for _ in range(3):
@@ -336,8 +354,10 @@ def logs_unknown_names():
         assert bus.busd.err().count("does not exist") < 500
 
 
-def logs_unknown_ids():
-    """Newer clients use topic ids, which their users never see. The topic may have been
+def test_logs_unknown_ids():
+    """Unknown topic ids return errors and are logged once.
+
+    Newer clients use topic ids, which their users never see. The topic may have been
     recreated."""
     topic = bytes(range(16))
     partition = struct.pack(">iiqiqi", 0, -1, 0, -1, -1, 1 << 20) + b"\0"
@@ -369,8 +389,10 @@ def logs_unknown_ids():
         assert bus.busd.err().count("unknown topic id") == 2, bus.busd.err()
 
 
-def ignores_trailing_bytes():
-    """librdkafka 2.12 requests all topics with a 4-byte array length where the format has one
+def test_ignores_trailing_bytes():
+    """Bytes after a request's last field are ignored.
+
+    librdkafka 2.12 requests all topics with a 4-byte array length where the format has one
     byte."""
     with running_bus() as bus, client(bus) as c:
         bus.busctl("topic", "create", "here")
@@ -379,7 +401,8 @@ def ignores_trailing_bytes():
         assert c.request(wire.API_VERSIONS, 0, b"").number("h") == 0
 
 
-def no_response_for_acks_0():
+def test_no_response_for_acks_0():
+    """acks=0 gets no response, and a failure closes the connection."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         batch = wire.batch([b"one", b"two"])
@@ -398,7 +421,8 @@ def no_response_for_acks_0():
 # ---- slow and failing clients -------------------------------------------------------------------
 
 
-def incomplete_request_times_out():
+def test_incomplete_request_times_out():
+    """An incomplete request times out."""
     with running_bus(**{"request.arrival.timeout.ms": 100}) as bus:
         bystander = client(bus)
         with client(bus) as c:
@@ -408,8 +432,10 @@ def incomplete_request_times_out():
         assert 18 in bystander.api_versions()
 
 
-def slow_request_times_out():
-    """Sending a byte at a time does not extend the timeout, which covers the whole request."""
+def test_slow_request_times_out():
+    """A request sent byte by byte times out.
+
+    Sending a byte at a time does not extend the timeout, which covers the whole request."""
     with running_bus(**{"request.arrival.timeout.ms": 300}) as bus, client(bus) as c:
         c.socket.sendall(struct.pack(">i", 200))
         try:
@@ -421,7 +447,8 @@ def slow_request_times_out():
         wait_for_log(bus, c.name(), "request.arrival.timeout.ms")
 
 
-def idle_connection_times_out():
+def test_idle_connection_times_out():
+    """An idle connection is closed, but not one with a parked request."""
     with running_bus(**{"connections.max.idle.ms": 300}) as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as silent, client(bus) as waiting:
@@ -432,7 +459,8 @@ def idle_connection_times_out():
             assert b"one" in waiting.receive().raw
 
 
-def unread_response_times_out():
+def test_unread_response_times_out():
+    """A client that does not read its response times out."""
     with running_bus(**LARGE, **{"response.send.timeout.ms": 300}) as bus, client(bus) as bystander:
         fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as full:
@@ -441,8 +469,10 @@ def unread_response_times_out():
         assert 18 in bystander.api_versions()
 
 
-def slowly_read_response_times_out():
-    """A client that reads very slowly would otherwise keep the response's files open for days."""
+def test_slowly_read_response_times_out():
+    """A client that reads its response too slowly times out.
+
+    A client that reads very slowly would otherwise keep the response's files open for days."""
     with running_bus(**LARGE, **{"response.send.timeout.ms": 5000}) as bus:
         fill(bus)
         # Bytes that the kernel buffers extend the timeout, and small segments keep them few.
@@ -461,7 +491,8 @@ def slowly_read_response_times_out():
             wait_for_log(bus, slow.name(), "too slowly", "response.send.timeout.ms")
 
 
-def responds_after_half_close():
+def test_responds_after_half_close():
+    """A half-closed connection gets its pending responses."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as c:
@@ -483,8 +514,10 @@ def responds_after_half_close():
             assert slow.read_to_end() > sent
 
 
-def frees_reset_connections():
-    """A reset connection is released, even with a partial or parked request."""
+def test_frees_reset_connections():
+    """Reset connections are released.
+
+    A reset connection is released, even with a partial or parked request."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         bystander = client(bus)
@@ -505,7 +538,8 @@ def frees_reset_connections():
         assert 18 in bystander.api_versions()
 
 
-def limits_connections_per_address():
+def test_limits_connections_per_address():
+    """Connections are limited per address."""
     with running_bus(**{"max.connections.per.ip": 2}) as bus:
         first, second = client(bus), client(bus)
         assert first.api_versions() and second.api_versions()
@@ -523,8 +557,10 @@ def limits_connections_per_address():
         harness.until(lambda: can_connect(bus), "a free connection slot")
 
 
-def limits_memory():
-    """Memory is limited per connection, per address and for TCP overall. Other clients are
+def test_limits_memory():
+    """Client memory is limited.
+
+    Memory is limited per connection, per address and for TCP overall. Other clients are
     unaffected."""
     with running_bus(**{"client.max.bytes": 2 << 20, "clients.max.bytes": 4 << 20}) as bus:
         baseline = connections(bus)
@@ -543,7 +579,8 @@ def limits_memory():
             harness.until(lambda: connections(bus) == baseline, "all connections to be released")
 
 
-def rate_limits_the_log():
+def test_rate_limits_the_log():
+    """Bad clients cannot flood the log."""
     with running_bus() as bus:
         for _ in range(300):
             with client(bus) as c:
@@ -557,7 +594,7 @@ def idle_clients_use_little_memory(connect=wire.Client, **settings):
     """The default settings allow IDLE_CLIENTS connections."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard_limit < IDLE_CLIENTS * 2:
-        raise tap.Skip(f"ulimit -Hn is {hard_limit}")
+        pytest.skip(f"ulimit -Hn is {hard_limit}")
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     with running_bus(**settings) as bus:
         with connect(bus.kafka()[0]) as first:
@@ -575,7 +612,16 @@ def idle_clients_use_little_memory(connect=wire.Client, **settings):
             c.close()
 
 
-def idle_tls_clients_use_little_memory():
+@pytest.mark.unsanitized("a sanitizer uses more memory")
+def test_idle_clients_use_little_memory():
+    """An idle client uses little memory."""
+    idle_clients_use_little_memory()
+
+
+@pytest.mark.unsanitized("a sanitizer uses more memory")
+@pytest.mark.needs("openssl")
+def test_idle_tls_clients_use_little_memory():
+    """An idle TLS client uses little memory."""
     with certificates.temporary_directory() as directory:
         certified = certificates.Authority(directory)
         idle_clients_use_little_memory(
@@ -594,8 +640,10 @@ def next_offset_after(records):
     return end
 
 
-def stays_below_the_watermark():
-    """With a concurrent direct producer, a Fetch returns nothing past its own high watermark."""
+def test_stays_below_the_watermark():
+    """A Fetch returns nothing beyond the high watermark.
+
+    With a concurrent direct producer, a Fetch returns nothing past its own high watermark."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         writer = bus.worker("produce", "t", 1, 0, "acks=1")
@@ -618,8 +666,10 @@ def stays_below_the_watermark():
         assert offset > 1000 and writer.stop() == 0, (offset, writer.tail())
 
 
-def sends_deleted_topic():
-    """A slow client gets the whole response, although the topic is deleted while it is sent."""
+def test_sends_deleted_topic():
+    """A topic can be deleted while a response is sent.
+
+    A slow client gets the whole response, although the topic is deleted while it is sent."""
     with running_bus(**LARGE) as bus:
         sent = fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
@@ -633,8 +683,10 @@ def sends_deleted_topic():
             assert len(raw) > sent and raw.count(VALUE) == BATCHES * BATCH_RECORDS
 
 
-def survives_truncated_segment():
-    """Truncates a closed segment, because busd would repair the size of the active one at once."""
+def test_survives_truncated_segment():
+    """Truncating a segment during a response closes the connection.
+
+    Truncates a closed segment, because busd would repair the size of the active one at once."""
     with running_bus(**{"log.segment.bytes": 16 << 20}) as bus:
         fill(bus)
         closed = min(bus.memory_partition_dir("t").glob("*.log"))
@@ -665,15 +717,22 @@ def copies_no_batch(*shape):
         assert max(by_kernel) <= SEND_CHUNK_BYTES, max(by_kernel)
 
 
-def sets_nodelay():
-    """A small response does not wait for the previous one to be acknowledged."""
-    with running_bus() as bus:
-        bus.trace_io(lambda: expect_served(bus))
-        assert "TCP_NODELAY, [1]" in (bus.directory / "strace").read_text()
+@pytest.mark.needs("strace")
+def test_fetch_copies_no_batch():
+    """A Fetch does not copy batches."""
+    copies_no_batch()
 
 
-def verifies_in_chunks():
-    """Directly appended batches are verified before they are sent, in chunks so that other
+@pytest.mark.needs("strace")
+def test_fetch_copies_no_small_batch():
+    """A Fetch does not copy small batches."""
+    copies_no_batch(1000, 4)
+
+
+def test_verifies_in_chunks():
+    """A Fetch verifies new batches in chunks.
+
+    Directly appended batches are verified before they are sent, in chunks so that other
     clients do not wait."""
     with running_bus(**LARGE) as bus:
         bus.busctl("topic", "create", "t")
@@ -683,6 +742,16 @@ def verifies_in_chunks():
             assert VERIFY_CHUNK_BYTES // 2 < once < VERIFY_CHUNK_BYTES * 3 // 2, once
             request = wire.fetch("t", 0, 60000, max_bytes=1 << 30, min_bytes=7 << 20)
             assert len(c.request(wire.FETCH, 4, request).raw) > 7 << 20
+
+
+@pytest.mark.needs("strace")
+def test_sets_nodelay():
+    """Small responses are sent without delay.
+
+    A small response does not wait for the previous one to be acknowledged."""
+    with running_bus() as bus:
+        bus.trace_io(lambda: expect_served(bus))
+        assert "TCP_NODELAY, [1]" in (bus.directory / "strace").read_text()
 
 
 # ---- helpers ------------------------------------------------------------------------------------
@@ -711,55 +780,3 @@ def fill(bus, batches=BATCHES, records=BATCH_RECORDS):
         for _ in range(batches):
             c.produce("t", batch)
     return batches * len(batch)
-
-
-tap.run("busd listens on IPv4 and IPv6 and logs its ports", listens)
-tap.run("the default is port 9092 on both loopback addresses", listens_by_default)
-tap.run("without IPv6, the default falls back to IPv4 silently", listens_without_v6)
-tap.run("a port in use disables only that listener", port_taken)
-tap.run("an empty listener list disables TCP", no_listeners)
-tap.run("remote clients must authenticate", requires_authentication)
-tap.run("requests that were sent just before a close are served", serves_closed_client)
-tap.run("a close drops no request after a parked one", serves_closed_client_after_parking)
-tap.run("invalid listeners are rejected", rejects_invalid_listeners)
-tap.run("clients get the advertised address of their listener", advertises)
-tap.run("responses are sent in request order", responds_in_order)
-tap.run(
-    "an unsupported request closes the connection after the earlier responses",
-    closes_on_unsupported_request,
-)
-tap.run("oversized frames are rejected before memory is allocated", rejects_large_frames)
-tap.run("a disconnect in the middle of a frame is logged", logs_truncated_frames)
-tap.run("unknown topics and groups return errors and are logged once", logs_unknown_names)
-tap.run("unknown topic ids return errors and are logged once", logs_unknown_ids)
-tap.run("bytes after a request's last field are ignored", ignores_trailing_bytes)
-tap.run("acks=0 gets no response, and a failure closes the connection", no_response_for_acks_0)
-tap.run("an incomplete request times out", incomplete_request_times_out)
-tap.run("a request sent byte by byte times out", slow_request_times_out)
-tap.run(
-    "an idle connection is closed, but not one with a parked request", idle_connection_times_out
-)
-tap.run("a client that does not read its response times out", unread_response_times_out)
-tap.run("a client that reads its response too slowly times out", slowly_read_response_times_out)
-tap.run("a half-closed connection gets its pending responses", responds_after_half_close)
-tap.run("reset connections are released", frees_reset_connections)
-tap.run("connections are limited per address", limits_connections_per_address)
-tap.run("client memory is limited", limits_memory)
-tap.run("bad clients cannot flood the log", rate_limits_the_log)
-if os.environ.get("SANITIZED") == "yes":
-    tap.skip("an idle client uses little memory", "a sanitizer uses more memory")
-else:
-    tap.run("an idle client uses little memory", idle_clients_use_little_memory)
-    tap.run(
-        "an idle TLS client uses little memory",
-        idle_tls_clients_use_little_memory,
-        needs=["openssl"],
-    )
-tap.run("a Fetch returns nothing beyond the high watermark", stays_below_the_watermark)
-tap.run("a topic can be deleted while a response is sent", sends_deleted_topic)
-tap.run("truncating a segment during a response closes the connection", survives_truncated_segment)
-tap.run("a Fetch verifies new batches in chunks", verifies_in_chunks)
-tap.run("a Fetch does not copy batches", copies_no_batch, needs=["strace"])
-tap.run("a Fetch does not copy small batches", copies_no_batch, 1000, 4, needs=["strace"])
-tap.run("small responses are sent without delay", sets_nodelay, needs=["strace"])
-tap.done()

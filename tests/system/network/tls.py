@@ -17,7 +17,7 @@ import subprocess
 import certificates
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 import web
 
 KERNEL_TLS = pathlib.Path("/proc/net/tls_stat")
@@ -38,7 +38,14 @@ Protocol = -TLSv1.3
 MaxProtocol = TLSv1.2
 VerifyMode = Require
 """
+SUITES = (
+    "ECDHE-ECDSA-AES128-GCM-SHA256",
+    "ECDHE-ECDSA-CHACHA20-POLY1305",
+    "ECDHE-ECDSA-AES128-SHA256",
+)
 VERSIONS = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3}
+
+pytestmark = pytest.mark.needs("openssl")
 
 
 @functools.cache
@@ -78,7 +85,19 @@ def data_is_intact(suite, version):
                 assert client.brokers()
 
 
-def logs_encryption_mode():
+@pytest.mark.parametrize("suite", SUITES)
+def test_data_arrives_intact(suite):
+    """Data arrives intact with {suite}."""
+    data_is_intact(suite, ssl.TLSVersion.TLSv1_2)
+
+
+def test_data_arrives_intact_with_tls_1_3():
+    """Data arrives intact with TLS 1.3."""
+    data_is_intact(None, ssl.TLSVersion.TLSv1_3)
+
+
+def test_logs_encryption_mode():
+    """The encryption mode is logged once."""
     with running_bus() as (bus, certified):
         for _ in range(2):
             with certified.client(bus.kafka()[1]) as client:
@@ -87,10 +106,15 @@ def logs_encryption_mode():
         assert re.findall(r"TLS: (.*), so batches", bus.busd.err()) == [mode], bus.busd.err()
 
 
-def logs_truncated_segment(version):
-    """Truncates a closed segment, because busd would repair the size of the active one at once."""
+@pytest.mark.parametrize("label", VERSIONS)
+def test_logs_truncated_segment(label):
+    """A truncated segment is logged, {label}.
+
+    Truncates a closed segment, because busd would repair the size of the active one at once."""
     with running_bus(segment_bytes=9 << 20) as (bus, certified):
-        with certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16) as slow:
+        with certified.client(
+            bus.kafka()[1], version=VERSIONS[label], receive_bytes=1 << 16
+        ) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=FETCH_MAX_BYTES))
             slow.read_exactly(1 << 16)
             os.truncate(min(bus.memory_partition_dir("t").glob("*.log")), 4096)
@@ -98,13 +122,16 @@ def logs_truncated_segment(version):
             bus.busd.wait_for_line(f"{slow.name()}.*segment file was truncated")
 
 
-def frees_closed_connections(version):
-    """A disconnect without close_notify, or in the middle of a response, is not an error."""
+@pytest.mark.parametrize("label", VERSIONS)
+def test_frees_closed_connections(label):
+    """Closed connections are released, {label}.
+
+    A disconnect without close_notify, or in the middle of a response, is not an error."""
     with running_bus() as (bus, certified):
-        client = certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16)
+        client = certified.client(bus.kafka()[1], version=VERSIONS[label], receive_bytes=1 << 16)
         assert client.brokers()
         client.close()
-        client = certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16)
+        client = certified.client(bus.kafka()[1], version=VERSIONS[label], receive_bytes=1 << 16)
         client.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=FETCH_MAX_BYTES))
         client.read_exactly(1 << 16)
         client.reset()
@@ -131,8 +158,8 @@ def cpu_ns(bus):
     return times.pop(bus.busd.pid), sum(times.values())
 
 
-@contextlib.contextmanager
-def bus_with_rsa_key():
+@pytest.fixture(scope="module")
+def rsa_bus():
     """Starts busd with a Kafka and an HTTP listener, whose addresses it yields with the CA."""
     with certificates.temporary_directory() as directory:
         certified = certificates.Authority(directory)
@@ -149,20 +176,26 @@ def bus_with_rsa_key():
             assert bus.stop() == 0, bus.busd.tail()
 
 
-def handshakes_leave_the_loop(bus, address):
-    """Every client of a burst is served, and the event loop does not do the work."""
-    hello = client_hello()
-    with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(wire.Client(address)) for _ in range(HANDSHAKES)]
-        before = cpu_ns(bus)
-        for client in clients:
-            client.socket.sendall(hello)
-        assert all(client.read_exactly(1) == b"\x16" for client in clients)
-        loop, others = (b - a for a, b in zip(before, cpu_ns(bus)))
-    assert loop < others, (loop, others)
+def test_chains_are_limited(rsa_bus):
+    """A long certificate chain is rejected."""
+    bus, certified, addresses = rsa_bus
+    directory, address = certified.directory, addresses["Kafka"]
+    chain = (directory / "anna.pem").read_text() + 50 * (directory / "ca.pem").read_text()
+    (directory / "long.pem").write_text(chain)
+    shutil.copy(directory / "anna.key", directory / "long.key")
+    with certified.client(address, "anna") as client:
+        assert client.brokers()
+    with contextlib.suppress(OSError), certified.client(address, "long"):
+        pass
+    bus.busd.wait_for_line("the limit for a certificate chain is 16 KiB")
 
 
-def algorithms_are_fixed(address):
+@pytest.mark.parametrize("listener", ["Kafka", "HTTP"])
+def test_algorithms_are_fixed(rsa_bus, listener):
+    """openssl.cnf changes no algorithm, {listener}."""
+    _, _, addresses = rsa_bus
+    address = addresses[listener]
+
     def connects(*options):
         command = ["openssl", "s_client", "-connect", "{}:{}".format(*address), *options]
         environment = {**os.environ, "OPENSSL_CONF": os.devnull}
@@ -178,21 +211,27 @@ def algorithms_are_fixed(address):
     assert not connects("-tls1_2", "-cipher", "ALL:@SECLEVEL=0", "-sigalgs", "RSA+SHA1")
 
 
-def chains_are_limited(bus, certified, address):
-    directory = certified.directory
-    chain = (directory / "anna.pem").read_text() + 50 * (directory / "ca.pem").read_text()
-    (directory / "long.pem").write_text(chain)
-    shutil.copy(directory / "anna.key", directory / "long.key")
-    with certified.client(address, "anna") as client:
-        assert client.brokers()
-    with contextlib.suppress(OSError), certified.client(address, "long"):
-        pass
-    bus.busd.wait_for_line("the limit for a certificate chain is 16 KiB")
+@pytest.mark.parametrize("listener", ["Kafka", "HTTP"])
+def test_handshakes_leave_the_loop(rsa_bus, listener):
+    """Handshakes on a thread, {listener}.
+
+    Every client of a burst is served, and the event loop does not do the work."""
+    bus, _, addresses = rsa_bus
+    address, hello = addresses[listener], client_hello()
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(wire.Client(address)) for _ in range(HANDSHAKES)]
+        before = cpu_ns(bus)
+        for client in clients:
+            client.socket.sendall(hello)
+        assert all(client.read_exactly(1) == b"\x16" for client in clients)
+        loop, others = (b - a for a, b in zip(before, cpu_ns(bus)))
+    assert loop < others, (loop, others)
 
 
-def key_update():
-    """A client may request a key update at any time. With kernel TLS it has to reconnect
-    instead."""
+def test_key_update():
+    """A client can request a key update.
+
+    With kernel TLS it has to reconnect instead."""
     with running_bus() as (bus, certified):
         host, port = bus.kafka()[1]
         command = [
@@ -220,8 +259,12 @@ def key_update():
             client.until(lambda p, total=total: p.out_path.stat().st_size > total, "a response")
 
 
-def kernel_encrypts():
-    """Batches go from the file to the socket: busd neither reads nor writes them."""
+@pytest.mark.skipif(not KERNEL_TLS.exists(), reason="the kernel's tls module is not loaded")
+@pytest.mark.needs("strace")
+def test_kernel_encrypts():
+    """The kernel encrypts, and no batch is copied.
+
+    Batches go from the file to the socket: busd neither reads nor writes them."""
     with running_bus() as (bus, certified):
         with certified.client(bus.kafka()[1]) as client:
             response, moved = bus.trace_io(lambda: client.fetch("t", 0))
@@ -230,32 +273,3 @@ def kernel_encrypts():
         copied = sum(n for _, n in moved) - by_kernel
         assert by_kernel >= sent and len(response.raw) > sent, moved
         assert copied < sent // 100, moved
-
-
-SUITES = (
-    "ECDHE-ECDSA-AES128-GCM-SHA256",
-    "ECDHE-ECDSA-CHACHA20-POLY1305",
-    "ECDHE-ECDSA-AES128-SHA256",
-)
-
-if not shutil.which("openssl"):
-    tap.missing_dependency("TLS", "openssl")
-    tap.done()
-for suite in SUITES:
-    tap.run(f"data arrives intact with {suite}", data_is_intact, suite, ssl.TLSVersion.TLSv1_2)
-tap.run("data arrives intact with TLS 1.3", data_is_intact, None, ssl.TLSVersion.TLSv1_3)
-tap.run("the encryption mode is logged once", logs_encryption_mode)
-for label, version in VERSIONS.items():
-    tap.run(f"a truncated segment is logged, {label}", logs_truncated_segment, version)
-    tap.run(f"closed connections are released, {label}", frees_closed_connections, version)
-with bus_with_rsa_key() as (daemon, authority, listeners):
-    tap.run("a long certificate chain", chains_are_limited, daemon, authority, listeners["Kafka"])
-    for label, target in listeners.items():
-        tap.run(f"openssl.cnf changes no algorithm, {label}", algorithms_are_fixed, target)
-        tap.run(f"handshakes on a thread, {label}", handshakes_leave_the_loop, daemon, target)
-tap.run("a client can request a key update", key_update)
-if KERNEL_TLS.exists():
-    tap.run("the kernel encrypts, and no batch is copied", kernel_encrypts, needs=["strace"])
-else:
-    tap.skip("the kernel encrypts, and no batch is copied", "the kernel's tls module is not loaded")
-tap.done()

@@ -4,8 +4,9 @@
 import contextlib
 
 import harness
-import tap
-from small_disk import allocated, bus_on_disk, run_on
+import pytest
+import small_disk
+from small_disk import allocated, bus_on_disk
 
 MIB = 1 << 20
 LIMIT = 32 * MIB
@@ -40,15 +41,20 @@ def start_offset(bus, topic):
     return bus.partitions(topic)[0]["start_offset"]
 
 
-def compaction_keeps_up():
-    """No segment reaches the size at which writers roll it, and the cleaner would sleep."""
+@small_disk.needs("tmpfs")
+def test_compaction_keeps_up():
+    """Compacted partitions take more updates than fit.
+
+    No segment reaches the size at which writers roll it, and the cleaner would sleep."""
     with bus_on_disk("tmpfs", 24 * MIB) as (bus, _):
         create(bus, "t", "cleanup.policy=compact", partitions=32)
         bus.busctl("produce", "-k", ":", "t", stdin=lines(40 * MIB, 1000))
         assert "is full" not in bus.busd.err(), bus.busd.tail()
 
 
-def many_partitions():
+@small_disk.needs("tmpfs")
+def test_many_partitions():
+    """200 partitions share 64 MiB."""
     with bus_on_disk("tmpfs", 64 * MIB) as (bus, _):
         create(bus, "t", partitions=200)
         bus.busctl("produce", "-k", ":", "t", stdin=lines(30 * MIB, 5000))
@@ -77,17 +83,20 @@ def progress_on_full_disk(is_foreign):
         work_off(bus)
 
 
-def dead_letters_use_reserve():
-    with limited_bus() as bus:
-        bus.busctl("queue", "create", "jobs", "-c", "share.delivery.count.limit=1")
-        bus.busctl("produce", "jobs", stdin="x" * 200000)
-        create(bus, "t")
-        fill(bus, "t")
-        bus.busctl("work", "-c", "1", "jobs", "--", "false", check=False)
-        harness.until(lambda: bus.partitions("jobs.dead")[0]["end_offset"] == 1, "the dead letter")
+@small_disk.needs("tmpfs")
+def test_commit_after_crash():
+    """A group commits after a crash on a full disk."""
+    progress_on_full_disk(is_foreign=False)
 
 
-def limit_blocks():
+@small_disk.needs("tmpfs")
+def test_commit_when_others_fill():
+    """A group commits on a disk that others have filled."""
+    progress_on_full_disk(is_foreign=True)
+
+
+def test_limit_blocks():
+    """data.max.bytes rejects records, but no commits."""
     with limited_bus() as bus:
         create(bus, "jobs")
         create(bus, "t")
@@ -107,8 +116,22 @@ def limit_blocks():
         bus.busctl("produce", "t", stdin=lines(4 * MIB))
 
 
-def oldest_records_go(direct):
-    """The oldest records are in a log that is closed."""
+def test_dead_letters_use_reserve():
+    """Dead letters use the reserve."""
+    with limited_bus() as bus:
+        bus.busctl("queue", "create", "jobs", "-c", "share.delivery.count.limit=1")
+        bus.busctl("produce", "jobs", stdin="x" * 200000)
+        create(bus, "t")
+        fill(bus, "t")
+        bus.busctl("work", "-c", "1", "jobs", "--", "false", check=False)
+        harness.until(lambda: bus.partitions("jobs.dead")[0]["end_offset"] == 1, "the dead letter")
+
+
+@pytest.mark.parametrize("direct", ["auto", "never"])
+def test_oldest_records_go(direct):
+    """data.full.policy deletes the oldest records, direct={direct}.
+
+    The oldest records are in a log that is closed."""
     with limited_bus("delete") as bus:
         create(bus, "kept", "retention.ms=-1")
         create(bus, "state", "cleanup.policy=compact")
@@ -135,14 +158,3 @@ def oldest_records_go(direct):
         bus.kill()
         bus.start()
         assert "early" not in health(bus), health(bus)
-
-
-run_on("tmpfs", "compacted partitions take more updates than fit", compaction_keeps_up)
-run_on("tmpfs", "200 partitions share 64 MiB", many_partitions)
-run_on("tmpfs", "a group commits after a crash on a full disk", progress_on_full_disk, False)
-run_on("tmpfs", "a group commits on a disk that others have filled", progress_on_full_disk, True)
-tap.run("data.max.bytes rejects records, but no commits", limit_blocks)
-tap.run("dead letters use the reserve", dead_letters_use_reserve)
-for mode in ("auto", "never"):
-    tap.run(f"data.full.policy deletes the oldest records, direct={mode}", oldest_records_go, mode)
-tap.done()

@@ -10,7 +10,7 @@ import subprocess
 import time
 
 import harness
-import tap
+import pytest
 from workload import Workload, check, records, send
 
 SETTINGS = {
@@ -37,7 +37,8 @@ def start_topic(bus, *settings):
 # ---- compaction ---------------------------------------------------------------------------------
 
 
-def with_concurrent_clients():
+def test_with_concurrent_clients():
+    """Compaction keeps the last records with concurrent producers and consumers."""
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus)
@@ -67,52 +68,10 @@ def with_concurrent_clients():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def default_segments(*settings):
-    """The log is far smaller than a segment, and far younger than segment.ms."""
-    workload = Workload()
-    with harness.Bus(settings={"log.cleaner.backoff.ms": 100}) as bus:
-        start_topic(bus, *settings)
-        for _ in range(2):
-            send(bus, workload, 10000)
-            harness.until(lambda: len(check(bus, workload)) < 5000, "less than a mebibyte")
+def test_swap_during_read():
+    """Segments are swapped during a read.
 
-
-def unchanged_segments():
-    """Compaction replaces a file, so its inode shows whether a segment was rewritten."""
-
-    def add_segment(keys):
-        """Returns the inodes of the closed segments after a compaction."""
-        # A compacted log would be rolled in the middle of these records.
-        bus.busctl("topic", "alter", "t", "-c", "cleanup.policy=delete")
-        bus.busctl("produce", "-k", ":", "t", stdin="".join(f"{k}:{'v' * 1000}\n" for k in keys))
-        bus.busctl("topic", "alter", "t", *COMPACT)
-        bus.busctl("topic", "compact", "t")
-
-        written.update(keys)
-        found = bus.busctl("consume", "-e", "-f", "%k\n", "t").stdout.split()
-        assert sorted(map(int, found)) == sorted(written)
-        return [path.stat().st_ino for path in sorted(bus.partition_dir("t").glob("0*.log"))[:-1]]
-
-    written = set()
-    with harness.Bus() as bus:
-        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
-        inodes = add_segment([0])
-        for keys in range(1000, 2200), range(3000, 4200), [1]:
-            before, inodes = inodes, add_segment(keys)
-            assert inodes[:-1] == before, (before, inodes)
-
-        # Small segments are merged, and so is a large one that has to be rewritten anyway.
-        for keys in [2], [3] * 1200:
-            before, inodes = inodes, add_segment(keys)
-            assert inodes[:-1] == before[:-1] and inodes != before, (before, inodes)
-
-        # A segment that has changed does not take the large ones after it along.
-        before, inodes = inodes, add_segment([0])
-        assert inodes[0] != before[0] and inodes[1:3] == before[1:3], (before, inodes)
-
-
-def swap_during_read():
-    """A consumer is blocked on its output in the first segment while all segments are swapped.
+    A consumer is blocked on its output in the first segment while all segments are swapped.
     It continues with unchanged records, and misses none that survived."""
     workload = Workload()
     written = workload.lines(15000).splitlines()
@@ -147,6 +106,55 @@ def swap_during_read():
         ), "expected records from both the old and the new segments"
 
 
+@pytest.mark.parametrize("storage", ["disk", "memory"])
+def test_default_segments(storage):
+    """A {storage} topic with the default segments is compacted.
+
+    The log is far smaller than a segment, and far younger than segment.ms."""
+    workload = Workload()
+    with harness.Bus(settings={"log.cleaner.backoff.ms": 100}) as bus:
+        start_topic(bus, "-c", f"storage.type={storage}")
+        for _ in range(2):
+            send(bus, workload, 10000)
+            harness.until(lambda: len(check(bus, workload)) < 5000, "less than a mebibyte")
+
+
+def test_unchanged_segments():
+    """Large segments that have not changed are not rewritten.
+
+    Compaction replaces a file, so its inode shows whether a segment was rewritten."""
+
+    def add_segment(keys):
+        """Returns the inodes of the closed segments after a compaction."""
+        # A compacted log would be rolled in the middle of these records.
+        bus.busctl("topic", "alter", "t", "-c", "cleanup.policy=delete")
+        bus.busctl("produce", "-k", ":", "t", stdin="".join(f"{k}:{'v' * 1000}\n" for k in keys))
+        bus.busctl("topic", "alter", "t", *COMPACT)
+        bus.busctl("topic", "compact", "t")
+
+        written.update(keys)
+        found = bus.busctl("consume", "-e", "-f", "%k\n", "t").stdout.split()
+        assert sorted(map(int, found)) == sorted(written)
+        return [path.stat().st_ino for path in sorted(bus.partition_dir("t").glob("0*.log"))[:-1]]
+
+    written = set()
+    with harness.Bus() as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        inodes = add_segment([0])
+        for keys in range(1000, 2200), range(3000, 4200), [1]:
+            before, inodes = inodes, add_segment(keys)
+            assert inodes[:-1] == before, (before, inodes)
+
+        # Small segments are merged, and so is a large one that has to be rewritten anyway.
+        for keys in [2], [3] * 1200:
+            before, inodes = inodes, add_segment(keys)
+            assert inodes[:-1] == before[:-1] and inodes != before, (before, inodes)
+
+        # A segment that has changed does not take the large ones after it along.
+        before, inodes = inodes, add_segment([0])
+        assert inodes[0] != before[0] and inodes[1:3] == before[1:3], (before, inodes)
+
+
 def count_passes(buffer_bytes):
     """Returns the number of passes needed to compact 10,000 keys that were written twice."""
     keys = [f"k{i}" for i in range(10000)]
@@ -164,8 +172,10 @@ def count_passes(buffer_bytes):
         return len(set(re.findall(r"compacted up to offset \d+", bus.busd.err())))
 
 
-def small_buffer():
-    """Each key takes 24 bytes of the buffer."""
+def test_small_buffer():
+    """More keys than log.cleaner.dedupe.buffer.size holds take several passes.
+
+    Each key takes 24 bytes of the buffer."""
     assert count_passes(1 << 20) == 1
     assert count_passes(1 << 16) >= 20000 * 24 / (1 << 16)
 
@@ -179,9 +189,10 @@ def expect_no_temporary_files(bus):
     )
 
 
-def verify_during_compaction():
-    """`log verify` is stopped before each file it opens while a compaction swaps the files. It
-    must not report corruption."""
+def test_verify_during_compaction():
+    """A compaction does not make log verify report corruption.
+
+    `log verify` is stopped before each file it opens while a compaction swaps the files."""
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
@@ -202,8 +213,8 @@ def verify_during_compaction():
         assert verifier.wait() == 0 and stops > 5, (stops, verifier.tail())
 
 
-def status_while_running():
-    """--status shows the progress of a background compaction."""
+def test_status_while_running():
+    """--status shows a running compaction."""
     workload = Workload()
     with harness.Bus(settings={**SETTINGS, "log.cleaner.io.max.bytes.per.second": 65536}) as bus:
         start_topic(bus)
@@ -219,7 +230,8 @@ def status_while_running():
         ), row
 
 
-def without_key():
+def test_without_key():
+    """A record without a key is rejected."""
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus)
         for direct in ("auto", "never"):
@@ -232,7 +244,8 @@ def without_key():
         assert len(records(bus)) == 1
 
 
-def disk_full():
+def test_disk_full():
+    """The old segments are kept if the disk is full."""
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(env=bus.environment(fault="before:pwrite@.log.clean:1+:ENOSPC"))
@@ -250,7 +263,8 @@ def disk_full():
         assert len(check(bus, workload)) < 9100
 
 
-def corrupt_segment():
+def test_corrupt_segment():
+    """A corrupt segment is left unchanged and reported."""
     workload = Workload()
     with harness.Bus(settings={**SETTINGS, "log.cleaner.threads": 0}) as bus:
         start_topic(bus)
@@ -291,8 +305,17 @@ def count_left(bus, topic):
     return len(bus.json("consume", "-e", topic))
 
 
-def tombstones(bus):
-    """The first compaction that sees a tombstone only records its delete horizon."""
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings=SETTINGS) as shared:
+        shared.start()
+        yield shared
+
+
+def test_tombstones(bus):
+    """A tombstone is kept for delete.retention.ms.
+
+    The first compaction that sees a tombstone only records its delete horizon."""
     for name, retention, second_pass in (("brief", "0", ["b"]), ("lasting", "1h", ["b", "a"])):
         bus.busctl("topic", "create", name, *COMPACT, "-c", f"delete.retention.ms={retention}")
         bus.busctl("produce", "-k", ":", "-Z", name, stdin="a:1\nb:1\na:\n")
@@ -301,8 +324,10 @@ def tombstones(bus):
             assert [row["key"] for row in bus.json("consume", "-e", name)] == keys, (name, keys)
 
 
-def ends_with_empty_batch(bus):
-    """consume -e exits at a final empty batch, although another partition keeps growing."""
+def test_ends_with_empty_batch(bus):
+    """A consumer finds the end of a partition that ends with a removed tombstone.
+
+    consume -e exits at a final empty batch, although another partition keeps growing."""
     bus.busctl("topic", "create", "hollow", "-p", "2", *COMPACT, "-c", "delete.retention.ms=0")
     for line in "a:1\n", "b:\n":
         bus.busctl("produce", "-k", ":", "-Z", "-p", "0", "hollow", stdin=line)
@@ -315,7 +340,8 @@ def ends_with_empty_batch(bus):
     assert worker.stop() == 0, worker.tail()
 
 
-def young_records(bus):
+def test_young_records(bus):
+    """Records younger than min.compaction.lag.ms are not compacted."""
     bus.busctl("topic", "create", "young", *COMPACT, "-c", "min.compaction.lag.ms=1h")
     send_aged(bus, "young", 7300, 7200, 0)
     bus.busctl("topic", "compact", "young")
@@ -327,8 +353,10 @@ def young_records(bus):
     )
 
 
-def overdue_records(bus):
-    """No compaction is requested, and the dirty ratio alone would never trigger one."""
+def test_overdue_records(bus):
+    """Records older than max.compaction.lag.ms are compacted.
+
+    No compaction is requested, and the dirty ratio alone would never trigger one."""
     settings = ("-c", "min.cleanable.dirty.ratio=1", "-c", "segment.ms=1")
     for name in ("overdue", "not-due"):  # the cleaner would pick the last one first
         bus.busctl("topic", "create", name, *COMPACT, *settings, "-c", "max.compaction.lag.ms=1h")
@@ -338,9 +366,50 @@ def overdue_records(bus):
     assert count_left(bus, "not-due") == 2
 
 
-def idle_producers():
-    """The last batch of a producer that wrote within producer.id.expiration.ms is kept, even if
-    empty, because it holds the producer's sequence number. Record timestamps do not matter."""
+# ---- retention ----------------------------------------------------------------------------------
+
+
+def start_offset(bus):
+    return bus.partitions("t")[0]["start_offset"]
+
+
+def base_offsets(bus):
+    return sorted(int(path.stem) for path in bus.partition_dir("t").glob("0*.log"))
+
+
+def test_by_arrival(bus):
+    """retention.ms counts from arrival and respects cleanup.policy.
+
+    Old timestamps do not make records old. Age is ignored if the policy is only compact."""
+    for name, retention in {"kept": "1", "backdated": "1h", "aged": "1"}.items():
+        bus.busctl("topic", "create", name, *(COMPACT if name == "kept" else ()))
+        send_aged(bus, name, 7300, 7200)
+        bus.busctl("topic", "alter", name, "-c", f"retention.ms={retention}", "-c", "segment.ms=1")
+    for end in (2, 3):  # twice, so that maintenance has visited every log
+        harness.until(
+            lambda end=end: bus.partitions("aged")[0]["start_offset"] == end,
+            "the old records to be deleted",
+        )
+        send_aged(bus, "aged", 7200)
+    assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "backdated")] == [0, 0]
+
+
+def test_future_timestamps(bus):
+    """Records with future timestamps expire.
+
+    A record with a future timestamp does not keep the active segment alive until segment.ms."""
+    bus.busctl("topic", "create", "future")
+    send_aged(bus, "future", 0, -365 * 86400)
+    bus.busctl("topic", "alter", "future", "-c", "retention.ms=1")
+    harness.until(
+        lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records to be deleted"
+    )
+
+
+def test_idle_producers():
+    """The last batch of a producer is kept for producer.id.expiration.ms.
+
+    Even an empty batch holds the producer's sequence number. Record timestamps do not matter."""
 
     def left():
         bus.busctl("topic", "compact", "silent")
@@ -359,18 +428,8 @@ def idle_producers():
         assert rows[0][0] >= 2 and rows[-1] == (3, 1), rows
 
 
-# ---- retention ----------------------------------------------------------------------------------
-
-
-def start_offset(bus):
-    return bus.partitions("t")[0]["start_offset"]
-
-
-def base_offsets(bus):
-    return sorted(int(path.stem) for path in bus.partition_dir("t").glob("0*.log"))
-
-
-def by_size():
+def test_by_size():
+    """Retention deletes by size, and a consumer below the log start is reset."""
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -417,8 +476,10 @@ def by_size():
             assert start_offset(bus) == start
 
 
-def both_policies():
-    """Old records are deleted even if they are the last of their key. Newer ones are compacted."""
+def test_both_policies():
+    """cleanup.policy=compact,delete does both.
+
+    Old records are deleted even if they are the last of their key. Newer ones are compacted."""
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -430,23 +491,10 @@ def both_policies():
         harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
 
 
-def by_arrival(bus):
-    """Old timestamps do not make records old. Age is ignored if the policy is only compact."""
-    for name, retention in {"kept": "1", "backdated": "1h", "aged": "1"}.items():
-        bus.busctl("topic", "create", name, *(COMPACT if name == "kept" else ()))
-        send_aged(bus, name, 7300, 7200)
-        bus.busctl("topic", "alter", name, "-c", f"retention.ms={retention}", "-c", "segment.ms=1")
-    for end in (2, 3):  # twice, so that maintenance has visited every log
-        harness.until(
-            lambda end=end: bus.partitions("aged")[0]["start_offset"] == end,
-            "the old records to be deleted",
-        )
-        send_aged(bus, "aged", 7200)
-    assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "backdated")] == [0, 0]
+def test_space_is_released():
+    """A producer releases segments that retention deleted.
 
-
-def space_is_released():
-    """The disk space of deleted segments is released although the producer keeps running."""
+    The disk space of deleted segments is released although the producer keeps running."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-c", "retention.bytes=1")
@@ -477,7 +525,19 @@ def space_is_released():
         assert writer.wait() == 0, writer.tail()
 
 
-def closed_partitions():
+def test_initial_delay():
+    """Retention first runs log.initial.task.delay.ms after startup, not a full interval later."""
+    workload = Workload()
+    with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        send(bus, workload, 15000)
+        assert bus.stop() == 0
+        bus.start("--set", "log.retention.ms=1", "--set", "log.initial.task.delay.ms=0")
+        harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
+
+
+def test_closed_partitions():
     """Retention also applies to partitions that are not open."""
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
@@ -496,28 +556,6 @@ def closed_partitions():
         )
 
 
-def initial_delay():
-    """Retention first runs log.initial.task.delay.ms after startup, not a full interval later."""
-    workload = Workload()
-    with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
-        bus.start()
-        bus.busctl("topic", "create", "t")
-        send(bus, workload, 15000)
-        assert bus.stop() == 0
-        bus.start("--set", "log.retention.ms=1", "--set", "log.initial.task.delay.ms=0")
-        harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
-
-
-def future_timestamps(bus):
-    """A record with a future timestamp does not keep the active segment alive until segment.ms."""
-    bus.busctl("topic", "create", "future")
-    send_aged(bus, "future", 0, -365 * 86400)
-    bus.busctl("topic", "alter", "future", "-c", "retention.ms=1")
-    harness.until(
-        lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records to be deleted"
-    )
-
-
 def idle_partition_rolls(expected, *settings):
     """The active segment is rolled by age even if no client uses the partition."""
     workload = Workload()
@@ -534,41 +572,11 @@ def idle_partition_rolls(expected, *settings):
         )
 
 
-tap.run("compaction with concurrent producers and consumers", with_concurrent_clients)
-tap.run("segments are swapped during a read", swap_during_read)
-tap.run("a topic with the default segments is compacted", default_segments)
-tap.run("and so is one in memory", default_segments, "-c", "storage.type=memory")
-tap.run("large segments that have not changed are not rewritten", unchanged_segments)
-tap.run("more keys than log.cleaner.dedupe.buffer.size holds", small_buffer)
-tap.run("log verify during a compaction", verify_during_compaction)
-tap.run("--status shows a running compaction", status_while_running)
-tap.run("a record without a key is rejected", without_key)
-tap.run("the old segments are kept if the disk is full", disk_full)
-tap.run("a corrupt segment is left unchanged and reported", corrupt_segment)
-with harness.Bus(settings=SETTINGS) as shared:
-    shared.start()
-    tap.run("delete.retention.ms", tombstones, shared)
-    tap.run("a partition that ends with a removed tombstone", ends_with_empty_batch, shared)
-    tap.run("min.compaction.lag.ms", young_records, shared)
-    tap.run("max.compaction.lag.ms", overdue_records, shared)
-    tap.run("retention.ms counts from arrival and respects cleanup.policy", by_arrival, shared)
-    tap.run("records with future timestamps expire", future_timestamps, shared)
-tap.run("producer.id.expiration.ms", idle_producers)
-tap.run("retention by size, and consumers below the log start", by_size)
-tap.run("cleanup.policy=compact,delete does both", both_policies)
-tap.run("a producer releases segments that retention deleted", space_is_released)
-tap.run("the first retention check after startup", initial_delay)
-tap.run("retention of unused partitions", closed_partitions)
-tap.run(
-    "the active segment of an unused partition: retention.ms",
-    idle_partition_rolls,
-    [10],
-    "log.retention.ms=1",
-)
-tap.run(
-    "the active segment of an unused partition: segment.ms",
-    idle_partition_rolls,
-    [0, 10],
-    "log.roll.ms=1",
-)
-tap.done()
+def test_idle_partition_expires():
+    """retention.ms applies to the active segment of an unused partition."""
+    idle_partition_rolls([10], "log.retention.ms=1")
+
+
+def test_idle_partition_rolls():
+    """segment.ms applies to the active segment of an unused partition."""
+    idle_partition_rolls([0, 10], "log.roll.ms=1")

@@ -7,7 +7,7 @@ topic's files and shared memory are removed at the next startup."""
 
 import harness
 import history
-import tap
+import pytest
 
 SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 100}
 SEGMENTS = 6
@@ -54,8 +54,10 @@ def expect_recreated_empty(bus, topic):
     history.expect_valid([worker], bus.read_all(topic), min_acked=50)
 
 
-def in_the_background():
-    """busd serves other requests, including recreating the topic, while the files are being
+def test_in_the_background():
+    """Files are deleted in the background.
+
+    busd serves other requests, including recreating the topic, while the files are being
     deleted."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(env=bus.environment(fault=SLOW))
@@ -72,8 +74,25 @@ def in_the_background():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def clients_are_notified():
-    """Clients attached to the topic get an error, and other clients are unaffected."""
+def test_no_errors_logged():
+    """Twenty topics are deleted in a row.
+
+    Deleting a topic during its maintenance is not an error."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        for i in range(20):
+            fill(bus, f"t{i}", 1)
+            bus.busctl("topic", "delete", f"t{i}")
+        wait_until_deleted(bus, "t19")
+        assert bus.stop() == 0, bus.busd.tail()
+        errors = [line for line in bus.busd.err().splitlines() if " ERROR " in line]
+        assert not errors, errors
+
+
+def test_clients_are_notified():
+    """The topic's clients are notified, and other clients continue.
+
+    Clients attached to the topic get an error, and other clients are unaffected."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(env=bus.environment(fault=SLOW))
         bus.busctl("topic", "create", "other", "-p", "1")
@@ -90,19 +109,6 @@ def clients_are_notified():
         assert other.stop() == 0, other.tail()
         history.expect_valid([other], bus.read_all("other"), min_acked=100)
         assert bus.stop() == 0, bus.busd.tail()
-
-
-def no_errors_logged():
-    """Deleting a topic during its maintenance is not an error."""
-    with harness.Bus(settings=SETTINGS) as bus:
-        bus.start()
-        for i in range(20):
-            fill(bus, f"t{i}", 1)
-            bus.busctl("topic", "delete", f"t{i}")
-        wait_until_deleted(bus, "t19")
-        assert bus.stop() == 0, bus.busd.tail()
-        errors = [line for line in bus.busd.err().splitlines() if " ERROR " in line]
-        assert not errors, errors
 
 
 def killed(rule, recreate_first):
@@ -127,8 +133,30 @@ def killed(rule, recreate_first):
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def retried(rule):
-    """A failed deletion is retried, and the name cannot be reused until then."""
+KILLS = {
+    "before the directory is renamed": "before:rename@/deleted/:1:kill",
+    "after the directory is renamed": "after:rename@/deleted/:1:kill",
+    "while the files are deleted": "before:unlink@.log:3:kill",
+}
+
+
+@pytest.mark.parametrize("moment", KILLS)
+def test_busd_killed(moment):
+    """busd is killed {moment}."""
+    killed(KILLS[moment], False)
+
+
+@pytest.mark.parametrize("moment", KILLS)
+def test_busd_killed_name_reused(moment):
+    """busd is killed {moment}, and the name is reused."""
+    killed(KILLS[moment], True)
+
+
+def test_retried():
+    """Renaming the directory fails temporarily.
+
+    A failed deletion is retried, and the name cannot be reused until then."""
+    rule = "before:rename@/deleted/:1+:EIO"
     with harness.Bus(settings=SETTINGS) as bus:
         switch = bus.directory / "on"
         bus.start(env=bus.environment(fault=rule, when=switch))
@@ -141,17 +169,3 @@ def retried(rule):
         expect_recreated_empty(bus, "t")
         wait_until_deleted(bus, "t-none")
         assert bus.stop() == 0, bus.busd.tail()
-
-
-tap.run("files are deleted in the background", in_the_background)
-tap.run("twenty topics are deleted in a row", no_errors_logged)
-tap.run("the topic's clients are notified, and other clients continue", clients_are_notified)
-for name, rule in (
-    ("before the directory is renamed", "before:rename@/deleted/:1:kill"),
-    ("after the directory is renamed", "after:rename@/deleted/:1:kill"),
-    ("while the files are deleted", "before:unlink@.log:3:kill"),
-):
-    tap.run(f"busd is killed {name}", killed, rule, False)
-    tap.run(f"busd is killed {name}, and the name is reused", killed, rule, True)
-tap.run("renaming the directory fails temporarily", retried, "before:rename@/deleted/:1+:EIO")
-tap.done()

@@ -14,7 +14,6 @@ import subprocess
 import harness
 import history
 import kafka_wire
-import tap
 
 ROUNDS = int(os.environ.get("SHMBUS_ROUNDS", 3))
 STREAM = (
@@ -60,6 +59,16 @@ def killed_at_random(seed, settings):
         finish(bus, producers)
 
 
+def test_killed_at_random():
+    """busd is killed at random times, seed 1."""
+    killed_at_random(1, {})
+
+
+def test_killed_at_random_with_small_segments():
+    """busd is killed at random times, small segments."""
+    killed_at_random(2, harness.SMALL_SEGMENTS)
+
+
 def killed_between_append_and_response(seed):
     """The worst case: the batch is in the log, but its producer gets no response."""
     rng = random.Random(seed)
@@ -77,8 +86,15 @@ def killed_between_append_and_response(seed):
         finish(bus, producers)
 
 
-def direct_writes_toggled():
-    """While a topic has a setting that only busd can enforce, direct producers write via the
+def test_killed_between_append_and_response():
+    """busd is killed between append and response."""
+    killed_between_append_and_response(3)
+
+
+def test_direct_writes_toggled():
+    """Producers switch between direct writes and the broker.
+
+    While a topic has a setting that only busd can enforce, direct producers write via the
     broker. The records they already appended remain valid and are flushed."""
     with harness.Bus(settings={}) as bus:
         bus.start()
@@ -97,8 +113,10 @@ def direct_writes_toggled():
         finish(bus, producers)
 
 
-def resumed_from_snapshot():
-    """The test writes the batch that the producer had sent after the snapshot of its host."""
+def test_resumed_from_snapshot():
+    """A producer is resumed from a snapshot.
+
+    The test writes the batch that the producer had sent after the snapshot of its host."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", 1)
@@ -114,11 +132,3 @@ def resumed_from_snapshot():
         assert producer.wait() == 0, producer.tail()
         values = bus.busctl("consume", "-e", "t").stdout.split()
         assert values == ["before", "forgotten", "resumed"], values
-
-
-tap.run("killed at random times, seed 1", killed_at_random, 1, {})
-tap.run("killed at random times, small segments", killed_at_random, 2, harness.SMALL_SEGMENTS)
-tap.run("killed between append and response", killed_between_append_and_response, 3)
-tap.run("producers switch between direct writes and the broker", direct_writes_toggled)
-tap.run("a producer is resumed from a snapshot", resumed_from_snapshot)
-tap.done()

@@ -9,7 +9,6 @@ import signal
 import cluster
 import harness
 import kafka_wire as wire
-import tap
 
 SETTINGS = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0"}
 FLUSHES = ("fsync", "fdatasync", "msync", "pwrite@+dsync")
@@ -57,7 +56,8 @@ def use_topic(bus, *options):
     produce(bus, "t", 3, 1)
 
 
-def single_broker():
+def test_single_broker():
+    """A single broker's loop makes no flush."""
     with harness.Bus(settings=SETTINGS) as bus:
         start(bus)
         bus.busctl("topic", "create", "first")
@@ -67,7 +67,8 @@ def single_broker():
         check_and_disarm(bus)
 
 
-def three_brokers():
+def test_three_brokers():
+    """No loop in a cluster makes a flush."""
     with cluster.Cluster(3, settings=harness.SMALL_SEGMENTS) as brokers:
         for broker in brokers:
             broker.stop()
@@ -87,8 +88,10 @@ def three_brokers():
             check_and_disarm(broker)
 
 
-def new_directories():
-    """Only what promises durability waits for them."""
+def test_new_directories():
+    """The first records wait for no directory, unless they must be durable.
+
+    Only what promises durability waits for them."""
     with harness.Bus(settings=SETTINGS) as bus:
         start(bus, "before:fsync@/topics:1+:hold")
         bus.busctl("topic", "create", "t", "-p", 8)
@@ -106,8 +109,10 @@ def new_directories():
             client.receive()
 
 
-def directory_flushed_by_checkpoint():
-    """A direct writer that is not told would wait for a second, and then call syncfs()."""
+def test_directory_flushed_by_checkpoint():
+    """Writers learn of a directory that a checkpoint flushed.
+
+    A direct writer that is not told would wait for a second, and then call syncfs()."""
     with harness.Bus(settings=NO_BACKGROUND_FLUSH) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -117,7 +122,8 @@ def directory_flushed_by_checkpoint():
         harness.until(lambda: not any(page.read_bytes()[NEW_DIRECTORY]), "a durable directory")
 
 
-def directory_failed_in_checkpoint():
+def test_directory_failed_in_checkpoint():
+    """A directory's failed flush is final, also in a checkpoint."""
     with harness.Bus(settings=NO_BACKGROUND_FLUSH) as bus:
         start(bus, "before:fsync@/topics/t-0:1:EIO")
         bus.busctl("topic", "create", "t")
@@ -127,11 +133,3 @@ def directory_failed_in_checkpoint():
         worker = bus.worker("produce", "t", 2, 1, "direct=never", "retries=0")
         worker.wait()
         assert worker.count("fail") == 1 and worker.count("ack") == 0, worker.tail()
-
-
-tap.run("a single broker's loop makes no flush", single_broker)
-tap.run("no loop in a cluster makes a flush", three_brokers)
-tap.run("the first records wait for no directory, unless they must be durable", new_directories)
-tap.run("writers learn of a directory that a checkpoint flushed", directory_flushed_by_checkpoint)
-tap.run("a directory's failed flush is final, also in a checkpoint", directory_failed_in_checkpoint)
-tap.done()

@@ -9,13 +9,24 @@ import struct
 import cluster
 import cluster_load
 import harness
-import tap
+import pytest
 import web
 
 import reader
 
 DAY_MS = 24 * 3600 * 1000
 ROW = struct.Struct(">16siBqx")  # of StoredLosses, after a version and a count of one byte
+
+
+brokers = cluster.Cluster(3, settings=web.LISTENER)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global a, b, c
+    with brokers:
+        a, b, c = brokers
+        yield
 
 
 def report(broker):
@@ -77,8 +88,11 @@ def read(topic):
     return a.busctl("consume", topic, "-e").stdout.split()
 
 
-def all_replicas():
-    """The topic "some" keeps one complete replica."""
+@pytest.mark.step
+def test_all_replicas():
+    """A loss on all replicas is reported, and one that is repaired is not.
+
+    The topic "some" keeps one complete replica."""
     for topic in "all", "some":
         create(topic, a, b, c)
     stop(a, b, c)
@@ -96,8 +110,11 @@ def all_replicas():
     assert sorted(counts) == [["0"], ["0"], ["1"]], counts
 
 
-def only_replica():
-    """The partition gets a second replica before busd opens the log."""
+@pytest.mark.step
+def test_only_replica():
+    """A loss on the only replica is reported although another is added.
+
+    The partition gets a second replica before busd opens the log."""
     create("only", b)
     stop(b)
     truncate(b, "only")
@@ -108,14 +125,19 @@ def only_replica():
     assert read("only") == ["kept"]
 
 
-def hidden_topic():
+@pytest.mark.root
+@pytest.mark.step
+def test_hidden_topic():
+    """The report hides a topic from other users."""
     a.busctl("topic", "alter", "only", "-c", "access.read=self", "-c", "access.write=self")
     command = a.program("busctl"), "--socket", a.socket, "health"
     text = a.run(*command, preexec=harness.drop_root).stdout
     assert "all-0" in text and "only-0" not in text, text
 
 
-def duration():
+@pytest.mark.step
+def test_duration():
+    """The report outlasts a restart, and ends after a day or with its file."""
     a.kill()
     a.start()
     brokers.wait_healthy()
@@ -143,8 +165,11 @@ def duration():
     delete("all")
 
 
-def copied_loss(how):
-    """The only replica has lost offset 1, and then moves to another broker."""
+@pytest.mark.parametrize("how", ["corrupt", "truncated"])
+def test_copied_loss(how):
+    """The copy of a {how} log reports the loss, as do its readers.
+
+    The only replica has lost offset 1, and then moves to another broker."""
     create(how, b)
     a.busctl("produce", how, stdin="later\n")
     stop(b)
@@ -167,8 +192,10 @@ def copied_loss(how):
     delete(how)
 
 
-def queue_state():
-    """All replicas lose more leader epochs than the state of the queue remembers."""
+def test_queue_state():
+    """A queue that repeats finished jobs is reported.
+
+    All replicas lose more leader epochs than the state of the queue remembers."""
     create("jobs", b)
     for replicas in [c], [b], [c], [b], [c, a]:
         move("jobs", *replicas)
@@ -185,8 +212,10 @@ def queue_state():
     delete("jobs")
 
 
-def unwritable_file():
-    """The report is kept in memory until its file can be written."""
+def test_unwritable_file():
+    """A loss is reported although its file cannot be written.
+
+    The report is kept in memory until its file can be written."""
     a.busctl("topic", "create", "volatile", "-r", 1, "-c", "storage.type=memory")
     move("volatile", a)
     a.busctl("produce", "volatile", stdin="lost\n")
@@ -199,19 +228,3 @@ def unwritable_file():
     assert "volatile-0 (another program has deleted its records" in report(a)
     brokers.until(path.exists, "the file")
     assert re.search(r"^shmbus_data_loss_events_total [1-9]", web.get(a, "/metrics").text, re.M)
-
-
-with cluster.Cluster(3, settings=web.LISTENER) as brokers:
-    a, b, c = brokers
-    tap.run("a loss on all replicas is reported, and one that is repaired is not", all_replicas)
-    tap.run("a loss on the only replica is reported although another is added", only_replica)
-    if os.geteuid() == 0:
-        tap.run("the report hides a topic from other users", hidden_topic)
-    else:
-        tap.skip("the report hides a topic from other users", "needs root")
-    tap.run("the report outlasts a restart, and ends after a day or with its file", duration)
-    for how in "corrupt", "truncated":
-        tap.run(f"the copy of a {how} log reports the loss, as do its readers", copied_loss, how)
-    tap.run("a queue that repeats finished jobs is reported", queue_state)
-    tap.run("a loss is reported although its file cannot be written", unwritable_file)
-tap.done()

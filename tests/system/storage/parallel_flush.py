@@ -9,7 +9,6 @@ import subprocess
 
 import harness
 import kafka_wire as wire
-import tap
 
 SETTINGS = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0"}
 NO_BACKGROUND_FLUSH = {"flush.interval.ms": 3600000}
@@ -71,7 +70,8 @@ def produce_and_commit(bus):
     bus.busctl("group", "reset", "--execute", "g", "free", "--to", "end")
 
 
-def requests_in_parallel():
+def test_requests_in_parallel():
+    """busd flushes for 24 requests at once, and for others beside them."""
     with bus_with_held_topic(24, NO_BACKGROUND_FLUSH) as (bus, client):
         send_to_each(client, 24, acks=-1)
         until_held(bus, bus.busd, 24)
@@ -80,8 +80,10 @@ def requests_in_parallel():
         expect_acks(client, 24)
 
 
-def requests_beside_background():
-    """There are more unflushed logs than threads."""
+def test_requests_beside_background():
+    """Requests do not wait for the background flush.
+
+    There are more unflushed logs than threads."""
     with bus_with_held_topic(40, NO_BACKGROUND_FLUSH) as (bus, client):
         send_to_each(client, 40, acks=1)
         expect_acks(client, 40)
@@ -90,7 +92,8 @@ def requests_beside_background():
         produce_and_commit(bus)
 
 
-def background_beside_background():
+def test_background_beside_background():
+    """The background flush continues beside a held log."""
     with bus_with_held_topic(1, {"flush.interval.ms": 10}) as (bus, client):
         send_to_each(client, 1, acks=1)
         until_held(bus, bus.busd, 1)
@@ -100,7 +103,8 @@ def background_beside_background():
             harness.until(lambda n=count: reader.count("read") == n, "a durable record")
 
 
-def final_flush():
+def test_final_flush():
+    """The final flush is parallel."""
     with bus_with_held_topic(4, NO_BACKGROUND_FLUSH) as (bus, client):
         send_to_each(client, 4, acks=1)
         expect_acks(client, 4)
@@ -110,7 +114,8 @@ def final_flush():
         assert bus.busd.wait() == 0, bus.busd.tail()
 
 
-def callbacks():
+def test_callbacks():
+    """A producer's callbacks do not wait for another partition."""
     with bus_with_held_topic(4, NO_BACKGROUND_FLUSH) as (bus, _):
         env = holding(bus, "held-3")
         settings = ("worker.partition=-1", "worker.pause_us=1000")
@@ -121,8 +126,10 @@ def callbacks():
         assert producer.stop() == 0 and producer.count("fail") == 0, producer.tail()
 
 
-def bus_flush():
-    """Without a callback, nothing is flushed before bus_flush()."""
+def test_bus_flush():
+    """bus_flush() flushes its partitions at once.
+
+    Without a callback, nothing is flushed before bus_flush()."""
     with bus_with_held_topic(4, NO_BACKGROUND_FLUSH) as (bus, _):
         options = {"env": holding(bus, "held-"), "stdin": subprocess.PIPE}
         producer = bus.worker("script", "held", 1, 0, "worker.partition=-1", **options)
@@ -131,12 +138,3 @@ def bus_flush():
         until_held(bus, producer, 4)
         release(bus)
         assert producer.wait() == 0, producer.tail()
-
-
-tap.run("busd flushes for 24 requests at once, and for others beside them", requests_in_parallel)
-tap.run("requests do not wait for the background flush", requests_beside_background)
-tap.run("the background flush continues beside a held log", background_beside_background)
-tap.run("the final flush is parallel", final_flush)
-tap.run("a producer's callbacks do not wait for another partition", callbacks)
-tap.run("bus_flush() flushes its partitions at once", bus_flush)
-tap.done()

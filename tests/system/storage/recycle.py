@@ -14,11 +14,11 @@ import struct
 import cluster
 import harness
 import kafka_wire as wire
-import tap
+import pytest
 
 MIB = 1 << 20
 LAPS = int(os.environ.get("SHMBUS_LAPS", "200"))
-SANITIZED = os.environ.get("SANITIZED") == "yes"
+SANITIZED = harness.SANITIZED
 OPEN_SEGMENT = 1001
 
 
@@ -69,93 +69,18 @@ def expect_readable(bus, topic):
     assert rows[-1]["offset"] + 1 == bus.partitions(topic)[0]["end_offset"]
 
 
-def lapped_reader(bus):
-    create(bus, "laps")
-    recycler(bus, "laps", "laps", LAPS)
-    harness.until(lambda: memory(bus, "laps") <= 4 * MIB, "the pinned files to be freed")
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as one:
+        one.start()
+        yield one
 
 
-def held_record(bus):
-    create(bus, "hold")
-    recycler(bus, "hold", "hold", 0)
+@pytest.mark.root
+def test_revoked_reader(bus):
+    """A revoked reader sees no new records in its files.
 
-
-def large_frames(bus, mib):
-    if os.statvfs("/dev/shm").f_bavail * os.statvfs("/dev/shm").f_frsize < 20 * mib * MIB:
-        raise tap.Skip("/dev/shm is too small")
-    create(bus, "frames", 4 * (mib * MIB + 4096))
-    first, *later = map(int, recycler(bus, "frames", "faults", mib * MIB).split())
-    bus.busctl("topic", "delete", "frames")
-    print(f"# faults in each lap: {first} {later}", flush=True)
-    # The heap may still grow by a few pages. A single frame that is mapped again takes 256 faults.
-    assert SANITIZED or (first > 0 and sum(later) < 8), (first, later)
-
-
-def bounded(bus):
-    """The same four files serve for ever, for every kind of producer."""
-    create(bus, "bounded")
-    fill(bus, "bounded")
-    first = harness.until(lambda: len(found := files(bus, "bounded")) == 4 and found, "the spare")
-    for setting in ("direct=require", "exclusive=true", "direct=never"):
-        fill(bus, "bounded", "-X", setting, mib=8)
-        expect_readable(bus, "bounded")
-        now = files(bus, "bounded")
-        assert now.keys() == first.keys() and sum(now.values()) <= 4 * MIB, (first, now)
-
-
-def stopped_reader(bus):
-    """A stopped reader keeps its own segment and the next one, until it dies."""
-    create(bus, "stopped")
-    fill(bus, "stopped")
-    last = bus.partitions("stopped")[0]["end_offset"] - 1
-    reader = bus.worker("consume", "stopped", 0, 0, f"worker.from={last}")
-    reader.wait_for_line(f" 0 {last}$")
-    reader.signal(signal.SIGSTOP)
-    reader.wait_stopped()
-    fill(bus, "stopped", mib=10)
-    harness.until(lambda: memory(bus, "stopped") > 4 * MIB, "a replacement")
-    assert memory(bus, "stopped") <= 6 * MIB, files(bus, "stopped")
-    reader.kill()
-    harness.until(lambda: memory(bus, "stopped") <= 4 * MIB, "the pins to end")
-
-
-def kafka_client(bus):
-    """A response is lapped while it waits in the socket, or partly still in busd."""
-    create(bus, "kafka")
-    fill(bus, "kafka")
-    offset = bus.partitions("kafka")[0]["end_offset"] - 35
-    with contextlib.ExitStack() as stack:
-        waiting = []
-        for max_bytes, receive_bytes in ((1, None), (MIB, 4096)):
-            request = wire.fetch("kafka", offset, 0, max_bytes)
-            with wire.Client(bus.kafka()[0]) as client:
-                expected = client.request(wire.FETCH, 4, request).raw
-            client = stack.enter_context(wire.Client(bus.kafka()[0], receive_bytes))
-            client.send(wire.FETCH, 4, request)
-            assert len(expected) > 50000 and select.select([client.socket], [], [], 60)[0]
-            waiting.append((client, expected))
-        fill(bus, "kafka", mib=10)
-        for client, expected in waiting:
-            assert client.receive().raw == expected
-
-
-def log_tools(bus):
-    """Old batches follow the end of the active segment."""
-    create(bus, "tools")
-    fill(bus, "tools")
-    (bounds,) = bus.partitions("tools")
-    harness.until(lambda: len(files(bus, "tools")) == 4, "the spare")
-    with bus.paused():
-        summary = bus.json("log", "verify", directory(bus, "tools"))[-1]
-        batches = bus.json("log", "dump", directory(bus, "tools"))
-    assert summary["damages"] == 0 and summary["records"] >= 38, summary
-    assert batches[-1]["last_offset"] + 1 == bounds["end_offset"], batches[-1]
-
-
-def revoked_reader(bus):
-    """A client keeps a closed segment open without a pin, and has never attached."""
-    if os.geteuid() != 0:
-        raise tap.Skip("acting as another user requires root")
+    A client keeps a closed segment open without a pin, and has never attached."""
     os.chmod(bus.directory, 0o755)
     known = bus.generations()
     create(bus, "secret")
@@ -177,6 +102,101 @@ def revoked_reader(bus):
         assert os.pread(fd, len(before), 0) == before
 
 
+def test_bounded(bus):
+    """Memory stays within the bound.
+
+    The same four files serve for ever, for every kind of producer."""
+    create(bus, "bounded")
+    fill(bus, "bounded")
+    first = harness.until(lambda: len(found := files(bus, "bounded")) == 4 and found, "the spare")
+    for setting in ("direct=require", "exclusive=true", "direct=never"):
+        fill(bus, "bounded", "-X", setting, mib=8)
+        expect_readable(bus, "bounded")
+        now = files(bus, "bounded")
+        assert now.keys() == first.keys() and sum(now.values()) <= 4 * MIB, (first, now)
+
+
+def test_lapped_reader(bus):
+    """A reader is lapped many times."""
+    create(bus, "laps")
+    recycler(bus, "laps", "laps", LAPS)
+    harness.until(lambda: memory(bus, "laps") <= 4 * MIB, "the pinned files to be freed")
+
+
+def test_held_record(bus):
+    """A held record outlasts laps."""
+    create(bus, "hold")
+    recycler(bus, "hold", "hold", 0)
+
+
+@pytest.mark.parametrize("mib", [1, 64])
+def test_large_frames(bus, mib):
+    """Frames of {mib} MiB cause no page faults after a lap."""
+    if os.statvfs("/dev/shm").f_bavail * os.statvfs("/dev/shm").f_frsize < 20 * mib * MIB:
+        pytest.skip("/dev/shm is too small")
+    create(bus, "frames", 4 * (mib * MIB + 4096))
+    first, *later = map(int, recycler(bus, "frames", "faults", mib * MIB).split())
+    bus.busctl("topic", "delete", "frames")
+    print(f"# faults in each lap: {first} {later}", flush=True)
+    # The heap may still grow by a few pages. A single frame that is mapped again takes 256 faults.
+    assert SANITIZED or (first > 0 and sum(later) < 8), (first, later)
+
+
+def test_stopped_reader(bus):
+    """A pin ends with its process.
+
+    A stopped reader keeps its own segment and the next one, until it dies."""
+    create(bus, "stopped")
+    fill(bus, "stopped")
+    last = bus.partitions("stopped")[0]["end_offset"] - 1
+    reader = bus.worker("consume", "stopped", 0, 0, f"worker.from={last}")
+    reader.wait_for_line(f" 0 {last}$")
+    reader.signal(signal.SIGSTOP)
+    reader.wait_stopped()
+    fill(bus, "stopped", mib=10)
+    harness.until(lambda: memory(bus, "stopped") > 4 * MIB, "a replacement")
+    assert memory(bus, "stopped") <= 6 * MIB, files(bus, "stopped")
+    reader.kill()
+    harness.until(lambda: memory(bus, "stopped") <= 4 * MIB, "the pins to end")
+
+
+def test_kafka_client(bus):
+    """A Fetch response outlasts laps.
+
+    A response is lapped while it waits in the socket, or partly still in busd."""
+    create(bus, "kafka")
+    fill(bus, "kafka")
+    offset = bus.partitions("kafka")[0]["end_offset"] - 35
+    with contextlib.ExitStack() as stack:
+        waiting = []
+        for max_bytes, receive_bytes in ((1, None), (MIB, 4096)):
+            request = wire.fetch("kafka", offset, 0, max_bytes)
+            with wire.Client(bus.kafka()[0]) as client:
+                expected = client.request(wire.FETCH, 4, request).raw
+            client = stack.enter_context(wire.Client(bus.kafka()[0], receive_bytes))
+            client.send(wire.FETCH, 4, request)
+            assert len(expected) > 50000 and select.select([client.socket], [], [], 60)[0]
+            waiting.append((client, expected))
+        fill(bus, "kafka", mib=10)
+        for client, expected in waiting:
+            assert client.receive().raw == expected
+
+
+def test_log_tools(bus):
+    """busctl log stops at the end of a recycled file.
+
+    Old batches follow the end of the active segment."""
+    create(bus, "tools")
+    fill(bus, "tools")
+    (bounds,) = bus.partitions("tools")
+    harness.until(lambda: len(files(bus, "tools")) == 4, "the spare")
+    with bus.paused():
+        summary = bus.json("log", "verify", directory(bus, "tools"))[-1]
+        batches = bus.json("log", "dump", directory(bus, "tools"))
+    assert summary["damages"] == 0 and summary["records"] >= 38, summary
+    assert batches[-1]["last_offset"] + 1 == bounds["end_offset"], batches[-1]
+
+
 def restarted(bus, loses_control_page):
     """Recovery does not take the old batches after the end for new ones."""
     topic = f"restarted-{loses_control_page}"
@@ -195,8 +215,20 @@ def restarted(bus, loses_control_page):
     assert memory(bus, topic) <= 4 * MIB, files(bus, topic)
 
 
-def replicated():
-    """Leader and followers recycle, and a follower that takes over has the same records."""
+def test_busd_killed(bus):
+    """busd is killed."""
+    restarted(bus, False)
+
+
+def test_control_page_lost(bus):
+    """busd is killed, and the control page is lost."""
+    restarted(bus, True)
+
+
+def test_replicated():
+    """Replicas recycle.
+
+    Leader and followers recycle, and a follower that takes over has the same records."""
     with cluster.Cluster() as brokers:
         create(brokers.node(1), "t", "4m", "-r", "3")
         brokers.wait_isr("t", list(brokers))
@@ -219,20 +251,3 @@ def replicated():
         fill(successor, "t")
         brokers.wait_isr("t", list(brokers))
         expect_readable(leader, "t")
-
-
-with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as one:
-    one.start()
-    tap.run("a revoked reader sees no new records in its files", revoked_reader, one)
-    tap.run("memory stays within the bound", bounded, one)
-    tap.run(f"a reader is lapped {LAPS} times", lapped_reader, one)
-    tap.run("a held record outlasts laps", held_record, one)
-    for size in (1, 64):
-        tap.run(f"frames of {size} MiB cause no page faults after a lap", large_frames, one, size)
-    tap.run("a pin ends with its process", stopped_reader, one)
-    tap.run("a Fetch response outlasts laps", kafka_client, one)
-    tap.run("busctl log stops at the end of a recycled file", log_tools, one)
-    tap.run("busd is killed", restarted, one, False)
-    tap.run("busd is killed, and the control page is lost", restarted, one, True)
-tap.run("replicas recycle", replicated)
-tap.done()

@@ -1,17 +1,35 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Replicas move only to where they fit. One broker grows to four, of which the new ones have little
 space. The cases share the cluster."""
 
 import cluster
 import harness
-import tap
+import pytest
 from cluster_load import call
 
 INVALID_REPLICA_ASSIGNMENT = 39
 RATE = "cluster.rebalance.bytes.per.second"
 SMALL = {"data.max.bytes": "32m"}  # a requested move may fill 24 MiB of it, and any other 16
 CANCEL = "cluster rebalance --cancel"
+
+
+pytestmark = pytest.mark.step
+
+brokers = cluster.Cluster(1)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def running_cluster():
+    global a, b, c
+    with brokers:
+        a = brokers.node(1)
+        for name, size in (("large", 30), ("first", 13), ("second", 13), ("empty", 0)):
+            a.busctl("topic", "create", name)
+            produce(name, size)
+        a.busctl("topic", "create", "local", "--memory", "4m")
+        a.busctl("config", "set", f"{RATE}=1")
+        b, c = brokers.add(SMALL), brokers.add(SMALL)
+        yield
 
 
 def run(command):
@@ -53,7 +71,8 @@ def spawn_alter(topic, *options):
     return a.spawn([*command, *options], topic)
 
 
-def status_names_topics():
+def test_status_names_topics():
+    """cluster status names the disk topics that have one replica."""
     status = b.status()
     names = [row["topic"] for row in status["unreplicated_topics"]]
     assert names == ["empty", "first", "large", "second"] and not status["problems"], status
@@ -63,7 +82,8 @@ def status_names_topics():
     assert "topic alter -r 3 TOPIC..." in text, text
 
 
-def factor():
+def test_factor():
+    """topic alter -r takes several topics, and rejects those that do not fit."""
     harness.expect_failure(run("topic alter large -r 2"), 1, "large", "would need 29 MiB of disk")
     assert not moving()
 
@@ -77,14 +97,16 @@ def factor():
     harness.expect_failure(run("topic alter first -r 3 -c retention.ms 1d"), 2, "1d")
 
 
-def simultaneous_commands():
+def test_simultaneous_commands():
+    """Two commands at once do not get the same space."""
     processes = [spawn_alter(topic, "--no-wait") for topic in ("first", "second")]
     assert sorted(process.wait() for process in processes) == [0, 1]
     assert len(moving()) == 1
     cancel()
 
 
-def explicit_reassignments():
+def test_explicit_reassignments():
+    """The reassignments of a Kafka request must fit together."""
     partitions = [{"PartitionIndex": 0, "Replicas": [b.node]}]
     topics = [{"Name": name, "Partitions": partitions} for name in ("large", "first", "second")]
     responses = call(a, "AlterPartitionReassignments", 0, Topics=topics)["Responses"]
@@ -96,7 +118,8 @@ def explicit_reassignments():
     cancel()
 
 
-def partition_outgrows_disk():
+def test_partition_outgrows_disk():
+    """Hints name the move that fills a disk, and end it."""
     a.busctl("topic", "alter", "first", "-r", 3, "--no-wait")
     produce("first", 20)
     a.busctl("config", "set", f"{RATE}=0")
@@ -109,7 +132,8 @@ def partition_outgrows_disk():
         broker.wait_problem("disk_space", present=False, text="data.max.bytes in")
 
 
-def new_broker():
+def test_new_broker():
+    """A new broker gets only the replicas that fit."""
     global d
     for broker in (b, c):
         set_limit(broker, -1)
@@ -128,7 +152,8 @@ def new_broker():
     assert "data.max.bytes in" not in d.problem("disk_space")
 
 
-def drain():
+def test_drain():
+    """A drain is rejected, or if forced, waits for space."""
     harness.expect_failure(run("cluster drain 3"), 1, "broker 4 would need", "add space")
 
     # Giving a broker up cannot wait, so its replicas do.
@@ -143,7 +168,8 @@ def drain():
     brokers.until(lambda: not topics_on(c), "the drain to end")
 
 
-def space_vanishes():
+def test_space_vanishes():
+    """The command and the other brokers name a move to a full one."""
     a.busctl("config", "set", f"{RATE}=1")
     a.busctl("topic", "create", "late", "-r", 1)
     produce("late", 3)
@@ -157,23 +183,3 @@ def space_vanishes():
     wait_hint(a, "broker_storage", "move of late-0 to broker 2")
     cancel()
     assert alter.wait() == 1
-
-
-with cluster.Cluster(1) as brokers:
-    a = brokers.node(1)
-    for name, size in (("large", 30), ("first", 13), ("second", 13), ("empty", 0)):
-        a.busctl("topic", "create", name)
-        produce(name, size)
-    a.busctl("topic", "create", "local", "--memory", "4m")
-    a.busctl("config", "set", f"{RATE}=1")
-    b, c = brokers.add(SMALL), brokers.add(SMALL)
-
-    tap.run("cluster status names the disk topics that have one replica", status_names_topics)
-    tap.run("topic alter -r takes several topics, and rejects those that do not fit", factor)
-    tap.run("two commands at once do not get the same space", simultaneous_commands)
-    tap.run("the reassignments of a Kafka request must fit together", explicit_reassignments)
-    tap.run("hints name the move that fills a disk, and end it", partition_outgrows_disk)
-    tap.run("a new broker gets only the replicas that fit", new_broker)
-    tap.run("a drain is rejected, or if forced, waits for space", drain)
-    tap.run("the command and the other brokers name a move to a full one", space_vanishes)
-tap.done()

@@ -6,8 +6,9 @@ import os
 import pathlib
 
 import harness
-import tap
-from small_disk import allocated, bus_on_disk, run_on
+import pytest
+import small_disk
+from small_disk import allocated, bus_on_disk
 
 MIB = 1 << 20
 NO_WAIT = ("-X", "max.block.ms=200")
@@ -27,7 +28,8 @@ def kept_records(bus, topic):
     return sum(p["end_offset"] - p["start_offset"] for p in bus.partitions(topic))
 
 
-def reading_reserves_nothing():
+def test_reading_reserves_nothing():
+    """Reading a partition reserves no space."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "4", "-c", "max.message.bytes=8m")
@@ -43,8 +45,8 @@ def reading_reserves_nothing():
         assert kept_records(bus, "t") == 2
 
 
-def unused_partitions_are_released():
-    """A producer attaches to partitions that it never writes to."""
+def test_unused_partitions_are_released():
+    """Partitions that a producer did not use are released."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "8")
@@ -55,8 +57,10 @@ def unused_partitions_are_released():
         assert kept_records(bus, "t") == 3
 
 
-def quiet_partitions_are_small():
-    """Each partition gets one record, and two of them then get the largest batch."""
+def test_quiet_partitions_are_small():
+    """Many quiet partitions share their preallocation.
+
+    Each partition gets one record, and two of them then get the largest batch."""
     count = 64
     records = "".join(json.dumps({"partition": i, "value": "x"}) + "\n" for i in range(count))
     with harness.Bus() as bus:
@@ -70,8 +74,13 @@ def quiet_partitions_are_small():
         assert kept_records(bus, "t") == count + 2
 
 
-def retention_bounds_topic(storage, direct):
-    """retention.bytes applies at each roll, with the default segment.bytes and check interval."""
+@pytest.mark.parametrize(
+    "storage, direct", [("disk", "auto"), ("disk", "never"), ("memory", "auto")]
+)
+def test_retention_bounds_topic(storage, direct):
+    """retention.bytes bounds a {storage} topic, direct={direct}.
+
+    retention.bytes applies at each roll, with the default segment.bytes and check interval."""
     with harness.Bus() as bus:
         bus.start()
         settings = ("-c", f"storage.type={storage}", "-c", "retention.bytes=4m")
@@ -83,8 +92,10 @@ def retention_bounds_topic(storage, direct):
             harness.until(lambda: allocated(bus.data) < 11 * MIB, "the space")
 
 
-def larger_batches_after_restart():
-    """The small segments of a topic with retention.bytes do not limit max.message.bytes."""
+def test_larger_batches_after_restart():
+    """max.message.bytes can be raised after a restart.
+
+    The small segments of a topic with retention.bytes do not limit max.message.bytes."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=4m")
@@ -130,8 +141,37 @@ def full_disk_is_freed(kind, restart, *command):
         )
 
 
-def full_disk_keeps_retention_bytes(kind):
-    """An oversized segment stays, active or closed, until retention.bytes of newer data exist."""
+@small_disk.needs("tmpfs")
+def test_delete_records():
+    """Topic delete-records -y t --before end frees a full tmpfs."""
+    full_disk_is_freed("tmpfs", False, *DELETE_RECORDS)
+
+
+@small_disk.needs("ext4")
+def test_delete_records_after_restart():
+    """Topic delete-records -y t --before end frees a full ext4 after a restart."""
+    full_disk_is_freed("ext4", True, *DELETE_RECORDS)
+
+
+@small_disk.needs("tmpfs")
+def test_retention_after_restart():
+    """Topic alter t -c retention.ms=1 frees a full tmpfs after a restart."""
+    full_disk_is_freed("tmpfs", True, "alter", "t", "-c", "retention.ms=1")
+
+
+@small_disk.needs("tmpfs")
+def test_delete_topic():
+    """Topic delete -y t frees a full tmpfs."""
+    full_disk_is_freed("tmpfs", False, "delete", "-y", "t")
+
+
+@pytest.mark.parametrize(
+    "kind", [pytest.param(kind, marks=small_disk.needs(kind)) for kind in ("tmpfs", "ext4")]
+)
+def test_full_disk_keeps_retention_bytes(kind):
+    """A full {kind} keeps retention.bytes.
+
+    An oversized segment stays, active or closed, until retention.bytes of newer data exist."""
     with bus_on_disk(kind, 256 * MIB) as (bus, disk):
 
         def fill_and_expect_no_deletion():
@@ -163,28 +203,11 @@ def full_disk_keeps_retention_bytes(kind):
         )
 
 
-def blocked_producer_resumes(acks):
-    """The producer has the segment mapped, which keeps its space allocated after the deletion."""
-    with bus_on_disk("tmpfs", 96 * MIB) as (bus, disk):
-        bus.busctl("topic", "create", "t", "-p", "1")
-        bus.busctl("produce", "t", stdin="x\n")
-        disk.fill()
-        settings = (f"acks={acks}", "max.block.ms=50", "worker.size=20000", "worker.pause_us=1000")
-        worker = bus.worker("produce", "t", 1, 0, *settings)
-        worker.wait_for_line("^fail")
-        end = bus.partitions("t")[0]["end_offset"]
+@small_disk.needs("tmpfs")
+def test_deletion_outlasts_other_metadata():
+    """LMDB keeps space for administration.
 
-        def resumed():
-            # A small record may still fit after a deletion, and keep the segment alive.
-            bus.busctl("topic", *DELETE_RECORDS)
-            return bus.partitions("t")[0]["end_offset"] > end + 50
-
-        harness.until(resumed, "writing to resume", detail=worker.tail)
-        assert worker.stop() == 0, worker.tail()
-
-
-def deletion_outlasts_other_metadata():
-    """New topics cannot use up the space for lowering retention, revoking access and deleting."""
+    New topics cannot use up the space for lowering retention, revoking access and deleting."""
     with bus_on_disk("tmpfs", 16 * MIB, {"partitions.max": 200000}) as (bus, disk):
         bus.busctl("topic", "create", "t", "-p", "1")
         bus.busctl("produce", "t", stdin=lines(MIB))
@@ -203,16 +226,47 @@ def deletion_outlasts_other_metadata():
         assert "cannot delete the producer state" not in bus.busd.tail()
 
 
-def retention_precedes_full(acks):
-    """A producer gets no error although little more than retention.bytes is available to it."""
+@small_disk.needs("tmpfs")
+@pytest.mark.parametrize("acks", ["1", "all"])
+def test_blocked_producer_resumes(acks):
+    """A blocked producer resumes, acks={acks}.
+
+    The producer has the segment mapped, which keeps its space allocated after the deletion."""
+    with bus_on_disk("tmpfs", 96 * MIB) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1")
+        bus.busctl("produce", "t", stdin="x\n")
+        disk.fill()
+        settings = (f"acks={acks}", "max.block.ms=50", "worker.size=20000", "worker.pause_us=1000")
+        worker = bus.worker("produce", "t", 1, 0, *settings)
+        worker.wait_for_line("^fail")
+        end = bus.partitions("t")[0]["end_offset"]
+
+        def resumed():
+            # A small record may still fit after a deletion, and keep the segment alive.
+            bus.busctl("topic", *DELETE_RECORDS)
+            return bus.partitions("t")[0]["end_offset"] > end + 50
+
+        harness.until(resumed, "writing to resume", detail=worker.tail)
+        assert worker.stop() == 0, worker.tail()
+
+
+@small_disk.needs("tmpfs")
+@pytest.mark.parametrize("acks", ["1", "all"])
+def test_retention_precedes_full(acks):
+    """Retention precedes a full disk, acks={acks}.
+
+    A producer gets no error although little more than retention.bytes is available to it."""
     with bus_on_disk("tmpfs", 37 * MIB) as (bus, disk):
         bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=26m")
         bus.busctl("produce", "--acks", acks, "t", stdin=lines(48 * MIB))
         assert kept_records(bus, "t") > 26 * MIB // 1100
 
 
-def trickle_after_burst():
-    """A few records for each flush do not cost a large folio each time."""
+@small_disk.needs("ext4")
+def test_trickle_after_burst():
+    """A trickle after a burst writes little.
+
+    A few records for each flush do not cost a large folio each time."""
     with bus_on_disk("ext4", 600 * MIB, {"flush.interval.ms": 100}) as (bus, disk):
         device = os.stat(disk.path).st_dev
         counters = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
@@ -225,28 +279,3 @@ def trickle_after_burst():
         worker.wait_for_lines("ack", 10)
         written = 512 * (int(counters.read_text().split()[6]) - before)
         assert written < (worker.count("ack") - acks) * MIB // 4, written
-
-
-tap.run("reading a partition reserves no space", reading_reserves_nothing)
-tap.run("partitions that a producer did not use are released", unused_partitions_are_released)
-tap.run("many quiet partitions share their preallocation", quiet_partitions_are_small)
-for storage, direct in (("disk", "auto"), ("disk", "never"), ("memory", "auto")):
-    name = f"retention.bytes bounds a {storage} topic, direct={direct}"
-    tap.run(name, retention_bounds_topic, storage, direct)
-tap.run("max.message.bytes can be raised after a restart", larger_batches_after_restart)
-for kind, restart, command in (
-    ("tmpfs", False, DELETE_RECORDS),
-    ("ext4", True, DELETE_RECORDS),
-    ("tmpfs", True, ("alter", "t", "-c", "retention.ms=1")),
-    ("tmpfs", False, ("delete", "-y", "t")),
-):
-    name = f"topic {' '.join(command)} frees a full {kind}" + " after a restart" * restart
-    run_on(kind, name, full_disk_is_freed, kind, restart, *command)
-for kind in ("tmpfs", "ext4"):
-    run_on(kind, f"a full {kind} keeps retention.bytes", full_disk_keeps_retention_bytes, kind)
-run_on("tmpfs", "LMDB keeps space for administration", deletion_outlasts_other_metadata)
-for acks in ("1", "all"):
-    run_on("tmpfs", f"a blocked producer resumes, acks={acks}", blocked_producer_resumes, acks)
-    run_on("tmpfs", f"retention precedes a full disk, acks={acks}", retention_precedes_full, acks)
-run_on("ext4", "a trickle after a burst writes little", trickle_after_burst)
-tap.done()

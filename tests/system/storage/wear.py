@@ -8,7 +8,7 @@ import sys
 import cluster
 import group_member
 import harness
-import tap
+import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import connection  # noqa: E402
@@ -29,8 +29,16 @@ def modification_times(brokers):
     return times
 
 
-def idle_cluster(brokers):
-    """The checkpoints of a memory topic show that time passes for the background threads."""
+@pytest.fixture(scope="module")
+def brokers():
+    with cluster.Cluster(3, settings=SETTINGS) as shared:
+        yield shared
+
+
+def test_idle_cluster(brokers):
+    """Repeated commits and a memory topic write nothing to disk.
+
+    The checkpoints of a memory topic show that time passes for the background threads."""
     bus = brokers.node(1)
     bus.busctl("topic", "create", "t")
     bus.busctl("topic", "create", "m", "-r", 1, "-c", "storage.type=memory")
@@ -59,7 +67,8 @@ def idle_cluster(brokers):
     member.end()
 
 
-def ended_producers(brokers):
+def test_ended_producers(brokers):
+    """A producer that has closed is forgotten."""
     bus = brokers.node(1)
     bus.busctl("topic", "create", "p", "-r", 1)
     live = bus.worker("produce", "p", 1, 0, "worker.pause_us=100000")
@@ -76,9 +85,3 @@ def ended_producers(brokers):
     harness.until(lambda: count_producers() == 1, "only the live producer")
     assert live.stop() == 0, live.tail()
     harness.until(lambda: count_producers() == 0, "no producer")
-
-
-with cluster.Cluster(3, settings=SETTINGS) as shared:
-    tap.run("repeated commits and a memory topic write nothing to disk", idle_cluster, shared)
-    tap.run("a producer that has closed is forgotten", ended_producers, shared)
-tap.done()

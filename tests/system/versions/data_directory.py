@@ -2,8 +2,8 @@
 """busd opens the data directory of each release, in data/, and does not touch a newer one. So does
 busd_next, whose stored records have more fields; see next_messages.py and next_sources.py.
 
-With SHMBUS_ARCHIVE=FILE, writes the archive of this version instead. Never replace the archive of a
-release, and keep the checks true for all of them."""
+With SHMBUS_ARCHIVE=FILE, the case test_write_archive writes the archive of this version. Never
+replace the archive of a release, and keep the checks true for all of them."""
 
 import contextlib
 import os
@@ -15,14 +15,15 @@ import sys
 import time
 
 import harness
-import tap
+import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 import meta_reader  # noqa: E402
 import reader  # noqa: E402
 from wire_client import batches, connection, fixture, txn  # noqa: E402
 
-ARCHIVES = sorted((harness.SOURCE / "tests/system/versions/data").glob("*.tar.xz"))
+RELEASES = harness.SOURCE / "tests/system/versions/data"
+ARCHIVES = sorted(RELEASES.glob("*.tar.xz"))
 THIS, NEXT = harness.Bus.daemon, harness.BUILD / "tests/system/versions/busd_next"
 NEWER = 9  # a version that no format has
 
@@ -64,7 +65,9 @@ def fill(bus):
         assert producers[0].commit() == producers[1].abort() == 0
 
 
-def write_archive(path):
+def test_write_archive():
+    """Writes the archive of this version."""
+    path = os.environ["SHMBUS_ARCHIVE"]
     with harness.Bus(settings={"offsets.topic.num.partitions": 1}) as bus:
         bus.start(preexec=harness.fake_reboot(bus.directory))  # so no test runs in the same boot
         fill(bus)
@@ -72,6 +75,9 @@ def write_archive(path):
         bus.remove_shared_memory()
         options = "--numeric-owner", "--sort=name", "--sparse"
         subprocess.run(["tar", "-C", bus.directory, *options, "-cJf", path, "data"], check=True)
+
+
+test_write_archive.__test__ = "SHMBUS_ARCHIVE" in os.environ  # it is collected only on request
 
 
 @contextlib.contextmanager
@@ -175,8 +181,26 @@ def opens(archive, program, new_formats=False):
         stop()
 
 
-def restores_metadata():
-    """The backup is read, and the identity is written, only if meta/data.mdb is missing."""
+@pytest.mark.parametrize("name", [archive.name for archive in ARCHIVES])
+def test_opens_release(name):
+    """busd opens {name}."""
+    opens(RELEASES / name, THIS)
+
+
+def test_more_fields():
+    """A busd with more fields opens the last release, and can go back."""
+    opens(ARCHIVES[-1], NEXT)
+
+
+def test_raised_formats():
+    """A busd that raises each hand-written format opens the last release."""
+    opens(ARCHIVES[-1], NEXT, new_formats=True)
+
+
+def test_restores_metadata():
+    """A busd that raises each hand-written format restores the metadata from its backup.
+
+    The backup is read, and the identity is written, only if meta/data.mdb is missing."""
     with unpacked(ARCHIVES[-1]) as bus:
         bus.daemon, env = NEXT, {**archive_environment(bus), "SHMBUS_NEW_FORMATS": "1"}
         old = tables(bus)["identity"][b"identity"][4:]
@@ -202,6 +226,16 @@ def rejects_format(version, hint):
         harness.expect_failure(bus.run(*bus.command()), 1, str(bus.data), version, hint)
         changed = {path for path, _ in before.items() ^ snapshot(bus.data).items()}
         assert not changed, changed
+
+
+def test_newer_format():
+    """A newer format is rejected, and left unchanged."""
+    rejects_format("999", "upgrade busd")
+
+
+def test_development_format():
+    """The format of a development version is rejected, and left unchanged."""
+    rejects_format("2", "new data directory")
 
 
 def make_newer(content, at):
@@ -259,7 +293,8 @@ def newer_text(content):
     return content + b"%08x\n" % reader.crc32c(content)
 
 
-def rejects_newer_records():
+def test_rejects_newer_records():
+    """A newer record of any kind is an error, and is kept."""
     rejects_newer_value("identity", at=0)
     rejects_newer_value("rows", b"t", at=0)
     rejects_newer_value("checkpoints")
@@ -276,7 +311,19 @@ def rejects_newer_records():
     )
 
 
-def verify_distrusts_checkpoint():
+def test_keeps_newer_backup():
+    """A newer backup of the metadata is an error, and is kept."""
+    with unpacked(ARCHIVES[-1]) as bus:
+        path, content = bus.data / "meta/backup", b"shmbus-metadata %d\n" % NEWER
+        content += b"end %08x\n" % reader.crc32c(content)
+        path.write_bytes(content)
+        bus.start(env=archive_environment(bus))
+        assert bus.stop() == 0 and "backup: written by a newer" in bus.busd.err(), bus.busd.tail()
+        assert path.read_bytes() == content
+
+
+def test_verify_distrusts_checkpoint():
+    """`log verify` uses no newer or corrupt transaction checkpoint."""
     with unpacked(ARCHIVES[-1]) as bus:
         path = bus.data / "topics/ledger-0/transaction-checkpoint"
         content = path.read_bytes()
@@ -290,17 +337,8 @@ def verify_distrusts_checkpoint():
         assert "was not checked" in bus.busctl("log", "verify", path.parent).stderr
 
 
-def keeps_newer_backup():
-    with unpacked(ARCHIVES[-1]) as bus:
-        path, content = bus.data / "meta/backup", b"shmbus-metadata %d\n" % NEWER
-        content += b"end %08x\n" % reader.crc32c(content)
-        path.write_bytes(content)
-        bus.start(env=archive_environment(bus))
-        assert bus.stop() == 0 and "backup: written by a newer" in bus.busd.err(), bus.busd.tail()
-        assert path.read_bytes() == content
-
-
-def flipped_version():
+def test_flipped_version():
+    """A flipped bit in a version is only corruption."""
     with unpacked(ARCHIVES[-1]) as bus:
         path, env = bus.data / "topics/prices-0/cleaner-checkpoint", archive_environment(bus)
         path.write_bytes(b"1" + path.read_bytes()[1:])
@@ -309,7 +347,8 @@ def flipped_version():
         bus.busd.wait_for_line("cleaner-checkpoint is corrupt")
 
 
-def lost_checkpoint():
+def test_lost_checkpoint():
+    """Deleted records stay deleted without the checkpoint."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -330,21 +369,3 @@ def lost_checkpoint():
 
         path.unlink()
         expect_trimmed()
-
-
-if "SHMBUS_ARCHIVE" in os.environ:
-    tap.run("write the archive", write_archive, os.environ["SHMBUS_ARCHIVE"])
-else:
-    for each in ARCHIVES:
-        tap.run(f"busd opens {each.name}", opens, each, THIS)
-    tap.run("so does a busd with more fields, and it can go back", opens, ARCHIVES[-1], NEXT)
-    tap.run("so does one that raises each hand-written format", opens, ARCHIVES[-1], NEXT, True)
-    tap.run("that one also restores the metadata from its backup", restores_metadata)
-    tap.run("a newer format is rejected, and left unchanged", rejects_format, "999", "upgrade busd")
-    tap.run("so is that of a development version", rejects_format, "2", "new data directory")
-    tap.run("a newer record of any kind is an error, and is kept", rejects_newer_records)
-    tap.run("so is a newer backup of the metadata", keeps_newer_backup)
-    tap.run("a flipped bit in a version is only corruption", flipped_version)
-    tap.run("deleted records stay deleted without the checkpoint", lost_checkpoint)
-tap.run("log verify uses no newer or corrupt transaction checkpoint", verify_distrusts_checkpoint)
-tap.done()

@@ -3,13 +3,15 @@
 
 import forwarding
 import harness
-import tap
 from forwarding import GROUP, ONCE, commit_metadata, create, edit_commit, expect, send
 
 NEXT = harness.BUILD / "tests/system/versions/forward_next"
 
+pytestmark = forwarding.NEEDS
 
-def versions():
+
+def test_versions():
+    """A forwarder reads more or fewer fields, but no newer format."""
     with forwarding.link() as link:
         create(link.edge, "t")
 
@@ -36,7 +38,8 @@ def versions():
         expect(link.center, "t", "abc")
 
 
-def texts():
+def test_texts():
+    """A status or a commit may have more fields, but no newer format."""
     with forwarding.link() as link:
         edge, center = link.edge, link.center
         status, commit = (edge, GROUP, GROUP), (center, "remote", "t")
@@ -77,8 +80,3 @@ def texts():
         assert commit_metadata(*status) == newer
         link.wait_health("link_stopped", GROUP)
         expect(edge, "t", "ab")
-
-
-forwarding.run("a forwarder reads more or fewer fields, but no newer format", versions)
-forwarding.run("a status or a commit may have more fields, but no newer format", texts)
-tap.done()

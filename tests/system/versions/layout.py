@@ -6,7 +6,7 @@ import pathlib
 import cluster
 import harness
 import history
-import tap
+import pytest
 
 OTHER_BUSD = harness.BUILD / "tests/system/versions/busd_other_layout"
 WARNING = "different shared memory layouts"
@@ -26,42 +26,56 @@ def maps_log(process):
     return "/topics/" in pathlib.Path(f"/proc/{process.pid}/maps").read_text()
 
 
-def streams(bus):
-    bus.busctl("topic", "create", "t")
-    assert bus.busctl("produce", "t", stdin="a\nb\nc\n").stderr.count(WARNING) == 1
-    done = bus.busctl("consume", "-e", "t")
+@pytest.fixture(scope="module")
+def other_bus():
+    """A bus whose busd has been replaced by one with another layout."""
+    with harness.Bus() as shared:
+        shared.start()
+        restart(shared, OTHER_BUSD)
+        yield shared
+
+
+def test_streams(other_bus):
+    """Producers, consumers and groups work with another layout."""
+    other_bus.busctl("topic", "create", "t")
+    assert other_bus.busctl("produce", "t", stdin="a\nb\nc\n").stderr.count(WARNING) == 1
+    done = other_bus.busctl("consume", "-e", "t")
     assert done.stdout == "a\nb\nc\n" and done.stderr.count(WARNING) == 1, done
-    assert bus.busctl("consume", "-e", "-l", "t").stdout == "c\n"
-    assert bus.busctl("consume", "-G", "g", "-c", 1, "t").stdout == "a\n"
-    bus.busctl("topic", "delete-records", "-y", "t", "--before", "offset", 2)
-    assert bus.busctl("consume", "-G", "g", "-e", "t").stdout == "c\n"
-    (state,) = bus.partitions("t")
+    assert other_bus.busctl("consume", "-e", "-l", "t").stdout == "c\n"
+    assert other_bus.busctl("consume", "-G", "g", "-c", 1, "t").stdout == "a\n"
+    other_bus.busctl("topic", "delete-records", "-y", "t", "--before", "offset", 2)
+    assert other_bus.busctl("consume", "-G", "g", "-e", "t").stdout == "c\n"
+    (state,) = other_bus.partitions("t")
     assert (state["start_offset"], state["durable_offset"], state["end_offset"]) == (2, 3, 3), state
-    done = bus.busctl("produce", "-X", "direct=require", "t", stdin="d\n", check=False)
+    done = other_bus.busctl("produce", "-X", "direct=require", "t", stdin="d\n", check=False)
     harness.expect_failure(done, 1, WARNING)
 
 
-def deleted_topic(bus):
-    bus.busctl("topic", "create", "doomed")
-    bus.busctl("produce", "doomed", stdin="a\n")
-    consumer = spawn(bus, "consume", "doomed")
+def test_deleted_topic(other_bus):
+    """A consumer reports a deleted topic."""
+    other_bus.busctl("topic", "create", "doomed")
+    other_bus.busctl("produce", "doomed", stdin="a\n")
+    consumer = spawn(other_bus, "consume", "doomed")
     consumer.wait_for_line("^a$")
-    bus.busctl("topic", "delete", "doomed")
+    other_bus.busctl("topic", "delete", "doomed")
     assert consumer.wait() == 1 and "deleted" in consumer.err(), consumer.tail()
 
 
-def queue(bus):
-    """With a limit of one delivery, the attempt to read a job in place must not count."""
-    bus.busctl("queue", "create", "jobs", "-c", "share.delivery.count.limit=1")
-    bus.busctl("produce", "jobs", stdin="a\nb\nc\n")
-    done = bus.busctl("work", "-c", 3, "jobs", "--", "cat")
+def test_queue(other_bus):
+    """Workers work with another layout.
+
+    With a limit of one delivery, the attempt to read a job in place must not count."""
+    other_bus.busctl("queue", "create", "jobs", "-c", "share.delivery.count.limit=1")
+    other_bus.busctl("produce", "jobs", stdin="a\nb\nc\n")
+    done = other_bus.busctl("work", "-c", 3, "jobs", "--", "cat")
     assert sorted(done.stdout) == ["a", "b", "c"] and done.stderr.count(WARNING) == 1, done
 
 
-def service(bus):
-    server = spawn(bus, "reply", "shout", "--", "tr", "a-z", "A-Z")
+def test_service(other_bus):
+    """Requests get their replies with another layout."""
+    server = spawn(other_bus, "reply", "shout", "--", "tr", "a-z", "A-Z")
     server.wait_for_line("serving")
-    done = bus.busctl("request", "-t", f"{harness.TIMEOUT_S:.0f}s", "shout", "a", "b")
+    done = other_bus.busctl("request", "-t", f"{harness.TIMEOUT_S:.0f}s", "shout", "a", "b")
     assert done.stdout == "A\nB\n" and server.stop() == 0, (done, server.tail())
 
 
@@ -94,8 +108,17 @@ def upgrade(bus):
     history.expect_valid(producers, late, [reader], 360)
 
 
-def upgrade_during_flush(bus):
-    """Records are in the log, but their producer can no longer see or make the flush."""
+def test_upgrade(bus):
+    """Running clients follow an upgrade and a downgrade."""
+    bus.start()
+    upgrade(bus)
+
+
+def test_upgrade_during_flush(bus):
+    """A flush outlasts an upgrade.
+
+    Records are in the log, but their producer can no longer see or make the flush."""
+    bus.start()
     bus.busctl("topic", "create", "flushed")
     held = bus.directory / "held"
     env = bus.environment(fault="before:fdatasync:1+:hold;before:msync:1+:hold", when=held)
@@ -114,19 +137,7 @@ def upgrade_during_flush(bus):
     history.expect_valid([producer], bus.read_all("flushed"), [], 3)
 
 
-def upgrade_in_cluster():
+def test_upgrade_in_cluster():
+    """Running clients of a replicated topic follow an upgrade and a downgrade."""
     with cluster.Cluster(3) as brokers:
         upgrade(next(iter(brokers)))
-
-
-with harness.Bus() as one_bus:
-    one_bus.start()
-    tap.run("running clients follow an upgrade and a downgrade", upgrade, one_bus)
-    tap.run("a flush outlasts an upgrade", upgrade_during_flush, one_bus)
-    restart(one_bus, OTHER_BUSD)
-    tap.run("producers, consumers and groups", streams, one_bus)
-    tap.run("a consumer reports a deleted topic", deleted_topic, one_bus)
-    tap.run("workers", queue, one_bus)
-    tap.run("request/reply", service, one_bus)
-tap.run("running clients of a replicated topic", upgrade_in_cluster)
-tap.done()
