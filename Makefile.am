@@ -27,7 +27,7 @@ CLEANFILES =
 MOSTLYCLEANFILES =
 PHONY =
 TESTS =
-EXTRA_DIST = .ci/run .clang-format .clang-tidy .github .rustfmt.toml ARCHITECTURE.md \
+EXTRA_DIST = .ci/run .clang-format .clang-tidy .flake8 .github .rustfmt.toml ARCHITECTURE.md \
 	CONTRIBUTING.md LICENSE NEWS.md README.md SECURITY.md docs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In

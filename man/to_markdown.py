@@ -65,7 +65,7 @@ def inline(element):
 
 
 def paragraph(text):
-    """Puts each sentence on a line of its own, which keeps the differences between versions small."""
+    """Puts each sentence on a line of its own, so that versions differ in few lines."""
     text = " ".join(text.split())
     text = re.sub(r"(?<=[^` ])``(?=[^` ])", "", text)  # joins adjacent pieces of code
     return re.sub(r"(?<=[a-z)`*]\.) (?=[A-Z])", "\n", text)

@@ -362,9 +362,11 @@ def field_initializer(struct, field):
     return (
         f'    {{.name = "{field.name}", .type = FIELD_{kind}, .array = {str(field.array).lower()},'
         f" .first = {field.versions[0]}, .last = {field.versions[1]},\n"
-        f"        .null_first = {field.null[0]}, .null_last = {field.null[1]}, .tag = {field.tag},\n"
+        f"        .null_first = {field.null[0]}, .null_last = {field.null[1]},"
+        f" .tag = {field.tag},\n"
         f"        .offset = offsetof(struct {struct}, {field.name}), .count_offset = {count},\n"
-        f"        .schema = {inner}, .value = {value}, .holds_nul = {str(field.holds_nul).lower()}}},"
+        f"        .schema = {inner}, .value = {value},"
+        f" .holds_nul = {str(field.holds_nul).lower()}}},"
     )
 
 

@@ -22,9 +22,11 @@ TESTS += $(LINTS)
 
 # Third-party formatters and linters, in pinned versions. `make check` does not depend on them.
 STYLE_LINTS = \
+	tests/lint/clippy.sh \
 	tests/lint/format.sh \
 	tests/lint/groff.sh \
 	tests/lint/mypy.sh \
+	tests/lint/python.sh \
 	tests/lint/reference.sh \
 	tests/lint/shell.sh
 check-style:

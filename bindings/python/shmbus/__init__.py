@@ -22,7 +22,8 @@ Conventions:
   themselves again at their first use. The other inherited clients raise WRONG_STATE.
 - Any thread may call any method. A call that blocks releases the GIL.
 - libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes,
-  and after each call of an AdminClient. Unless logging is configured, warnings go to standard error.
+  and after each call of an AdminClient. Unless logging is configured, warnings go to standard
+  error.
 """
 
 __version__ = "0.1.0"
@@ -78,7 +79,7 @@ _check_library_version(__version__, library_version())
 
 # shmbus.testing is imported at its first use, because it would slow the start of every program.
 if _typing.TYPE_CHECKING:
-    from . import testing as testing
+    from . import testing as testing  # noqa: F401
 else:
 
     def __getattr__(name):

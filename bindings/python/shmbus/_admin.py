@@ -149,10 +149,10 @@ class AdminClient(ReopeningClient):
         keeps its newest records in at most that much memory, and a record may have almost a quarter
         of that size.
 
-        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set. The call then needs no right to create
-        topics, leaves the topic as it is, and logs a warning if that is not as given. It still raises
-        if the topic has other access.* settings or another cleanup policy than given, or is less
-        durable: in memory instead of on disk, or without a flush that `config` requests.
+        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set. The call then needs no right to
+        create topics, leaves the topic as it is, and logs a warning if that is not as given. It
+        still raises if the topic has other access.* settings or another cleanup policy than given,
+        or is less durable: in memory instead of on disk, or without a flush that `config` requests.
         """
         settings = _settings({"memory.bytes": memory_bytes, **(config or {})})
         self._call(_native.create_topic, topic, partitions, replication_factor, settings, exist_ok)
@@ -171,9 +171,9 @@ class AdminClient(ReopeningClient):
         Creates what is missing of the topic, which by default has the queue's name, the share group
         and the topic QUEUE.dead. The settings share.* and errors.* are those of the group.
 
-        A program may call this at each start: for an existing queue, it needs only the right to send
-        jobs or to take them. A setting that has been set before stays, with a warning if it differs.
-        Raises like create_topic() with `exist_ok`.
+        A program may call this at each start: for an existing queue, it needs only the right to
+        send jobs or to take them. A setting that has been set before stays, with a warning if it
+        differs. Raises like create_topic() with `exist_ok`.
         """
         settings = _settings(config or {})
         self._call(_native.ensure_queue, queue, topic, partitions, replication_factor, settings)

@@ -84,7 +84,8 @@ class Consumer(Client):
     The consumer cannot see what a program does with the result of poll() or consume(). Those
     messages count as handled at the next poll and at close(), unless an exception ends the `with`
     statement. To be safe, set `enable.auto.commit` to false, and call commit() after handling them.
-    The same holds for messages that are passed to other threads or tasks; a Queue suits that better.
+    The same holds for messages that are passed to other threads or tasks; a Queue suits that
+    better.
 
     Calls from several threads take turns; a thread that waits for records lets the others in.
     Callbacks run on the thread that polls, unsubscribes or closes, and their exceptions propagate
@@ -711,7 +712,8 @@ class _LoopListener:
         with contextlib.suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(run_once, context=self._context)
 
-        # The loop may have ended, or be waiting for this poll, as in a close() after a cancellation.
+        # The loop may have ended, or be waiting for this poll, as in a close() after a
+        # cancellation.
         # It would then never run the callback, so this thread does.
         while not has_ended.wait(WAIT_SLICE_MS / 1000):
             may_be_blocked = native.has_waiters() or threading.get_ident() == self._thread

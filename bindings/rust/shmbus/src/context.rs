@@ -2,6 +2,9 @@
 //! Enforces libbus's rules about what a thread may call in a callback or during a loan. The types
 //! cannot, because a closure may reach any handle.
 
+// Clippy 1.63 reports the constant that thread_local! itself defines.
+#![allow(clippy::declare_interior_mutable_const)]
+
 use crate::{Error, ErrorCode, Result};
 use std::any::Any;
 use std::cell::Cell;

@@ -722,6 +722,7 @@ fn cancel_at_b(records: Records) {
 
 /// Ways to use a poll's three records: a name, the offset at which the next poll starts, the offset
 /// that a close commits instead, and the code.
+#[allow(clippy::needless_collect, clippy::type_complexity)] // collect() is one of the idioms
 const IDIOMS: &[(&str, i64, i64, fn(Records))] = &[
     ("unread", 0, 0, |r| assert_eq!(r.len(), 3)),
     ("unread-commit", 3, 3, |r| r.consumer().commit(None).unwrap()),
