@@ -374,18 +374,6 @@ TEST_F(Binding, MessagesKeepTheirTemporaries)
     }
 }
 
-TEST_F(Binding, MessagesBorrowVariablesAndViews)
-{
-    std::string text = long_text();
-    Header headers[] = {{text, text}, {std::string_view(text), std::span(text)}};
-    Message message{.key = text.c_str(), .headers = std::span(headers)};
-
-    CHECK(message.key.text().data() == text.data() && message.headers.data() == headers);
-    for (const Header &header : headers)
-        CHECK(header.key.data() == text.data() && header.value.text().data() == text.data());
-    CHECK(!Bytes(std::vector<char>()).is_null());
-}
-
 TEST_F(Binding, MisalignedValuesThrow)
 {
     Pose pose{.x = 2};

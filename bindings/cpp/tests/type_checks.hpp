@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The properties of the binding's types that the compiler can check.
+// The properties of the binding's types that can be checked without a bus.
 #pragma once
 
+#include <gtest/gtest.h>
 #include <shmbus/shmbus.hpp>
 
 namespace type_checks {
@@ -29,5 +30,40 @@ concept CanPoll = requires(C &&consumer)
     std::forward<C>(consumer).poll();
 };
 static_assert(CanPoll<Consumer &> && !CanPoll<Consumer>);
+
+const std::string long_text(40, 'x'); // too long to be stored within its object
+
+TEST(Types, AssignmentsCopyContainers)
+{
+    std::string text = long_text;
+    std::vector<Header> headers(1);
+    headers[0].key = text;
+
+    Message message;
+    message.key = std::vector{long_text}[0];
+    message.value = text.append("y");
+    message.headers = headers;
+    text.assign(text.size(), 'z');
+    headers[0].key = "other";
+    EXPECT_TRUE(message.key.text() == long_text && message.value.text() == long_text + "y");
+    EXPECT_TRUE(message.headers[0].key == long_text);
+
+    const std::string_view view = text;
+    message.value = view;
+    message.key = {};
+    EXPECT_TRUE(message.value.text().data() == text.data() && message.key.is_null());
+}
+
+TEST(Types, MessagesBorrowVariablesAndViews)
+{
+    std::string text = long_text;
+    Header headers[] = {{text, text}, {std::string_view(text), std::span(text)}};
+    Message message{.key = text.c_str(), .headers = std::span(headers)};
+
+    EXPECT_TRUE(message.key.text().data() == text.data() && message.headers.data() == headers);
+    for (const Header &header : headers)
+        EXPECT_TRUE(header.key.data() == text.data() && header.value.text().data() == text.data());
+    EXPECT_TRUE(!Bytes(std::vector<char>()).is_null());
+}
 
 } // namespace type_checks

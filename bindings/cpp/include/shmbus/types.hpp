@@ -213,8 +213,9 @@ concept TemporaryContainer =
  * A key or a value. As in Kafka, it may be null, which differs from empty.
  *
  * It takes over a temporary container, such as the std::string that a function returns, and keeps
- * that until its last copy is destroyed. It borrows the bytes of a variable, a pointer or a view,
- * which must then remain valid for as long as it is used.
+ * that until its last copy is destroyed. An assignment copies any other container. Otherwise it
+ * borrows the bytes of a variable, a pointer or a view, which must then remain valid for as long as
+ * it is used.
  */
 class Bytes {
 public:
@@ -255,6 +256,17 @@ public:
             borrow(owner_.emplace<Container>(std::move(range)));
         else
             borrow(owner_.emplace<std::string>(Bytes(range).text()));
+    }
+
+    /**
+     * Copies a container, which may be part of a temporary, as in `value = split(line)[0]`. To
+     * borrow it instead, assign a view of it.
+     */
+    template <detail::ByteRange Range>
+    Bytes &operator=(Range &range) requires(
+        detail::TemporaryContainer<Range> && !std::same_as<std::remove_cv_t<Range>, Bytes>)
+    {
+        return *this = std::string(Bytes(range).text());
     }
 
     /**
@@ -341,6 +353,13 @@ public:
             view = owner_.emplace<std::string>(view);
     }
 
+    /** Copies a string, which may be part of a temporary. */
+    template <std::same_as<std::string> Text>
+    HeaderKey &operator=(const Text &text)
+    {
+        return *this = HeaderKey(std::string(text));
+    }
+
 private:
     detail::Owner owner_;
 };
@@ -379,6 +398,17 @@ public:
     {
         if constexpr (detail::TemporaryContainer<Range>)
             keep(*this);
+    }
+
+    /** Copies an array or a vector, which may be part of a temporary. */
+    template <class Range>
+    Headers &operator=(Range &range) requires(
+        detail::TemporaryContainer<Range> &&std::convertible_to<Range &, std::span<const Header>> &&
+        !std::same_as<std::remove_cv_t<Range>, Headers>)
+    {
+        Headers copy;
+        copy.keep(range);
+        return *this = copy;
     }
 
 private:
