@@ -319,6 +319,41 @@ def test_retry_ends_despite_skipped_record(bus):
     assert bus.busctl("queue", "retry", "skips").stdout == "queue skips: 1 job sent back\n"
 
 
+def test_retry_keeps_unread_letters(bus):
+    """queue retry deletes no letter that a group has yet to read, unless it is forced."""
+
+    def alerts(*options):
+        return bus.busctl("consume", *options, "-G", "alerts", "watched.dead").stdout
+
+    create(bus, "watched", 3)
+    reject_all(bus, "watched", 3)
+    assert alerts("-c", 1) == "job 0\n"
+    for letter, left in ("job 1\n", 2), ("job 2\n", 1):
+        done = bus.busctl("queue", "retry", "watched", check=False)
+        assert done.returncode == 1 and "group alerts has yet to read" in done.stderr, done
+        assert counts(describe(bus, "watched")) == (3 - left, 0, 0, left)
+        assert alerts("-c", 1) == letter
+    assert "1 job sent" in bus.busctl("queue", "retry", "watched").stdout
+
+    reject_all(bus, "watched", 3)
+    assert "3 jobs sent" in bus.busctl("queue", "retry", "--force", "watched").stdout
+    assert "0 jobs sent" in bus.busctl("queue", "retry", "watched").stdout
+
+
+def test_keeps_topic_of_running_reader(bus):
+    """queue delete keeps a topic that a consumer without a group is reading."""
+    create(bus, "tailed", 1)
+    reader = bus.spawn([BUSCTL, "--socket", bus.socket, "consume", "tailed"], "tail")
+    reader.wait_for_line("job 0")
+    done = bus.busctl("queue", "delete", "tailed")
+    assert "topic tailed, which a client is reading" in done.stderr, done
+    assert "topic tailed.dead: deleted" in done.stdout, done
+
+    bus.busctl("produce", "tailed", stdin="next\n")
+    reader.wait_for_line("next")
+    assert reader.stop() == 0, reader.tail()
+
+
 def test_keeps_shared_topic(bus):
     """queue delete keeps a topic that another group reads."""
     create(bus, "photos", 3)

@@ -54,14 +54,55 @@ unset_settings(struct bus *bus, const struct queue *queue)
     return rc;
 }
 
+static void
+note_unknown_readers(const struct ctl *ctl, const char *topic)
+{
+    ctl_note(ctl, "keeping topic %s, because its readers are unknown: %s; see 'topic delete'",
+        topic, bus_error());
+}
+
+static bool
+reads_topic(const struct bus_client_info *client, const char *topic)
+{
+    for (size_t i = 0; i < client->topic_count; i++)
+        if (!client->topics[i].is_writer && strcmp(client->topics[i].topic, topic) == 0)
+            return true;
+    return false;
+}
+
+/**
+ * Returns true, and says why, if a connected client may be reading the topic. No group shows a
+ * consumer that has assigned its partitions itself and has not committed.
+ */
+static bool
+may_have_reader(const struct ctl *ctl, struct bus *bus, const char *topic)
+{
+    struct bus_clients *clients;
+    if (bus_clients_fetch(bus, &clients) < 0) {
+        note_unknown_readers(ctl, topic);
+        return true;
+    }
+
+    struct bus_client_info client;
+    bool is_read = false;
+    for (size_t i = 0; !is_read && bus_clients_get(clients, i, &client) == 0; i++)
+        is_read = reads_topic(&client, topic);
+
+    if (is_read)
+        ctl_note(ctl,
+            "keeping topic %s, which a client is reading; see 'client list' and 'topic delete'",
+            topic);
+    bus_clients_free(&clients);
+    return is_read;
+}
+
 static bool
 may_delete_topic(
     const struct ctl *ctl, struct bus *bus, const struct queue *queue, const char *topic)
 {
     struct bus_groups *groups;
     if (bus_groups_fetch(bus, NULL, &groups) < 0) {
-        ctl_note(ctl, "keeping topic %s, because its readers are unknown: %s; see 'topic delete'",
-            topic, bus_error());
+        note_unknown_readers(ctl, topic);
         return false;
     }
 
@@ -74,13 +115,13 @@ may_delete_topic(
         ctl_note(ctl, "keeping topic %s, which %s %s may still need; see 'topic delete'", topic,
             strcmp(state.type, "share") == 0 ? "queue" : "group", state.group);
     bus_groups_free(&groups);
-    return !is_shared;
+    return !is_shared && !may_have_reader(ctl, bus, topic);
 }
 
 static int
 delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm)
 {
-    /* Delete only the topics that are named after the queue, and that no other group reads. */
+    /* Delete only the topics that are named after the queue, and that nobody else reads. */
     const char *topics[2];
     size_t count = 0;
     if (queue_reads_topic(queue->commits, queue->name) &&

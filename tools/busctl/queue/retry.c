@@ -4,12 +4,14 @@
  * The start of the dead-letter topic is the only record of progress; a committed offset could
  * expire. The command reads as a member of a consumer group, so that two runs never have the same
  * partition. Each job is confirmed before the next is sent, so that a failure repeats none.
+ * A letter that another group has yet to read can therefore be neither deleted nor sent.
  *
  * Any writer of the dead-letter topic can forge a letter, so its copy of the job is trusted only if
  * that writer could have sent the job anyway; see retry_letter() and docs/design/queues.md.
  */
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/math.h"
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
@@ -67,8 +69,15 @@ struct retry {
     struct bus_producer *producer;
     struct bus_offset_query *ends; /* owned; later letters may be of the jobs that this run sends */
     int end_count;
+    bool is_forced;                   /* delete letters even if other groups have not read them */
+    char slow_group[TEXT_BYTES];      /* one for which `ends` were lowered, or empty */
     struct sent_job *sent;            /* owned; hash table */
     struct destination *destinations; /* owned; list */
+};
+
+static const struct opt_def options[] = {
+    {OPT_LONG, "force", NULL, "include the letters that other groups have not read", OPT_NOTHING},
+    {0},
 };
 
 static const char *const examples[] = {
@@ -155,6 +164,67 @@ find_destination(struct retry *r, const char *topic)
     to->next = r->destinations;
     r->destinations = to;
     return to;
+}
+
+/* ---- the other readers of the letters -------------------------------------------------------- */
+
+/** Returns the committed offset of a partition, or 0 if there is none. */
+static int64_t
+find_commit(const struct bus_commits *commits, const char *topic, int32_t partition)
+{
+    struct bus_commit_state commit;
+    for (size_t i = 0; bus_commits_get(commits, i, &commit) == 0; i++)
+        if (commit.partition == partition && strcmp(commit.topic, topic) == 0)
+            return max_i64(commit.offset, 0);
+    return 0;
+}
+
+/** Lowers the ends to the first letters that `group` has not read. `starts` are those of the log.
+ */
+static int
+keep_letters_for(struct retry *r, const char *group, const struct bus_offset_query *starts)
+{
+    struct bus_commits *commits;
+    int rc = bus_commits_fetch(r->ctl->bus, &group, 1, &commits);
+    if (rc < 0)
+        return rc;
+
+    for (int32_t i = 0; i < r->end_count; i++) {
+        int64_t unread =
+            max_i64(find_commit(commits, r->queue.dead_letter_topic, i), starts[i].offset);
+        if (unread < r->ends[i].offset) {
+            r->ends[i].offset = unread;
+            snprintf(r->slow_group, sizeof r->slow_group, "%s", group);
+        }
+    }
+    bus_commits_free(&commits);
+    return 0;
+}
+
+/** Limits this run to the letters that all other groups of the dead-letter topic have read. */
+static int
+keep_unread_letters(struct retry *r)
+{
+    const char *topic = r->queue.dead_letter_topic;
+    struct bus_offset_query *starts;
+    struct bus_groups *groups = NULL;
+    int rc = queue_find_offsets(r->ctl->bus, topic, BUS_OFFSET_BEGINNING, &starts);
+    if (rc >= 0) {
+        r->end_count = rc < r->end_count ? rc : r->end_count;
+        rc = bus_groups_fetch(r->ctl->bus, NULL, &groups);
+    }
+
+    /* Concurrent runs share `r->group`, which commits nothing. */
+    struct bus_group_state state;
+    for (size_t i = 0; rc == 0 && bus_groups_get(groups, i, &state) == 0; i++)
+        if (strcmp(state.group, r->group) != 0 &&
+            queue_may_share_topic(r->ctl->bus, &r->queue, topic, groups, i))
+            rc = keep_letters_for(r, state.group, starts);
+
+    bus_groups_free(&groups);
+    free(starts);
+    return err_prefix(
+        rc, "cannot check that other groups have read %s (--force omits this)", topic);
 }
 
 /* ---- one letter ------------------------------------------------------------------------------ */
@@ -486,7 +556,6 @@ open_clients(struct retry *r)
 {
     struct bus_config *config = ctl_consumer_config_new();
     int rc = config ? 0 : err_no_memory();
-    snprintf(r->group, sizeof r->group, "%s.retry", r->queue.dead_letter_topic);
 
     if (rc == 0)
         rc = bus_config_set(config, "acks", "all");
@@ -509,9 +578,13 @@ static int
 retry_all(struct retry *r)
 {
     struct bus_record records[RECORDS_MAX];
+    snprintf(r->group, sizeof r->group, "%s.retry", r->queue.dead_letter_topic);
+
     /* Fix the ends first. A job that fails again gets a new letter, which this run must leave. */
     int code = CTL_OK, rc = r->end_count = queue_find_offsets(
                            r->ctl->bus, r->queue.dead_letter_topic, BUS_OFFSET_END, &r->ends);
+    if (rc >= 0 && !r->is_forced)
+        rc = keep_unread_letters(r);
     if (rc >= 0 && (rc = fetch_parent(r)) == 0)
         rc = open_clients(r);
     if (rc < 0)
@@ -527,6 +600,11 @@ retry_all(struct retry *r)
         code = ctl_fail_bus(r->ctl, rc, NULL);
     else if (interrupted())
         code = ctl_fail(r->ctl, "interrupted; run the command again for the remaining letters");
+    else if (code == CTL_OK && r->slow_group[0])
+        code = ctl_fail(r->ctl,
+            "some letters of %s were not sent back, because group %s has yet to read them: run the "
+            "command again when it has, or use --force, and the group misses them",
+            r->queue.dead_letter_topic, r->slow_group);
 
     unsigned sent = HASH_COUNT(r->sent);
     int done =
@@ -555,6 +633,8 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     struct retry r = {.ctl = ctl};
+    while (opts_next(opts) != OPTS_END)
+        r.is_forced = true;
     int code = opts_expect(opts, 1, 1, "queue name");
     if (code == CTL_OK && (code = ctl_connect(ctl)) == CTL_OK &&
         (code = queue_init(ctl, ctl->bus, opts_arguments(opts)[0], &r.queue)) == CTL_OK)
@@ -571,6 +651,7 @@ const struct command command_queue_retry = {
     .name = "retry",
     .arguments = "QUEUE",
     .text = "Send the dead letters of a queue back to it, and delete them.",
+    .options = options,
     .examples = examples,
     .first = OPT_QUEUE,
     .run = run,
