@@ -170,7 +170,7 @@ send_heartbeat(struct share_member *member)
 static void
 warn_of_missing_topic(const struct share_member *member, const char *topic)
 {
-    /* The usual hint, `topic create`, would put a service on disk. */
+    /* `queue create` would put a service on disk. */
     if (service_is_served(topic)) {
         client_warn(member->bus,
             "the server waits, because topic %s does not exist: restart the server, which creates "
@@ -179,8 +179,12 @@ warn_of_missing_topic(const struct share_member *member, const char *topic)
         return;
     }
 
-    metadata_unknown_topic_error(topic);
-    client_warn(member->bus, "the worker waits, because %s", err_text());
+    const char *queue = member->settings->group_id;
+    bool is_named_alike = strcmp(queue, topic) == 0;
+    client_warn(member->bus,
+        "the worker waits, because topic %s does not exist: create the queue with " BUSCTL
+        " queue create %s%s%s, or see " BUSCTL " queue list",
+        topic, queue, is_named_alike ? "" : " --topic ", is_named_alike ? "" : topic);
 }
 
 /*

@@ -395,6 +395,7 @@ def test_changing_topic(bus):
         bus.busctl("topic", "delete", queue.name)
         worker = queue.worker()
         worker.process.wait_for_line("does not exist")
+        assert f"queue create {queue.name}," in worker.process.tail(), worker.process.tail()
         for value in "ab":
             harness.until(
                 lambda: bus.busctl("topic", "create", queue.name, check=False).returncode == 0,
