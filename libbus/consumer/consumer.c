@@ -219,8 +219,10 @@ seek_to_offset(struct bus_consumer *consumer, const char *topic, int32_t partiti
         reader_resolve_and_seek(reader, &consumer->context, consumer_deadline_ns(consumer), offset);
     if (rc == 0)
         unhandled_on_seek(consumer, reader);
-    if (!has_records)
+    if (!has_records) {
         rewind_set(reader);
+        reader->resumed_offset = -1;
+    }
 
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);

@@ -145,6 +145,9 @@ revoke_readers(struct bus_consumer *consumer, const struct reader_list *list, in
 {
     if (list->count == 0)
         return;
+
+    for (size_t i = 0; i < list->count; i++)
+        unhandled_on_revoke(consumer, list->items[i]);
     saved_error_set(error, autocommit_final(consumer, list->items, list->count, deadline_ns));
     run_callback(consumer, BUS_REVOKED, list);
     saved_error_set(error, commit_queue_drain(consumer, deadline_ns));
@@ -223,6 +226,7 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
 
     rewind_set(*reader);
     (*reader)->committed = entry->offset;
+    (*reader)->resumed_offset = (*reader)->position;
     (*reader)->lacks_position = entry->offset < 0 && reset == SETTING_RESET_NONE;
     return 0;
 }

@@ -37,4 +37,10 @@ void unhandled_on_seek(struct bus_consumer *consumer, struct partition_reader *r
 void unhandled_on_repeat(
     struct bus_consumer *consumer, struct partition_reader *reader, int64_t offset);
 
+/**
+ * Records that a member gives up a partition. Logs one warning if the consumers of this process
+ * keep doing so at the record with which they have started.
+ */
+void unhandled_on_revoke(struct bus_consumer *consumer, const struct partition_reader *reader);
+
 #endif

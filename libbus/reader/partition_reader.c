@@ -35,6 +35,7 @@ reader_new(const struct reader_context *context, const char *topic, int32_t part
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
     reader->reset_from = -1;
     reader->unhandled_offset = NO_UNHANDLED_OFFSET;
+    reader->resumed_offset = -1;
     reader->min_last_byte = 1;
     reader->fault_offset = reader->held_fault_offset = INT64_MAX;
     pthread_mutex_init(&reader->spans_lock, NULL);

@@ -117,6 +117,7 @@ struct partition_reader {
     int64_t unhandled_offset; /* or NO_UNHANDLED_OFFSET; see consumer/unhandled.h */
     int64_t repeated_offset;  /* the last mark to which a poll has returned */
     int64_t repeats;          /* how often in a row polls have returned to it */
+    int64_t resumed_offset;   /* its first position, if the group has chosen that; or -1 */
 };
 
 /** Returns the position that the program sees and commits: the end of its handled records. */

@@ -703,6 +703,22 @@ TEST_F(Binding, ARecordThatKeepsReturningGetsOneWarning)
     CHECK(warnings == 1);
 }
 
+TEST_F(Binding, ARecordThatEachNewMemberGetsHasOneWarning)
+{
+    std::atomic<int> warnings = 0;
+    Bus logging({}, [&](bus_log_level, std::string_view message) {
+        warnings += message.find("keep getting the record at offset 1") != message.npos;
+    });
+    send_three();
+
+    for (int i = 0; i < 12; i++) {
+        Consumer member(logging, {{"group.id", name}});
+        member.subscribe({name});
+        leave_at_b(member.poll(patience), [] {});
+    }
+    CHECK(warnings == 1);
+}
+
 TEST_F(Binding, StopRepeatsNothing)
 {
     send_three();

@@ -78,6 +78,28 @@ class LoopTest(BusTest):
         with self.warns(r"keep returning the message at offset 0.*use poll\(\)"):
             self.assertEqual({next(iter(consumer)).offset() for _ in range(50)}, {0})
 
+    def test_a_message_that_each_new_member_gets_has_one_warning(self):
+        with self.warns(r"keep getting the record at offset 0.*use poll\(\)"):
+            for _ in range(21):
+                with self.member() as consumer:
+                    self.assertEqual(next(iter(consumer)).offset(), 0)
+
+    def test_new_members_that_advance_peek_or_seek_get_no_warning(self):
+        def rewind(consumer, _):
+            consumer.seek(self.at(0))
+
+        self.fill(*[b"x"] * 11)
+        with self.warns():
+            for _ in range(11):
+                with self.member({"enable.auto.commit": False}) as consumer:
+                    self.assertEqual(next(iter(consumer)).offset(), 0)
+            for _ in range(11):
+                with self.member(on_assign=rewind) as consumer:
+                    self.assertEqual(next(iter(consumer)).offset(), 0)
+            for offset in range(11):
+                with self.member() as consumer:
+                    self.assertEqual(consumer.poll(TIMEOUT).offset(), offset)
+
     def test_loops_that_advance_or_seek_get_no_warning(self):
         self.fill(*[b"x"] * 10)
         consumer = self.reader()
