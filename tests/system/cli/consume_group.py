@@ -73,6 +73,20 @@ def test_exits_without_assignment():
         )
 
 
+def test_exit_awaits_ended_member():
+    """-e waits for the partitions of a member that has ended while busd was down."""
+    with harness.Bus() as bus:
+        start_bus(bus, "t")
+        ended = member(bus, "t")
+        ended.wait_for_line("assigned t-0")
+        bus.kill()
+        ended.kill()
+        bus.start()
+
+        send(bus, "t", ["a"])
+        assert consumed(bus, "t") == ["a"]
+
+
 def test_reports_rebalances():
     """Rebalances are reported on standard error."""
     with harness.Bus() as bus:

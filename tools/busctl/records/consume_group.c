@@ -30,8 +30,10 @@ enum {
     WAIT_MS = 500,
     COMMIT_MS = 1000,  /* commit interval while records are arriving */
     EMPTY_MS = 1000,   /* how long -e waits for an assignment in one member epoch */
+    RECHECK_MS = 200,  /* between two checks of -e for the end of a rebalance */
     STALL_MINUTES = 5, /* the usual max.poll.interval.ms */
     LINE_BYTES_MAX = 1000,
+    MEMBER_ID_BYTES = 256,
 };
 
 /** A partition assigned to this member. */
@@ -66,6 +68,9 @@ struct group_consumer {
     int64_t commit_ms;   /* time of the next periodic commit */
     int32_t empty_epoch; /* member epoch with an empty assignment; -1: not empty */
     int64_t empty_ms;    /* when the assignment became empty */
+    int64_t recheck_ms;  /* when may_get_partitions() next describes the group */
+    bool has_printed;    /* at least one record */
+    bool is_done;        /* -e has reached the end */
     bool reported_empty; /* see report_no_assignment() */
     bool needs_commit;   /* records printed or partitions assigned since the last commit */
     int code;            /* exit code of a failure after which nothing is committed */
@@ -311,9 +316,8 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
 /* ---- Main loop ------------------------------------------------------------------------------- */
 
 /**
- * Returns true if other members hold all partitions, so that there is nothing to wait for. This is
- * assumed only after a delay, because a new member receives its partitions only once the others
- * have revoked them.
+ * Returns true if other members seem to hold all partitions. This is assumed only after a delay,
+ * because a new member receives its partitions only once the others have revoked them.
  */
 static bool
 has_no_assignment(struct group_consumer *g)
@@ -352,10 +356,55 @@ is_at_end(struct group_consumer *g)
     return has_no_assignment(g) || g->assigned_count > 0;
 }
 
+/** Returns true if the group is stable, and this member has received all its partitions. */
+static bool
+is_assignment_complete(const struct group_consumer *g, const struct bus_groups *groups)
+{
+    struct bus_group_state state;
+    if (bus_groups_get(groups, 0, &state) < 0 || strcmp(state.state, "Stable") != 0)
+        return false;
+
+    char id[MEMBER_ID_BYTES];
+    struct bus_member_state member;
+    bus_consumer_member(g->consumer, id, sizeof id);
+    for (int32_t i = 0; i < state.members; i++)
+        if (bus_groups_member(groups, 0, (size_t)i, &member) == 0 &&
+            strcmp(member.member_id, id) == 0)
+            return (size_t)member.partitions <= g->assigned_count;
+    return false;
+}
+
+/**
+ * Returns true while -e must not conclude that there is nothing to read. A member that has ended
+ * unnoticed, as while busd was down, keeps its partitions until the coordinator removes it. It does
+ * not take part in the rebalance that our join has started, so the group is not stable until then.
+ */
+static bool
+may_get_partitions(struct group_consumer *g)
+{
+    if (g->has_printed)
+        return false;
+    if (clock_mono_ms() < g->recheck_ms)
+        return true;
+    g->recheck_ms = clock_mono_ms() + RECHECK_MS;
+
+    struct bus_groups *groups;
+    int rc = bus_groups_fetch(g->bus, g->request->group, &groups);
+    /* A permanent error ends the wait: the user may be denied the topics of other members. */
+    if (rc < 0)
+        return bus_err_retriable(rc);
+
+    bool is_complete = is_assignment_complete(g, groups);
+    bus_groups_free(&groups);
+    return !is_complete;
+}
+
 static bool
 is_finished(struct group_consumer *g)
 {
-    return interrupted() || g->remaining == 0 || (g->request->exit_at_end && is_at_end(g));
+    if (!g->is_done && g->request->exit_at_end)
+        g->is_done = is_at_end(g) && !may_get_partitions(g);
+    return interrupted() || g->remaining == 0 || g->is_done;
 }
 
 /** Prints the records of one poll, which belong to one partition. */
@@ -377,7 +426,7 @@ print_records(struct group_consumer *g, const struct bus_record *records, size_t
         g->pending[g->pending_count++] =
             (struct pending_record){from->topic, from->partition, records[i].offset, UINT64_MAX};
     g->remaining -= g->remaining > 0 ? (int64_t)count : 0;
-    g->needs_commit = true;
+    g->has_printed = g->needs_commit = true;
 
     int code = CTL_OK;
     for (size_t i = 0; code == CTL_OK && i < count; i++) {
