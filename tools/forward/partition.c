@@ -595,6 +595,8 @@ incident_text(enum incident incident)
             "may have lost forwarded records: its target was recreated or truncated",
         [INCIDENT_LOG_UNVERIFIED] =
             "may have lost unread records: cannot confirm that its log is still the same",
+        [INCIDENT_LINK_REPLACED] =
+            "may have repeated or lost records: it has replaced another gateway in its group",
     };
     return texts[incident];
 }

@@ -458,11 +458,17 @@ check_versions(struct link *link, const rd_kafka_topic_partition_list_t *list)
  * it is left for a later call while a batch is on its way.
  */
 static void
-follow_reset(struct partition *p, const rd_kafka_topic_partition_t *e)
+follow_reset(const struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
 {
     if (!e->err && e->metadata_size == 0 && e->offset > p->position.offset) {
         if (p->batch.channel)
             return;
+        if (link->from_beginning && p->is_new)
+            trace(TRACE_WARNING,
+                "%s-%d: ignoring --from-beginning, because the group %s was reset to offset "
+                "%" PRId64 "; to fetch the earlier records too, reset it to the beginning, and "
+                "start a link with a new --name",
+                p->topic->name, p->index, ((struct reader *)link->reader)->group, e->offset);
         partition_reset(p, e->offset);
         remote_cursor(p)->state = LOG_CLOSED;
     }
@@ -497,7 +503,7 @@ check_commits(struct link *link)
 
         /* If the coordinator was unavailable at the start, apply_resets() has not read this. */
         if (!remote_cursor(p)->has_checked_reset)
-            follow_reset(p, e);
+            follow_reset(link, p, e);
 
         /* If no record identifies the log, our commit does, because it is deleted with its topic. A
          * commit that has vanished thus suggests that the topic was recreated. */
@@ -593,7 +599,7 @@ choose_start(struct link *link, struct partition *p, int64_t offset)
 
     p->has_start = true;
     p->read_failure = (struct failure){0};
-    partition_record_incident(p, INCIDENT_POSITION_LOST);
+    partition_record_incident(p, INCIDENT_LINK_REPLACED);
 
     /* A compacted topic has a state instead of commands, and the new gateway needs all of it. */
     if (is_compacted)
@@ -689,6 +695,16 @@ apply_commit(struct link *link, struct partition *p, const rd_kafka_topic_partit
         return;
     }
 
+    /* This gateway may have come back from repair, after another has done its work. But in a shared
+     * group, each gateway that was offline sees the same, and needs the records. So only log it. */
+    bool resumes = !p->has_start && !p->is_new && !p->is_outdated && p->position.offset >= 0;
+    if (resumes && is_foreign && e->offset > p->position.offset)
+        trace(TRACE_WARNING,
+            "%s-%d: fetching the offsets %" PRId64 " to %" PRId64 ", although another link of the "
+            "group %s has forwarded them; if that gateway has replaced this one, they are repeats",
+            p->topic->name, p->index, p->position.offset, e->offset - 1,
+            ((struct reader *)link->reader)->group);
+
     if (awaits_start(link, p))
         p->read_failure = (struct failure){0};
     p->has_start = true;
@@ -703,7 +719,7 @@ apply_commit(struct link *link, struct partition *p, const rd_kafka_topic_partit
     p->published_offset = -1;
     if (p->is_outdated && e->offset >= 0)
         accept_position(p);
-    follow_reset(p, e);
+    follow_reset(link, p, e);
 }
 
 /* Reads the remote group, for resets by an operator and for signs of a restore. */

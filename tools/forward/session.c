@@ -26,6 +26,7 @@ enum {
     IDLE_WAIT_MS = 250,
     SAVE_MS = 1000, /* between writes of the positions, the lag and the status */
     LOCAL_REFRESH_MS = 1000,
+    RESET_CHECKS = 12, /* in one refresh interval, while a partition waits for a reset */
     STOP_MS = 2000,    /* for the batches that are on their way */
     STABLE_MS = 30000, /* a session that has lasted this long has overcome the last failure */
 };
@@ -50,6 +51,23 @@ is_source_incomplete(const struct link *link)
     return false;
 }
 
+/* Returns the time between two refreshes while all topics and leaders are available. */
+static int64_t
+refresh_interval_ms(const struct link *link)
+{
+    if (!link->is_inbound)
+        return LOCAL_REFRESH_MS;
+
+    /* Only a refresh notices the reset for which an outdated partition waits, and the operator
+     * expects an effect within seconds. The wait may also last for days, so the interval remains
+     * proportional to the one that the user has chosen for a metered link. */
+    int64_t interval_ms = remote_refresh_ms(link);
+    for (const struct partition *p = link->partitions; p; p = p->next)
+        if (p->is_outdated && partition_exists(p))
+            return min_i64(interval_ms, max_i64(interval_ms / RESET_CHECKS, LOCAL_REFRESH_MS));
+    return interval_ms;
+}
+
 static int
 refresh_source(struct session *s)
 {
@@ -66,7 +84,7 @@ refresh_source(struct session *s)
      * while one is missing. An outage does not end the session here; remote_serve() decides
      * that. */
     bool is_outage = rc == -BUS_ERR_NETWORK_EXCEPTION;
-    int64_t interval_ms = link->is_inbound ? remote_refresh_ms(link) : LOCAL_REFRESH_MS;
+    int64_t interval_ms = refresh_interval_ms(link);
     if (is_outage || is_source_incomplete(link))
         interval_ms = s->refresh_backoff_ms =
             backoff_next(s->refresh_backoff_ms, LOCAL_REFRESH_MS, interval_ms);

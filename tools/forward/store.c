@@ -90,7 +90,9 @@ store_open(struct link *link)
             log_ms = clock_mono_ms() + STANDBY_LOG_MS;
             wait_ms = 1000;
         } else if (clock_mono_ms() >= log_ms) {
-            trace(TRACE_WARNING, "waiting for group %s: another forwarder runs this link",
+            trace(TRACE_WARNING,
+                "waiting for group %s: another forwarder runs this link, or has ended while busd "
+                "was down",
                 link->name);
             wait_ms = 1000;
         }

@@ -162,7 +162,9 @@ def restore_old_position(link, direction, is_file_copy, *mode):
 def restored_gateway(direction, is_file_copy):
     with forwarding.link() as link:
         restore_old_position(link, direction, is_file_copy)
-        forwarder = link.forward(direction, "^t", properties=REFRESH)
+        # A reset must also take effect if the next regular refresh is later than our deadline.
+        rarely = {"topic.metadata.refresh.interval.ms": 72000}
+        forwarder = link.forward(direction, "^t", properties=REFRESH if is_file_copy else rarely)
         # Even now, the remote cluster cannot move the position back.
         continue_at(link, direction, forwarder, 0)
         expect(link.ends(direction)[1], "t", "abc", repeats=direction == "--to")
@@ -637,13 +639,36 @@ def test_shared_group():
         link.wait_remote_offset(2)
 
         forward("new").wait_for_line("t-0: skipping the offsets 0 to 0")
-        link.wait_health(SKIPPED, "new: .* may have repeated")
+        link.wait_health(SKIPPED, "new: .* may have repeated.* has replaced another gateway")
         complete = forward("complete", "--from-beginning")
         send(link.center, "t", "b")
         for topic, expected in ("first.t", "ab"), ("new.t", "b"), ("complete.t", "ab"):
             expect(link.edge, topic, expected)
         expect(link.edge, "new.state", "a")
         assert "may have" not in complete.err(), complete.tail()
+
+
+def test_repaired_gateway():
+    """--from: a link logs what it fetches again after its replacement, and an ignored option."""
+    with forwarding.link() as link:
+
+        def forward(name, *options):
+            arguments = "--from", "--prefix", f"{name}.", *options, "t"
+            return link.forward(*arguments, name=name, properties={"group.id": "g"})
+
+        create(link.center, "t")
+        for offset, name in (1, "old"), (2, "new"):
+            send(link.center, "t", "a")
+            forwarder = forward(name)
+            link.wait_remote_offset(offset)
+            assert forwarder.stop() == 0 and "are repeats" not in forwarder.err(), forwarder.tail()
+
+        repaired = forward("old")
+        repaired.wait_for_line("t-0: fetching the offsets 1 to 1, although another link")
+        assert repaired.stop() == 0
+
+        link.center.busctl("group", "reset", "g", "--to", "end", "--execute")
+        forward("late", "--from-beginning").wait_for_line("t-0: ignoring --from-beginning")
 
 
 @pytest.mark.parametrize("what", ["group", "topic"])
