@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Removes deleted and aborted records, and the state of transactions, from fetched batches.
+ * Removes deleted and aborted records, the state of transactions and the members of groups,
+ * from fetched batches.
  */
 #include "admin/backup_filter.h"
 
@@ -13,6 +14,9 @@
 enum {
     UNPACKED_BYTES_MAX = 100 << 20,
     /* The keys of these entries start with their type; see shmbus-format(7). */
+    ENTRY_CLASSIC_GROUP = 2,
+    ENTRY_CONSUMER_GROUP = 1000,
+    ENTRY_SHARE_GROUP = 1002,
     ENTRY_TRANSACTION = 1004,
     ENTRY_PENDING_OFFSETS = 1005,
 };
@@ -28,8 +32,14 @@ static bool
 keeps_record(const struct filter *f, const struct record *record)
 {
     int type = f->is_state_log && record->key_bytes >= 2 ? bytes_get_i16(record->key) : 0;
-    return record->offset >= f->start_offset && type != ENTRY_TRANSACTION &&
-           type != ENTRY_PENDING_OFFSETS;
+    bool is_transaction = type == ENTRY_TRANSACTION || type == ENTRY_PENDING_OFFSETS;
+
+    /* A restored group would wait until the sessions of these members have expired. Its committed
+     * offsets and the states of its jobs are other records, and bring it back as an empty group. */
+    bool is_membership =
+        type == ENTRY_CLASSIC_GROUP || type == ENTRY_CONSUMER_GROUP || type == ENTRY_SHARE_GROUP;
+
+    return record->offset >= f->start_offset && !is_transaction && !is_membership;
 }
 
 /** Appends the records to keep, uncompressed, and updates `header` for them. */

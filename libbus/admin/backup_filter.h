@@ -14,9 +14,9 @@
 /**
  * Appends to `out` the batches of a read_committed Fetch from `start_offset`, up to the first one
  * that is incomplete or has a wrong CRC. Omits the records below that offset, and with
- * `is_state_log` the entries of the transaction coordinator. Sorts the aborted transactions in
- * `fetched`. Returns 0, CORRUPT_MESSAGE, UNSUPPORTED_CODEC or NO_MEMORY. If a batch cannot be
- * decoded, `out` has those before it.
+ * `is_state_log` the entries of transactions and the members of groups. Sorts the aborted
+ * transactions in `fetched`. Returns 0, CORRUPT_MESSAGE, UNSUPPORTED_CODEC or NO_MEMORY. If a batch
+ * cannot be decoded, `out` has those before it.
  */
 int backup_filter(struct fetch_response_topic_partition *fetched, int64_t start_offset,
     bool is_state_log, struct buf *out);

@@ -306,8 +306,11 @@ consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter
     if (request->epoch == CONSUMER_EPOCH_JOIN)
         return group ? consumer_join(group, time_ms, waiter)
                      : join_first(groups, base, time_ms, waiter);
+
+    /* The member may have outlived its group, as in a restore. Kafka's clients join again after
+     * UNKNOWN_MEMBER_ID, but give up after GROUP_ID_NOT_FOUND. */
     if (!group)
-        return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+        return err_set(request->epoch > 0 ? BUS_ERR_UNKNOWN_MEMBER_ID : BUS_ERR_GROUP_ID_NOT_FOUND,
             base ? "group %.200s is not a consumer group" : "group %.200s does not exist",
             request->group_id);
 

@@ -12,7 +12,7 @@ THIS, NEXT = harness.Bus.daemon, harness.BUILD / "tests/system/versions/busd_nex
 NEWEST = 2
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
-LOADING, NOT_AVAILABLE, NOT_COORDINATOR = 14, 15, 16
+LOADING, NOT_AVAILABLE, NOT_COORDINATOR, UNKNOWN_MEMBER_ID = 14, 15, 16, 25
 
 
 @pytest.fixture(scope="module")
@@ -184,7 +184,7 @@ def heartbeat(brokers, epoch, **values):
 
 
 def test_consumer_groups():
-    """A member of a consumer group outlasts a restore."""
+    """After a restore, a member of a consumer group must join again."""
     join = {"RebalanceTimeoutMs": 60000, "SubscribedTopicNames": [TOPIC], "TopicPartitions": []}
     with cluster.Cluster(2) as brokers:
         a = brokers.node(1)
@@ -196,7 +196,9 @@ def test_consumer_groups():
             new.busctl("restore", a.directory / "backup", new.data)
             new.start()
             response = heartbeat([new], joined["MemberEpoch"])
-            assert response["ErrorCode"] == 0, response
+            assert response["ErrorCode"] == UNKNOWN_MEMBER_ID, response
+            joined = heartbeat([new], 0, **join)
+            assert joined["ErrorCode"] == 0 and joined["Assignment"]["TopicPartitions"], joined
 
 
 def test_single():

@@ -33,6 +33,7 @@ STORES_NO_VALUE = """CompactTopic DrainBroker ElectLeaders FindCoordinator Rebal
 TIMING_FIELDS = {"acks", "timeout_ms", "wait_ms", "no_wait"}
 
 NOT_IN_BACKUP = {"aborted", "producer", "replicas", "token", "transaction", "transactional record"}
+NOT_IN_BACKUP |= {"group"}  # its members and its type; "offsets" are kept
 OFFSETS = "__consumer_offsets"
 
 # ---- fields -------------------------------------------------------------------------------------
@@ -272,7 +273,9 @@ def restore(brokers, state):
         brokers.node(1).busctl("backup", new.directory / "backup")
         new.busctl("restore", new.directory / "backup", new.data)
         new.start()
-        expect_same(kept(state), kept(dump(lambda _: new)))
+        restored = dump(lambda _: new)
+        expect_same(kept(state), kept(restored))
+        assert not any(row["members"] for (kind, _), row in restored.items() if kind == "group")
         new.expect_restart()
         expect_same(kept(state), kept(dump(lambda _: new)))
 

@@ -25,6 +25,10 @@ def describe(bus, group):
     return bus.json("group", "describe", "-m", group)[0]
 
 
+def has_members(bus, group):
+    return any(row["group"] == group and row["members"] for row in bus.json("group", "list"))
+
+
 @pytest.fixture(scope="module")
 def bus():
     with harness.Bus() as shared:
@@ -133,8 +137,10 @@ def test_busy_member_stops_no_other(bus):
         one.end()
 
 
-def ended_while_busd_is_down(is_restored):
-    """The survivor's heartbeats must ignore its long delays, or it would be removed too."""
+def test_ended_while_busd_is_down():
+    """A member that ends while busd is down is soon removed.
+
+    The survivor's heartbeats must ignore its long delays, or it would be removed too."""
     slow = [f"{name}=60000" for name in ("reconnect.backoff.ms", "reconnect.backoff.max.ms")]
     with harness.Bus() as bus:
         start_bus(bus)
@@ -142,32 +148,47 @@ def ended_while_busd_is_down(is_restored):
         ended, survivor = start_pair(bus, "g", *slow, "retry.backoff.ms=60000")
         static = subscribed(bus, SESSION, "group.id=static", "group.instance.id=a")
         poll_until(lambda: static.owned, static)
-        bus.busctl("backup", bus.directory / "backup")
 
         bus.kill()
-        for member in ended, static, *([survivor] if is_restored else []):
+        for member in ended, static:
             member.process.kill()
-        if is_restored:
-            bus.remove_shared_memory()
-            shutil.rmtree(bus.data)
-            bus.busctl("restore", bus.directory / "backup", bus.data)
         bus.start()
 
-        if is_restored:
-            successor = subscribed(bus, SESSION)
-            poll_until(lambda: successor.partitions() == [0, 1], successor)
-        else:
-            poll_until(lambda: len(describe(bus, "g")["members"]) == 1, survivor)
-            survivor.do("poll 0")
-            assert survivor.owned and survivor.counters()["lost_partitions"] == 0, survivor.events
+        poll_until(lambda: len(describe(bus, "g")["members"]) == 1, survivor)
+        survivor.do("poll 0")
+        assert survivor.owned and survivor.counters()["lost_partitions"] == 0, survivor.events
         assert len(describe(bus, "static")["members"]) == 1
 
 
-def test_ended_while_busd_is_down():
-    """A member that ends while busd is down is soon removed."""
-    ended_while_busd_is_down(is_restored=False)
-
-
+@pytest.mark.needs("kcat")
 def test_members_of_restored_backup():
-    """The members in a restored backup are soon removed."""
-    ended_while_busd_is_down(is_restored=True)
+    """A restored group has no members; one that is still running joins again."""
+    with harness.Bus() as bus:
+        start_bus(bus, listeners="127.0.0.1:0", group_initial_rebalance_delay_ms=0)
+        create_topic(bus, records=1)
+        for group in "classic", "static", "g":
+            bus.busctl("group", "reset", "--execute", group, "t", "--to", "beginning")
+        bus.busctl("queue", "create", "jobs")
+
+        kcat = ["kcat", "-E", "-b", "%s:%d" % bus.kafka()[0], "-X", "session.timeout.ms=300000"]
+        classic = bus.spawn([*kcat, "-G", "classic", "t"], "kcat")
+        classic.wait_for_line("assigned")
+        worker = bus.spawn([bus.program("busctl"), "--socket", bus.socket, "work", "jobs"], "work")
+        harness.until(lambda: has_members(bus, "jobs"), "the worker")
+        static = subscribed(bus, SESSION, "group.id=static", "group.instance.id=a")
+        survivor = subscribed(bus, SESSION, "group.id=g")
+        poll_until(lambda: static.owned and survivor.owned, static, survivor)
+        bus.busctl("backup", bus.directory / "backup")
+
+        bus.kill()
+        for process in classic, worker, static.process:
+            process.kill()
+        bus.remove_shared_memory()
+        shutil.rmtree(bus.data)
+        bus.busctl("restore", bus.directory / "backup", bus.data)
+        bus.start()
+
+        for group in "classic", "static":
+            bus.busctl("group", "reset", "--execute", group, "--to", "end")
+        bus.busctl("queue", "reset", "--execute", "jobs", "--to", "end")
+        poll_until(lambda: survivor.counters()["lost_partitions"] and survivor.owned, survivor)

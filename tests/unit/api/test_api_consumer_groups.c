@@ -510,7 +510,7 @@ test_invalid(void)
 
     request = plain(0);
     request.group_id = "missing";
-    CU_ASSERT_EQUAL(beat(0, request), BUS_ERR_GROUP_ID_NOT_FOUND);
+    CU_ASSERT_EQUAL(beat(0, request), BUS_ERR_UNKNOWN_MEMBER_ID);
 
     expect_undisturbed();
     api_fixture_fini(&f);
