@@ -47,7 +47,9 @@
 
 enum {
     FETCH_BYTES = 4 << 20,
-    SEGMENT_BYTES = 64 << 20,   /* small, because retention deletes whole segments */
+    SEGMENT_BYTES_MIN = 1 << 20,
+    SEGMENT_BYTES_MAX = 64 << 20,
+    SEGMENTS_PER_BACKUP = 32,
     METADATA_BYTES = 256 << 10, /* an estimate for the metadata, the manifest and their copies */
     PARTITION_FILES = 4,        /* an estimate too: the directory, two segments and the ages */
     STALL_MINUTES_MAX = 20,     /* above the default of transaction.max.timeout.ms */
@@ -65,7 +67,8 @@ struct backup {
     struct buf manifest;
     struct buf copied; /* an array of struct export_metadata_request_copied */
     int64_t bytes;
-    int32_t leader_epoch; /* the highest in any batch */
+    int64_t estimated_bytes; /* of the whole backup; far too low if the sizes were not available */
+    int32_t leader_epoch;    /* the highest in any batch */
 };
 
 /** The copy of one partition. */
@@ -243,11 +246,29 @@ take_batches(struct copy *copy, uint8_t *data, size_t size)
     return at;
 }
 
-/** Returns true if a batch from the leader's segment at `source_offset` needs a new segment. */
-static bool
-needs_roll(const struct copy *copy, const struct batch_header *batch, int64_t source_offset)
+/** Returns the size that only a segment with a single batch may exceed. */
+static int64_t
+max_segment_bytes(const struct backup *backup)
 {
-    if (copy->segment.fd < 0 || copy->segment.bytes >= SEGMENT_BYTES)
+    /* busd deletes and compacts whole segments, so it keeps them to a small part of its disk. The
+     * leader's may be far too large for the disk of a restore, where a single deletion would then
+     * take most of the records. That disk is at least as large as the backup. */
+    int64_t bytes = max_i64(backup->estimated_bytes, backup->bytes) / SEGMENTS_PER_BACKUP;
+    return min_i64(max_i64(bytes, SEGMENT_BYTES_MIN), SEGMENT_BYTES_MAX);
+}
+
+/**
+ * Returns true if `size` bytes of batches, which begin with `batch` and come from the leader's
+ * segment at `source_offset`, need a new segment.
+ */
+static bool
+needs_roll(
+    const struct copy *copy, const struct batch_header *batch, size_t size, int64_t source_offset)
+{
+    if (copy->segment.fd < 0)
+        return true;
+    if (copy->segment.bytes > 0 &&
+        copy->segment.bytes + (int64_t)size > max_segment_bytes(copy->backup))
         return true;
 
     /* A segment is as young as its last record. If the copy joined two segments of the leader, the
@@ -267,7 +288,7 @@ store_batches(struct copy *copy, const struct fetch_response_topic_partition *fe
 {
     struct batch_header first;
     if (size > 0 && batch_header_read(data, size, &first) == BATCH_OK) {
-        bool rolls = needs_roll(copy, &first, fetched->segment_offset);
+        bool rolls = needs_roll(copy, &first, size, fetched->segment_offset);
         int rc = rolls ? roll_segment(copy, first.base_offset) : 0;
         if (rc == 0 && (size = take_batches(copy, data, size)) > 0) {
             copy->source_offset = fetched->segment_offset;
@@ -338,7 +359,7 @@ fetch_batches(struct copy *copy, int64_t *stable_offset)
         .fetch_offset = copy->offset,
         .last_fetched_epoch = copy->offset == copy->stored_end ? copy->leader_epoch : -1,
         .log_start_offset = -1,
-        .partition_max_bytes = FETCH_BYTES};
+        .partition_max_bytes = (int32_t)min_i64(FETCH_BYTES, max_segment_bytes(copy->backup))};
     struct fetch_request_topic topic = {.topic = copy->topic->name,
         .topic_id = copy->topic->topic_id,
         .partitions = &partition,
@@ -640,10 +661,25 @@ copy_metadata(struct backup *backup)
     return rc;
 }
 
+/** Returns the bytes that producers can still write to the local broker, or 0 if unknown. */
+static int64_t
+available_bytes(struct bus *bus)
+{
+    struct bus_sizes *sizes;
+    if (bus_sizes_fetch(bus, &sizes) < 0)
+        return 0;
+
+    int64_t total, available;
+    bus_sizes_disk(sizes, &total, &available);
+    bus_sizes_free(&sizes);
+    return max_i64(available, 0);
+}
+
 static int
 write_manifest(struct backup *backup)
 {
     struct buf *text = &backup->manifest;
+    buf_printf(text, BACKUP_AVAILABLE "%" PRId64 "\n", available_bytes(backup->bus));
     buf_printf(text, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
     int rc = buf_failed(text) ? err_no_memory() : 0;
     for (int i = 0; rc == 0 && i < 2; i++) {
@@ -713,8 +749,10 @@ bus_backup(struct bus *bus, const char *dir, const struct bus_backup_options *op
      * no directory. */
     struct conn_response *response;
     int rc = export_metadata(bus, &(struct export_metadata_request){.copied_count = -1}, &response);
-    if (rc == 0)
-        rc = backup_target_open(&backup.target, bus, estimate_bytes(bus, response->message), false);
+    if (rc == 0) {
+        backup.estimated_bytes = estimate_bytes(bus, response->message);
+        rc = backup_target_open(&backup.target, bus, backup.estimated_bytes);
+    }
     conn_response_free(&response);
 
     /* The offsets, the other topics, then the metadata: the head of the file explains the order. */

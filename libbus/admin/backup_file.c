@@ -94,19 +94,32 @@ mib_rounded_up(int64_t bytes)
     return (bytes + MIB - 1) / MIB;
 }
 
+/* Returns the bytes that a restore must leave free for a new bus with this capacity. */
+static int64_t
+restored_headroom(const struct backup_target *target, int64_t capacity)
+{
+    /* With only its reserve free, the new bus would reject records at once, or delete restored
+     * ones. It needs two more, like a running bus; see bus_disk_headroom(). But a bus that had
+     * filled its disk must fit on that again, so it gets no more than the original had. A quarter
+     * of a reserve allows for other files that have grown since. */
+    int64_t reserve = disk_reserve_bytes(capacity);
+    int64_t available = max_i64(target->original_available - reserve / 4, 0);
+    return reserve + min_i64(available, 2 * reserve);
+}
+
 /* Sets the headroom for the file system of the existing `path`, and checks that `bytes` fit. */
 static int
-check_fit(struct backup_target *target, const char *path, struct bus *bus, int64_t bytes,
-    bool is_data_dir)
+check_fit(struct backup_target *target, const char *path, struct bus *bus, int64_t bytes)
 {
     int64_t headroom = bus ? bus_disk_headroom(bus, path) : 0;
     if (headroom < 0)
         return (int)headroom;
 
-    /* All that is free now will be the capacity of a restored bus. It needs only its reserve, not
-     * the headroom of a running one: a bus that had filled its disk must fit on that again. */
+    /* All that is free now will be the capacity of a restored bus. */
     int64_t free_bytes = disk_free_bytes(path);
-    target->headroom = max_i64(headroom, is_data_dir ? disk_reserve_bytes(free_bytes) : 0);
+    if (target->is_data_dir)
+        headroom = max_i64(headroom, restored_headroom(target, free_bytes));
+    target->headroom = headroom;
     if (bytes + target->headroom <= free_bytes)
         return 0;
 
@@ -186,7 +199,7 @@ check_empty(const char *dir)
 }
 
 int
-backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes, bool is_data_dir)
+backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes)
 {
     const char *dir = target->dir;
     char copy[PATH_MAX], topics[PATH_MAX];
@@ -201,7 +214,7 @@ backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes,
     bool is_new = access(dir, F_OK) < 0;
     rc = trusted_path_check(parent, TRUSTED_FILE);
     if (rc == 0 && is_new)
-        rc = check_fit(target, parent, bus, bytes, is_data_dir);
+        rc = check_fit(target, parent, bus, bytes);
     if (rc == 0)
         rc = make_dir(target, dir);
     if (rc >= 0)
@@ -211,7 +224,7 @@ backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes,
 
     /* An existing directory may be a mount point, so the space of its parent says nothing. */
     if (rc == 0 && !is_new)
-        rc = check_fit(target, dir, bus, bytes, is_data_dir);
+        rc = check_fit(target, dir, bus, bytes);
 
     /* If two commands have both found the directory empty, only one creates this subdirectory. */
     if (rc == 0)

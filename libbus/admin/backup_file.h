@@ -20,17 +20,22 @@
 #define BACKUP_COPY ".copy" /* no topic can be restored without those two, so each exists twice */
 #define BACKUP_AGES "ages"
 #define BACKUP_OMITTED "omitted "
+#define BACKUP_AVAILABLE "available "
 #define BACKUP_MAGIC "shmbus-backup 3\n"
 
 /** What a file may occupy besides its content: the remainder of a block, and its entry. */
 enum { BACKUP_FILE_OVERHEAD_BYTES = 8192 };
 
-/** A directory that is being written. The caller sets `dir` and `options`, and zeroes the rest. */
+/** A directory that is being written. The caller sets the first members, and zeroes the last two.
+ */
 struct backup_target {
     const char *dir;
     const struct bus_backup_options *options;
-    int64_t headroom;   /* the bytes that must stay free in its file system */
-    struct buf created; /* paths, each after a NUL, in the order of their creation */
+    bool is_data_dir;
+    int64_t
+        original_available; /* with `is_data_dir`: what producers could still write at the backup */
+    int64_t headroom;       /* the bytes that must stay free in its file system */
+    struct buf created;     /* paths, each after a NUL, in the order of their creation */
 };
 
 /** A file that is being written, with its size and CRC-32C so far. */
@@ -48,11 +53,10 @@ int backup_path(char path[PATH_MAX], const char *dir, const char *name);
 /**
  * Durably creates the private directory, or checks that it is empty, and creates "topics" in it.
  * About `bytes` must fit. They must leave the headroom of the broker of `bus`, which may be NULL,
- * and with `is_data_dir` also the reserve of a new bus. Returns 0, DISK_FULL, PERMISSION if another
+ * and in a data directory also that of the new bus. Returns 0, DISK_FULL, PERMISSION if another
  * user could modify or replace the directory, or another failure.
  */
-int backup_target_open(
-    struct backup_target *target, struct bus *bus, int64_t bytes, bool is_data_dir);
+int backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes);
 
 /**
  * Returns 0 if the copy may continue with `bytes` more, INTERRUPTED if the caller has cancelled it,

@@ -295,6 +295,10 @@ restore_file(struct restore *restore, char *line)
         return report(restore, BUS_BACKUP_OMITTED,
             err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", line + strlen(BACKUP_OMITTED)));
 
+    /* begin_data_dir() has used this line already. */
+    if (strncmp(line, BACKUP_AVAILABLE, strlen(BACKUP_AVAILABLE)) == 0)
+        return 0;
+
     struct manifest_entry entry;
     if (!parse_entry(line, &entry))
         return corrupt(restore, BACKUP_MANIFEST, "has an invalid line");
@@ -397,7 +401,7 @@ static int64_t
 estimate_bytes(const char *manifest)
 {
     /* The two copies of the metadata take as much as the one that is written, in hexadecimal. The
-     * first line and those of omissions have no size. */
+     * lines that name no file have no size. */
     int64_t bytes = 0;
     for (const char *line = manifest; (line = strchr(line, '\n')); line++) {
         char *size;
@@ -407,6 +411,15 @@ estimate_bytes(const char *manifest)
             bytes = min_i64(bytes + file_bytes + BACKUP_FILE_OVERHEAD_BYTES, DISK_UNLIMITED_BYTES);
     }
     return bytes;
+}
+
+/** Returns the bytes that producers could still write to the original bus, or 0 if unknown. */
+static int64_t
+original_available(const char *manifest)
+{
+    static const char start[] = "\n" BACKUP_AVAILABLE;
+    const char *line = strstr(manifest, start);
+    return line ? max_i64(strtoll(line + strlen(start), NULL, 10), 0) : 0;
 }
 
 static int
@@ -420,8 +433,9 @@ begin_data_dir(struct restore *restore, struct bus *bus)
             "%s belongs to uid %u: restore as that user, so that its busd can read the files", dir,
             (unsigned)status.st_uid);
 
-    int64_t bytes = estimate_bytes((const char *)restore->manifest.data);
-    int rc = backup_target_open(&restore->target, bus, bytes, true);
+    const char *manifest = (const char *)restore->manifest.data;
+    restore->target.original_available = original_available(manifest);
+    int rc = backup_target_open(&restore->target, bus, estimate_bytes(manifest));
     if (rc == 0)
         rc = backup_make_dir(&restore->target, "meta");
     if (rc == 0)
@@ -454,7 +468,7 @@ bus_restore(struct bus *bus, const char *dir, const char *data_dir,
 
     struct restore restore = {.dir = dir,
         .options = options,
-        .target = {.dir = data_dir, .options = options},
+        .target = {.dir = data_dir, .options = options, .is_data_dir = true},
         .manifest.limit = TEXT_BYTES_MAX,
         .metadata.limit = TEXT_BYTES_MAX};
     int rc = check_exists(dir);

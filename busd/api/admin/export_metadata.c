@@ -66,6 +66,19 @@ export_settings(const struct settings *from, struct settings *to)
     return rc;
 }
 
+/** Returns true if each broker has a replica of every partition. */
+static bool
+is_fully_replicated(const struct metadata_image *image)
+{
+    for (size_t i = 0; i < image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        for (int32_t j = 0; j < topic->partition_count; j++)
+            if ((size_t)topic->partitions[j].replica_count < (size_t)image->node_count)
+                return false;
+    }
+    return true;
+}
+
 /** Marks the exported values that no administrator has set at run time. */
 static int
 mark_copies(const struct metadata_image *from, struct metadata_image *to)
@@ -155,6 +168,12 @@ export_image(struct api_request *r, struct buf *entries)
     int rc = topics && image.by_id ? export_topics(r, &image, topics) : err_no_memory();
     if (rc == 0)
         rc = export_settings(&from->cluster_settings, &image.cluster_settings);
+
+    /* The limit is for one broker's part of the records. The restored broker has all of them, and
+     * would delete those beyond the limit, or reject all new ones. */
+    if (rc == 0 && !is_fully_replicated(from))
+        settings_unset(&image.cluster_settings, BROKER_DATA_MAX_BYTES);
+
     if (rc == 0)
         rc = mark_copies(from, &image);
     if (rc == 0)

@@ -431,7 +431,7 @@ def leave_free(disk, mib):
 def test_too_little_space():
     """A copy that does not fit is rejected at once."""
     settings = {"data.full.policy": "delete"}
-    with small_disk.bus_on_disk("tmpfs", 96 * MIB, settings) as (bus, disk):
+    with small_disk.bus_on_disk("tmpfs", 112 * MIB, settings) as (bus, disk):
         bus.busctl("topic", "create", "readings")
         produce_mib(bus, 36)
 
@@ -455,7 +455,7 @@ def test_too_little_space():
 
             # A restore leaves space for the running bus, and else only for the new one.
             disk.empty()
-            leave_free(disk, 44)
+            leave_free(disk, 50)
             expect_no_space("restore", backup, disk.path / "new")
             assert bounds(bus, "readings") == [(0, 36 * 16)]
             bus.kill()
@@ -463,8 +463,62 @@ def test_too_little_space():
 
             shutil.rmtree(disk.path / "new")
             disk.empty()
-            leave_free(disk, 39)
+            leave_free(disk, 46)
             expect_no_space("restore", backup, disk.path / "new")
+
+
+@small_disk.needs("tmpfs")
+def test_restore_to_a_smaller_disk():
+    """A bus that is restored to a smaller disk keeps its records, and later deletes few at once."""
+    settings = {"data.full.policy": "delete"}
+    with harness.Bus() as old, small_disk.bus_on_disk("tmpfs", 64 * MIB, settings) as (new, disk):
+        old.start()
+        old.busctl("topic", "create", "readings")
+        produce_mib(old, 32)
+        backup = old.directory / "backup"
+        old.busctl("backup", backup)
+        assert max(path.stat().st_size for path in backup.rglob("*.log")) < 1.1 * MIB
+        remove_bus(new)
+
+        # The records and the reserve would fit, but busd would then delete some.
+        leave_free(disk, 38)
+        done = new.busctl("restore", backup, new.data, check=False)
+        harness.expect_failure(done, 1, "the bus on that disk needs 12 MiB more")
+
+        disk.empty()
+        leave_free(disk, 45)
+        new.busctl("restore", backup, new.data)
+        new.start()
+        produce_mib(new, 1)
+        assert bounds(new, "readings") == [(0, 33 * 16)]
+
+        produce_mib(new, 12)
+        assert 0 < bounds(new, "readings")[0][0] <= 16 * 16
+
+
+def remove_bus(bus):
+    assert bus.stop() == 0
+    bus.remove_shared_memory()
+    shutil.rmtree(bus.data)
+
+
+@small_disk.needs("tmpfs")
+@pytest.mark.parametrize("policy", ["block", "delete"])
+def test_restore_of_a_full_bus(policy):
+    """A bus that has filled its disk can be restored to that disk."""
+    with small_disk.bus_on_disk("tmpfs", 48 * MIB, {"data.full.policy": policy}) as (bus, _):
+        bus.busctl("topic", "create", "readings")
+        lines = ("x" * 65535 + "\n") * 16 * 50
+        done = bus.busctl("produce", "readings", stdin=lines, check=False)
+        assert (done.returncode == 0) == (policy == "delete"), done.stderr
+        backup = bus.directory / "backup"
+        bus.busctl("backup", backup)
+        end = bounds(bus, "readings")[0][1]
+
+        remove_bus(bus)
+        bus.busctl("restore", backup, bus.data)
+        bus.start()
+        assert bounds(bus, "readings")[0][1] == end
 
 
 @small_disk.needs("tmpfs")

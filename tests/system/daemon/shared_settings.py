@@ -117,6 +117,19 @@ def test_restored():
         new.wait_problem("config_differs", present=False, text="before a restore")
 
 
+def test_restored_limit():
+    """A backup has data.max.bytes only if each broker had all records."""
+    with cluster.Cluster(2) as (a, _):
+        a.busctl("config", "set", "data.max.bytes=1g")
+        for replicas, source in (2, "dynamic"), (1, "default"):
+            a.busctl("topic", "create", f"t{replicas}", "-r", replicas)
+            with harness.Bus() as new:
+                a.busctl("backup", new.directory / "backup")
+                new.busctl("restore", new.directory / "backup", new.data)
+                new.start()
+                assert state(new, "data.max.bytes")[1] == source
+
+
 def test_short_timeout():
     """A short request.timeout.ms leaves the time to undo it."""
     with cluster.Cluster(2) as (a, b):
