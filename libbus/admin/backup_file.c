@@ -154,12 +154,12 @@ backup_target_check(const struct backup_target *target, size_t bytes)
 
 /* Returns 0, 1 if the directory exists already, or a failure. */
 static int
-make_dir(struct backup_target *target, const char *path)
+make_dir(struct backup_target *target, const char *path, mode_t mode)
 {
     int rc = list_path(target, path);
     if (rc < 0)
         return rc;
-    if (mkdir(path, 0700) == 0)
+    if (mkdir(path, mode) == 0)
         return file_sync_parent(path);
 
     unlist_last_path(target);
@@ -172,7 +172,35 @@ backup_make_dir(struct backup_target *target, const char *name)
     char path[PATH_MAX];
     int rc = backup_path(path, target->dir, name);
     if (rc == 0)
-        rc = make_dir(target, path);
+        rc = make_dir(target, path, 0700);
+    return rc < 0 ? rc : 0;
+}
+
+/* Makes sure that `dir`, in which the target is to be created, exists. Returns 0 or a failure. */
+static int
+ensure_parent(struct backup_target *target, const char *dir)
+{
+    if (access(dir, F_OK) == 0 || errno != ENOENT)
+        return 0;
+
+    /* The disk for backups may not be mounted. Creating the path would hide that, and put the
+     * backup on the disk of the mount point. */
+    if (!target->is_data_dir)
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
+            "the directory %s does not exist: check that its disk is mounted, or create it with "
+            "mkdir -p",
+            dir);
+
+    /* Like busd, a restore creates the whole path: a new account has no ~/.local/state. Only the
+     * data directory is private, so it can be handed to another user later. */
+    char copy[PATH_MAX];
+    snprintf(copy, sizeof copy, "%s", dir);
+    const char *parent = dirname(copy);
+    int rc = strcmp(parent, dir) == 0 ? 0 : ensure_parent(target, parent);
+    if (rc == 0)
+        rc = trusted_path_check(parent, TRUSTED_FILE);
+    if (rc == 0)
+        rc = make_dir(target, dir, 0755);
     return rc < 0 ? rc : 0;
 }
 
@@ -212,11 +240,13 @@ backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes)
     /* The first check of the path keeps mkdir() from following another user's link. After the
      * second, no other user can change anything in the directory or on the way to it. */
     bool is_new = access(dir, F_OK) < 0;
-    rc = trusted_path_check(parent, TRUSTED_FILE);
+    rc = ensure_parent(target, parent);
+    if (rc == 0)
+        rc = trusted_path_check(parent, TRUSTED_FILE);
     if (rc == 0 && is_new)
         rc = check_fit(target, parent, bus, bytes);
     if (rc == 0)
-        rc = make_dir(target, dir);
+        rc = make_dir(target, dir, 0700);
     if (rc >= 0)
         rc = trusted_path_check(dir, TRUSTED_PRIVATE);
     if (rc == 0)
@@ -228,7 +258,7 @@ backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes)
 
     /* If two commands have both found the directory empty, only one creates this subdirectory. */
     if (rc == 0)
-        rc = make_dir(target, topics);
+        rc = make_dir(target, topics, 0700);
     return rc == 1 ? not_empty_error(dir) : rc;
 }
 

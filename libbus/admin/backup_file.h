@@ -52,9 +52,10 @@ int backup_path(char path[PATH_MAX], const char *dir, const char *name);
 
 /**
  * Durably creates the private directory, or checks that it is empty, and creates "topics" in it.
- * About `bytes` must fit. They must leave the headroom of the broker of `bus`, which may be NULL,
- * and in a data directory also that of the new bus. Returns 0, DISK_FULL, PERMISSION if another
- * user could modify or replace the directory, or another failure.
+ * Creates missing parents only for a data directory. About `bytes` must fit. They must leave the
+ * headroom of the broker of `bus`, which may be NULL, and in a data directory also that of the new
+ * bus. Returns 0, DISK_FULL, PERMISSION if another user could modify or replace the directory, or
+ * another failure.
  */
 int backup_target_open(struct backup_target *target, struct bus *bus, int64_t bytes);
 

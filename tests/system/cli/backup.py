@@ -217,6 +217,24 @@ def test_failed_copies(bus, backup):
 
 
 @pytest.mark.step
+def test_missing_parents(bus, backup):
+    """A restore creates the parents of its directory, and a backup asks for them."""
+    home = bus.directory / "home"
+    home.mkdir()
+    target = home / ".local/state/shmbus"
+    done = bus.busctl("backup", target, check=False)
+    harness.expect_failure(done, 1, f"{target.parent} does not exist", "mounted", "mkdir -p")
+
+    failing = bus.environment(fault=f"before:write@{target}/topics:3:ENOSPC")
+    done = bus.busctl("restore", backup, target, check=False, env=failing)
+    harness.expect_failure(done, 1, "copy was removed")
+    assert home.exists() and listing(home) == []
+
+    bus.busctl("restore", backup, target)
+    assert (target / "format").exists() and target.stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.step
 def test_history(bus):
     """Cluster log shows the changes, also after a crash."""
     bus.busctl("topic", "alter", "plain", "-c", "retention.ms=12345678")

@@ -108,6 +108,7 @@ def test_refused_by_busctl(bus, what):
     for target in bad, bad / "new":
         expect_refusal("backup", target)
         expect_refusal("restore", backup, target)
+    expect_refusal("restore", backup, bad / "missing/new")
     assert os.listdir(bad) == []
     shutil.copytree(backup, bad / "copy")
     expect_refusal("restore", "--verify", bad / "copy")
