@@ -199,8 +199,9 @@ is_partition_name(const char *name)
 
 /* Finishes deletions that a crash interrupted. An entry with another name is not busd's. */
 static int
-remove_dir_contents(const char *path)
+remove_dir_contents(const struct log_manager *manager, bool in_memory)
 {
+    const char *path = in_memory ? manager->memory_deleted_dir : manager->deleted_dir;
     DIR *stream = opendir(path);
     if (!stream)
         return errno == ENOENT ? 0 : err_sys(errno, "cannot open directory %s", path);
@@ -211,7 +212,10 @@ remove_dir_contents(const char *path)
         if (!is_partition_name(entry->d_name))
             continue;
         char *dir = files_path(path, entry->d_name);
-        rc = dir ? files_remove_dir(dir) : err_no_memory();
+        if (!dir)
+            rc = err_no_memory();
+        else
+            rc = in_memory ? files_remove_dir(dir) : trash_remove_partition(manager, dir);
         free(dir);
     }
 
@@ -223,9 +227,9 @@ remove_dir_contents(const char *path)
 static void
 finish_deletions(const struct log_manager *manager)
 {
-    if (remove_dir_contents(manager->deleted_dir) < 0)
+    if (remove_dir_contents(manager, false) < 0)
         trace(TRACE_WARNING, "cannot remove the files of deleted topics: %s", err_text());
-    if (remove_dir_contents(manager->memory_deleted_dir) < 0)
+    if (remove_dir_contents(manager, true) < 0)
         trace(TRACE_WARNING, "cannot remove the files of deleted memory topics: %s", err_text());
 }
 

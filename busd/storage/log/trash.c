@@ -1,15 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The trash directory: adding deleted segments, and freeing them in small steps.
+ * The trash directory: adding deleted segments, and freeing them in small steps. Also removes the
+ * directories of deleted partitions.
  */
 #include "storage/log/trash.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/lock_check.h"
+#include "base/trace.h"
 #include "storage/log/log_internal.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -222,4 +226,79 @@ log_manager_empty_trash(struct log_manager *manager, int64_t *retry_ms)
     else
         *retry_ms = rc < 0 || pass.error < 0 ? RETRY_MS : -1;
     return rc < 0 ? rc : pass.error;
+}
+
+/* ---- deleted partitions ---------------------------------------------------------------------- */
+
+/* Returns true for the name of a file that busd makes in a partition; see shmbus-format(7). */
+static bool
+is_partition_file(const char *name)
+{
+    static const char *const patterns[] = {"partition.metadata", "writers.lock", "control-page",
+        "leader-epoch-checkpoint", "cleaner-checkpoint", "transaction-checkpoint",
+        "recovery-checkpoint", "producer-snapshot", "start-offset", "ages", "aborted.txnindex",
+        "recycled", "retired-[0-9]*", "[0-9]*.clean", "[0-9]*.cut"};
+
+    /* A crash may have left the temporary file of a replacement. */
+    char stem[NAME_MAX + 1];
+    snprintf(stem, sizeof stem, "%s", name);
+    char *suffix = strrchr(stem, '.');
+    if (suffix && strcmp(suffix, ".new") == 0)
+        *suffix = '\0';
+
+    for (size_t i = 0; i < sizeof patterns / sizeof *patterns; i++)
+        if (fnmatch(patterns[i], stem, 0) == 0)
+            return true;
+
+    int64_t number;
+    return files_parse_name(stem, &number) != FILES_OTHER;
+}
+
+static int
+remove_partition_file(void *context, int dir, const char *name)
+{
+    const char *path = context;
+    if (is_partition_file(name) && unlinkat(dir, name, 0) < 0 && errno != ENOENT && errno != EISDIR)
+        return err_sys(errno, "cannot delete %s/%s", path, name);
+    return 0;
+}
+
+/* The topic may be created and deleted again, so the inode number makes the new name unique. */
+static int
+keep_foreign_files(const struct log_manager *manager, const char *path, ino_t inode)
+{
+    char *to;
+    const char *name = strrchr(path, '/') + 1;
+    if (asprintf(&to, "%s/%.200s.%ju", manager->stray_dir, name, (uintmax_t)inode) < 0)
+        return err_no_memory();
+
+    int rc = files_make_dir(manager->stray_dir);
+    if (rc == 0 && rename(path, to) < 0)
+        rc = err_sys(errno, "cannot rename %s to %s", path, to);
+    if (rc == 0)
+        trace(TRACE_WARNING,
+            "%s: the directory of this deleted partition had files that busd has not made; moved "
+            "them to %s, which you can delete if they are not needed",
+            name, to);
+
+    free(to);
+    return rc;
+}
+
+int
+trash_remove_partition(const struct log_manager *manager, const char *path)
+{
+    struct stat status;
+    if (lstat(path, &status) < 0 || !S_ISDIR(status.st_mode))
+        return files_remove_dir(path);
+
+    int rc = files_for_each(path, remove_partition_file, (void *)path);
+    if (rc < 0 || rmdir(path) == 0 || errno == ENOENT)
+        return rc;
+    if (errno != ENOTEMPTY && errno != EEXIST)
+        return err_sys(errno, "cannot delete the directory %s", path);
+
+    /* If the directory stayed here, the deletion would never end, and the name of the topic could
+     * not be used again. */
+    return keep_foreign_files(manager, path, status.st_ino);
 }

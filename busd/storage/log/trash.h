@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Deferred freeing of segments deleted by retention and compaction.
+ * Deferred freeing of segments deleted by retention and compaction, and the removal of the
+ * directories of deleted partitions.
  *
  * The kernel frees a file's pages and blocks in the system call that drops the last reference,
  * which can take a second per gigabyte. That must not happen in a reader, or in the maintenance
@@ -13,6 +14,7 @@
 #include <stdint.h>
 
 struct log;
+struct log_manager;
 
 enum { TRASH_TIMEOUT_MS = 60000 }; /* see log_manager.trash_timeout_ms */
 
@@ -29,5 +31,12 @@ void trash_add_file(const struct log *log, const char *name);
 
 /** Wakes the deleter thread. Call it after the segments have been unlinked and closed. */
 void trash_wake_deleter(const struct log *log);
+
+/**
+ * Removes the directory of a deleted partition from <data>/deleted. If it has entries that busd has
+ * not made, deletes only busd's files, and moves the directory to <data>/stray. Returns 0, also if
+ * `path` does not exist, or an error. Blocks: on disk I/O.
+ */
+int trash_remove_partition(const struct log_manager *manager, const char *path);
 
 #endif

@@ -10,6 +10,7 @@
 #include "storage/log/generation.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/tail.h"
+#include "storage/log/trash.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 
@@ -19,6 +20,14 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+
+/* Everything in the shm directory is busd's, but a user may have put files next to those on disk.
+ */
+static int
+remove_renamed_dir(const struct log *log, const char *path)
+{
+    return log->in_memory ? files_remove_dir(path) : trash_remove_partition(log->manager, path);
+}
 
 /*
  * Renames the directory atomically first, so that a crash cannot leave a partly deleted directory
@@ -48,7 +57,7 @@ remove_files(struct log *log)
      * Otherwise, first remove what an interrupted deletion has left at the target. Such a deletion
      * may also have renamed the directory already, so ENOENT is no error. */
     if (rc == 0 && !mismatch)
-        rc = files_remove_dir(deleted_path);
+        rc = remove_renamed_dir(log, deleted_path);
     if (rc == 0 && !mismatch && rename(log->dir, deleted_path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot rename %s", log->dir);
 
@@ -57,7 +66,7 @@ remove_files(struct log *log)
     if (rc == 0 && !memory)
         rc = file_sync_dir(manager->topics_dir);
     if (rc == 0)
-        rc = files_remove_dir(deleted_path);
+        rc = remove_renamed_dir(log, deleted_path);
 
     free(deleted_path);
     return rc;

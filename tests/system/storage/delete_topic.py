@@ -42,6 +42,7 @@ def wait_until_deleted(bus, topic, ignore=()):
         detail=lambda: f"{remaining_files(bus, topic)}\n{bus.busd.tail()}",
     )
     assert topic not in bus.busctl("topic", "list").stdout.split()
+    assert not list(bus.data.glob(f"stray/{topic}-*")), "busd does not recognize a file of its own"
 
 
 def expect_recreated_empty(bus, topic):
@@ -150,6 +151,31 @@ def test_busd_killed(moment):
 def test_busd_killed_name_reused(moment):
     """busd is killed {moment}, and the name is reused."""
     killed(KILLS[moment], True)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_foreign_files(is_killed):
+    """A deletion keeps the files of a user, and still frees the name."""
+    foreign = {"NOTES.txt", f"{0:020}.log.bak", "keep/a"}
+    own = {"start-offset.new", f"{7:020}.log.2.cut", f"{7:020}.index.clean", "retired-7"}
+    with harness.Bus(settings=SETTINGS) as bus:
+        rule = KILLS["after the directory is renamed"]
+        bus.start(env=bus.environment(fault=rule) if is_killed else bus.environment())
+        fill(bus, "t", 2)
+        (bus.partition_dir("t") / "keep").mkdir()
+        for name in foreign | own:
+            (bus.partition_dir("t") / name).touch()
+
+        bus.busctl("topic", "delete", "t", check=not is_killed)
+        if is_killed:
+            assert bus.busd.wait() == -9
+            bus.start()
+        bus.busd.wait_for_line("t-0: .* files that busd has not made")
+        expect_recreated_empty(bus, "t")
+
+        (kept,) = (bus.data / "stray").iterdir()
+        assert {str(path.relative_to(kept)) for path in kept.rglob("*")} == foreign | {"keep"}
+        assert list((bus.data / "deleted").iterdir()) == []
 
 
 def test_retried():
