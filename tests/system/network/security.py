@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import ssl
@@ -281,6 +282,27 @@ def test_removal_needs_a_choice():
         bus.busctl("config", "set", "allow.everyone.if.no.acl.found=false")
         for removal in REMOVALS_WITHOUT_DEFAULTS:
             check(*removal)
+
+
+def test_removal_hints():
+    """The hints of a removal fit its ACLs, and a removal of nothing says so."""
+    with running_bus() as bus:
+        bus.busctl("acl", "add", "-x", "anna", *"-t a* -g g -T i -C -o describe".split())
+        done = bus.busctl("acl", "remove", "anna", check=False)
+        commands = re.findall(r"(?m)^  \S+ (acl add .*)", done.stderr)
+        assert len(commands) == 4 and "deny" not in done.stderr, done
+        for command in commands:
+            bus.busctl(*shlex.split(command))
+        assert "no ACL matches" not in bus.busctl("acl", "remove", "anna").stderr
+
+        bus.busctl("acl", "add", "-k", "bert", "-d", "-t", "b", "-o", "read")
+        done = bus.busctl("acl", "remove", "bert", check=False)
+        assert "keep a deny ACL" in done.stderr and "acl add" not in done.stderr, done
+
+        for arguments in ["bert", "-t", "b"], ["bret"]:
+            done = bus.busctl("acl", "remove", *arguments)
+            assert "no ACL matches" in done.stderr, done
+            assert ("--deny" in done.stderr) == ("-t" in arguments), done
 
 
 @pytest.mark.root

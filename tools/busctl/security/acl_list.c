@@ -188,6 +188,13 @@ run_remove(struct ctl *ctl, struct opts *opts)
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
 
+    /* This is no failure, so that a script can repeat a removal. But a mistyped name must not look
+     * like revoked access. */
+    if (bus_acls_get(acls, 0, &(struct bus_acl){0}) < 0)
+        ctl_note(ctl, "no ACL matches, so nothing was removed: %ssee '%s acl list'",
+            filter.permission == BUS_ACL_ALLOW ? "add --deny for a deny ACL, or " : "",
+            ctl->program);
+
     acl_print(ctl->out, acls);
     code = update_defaults(ctl, acls);
     bus_acls_free(&acls);

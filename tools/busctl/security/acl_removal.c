@@ -17,6 +17,7 @@ struct entry {
     struct bus_acl acl;
     bool is_removed;
     bool closes; /* its name or prefix has no entry that keeps the defaults */
+    bool opens;  /* its name or prefix has been reported as losing its last ACL */
 };
 
 struct removal {
@@ -24,7 +25,8 @@ struct removal {
     struct entry *entries; /* all ACLs; those of one name or prefix are adjacent */
     size_t count;
     bool has_default_rights;
-    bool has_gains; /* one has been reported */
+    bool has_gains;   /* one has been reported */
+    bool ends_denial; /* one of them comes from a deny ACL */
 };
 
 /* ---- comparing ACLs -------------------------------------------------------------------------- */
@@ -181,7 +183,7 @@ report_gains(struct removal *r, bool ends_denials)
 {
     const struct bus_acl *checked = NULL;
 
-    for (const struct entry *e = r->entries; e < r->entries + r->count; e++) {
+    for (struct entry *e = r->entries; e < r->entries + r->count; e++) {
         const struct bus_acl *acl = &e->acl;
         if (!e->is_removed)
             continue;
@@ -190,6 +192,7 @@ report_gains(struct removal *r, bool ends_denials)
             begin_gain(r, acl);
             fprintf(stderr, "%s would no longer be denied the operation %s\n", acl->principal,
                 acl_operation_word(acl->operation));
+            r->ends_denial = true;
         }
 
         if (checked && has_same_pattern(checked, acl))
@@ -198,7 +201,39 @@ report_gains(struct removal *r, bool ends_denials)
         if (e->closes && will_be_open(r, acl) && !is_open_to_all(r, acl)) {
             begin_gain(r, acl);
             fputs("it would have no ACL left, and be open to clients without one\n", stderr);
+            e->opens = true;
         }
+    }
+}
+
+/** Prints the command that keeps the resources of `acl` closed. */
+static void
+print_closing_command(const struct removal *r, const struct bus_acl *acl)
+{
+    fprintf(stderr, "  %s acl add root --%s", r->ctl->program, acl_resource_word(acl->resource));
+
+    /* The user may paste the command into a shell, and a name may have any characters. */
+    if (acl->resource != BUS_ACL_CLUSTER)
+        fprintf(stderr, " '%s%s'", strpbrk(acl->name, "'\\\n") ? "NAME" : acl->name,
+            acl->pattern == BUS_ACL_PREFIXED ? "*" : "");
+    fputs(" -o all --exclusive\n", stderr);
+}
+
+static void
+print_hints(const struct removal *r)
+{
+    fputs("To allow that, repeat the command with --open.\n", stderr);
+    if (r->ends_denial)
+        fputs("To keep a deny ACL instead, name the resource of each ACL to remove.\n", stderr);
+
+    bool has_heading = false;
+    for (const struct entry *e = r->entries; e < r->entries + r->count; e++) {
+        if (!e->opens)
+            continue;
+        if (!has_heading)
+            fputs("To keep a resource closed instead, first give it another ACL:\n", stderr);
+        has_heading = true;
+        print_closing_command(r, &e->acl);
     }
 }
 
@@ -246,16 +281,10 @@ check_acls(struct ctl *ctl, const struct bus_acl *filter, const struct bus_acls 
         return ctl_fail(ctl, "out of memory");
 
     report_gains(&r, filter->permission == BUS_ACL_DENY);
+    if (r.has_gains)
+        print_hints(&r);
     free(r.entries);
-    if (!r.has_gains)
-        return CTL_OK;
-
-    fprintf(stderr,
-        "To allow that, repeat the command with --open.\n"
-        "To keep a resource closed instead, first give it another ACL, as in\n"
-        "  %s acl add root -t TOPIC -o all --exclusive\n",
-        ctl->program);
-    return CTL_FAILED;
+    return r.has_gains ? CTL_FAILED : CTL_OK;
 }
 
 int
