@@ -131,6 +131,7 @@ class Queue:
         and cancelled if it is `async`. If it has not ended 5 seconds later, it hangs, and the run
         no longer waits for it. When all handlers hang, the run raises TimedOutError. If one blocks
         the caller's thread, and that is the main thread, the process exits with status 1.
+        After a hang or a cancellation, the exit waits only 5 seconds for the work of executors.
         """
         self._runner.run(handler, concurrency)
 

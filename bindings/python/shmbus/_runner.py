@@ -49,7 +49,6 @@ class Runner(abc.ABC):
         self._thread: int | None = None  # of run(), or of the event loop
         self._has_ended = threading.Event()
         self._close_timeout: float | None = None
-        self._owns_loop = False  # run() has made the event loop
 
     @abc.abstractmethod
     def argument(self, job: Job) -> object:
@@ -153,7 +152,6 @@ class Runner(abc.ABC):
                     timer.start()
                 raise
 
-        self._owns_loop = True
         try:
             asyncio.run(main())
         finally:
@@ -272,7 +270,7 @@ class Runner(abc.ABC):
             for task in tasks.values():
                 task.cancel()
 
-        self._watchdog.start(abandon_hung_tasks, self._owns_loop)
+        self._watchdog.start(abandon_hung_tasks)
         try:
             while jobs := await self._poll_async(concurrency - len(tasks)):
                 for job in jobs:

@@ -11,6 +11,9 @@ another handler, until no worker had any left. A call of a handler passes throug
 The run fails when all its handlers hang. If its own thread hangs, it cannot, so the watchdog ends
 the process instead. It does that only for the main thread: on another one, the worker may be a
 small part of a program, such as a web server.
+
+A handler may have passed its work to an executor, as asyncio.to_thread() does. Python waits for the
+threads of all executors at exit, so the watchdog limits that wait once a handler has hung.
 """
 
 from __future__ import annotations
@@ -39,6 +42,9 @@ GRACE = 5.0  # seconds in which an overdue handler can notice `job.locked`, or c
 LOG_TIMEOUT = 2.0  # seconds for which the watchdog waits for one of its messages to be written
 HANG_IGNORE, HANG_EXIT = 0, 2  # enum bus_hang_action
 HINT = "give its calls a timeout or, if it is only slow, raise max.job.duration.ms"
+
+_running: set[Watchdog] = set()
+os.register_at_fork(after_in_child=_running.clear)
 
 
 class Call:
@@ -101,13 +107,15 @@ class Watchdog:
         self._logged_blocked = False
 
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._owns_loop = True  # the tasks do not run in an event loop of the program
         self._on_check: Callable[[], None] | None = None
         self._posted_time: float | None = None  # of the check that the loop has yet to run
 
-    def start(self, on_check: Callable[[], None] | None = None, owns_loop: bool = True) -> None:
+        self._limits_exit = False
+        self._executors_at_failure: list[threading.Thread] = []  # their threads
+
+    def start(self, on_check: Callable[[], None] | None = None) -> None:
         """Starts the thread. The current event loop runs `on_check` while calls are overdue."""
-        self._owns_loop = owns_loop
+        _running.add(self)
         if on_check:
             import asyncio
 
@@ -115,6 +123,7 @@ class Watchdog:
         threading.Thread(target=self._run, name="shmbus watchdog", daemon=True).start()
 
     def stop(self) -> None:
+        _running.discard(self)
         self._has_ended.set()
 
     def watch(self, job: Job) -> Call:
@@ -131,7 +140,11 @@ class Watchdog:
         The thread of the run calls this, which shows that it is able to raise the error.
         """
         hung = [call for call in self._calls.copy() if call.is_hung()]
+        if hung:
+            self._limit_exit()
+
         if len(hung) >= self._concurrency and not self.error:
+            self._executors_at_failure = _executor_threads()
             self.error = TimedOutError(
                 f"the {self._name} {hung[0].job.message.topic()} has stopped, because each of its "
                 "handlers hangs (the log has their stacks): restart the process, and give their "
@@ -151,6 +164,7 @@ class Watchdog:
             os._exit(1)  # this delivers the records of the producers; see _producer.py
         if not self._logged_blocked:
             self._logged_blocked = True
+            self._limit_exit()
             _log_error(f"{problem}, and takes no jobs meanwhile; {HINT}. It is at:\n{stack}")
 
     def _run(self) -> None:
@@ -205,8 +219,9 @@ class Watchdog:
 
         # If the handler hangs in asyncio.to_thread(), the cancellation does not free that thread. A
         # few attempts would use up the executor, and then all other jobs would hang too.
-        if self._owns_loop:
-            task.get_loop().set_default_executor(ThreadPoolExecutor(thread_name_prefix="asyncio"))
+        # asyncio.run() would also wait for that thread at its end.
+        task.get_loop().set_default_executor(ThreadPoolExecutor(thread_name_prefix="asyncio"))
+        self._limit_exit()
 
     def _is_run_blocked(self, overdue: list[Call]) -> bool:
         if not self._loop:
@@ -231,6 +246,87 @@ class Watchdog:
         self._posted_time = None
         self._on_check()
 
+    def _limit_exit(self) -> None:
+        """Starts the thread that limits the wait for executors. It outlasts the run."""
+        if not self._limits_exit:
+            with contextlib.suppress(RuntimeError):  # the limit on threads is reached
+                threading.Thread(target=self._watch_exit, name="shmbus exit", daemon=True).start()
+                self._limits_exit = True
+
+    def _watch_exit(self) -> None:
+        # os._exit() would skip the program's exit handlers, and lose its exit status. So this only
+        # ends the wait. It has to poll, because Python runs those handlers after the wait.
+        while True:
+            time.sleep(CHECK_INTERVAL)
+            if not self._awaited_threads():
+                continue
+
+            time.sleep(GRACE)
+            for thread in self._awaited_threads():
+                _log_error(
+                    f"no longer waiting for the executor's thread {thread.name}, because a handler "
+                    f"of the {self._name} has hung. It is at:\n{_stack_of_thread(thread.ident)}"
+                )
+                _abandon_executor_thread(thread)
+
+    def _awaited_threads(self) -> list[threading.Thread]:
+        """Returns the threads of executors that now keep the program from ending."""
+        if getattr(threading, "_SHUTTING_DOWN", False):
+            threads = _executor_threads()
+        elif self.error and _is_shutting_down_executor(self._run_thread):
+            threads = self._executors_at_failure  # the run was within `with executor:`
+        else:
+            return []
+
+        # A program may submit its runs to an executor, and let its main thread return.
+        runs = {watchdog._run_thread for watchdog in _running.copy()}
+        return [thread for thread in threads if thread.is_alive() and thread.ident not in runs]
+
+
+def _executor_threads() -> list[threading.Thread]:
+    """Returns the threads of each ThreadPoolExecutor, and the one of each ProcessPoolExecutor."""
+    workers = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", ())
+    managers = getattr(sys.modules.get("concurrent.futures.process"), "_threads_wakeups", ())
+    return [thread for thread in threading.enumerate() if thread in workers or thread in managers]
+
+
+def _is_shutting_down_executor(thread: int) -> bool:
+    frame = sys._current_frames().get(thread)
+    return frame is not None and any(
+        each.f_code.co_name == "shutdown"
+        and each.f_globals.get("__package__") == "concurrent.futures"
+        for each, _ in traceback.walk_stack(frame)
+    )
+
+
+def _abandon_executor_thread(thread: Any) -> None:
+    """Ends each wait for a thread of an executor. Python has no public way to do that."""
+    # The thread of a ProcessPoolExecutor ends with its processes, for which Python waits too.
+    if processes := getattr(thread, "processes", None):
+        for process in list(processes.values()):
+            process.kill()
+        return
+
+    # Any other is marked as ended, and so runs on like a daemon thread.
+    with contextlib.suppress(AttributeError, RuntimeError):  # it has just ended
+        if sys.version_info < (3, 13):
+            thread._tstate_lock.release()
+            return
+
+        # The exit of these versions would join a marked thread again and again, for ever.
+        setattr(threading, "_thread_shutdown", _join_threads)
+        (getattr(thread, "_os_thread_handle", None) or thread._handle)._set_done()
+
+
+def _join_threads() -> None:
+    """Waits for the threads that keep the process alive, except those that are marked as ended."""
+    while awaited := [
+        thread
+        for thread in threading.enumerate()
+        if thread.is_alive() and not thread.daemon and thread is not threading.current_thread()
+    ]:
+        awaited[0].join()
+
 
 def _log_error(text: str) -> None:
     """Logs on another thread, because the handler may hang with the lock of a log handler."""
@@ -240,8 +336,8 @@ def _log_error(text: str) -> None:
         thread.join(LOG_TIMEOUT)
 
 
-def _stack_of_thread(thread: int) -> str:
-    frame = sys._current_frames().get(thread)
+def _stack_of_thread(thread: int | None) -> str:
+    frame = sys._current_frames().get(thread) if thread else None
     return "".join(traceback.format_stack(frame)) if frame else "  (unknown)"
 
 

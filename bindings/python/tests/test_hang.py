@@ -35,6 +35,22 @@ async def await_stubborn_task(job):
     await asyncio.create_task(ignore_cancellation(job))
 """
 
+EXECUTORS = """
+import atexit, signal, sys
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+producer = shmbus.Producer({"linger.ms": 600000})
+atexit.register(producer.produce, topic, "at exit")
+
+def submit(_):
+    pool.submit(signal.pause).result()
+
+async def to_thread(_):
+    try:
+        await asyncio.to_thread(signal.pause)
+    finally:
+        queue.stop()
+"""
+
 
 async def wait_for_ever():
     await asyncio.Event().wait()
@@ -97,10 +113,12 @@ class HangTest(BusTest):
             await asyncio.to_thread(queue.stop)
 
         self.patch(GRACE=TIMEOUT)
-        self.fill(b"a")
-        queue, never, attempts = self.queue(), self.event(), itertools.count()
-        with self.assertLogs("shmbus", "ERROR"):
-            in_thread(queue.run, handle).result(TIMEOUT)
+        for run in blocking, awaited:
+            self.setUp()
+            self.fill(b"a")
+            queue, never, attempts = self.queue(), self.event(), itertools.count()
+            with self.assertLogs("shmbus", "ERROR"):
+                in_thread(run, queue, handle, 1).result(TIMEOUT)
 
     def test_a_cancelled_request_runs_again_without_an_error(self):
         async def handle(_):
@@ -196,3 +214,20 @@ class HangTest(BusTest):
         for worker, stack, ending in workers:
             self.assertEqual(worker.wait(), 1, worker.tail())
             self.assertRegex(worker.err(), f"(?s){stack}.*{ending}")
+
+    def test_an_executor_of_a_hung_handler_does_not_keep_the_process_alive(self):
+        """Despite a hung executor, the process exits with its status, handlers and records."""
+        short_grace = "shmbus._watchdog.GRACE = 0.1\n"  # not for event loops, which may be delayed
+        cases = [
+            (short_grace + "pool = ThreadPoolExecutor(); queue.run(submit, 2)", 1),
+            (short_grace + "pool = ProcessPoolExecutor(2); queue.run(submit, 2)", 1),
+            (short_grace + "with ThreadPoolExecutor() as pool: queue.run(submit, 2)", 1),
+            ("queue.run(to_thread); sys.exit(7)", 7),
+            ("asyncio.run(queue.run_async(to_thread))", 0),
+        ]
+        workers = [(self.spawn(EXECUTORS + code), self.topic, status) for code, status in cases]
+
+        for worker, self.topic, status in workers:
+            self.assertEqual(worker.wait(), status, worker.tail())
+            self.assertIn("no longer waiting for the executor's thread", worker.err())
+            self.assertEqual(self.values(), [b"bad", b"at exit"])
