@@ -451,7 +451,8 @@ await_connection(struct conn *conn, bool once, int64_t deadline_ns)
 
     pthread_mutex_lock(&conn->lock);
     uint64_t failed_attempts = conn->failed_attempts;
-    while (conn->fd < 0 && !is_over) {
+    /* After WRONG_STATE, busd never returns: its sandbox has ended. */
+    while (conn->fd < 0 && !is_over && conn->last_error != -BUS_ERR_WRONG_STATE) {
         request_attempt(conn, &attempts);
         struct timespec until = timespec_of(min_i64(attempts.next_ns, deadline_ns));
         pthread_cond_timedwait(&conn->changed, &conn->lock, &until);

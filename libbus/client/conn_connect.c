@@ -13,6 +13,7 @@
 
 #include <errno.h>
 #include <grp.h>
+#include <limits.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -76,9 +77,31 @@ permission_error(const char *path)
         path);
 }
 
+/* Returns true if the socket was that of a sandbox. Its directory outlasts a restart of busd. */
+static bool
+has_sandbox_ended(const char *path)
+{
+    const char *name = strstr(path, "/shmbus-sandbox-"); /* see tools/busctl/sandbox/directory.c */
+    const char *end = name ? strchr(name + 1, '/') : NULL;
+    if (!end || end != strrchr(path, '/'))
+        return false;
+
+    char dir[PATH_MAX];
+    snprintf(dir, sizeof dir, "%.*s", (int)(end - path), path);
+    return access(dir, F_OK) < 0 && errno == ENOENT;
+}
+
 static int
 connect_error(const char *path, int errnum)
 {
+    /* A process may outlive the test that has started it, as in a pool. That bus never returns, so
+     * the error must not be one after which the callers wait. */
+    if (errnum == ENOENT && has_sandbox_ended(path))
+        return err_set(BUS_ERR_WRONG_STATE,
+            "the test broker at %s has ended: start this process, or its pool, within the test "
+            "that uses it",
+            path);
+
     if (errnum == EACCES || errnum == EPERM)
         return permission_error(path);
     if (errnum == EAGAIN)

@@ -16,8 +16,8 @@ struct negotiated_versions {
 
 /**
  * Connects to the socket. Returns a nonblocking fd that the caller owns, or fails with
- * DAEMON_UNAVAILABLE or PERMISSION (both with a hint), TIMED_OUT or SYSTEM. Blocks: until
- * `deadline_ns`.
+ * DAEMON_UNAVAILABLE or PERMISSION (both with a hint), WRONG_STATE (its sandbox has ended),
+ * TIMED_OUT or SYSTEM. Blocks: until `deadline_ns`.
  */
 int conn_open_socket(const char *path, int64_t deadline_ns);
 

@@ -92,19 +92,29 @@ class BrokerTest(BusTest):
                 with self.raises("WRONG_STATE"):
                     call()
 
-    def test_no_send_of_another_process_succeeds_after_its_end(self):
+    def test_each_send_of_another_process_fails_after_its_end(self):
+        # The timeouts outlast the test, so no call may wait for busd to return.
         code = """
             import sys
             shmbus.AdminClient().create_topic("t")
-            limits = {"max.block.ms": 100, "request.timeout.ms": 100, "delivery.timeout.ms": 200}
-            producer = shmbus.Producer({"acks": 1, **limits})
-            producer.send("t")
+            limits = {"max.block.ms": 600000, "delivery.timeout.ms": 600000}
+            direct, durable, queuing = (shmbus.Producer({"acks": n, **limits}) for n in (1, -1, -1))
+            for producer in direct, durable, queuing:
+                producer.send("t")
             print("sent", flush=True)
             sys.stdin.read()
-            try:
-                producer.send("t")
-            except shmbus.Error as error:
-                print("failed:", error)
+
+            for call in (
+                lambda: direct.send("t"),
+                lambda: durable.send("t"),
+                lambda: durable.send("other"),
+                lambda: (queuing.produce("t"), queuing.flush()),
+                shmbus.Producer,
+            ):
+                try:
+                    print("returned", call(), flush=True)
+                except shmbus.Error as error:
+                    print(error.name, error, flush=True)
         """
         with Broker() as broker:
             env = {**self.environment(), **broker.environment}
@@ -112,7 +122,8 @@ class BrokerTest(BusTest):
             process.wait_for_line("sent")
 
         process.popen.stdin.close()
-        process.wait_for_line("failed")
+        self.assertEqual(process.wait(), 0, process.tail())
+        self.assertRegex(process.out(), "^sent\n(WRONG_STATE .*test broker.* has ended.*\n){5}$")
 
     def test_brokers_end_in_any_order(self):
         with mock.patch.dict(os.environ, BUS_SOCKET="/of/the/host"):

@@ -22,7 +22,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define NAME_PREFIX "shmbus-sandbox-"
+#define NAME_PREFIX "shmbus-sandbox-" /* libbus/client/conn_connect.c recognizes it */
 #define SHM_PARENT "/dev/shm"
 
 enum {
