@@ -21,7 +21,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { EMPTY_VALUE_BYTES = 16 };
+enum {
+    EMPTY_VALUE_BYTES = 16,
+    RETURN_MS = 5000, /* by which a local member's first heartbeat after a restart may be late */
+};
 
 static struct groups *
 limits_of(const struct share_group *group)
@@ -129,11 +132,16 @@ schedule_check(struct share_group *group, const struct share_member *member)
     task_set_deadline(&group->task, ms + group->clock.stalled_ms);
 }
 
-static void
-start_session(struct share_group *group, struct share_member *member)
+static int64_t
+session_ms(const struct share_group *group)
 {
-    session_timer_start(&member->session, now_ms(group) - group->clock.stalled_ms,
-        image_group_setting(image_of(group), group->id, GROUP_SHARE_SESSION_TIMEOUT_MS));
+    return image_group_setting(image_of(group), group->id, GROUP_SHARE_SESSION_TIMEOUT_MS);
+}
+
+static void
+start_session(struct share_group *group, struct share_member *member, int64_t span_ms)
+{
+    session_timer_start(&member->session, now_ms(group) - group->clock.stalled_ms, span_ms);
     schedule_check(group, member);
 }
 
@@ -272,7 +280,7 @@ share_group_heartbeat(struct share_group *group, const struct share_heartbeat *r
         member->epoch = group->epoch;
     }
 
-    start_session(group, member);
+    start_session(group, member, session_ms(group));
     *out = member;
     return 0;
 }
@@ -472,6 +480,22 @@ on_group_stored(void *context, void *state)
     share_group_on_stored(group);
 }
 
+/**
+ * A member that ends while busd is down cannot leave, and would count as a worker for a whole
+ * session. So a local member has only a few seconds to return. If it is late, it joins again, and
+ * loses no lock. In a cluster, a live member may still be waiting for the previous coordinator.
+ */
+static int64_t
+restored_session_ms(const struct share_group *group, const struct share_member *member)
+{
+    const struct metadata_image *image = image_of(group);
+    if (image->node_count > 1 || !boot_is_known(&member->identity.boot))
+        return session_ms(group);
+
+    int64_t interval_ms = image_group_setting(image, group->id, GROUP_SHARE_HEARTBEAT_INTERVAL_MS);
+    return min_i64(interval_ms + RETURN_MS, session_ms(group));
+}
+
 static int
 restore_members(struct share_group *group, const struct share_group_value *value)
 {
@@ -493,7 +517,7 @@ restore_members(struct share_group *group, const struct share_group_value *value
             return err_no_memory();
         member->epoch = from->epoch;
         member->previous_epoch = from->previous_epoch;
-        start_session(group, member);
+        start_session(group, member, restored_session_ms(group, member));
     }
 
     task_wake(&group->task); /* to check their boots */

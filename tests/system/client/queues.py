@@ -602,6 +602,24 @@ def test_busd_is_stopped(bus):
     restart(bus, bus.stop)
 
 
+def test_worker_ends_while_busd_is_down(bus):
+    """A worker that ends while busd is down stops counting long before its session ends."""
+    with Queue(bus, "share.session.timeout.ms=86400000") as queue:
+        queue.send("ab")
+        ended, survivor = queue.worker(), queue.worker()
+        ended.finish(ended.take())
+        jobs = survivor.take()
+
+        def count_workers():
+            return next(q["workers"] for q in bus.json("queue", "list") if q["queue"] == queue.name)
+
+        assert count_workers() == 2 and bus.stop() == 0
+        ended.process.kill()
+        bus.start()
+        harness.until(lambda: count_workers() == 1, "the removal of the worker that has ended")
+        survivor.finish(jobs)
+
+
 def test_clean_stop(bus):
     """A clean stop repeats no accepted job.
 

@@ -20,6 +20,7 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": 0,
     "group.consumer.session.timeout.ms": 600000,
     "group.share.session.timeout.ms": 600000,
+    "group.share.heartbeat.interval.ms": 200000,  # a restart waits that long for a worker
 }
 NAMES = "abcdefgh"  # one for each partition of __consumer_offsets, and so for each coordinator
 

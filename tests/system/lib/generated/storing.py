@@ -22,6 +22,7 @@ SETTINGS = {
     "group.consumer.session.timeout.ms": HOUR_MS,
     "group.initial.rebalance.delay.ms": 0,
     "group.max.session.timeout.ms": HOUR_MS,
+    "group.share.heartbeat.interval.ms": HOUR_MS,
     "group.share.session.timeout.ms": HOUR_MS,
     "fetch.max.wait.ms": 1,
     "log.flush.on.ack": "false",
