@@ -39,26 +39,21 @@ def expect_healthy(bus, pid):
     assert bus.busctl("consume", "-e", "kept").stdout == KEPT
 
 
-def with_bus(function):
-    """Runs a case on its own bus, which must be healthy afterwards."""
-
-    def case():
-        with start_bus() as bus:
-            pid = bus.busd.pid
-            function(bus)
-            expect_healthy(bus, pid)
-            assert bus.stop() == 0, bus.busd.tail()
-
-    return case
+@pytest.fixture
+def bus():
+    """A running bus of the case's own, which must be healthy afterwards."""
+    with start_bus() as started:
+        pid = started.busd.pid
+        yield started
+        expect_healthy(started, pid)
+        assert started.stop() == 0, started.busd.tail()
 
 
-@with_bus
+@pytest.mark.root
 def test_unauthorized(bus):
     """A topic without permission.
 
     Access is checked per topic, for the user that the kernel reports."""
-    if os.geteuid() != 0:
-        pytest.skip("switching users requires root")
     bus.busctl("topic", "create", "closed", "-c", "access.read=self", "-c", "access.write=self")
     os.chmod(bus.directory, 0o755)
     other_user = [bus.program("busctl"), "--socket", bus.socket]
@@ -82,7 +77,6 @@ def test_unauthorized(bus):
     bus.busctl("produce", "-p", "0", "kept", stdin=KEPT)
 
 
-@with_bus
 def test_compacted_without_key(bus):
     """A record without a key in a compacted topic."""
     bus.busctl("topic", "create", "table", "-c", "cleanup.policy=compact")
