@@ -224,7 +224,9 @@ def test_failure_explains_itself(case):
 
         assert "assert 54 == 42" in output
         assert "busd-1 had been ended by SIGABRT" in output and "crashed with SIGABRT" in output
-        assert "on_crash at " in output  # any thread may receive the signal, but all have this frame
+        assert (
+            "on_crash at " in output
+        )  # any thread may receive the signal, but all have this frame
         assert f"kept in {kept}" in output and (kept / "data/format").exists()
         assert re.search(f"to repeat this case: .*tests/run .*t.py::{case}", output)
 

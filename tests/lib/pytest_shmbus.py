@@ -112,6 +112,9 @@ class Selection:
     """Adds to the selected cases the earlier steps that they depend on."""
 
     def __init__(self, config):
+        if len(config.args) > 1:
+            raise pytest.UsageError("name one file or case; select several cases with -k")
+
         # For FILE::CASE, pytest would collect only that case, and the steps would be unknown.
         path, _, self.case = config.args[0].partition("::")
         config.args[0] = path
@@ -156,6 +159,11 @@ class Reporter:
 
     def __init__(self):
         self.count = 0
+        self.running = None  # the case that has started last
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(self, item):
+        self.running = item
 
     def print_result(self, line):
         self.count += 1
@@ -203,6 +211,9 @@ class Reporter:
 
     def pytest_keyboard_interrupt(self):
         """At the time limit, the test receives SIGINT. The logs often show what it waited for."""
+        if self.running:
+            print(f"\nnot ok - {sentence(self.running)}\n# it was interrupted")
+            print(f"# to repeat this case: {repeat_command(self.running)}", flush=True)
         for waiting_bus in harness.buses_in_use():
             print(f"---- {waiting_bus}\n{post_mortem.describe(waiting_bus)}", flush=True)
         harness.remove_abandoned_buses()

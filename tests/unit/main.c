@@ -68,6 +68,24 @@ unit_require_codec(int codec)
 
 /* ---- assertions ----------------------------------------------------------------------------- */
 
+/* `tests/run --gdb` sets a breakpoint here. */
+static __attribute__((noinline)) void
+on_failed_assertion(void)
+{
+    __asm__ volatile(""); /* or the compiler would omit the call */
+}
+
+#undef CU_assertImplementation
+
+void
+unit_assert(bool holds, unsigned line, const char *text, const char *file, const char *function,
+    bool is_fatal)
+{
+    if (!holds)
+        on_failed_assertion();
+    CU_assertImplementation(holds, line, text, file, function, is_fatal);
+}
+
 void
 unit_assert_equal(bool is_equal, bool is_fatal, const char *file, unsigned line,
     const char *expression, const char *actual, const char *expected)
@@ -78,7 +96,7 @@ unit_assert_equal(bool is_equal, bool is_fatal, const char *file, unsigned line,
     if (!is_equal)
         snprintf(
             message, sizeof message, "%s is %s, but expected %s", expression, actual, expected);
-    CU_assertImplementation(is_equal, line, message, file, "", is_fatal);
+    unit_assert(is_equal, line, message, file, "", is_fatal);
 }
 
 void
@@ -92,7 +110,7 @@ unit_assert_string_equal(const char *file, unsigned line, const char *expression
     if (!is_equal)
         snprintf(message, sizeof message, "%s is \"%s\", but expected \"%s\"", expression,
             actual ? actual : "(null)", expected ? expected : "(null)");
-    CU_assertImplementation(is_equal, line, message, file, "", CU_FALSE);
+    unit_assert(is_equal, line, message, file, "", false);
 }
 
 static int
@@ -127,8 +145,9 @@ start_case(const CU_pTest test, const CU_pSuite suite)
     snprintf(repeat_line, sizeof repeat_line,
         "# to repeat this case: tests/run " UNIT_PROGRAM " %s -k \"%.*s\" --log\n", suite->pName,
         plain_length, test->pName);
-    snprintf(crash_line, sizeof crash_line, "not ok - %s: %s\n# it crashed; --gdb shows where\n",
-        suite->pName, test->pName);
+    snprintf(crash_line, sizeof crash_line,
+        "not ok - %s: %s\n# it crashed, or was interrupted; --gdb shows where\n", suite->pName,
+        test->pName);
 }
 
 /* Prints one line per case, in the format that tests/lib/driver.sh counts. */
@@ -147,7 +166,8 @@ report_case(const CU_pTest test, const CU_pSuite suite, const CU_pFailureRecord 
     fflush(stdout);
 }
 
-/* A failing MUST() names its own line, but not the case that has led there. */
+/* A failing MUST() names its own line, but not the case that has led there. At the time limit, a
+ * test receives SIGINT. */
 static void
 report_crash(int number)
 {
@@ -161,7 +181,7 @@ report_crash(int number)
 static void
 replace_crash_handlers(void (*from)(int), void (*to)(int))
 {
-    static const int signals[] = {SIGABRT, SIGFPE, SIGSEGV};
+    static const int signals[] = {SIGABRT, SIGFPE, SIGINT, SIGSEGV};
     const struct sigaction action = {.sa_handler = to, .sa_flags = (int)SA_RESETHAND};
 
     for (size_t i = 0; i < sizeof signals / sizeof signals[0]; i++) {

@@ -50,7 +50,12 @@ bool unit_require_codec(int codec);
  */
 void unit_remove_directory(const char *path);
 
-/** Counts an assertion of the macros below. A fatal one that fails ends the case. */
+/** Counts an assertion, in place of CUnit's own function. A fatal one that fails ends the case. */
+void unit_assert(bool holds, unsigned line, const char *text, const char *file,
+    const char *function, bool is_fatal);
+#define CU_assertImplementation unit_assert
+
+/** Like unit_assert(), for a comparison of two values that are given as text. */
 void unit_assert_equal(bool is_equal, bool is_fatal, const char *file, unsigned line,
     const char *expression, const char *actual, const char *expected);
 

@@ -310,8 +310,8 @@ _abandoned_buses = []  # those that an exception has closed during the running c
 
 
 def buses_in_use():
-    """Returns the buses that may explain the failure of the running case."""
-    return _open_buses + _abandoned_buses
+    """Returns the buses that may explain a failure of the running case, first those with a busd."""
+    return sorted(_open_buses + _abandoned_buses, key=lambda bus: not bus.daemons)
 
 
 def remove_abandoned_buses():

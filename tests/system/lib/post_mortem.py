@@ -25,7 +25,8 @@ def name_frame(line):
     call_address = hex(int(frame[2], 16) - 1)
     command = ["addr2line", "--functions", "--inlines", "--pretty-print", "-e", frame[1]]
     done = subprocess.run([*command, call_address], capture_output=True, text=True)
-    return "    " + done.stdout.strip().replace("\n", "\n    ") if done.stdout else line
+    places = re.sub(r"(?<= at )\S*/\.\./| \(discriminator \d+\)", "", done.stdout.strip())
+    return "    " + places.replace("\n", "\n    ") if places else line
 
 
 def end_of_log(log):
