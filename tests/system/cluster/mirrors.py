@@ -210,6 +210,7 @@ def test_rejected_position(brokers):
 def test_revoked_access(brokers):
     """A reader of a mirror loses its access."""
     leader, other = brokers
+    other.directory.chmod(0o755)
     create(leader, other, "secret", "access.read=*")
     env = harness.without_leak_check(other.environment())
     owner = assigned(other, "secret")

@@ -212,6 +212,7 @@ def test_reports_transactions(bus):
         assert Scrape(bus)("oldest_transaction_age_seconds") == 0
 
 
+@pytest.mark.step
 def test_reports_space(bus):
     """Free space is reported."""
     scrape = Scrape(bus)
