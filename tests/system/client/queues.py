@@ -498,15 +498,19 @@ def test_commands(bus):
 
 
 def test_benchmark(bus):
-    """busctl bench queue."""
+    """busctl bench queue reports its figures, and leaves no topic or group."""
     if "-fsanitize=thread" in os.environ.get("MODE_CFLAGS", ""):  # it starts threads after fork()
         pytest.skip("a sanitizer interferes")
-    before = bus.json("topic", "list"), bus.json("group", "list")
+
+    def count_topics_and_groups():
+        # The first group of a bus makes busd create an internal topic.
+        topics = [row for row in bus.json("topic", "list") if not row["topic"].startswith("__")]
+        return len(topics), len(bus.json("group", "list"))
+
+    before = count_topics_and_groups()
     (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
     assert all(value for value in row.values()) and len(row) == 8, row
-    assert [len(each) for each in before] == [
-        len(bus.json(of, "list")) for of in ("topic", "group")
-    ]
+    assert count_topics_and_groups() == before
 
 
 def test_automatic_renewal(bus):

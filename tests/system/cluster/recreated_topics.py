@@ -18,6 +18,9 @@ class Producers:
     """Direct, local and tunnelled producers of a topic, which send records by key until closed."""
 
     def __init__(self, brokers, topic):
+        # A producer exits if its own broker has not yet learned of the new topic.
+        brokers.node(1).on_topic_created(topic)
+
         kinds = [(broker, "direct=auto") for broker in brokers] + [
             (brokers.node(1), "direct=never")
         ]
