@@ -152,9 +152,9 @@ count_repeat(struct consumer *consumer, const struct unhandled_range *range)
 
     char message[TOPIC_BYTES_MAX + 512];
     snprintf(message, sizeof message,
-        "%s-%d: polls keep returning the message at offset %lld, because the program leaves its "
+        "%s-%d: polls keep returning the record at offset %lld, because the program leaves its "
         "loop there, as by return, break, an exception or next(iter(consumer)): let the loop move "
-        "on from the message or, to take one message at a time, use poll() instead of a loop",
+        "on from the record or, to take one record at a time, use poll() instead of a loop",
         range->topic, range->partition, (long long)range->first);
     connection_warn((struct connection *)consumer->connection, message);
     self->logged_repeats = true;

@@ -75,7 +75,7 @@ class LoopTest(BusTest):
         consumer.assign([shmbus.TopicPartition(name) for name in (first, self.topic)])
 
         # The polls alternate between the two topics.
-        with self.warns(r"keep returning the message at offset 0.*use poll\(\)"):
+        with self.warns(r"keep returning the record at offset 0.*use poll\(\)"):
             self.assertEqual({next(iter(consumer)).offset() for _ in range(50)}, {0})
 
     def test_a_message_that_each_new_member_gets_has_one_warning(self):
