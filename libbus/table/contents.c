@@ -126,9 +126,9 @@ make_tombstone(struct table_contents *contents, struct entry *entry)
     contents->bytes -= (int64_t)entry_bytes(entry->key_size, entry->value_size);
 }
 
-/* Removes an entry or a tombstone from all containers. */
+/* Removes an entry or a tombstone from all containers. Their reference passes to the caller. */
 static void
-drop_entry(struct table_contents *contents, struct entry *entry)
+detach_entry(struct table_contents *contents, struct entry *entry)
 {
     MUST(contents->by_key);
 
@@ -136,6 +136,12 @@ drop_entry(struct table_contents *contents, struct entry *entry)
         make_tombstone(contents, entry);
     remove_change(contents, entry);
     HASH_DEL(contents->by_key, entry);
+}
+
+static void
+drop_entry(struct table_contents *contents, struct entry *entry)
+{
+    detach_entry(contents, entry);
     entry_unref(&entry);
 }
 
@@ -312,12 +318,14 @@ contents_take_change(struct table_contents *contents)
     if (!entry)
         return NULL;
 
-    entry_ref(entry);
-    remove_change(contents, entry);
     entry->is_watched = true;
-    if (entry->is_tombstone)
-        drop_entry(contents, entry);
-    return entry;
+    if (entry->is_tombstone) {
+        detach_entry(contents, entry);
+        return entry;
+    }
+
+    remove_change(contents, entry);
+    return entry_ref(entry);
 }
 
 void

@@ -44,6 +44,20 @@ open_clients(struct bus_table *table, struct bus *bus, const struct bus_config *
     return rc;
 }
 
+/* Closes the clients and frees the table. Returns the result of closing the producer. */
+static int
+destroy_table(struct bus_table *table, int timeout_ms)
+{
+    (void)bus_consumer_close(&table->consumer, 0); /* it has nothing to commit */
+    int rc = bus_producer_close(&table->producer, timeout_ms);
+
+    entry_unref(&table->returned);
+    contents_fini(&table->contents);
+    free(table->name);
+    free(table);
+    return rc;
+}
+
 int
 bus_table_open(
     struct bus *bus, const char *name, const struct bus_config *config, struct bus_table **table)
@@ -70,7 +84,7 @@ bus_table_open(
 
     struct saved_error error = {0};
     saved_error_set(&error, rc);
-    (void)bus_table_close(&new_table, 0);
+    (void)destroy_table(new_table, 0);
     return saved_error_take(&error);
 }
 
@@ -87,14 +101,7 @@ bus_table_close(struct bus_table **table, int timeout_ms)
     while (atomic_load_explicit(&old->stop_calls, memory_order_acquire) > 0)
         backoff_sleep(NS_PER_MS, INT64_MAX);
 
-    (void)bus_consumer_close(&old->consumer, 0); /* it has nothing to commit */
-    int rc = bus_producer_close(&old->producer, timeout_ms);
-
-    entry_unref(&old->returned);
-    contents_fini(&old->contents);
-    free(old->name);
-    free(old);
-    return rc;
+    return destroy_table(old, timeout_ms);
 }
 
 /* ---- the descriptor -------------------------------------------------------------------------- */
