@@ -331,9 +331,13 @@ contents_take_change(struct table_contents *contents)
 void
 contents_rewind(struct table_contents *contents)
 {
-    while (contents->changes) {
-        struct entry *change = contents_take_change(contents);
-        entry_unref(&change);
+    struct entry *change = contents->changes;
+    contents->changes = NULL;
+    for (struct entry *next; change; change = next) {
+        next = change->next_change;
+        change->prev_change = NULL;
+        if (change->is_tombstone)
+            drop_entry(contents, change);
     }
 
     for (struct entry *entry = contents->by_offset; entry; entry = entry->next) {
