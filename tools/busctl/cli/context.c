@@ -16,7 +16,9 @@
 #include <string.h>
 #include <unistd.h>
 
-#define STARTUP_GRACE_MS "300" /* how long a newly started busd may take to listen */
+/* How long a newly started busd may take to listen. Its first start flushes several files, which
+ * takes most of a second on a busy machine or on slow flash memory. */
+#define STARTUP_GRACE_MS "2000"
 
 static void
 print_message(const struct ctl *ctl, const char *format, va_list args)
