@@ -89,6 +89,35 @@ check_memory_topic(struct bus *bus, const char *topic)
         topic);
 }
 
+static bool
+enables_compaction(const struct bus_setting *settings, size_t setting_count)
+{
+    for (const struct bus_setting *s = settings; s < settings + setting_count; s++)
+        if (setting_is_listed(s, 1, "cleanup.policy") && s->value && strstr(s->value, "compact"))
+            return true;
+    return false;
+}
+
+/* Fails if a queue takes its jobs from the topic. bus_queue_ensure() rejects the reverse order. */
+static int
+check_no_queue(struct bus *bus, const char *topic)
+{
+    struct bus_settings *settings;
+    int rc = bus_settings_fetch(bus, topic, &settings);
+    if (rc < 0)
+        return rc;
+
+    struct bus_setting_state setting;
+    for (size_t i = 0; rc == 0 && bus_settings_get(settings, i, &setting) == 0; i++)
+        if (strcmp(setting.name, "retention.queues") == 0 && *setting.value)
+            rc = err_set(BUS_ERR_INVALID_CONFIG,
+                "cannot compact topic %.100s, which has the jobs of queue %.100s: compaction would "
+                "delete waiting jobs: use another topic, or delete the queue first",
+                topic, setting.value);
+    bus_settings_free(&settings);
+    return rc;
+}
+
 /* Like alter(), but replaces BUS_SETTING_MEMORY with the sizes that it stands for. */
 static int
 resize_memory_topic(
@@ -123,6 +152,8 @@ bus_topic_alter(
 {
     bool resizes = memory_topic_find_size(settings, setting_count) != NULL;
     int rc = resizes ? check_memory_topic(bus, topic) : 0;
+    if (rc == 0 && enables_compaction(settings, setting_count))
+        rc = check_no_queue(bus, topic);
     if (rc < 0)
         return rc;
 

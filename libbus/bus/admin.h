@@ -89,7 +89,11 @@ int bus_queue_ensure(
  */
 int bus_topic_delete(struct bus *bus, const char *topic);
 
-/** Changes a topic's settings atomically: either all changes are applied or none. */
+/**
+ * Changes a topic's settings atomically: either all changes are applied or none. Fails with
+ * INVALID_CONFIG if `cleanup.policy` would compact the topic of a queue, which deletes waiting
+ * jobs.
+ */
 int bus_topic_alter(
     struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count);
 

@@ -58,6 +58,10 @@ read_settings(const char *name, const struct describe_configs_response_result *r
     struct table_definition *definition)
 {
     const char *policy = find_value(result, "cleanup.policy");
+    const char *queues = find_value(result, "retention.queues");
+    if (!strstr(policy, "compact") && *queues)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "topic %s is not a table: it has the jobs of queue %s: use another name", name, queues);
     if (!strstr(policy, "compact"))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "topic %s is not a table: it has cleanup.policy=%s, and a table is compacted: use "
@@ -83,7 +87,8 @@ table_definition_fetch(
     if (rc < 0)
         return rc;
 
-    const char *keys[] = {"cleanup.policy", "delete.retention.ms", "retention.ms"};
+    const char *keys[] = {
+        "cleanup.policy", "delete.retention.ms", "retention.ms", "retention.queues"};
     struct describe_configs_request_resource resource = {.resource_type = RESOURCE_TOPIC,
         .resource_name = name,
         .configuration_keys = keys,

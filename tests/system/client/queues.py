@@ -369,6 +369,13 @@ def test_compacted_topic(bus):
         bus.busctl("topic", "alter", queue.name, "-c", "cleanup.policy=delete")
         bus.wait_problem("queue_compacted", present=False)
 
+        for arguments in (
+            ["topic", "alter", queue.name, "-c", "cleanup.policy=compact"],
+            ["config", "set", "--topic", queue.name, "cleanup.policy=delete,compact"],
+        ):
+            done = bus.busctl(*arguments, check=False)
+            harness.expect_failure(done, 1, "compaction would delete")
+
 
 def test_invalid_names(bus):
     """A name that retention.queues cannot list is rejected."""

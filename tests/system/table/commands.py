@@ -31,7 +31,9 @@ def test_create(bus):
 
     bus.busctl("topic", "create", "stream", "-p", 1)
     bus.busctl("topic", "create", "wide", "-c", "cleanup.policy=compact")
+    bus.busctl("queue", "create", "jobs", "-p", 1)
     for arguments, text in [
+        (["jobs"], "it has the jobs of queue jobs: use another name"),
         (["presence"], "table alter --ttl none presence"),
         (["stream"], "topic alter stream -c cleanup.policy=compact"),
         (["wide"], "it has 2 partitions"),
