@@ -63,10 +63,20 @@ find_equivalent(const char *group, const char *name)
         {"", "tail", "consume --offset -10 TOPIC"},
         {"", "call", "request"},
         {"", "ping", "status"},
+        {"", "info", "status"},
+        {"", "version", "--version"},
+        {"", "kv", "table"},
+        {"", "keys", "table list TABLE"},
+        {"", "stream", "topic"},
         {"config", "get", "config list"},
         {"group", "alter", "config set --group GROUP NAME=VALUE"},
         {"queue", "alter", "config set --group QUEUE NAME=VALUE"},
+        {"queue", "info", "queue describe"},
         {"queue", "purge", "queue reset QUEUE --to end --execute"},
+        {"table", "set", "table put"},
+        {"table", "del", "table delete"},
+        {"table", "keys", "table list"},
+        {"topic", "info", "topic describe"},
         {"topic", "purge", "topic delete-records TOPIC --before end"},
     };
 
@@ -84,6 +94,14 @@ unknown_command(const struct ctl *ctl, const char *group, const char *name)
             "unknown command '%s': run busd to start the daemon, stop it with Ctrl-C or SIGTERM, "
             "and reload it with SIGHUP. For the system service, use systemctl, as in "
             "'systemctl stop shmbus'",
+            name);
+        return CTL_USAGE;
+    }
+
+    if (!group && (strcmp(name, "console") == 0 || strcmp(name, "dashboard") == 0)) {
+        ctl_fail(ctl,
+            "unknown command '%s': for the web console, start busd with --set "
+            "http.listener=127.0.0.1:9644, and open that address. For the terminal, there is 'top'",
             name);
         return CTL_USAGE;
     }
