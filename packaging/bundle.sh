@@ -45,6 +45,14 @@ install_files() {
     cp "$top/LICENSE" "$top/docs/how-to/install.md" "$licenses/.."
 }
 
+# The bundle may be unpacked into /usr/local, or come first in PATH. The short name busctl would then
+# hide systemd's program of that name, so the bundle has only shmbusctl, as the packages do.
+remove_short_name() {
+    find "$bundle" -type l -name 'busctl*' -delete
+    sed -i 's/ \(-c \)\?busctl\b//' "$bundle"/share/{bash-completion,fish,zsh}/*/*shmbusctl*
+    sed -i '/^\.Ic busctl$/!s/\bbusctl\b/shmbusctl/g' "$bundle"/share/man/*/* "$licenses/../busd.conf"
+}
+
 elf_files() {
     printf '%s\n' "${programs[@]}"
     find "$bundle" -type f -name '*.so*'
@@ -124,6 +132,7 @@ check_glibc_version() {
 }
 
 install_files
+remove_short_name
 add_libraries
 elf_files | while IFS= read -r file; do
     make_relocatable "$file"

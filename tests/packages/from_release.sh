@@ -61,4 +61,5 @@ install_bundle=$(commands docs/how-to/install.md '-C /usr/local')
 env -C "$release" bash -ec "$install_bundle"
 [ "$(/usr/local/bin/shmbusctl consume -c 1 kept)" = first ]
 /usr/local/bin/shmbus-forward --version
+[ -z "$(find /usr/local -name 'busctl*')" ] # it would hide that of systemd
 [ -z "$(type -P cc gcc clang || true)" ]
