@@ -33,6 +33,8 @@ Metadata-Version: 2.1
 Name: shmbus-daemon
 Version: $version
 Summary: busd and shmbusctl of shmbus, an event log with a shared-memory data path
+License: Apache-2.0
+Classifier: License :: OSI Approved :: Apache Software License
 Classifier: Operating System :: POSIX :: Linux
 Requires-Python: >=3.9
 
