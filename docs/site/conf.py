@@ -42,12 +42,15 @@ toc_object_entries_show_parents = "hide"
 
 # A search for one of these terms lists its guide first. Other terms are ranked by scorer.js.
 KEYWORDS = {
-    "docs/how-to/queues": "queues, jobs, workers, retry, retries, dead letters, cron, schedule",
+    "docs/how-to/queues": "queues, jobs, workers, retry, retries, dead letters",
+    "docs/how-to/scheduled-jobs": "delay, later, schedule, cron, recurring",
     "docs/how-to/transactions": "transactions, exactly once",
     "docs/how-to/tables": "tables, key-value store, kv, presence, ttl",
     "docs/how-to/services": "services, rpc, request/reply",
     "docs/how-to/kafka-clients": "kafka, node.js, nodejs, javascript, typescript, go, golang, java",
-    "docs/how-to/one-broker": "console, web interface, dashboard, prometheus",
+    "docs/how-to/one-broker": "console, web interface, dashboard, prometheus, backup, restore",
+    "docs/how-to/containers": "docker, podman, compose",
+    "docs/concepts/patterns": "pubsub, pub/sub, publish/subscribe",
 }
 
 # Debian's web servers map /javascript to this directory.

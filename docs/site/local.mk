@@ -22,6 +22,10 @@ site: all
 		sphinx-build -j auto -q -W --keep-going -D html_title='$(PACKAGE_STRING)' \
 		-c $(srcdir)/docs/site -d $(SITE_WORK)/sphinx $(srcdir) site
 	cp -RL $(SITE_WORK)/rust/doc site/rust
+## The crate's first page is its README, whose links name Markdown files. The page of the settings
+## loads a script that rustdoc does not write.
+	$(SED) -i 's/\(href="[./]*docs\/[^"#]*\)\.md/\1.html/g' site/rust/shmbus/index.html
+	touch site/rust/sidebar-items.js
 	cp site/README.html site/index.html
 	tar --owner=0 --group=0 --mode=a+rX --sort=name --transform 's/^site/$(SITE_ARCHIVE)/' \
 		-czf $(SITE_ARCHIVE).tar.gz site

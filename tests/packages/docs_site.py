@@ -29,7 +29,7 @@ def test_no_missing_file():
     loads = [
         (path, urllib.parse.urlsplit(url))
         for path in SITE.rglob("*")
-        if path.suffix in patterns and SITE / "rust" not in path.parents
+        if path.suffix in patterns
         for url in re.findall(patterns[path.suffix], path.read_text("utf-8"))
     ]
     assert any(url.path.endswith("furo.css") for _, url in loads)
@@ -39,6 +39,13 @@ def test_no_missing_file():
             target = (path.parent / url.path).resolve()
             assert not url.netloc and SITE.resolve() in target.parents, (path, url)
             assert target.is_file(), (path, url)
+
+
+def test_links_from_rust():
+    """The first page of the Rust crate, which is its README, leads to the guides."""
+    path = SITE / "rust/shmbus/index.html"
+    links = re.findall(r'href="(\.\./\.\./[^"#]+)', path.read_text("utf-8"))
+    assert links and [link for link in links if not (path.parent / link).is_file()] == []
 
 
 def test_c_headers():
@@ -74,6 +81,10 @@ def test_colors(page, scheme):
         ("Node.js", "docs/how-to/kafka-clients"),
         ("golang", "docs/how-to/kafka-clients"),
         ("containers", "docs/how-to/containers"),
+        ("docker", "docs/how-to/containers"),
+        ("backup", "docs/how-to/one-broker"),
+        ("cron", "docs/how-to/scheduled-jobs"),
+        ("pubsub", "docs/concepts/patterns"),
         ("bus_send_async", "docs/site/c/producer"),
     ],
 )
