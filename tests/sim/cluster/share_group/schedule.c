@@ -38,7 +38,7 @@ static int32_t job_count;
 static int32_t moving_index = -1; /* a job whose copy is on its way */
 static size_t window_jobs;        /* 0 if the run schedules nothing */
 static int32_t topic_factor;
-static bool may_lose, may_be_early;
+static bool may_lose, may_lose_copies, may_be_early;
 
 void
 schedule_init(void)
@@ -73,6 +73,32 @@ create_topic(const char *name, uint8_t id, int32_t factor)
                                    .setting_count = s.count});
 }
 
+/**
+ * Returns true if a host has lost power since the topic, which does not flush, got another replica.
+ * The mover flushes a copy only on the leader, so the other replica may not have flushed it yet.
+ */
+static bool
+may_lose_unflushed_copies(void)
+{
+    static int32_t first_node;
+    static bool has_other_replica;
+    static int64_t boots_before;
+    const struct partition_info *p = sim_partition(TOPIC);
+    if (!p || topic_factor > 1)
+        return false;
+
+    int64_t boots = 0;
+    for (int32_t node = 1; node <= cluster.size; node++)
+        boots += sim_host(node)->boots;
+
+    if (first_node == 0)
+        first_node = p->replicas[0];
+    if (!has_other_replica)
+        boots_before = boots;
+    has_other_replica = has_other_replica || p->replica_count > 1 || p->replicas[0] != first_node;
+    return boots > boots_before;
+}
+
 /** Does what the daemon's timer does, and finds the faults that excuse a broken rule. */
 static void
 step_brokers(void)
@@ -96,6 +122,7 @@ step_brokers(void)
         }
     }
 
+    may_lose_copies = may_lose_copies || may_lose_unflushed_copies();
     may_be_early = may_be_early || (job_count > 0 && sim_metadata()->node_count == 1 &&
                                        sim_host(sim_metadata()->nodes[0].id)->wall_error_ms > 0);
 }
@@ -296,7 +323,7 @@ const char *
 schedule_problem(void)
 {
     static char text[64];
-    if (job_count == 0 || may_lose)
+    if (job_count == 0 || may_lose || may_lose_copies)
         return NULL;
 
     /* Of two brokers, the one with the earlier clock decides, so the operator must correct it. */

@@ -7,7 +7,9 @@
  * - Cancellation: a job whose cancellation was acknowledged well before its time is never sent.
  *
  * The last two do not apply once a host has lost its disk, and the first does not while a single
- * broker has a wrong clock. The windows are tiny, so that they overflow and are refilled.
+ * broker has a wrong clock. Nor does the second if a topic with flush.on.ack=false gets another
+ * replica, and a host then loses power. The windows are tiny, so that they overflow and are
+ * refilled.
  */
 #ifndef SIM_CLUSTER_SHARE_GROUP_SCHEDULE_H
 #define SIM_CLUSTER_SHARE_GROUP_SCHEDULE_H
