@@ -619,7 +619,11 @@ run(void *context)
 
     m->is_idle = false;
     wait_list_remove(&m->append_waiter);
-    int rc = now_ms(m) < m->retry_ms ? STEP_WAIT : STEP_AGAIN;
+
+    /* One reading of the clock decides both whether to take steps and whether to set the deadline.
+     * If the backoff ended between two readings, the task would do neither, and never run again. */
+    bool is_backing_off = now_ms(m) < m->retry_ms;
+    int rc = is_backing_off ? STEP_WAIT : STEP_AGAIN;
     while (rc == STEP_AGAIN)
         rc = take_step(m, later);
     m->source.log = NULL;
@@ -631,7 +635,7 @@ run(void *context)
         m->backoff_ms = backoff_next(m->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
         m->retry_ms = now_ms(m) + m->backoff_ms;
     }
-    if (rc < 0 || now_ms(m) < m->retry_ms)
+    if (rc < 0 || is_backing_off)
         task_set_deadline(&m->task, m->retry_ms);
     if (m->failure)
         mover_respond(m);

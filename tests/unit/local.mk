@@ -200,6 +200,7 @@ tests_unit_unit_SOURCES += \
 
 tests_unit_unit_SOURCES += \
 	tests/unit/share/test_job_window.c \
+	tests/unit/share/test_mover.c \
 	tests/unit/share/test_share_partition.c \
 	tests/unit/shm/test_append.c \
 	tests/unit/shm/test_append_write.c \
