@@ -8,6 +8,8 @@
 #include "base/math.h"
 #include "coordinator/offsets/offsets.h"
 #include "protocol/arena.h"
+#include "replication/component.h"
+#include "replication/replica_state.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/history.h"
 #include "sim/cluster/checks/metadata.h"
@@ -20,6 +22,7 @@
 enum {
     WAIT_MS_MAX = 15000,
     UNREPORTED_MS_MAX = 11000, /* 10 s, and the time in which a request reaches the leader */
+    UNOPENED_MS_MAX = 30000,   /* in which a disk that fails half of the time lets a log open */
     ARENA_BYTES = 1 << 20,
 };
 
@@ -174,14 +177,34 @@ is_reported(const char *words)
     return false;
 }
 
+/** Returns true if the bad host cannot open the log of a replica, and its own health is not OK. */
+static bool
+reports_unopened_log(void)
+{
+    const struct health_report *report = query_health(cluster.bad_host);
+    if (!report || report->count == 0)
+        return false;
+
+    const struct replica *replica = sim_broker(cluster.bad_host)->replication->replicas;
+    while (replica && (replica->log || replica->failing_ms < 0))
+        replica = replica->hh.next;
+    return replica != NULL;
+}
+
 void
 promise_check_report(const char *words, void (*step)(void))
 {
     /* A broker that has only just managed to start is no longer down, and not yet diagnosed. */
     int64_t due_ms =
         sim_broker(cluster.bad_host) ? down_ms[cluster.bad_host] + UNREPORTED_MS_MAX : 0;
-    while (sim_now() < due_ms && !is_reported(words) && !cluster.sim->failed)
+    int64_t latest_ms = due_ms + UNOPENED_MS_MAX;
+    while (sim_now() < due_ms && !is_reported(words) && !cluster.sim->failed) {
+        /* A broker tells the others of a failed flush, which needs an open log. Until then, only
+         * its own health names the cause. */
+        if (reports_unopened_log())
+            due_ms = min_i64(sim_now() + UNREPORTED_MS_MAX, latest_ms);
         step();
+    }
 
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct health_report *report = query_health(node);
