@@ -93,6 +93,6 @@ def test_backs_off():
     Load on the machine can only lower the count."""
     with harness.Bus() as bus:
         env = harness.without_leak_check(bus.environment())
-        command = [BUSCTL, "--socket", bus.socket, "topic", "list"]
+        command = [BUSCTL, "--socket", bus.socket, "produce", "-X", "daemon.wait.ms=300", "t"]
         done = bus.run("strace", "-e", "trace=connect", *command, env=env)
         assert 1 <= done.stderr.count("connect(") <= 8, done.stderr
