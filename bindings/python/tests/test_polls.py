@@ -3,6 +3,7 @@
 
 import asyncio
 import contextlib
+import gc
 import sys
 import threading
 import time
@@ -22,6 +23,9 @@ def rival_thread():
     def run():
         while not is_done.wait(0.0001):
             turns.append(None)
+
+    # Freeing the clients of earlier tests releases the GIL, so it must not happen in the block.
+    gc.collect()
 
     sys.setswitchinterval(1000)
     thread = threading.Thread(target=run)
