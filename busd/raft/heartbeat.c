@@ -140,6 +140,13 @@ keeps_failing(const struct quorum *q)
            q->now_ms - q->last_failure_ms < STALL_MS;
 }
 
+/* Returns true if this broker has long heard of committed entries, but has received none. */
+static bool
+gets_no_entries(const struct quorum *q)
+{
+    return q->missing_since_ms >= 0 && q->now_ms - q->missing_since_ms >= STALL_MS;
+}
+
 static bool
 is_loop_blocked(const struct quorum *q)
 {
@@ -163,7 +170,7 @@ heartbeat_state(const struct quorum *q, int32_t node)
         return peer ? (enum broker_state)peer->last.state : BROKER_STARTING;
 
     if (q->raft.log.rollback != ROLLBACK_NONE || q->view.is_leaving || keeps_failing(q) ||
-        is_loop_blocked(q))
+        is_loop_blocked(q) || gets_no_entries(q))
         return BROKER_UNAVAILABLE;
     return q->view.is_registered ? BROKER_READY : BROKER_STARTING;
 }
@@ -434,9 +441,31 @@ due_ms(const struct quorum *q, const struct peer_heartbeat *heartbeat)
            min_i64(heartbeat_interval_ms(q), has_progress ? BUSY_INTERVAL_MS : INT64_MAX);
 }
 
+/**
+ * Updates `missing_since_ms`. A network that drops large packets stalls each connection at its
+ * first entry, but every new one carries a heartbeat before that. The broker then need never count
+ * as silent, and would keep its partitions although it gets no lease.
+ */
+static void
+track_missing_entries(struct quorum *q)
+{
+    const struct quorum_peer *leader = find_leader(q);
+    int64_t last_index = q->raft.log.state.last_index;
+    bool is_missing = leader && leader->last.commit_index > last_index;
+
+    /* Between two connections there is no leader, which says nothing about the entries. */
+    if (last_index != q->missing_after_index || (leader && !is_missing))
+        q->missing_since_ms = -1;
+    if (is_missing && q->missing_since_ms < 0) {
+        q->missing_since_ms = q->now_ms;
+        q->missing_after_index = last_index;
+    }
+}
+
 int64_t
 heartbeat_tick(struct quorum *q)
 {
+    track_missing_entries(q);
     struct peer_heartbeat heartbeat = own_heartbeat(q);
     struct quorum_peer *self = quorum_get_peer(q, q->options.node);
 

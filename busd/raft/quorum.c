@@ -447,7 +447,7 @@ quorum_new(const struct quorum_options *options, const struct quorum_view *view,
     q->options = *options;
     q->due_real_ms = INT64_MAX;
     q->round = 1;
-    q->first_failure_ms = q->last_failure_ms = q->leaderless_real_ms = -1;
+    q->first_failure_ms = q->last_failure_ms = q->leaderless_real_ms = q->missing_since_ms = -1;
     q->delivered_index = q->raft.commit_index = options->applied_index;
 
     q->raft.log.store = options->store;

@@ -80,6 +80,10 @@ struct quorum {
     int64_t restart_ms;
     int64_t first_failure_ms, last_failure_ms; /* of a series; -1 if there has been none */
 
+    /* Since when the log has lacked committed entries and has not grown, or -1. */
+    int64_t missing_since_ms;
+    int64_t missing_after_index; /* its last index at that time */
+
     int64_t delivered_index, delivered_term;
     int64_t delivered_bytes;  /* since the last snapshot */
     int64_t next_snapshot_ms; /* no snapshot is requested before this time */

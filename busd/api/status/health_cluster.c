@@ -52,6 +52,10 @@ check_quorum(struct survey *s, const struct quorum_status *quorum)
     else if (quorum->controller < 0)
         survey_add_problem(
             s, health_critical(CHECK_QUORUM), "no controller: the voters are electing one");
+    else if (controller_lease_ms(s->api->deps.controller) == 0)
+        survey_add_problem(s, health_warning(CHECK_BROKER_DOWN),
+            "this broker has not caught up with the metadata since it started, so the replicated "
+            "partitions that it leads reject writes");
     else if (has_lost_lease(s))
         survey_add_problem(s, health_warning(CHECK_BROKER_SLOW),
             "the controller has responded too late, so the replicated partitions that this broker "
