@@ -444,7 +444,8 @@ due_ms(const struct quorum *q, const struct peer_heartbeat *heartbeat)
 /**
  * Updates `missing_since_ms`. A network that drops large packets stalls each connection at its
  * first entry, but every new one carries a heartbeat before that. The broker then need never count
- * as silent, and would keep its partitions although it gets no lease.
+ * as silent, and would keep its partitions although it gets no lease. So it measures how long its
+ * log has lacked committed entries without growing, and asks to be fenced after STALL_MS.
  */
 static void
 track_missing_entries(struct quorum *q)
