@@ -319,10 +319,7 @@ start_maintenance(struct daemon *d)
     struct maintenance_config config = {
         .data_max_bytes = settings_int(daemon_settings(d), BROKER_DATA_MAX_BYTES)};
     log_manager_configure(d->manager, &config);
-
-    struct disk_report disk = log_manager_disk_report(d->manager);
-    if (space_is_short(&disk.space))
-        (void)log_manager_reclaim(d->manager); /* so that the first writers wait for space */
+    log_manager_enable_reclaim(d->manager);
 
     struct worker *maintenance;
     int rc = worker_start(&options, &maintenance);

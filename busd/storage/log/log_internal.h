@@ -75,6 +75,7 @@ struct reclaim_state {
     _Atomic int64_t started, completed, awaited; /* numbers of passes */
     _Atomic int64_t needed_bytes; /* of a preallocation that failed since the last pass, or 0 */
     _Atomic int64_t deleted_bytes, deleted_ms; /* by data.full.policy; last time or 0 */
+    atomic_bool is_enabled;                    /* see log_manager_enable_reclaim() */
     atomic_bool is_short;                      /* at the last pass */
     atomic_bool has_all_logs;                  /* see log_manager_set_all_logs_open() */
     atomic_bool cannot_delete;                 /* data.full.policy has found nothing to delete */

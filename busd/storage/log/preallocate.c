@@ -458,8 +458,8 @@ begin_shortage(struct log *log)
 
     /* The measured use is too high between scans, so writers are rejected only after a reclaim pass
      * that starts after this failure. There is none to wait for if the log is on another file
-     * system, or if no pass has ever run. */
-    if (!log->space || started == 0)
+     * system, or if nothing runs the passes. */
+    if (!log->space || !atomic_load_explicit(&reclaim->is_enabled, memory_order_relaxed))
         return;
     log->prealloc->awaited_pass = started + 1;
     atomic_store_explicit(&reclaim->awaited, log->prealloc->awaited_pass, memory_order_relaxed);

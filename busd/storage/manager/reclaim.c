@@ -367,6 +367,18 @@ log_manager_reclaim(struct log_manager *manager)
     return is_urgent || is_freeing || state->has_work;
 }
 
+void
+log_manager_enable_reclaim(struct log_manager *manager)
+{
+    atomic_store_explicit(&manager->reclaim.is_enabled, true, memory_order_relaxed);
+
+    /* Only a pass tells the logs that space is short. Otherwise the start need not wait for a scan
+     * of every file. */
+    struct space_status status = space_read(&manager->space);
+    if (space_is_short(&status))
+        (void)log_manager_reclaim(manager);
+}
+
 bool
 log_manager_needs_all_logs(const struct log_manager *manager)
 {

@@ -12,6 +12,13 @@
 struct log_manager;
 
 /**
+ * Announces that log_manager_reclaim() will be called from now on, so that a writer that lacks
+ * space waits for a pass before it is rejected. If space is short already, runs the first pass.
+ * Thread: the one that starts maintenance, before it does so. Blocks: on disk I/O.
+ */
+void log_manager_enable_reclaim(struct log_manager *manager);
+
+/**
  * Measures the data directory if that is due, and frees space if it is short. Call it after each
  * log_manager_maintain(). Returns true if it should be called again within milliseconds. Thread:
  * maintenance. Blocks: on disk I/O.

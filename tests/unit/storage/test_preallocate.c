@@ -9,6 +9,7 @@
 #include "storage/log/preallocate_private.h"
 #include "storage/log/segments.h"
 #include "storage/manager/manager.h"
+#include "storage/manager/reclaim.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"
 
@@ -568,6 +569,31 @@ test_wait_for_early_deletion(void)
     fixture_fini(&fixture);
 }
 
+/* The disk had room at the start, and writers have filled it before the first reclaim pass. */
+static void
+test_wait_for_first_pass(void)
+{
+    set_up();
+    struct log_manager *manager = fixture.log->manager;
+    log_manager_set_all_logs_open(manager);
+    log_manager_enable_reclaim(manager);
+    CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
+
+    fixture_disk.full = true;
+    int64_t too_many_bytes = bytes_ahead() + 1;
+    for (int attempt = 0; attempt < 2; attempt++) {
+        CU_ASSERT_EQUAL(log_try_preallocate(fixture.log, too_many_bytes), LOG_PREALLOC_BUSY);
+        fixture_maintain(&fixture);
+    }
+    CU_ASSERT_FALSE(fixture.log->prealloc->logged_full);
+
+    (void)log_manager_reclaim(manager);
+    CU_ASSERT_EQUAL(log_try_preallocate(fixture.log, too_many_bytes), -BUS_ERR_DISK_FULL);
+
+    fixture_disk.full = false;
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"the next step depends on how long the last one lasted", test_step},
     {"a nearly empty log uses little space and requests no more", test_small_log},
@@ -589,6 +615,7 @@ static const struct unit_case cases[] = {
     {"a nearly full disk is preallocated in smaller steps", test_nearly_full_disk},
     {"a lack of space is reported only while it lasts", test_shortage_ends_without_writers},
     {"only what is needed now comes from the reserve", test_grants},
+    {"no writer is rejected before the first reclaim pass", test_wait_for_first_pass},
     {"the time until the disk is full follows its growth", test_time_until_full},
     {"a writer waits while old records are deleted", test_wait_for_early_deletion},
     {NULL, NULL},
