@@ -57,6 +57,7 @@ libbase_la_SOURCES = \
 	libbus/base/topic_id.h \
 	libbus/base/trace.c \
 	libbus/base/trace.h \
+	libbus/base/utf8.h \
 	libbus/base/trusted_path.c \
 	libbus/base/trusted_path.h
 
@@ -139,7 +140,6 @@ librecord_la_SOURCES = \
 	libbus/record/text_crc.h \
 	libbus/record/transactions.c \
 	libbus/record/transactions.h \
-	libbus/record/utf8.h \
 	libbus/record/varint.c \
 	libbus/record/varint.h
 librecord_la_CFLAGS = $(AM_CFLAGS) $(ZSTD_CFLAGS) $(LZ4_CFLAGS) $(SNAPPY_CFLAGS) $(ZLIB_CFLAGS) \

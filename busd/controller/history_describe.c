@@ -3,6 +3,7 @@
  * Credentials and the keys of invitations are never mentioned.
  */
 #include "base/buf.h"
+#include "base/utf8.h"
 #include "controller/history.h"
 #include "metadata/image.h"
 
@@ -305,9 +306,7 @@ history_describe(
     put_event(text, record, delta);
 
     /* Clients choose some of the names and values, which must not forge further lines. */
-    for (size_t i = 0; i < text->length; i++)
-        if (text->data[i] < ' ')
-            text->data[i] = '?';
+    text->length = utf8_replace_controls(text->data, text->length, '?');
     if (text->length > 0)
         buf_printf(text, "\n");
 

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/lag.h"
 #include "base/math.h"
+#include "base/utf8.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/summary.h"
@@ -18,7 +19,6 @@
 #include "metadata/image.h"
 #include "mover/movers.h"
 #include "partition/topic_stats.h"
-#include "record/utf8.h"
 #include "share/share.h"
 #include "text/link_status.h"
 

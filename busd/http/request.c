@@ -9,9 +9,9 @@
 #include "api/request/request.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/utf8.h"
 #include "controller/controller.h"
 
-#include <ctype.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdarg.h>
@@ -56,9 +56,7 @@ http_fail(struct http_request *r, enum http_status status, const char *format, .
     va_end(arguments);
 
     /* The line may quote the request, and may be shown on a terminal. */
-    for (char *at = line; *at; at++)
-        if (iscntrl((unsigned char)*at))
-            *at = '?';
+    line[utf8_replace_controls(line, strlen(line), '?')] = '\0';
 
     r->content_type = HTTP_TEXT;
     buf_clear(&r->body);

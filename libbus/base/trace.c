@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/repeats.h"
+#include "base/utf8.h"
 
 #include <inttypes.h>
 #include <pthread.h>
@@ -73,20 +74,6 @@ put_prefix(char *line, enum trace_level level)
                            minutes % 60, names[level]);
 }
 
-/** Replaces control characters, so that untrusted input cannot forge a log line. */
-static void
-replace_control_chars(char *text, int n)
-{
-    for (int i = 0; i < n; i++) {
-        if ((unsigned char)text[i] < ' ' || text[i] == 0x7f)
-            text[i] = '?';
-
-        /* Some terminals also obey U+0080 to U+009F, which have two bytes in UTF-8. */
-        if (i > 0 && (unsigned char)text[i - 1] == 0xc2 && (text[i] & 0xe0) == 0x80)
-            text[i - 1] = text[i] = '?';
-    }
-}
-
 /** A line that `is_late` says how old it is, so that a failure that has ended does not look new. */
 static void
 write_line(const struct repeats_line *from, bool is_late)
@@ -102,10 +89,10 @@ write_line(const struct repeats_line *from, bool is_late)
         used += snprintf(line + used, sizeof line - (size_t)used, "(%" PRId64 " similar omitted) ",
             from->omitted);
 
+    /* The text may quote untrusted input, which must not forge a log line. */
     size_t length = strnlen(from->text, sizeof line - (size_t)used - 2);
     memcpy(line + used, from->text, length);
-    replace_control_chars(line + used, (int)length);
-    used += (int)length;
+    used += (int)utf8_replace_controls(line + used, length, '?');
     line[used++] = '\n';
 
     ssize_t ignored = write(STDERR_FILENO, line, (size_t)used);

@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "base/utf8.h"
 #include "producer/producer.h"
 
 #include <string.h>
@@ -22,9 +23,7 @@ remote_error(const struct envelope_value *error)
     char text[ERR_TEXT_BYTES_MAX];
     size_t size = error->size < sizeof text ? error->size : sizeof text - 1;
     memcpy(text, error->bytes, size);
-    for (size_t i = 0; i < size; i++)
-        if ((unsigned char)text[i] < ' ' || text[i] == 0x7f)
-            text[i] = ' ';
+    size = utf8_replace_controls(text, size, ' ');
     return err_set(BUS_ERR_REMOTE_ERROR, "%.*s", (int)size, text);
 }
 

@@ -5,9 +5,9 @@
 
 #include "base/check.h"
 #include "base/programs.h"
+#include "base/utf8.h"
 
 #include <assert.h>
-#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -110,11 +110,9 @@ survey_add_problem(struct survey *s, struct health_problem kind, const char *for
     va_end(args);
 
     /* Clients choose the names of groups and members, which must not start a line of their own. */
-    for (char *c = message; *c; c++)
-        if (iscntrl((unsigned char)*c))
-            *c = '?';
+    size_t size = utf8_replace_controls(message, strlen(message), '?');
 
-    kind.message = arena_string(s->arena, message, strlen(message));
+    kind.message = arena_string(s->arena, message, size);
     if (kind.message)
         insert_problem(s, kind);
     else

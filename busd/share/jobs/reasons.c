@@ -4,8 +4,8 @@
 #include "share/jobs/reasons.h"
 
 #include "base/hash.h"
+#include "base/utf8.h"
 #include "protocol/share.h"
-#include "record/utf8.h"
 #include "share/partition.h"
 
 #include <stdlib.h>
@@ -69,19 +69,11 @@ job_reasons_set(struct job_reasons *reasons, int64_t offset, int32_t delivery, c
     if (!*text || reasons->bytes >= REASONS_BYTES_MAX)
         return;
 
-    /* Operators print the message on terminals. A control character therefore becomes a space, and
-     * invalid bytes are left out, such as the part of a character that truncation has left. */
-    char message[SHARE_REASON_BYTES_MAX + 1] = "";
-    char *out = message;
-    const uint8_t *at = (const uint8_t *)text, *end = at + strnlen(text, SHARE_REASON_BYTES_MAX);
-    while (at < end) {
-        size_t length = utf8_length(at, (size_t)(end - at));
-        if (length > 0 && utf8_is_control(at, length))
-            *out++ = ' ';
-        else
-            out = mempcpy(out, at, length);
-        at += length > 0 ? length : 1;
-    }
+    /* Operators print the message on terminals. */
+    char message[SHARE_REASON_BYTES_MAX + 1];
+    size_t size = strnlen(text, SHARE_REASON_BYTES_MAX);
+    memcpy(message, text, size);
+    message[utf8_replace_controls(message, size, ' ')] = '\0';
 
     insert_reason(reasons, offset, delivery, message);
 }

@@ -160,7 +160,7 @@ failures(void)
     CHECK_EQUAL(bus_request_poll(requester, &result, -1), 0);
     pthread_join(thread, NULL);
     request = next_request();
-    CHECK_EQUAL(bus_reply_error(responder, &request, "too\033large"), 0);
+    CHECK_EQUAL(bus_reply_error(responder, &request, "too\302\233large"), 0);
     result = next_result(requester);
     CHECK(result.id == id && result.error == -BUS_ERR_REMOTE_ERROR);
     CHECK(strcmp(bus_error(), "too large") == 0);

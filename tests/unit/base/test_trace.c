@@ -115,11 +115,12 @@ test_one_line(void)
     set_journal_stream();
 
     trace_open(TRACE_INFO);
-    trace(TRACE_INFO, "group %s", "g\n<3>\x1b[2Jmade up\x7f \xc3\xa4\xc2\x9b\xc2\xb0");
+    trace(TRACE_INFO, "group %s",
+        "g\n<3>\x1b[2Jmade up\x7f \xc3\xa4\xc2\x9b\xc2\xb0\xe2\x80\xa8\x9b.\xe2\x80");
     trace_open((enum trace_level) - 1);
 
     capture_close(&capture, text);
-    CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4??\xc2\xb0\n");
+    CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4?\xc2\xb0??.\n");
 }
 
 /* Anything but the journal gets a timestamp and a level, even if JOURNAL_STREAM is inherited. */

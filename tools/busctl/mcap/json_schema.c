@@ -5,7 +5,7 @@
 #include "busctl/mcap/json_schema.h"
 
 #include "base/check.h"
-#include "record/utf8.h"
+#include "base/utf8.h"
 
 #include <float.h>
 #include <stdlib.h>

@@ -3,8 +3,8 @@
  */
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/utf8.h"
 #include "busctl/output/out.h"
-#include "record/utf8.h"
 #include "text/base64.h"
 
 #include <jansson.h>

@@ -2,9 +2,9 @@
  * `queue jobs` and `queue cancel`: list and cancel the single jobs of a queue.
  */
 #include "base/clock.h"
+#include "base/utf8.h"
 #include "busctl/cli/command.h"
 #include "busctl/output/text.h"
-#include "record/utf8.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -5,8 +5,8 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/utf8.h"
 #include "busctl/mcap/json_schema.h"
-#include "record/utf8.h"
 
 #include <stdlib.h>
 

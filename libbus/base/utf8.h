@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * UTF-8 validation (RFC 3629), for showing keys, values and names, which may have any bytes.
  */
-#ifndef RECORD_UTF8_H
-#define RECORD_UTF8_H
+#ifndef BASE_UTF8_H
+#define BASE_UTF8_H
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 
 /** Returns the code point of a character whose `length` bytes have the form of UTF-8. */
 static inline uint32_t
@@ -67,6 +68,32 @@ utf8_is_control(const uint8_t *bytes, size_t length)
     if (point >= 0x2066 && point <= 0x2069)
         return true;
     return point == 0x61c || point == 0x200e || point == 0x200f;
+}
+
+/**
+ * Makes `size` bytes of untrusted text safe for one line of a log or a terminal, in place. Each
+ * control character and each invalid byte becomes `replacement`. Invalid bytes at the end are
+ * removed instead, because truncation leaves them. Returns the new size, and writes no NUL.
+ */
+static inline size_t
+utf8_replace_controls(void *text, size_t size, char replacement)
+{
+    uint8_t *bytes = text;
+    size_t written = 0, valid_end = 0;
+    for (size_t at = 0; at < size;) {
+        size_t length = utf8_length(bytes + at, size - at);
+        if (length == 0 || utf8_is_control(bytes + at, length)) {
+            bytes[written++] = (uint8_t)replacement;
+        } else {
+            memmove(bytes + written, bytes + at, length);
+            written += length;
+        }
+
+        if (length > 0)
+            valid_end = written;
+        at += length > 0 ? length : 1;
+    }
+    return valid_end;
 }
 
 #endif
