@@ -9,6 +9,8 @@ import os
 import re
 import signal
 import subprocess
+import sys
+import textwrap
 
 import harness
 import how_to
@@ -66,6 +68,7 @@ def start(bus, *arguments):
 
 def start_server(bus, service, *arguments):
     server = start(bus, "reply", service, *arguments)
+    server.wait_for_line(f"serving {service}")
     probe = "request", "-t", "1h", service, "first"
     server.until(lambda _: bus.busctl(*probe, check=False).returncode == 0, "a first reply")
     return server
@@ -156,6 +159,49 @@ def test_logs(bus):
     assert done.returncode == 0 and len(printed) == 6 and done.stderr.count("\n") == 3, done
     assert done.stderr.count("already finished") == 1 and done.stderr.count("unknown id") == 2
     expect_left(bus, queue, {})
+
+
+def test_answers_among_log_text(bus):
+    """An answer counts wherever it is in its line, and the text around it is passed on."""
+    lines = [
+        "@sent",
+        "sent@sent",
+        '@{"level":"info"}@ends with }',
+        '{"open":"quote @" and \\@',
+        '{"retry":"3"} is no answer {@}',
+        "{" * 100000 + '{"value":' * 50000 + '{"\\"' * 50000 + "@.",
+    ]
+    text = "".join(f"{line}\n" for line in lines)
+    (bus.directory / "lines").write_text(text)
+    program = """
+        import json, sys
+        *pieces, last = open(sys.argv[1]).read().split("@")
+        for piece in pieces:
+            print(piece + json.dumps({"accept": json.loads(input())["id"]}), end="")
+        print(last, end="")
+        """
+
+    count = text.count("@")
+    queue = create(bus, range(count))
+    command = "--", sys.executable, "-c", textwrap.dedent(program), bus.directory / "lines"
+    done = bus.busctl("work", "--lines", "--concurrency", count, "-c", count, queue, *command)
+    assert not done.stderr and done.stdout == text.replace("@", "")
+    expect_left(bus, queue, {})
+
+
+def test_quoted_answer(bus):
+    """An answer within an entry of a JSON log does not count."""
+    queue = create(bus, "a")
+    done = work(bus, queue, r'take; echo "{\"fallback\":$(say retry)}"; say accept', "-c", 1)
+    assert done.returncode == 0 and "fallback" in done.stdout and not done.stderr, done
+    expect_left(bus, queue, {})
+
+
+def test_half_of_a_surrogate_pair(bus):
+    """A reason is kept although JavaScript has split one of its characters."""
+    queue = create(bus, "a", "share.delivery.count.limit=1")
+    work(bus, queue, r"""take; say reject '"reason":"\ud83d\ud83d\ude00\uDE00\\ud83d"'""", "-c", 1)
+    assert dead_letters(bus, queue, 1)["a"].endswith("\ufffd\U0001f600\ufffd\\ud83d")
 
 
 @pytest.mark.parametrize(
@@ -370,6 +416,22 @@ def test_end_of_busctl(bus, number):
         assert worker.wait() == 1 and f"the lock on {queue}-0" in worker.err(), worker.tail()
 
 
+def test_signal_to_supervisor(bus):
+    """A signal does not keep the supervisor from killing the command when its lock ends."""
+    queue = create(bus, "a", SHORT_LOCK)
+    worker = start(bus, "work", "--lines", queue, *shell(bus, "take; echo $$ $PPID; hang"))
+    command, supervisor = worker.until(lambda process: process.lines(), "the job")[0].split()
+    worker.signal(signal.SIGSTOP)
+
+    # The stopped busctl cannot reap the supervisor, so its pid stays valid.
+    def is_killed():
+        os.kill(int(supervisor), signal.SIGHUP)
+        return not os.path.exists(f"/proc/{command}")
+
+    harness.until(is_killed, "the end of the command")
+    worker.kill()
+
+
 def test_unread_log(bus):
     """Log text that waits for its reader does not cost a running job its lock."""
     queue = create(bus, "a", SHORT_LOCK)
@@ -407,6 +469,7 @@ def test_replies(bus):
         *'"value":"bytes"'*) say accept '"value":{"base64":"/wA="}';;
         *'"value":"object"'*) say accept '"value":{"a":1}';;
         *'"value":"large"'*) say accept "\"value\":\"$(head -c 3000000 /dev/zero | tr '\0' x)\"";;
+        *'"value":"half"'*) say accept '"value":"\ud83d"';;
         *'"value":"retry"'*) say retry '"reason":"try later"';;
         *'"value":"crash"'*) exit 5;;
         *) say accept;;
@@ -414,6 +477,7 @@ def test_replies(bus):
     server = start_server(bus, "answers", "--lines", *shell(bus, script))
     assert bus.busctl("request", "-f", "%{hex}s.", "answers", "bytes", "empty").stdout == "ff00.."
     errors = {"object": "must be a string", "large": "cannot reply", "retry": "try later"}
+    errors["half"] = "surrogate pair"
     for value, error in errors.items():
         expect_failure(bus.busctl("request", "answers", value, check=False), 1, error)
 

@@ -7,12 +7,14 @@
 #include "base/math.h"
 #include "text/base64.h"
 
+#include <ctype.h>
 #include <jansson.h>
 #include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
-enum { DELAY_S_MAX = INT_MAX / 1000, HEAD_BYTES = 128 };
+enum { DELAY_S_MAX = INT_MAX / 1000, HEAD_BYTES = 128, DEPTH_MAX = 64, ESCAPE_BYTES = 6 };
 
 /* The first three are in the order of enum answer_kind. */
 static const char *const fields[] = {"accept", "retry", "reject", "value", "reason", "delay", NULL};
@@ -129,39 +131,88 @@ parse_object(json_t *object, bool needs_value, struct answer *answer)
 
 /* ---- the line -------------------------------------------------------------------------------- */
 
-static bool
-is_escaped(const char *line, const char *quote)
+static size_t
+skip_spaces(const char *line, size_t size, size_t at)
 {
-    const char *at = quote;
-    while (at > line && at[-1] == '\\')
-        at--;
-    return (quote - at) % 2 == 1;
+    while (at < size && isspace((unsigned char)line[at]))
+        at++;
+    return at;
 }
 
 /**
- * Returns the brace that matches the one at the end of the line, or NULL. The scan runs backwards,
- * because the text before an answer may have any braces and quotes.
+ * Returns the size of what may be a JSON object with fields at the start of `text`, or 0.
+ *
+ * The caller tries each brace of a line, which may quote a hostile job. The limit on the depth, and
+ * the end at a stray backslash, ensure that at most 2 * DEPTH_MAX of these scans pass any byte.
  */
-static const char *
-find_last_object(const char *line, size_t size)
+static size_t
+measure_object(const char *text, size_t size)
 {
-    while (size > 0 && (line[size - 1] == ' ' || line[size - 1] == '\t' || line[size - 1] == '\r'))
-        size--;
-    if (size == 0 || line[size - 1] != '}')
-        return NULL;
+    size_t at = skip_spaces(text, size, 1);
+    if (at == size || text[at] != '"')
+        return 0;
 
-    size_t depth = 0;
     bool is_in_string = false;
-    while (size > 0) {
-        const char *at = &line[--size];
-        if (*at == '"' && !is_escaped(line, at))
+    for (int depth = 1; at < size && depth <= DEPTH_MAX; at++) {
+        if (text[at] == '\\' && !is_in_string)
+            return 0;
+
+        if (text[at] == '\\')
+            at++;
+        else if (text[at] == '"')
             is_in_string = !is_in_string;
-        else if (!is_in_string && *at == '}')
+        else if (!is_in_string && text[at] == '{')
             depth++;
-        else if (!is_in_string && *at == '{' && --depth == 0)
-            return at;
+        else if (!is_in_string && text[at] == '}' && --depth == 0)
+            return at + 1;
     }
-    return NULL;
+    return 0;
+}
+
+/** Returns true if a string begins with the escape of a surrogate whose second digit is listed. */
+static bool
+is_surrogate(const char *text, const char *digits)
+{
+    if (strncmp(text, "\\ud", 3) != 0 && strncmp(text, "\\uD", 3) != 0)
+        return false;
+    return strnlen(text, ESCAPE_BYTES) == ESCAPE_BYTES && strchr(digits, text[3]);
+}
+
+/**
+ * Replaces each half of a surrogate pair that stands alone by U+FFFD. Returns true if there was
+ * one. JavaScript leaves them where it truncates a text, as in its errors, and jansson rejects
+ * them.
+ */
+static bool
+replace_lone_surrogates(char *json)
+{
+    static const char high[] = "89abAB", low[] = "cdefCDEF";
+    bool has_replaced = false;
+    for (char *at = json; (at = strchr(at, '\\')) && at[1]; at += 2) {
+        if (is_surrogate(at, high) && is_surrogate(at + ESCAPE_BYTES, low)) {
+            at += ESCAPE_BYTES;
+        } else if (is_surrogate(at, high) || is_surrogate(at, low)) {
+            memcpy(at, "\\ufffd", ESCAPE_BYTES);
+            has_replaced = true;
+        }
+    }
+    return has_replaced;
+}
+
+/** Returns a new object, or NULL. Sets `is_repaired` if the text had half a surrogate pair. */
+static json_t *
+load_object(const char *text, size_t size, bool *is_repaired)
+{
+    /* Without the last flag, a large integer in a value that is ignored would be an error. */
+    const size_t flags = JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL;
+    json_t *object = json_loadb(text, size, flags, NULL);
+
+    char *copy = object ? NULL : strndup(text, size);
+    *is_repaired = copy && replace_lone_surrogates(copy);
+    if (*is_repaired)
+        object = json_loads(copy, flags, NULL);
+    free(copy);
+    return object;
 }
 
 /**
@@ -182,29 +233,37 @@ parse_malformed(const char *line, size_t size, struct answer *answer)
     if (id_end == 0 || index < 0 || index >= ANSWER_INVALID)
         return false;
 
-    mark_invalid(answer,
-        "expected a whole JSON object in UTF-8 and then a newline; besides the id, "
-        "its fields may be \"value\", \"reason\" and \"delay\"");
+    mark_invalid(answer, "expected a whole JSON object in UTF-8 on one line; besides the id, "
+                         "its fields may be \"value\", \"reason\" and \"delay\"");
     return true;
 }
 
 bool
 answer_find(const char *line, size_t size, bool needs_value, struct answer *answer)
 {
-    /* Without the last flag, a large integer in a value that is ignored would be an error. */
-    const size_t flags = JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL;
-    const char *start = find_last_object(line, size);
-    json_t *object = start ? json_loadb(start, (size_t)(line + size - start), flags, NULL) : NULL;
+    size_t first = skip_spaces(line, size, 0), at = first;
+    for (const char *brace; (brace = memchr(line + at, '{', size - at));) {
+        size_t start = (size_t)(brace - line);
+        size_t length = measure_object(brace, size - start);
+        bool is_repaired = false;
+        json_t *object = length > 0 ? load_object(brace, length, &is_repaired) : NULL;
 
-    *answer = (struct answer){0};
-    buf_init(&answer->value);
-    bool is_found = parse_object(object, needs_value, answer);
-    json_decref(object);
-    if (!is_found)
-        return parse_malformed(line, size, answer);
+        /* A valid object that is no answer is an entry of a log, and only quotes what it has. After
+         * any other brace, an answer may begin at once. */
+        at = skip_spaces(line, size, start + (object ? length : 1));
 
-    answer->start = (size_t)(start - line);
-    return true;
+        *answer = (struct answer){.start = start, .end = at};
+        buf_init(&answer->value);
+        bool is_found = parse_object(object, needs_value, answer);
+        json_decref(object);
+
+        /* A reason is only read by people, but a reply must not be changed in silence. */
+        if (is_repaired && answer->value.length > 0)
+            mark_invalid(answer, "\"value\" has half of a surrogate pair, which is not Unicode");
+        if (is_found || (start == first && parse_malformed(line, size, answer)))
+            return true;
+    }
+    return false;
 }
 
 bool

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds the answers in the output of a command of `work --lines` or `reply --lines`.
  *
- * An answer is a JSON object at the end of a line. It has one of the fields "accept", "retry" and
+ * An answer is a JSON object anywhere in a line. It has one of the fields "accept", "retry" and
  * "reject", and no others but "value", "reason" and "delay". The command may log to the same
  * output, also in JSON or without a newline, so all other text is no error.
  */
@@ -24,7 +24,7 @@ enum answer_kind {
 
 struct answer {
     enum answer_kind kind;
-    size_t start;                     /* its position in the line */
+    size_t start, end;                /* its place in the line, with the spaces after it */
     char id[ANSWER_ID_BYTES];         /* truncated; empty if it is not a string */
     char reason[ANSWER_REASON_BYTES]; /* UTF-8, truncated; empty if there is none */
     int delay_ms;                     /* 0 if there is none */
@@ -32,8 +32,9 @@ struct answer {
 };
 
 /**
- * Returns true if the `size` bytes at `line`, without a newline, end with an answer. The caller
- * must then call answer_fini(). The field "value" is ignored unless `needs_value`. Thread: any.
+ * Finds the first answer in the `size` bytes at `line`, which have no newline. If it returns true,
+ * the caller must call answer_fini(), and may search on from `end`. The field "value" is ignored
+ * unless `needs_value`. Thread: any.
  */
 bool answer_find(const char *line, size_t size, bool needs_value, struct answer *answer);
 

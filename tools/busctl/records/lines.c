@@ -374,20 +374,33 @@ watch_lookalike(struct run *run, const char *line, size_t size)
     run->lookalike_due_ms = clock_mono_ms() + LOOKALIKE_WAIT_S * 1000;
 }
 
-/** Applies the answers at the end of a line, and prints the remaining text. */
+/*
+ * Applies the answers in a line, and prints the remaining text, which it moves together. Threads
+ * that write a text and its newline separately leave answers and log text in any order.
+ */
 static void
-handle_line(struct run *run, const char *line, size_t size)
+handle_line(struct run *run, char *line, size_t size)
 {
+    size_t at = 0, kept = 0;
     struct answer answer;
-    bool is_applied = true;
-    while (is_applied && answer_find(line, size, run->worker->responder != NULL, &answer)) {
-        is_applied = apply_answer(run, &answer);
+    while (answer_find(line + at, size - at, run->worker->responder != NULL, &answer)) {
+        /* Within a sentence, an object with a foreign id is log text, and deserves no warning. */
+        bool is_meant = at + answer.end == size || was_issued(answer.id);
+        size_t text_size = is_meant && apply_answer(run, &answer) ? answer.start : answer.end;
+
+        memmove(line + kept, line + at, text_size);
+        kept += text_size;
+        at += answer.end;
         answer_fini(&answer);
-        if (is_applied && (size = answer.start) == 0)
-            return;
     }
-    watch_lookalike(run, line, size);
-    print_log_line(line, size);
+
+    memmove(line + kept, line + at, size - at);
+    kept += size - at;
+    if (kept == 0 && size > 0)
+        return;
+
+    watch_lookalike(run, line, kept);
+    print_log_line(line, kept);
 }
 
 static int
