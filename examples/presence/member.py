@@ -17,8 +17,9 @@ TTL = 3  # seconds
 name = sys.argv[1]
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 
+# On disk, a flush for each renewal would wear out flash memory.
 with shmbus.AdminClient() as admin:
-    admin.ensure_table("presence", ttl=TTL)
+    admin.ensure_table("presence", ttl=TTL, config={"storage.type": "memory"})
 
 with shmbus.Table("presence") as presence:
     try:

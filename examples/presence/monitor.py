@@ -7,7 +7,7 @@ import shmbus
 TTL = 3  # seconds, as in member.py
 
 with shmbus.AdminClient() as admin:
-    admin.ensure_table("presence", ttl=TTL)
+    admin.ensure_table("presence", ttl=TTL, config={"storage.type": "memory"})
 
 present = set()
 with shmbus.Table("presence") as presence:

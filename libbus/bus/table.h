@@ -35,6 +35,7 @@
 #define BUS_TABLE_H
 
 #include <bus/admin.h>
+#include <bus/producer.h>
 
 #ifdef __cplusplus
 extern "C" {
@@ -114,6 +115,20 @@ int bus_table_delete_async(struct bus_table *table, const void *key, size_t key_
  * `timeout_ms`.
  */
 int bus_table_flush(struct bus_table *table, int timeout_ms);
+
+/**
+ * For language bindings, in which many callers share a flush but each needs its own result. Queues
+ * a put or, if the value is NULL, a deletion. Of `message`, it uses only the key, the value,
+ * `no_wait` and `opaque`. With `no_wait`, the first write fails with WOULD_BLOCK. Thread: any.
+ * Blocks: like bus_table_put_async(), unless `no_wait` is set.
+ */
+int bus_table_send_async(struct bus_table *table, const struct bus_message *message);
+
+/**
+ * Sets the callback that gets the result of each write of bus_table_send_async() that has an
+ * `opaque`. It must not use the table. Call this before the first write. Thread: owner. Blocks: no.
+ */
+void bus_table_on_delivery(struct bus_table *table, bus_delivery_callback *callback, void *context);
 
 /* ---- reading --------------------------------------------------------------------------------- */
 

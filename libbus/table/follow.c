@@ -625,7 +625,7 @@ table_update(struct bus_table *table)
 static void
 take_own_writes(struct bus_table *table)
 {
-    /* Acquire: pairs with table_on_delivery(). The load only saves a locked instruction. */
+    /* Acquire: pairs with record_own_write(). The load only saves a locked instruction. */
     if (atomic_load_explicit(&table->acknowledged_end, memory_order_relaxed) != 0)
         table->own_end = max_i64(table->own_end,
             atomic_exchange_explicit(&table->acknowledged_end, 0, memory_order_acquire));

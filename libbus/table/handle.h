@@ -24,9 +24,11 @@ struct bus_table {
     char *name;          /* owned */
     bool no_wait;        /* see bus_table_set_no_wait() */
 
-    struct bus_producer *producer;     /* owned */
-    _Atomic(struct bus_topic *) topic; /* NULL until the first write */
-    _Atomic int64_t acknowledged_end;  /* of the writes since the owner last took it; or 0 */
+    struct bus_producer *producer;      /* owned */
+    _Atomic(struct bus_topic *) topic;  /* NULL until the first write */
+    _Atomic int64_t acknowledged_end;   /* of the writes since the owner last took it; or 0 */
+    bus_delivery_callback *on_delivery; /* the application's; may be NULL */
+    void *delivery_context;
 
     struct table_contents contents;
     struct entry *returned; /* a reference to the entry that the application has got last */

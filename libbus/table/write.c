@@ -19,14 +19,9 @@ table_check_key(const struct bus_table *table, const void *key, size_t key_size)
         "table %s: the key is empty: a key needs at least one byte", table->name);
 }
 
-void
-table_on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+static void
+record_own_write(struct bus_table *table, const struct bus_delivery *delivery)
 {
-    struct bus_table *table = context;
-    (void)opaque;
-    if (delivery->error != 0)
-        return;
-
     /* Release: pairs with take_own_writes(), after which the reader must find the record. */
     int64_t end = atomic_load_explicit(&table->acknowledged_end, memory_order_relaxed);
     while (end <= delivery->offset &&
@@ -35,14 +30,36 @@ table_on_delivery(void *context, void *opaque, const struct bus_delivery *delive
         continue;
 }
 
+void
+table_on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    /* This comes first, because the application may read as soon as it has the result. */
+    struct bus_table *table = context;
+    if (delivery->error == 0)
+        record_own_write(table, delivery);
+
+    if (opaque && table->on_delivery)
+        table->on_delivery(table->delivery_context, opaque, delivery);
+}
+
+void
+bus_table_on_delivery(struct bus_table *table, bus_delivery_callback *callback, void *context)
+{
+    table->on_delivery = callback;
+    table->delivery_context = context;
+}
+
 /* The topic is opened by the first write, because a reader may lack the right to write. */
 static int
-open_topic(struct bus_table *table, struct bus_topic **topic)
+open_topic(struct bus_table *table, bool no_wait, struct bus_topic **topic)
 {
     /* Acquire and release: the two pair with each other. Threads that race get the same handle. */
     *topic = atomic_load_explicit(&table->topic, memory_order_acquire);
     if (*topic)
         return 0;
+    if (no_wait)
+        return err_set(
+            BUS_ERR_WOULD_BLOCK, "the first write needs busd: repeat it without no_wait");
 
     int rc = bus_producer_topic(table->producer, table->name, topic);
     if (rc == 0)
@@ -61,36 +78,52 @@ send_and_wait(struct bus_table *table, struct bus_topic *topic, const struct bus
         rc = bus_send(topic, message, &delivery);
 
     if (rc == 0)
-        table_on_delivery(table, NULL, &delivery);
+        record_own_write(table, &delivery);
     return rc;
 }
 
 enum write_mode { WAIT_FOR_ACK, ONLY_QUEUE };
+
+static int
+write_message(struct bus_table *table, const struct bus_message *from, enum write_mode mode)
+{
+    int rc = table_check_key(table, from->key, from->key_size);
+    if (rc < 0)
+        return rc;
+    if (!from->value && from->value_size > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "table %s: the value is NULL, but has %zu bytes",
+            table->name, from->value_size);
+
+    const struct bus_message message = {.has_partition = true,
+        .no_wait = from->no_wait,
+        .key = from->key,
+        .key_size = from->key_size,
+        .value = from->value,
+        .value_size = from->value_size,
+        .opaque = from->opaque};
+    struct bus_topic *topic;
+    rc = open_topic(table, message.no_wait, &topic);
+    if (rc == 0 && mode == WAIT_FOR_ACK)
+        rc = send_and_wait(table, topic, &message);
+    else if (rc == 0)
+        rc = bus_send_async(topic, &message);
+    return err_prefix(rc, "cannot write to table %s", table->name);
+}
+
+int
+bus_table_send_async(struct bus_table *table, const struct bus_message *message)
+{
+    return write_message(table, message, ONLY_QUEUE);
+}
 
 /* A NULL `value` deletes the key. */
 static int
 write_key(struct bus_table *table, const void *key, size_t key_size, const void *value,
     size_t value_size, enum write_mode mode)
 {
-    int rc = table_check_key(table, key, key_size);
-    if (rc < 0)
-        return rc;
-    if (!value && value_size > 0)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "table %s: the value is NULL, but has %zu bytes",
-            table->name, value_size);
-
-    const struct bus_message message = {.has_partition = true,
-        .key = key,
-        .key_size = key_size,
-        .value = value,
-        .value_size = value_size};
-    struct bus_topic *topic;
-    rc = open_topic(table, &topic);
-    if (rc == 0 && mode == WAIT_FOR_ACK)
-        rc = send_and_wait(table, topic, &message);
-    else if (rc == 0)
-        rc = bus_send_async(topic, &message);
-    return err_prefix(rc, "cannot write to table %s", table->name);
+    const struct bus_message message = {
+        .key = key, .key_size = key_size, .value = value, .value_size = value_size};
+    return write_message(table, &message, mode);
 }
 
 /* An empty buffer often has a NULL pointer. A put of it must not delete the key. */

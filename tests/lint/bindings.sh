@@ -19,7 +19,13 @@ bus_request                   python           starts and polls, so that threads
 bus_requester_fd              python           returns futures, which a thread completes
 bus_schedule                  python           sends to the later topic itself, as with bus_send
 bus_send                      python           waits in slices, so that Ctrl-C interrupts it
+bus_table_delete              python           uses bus_table_send_async()
+bus_table_delete_async        python           uses bus_table_send_async()
 bus_table_is_stopped          cpp,python,rust  have their own flag, which outlasts the close
+bus_table_on_delivery         cpp,rust         do not use bus_table_send_async()
+bus_table_put                 python           uses bus_table_send_async()
+bus_table_put_async           python           uses bus_table_send_async()
+bus_table_send_async          cpp,rust         have no coroutines, and handle signals during a wait
 bus_table_set_no_wait         cpp,rust         have no interpreter lock and no coroutines
 bus_try_poll                  cpp,rust         have no interpreter lock and no coroutines
 bus_unschedule                python           sends to the later topic itself, as with bus_send

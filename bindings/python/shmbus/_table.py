@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import collections
 import itertools
 import threading
 import time
@@ -25,7 +26,7 @@ from typing import (
 )
 
 from . import _native
-from ._asyncio import Worker, result_of, wait_readable
+from ._asyncio import Worker, new_future, result_of, wait_readable
 from ._client import (
     ErrorCode,
     check_name,
@@ -38,10 +39,12 @@ from ._client import (
 )
 from ._consumer import YIELD_INTERVAL
 from ._errors import AuthorizationError, NotFoundError
-from ._native import Error
+from ._native import Error, fork_count
 from ._reopen import ReopeningClient
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     from ._producer import Data
 
 T = TypeVar("T")
@@ -85,6 +88,15 @@ def _encode_all(other: Any, values: Mapping[str, Data]) -> Writes:
     return tuple((_encode_key(key), _encode_value(value)) for key, value in pairs)
 
 
+def _is_topic_missing(result: int | Error) -> bool:
+    return isinstance(result, Error) and result.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+def _get(native: _native.Table, may_wait: bool, key: bytes) -> bytes | None:
+    """libbus rejects an empty key. For a mapping, it is just a key that no table has."""
+    return native.get(may_wait, key) if key or native.is_closed() else None
+
+
 class Table(ReopeningClient, MutableMapping[str, bytes]):
     """The latest value of each key, which all programs that open the table `name` share.
 
@@ -118,13 +130,15 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         # While busd is down, a write waits and a read must not, so they need separate threads.
         self._writer = Worker(lingers=True)
         self._reader = Worker(lingers=True, is_daemon=True)
+
+        # The writes of tasks that `_writer` has yet to take, each with its fork_count().
+        self._backlog: collections.deque[tuple[int, Writes, Future[None]]] = collections.deque()
         super().__init__("table", settings)
 
     def _open(self, connection: _native.Connection) -> None:
         self._native = interruptible(self._open_native, connection)
         self._connection = connection
 
-        self._batch_lock = threading.Lock()  # see put_many() in src/table.c
         self._cursor_lock = threading.Lock()  # held while a Watcher uses the cursor of `_native`
         self._async_waiters: set[Callable[[], object]] = set()
 
@@ -203,7 +217,7 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         """Returns the value of a key, or `default`. Raises the errors of bus_table_get(3)."""
         value = self._native.try_get(key)
         if value is NotImplemented:
-            value = self._read(_native.Table.get, _encode_key(key))
+            value = self._read(_get, _encode_key(key))
         return default if value is None else value
 
     def copy(self) -> dict[str, bytes]:
@@ -243,7 +257,7 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
     async def get_async(self, key: Key, default: T | None = None) -> bytes | T | None:
         """Like get(), but waits in the asyncio event loop in the rare case that it needs busd."""
-        value = await self._read_async(_native.Table.get, _encode_key(key))
+        value = await self._read_async(_get, _encode_key(key))
         return default if value is None else value
 
     async def copy_async(self) -> dict[str, bytes]:
@@ -267,11 +281,11 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
         After Ctrl-C, the write may still take effect.
         """
-        self._put(_encode_key(key), _encode_value(value))
+        self._write(((_encode_key(key), _encode_value(value)),))
 
     def delete(self, key: Key) -> None:
         """Removes a key. Unlike `del table[key]`, this does not require that the key exists."""
-        self._put(_encode_key(key), None)
+        self._write(((_encode_key(key), None),))
 
     def pop(self, key: Key, default: Any = _MISSING) -> Any:
         """Removes a key and returns its value, like dict.pop(). Two programs may both get it."""
@@ -284,33 +298,41 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
             raise KeyError(key)
         return default
 
+    def setdefault(self, key: Key, default: Data = None) -> bytes:
+        """Returns the value of a key as bytes. If the key is missing, first puts `default`."""
+        value = self.get(key)
+        if value is None:
+            value = _encode_value(default)
+            self.put(key, value)
+        return value
+
     def update(self, other: Any = (), /, **values: Data) -> None:
         """Puts many keys, like dict.update(). They share a flush of the disk, which is much faster.
 
         It is not atomic: readers see the keys one by one, and a failure may leave some of them.
         For example, a value that is too large raises an error after earlier keys were written.
         """
-        self._put_many(_encode_all(other, values))
+        self._write(_encode_all(other, values))
 
     def clear(self) -> None:
         """Removes all keys of copy(), in the way of update()."""
-        self._put_many(tuple((_encode_key(key), None) for key in self))
+        self._write(tuple((_encode_key(key), None) for key in self))
 
     async def put_async(self, key: Key, value: Data) -> None:
         """Like put(), but waits in the asyncio event loop.
 
-        The writes of coroutines take effect in the order in which they started. Cancelling one does
-        not withdraw it; a failure is then logged.
+        The writes of coroutines take effect in the order in which they started, and share flushes
+        of the disk. Cancelling one does not withdraw it; a failure is then logged.
         """
-        await self._write_async(self._put, _encode_key(key), _encode_value(value))
+        await self._write_async(((_encode_key(key), _encode_value(value)),))
 
     async def delete_async(self, key: Key) -> None:
         """Like delete(), but waits in the asyncio event loop; see put_async()."""
-        await self._write_async(self._put, _encode_key(key), None)
+        await self._write_async(((_encode_key(key), None),))
 
     async def update_async(self, other: Any = (), /, **values: Data) -> None:
         """Like update(), but waits in the asyncio event loop; see put_async()."""
-        await self._write_async(self._put_many, _encode_all(other, values))
+        await self._write_async(_encode_all(other, values))
 
     # ---- watching -------------------------------------------------------------------------------
 
@@ -375,20 +397,59 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         future = self._reader.submit(lambda: self._read(method, *arguments))
         return await result_of(future, "a read of a table")
 
-    def _put(self, key: bytes, value: bytes | None) -> None:
+    def _write(self, writes: Writes) -> None:
         self._ensure_open()
-        self._call(self._native.put, key, value)
+        (result,) = self._native.write(False, (writes,))
+        forward_logs(self._connection)
 
-    def _put_many(self, writes: Writes) -> None:
-        def put_many() -> None:
-            with self._batch_lock:
-                self._native.put_many(writes)
+        # A signal cannot end a wait for busd or for space while libbus queues a write. Only such a
+        # write, as the first one of a table, needs another thread.
+        if _is_topic_missing(result):
+            result = 0
+        if isinstance(result, int) and result < len(writes):
+            (result,) = self._call(self._write_blocking, (writes[result:],))
 
-        self._ensure_open()
-        self._call(put_many)
+        if isinstance(result, Error):
+            raise result
 
-    async def _write_async(self, function: Callable[..., None], *arguments: Any) -> None:
-        await result_of(self._writer.submit(function, *arguments), "a write to a table")
+    def _write_blocking(self, updates: tuple[Writes, ...]) -> list[int | Error]:
+        results = self._native.write(True, updates)
+
+        # If the table was created again, the first writes may have gone to the old topic. Those
+        # after them are repeated too, so that the last write of a key still wins.
+        for index, result in enumerate(results):
+            if _is_topic_missing(result):
+                return results[:index] + self._native.write(True, updates[index:])
+        return results
+
+    async def _write_async(self, writes: Writes) -> None:
+        future = new_future()
+        self._backlog.append((fork_count(), writes, future))
+        self._writer.post(self._write_backlog)
+        await result_of(future, "a write to a table")
+
+    def _write_backlog(self) -> None:
+        """Runs on the thread of `_writer`, and makes all waiting writes with one flush."""
+        waiting: dict[Future[None], Writes] = {}
+        while self._backlog:
+            forks, writes, future = self._backlog.popleft()
+            if forks == fork_count():  # a child must not repeat the writes of its parent
+                waiting[future] = writes
+        if not waiting:
+            return
+
+        results: Iterable[int | BaseException]
+        try:
+            self._ensure_open()
+            results = self._call(self._write_blocking, tuple(waiting.values()))
+        except BaseException as error:
+            results = itertools.repeat(error)
+
+        for future, result in zip(waiting, results):
+            if isinstance(result, BaseException):
+                future.set_exception(result)
+            else:
+                future.set_result(None)
 
 
 class Watcher:

@@ -14,6 +14,9 @@
 #include <bus/table.h>
 #include <fcntl.h>
 #include <poll.h>
+#include <stdatomic.h>
+
+enum { FLUSH_SLICE_MS = 10 }; /* a flush also waits for the writes of other threads */
 
 struct table {
     PyObject ob_base;
@@ -26,6 +29,8 @@ struct table {
     bool is_reading;                    /* a thread reads without the GIL */
     unsigned next_ticket, first_ticket; /* the queue of the threads that wait for that read */
 };
+
+static bus_delivery_callback on_delivery;
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
@@ -48,8 +53,10 @@ table_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     PyThreadState *thread = PyEval_SaveThread();
     int rc = bus_table_open(connection->bus, name, connection->config, &self->handle);
     PyEval_RestoreThread(thread);
-    if (rc == 0)
+    if (rc == 0) {
+        bus_table_on_delivery(self->handle, on_delivery, NULL);
         return &self->ob_base;
+    }
 
     error_raise(rc, bus_error());
     Py_DECREF(&self->ob_base);
@@ -62,7 +69,7 @@ free_handle(struct table *self)
     struct bus_table *handle = self->handle;
     self->handle = NULL;
 
-    /* Each write has waited for its acknowledgment, so nothing remains to be flushed. */
+    /* Each write has waited for its acknowledgment, unless the program has interrupted it. */
     PyThreadState *thread = PyEval_SaveThread();
     (void)bus_table_close(&handle, 0);
     PyEval_RestoreThread(thread);
@@ -127,88 +134,163 @@ table_dealloc(struct table *self)
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-struct write {
-    const char *key, *value; /* a NULL value deletes the key */
-    Py_ssize_t key_size, value_size;
+struct failure {
+    int error;
+    char *text; /* owned; may be NULL */
 };
 
-/* Parses a tuple (key, value or None), which owns the bytes. */
-static bool
-write_parse(PyObject *pair, struct write *write)
+/* The writes of one put(), delete() or update(), which have one result. */
+struct update {
+    _Atomic Py_ssize_t references; /* the caller, which may be interrupted, and each queued write */
+    struct failure rejected;       /* why the next write was not queued */
+    struct failure undelivered;    /* the first that on_delivery() has got */
+    Py_ssize_t count, queued;
+    struct bus_message messages[]; /* their bytes are the caller's */
+};
+
+static void
+update_release(struct update *update)
 {
-    return PyArg_ParseTuple(
-        pair, "y#z#", &write->key, &write->key_size, &write->value, &write->value_size);
+    /* Acq_rel: pairs with the other owners' calls, and with the load in await_update(). */
+    if (!update || atomic_fetch_sub_explicit(&update->references, 1, memory_order_acq_rel) > 1)
+        return;
+
+    free(update->rejected.text);
+    free(update->undelivered.text);
+    free(update);
 }
 
-/* put(key, value or None) */
-static PyObject *
-table_put(struct table *self, PyObject *args)
-{
-    struct write write;
-    if (!write_parse(args, &write) || !begin_use(self))
-        return NULL;
-
-    int rc;
-    PyThreadState *thread = PyEval_SaveThread();
-    if (write.value)
-        rc = bus_table_put(
-            self->handle, write.key, (size_t)write.key_size, write.value, (size_t)write.value_size);
-    else
-        rc = bus_table_delete(self->handle, write.key, (size_t)write.key_size);
-    PyEval_RestoreThread(thread);
-
-    PyObject *result = none_or_error(rc);
-    end_use(self);
-    return result;
-}
-
-/* Queues the writes up to the first that fails, and waits for those that were queued. */
-static PyObject *
-write_all(struct table *self, const struct write *writes, Py_ssize_t count)
-{
-    int rc = 0;
-    PyThreadState *thread = PyEval_SaveThread();
-    for (const struct write *next = writes; rc == 0 && next < writes + count; next++) {
-        if (next->value)
-            rc = bus_table_put_async(self->handle, next->key, (size_t)next->key_size, next->value,
-                (size_t)next->value_size);
-        else
-            rc = bus_table_delete_async(self->handle, next->key, (size_t)next->key_size);
-    }
-
-    /* The flush may overwrite the text of that failure. */
-    char failure[1024];
-    snprintf(failure, sizeof failure, "%s", bus_error());
-    int flush_rc = bus_table_flush(self->handle, -1);
-    PyEval_RestoreThread(thread);
-    return rc < 0 ? error_raise(rc, failure) : none_or_error(flush_rc);
-}
-
-/*
- * put_many(pairs): takes a tuple of (key, value or None). A flush reports the
- * failures of all threads, so the caller must not let two of these calls overlap.
- */
-static PyObject *
-table_put_many(struct table *self, PyObject *pairs)
+/* Parses a tuple of (key, value or None). */
+static struct update *
+update_new(PyObject *pairs, bool no_wait)
 {
     Py_ssize_t count = PyTuple_Size(pairs);
     if (count < 0)
         return NULL;
-    struct write *writes = calloc((size_t)count + 1, sizeof *writes);
-    if (!writes)
+    struct update *update = calloc(1, sizeof *update + (size_t)count * sizeof *update->messages);
+    if (!update) {
+        PyErr_NoMemory();
+        return NULL;
+    }
+    atomic_init(&update->references, 1);
+    update->count = count;
+
+    for (Py_ssize_t i = 0; i < count; i++) {
+        const char *key, *value;
+        Py_ssize_t key_size, value_size;
+        PyObject *pair = PyTuple_GetItem(pairs, i);
+        if (!PyArg_ParseTuple(pair, "y#z#", &key, &key_size, &value, &value_size)) {
+            update_release(update);
+            return NULL;
+        }
+
+        update->messages[i] = (struct bus_message){.no_wait = no_wait,
+            .key = key,
+            .key_size = (size_t)key_size,
+            .value = value,
+            .value_size = (size_t)value_size,
+            .opaque = update};
+    }
+    return update;
+}
+
+/* Runs on any thread, without the GIL, but never concurrently for one table. */
+static void
+on_delivery(void *Py_UNUSED(context), void *opaque, const struct bus_delivery *delivery)
+{
+    struct update *update = opaque;
+    if (delivery->error < 0 && update->undelivered.error == 0)
+        update->undelivered = (struct failure){delivery->error, strdup(bus_error())};
+    update_release(update);
+}
+
+/* Queues the writes up to the first that fails or would block. Runs without the GIL. */
+static void
+queue_update(struct bus_table *handle, struct update *update)
+{
+    for (; update->queued < update->count; update->queued++) {
+        /* Relaxed, both: libbus orders the first before on_delivery(). */
+        atomic_fetch_add_explicit(&update->references, 1, memory_order_relaxed);
+        int rc = bus_table_send_async(handle, &update->messages[update->queued]);
+        if (rc == 0)
+            continue;
+
+        atomic_fetch_sub_explicit(&update->references, 1, memory_order_relaxed);
+        if (rc != -BUS_ERR_WOULD_BLOCK)
+            update->rejected = (struct failure){rc, strdup(bus_error())};
+        return;
+    }
+}
+
+/* Waits for the queued writes, and runs signal handlers. Returns their number or an Error. */
+static PyObject *
+await_update(struct table *self, struct update *update)
+{
+    /* Acquire: pairs with update_release() in on_delivery(). */
+    while (atomic_load_explicit(&update->references, memory_order_acquire) > 1) {
+        PyThreadState *thread = PyEval_SaveThread();
+        (void)bus_table_flush(self->handle, FLUSH_SLICE_MS); /* its error may be another's */
+        PyEval_RestoreThread(thread);
+        if (PyErr_CheckSignals() < 0 || !check_not_inherited(self->forks))
+            return NULL;
+    }
+
+    struct failure failure = update->rejected.error ? update->rejected : update->undelivered;
+    if (failure.error == 0)
+        return PyLong_FromSsize_t(update->queued);
+    return error_new(failure.error, failure.text ? failure.text : bus_err_text(failure.error));
+}
+
+/* Queues all updates before it waits for any, so that they share a flush of the disk. */
+static PyObject *
+write_updates(struct table *self, struct update **updates, Py_ssize_t count)
+{
+    PyThreadState *thread = PyEval_SaveThread();
+    for (Py_ssize_t i = 0; i < count; i++)
+        queue_update(self->handle, updates[i]);
+    PyEval_RestoreThread(thread);
+
+    PyObject *results = PyList_New(0);
+    for (Py_ssize_t i = 0; results && i < count; i++)
+        if (!list_append_new(results, await_update(self, updates[i])))
+            Py_CLEAR(results);
+    return results;
+}
+
+/*
+ * write(may_wait, updates): takes a tuple of tuples of (key, value or None). Returns a list that
+ * has for each update its Error, or the number of its leading pairs that were written. That is all
+ * of them, unless `may_wait` is false and the next one needs a wait that a signal could not end.
+ */
+static PyObject *
+table_write(struct table *self, PyObject *args)
+{
+    int may_wait;
+    PyObject *tuples;
+    if (!PyArg_ParseTuple(args, "pO!", &may_wait, &PyTuple_Type, &tuples))
+        return NULL;
+
+    Py_ssize_t count = PyTuple_Size(tuples);
+    struct update **updates = calloc((size_t)count + 1, sizeof(struct update *));
+    if (!updates)
         return PyErr_NoMemory();
 
     bool is_parsed = true;
-    for (Py_ssize_t i = 0; is_parsed && i < count; i++)
-        is_parsed = write_parse(PyTuple_GetItem(pairs, i), &writes[i]);
+    for (Py_ssize_t i = 0; is_parsed && i < count; i++) {
+        updates[i] = update_new(PyTuple_GetItem(tuples, i), !may_wait);
+        is_parsed = updates[i] != NULL;
+    }
 
-    PyObject *result = NULL;
+    PyObject *results = NULL;
     if (is_parsed && begin_use(self)) {
-        result = write_all(self, writes, count);
+        results = write_updates(self, updates, count);
         end_use(self);
     }
-    free(writes);
-    return result;
+
+    for (Py_ssize_t i = 0; i < count; i++)
+        update_release(updates[i]);
+    free(updates);
+    return results;
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
@@ -484,8 +566,7 @@ table_duplicate_fd(struct table *self, PyObject *Py_UNUSED(args))
 }
 
 static PyMethodDef methods[] = {
-    METHOD("put", table_put, METH_VARARGS, NULL),
-    METHOD("put_many", table_put_many, METH_O, NULL),
+    METHOD("write", table_write, METH_VARARGS, NULL),
     METHOD("get", table_get, METH_VARARGS, NULL),
     METHOD("try_get", table_try_get, METH_O, NULL),
     METHOD("count", table_count, METH_VARARGS, NULL),

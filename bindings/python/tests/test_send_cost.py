@@ -42,6 +42,26 @@ class ChildTest(BusTest):
         return len((self.bus.directory / "faults").read_text().splitlines())
 
 
+class TableFlushTest(ChildTest):
+    PUTS = """
+        import asyncio
+        async def main():
+            puts = (table.put_async(str(n), b"") for n in range(200))
+            errors = await asyncio.gather(*puts, return_exceptions=True)
+            print(errors.count(None))
+        table = shmbus.Table(topic + "-table", {"delivery.timeout.ms": %d})
+        asyncio.run(main())
+        """
+
+    def test_concurrent_puts_share_flushes(self):
+        done = self.run_child(self.PUTS % 120000, "before:fdatasync@.log:1+:delay:20")
+        self.assertEqual(done.stdout, "200\n")
+        self.assertIn(self.fault_count(), range(1, 100))
+
+    def test_each_put_learns_of_a_failed_flush(self):
+        self.assertEqual(self.run_child(self.PUTS % 1000, FAIL_FLUSHES).stdout, "0\n")
+
+
 class FlushTest(ChildTest):
     STREAM = textwrap.dedent(
         """

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests Table as a mapping, and with threads, tasks, signals and forks."""
 
+import _thread
 import asyncio
 import datetime
 import functools
@@ -8,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+from unittest import mock
 
 from support import BUILD, SOURCE, TIMEOUT, BusTest, harness, in_thread, shmbus
 
@@ -59,6 +61,61 @@ class TableTest(BusTest):
         other.clear()
         table.sync(TIMEOUT)
         self.assertEqual((table.copy(), other.copy()), ({}, {}))
+
+    def test_setdefault_returns_bytes(self):
+        table = self.table()
+        self.assertEqual([table.setdefault("arm", each) for each in ("a", "b")], [b"a", b"a"])
+
+    def test_the_empty_key_is_missing(self):
+        table = self.table()
+        self.assertEqual(("" in table, table.get(b"", 1), table.pop("", 2)), (False, 1, 2))
+        self.assertIsNone(asyncio.run(table.get_async("")))
+        self.assertRaises(KeyError, table.__getitem__, "")
+
+    def test_writes_start_no_threads(self):
+        self.admin.ensure_table(self.topic, config={"storage.type": "memory"})
+        table = self.table()
+        with mock.patch("_thread.start_new_thread", wraps=_thread.start_new_thread) as start:
+            for _ in range(100):
+                table["arm"] = b"idle"
+                del table["arm"]
+                table.update(a=b"1", b=b"2")
+                table.clear()
+
+        # The first write needs one, and so may a write that finds the log locked or full.
+        self.assertIn(start.call_count, range(1, 50))
+
+    def test_a_large_update_is_complete(self):
+        entries = {f"key{n}": bytes(1000) for n in range(3000)}
+        for direct in "require", "never":
+            table = self.table({"direct": direct, "buffer.memory": "1m", "linger.ms": 5})
+            table["key0"] = b""
+            table.update(entries)
+            self.assertTrue(table.copy() == entries)
+            table.clear()
+            self.assertEqual(len(table), 0)
+
+    def test_writes_reach_a_table_that_was_created_again(self):
+        async def put_twice(key, value):
+            await asyncio.gather(table.put_async(key, b"old"), table.put_async(key, value))
+
+        for direct in "require", "never":
+            table = self.table({"direct": direct})
+            for put in table.put, lambda *pair: asyncio.run(put_twice(*pair)):
+                table["leg"] = b"old"
+                self.admin.delete_topic(self.topic)
+                self.admin.ensure_table(self.topic)
+                put("arm", b"new")
+                self.assertEqual(self.table(), {"arm": b"new"})
+
+    @in_loop
+    async def test_concurrent_writes_get_their_own_errors(self):
+        table = self.table()
+        pairs = ("a", b"1"), ("large", bytes(2 << 20)), ("", b""), ("b", b"2")
+        errors = await asyncio.gather(*(table.put_async(*p) for p in pairs), return_exceptions=True)
+        names = [error and error.name for error in errors]
+        self.assertEqual(names, [None, "MESSAGE_TOO_LARGE", "INVALID_ARGUMENT", None])
+        self.assertEqual(table, {"a": b"1", "b": b"2"})
 
     def test_mistakes_get_clear_errors(self):
         with self.raises("UNKNOWN_TOPIC_OR_PARTITION", "does not exist"):
@@ -303,6 +360,8 @@ class TableTest(BusTest):
         with harness.Bus() as bus:
             bus.start()
             how_to.follow(bus, text, self.environment())
+            with shmbus.AdminClient({"socket.path": bus.socket}) as admin:
+                self.assertEqual(admin.topic_config("presence")["storage.type"], "memory")
 
     def test_example_of_a_presence_list(self):
         example = SOURCE / "examples/presence"
@@ -311,6 +370,7 @@ class TableTest(BusTest):
         monitor.wait_for_line("arm is here, as process")
         camera = self.spawn(sys.executable, example / "member.py", "camera")
         monitor.wait_for_line("camera is here")
+        self.assertEqual(self.admin.topic_config("presence")["storage.type"], "memory")
 
         camera.kill()
         arm.signal(signal.SIGTERM)

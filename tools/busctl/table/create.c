@@ -30,7 +30,7 @@ static const struct opt_def options[] = {
 
 static const char *const examples[] = {
     "$0 table create robots",
-    "$0 table create --ttl 10s presence",
+    "$0 table create --ttl 10s -c storage.type=memory presence",
     NULL,
 };
 

@@ -953,6 +953,8 @@ extern "C" {
     pub fn bus_table_put_async(table: *mut bus_table, key: *const c_void, key_size: usize, value: *const c_void, value_size: usize) -> c_int;
     pub fn bus_table_delete_async(table: *mut bus_table, key: *const c_void, key_size: usize) -> c_int;
     pub fn bus_table_flush(table: *mut bus_table, timeout_ms: c_int) -> c_int;
+    pub fn bus_table_send_async(table: *mut bus_table, message: *const bus_message) -> c_int;
+    pub fn bus_table_on_delivery(table: *mut bus_table, callback: bus_delivery_callback, context: *mut c_void);
     pub fn bus_table_get(table: *mut bus_table, key: *const c_void, key_size: usize, entry: *mut bus_entry) -> c_int;
     pub fn bus_table_count(table: *mut bus_table, count: *mut usize) -> c_int;
     pub fn bus_table_list(table: *mut bus_table, entries: *mut *mut bus_entries) -> c_int;
