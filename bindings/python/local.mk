@@ -10,6 +10,7 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_consumer.py \
 	bindings/python/shmbus/_error_codes.py \
 	bindings/python/shmbus/_errors.py \
+	bindings/python/shmbus/_exits.py \
 	bindings/python/shmbus/_job.py \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \

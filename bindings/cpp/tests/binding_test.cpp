@@ -779,6 +779,7 @@ TEST_F(Binding, Jobs)
     CHECK(!admin.ensure_queue(name));
 
     Queue queue(bus, name);
+    queue.poll(patience).value().put_back(); // uses up no attempt
     std::string seen;
     auto handler = [&](Job &job) {
         seen += std::to_string(job->offset()) + std::to_string(job->deliveries()) + " ";

@@ -352,12 +352,14 @@ class AdminClient(ReopeningClient):
         jobs = self._call(_native.fetch_jobs, queue, JOB_STATES[state] if state else 0, limit)
         return [JobInfo(job_id, names[number], *fields) for number, job_id, fields in jobs]
 
-    def cancel_job(self, queue: str, job_id: str) -> None:
+    def cancel_job(self, queue: str, job_id: str | bytes) -> None:
         """Cancels a job that is waiting, delayed or scheduled, and waits until that is stored.
 
         `job_id` is that of a JobInfo or of Producer.schedule(), or "PARTITION:OFFSET". Raises
         INVALID_RECORD_STATE if the job is running, finished, dead or unknown.
         """
+        if isinstance(job_id, bytes):  # a job's key
+            job_id = job_id.decode()
         self._call(_native.cancel_job, queue, job_id)
 
     # ---- internals ------------------------------------------------------------------------------

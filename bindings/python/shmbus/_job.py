@@ -15,7 +15,7 @@ from ._native import Error, Message
 if TYPE_CHECKING:
     from datetime import timedelta
 
-ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4  # enum bus_ack_type
+ACCEPT, RELEASE, REJECT, RENEW, PUT_BACK = 1, 2, 3, 4, 5  # enum bus_ack_type
 DELAY_MS_MAX = 2**31 - 1
 DROPPED_REASON = "the worker dropped the job without an answer"
 
@@ -102,6 +102,11 @@ class Job:
         try:
             if self._is_running:
                 self._finish(RELEASE if kind else ACCEPT, reason=error)
+
+                # In a loop of the program's own, this job may end each worker in turn, and Python
+                # prints nothing for an exit.
+                if self._unanswered and isinstance(error, SystemExit):
+                    logger.warning("%r was interrupted by %r, and is retried", self, error)
         except Error as failure:
             logger.warning("%r may be delivered again: %s", self, failure)
 
@@ -158,6 +163,13 @@ class Job:
         A short `reason` is stored in a header of the dead letter; see bus_reject(3).
         """
         self._finish(REJECT, reason=reason)
+
+    def put_back(self) -> None:
+        """Returns a job that the program has not started, as when it shuts down.
+
+        The job is delivered again at once and, unlike with retry(), uses up no attempt.
+        """
+        self._finish(PUT_BACK)
 
     def renew(self) -> None:
         """Restarts max.job.duration.ms (30 minutes), for which the lock is renewed."""

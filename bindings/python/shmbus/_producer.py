@@ -99,8 +99,8 @@ def _check_job(value: Data) -> None:
 
 
 def _check_job_id(job_id: object) -> None:
-    if not isinstance(job_id, str):
-        raise TypeError(f"the id of a job must be a str, not {type(job_id).__name__}")
+    if not isinstance(job_id, (str, bytes)):
+        raise TypeError(f"the id of a job must be a str or bytes, not {type(job_id).__name__}")
 
 
 def _check_consumer(consumer: object) -> None:
@@ -344,12 +344,12 @@ class Producer(ReopeningClient):
         self._send_later(later_topic(topic), job_id, value, header_pairs(headers))
         return job_id
 
-    def unschedule(self, topic: str, job_id: str) -> None:
+    def unschedule(self, topic: str, job_id: str | bytes) -> None:
         """Cancels the scheduled job that has this id. Waits and fails like send().
 
         It covers only a job that is not due yet, but succeeds for any other too.
         AdminClient.cancel_job() also covers a job that is due and waits for a worker.
-        A malformed id raises INVALID_RECORD.
+        The id may be bytes, as a job's key is. A malformed id raises INVALID_RECORD.
         """
         _check_job_id(job_id)
         self._send_later(later_topic(topic), job_id, None, None)
@@ -370,7 +370,7 @@ class Producer(ReopeningClient):
         await self._send_later_async(later_topic(topic), job_id, value, header_pairs(headers))
         return job_id
 
-    async def unschedule_async(self, topic: str, job_id: str) -> None:
+    async def unschedule_async(self, topic: str, job_id: str | bytes) -> None:
         """Like unschedule(), but waits like send_async()."""
         _check_job_id(job_id)
         await self._send_later_async(later_topic(topic), job_id, None, None)
@@ -715,7 +715,7 @@ class Producer(ReopeningClient):
         self._ensure_open()
         return self._native.counters()
 
-    def _send_later(self, later: str, job_id: str, value: Data, headers: Headers) -> None:
+    def _send_later(self, later: str, job_id: str | bytes, value: Data, headers: Headers) -> None:
         try:
             self.send(later, value, job_id, 0, headers=headers)
             return
@@ -727,7 +727,7 @@ class Producer(ReopeningClient):
         self.send(later, value, job_id, 0, headers=headers)
 
     async def _send_later_async(
-        self, later: str, job_id: str, value: Data, headers: Headers
+        self, later: str, job_id: str | bytes, value: Data, headers: Headers
     ) -> None:
         try:
             await self.send_async(later, value, job_id, 0, headers=headers)

@@ -120,8 +120,9 @@ class Queue:
         """Calls handler(job) for each job until stop(), and then closes the queue.
 
         A job is accepted when the handler returns, unless the handler has answered it. After an
-        Exception, that is logged, the job is retried with it as the reason, and the worker
-        continues.
+        exception, that is logged, the job is retried with it as the reason, and the worker
+        continues. That includes sys.exit(), unless a signal handler has called it, but not
+        KeyboardInterrupt. To end the run from a handler, call stop().
 
         Up to `concurrency` jobs run at once. A plain function runs on that many threads or, with 1,
         on the caller's. An `async` function runs as tasks of a new event loop.

@@ -436,9 +436,9 @@ class Server:
     ) -> None:
         """Replies to each request with handler(request) until stop(), and then closes the server.
 
-        An Exception of the handler is logged, and reaches the requester as REMOTE_ERROR; the
+        An exception of the handler is logged, and reaches the requester as REMOTE_ERROR; the
         request is not retried. Expired requests are skipped. `concurrency`, `async` handlers,
-        SIGTERM, errors and handlers that hang are as for Queue.run().
+        SIGTERM, sys.exit(), errors and handlers that hang are as for Queue.run().
         """
         self._runner.run(handler, concurrency)
 

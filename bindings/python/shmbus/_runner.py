@@ -23,6 +23,7 @@ from . import _native
 from ._asyncio import Worker
 from ._client import WAIT_SLICE_MS, closed_error, deadline_of, keeping_exception, slice_ms
 from ._consumer import Consumer
+from ._exits import ExitFilter
 from ._job import Job
 from ._watchdog import GRACE, Call, Watchdog
 
@@ -41,7 +42,9 @@ _current_runner: contextvars.ContextVar[Runner | None] = contextvars.ContextVar(
 class Runner(abc.ABC):
     """Runs the jobs of one worker. A subclass defines what a handler gets, and what follows it."""
 
-    _watchdog: Watchdog  # from the start of the run
+    # These exist from the start of the run.
+    _watchdog: Watchdog
+    _exits: ExitFilter
 
     def __init__(self, consumer: Consumer, name: str) -> None:
         self.consumer = consumer
@@ -97,6 +100,7 @@ class Runner(abc.ABC):
             self.consumer._native.set_concurrency(concurrency)
         self._thread = threading.get_ident()
         self._watchdog = Watchdog(self.consumer, self._name, concurrency)
+        self._exits = ExitFilter()
         _active_runners.add(self)
 
     def _end(self, kind: type[BaseException] | None) -> None:
@@ -173,7 +177,7 @@ class Runner(abc.ABC):
         def run_thread(ended: threading.Event) -> None:
             try:
                 work()
-            except BaseException as error:  # a poll has failed, or a handler has called sys.exit()
+            except BaseException as error:  # a poll has failed, or the program is to end
                 errors.append(error)
                 self.consumer.stop()
             finally:
@@ -219,7 +223,10 @@ class Runner(abc.ABC):
                 if isinstance(result, Awaitable):
                     result = loop.wait_for(result, call)
                 _check_has_run(result)
-            except Exception as error:
+            except BaseException as error:
+                if self._exits.ends_program(error):
+                    raise
+
                 # A cancelled request gets no error as its reply, since another server has it now.
                 if call.is_cancelled:
                     job.__exit__(type(error), error)
@@ -269,6 +276,10 @@ class Runner(abc.ABC):
         def cancel_tasks() -> None:
             for task in tasks.values():
                 task.cancel()
+
+        loop = asyncio.get_running_loop()
+        if loop.get_task_factory() is None:
+            loop.set_task_factory(_create_task)
 
         self._watchdog.start(abandon_hung_tasks)
         try:
@@ -328,10 +339,15 @@ class Runner(abc.ABC):
                 if self.consumer.stopped or call.is_cancelled:
                     raise
                 await self.finish_async(job, None, error)
-            except Exception as error:
-                if call.is_cancelled:
+            except BaseException as error:
+                # A coroutine that is being closed cannot await anything.
+                if isinstance(error, GeneratorExit) or self._exits.ends_program(error):
                     raise
-                await self.finish_async(job, None, error)
+
+                if call.is_cancelled:
+                    job.__exit__(type(error), error)
+                else:
+                    await self.finish_async(job, None, error)
             else:
                 await self.finish_async(job, result, None)
 
@@ -367,6 +383,35 @@ def _is_in_event_loop() -> bool:
     except RuntimeError:
         return False
     return True
+
+
+def _create_task(
+    loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
+) -> asyncio.Task[Any]:
+    """A task factory, which changes only the tasks that a handler starts, as with gather().
+
+    sys.exit() in any task ends the event loop, before the handler that awaits the task could fail.
+    So such a task raises RuntimeError instead.
+    """
+    import asyncio
+
+    runner = _current_runner.get()
+    is_of_handler = runner in _active_runners and isinstance(coroutine, types.CoroutineType)
+    if not runner or not is_of_handler:
+        return asyncio.Task(coroutine, loop=loop, **options)
+
+    async def task_of_handler(exits: ExitFilter) -> Any:
+        try:
+            return await coroutine
+        except SystemExit as error:
+            if exits.ends_program(error):
+                raise
+            raise RuntimeError(f"a task of the handler has raised {error!r}") from error
+
+    # If the task is cancelled before its start, Python would warn of a missing `await`.
+    task = asyncio.Task(task_of_handler(runner._exits), loop=loop, **options)
+    task.add_done_callback(lambda _: coroutine.close())
+    return task
 
 
 def _ignore_result(task: asyncio.Task[None]) -> None:

@@ -45,6 +45,14 @@ class QueueTest(BusTest):
         self.fill(b"last")
         self.assertEqual(self.queue().poll(TIMEOUT).value(), b"last")
 
+    def test_a_job_that_is_put_back_uses_up_no_attempt(self):
+        self.fill(b"a")
+        for _ in range(3):
+            with self.queue() as queue, queue.poll(TIMEOUT) as job:
+                self.assertEqual(job.deliveries(), 1)
+                queue.stop()
+                job.put_back()
+
     def test_other_threads_answer_while_the_queue_waits(self):
         self.fill(b"a", b"b")
         queue = self.queue(zero_copy=True)

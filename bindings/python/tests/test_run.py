@@ -3,9 +3,11 @@
 
 import asyncio
 import itertools
+import sys
 import threading
+from unittest import mock
 
-from support import TIMEOUT, BusTest, in_thread, shmbus
+from support import TIMEOUT, BusTest, harness, in_thread, shmbus
 
 CONCURRENCY = 20  # above the default limit of unanswered jobs
 
@@ -31,6 +33,16 @@ def coroutine(function):
 
 def wrapped_coroutine(function):
     return lambda argument: coroutine(function)(argument)
+
+
+def in_task(function):
+    async def call(argument):
+        return function(argument)
+
+    async def handler(argument):
+        return (await asyncio.gather(call(argument)))[0]
+
+    return handler
 
 
 class RunTest(BusTest):
@@ -130,19 +142,126 @@ class RunTest(BusTest):
             self.fill(b"b")
             self.assert_next_job(b"b", 1)
 
-    def test_an_exit_in_a_handler_ends_the_run(self):
+    def test_an_exit_in_a_handler_fails_only_its_job(self):
+        errors = SystemExit(), SystemExit(2), asyncio.CancelledError(), BaseException()
+
+        def handle(job):
+            if job.deliveries() <= len(errors):
+                raise errors[job.deliveries() - 1]
+            queue.stop()
+
+        # These run on the main thread, where a signal handler could have raised the same.
+        wrappers = plain, coroutine, wrapped_coroutine, in_task
+        for run, wrap, count in itertools.product((blocking, awaited), wrappers, (1, 2)):
+            self.fill(b"a")
+            queue = self.queue()
+            with self.assertLogs("shmbus", "ERROR") as logs:
+                run(queue, wrap(handle), count)
+            self.assertEqual(len(logs.output), len(errors), logs.output)
+            self.assertRegex(logs.output[0], "(?s)at offset.*SystemExit")
+
+    def test_an_exit_in_a_server_fails_only_its_request(self):
+        def test(start):
+            name, config = f"{self.topic}-service", self.config()
+            with shmbus.Server(name, config) as server, shmbus.Requester(name, config) as client:
+                running = start(server, lambda request: request.value() or sys.exit(3), 2)
+                with self.assertLogs("shmbus"), self.raises("REMOTE_ERROR", "SystemExit: 3"):
+                    client.request(b"", timeout=TIMEOUT)
+                self.assertEqual(client.request(b"next", timeout=TIMEOUT).value(), b"next")
+            running.result(TIMEOUT)
+
+        self.in_each_form(test)
+
+    def test_an_exit_in_a_loop_of_the_program_is_logged(self):
+        self.fill(b"a")
+        with self.warns("offset 0.*SystemExit"), self.assertRaises(SystemExit):
+            with self.queue().poll(TIMEOUT):
+                sys.exit()
+
+    def test_an_exit_in_a_signal_handler_or_a_child_ends_the_run(self):
+        code = """
+            import asyncio, functools, os, sys
+            from signal import SIG_DFL, SIGINT, SIGTERM, default_int_handler, raise_signal, signal
+
+            def exit_once(status, number, frame):
+                del frame
+                signal(number, SIG_DFL)
+                sys.exit(status)
+
+            def terminated(job):
+                queue.stop()
+                raise_signal(SIGTERM)
+            async def in_coroutine(job):
+                terminated(job)
+            async def in_task(job):
+                await asyncio.create_task(in_coroutine(job))
+            def with_own_handler(job):
+                signal(SIGTERM, lambda *_: (signal(SIGTERM, SIG_DFL), sys.exit(7)))
+                terminated(job)
+            def like_click(job):
+                queue.stop()
+                try:
+                    raise_signal(SIGINT)
+                except KeyboardInterrupt:
+                    sys.exit(7)
+            def forks(job):
+                os.fork() or sys.exit(7)
+                os.wait()
+                queue.stop()
+
+            signal(SIGINT, default_int_handler)
+            for handler in terminated, in_coroutine, in_task, with_own_handler, like_click, forks:
+                signal(SIGTERM, functools.partial(exit_once, 7))
+                try:
+                    (queue := shmbus.Queue(topic)).run(handler)
+                except SystemExit as error:
+                    print(error.code, flush=True)
+            """
+        self.fill(b"a")
+        done = self.run_program(*self.script(code))
+        self.assertEqual(done.stdout, "7\n" * 6, done.stderr)
+
+    def test_ctrl_c_closes_the_queue(self):
         def handle(_):
             queue.stop()  # so that this worker does not get the job again
-            raise SystemExit
+            raise KeyboardInterrupt
 
         async def handle_async(job):
             handle(job)
 
-        for handler in handle, handle_async, lambda job: handle_async(job):
+        for handler, count in (handle, 1), (handle, 2), (lambda job: handle_async(job), 2):
             self.fill(b"a")
             queue = self.queue()
-            self.assertRaises(SystemExit, queue.run, handler, 1 if handler is handle_async else 2)
+            self.assertRaises(KeyboardInterrupt, queue.run, handler, count)
+            self.assertTrue(queue.closed)
             self.assert_next_job(b"a", 2)
+
+    def test_a_run_ends_the_thread_of_its_coroutines(self):
+        async def handle():
+            threads.append(threading.current_thread())
+            queue.stop()
+
+        self.fill(b"a")
+        queue, threads = self.queue(), []
+        queue.run(lambda _: handle())
+        harness.until(lambda: not threads[0].is_alive(), "the end of the event loop's thread")
+
+    def test_a_cancellation_during_a_stop_is_raised(self):
+        async def work():
+            async def handle(_):
+                # The run calls stop() again when it begins to wait for its last handlers.
+                queue.stop()
+                with mock.patch.object(queue._consumer, "stop", running.cancel):
+                    await asyncio.Event().wait()
+
+            queue = self.queue()
+            running = asyncio.create_task(queue.run_async(handle, concurrency=2))
+            await asyncio.wait([running], timeout=TIMEOUT)
+            self.assertTrue(running.cancelled() and queue.closed)
+
+        self.fill(b"a")
+        asyncio.run(work())
+        self.assert_next_job(b"a", 2)
 
     def test_cancelling_retries_the_running_jobs(self):
         async def work():

@@ -98,6 +98,16 @@ class ScheduleTest(BusTest):
                 schedule(self.topic, "newer", at=FAR)
         producer.flush()
 
+    def test_the_key_of_a_job_is_a_valid_id(self):
+        self.admin.ensure_queue(self.topic)
+        producer = self.producer({"acks": "all"})
+        ids = [producer.schedule(self.topic, at=FAR, name=name) for name in "äöü"]
+
+        producer.unschedule(self.topic, ids[0].encode())
+        asyncio.run(producer.unschedule_async(self.topic, ids[1].encode()))
+        self.admin.cancel_job(self.topic, ids[2].encode())
+        self.assertEqual(self.waiting(6)[3:], [(each, None, None) for each in ids])
+
     def test_an_aborted_transaction_schedules_nothing(self):
         producer = self.producer({"acks": "all", "transactional.id": self.topic})
         with self.assertRaises(KeyError), producer.transaction():

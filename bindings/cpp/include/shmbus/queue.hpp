@@ -219,6 +219,15 @@ public:
         answer(bus_reject, reason.empty() ? nullptr : reason.c_str());
     }
 
+    /**
+     * Returns a job that the program has not started, as when it shuts down. It is delivered again
+     * at once and, unlike with retry(), uses up no attempt.
+     */
+    void put_back()
+    {
+        answer(bus_ack, BUS_PUT_BACK);
+    }
+
     /** Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed. */
     void renew() const
     {

@@ -248,6 +248,12 @@ impl Job {
         self.answer(|answers, job| answers.reject(job, &reason.to_string()))
     }
 
+    /// Returns a job that the program has not started, as when it shuts down. It is delivered again
+    /// at once and, unlike with [`retry`](Self::retry), uses up no attempt.
+    pub fn put_back(self) -> Result<()> {
+        self.answer(|answers, job| answers.ack(job, Ack::PutBack))
+    }
+
     /// Restarts `max.job.duration.ms` (30 minutes), for which the lock is renewed.
     pub fn renew(&self) -> Result<()> {
         self.0.worker.answers.ack(self, Ack::Renew)

@@ -573,6 +573,7 @@ fn jobs() -> Result<()> {
     assert!(fixture.bus.admin().ensure_queue(fixture.name, &options)?);
 
     let mut queue = Queue::new(&fixture.bus, fixture.name, &Config::new())?;
+    queue.poll(PATIENCE)?.unwrap().put_back()?; // uses up no attempt
     drop(queue.poll(PATIENCE)?);
     let job = queue.poll(PATIENCE)?.unwrap();
     assert_eq!((job.value(), job.deliveries()), (Some(&b"a"[..]), 2));
