@@ -37,6 +37,33 @@ urlpatterns = [path("signup", views.sign_up)]
 application = get_wsgi_application()
 """
 
+# Runs the guide's management command. SIGUSR1 breaks all connections, like a database's restart.
+MANAGE = """
+import django, signal, sys
+from django.conf import settings
+from django.contrib.auth import get_user_model
+from django.core.management import call_command
+from django.db.backends.signals import connection_created
+
+settings.configure(
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": sys.argv[1]}},
+    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "accounts"],
+)
+django.setup()
+call_command("migrate", verbosity=0)
+get_user_model().objects.create(email="anna@example.org")
+
+def restart_database(*_):
+    for each in opened:
+        each.close()
+    print("restarted", flush=True)
+
+opened = []
+connection_created.connect(lambda connection, **_: opened.append(connection.connection), weak=False)
+signal.signal(signal.SIGUSR1, restart_database)
+call_command("mail_worker")
+"""
+
 
 def has_module(name):
     code = f"import importlib.util, sys; sys.exit(not importlib.util.find_spec({name!r}))"
@@ -53,6 +80,7 @@ pytestmark = [
 
 def write_programs(directory):
     for name, code in re.findall(r"```python\n# (\S+)\n(.*?)```", GUIDE, re.S):
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(code)
     (directory / "mysite").mkdir()
     (directory / "mysite/wsgi.py").write_text(PROJECT)
@@ -119,3 +147,28 @@ def test_serve(tools, line):
         worker.signal(signal.SIGTERM)
         server.wait()
     assert worker.wait() == 0, worker.tail()
+
+
+def test_django_worker(tools):
+    """The worker with Django's models outlasts a restart of the database."""
+
+    def is_idle():
+        rows = bus.json("queue", "describe", "mail")
+        return all(row["waiting"] == row["running"] == 0 for row in rows)
+
+    def run_jobs(total):
+        bus.busctl("produce", "mail", stdin="anna@example.org\n" * REQUESTS)
+        worker.until(lambda _: worker.err() or worker.out().count("anna@") == total, "the jobs")
+        assert not worker.err(), worker.tail()
+        harness.until(is_idle, "the end of the handlers")
+
+    bus = tools.bus
+    bus.busctl("queue", "create", "mail")
+    env = {**tools.env, "PYTHONPATH": f"{tools.directory}:{tools.env['PYTHONPATH']}"}
+    worker = bus.spawn([PYTHON, "-c", MANAGE, bus.directory / "users.db"], "worker", env=env)
+    run_jobs(REQUESTS)
+
+    worker.signal(signal.SIGUSR1)
+    worker.wait_for_line("restarted")
+    run_jobs(2 * REQUESTS)
+    assert worker.stop() == 0, worker.tail()

@@ -35,6 +35,34 @@ def test_scheduled_jobs():
         how_to.follow(bus, how_to.read("scheduled-jobs"), bus.environment())
 
 
+@pytest.mark.needs("jq")
+def test_scheduled_jobs_from_a_backup(bus):
+    """Only the jobs that were waiting come back from a backup."""
+
+    def send(*jobs):
+        bus.busctl("produce", "-k", ":", "-Z", "invoices.later", stdin="\n".join(jobs) + "\n")
+
+    def stored():
+        return [(job["key"], job["value"]) for job in bus.json("consume", "-e", "invoices.later")]
+
+    bus.start()
+    bus.busctl("topic", "create", "invoices")
+    past, future = 1577836800000, 4102444800000
+    send(f"{past}/done:a", f"{future}/cancelled:b", f"{future}/replaced:c")
+    send(f"{future}/cancelled:", f"{future}/replaced:d")
+    harness.until(lambda: (f"{past}/done", None) in stored(), "the delivery of the due job")
+
+    bus.busctl("backup", bus.directory / "monday")
+    bus.busctl("topic", "delete", "--yes", "invoices")
+    bus.busctl("topic", "create", "invoices")
+
+    section = how_to.sections(how_to.read("administration"))["Getting one topic back from a backup"]
+    (recipe,) = re.findall(r"(?s)```sh\n(.*?)```", section)
+    line = recipe.replace("/mnt/backup/", "").replace("\n", " ")
+    how_to.follow(bus, f"    $ {line}\n", bus.environment())
+    assert stored() == [(f"{future}/replaced", "d")]
+
+
 def test_recordings():
     """An export and its replay."""
     with harness.Bus() as bus:
