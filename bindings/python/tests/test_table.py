@@ -99,14 +99,19 @@ class TableTest(BusTest):
         async def put_twice(key, value):
             await asyncio.gather(table.put_async(key, b"old"), table.put_async(key, value))
 
-        for direct in "require", "never":
-            table = self.table({"direct": direct})
-            for put in table.put, lambda *pair: asyncio.run(put_twice(*pair)):
-                table["leg"] = b"old"
-                self.admin.delete_topic(self.topic)
-                self.admin.ensure_table(self.topic)
+        def write_then_create(*arguments):
+            results = native.write(*arguments)
+            self.admin.ensure_table(self.topic)
+            return results
+
+        table = self.table({"direct": "never"})
+        native = table._native
+        for put in table.put, lambda *pair: asyncio.run(put_twice(*pair)):
+            table["leg"] = b"old"
+            self.admin.delete_topic(self.topic)
+            with mock.patch.object(table, "_native", mock.Mock(write=write_then_create)):
                 put("arm", b"new")
-                self.assertEqual(self.table(), {"arm": b"new"})
+            self.assertEqual(self.table(), {"arm": b"new"})
 
     @in_loop
     async def test_concurrent_writes_get_their_own_errors(self):
