@@ -347,6 +347,8 @@ libclient_la_SOURCES += \
 	libbus/worker/context.h \
 	libbus/worker/handlers.c \
 	libbus/worker/handlers.h \
+	libbus/worker/held.c \
+	libbus/worker/held.h \
 	libbus/worker/job_limit.c \
 	libbus/worker/job_limit.h \
 	libbus/worker/jobs.c \
@@ -445,6 +447,8 @@ libclient_la_SOURCES += \
 	libbus/service/filter.h \
 	libbus/service/leader.c \
 	libbus/service/leader.h \
+	libbus/service/outbox.c \
+	libbus/service/outbox.h \
 	libbus/service/registry.c \
 	libbus/service/registry.h \
 	libbus/reqrep/find_readers.c \

@@ -145,6 +145,9 @@ producer_deliver(struct bus_producer *producer)
 int
 producer_await_buffer(struct bus_producer *producer)
 {
+    if (producer->callback_may_overfill && delivery_is_in_callback(producer))
+        return 0;
+
     size_t limit = (size_t)producer->settings.buffer_memory;
     producer_deliver(producer); /* completed but unreported batches use buffer space too */
 

@@ -1,9 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The server's side of request/reply. A request names the destination of its reply, and any client
  * that may write the service can send one, so the envelope is untrusted input.
+ *
+ * Each reply is in the service's outbox until it is delivered, so that a worker does not finish its
+ * request before that. Servers read receipts only in the default reply topic. A reply to a private
+ * topic is therefore followed by an empty record there, and stays in the outbox for both.
  */
 #include "base/bytes.h"
+#include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/reserved.h"
 #include "process/fork.h"
 #include "producer/producer.h"
@@ -18,7 +24,8 @@
 enum {
     CORRELATION_ID_BYTES_MAX = 256,
     ERROR_BYTES_MAX = 500,
-    PRIVATE_TOPICS_MAX = 64, /* that stay open; each keeps descriptors and mappings */
+    PRIVATE_TOPICS_MAX = 64,    /* that stay open; each keeps descriptors and mappings */
+    PRIOR_PARTITIONS_MAX = 256, /* of the requests; the replies for later ones name no prior */
 };
 
 struct bus_responder {
@@ -28,13 +35,123 @@ struct bus_responder {
     char default_name[REPLY_TOPIC_BYTES_MAX];
     struct bus_topic *default_topic;
 
+    /* Relaxed, both: they publish no other data. See find_answered_end(). */
+    _Atomic int64_t answered_ends[PRIOR_PARTITIONS_MAX];
+    _Atomic uint64_t loads; /* of the registration, when `answered_ends` was last cleared */
+
     pthread_mutex_t lock; /* protects the fields below; the producer's locks are taken under it */
     struct bus_topic *private_topics[PRIVATE_TOPICS_MAX]; /* references to S.replies.NAME */
     size_t next_replaced;
 };
 
+/* ---- receipts -------------------------------------------------------------------------------- */
+
+/*
+ * Returns the word with the offset after the highest request of a partition whose receipt this
+ * responder has sent, or NULL if its replies must name no prior request.
+ */
+static _Atomic int64_t *
+find_answered_end(struct bus_responder *self, int32_t partition)
+{
+    /* A server concludes from a prior request without a receipt that the receipt is overwritten.
+     * That holds only if all receipts are in one sequence. */
+    if ((uint32_t)partition >= PRIOR_PARTITIONS_MAX ||
+        bus_topic_partitions(self->default_topic) > 1)
+        return NULL;
+
+    /* If the log of the requests has started again, an old offset would name a new request. */
+    uint64_t loads = atomic_load_explicit(&self->registration->loads, memory_order_relaxed);
+    if (loads != atomic_load_explicit(&self->loads, memory_order_relaxed)) {
+        for (size_t i = 0; i < PRIOR_PARTITIONS_MAX; i++)
+            atomic_store_explicit(&self->answered_ends[i], 0, memory_order_relaxed);
+        atomic_store_explicit(&self->loads, loads, memory_order_relaxed);
+    }
+    return &self->answered_ends[partition];
+}
+
+/* Sends a record with a receipt. After a success, on_delivery() gets `reply`, perhaps at once. */
 static int
-open_producer(struct bus *bus, const struct bus_config *config, struct bus_producer **producer)
+send_with_receipt(struct bus_responder *self, struct queued_reply *reply, struct bus_topic *topic,
+    struct envelope envelope, struct bus_message message)
+{
+    const struct receipt receipt = reply->receipt;
+    uint8_t receipt_bytes[RECEIPT_BYTES], prior_bytes[sizeof(int64_t)];
+    receipt_encode(&receipt, receipt_bytes);
+    envelope.fields[ENVELOPE_RECEIPT] = (struct envelope_value){receipt_bytes, RECEIPT_BYTES};
+
+    reply->needs_receipt = topic != self->default_topic;
+    _Atomic int64_t *word =
+        reply->needs_receipt ? NULL : find_answered_end(self, receipt.partition);
+    int64_t end = word ? atomic_load_explicit(word, memory_order_relaxed) : 0;
+    if (end > 0) {
+        bytes_put_i64(prior_bytes, end - 1);
+        envelope.fields[ENVELOPE_PRIOR] = (struct envelope_value){prior_bytes, sizeof prior_bytes};
+    }
+
+    /* Once it is in the log, a reply outlives this process, so its report need not cost a flush. */
+    message.defers_flush = true;
+    message.opaque = reply;
+    int rc = envelope_send(&envelope, topic, &message);
+    if (rc < 0 || !word)
+        return rc;
+
+    /* Only now, so that no reply of another thread names a receipt that follows it in the log. */
+    while (end <= receipt.offset &&
+           !atomic_compare_exchange_weak_explicit(
+               word, &end, receipt.offset + 1, memory_order_relaxed, memory_order_relaxed))
+        continue;
+    return 0;
+}
+
+/* Returns true if a record has failed with `rc` only because the responder is being closed. */
+static bool
+is_abandoned(const struct bus_responder *self, int rc)
+{
+    /* Relaxed: the thread that sets the flag reports those failures itself. */
+    return rc < 0 && atomic_load_explicit(&self->producer->closing, memory_order_relaxed);
+}
+
+static void
+warn_of_failure(const struct bus_responder *self, const struct receipt *receipt, const char *what)
+{
+    client_warn(self->producer->bus,
+        "%s-%d: cannot deliver the %s for the request at offset %lld, which is not repeated: %s",
+        self->registration->name, receipt->partition, what, (long long)receipt->offset, err_text());
+}
+
+static void
+on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    struct bus_responder *self = context;
+    struct queued_reply *reply = opaque;
+    if (!reply) /* a later flush has failed, which the close returns */
+        return;
+
+    if (is_abandoned(self, delivery->error)) {
+        outbox_complete(reply, REPLY_ABANDONED);
+        return;
+    }
+
+    /* Another run would probably fail in the same way, so the request still counts as answered. */
+    if (delivery->error < 0)
+        warn_of_failure(self, &reply->receipt, "reply");
+
+    /* Had the receipt been sent with the private reply, it could have arrived alone. The next
+     * server would then skip a request whose reply was lost with this one. */
+    if (reply->needs_receipt) {
+        int rc = send_with_receipt(
+            self, reply, self->default_topic, (struct envelope){0}, (struct bus_message){0});
+        if (rc == 0)
+            return;
+        warn_of_failure(self, &reply->receipt, "receipt");
+    }
+    outbox_complete(reply, REPLY_FINAL);
+}
+
+/* ---- opening and closing --------------------------------------------------------------------- */
+
+static int
+open_producer(struct bus_responder *self, struct bus *bus, const struct bus_config *config)
 {
     struct bus_config *own = settings_copy_config(config);
     if (!own)
@@ -46,11 +163,17 @@ open_producer(struct bus *bus, const struct bus_config *config, struct bus_produ
         rc = bus_config_set(own, "transactional.id", "");
 
     if (rc == 0)
-        rc = bus_producer_open(bus, own, producer);
-    if (rc == 0) /* one slow requester must not delay the replies to others */
-        (*producer)->append_wait_ns = 0;
+        rc = bus_producer_open(bus, own, &self->producer);
     bus_config_free(&own);
-    return rc;
+    if (rc < 0)
+        return rc;
+
+    /* One slow requester must not delay the replies to others. */
+    self->producer->append_wait_ns = 0;
+    /* A receipt takes the place of its reply in the buffer, and cannot wait for space. */
+    self->producer->callback_may_overfill = true;
+    bus_producer_on_delivery(self->producer, on_delivery, self);
+    return 0;
 }
 
 int
@@ -65,7 +188,7 @@ bus_responder_open(struct bus *bus, const char *service, const struct bus_config
 
     int rc = service_get_reply_topic(service, self->default_name);
     if (rc == 0)
-        rc = open_producer(bus, config, &self->producer);
+        rc = open_producer(self, bus, config);
     if (rc == 0)
         rc = service_create_topics(bus, service);
 
@@ -79,6 +202,22 @@ bus_responder_open(struct bus *bus, const char *service, const struct bus_config
     return rc;
 }
 
+/* A flush does not wait for the receipts that on_delivery() sends during it, so this makes two. */
+static int
+close_producer(struct bus_producer *producer, int timeout_ms)
+{
+    struct saved_error error = {0};
+    int64_t start_ms = clock_mono_ms();
+    int rc = bus_flush(producer, timeout_ms);
+    if (rc != -BUS_ERR_TIMED_OUT)
+        saved_error_set(&error, rc);
+
+    if (timeout_ms > 0)
+        timeout_ms = (int)max_i64(timeout_ms - (clock_mono_ms() - start_ms), 0);
+    saved_error_set(&error, bus_producer_close(&producer, timeout_ms));
+    return saved_error_take(&error);
+}
+
 int
 bus_responder_close(struct bus_responder **responder, int timeout_ms)
 {
@@ -86,12 +225,14 @@ bus_responder_close(struct bus_responder **responder, int timeout_ms)
     *responder = NULL;
     if (!old || fork_is_inherited(old->fork_depth))
         return 0;
-    int rc = bus_producer_close(&old->producer, timeout_ms);
+    int rc = old->producer ? close_producer(old->producer, timeout_ms) : 0;
     service_unregister(old->registration);
     pthread_mutex_destroy(&old->lock);
     free(old);
     return rc;
 }
+
+/* ---- replying -------------------------------------------------------------------------------- */
 
 /* Keeps a topic open for later replies, in place of the one that was opened first. */
 static void
@@ -113,11 +254,11 @@ keep_open(struct bus_responder *self, const char *name, struct bus_topic *topic)
 }
 
 static int
-send_to_topic(struct bus_responder *self, const char *name, const struct envelope *envelope,
-    const struct bus_message *message)
+send_to_topic(struct bus_responder *self, struct queued_reply *reply, const char *name,
+    const struct envelope *envelope, const struct bus_message *message)
 {
     if (strcmp(name, self->default_name) == 0)
-        return envelope_send(envelope, self->default_topic, message);
+        return send_with_receipt(self, reply, self->default_topic, *envelope, *message);
     if (message->no_wait) /* opening the topic or sending the receipt may wait */
         return send_would_block();
 
@@ -126,14 +267,9 @@ send_to_topic(struct bus_responder *self, const char *name, const struct envelop
     if (rc < 0)
         return rc;
     keep_open(self, name, topic);
-    rc = envelope_send(envelope, topic, message);
+    rc = send_with_receipt(self, reply, topic, *envelope, *message);
     bus_topic_close(&topic);
-
-    /* Servers read the receipts only in the default topic, so add an empty record with the receipt
-     * there. Otherwise another server could run the request again. */
-    const struct envelope receipt = {
-        .fields[ENVELOPE_RECEIPT] = envelope->fields[ENVELOPE_RECEIPT]};
-    return rc < 0 ? rc : envelope_send(&receipt, self->default_topic, &(struct bus_message){0});
+    return rc;
 }
 
 /* Copies the name before it checks it, because a writer can change the log. */
@@ -156,6 +292,8 @@ send_reply(struct bus_responder *self, const struct bus_record *record,
     const struct envelope_value *partition = &request->fields[ENVELOPE_REPLY_PARTITION];
     char topic[REPLY_TOPIC_BYTES_MAX];
 
+    if (fork_is_inherited(self->fork_depth))
+        return fork_error();
     if (!id->bytes || id->size > CORRELATION_ID_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_RECORD,
             "cannot reply: the record is not a request: it needs a header kafka_correlationId of "
@@ -176,18 +314,22 @@ send_reply(struct bus_responder *self, const struct bus_record *record,
             "cannot reply: the request's header kafka_replyPartition must be a partition number of "
             "4 bytes");
 
-    /* The receipt shows all servers of the service that this request has run. */
-    uint8_t receipt[RECEIPT_BYTES];
-    receipt_encode(
-        &(struct receipt){record->partition, record->offset, receipt_tag(request)}, receipt);
-    struct envelope envelope = {
-        {[ENVELOPE_CORRELATION_ID] = *id, [ENVELOPE_RECEIPT] = {receipt, sizeof receipt}}};
+    struct envelope envelope = {.fields[ENVELOPE_CORRELATION_ID] = *id};
     if (error)
         envelope.fields[ENVELOPE_ERROR] =
             (struct envelope_value){error, strnlen(error, ERROR_BYTES_MAX)};
 
-    int rc = send_to_topic(self, topic, &envelope, &message);
-    return rc < 0 ? err_prefix(rc, "cannot reply") : 0;
+    /* The receipt shows all servers of the service that this request has run. */
+    const struct receipt receipt = {record->partition, record->offset, receipt_tag(request)};
+    struct queued_reply *queued = outbox_add(&self->registration->outbox, &receipt);
+    if (!queued)
+        return err_no_memory();
+
+    int rc = send_to_topic(self, queued, topic, &envelope, &message);
+    if (rc == 0)
+        return 0;
+    outbox_complete(queued, REPLY_FINAL);
+    return err_prefix(rc, "cannot reply");
 }
 
 int

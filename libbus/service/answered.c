@@ -4,9 +4,14 @@
  * Each partition of the requests has a ring with the tags of its newest RECEIPTS_MAX offsets. A
  * load reads the replies in ranges, from the newest range to the oldest, until it reaches a limit.
  * An update continues forward from the end of the last read.
+ *
+ * If older replies are missing, a load also finds `lost_end`, below which a missing receipt proves
+ * nothing. The lowest receipt is no such bound: it may be that of a slow request, and the requests
+ * that have overtaken that one lose their receipts first. See docs/design/libbus.md.
  */
 #include "service/answered.h"
 
+#include "base/bytes.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "client/metadata.h"
@@ -23,6 +28,7 @@ enum { RANGE_GROWTH = 4 };
 struct receipt_slot {
     uint32_t tag;
     uint32_t range; /* a receipt from an older range must not replace it */
+    int64_t prior;  /* see ENVELOPE_PRIOR; -1 if the reply has none */
 };
 
 struct scan {
@@ -31,8 +37,9 @@ struct scan {
     const char *service;
     int64_t deadline_ns;
     struct fetch_source replies;
-    size_t bytes;   /* read from that partition */
-    uint32_t range; /* counts the ranges of that partition, from the newest */
+    size_t bytes;    /* read from that partition */
+    uint32_t range;  /* counts the ranges of that partition, from the newest */
+    bool is_partial; /* that partition had older replies than those read */
     struct buf decompressed;
 };
 
@@ -58,7 +65,8 @@ answered_find_log_end(struct answered *answered, const struct reader_context *co
 }
 
 static int
-add_receipt(const struct scan *scan, const struct receipt *receipt)
+add_receipt(
+    const struct scan *scan, const struct receipt *receipt, int64_t prior, int64_t reply_offset)
 {
     struct answered_partition *partition = &scan->answered->partitions[receipt->partition];
     /* A receipt past the end of the requests belongs to a log that was recreated or truncated, and
@@ -83,12 +91,21 @@ add_receipt(const struct scan *scan, const struct receipt *receipt)
     int64_t first = partition->newest - RECEIPTS_MAX + 1; /* that the table has room for */
     struct receipt_slot *slot = &partition->slots[receipt->offset % RECEIPTS_MAX];
     if (receipt->offset >= first && (slot->tag == 0 || slot->range >= scan->range))
-        *slot = (struct receipt_slot){receipt->tag, scan->range};
+        *slot = (struct receipt_slot){receipt->tag, scan->range, prior};
+    if (reply_offset < partition->first.reply_offset)
+        partition->first = (struct first_receipt){reply_offset, receipt->offset};
 
     partition->oldest = min_i64(partition->oldest, receipt->offset);
     scan->answered->is_partial |= partition->oldest < first;
     partition->oldest = max_i64(partition->oldest, first);
     return 0;
+}
+
+static int64_t
+decode_prior(const struct envelope *reply)
+{
+    const struct envelope_value *prior = &reply->fields[ENVELOPE_PRIOR];
+    return prior->size == sizeof(int64_t) ? bytes_get_i64(prior->bytes) : -1;
 }
 
 /* A malformed reply has reached no requester, so it counts as none. */
@@ -111,7 +128,7 @@ scan_batch(struct scan *scan, const uint8_t *bytes, const struct batch_header *h
         struct receipt receipt;
         envelope_from_record(&envelope, &reply);
         if (receipt_decode(&envelope, &receipt) && receipt.partition < scan->answered->count)
-            rc = add_receipt(scan, &receipt);
+            rc = add_receipt(scan, &receipt, decode_prior(&envelope), record.offset);
     }
     return rc;
 }
@@ -172,8 +189,54 @@ scan_partition(struct scan *scan)
 
     /* `to` is now the first offset that was read. If retention has overtaken the scan, the result
      * is partial, but still usable. */
-    scan->answered->is_partial |= to > 0 || rc < 0;
+    scan->is_partial = to > 0 || rc < 0;
+    scan->answered->is_partial |= scan->is_partial;
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc;
+}
+
+/*
+ * Reads one partition of the replies for a load. Requests are delivered in order, so all before the
+ * one with the first remaining reply were delivered early enough to have lost theirs.
+ */
+static int
+load_partition(struct scan *scan)
+{
+    struct answered *answered = scan->answered;
+    for (int32_t i = 0; i < answered->count; i++)
+        answered->partitions[i].first = (struct first_receipt){.reply_offset = INT64_MAX};
+
+    int rc = scan_partition(scan);
+
+    for (int32_t i = 0; scan->is_partial && i < answered->count; i++) {
+        struct answered_partition *partition = &answered->partitions[i];
+        partition->lost_end = max_i64(partition->lost_end, partition->first.request_offset);
+    }
+    return rc;
+}
+
+/* Returns the tag of the receipt for an offset, or 0 if there is none. */
+static uint32_t
+find_tag(const struct answered_partition *partition, int64_t offset)
+{
+    if (!partition->slots || offset < partition->oldest || offset > partition->newest)
+        return 0;
+    return partition->slots[offset % RECEIPTS_MAX].tag;
+}
+
+/* Raises `lost_end` past each request that a reply names as answered, but that has no receipt. */
+static void
+find_lost_receipts(struct answered_partition *partition)
+{
+    partition->lost_end = max_i64(partition->lost_end, partition->oldest);
+
+    for (int64_t offset = partition->oldest; offset <= partition->newest; offset++) {
+        if (find_tag(partition, offset) == 0)
+            continue;
+
+        int64_t prior = partition->slots[offset % RECEIPTS_MAX].prior;
+        if (prior < partition->log_end && find_tag(partition, prior) == 0)
+            partition->lost_end = max_i64(partition->lost_end, prior + 1);
+    }
 }
 
 int
@@ -198,8 +261,11 @@ answered_load(struct answered *answered, const struct reader_context *context, c
 
     struct scan scan = {answered, context, service, deadline_ns, .replies = {name, replies.id, 0}};
     for (; rc == 0 && scan.replies.partition < replies.partitions; scan.replies.partition++)
-        rc = scan_partition(&scan);
+        rc = load_partition(&scan);
     buf_fini(&scan.decompressed);
+
+    for (int32_t i = 0; answered->is_partial && i < answered->count; i++)
+        find_lost_receipts(&answered->partitions[i]);
 
     if (rc < 0)
         answered->reply_count = 0; /* an update would fail too */
@@ -252,8 +318,8 @@ bool
 answered_contains(
     const struct answered_partition *partition, int64_t offset, const struct envelope *request)
 {
-    return partition->slots && offset >= partition->oldest && offset <= partition->newest &&
-           partition->slots[offset % RECEIPTS_MAX].tag == receipt_tag(request);
+    uint32_t tag = find_tag(partition, offset);
+    return tag != 0 && tag == receipt_tag(request);
 }
 
 void

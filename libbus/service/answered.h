@@ -15,11 +15,17 @@ struct answered_partition {
     int64_t oldest, newest;     /* the offsets of the receipts; 0 if there are none */
     int64_t log_end;            /* a receipt from here on belongs to an earlier log */
     bool is_log_end_current;    /* it was read since the last load or update has begun */
+    int64_t lost_end; /* requests below this were delivered, but may have lost their receipts */
+
+    /* The receipt that was written first, of those read from the current partition of the replies.
+     */
+    struct first_receipt {
+        int64_t reply_offset, request_offset;
+    } first;
 
     /* For the caller. A load zeroes them. */
     int64_t next_offset; /* after the last request that it has seen */
     int64_t seen_ms;     /* when it has seen that one, by the wall clock */
-    int64_t lost_end;    /* requests below this were delivered, but may have lost their receipts */
     int64_t backlog_end; /* requests below this may have been delivered */
 };
 

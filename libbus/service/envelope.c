@@ -28,13 +28,15 @@ static const struct {
     [ENVELOPE_DEADLINE] = KEY("bus_deadline"),
     [ENVELOPE_ERROR] = KEY("bus_error"),
     [ENVELOPE_RECEIPT] = KEY("bus_receipt"),
+    [ENVELOPE_PRIOR] = KEY("bus_prior"),
 };
 
 /* Returns the field that a header's key stands for, or -1. */
 static inline int
 find_field(const void *key, size_t size)
 {
-    /* With constant sizes, memcmp() is no call. Each request and its reply have ten look-ups. */
+    /* With constant sizes, memcmp() is no call. Each request and its reply have a dozen look-ups.
+     */
 #pragma GCC unroll 8
     for (int field = 0; field < ENVELOPE_FIELDS; field++)
         if (keys[field].size == size && memcmp(keys[field].name, key, keys[field].size) == 0)

@@ -20,6 +20,7 @@ enum envelope_field {
     ENVELOPE_DEADLINE,        /* 8 bytes, big-endian: a timestamp; see service/leader.h */
     ENVELOPE_ERROR,
     ENVELOPE_RECEIPT, /* struct receipt */
+    ENVELOPE_PRIOR,   /* 8 bytes, big-endian: the highest offset that the server had answered */
     ENVELOPE_FIELDS,
 };
 

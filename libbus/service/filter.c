@@ -41,6 +41,7 @@ enum receipts_state {
 struct request_filter {
     struct request_filter *next;
     const struct reader_context *context;
+    struct served_service *served;
     struct answered answered;
     enum receipts_state state;
     uint64_t handovers;
@@ -74,6 +75,7 @@ request_filter_add(
         return err_no_memory();
     memcpy(filter->service, topic, size);
     filter->context = context;
+    filter->served = service_find(topic);
     filter->next = *list;
     *list = filter;
     return 0;
@@ -107,6 +109,8 @@ restart_if_due(int64_t *since_ms, int64_t now_ms, int64_t interval_ms)
 static void
 load_receipts(struct request_filter *filter, enum receipts_state state)
 {
+    atomic_fetch_add_explicit(&filter->served->loads, 1, memory_order_relaxed);
+
     const struct reader_context *context = filter->context;
     int rc = answered_load(
         &filter->answered, context, filter->service, bus_request_deadline_ns(context->bus));
@@ -116,11 +120,12 @@ load_receipts(struct request_filter *filter, enum receipts_state state)
 
     /* If older replies are missing, a request without a receipt may still have been answered.
      * Before a delivery, every request below the newest receipt has been taken by some server.
-     * After one, this worker's own new requests may be among those, so only the requests below the
-     * oldest receipt are suspect. */
+     * After one, this worker's own new requests may be among those, so the bound stays the one
+     * that the load has found. */
     for (int32_t i = 0; filter->answered.is_partial && i < filter->answered.count; i++) {
         struct answered_partition *p = &filter->answered.partitions[i];
-        p->lost_end = state == RECEIPTS_BEFORE_DELIVERY ? p->newest : p->oldest;
+        if (state == RECEIPTS_BEFORE_DELIVERY)
+            p->lost_end = max_i64(p->lost_end, p->newest);
     }
 
     /* Wait out a transient error. After a lasting one, such as a missing right, waiting would stop

@@ -7,9 +7,24 @@
 #ifndef SERVICE_REGISTRY_H
 #define SERVICE_REGISTRY_H
 
-#include <stdbool.h>
+#include "service/outbox.h"
 
-struct served_service;
+#include <stdatomic.h>
+
+/** What the responders and the consumers of one service share. It is never freed. */
+struct served_service {
+    struct served_service *next;
+    unsigned fork_depth;
+    _Atomic int responders; /* relaxed: it publishes no other data */
+    /* Relaxed, likewise. It counts the times that a consumer has loaded the receipts, as it does
+     * whenever the offsets of the requests may have started again. */
+    _Atomic uint64_t loads;
+    struct outbox outbox;
+    char name[];
+};
+
+/** Returns the entry of a service for which this process has ever had a responder, or NULL. */
+struct served_service *service_find(const char *service);
 
 /** Counts a responder. Returns the entry for service_unregister(), or NULL without memory. */
 struct served_service *service_register(const char *service);

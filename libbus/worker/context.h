@@ -15,6 +15,7 @@
  */
 enum { WORKER_LINGER_MS = 5 };
 
+struct held_answer;
 struct worker_partition;
 
 struct worker_context {
@@ -34,6 +35,9 @@ struct worker_context {
     struct saved_error poll_error;   /* for the next poll */
     struct saved_error commit_error; /* for the next commit */
     struct saved_error close_error;  /* for the close, unless the worker recovers first */
+
+    struct held_answer *held;           /* owned; the oldest first; see held.h */
+    _Atomic bool commit_awaits_replies; /* each of those replies must bump `poll_word` */
 
     _Atomic uint32_t thread_word; /* wakes the worker's thread */
     _Atomic bool is_thread_woken; /* it will run without a further wake-up */

@@ -18,7 +18,7 @@ job_limit_count_unanswered(const struct worker_context *context)
     for (size_t i = 0; i < context->count; i++) {
         const struct jobs *jobs = &context->partitions[i]->jobs;
         for (size_t j = 0; j < jobs->count; j++)
-            count += job_is_running(&jobs->items[j]);
+            count += job_is_unanswered(&jobs->items[j]);
     }
     return count;
 }

@@ -36,6 +36,7 @@ struct job {
     int32_t leader_epoch;
     enum job_sent sent;
     bool runs_alone;
+    bool is_held;      /* its answer waits for a reply; see held.h */
     bool was_answered; /* in a request that has failed, but may have arrived */
     bool has_ack;      /* `ack` has yet to be sent */
     struct job_ack ack;
@@ -50,11 +51,18 @@ struct jobs {
     bool may_have_renewal; /* among them */
 };
 
-/** Returns true if the application has yet to accept, release or reject the job. */
+/** Returns true if the job has no answer that may be sent, so that its lock must be kept. */
 static inline bool
 job_is_running(const struct job *job)
 {
     return job->sent != JOB_SENT_ANSWER && (!job->has_ack || job->ack.type == SHARE_ACK_RENEW);
+}
+
+/** Returns true if the application has yet to accept, release or reject the job. */
+static inline bool
+job_is_unanswered(const struct job *job)
+{
+    return job_is_running(job) && !job->is_held;
 }
 
 /** Returns true if the application has got the job. */

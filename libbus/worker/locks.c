@@ -39,7 +39,7 @@ remove_lost(struct worker_context *context, struct worker_partition *partition, 
         int rc = err_set(BUS_ERR_INVALID_RECORD_STATE,
             "%s-%d: the worker has lost the lock on offset %lld, which may be delivered again: %s",
             partition->topic, partition->index, (long long)job->first, reason);
-        if (!job_is_running(job))
+        if (!job_is_unanswered(job))
             worker_save_failure(context, rc);
 
         /* An answer that was sent before the failure has almost always been stored, so it deserves

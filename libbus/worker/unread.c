@@ -338,7 +338,7 @@ release_faulty_jobs(
 
     for (size_t i = 0; i < partition->jobs.count; i++) {
         struct job *job = &partition->jobs.items[i];
-        if (!job_is_running(job) || job->first < reader->fault_offset)
+        if (!job_is_unanswered(job) || job->first < reader->fault_offset)
             continue;
         jobs_set_ack(&partition->jobs, job, (struct job_ack){.type = SHARE_ACK_RELEASE}, now_ns);
         saved_error_set(&context->commit_error, reader_fault_error(reader));

@@ -5,6 +5,7 @@
  *
  *     unread        a fetch has acquired it; released unseen if no poll takes it in time
  *     running       a poll has returned it as a job, and the worker's thread renews its lock
+ *     held          only in a server: the answer waits until the reply is in its log
  *     answered      the application's answer waits for the next request
  *     sent          the answer is in flight; the response removes the job
  *     unconfirmed   the leader has applied the answer, but may not have stored it
@@ -25,6 +26,7 @@
 #include "reader/mapping_fault.h"
 #include "reader/partition_reader.h"
 #include "worker/handlers.h"
+#include "worker/held.h"
 #include "worker/job_limit.h"
 #include "worker/locks.h"
 #include "worker/member.h"
@@ -59,9 +61,12 @@ find_session(const struct worker *worker, int32_t node)
     return session;
 }
 
+/* Processes what other threads have completed: the responses, and a server's replies. */
 static void
 receive_responses(struct worker *worker, int64_t now_ns)
 {
+    if (worker->context.held)
+        held_release(&worker->context, now_ns);
     for (struct session *session = worker->sessions; session; session = session->next)
         session_receive(session, now_ns);
 }
@@ -417,7 +422,8 @@ find_locked_job(
     struct job *job = slot < context->count ? jobs_find(&context->partitions[slot]->jobs,
                                                   record->reserved[RECORD_JOB_ID])
                                             : NULL;
-    return job && job->first == record->offset && job_is_running(job) && now_ns < job->lock_end_ns
+    return job && job->first == record->offset && job_is_unanswered(job) &&
+                   now_ns < job->lock_end_ns
                ? job
                : NULL;
 }
@@ -441,9 +447,14 @@ ack_if_intact(struct worker_context *context, struct worker_partition *partition
     struct partition_reader *reader = partition->reader;
     bool has_fault =
         reader && reader_find_fault(reader, RECORDS_IN_USE) && job->first >= reader->fault_offset;
-    int rc = has_fault ? reader_fault_error(reader) : 0;
-    jobs_set_ack(
-        &partition->jobs, job, rc < 0 ? (struct job_ack){.type = SHARE_ACK_RELEASE} : ack, now_ns);
+    if (has_fault) {
+        jobs_set_ack(&partition->jobs, job, (struct job_ack){.type = SHARE_ACK_RELEASE}, now_ns);
+        return saved_error_set(&context->commit_error, reader_fault_error(reader));
+    }
+
+    int rc = held_add(context, partition, job, ack);
+    if (rc == 0)
+        jobs_set_ack(&partition->jobs, job, ack, now_ns);
     return rc < 0 ? saved_error_set(&context->commit_error, rc) : 0;
 }
 
@@ -551,9 +562,9 @@ run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), in
     }
 }
 
-/* Waits until the answers so far are stored. Lock held, but released meanwhile. */
+/* Waits until the answers that are not held are stored. Lock held, but released meanwhile. */
 static int
-confirm_acks(struct worker *worker, int64_t deadline_ns)
+confirm_ready_acks(struct worker *worker, int64_t deadline_ns)
 {
     MUST_HOLD(&worker->lock);
 
@@ -566,6 +577,39 @@ confirm_acks(struct worker *worker, int64_t deadline_ns)
     }
 
     return run_until_done(worker, step_commit, deadline_ns);
+}
+
+/* Returns true if no answer of the commit waits for its reply any more. */
+static bool
+step_replies(struct worker *worker, int64_t now_ns)
+{
+    (void)now_ns;
+    return !held_delays_commit(&worker->context);
+}
+
+/* Waits until the answers so far are stored. Lock held, but released meanwhile. */
+static int
+confirm_acks(struct worker *worker, int64_t deadline_ns)
+{
+    MUST_HOLD(&worker->lock);
+
+    /* A reply may outlast the deadline, which must not cost a closing worker its other answers. */
+    struct worker_context *context = &worker->context;
+    bool has_held = held_begin_commit(context);
+    int rc = confirm_ready_acks(worker, deadline_ns);
+    if (rc < 0 || !has_held)
+        return rc;
+
+    /* Relaxed, both: see on_reply_complete(). */
+    atomic_store_explicit(&context->commit_awaits_replies, true, memory_order_relaxed);
+    rc = run_until_done(worker, step_replies, deadline_ns);
+    atomic_store_explicit(&context->commit_awaits_replies, false, memory_order_relaxed);
+    if (rc < 0)
+        return err_set(BUS_ERR_TIMED_OUT,
+            "the replies to acknowledged requests were not delivered in time; if the server ends "
+            "now, those requests go to another one");
+
+    return confirm_ready_acks(worker, deadline_ns);
 }
 
 int
@@ -693,6 +737,7 @@ worker_free(struct worker *worker)
         next = session->next;
         session_free(session);
     }
+    held_clear(&worker->context);
     handlers_fini(&worker->handlers);
     worker_partitions_free(&worker->context);
     pthread_mutex_unlock(&worker->lock);

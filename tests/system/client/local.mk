@@ -52,7 +52,8 @@ tests_system_client_queues_SOURCES = tests/system/client/queues.c
 check_PROGRAMS += tests/system/client/reqrep
 tests_system_client_reqrep_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_reqrep_LDADD = libbus.la
-tests_system_client_reqrep_SOURCES = tests/system/client/reqrep.c
+tests_system_client_reqrep_SOURCES = tests/system/client/reqrep.c tests/system/client/reqrep.h \
+	tests/system/client/reqrep_replies.c
 
 check_PROGRAMS += tests/system/client/streams
 tests_system_client_streams_LDADD = libbus.la

@@ -3,12 +3,11 @@
  *
  * Usage: reqrep SCENARIO SERVICE SERVER_SOCKET CLIENT_SOCKET
  */
+#include "system/client/reqrep.h"
+
 #include "base/clock.h"
 #include "base/math.h"
 #include "lib/client_check.h"
-#include "producer/partition_writer.h"
-#include "producer/producer.h"
-#include "reqrep/requester.h"
 
 #include <bus/bus.h>
 
@@ -22,19 +21,16 @@
 #include <string.h>
 #include <sys/resource.h>
 
-enum { WAIT_MS = 60000, IN_FLIGHT = 300, REQUESTERS = 9 };
-enum { LARGE_BYTES = 300000, BURST = 36 /* that many are three times what a topic holds */ };
-
-static const char *service;
-static struct bus *server, *client;
-static struct bus_responder *responder;
-static struct bus_consumer *consumer;
-static struct bus_requester *requester;
-static const struct bus_message hello = {.value = "hello", .value_size = 5};
+const char *service;
+struct bus *server, *client;
+struct bus_responder *responder;
+struct bus_consumer *consumer;
+struct bus_requester *requester;
+const struct bus_message hello = {.value = "hello", .value_size = 5};
 static char zeros[3 * LARGE_BYTES];
-static const struct bus_message large = {.value = zeros, .value_size = LARGE_BYTES};
+const struct bus_message large = {.value = zeros, .value_size = LARGE_BYTES};
 
-static struct bus_config *
+struct bus_config *
 config_new(const char *name, const char *value)
 {
     struct bus_config *config = bus_config_new();
@@ -52,8 +48,7 @@ open_bus(const char *socket)
     return bus;
 }
 
-/* Waits until the client's broker knows all that the server's broker has created. */
-static void
+void
 await_metadata(void)
 {
     CHECK(
@@ -68,7 +63,7 @@ start_reading(void)
     CHECK(bus_consumer_open(server, NULL, &consumer) == 0 && bus_assign(consumer, &all, 1) == 0);
 }
 
-static struct bus_record
+struct bus_record
 next_request(void)
 {
     struct bus_record request;
@@ -76,7 +71,7 @@ next_request(void)
     return request;
 }
 
-static struct bus_request_result
+struct bus_request_result
 next_result(struct bus_requester *from)
 {
     struct bus_request_result result;
@@ -84,7 +79,7 @@ next_result(struct bus_requester *from)
     return result;
 }
 
-static void
+void
 echo(const struct bus_record *request)
 {
     const struct bus_message reply = {.value = request->value, .value_size = request->value_size};
@@ -236,10 +231,7 @@ no_responders(void)
     CHECK_EQUAL(next_result(requester).error, 0);
 }
 
-enum server_kind { ASSIGNED, MEMBER, WORKER };
-
-/* Replaces the consumer with one that starts at the beginning, and acknowledges nothing. */
-static void
+void
 restart_server(enum server_kind kind, const char *group)
 {
     char name[100];
@@ -257,8 +249,7 @@ restart_server(enum server_kind kind, const char *group)
             (kind == MEMBER ? bus_subscribe : bus_subscribe_shared)(consumer, &service, 1), 0);
 }
 
-/* Replies to the next request, which must be the first without a reply. */
-static struct bus_record
+struct bus_record
 serve_in_order(const struct bus_message *reply)
 {
     static int64_t offset;
@@ -920,6 +911,12 @@ main(int argc, char **argv)
         {"deleted_last_reply", deleted_last_reply},
         {"recreated_reply_topic", recreated_reply_topic},
         {"reply_topics", reply_topics},
+        {"held_answers", held_answers},
+        {"held_receipt", held_receipt},
+        {"failed_reply", failed_reply},
+        {"closed_responder", closed_responder},
+        {"overtaken", overtaken},
+        {"overtaken_by_other", overtaken_by_other},
         {"wakeups", wakeups},
         {"missed_wakeup", missed_wakeup},
     };

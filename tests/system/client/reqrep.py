@@ -98,6 +98,36 @@ def test_full_buffer(brokers, client):
     run("full_buffer", brokers.node(1), client)
 
 
+def test_held_answers(brokers):
+    """An answer waits for its queued reply, and delays no other request."""
+    run("held_answers", brokers.node(1), brokers.node(1))
+
+
+def test_held_receipt(brokers):
+    """A receipt waits for its private reply."""
+    run("held_receipt", brokers.node(1), brokers.node(1))
+
+
+def test_failed_reply(brokers):
+    """A reply that fails for good is logged, and its request is accepted."""
+    run("failed_reply", brokers.node(1), brokers.node(1))
+
+
+def test_closed_responder(brokers):
+    """A request is repeated if its reply was still queued when its responder closed."""
+    run("closed_responder", brokers.node(1), brokers.node(1))
+
+
+def test_overtaken(brokers):
+    """Requests that have overtaken a slow one do not run again."""
+    run("overtaken", brokers.node(1), brokers.node(1))
+
+
+def test_overtaken_by_other(brokers):
+    """Requests that have overtaken the slow one of another server do not run again."""
+    run("overtaken_by_other", brokers.node(1), brokers.node(1))
+
+
 def test_rejected(brokers):
     """A request that the leader rejects has not run."""
     run("rejected", *brokers)

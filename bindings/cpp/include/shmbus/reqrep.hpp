@@ -290,8 +290,8 @@ public:
     /** Closes the server like close(), but throws nothing. */
     ~Server()
     {
-        // The consumer would be destroyed first, and store its requests as accepted. If the process
-        // then died, the replies that are still queued would be lost. Close the responder before.
+        // The consumer would be destroyed first, and would wait for replies that may linger in the
+        // responder. Closing the responder before sends them at once.
         Responder closing = std::move(responder_);
     }
 
