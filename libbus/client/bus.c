@@ -40,6 +40,13 @@ is_trusted_dir(const char *dir)
            (status.st_uid == geteuid() || status.st_uid == 0);
 }
 
+static bool
+is_own_dir(const char *dir)
+{
+    struct stat status;
+    return stat(dir, &status) == 0 && status.st_uid == geteuid();
+}
+
 enum {
     DIR_BYTES_MAX = 200,
     DAEMON_BACKOFF_MS_MIN = 10, /* between attempts to connect during daemon.wait.ms */
@@ -47,7 +54,7 @@ enum {
 
 /* The default socket paths that apply to this process, in the order in which they are tried. */
 struct socket_paths {
-    char paths[3][SETTINGS_STRING_BYTES_MAX];
+    char paths[4][SETTINGS_STRING_BYTES_MAX];
     int count;
 };
 
@@ -76,6 +83,14 @@ default_socket_paths(struct socket_paths *candidates)
         add_candidate(candidates, dir);
     if (geteuid() != 0)
         add_candidate(candidates, "/run/shmbus");
+
+    /* Under cron, sudo or su, XDG_RUNTIME_DIR is unset or is that of another user. The user's own
+     * directory comes last, so that a service which uses the system's busd does not change over
+     * when its user logs in and starts another one. */
+    if (!runtime || !is_own_dir(runtime)) {
+        snprintf(dir, sizeof dir, "/run/user/%u/shmbus", (unsigned)geteuid());
+        add_candidate(candidates, dir);
+    }
 }
 
 /*

@@ -232,6 +232,34 @@ def test_xdg_paths(bus):
     bus.remove_shared_memory()
 
 
+@pytest.mark.root
+def test_client_without_runtime_dir(bus):
+    """A client finds its user's busd without XDG_RUNTIME_DIR, or with that of another user."""
+    bus.start()
+    run = bus.directory / "run"
+    directory = run / f"user/{harness.NOBODY}/shmbus"
+    directory.mkdir(parents=True)
+    (directory / "bus.sock").symlink_to(bus.socket)
+    env, home = unprivileged_environment(bus)
+
+    def enter():
+        harness.bind_mount(run, "/run")()
+        harness.drop_root()
+
+    def finds_busd(**variables):
+        done = bus.run(bus.program("busctl"), "topic", "list", env=env | variables, preexec=enter)
+        return done.returncode == 0
+
+    assert finds_busd()
+    assert finds_busd(XDG_RUNTIME_DIR="/run")
+    assert not finds_busd(XDG_RUNTIME_DIR=str(home))
+
+    # A program that has used the system's busd so far stays with it.
+    (run / "shmbus").mkdir()
+    (run / "shmbus/bus.sock").touch()
+    assert not finds_busd()
+
+
 def tmp_socket_directory():
     """Returns /tmp/shmbus-UID. Skips the case if a busd of that user already created it."""
     directory = pathlib.Path(f"/tmp/shmbus-{harness.unprivileged_uid()}")
