@@ -248,6 +248,8 @@ libclient_la_SOURCES += \
 	libbus/client/local_broker.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
+	libbus/client/metadata_watch.c \
+	libbus/client/metadata_watch.h \
 	libbus/client/missing_topics.c \
 	libbus/client/missing_topics.h \
 	libbus/client/positions.c \

@@ -7,6 +7,8 @@
 #include "controller/controller.h"
 #include "protocol/wire.h"
 
+#include <string.h>
+
 /** Kafka's features, and their levels. */
 static const struct feature {
     const char *name;
@@ -85,6 +87,19 @@ list_api_versions(struct api_request *r, struct api_versions_response *response)
     return HANDLED_DONE;
 }
 
+/** Marks the session as forwarded if the client's socket is not the peer of ours. */
+static void
+detect_forwarding(struct session *session, const struct api_versions_request *request)
+{
+    /* Only the broker that has accepted the connection knows its peer. An established session must
+     * not change, because it may have shared memory already. */
+    if (session->remote || session->is_established || !request->socket_name)
+        return;
+
+    session->is_forwarded = strcmp(request->socket_name, session->socket_name) != 0;
+    session->forwarded_pid = session->is_forwarded ? request->pid : 0;
+}
+
 int
 handle_api_versions(struct api_request *r)
 {
@@ -103,6 +118,9 @@ handle_api_versions(struct api_request *r)
         const struct metadata_image *image = request_cluster(r);
         response->node_id = controller_node_id(r->api->deps.controller);
         response->is_cluster = *settings_text(&image->settings, BROKER_CLUSTER_LISTENER) != '\0';
+
+        detect_forwarding(r->session, request);
+        response->is_forwarded = r->session->is_forwarded;
     }
 
     int rc = list_features(r, response);

@@ -561,11 +561,14 @@ trace_truncated_request(struct connection *c)
 /**
  * Returns true if the client has ended a finished connection, after complete requests only. That
  * can remove a member from its group. A tunnel that breaks causes an end of file too, so for a
- * client of another broker, that broker must have confirmed it.
+ * client of another broker, that broker must have confirmed it. Nothing can confirm it for a
+ * forwarded client, which goes on running when ssh ends.
  */
 static bool
 is_closed_by_client(const struct connection *c)
 {
+    if (c->session.is_forwarded)
+        return false;
     return c->end.half_closed && c->state == CONNECTION_OPEN &&
            frame_reader_buffered(&c->reader) == 0 && (!c->session.remote || c->end.origin_read_eof);
 }

@@ -33,7 +33,8 @@ remote_client_describe(struct connection *c, struct peer_tunnel_open *message)
     const struct api *api = c->server->options.api;
     struct session *session = &c->session;
     message->address = session->address;
-    message->boot = boot_stamp(&api->deps.controller->image);
+    if (!session->is_forwarded)
+        message->boot = boot_stamp(&api->deps.controller->image);
     message->is_tcp = session->listener != NULL;
 
     if (message->is_tcp) {
@@ -56,6 +57,8 @@ remote_client_describe(struct connection *c, struct peer_tunnel_open *message)
     message->is_self = client.is_self;
     message->is_admin = client.is_admin;
     message->pid = (int32_t)session->pid;
+    message->is_forwarded = session->is_forwarded;
+    message->forwarded_pid = session->forwarded_pid;
     return 0;
 }
 
@@ -187,6 +190,8 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
     /* A libbus client was identified by the kernel of its own host, and always has a name. */
     session->authenticated = true;
     session->pid = message->pid;
+    session->is_forwarded = message->is_forwarded;
+    session->forwarded_pid = message->forwarded_pid;
     client->is_self = message->is_self;
     client->is_admin = message->is_admin;
     snprintf(c->name, sizeof c->name, "%.40s, pid %d on broker %d", session->principal,

@@ -135,6 +135,7 @@ share_layers_encode(
     layer.time_ms = now.mono_ms - p->origin_ms;
     layer.workers = (int16_t)min_i32(p->workers, INT16_MAX);
     layer.worker_sum = (int32_t)p->worker_sum;
+    layer.has_forwarded_worker = p->has_forwarded_worker;
     layer.boot = p->workers > 0 ? now.boot : 0;
 
     /* The next load needs the age clock to measure delays, and the clock's id to recognize a reboot
@@ -261,12 +262,15 @@ share_layers_decode(struct share_partition *p, struct share_time now,
     }
 
     *leader_epoch = layer.leader_epoch;
-    /* During a reboot, the local workers have ended, and the others have given up their jobs. The
-     * boots can be compared only if this broker wrote the layer, which the clock's id shows. */
+    /* During a reboot, the local workers have ended, and the others have given up their jobs.
+     * Only a forwarded worker may not have noticed it yet. The boots can be compared only if this
+     * broker wrote the layer, which the clock's id shows. */
     bool has_rebooted = layer.clock_id == now.age.clock_id && layer.boot != now.boot;
+    bool have_ended = has_rebooted && !layer.has_forwarded_worker;
+    p->has_forwarded_worker = layer.has_forwarded_worker;
     p->had_workers = layer.workers > 0;
-    p->workers = has_rebooted ? 0 : layer.workers;
-    p->worker_sum = has_rebooted ? 0 : (uint32_t)layer.worker_sum;
+    p->workers = have_ended ? 0 : layer.workers;
+    p->worker_sum = have_ended ? 0 : (uint32_t)layer.worker_sum;
 
     /* Convert the deadlines, which count from the first layer, to the monotonic clock. */
     p->origin_ms = now.mono_ms - elapsed_ms(&layer, now) - layer.time_ms;

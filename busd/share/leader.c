@@ -191,7 +191,9 @@ count_workers(struct share_leader *l)
 {
     int32_t workers = 0, missing = l->awaited_workers;
     uint32_t sum = 0, missing_sum = l->awaited_sum;
+    bool has_forwarded = false;
     for (const struct share_handle *h = l->handles; h; h = h->next) {
+        has_forwarded |= h->is_forwarded;
         workers += h->may_claim;
         sum += h->may_claim ? h->member_crc : 0;
         missing -= h->has_returned;
@@ -211,6 +213,7 @@ count_workers(struct share_leader *l)
     if (l->grace_end_ms != 0) {
         workers += (int32_t)max_i64(missing, 1);
         sum += missing_sum;
+        has_forwarded |= l->state.has_forwarded_worker;
     }
 
     /* During a stop or a handover, an idle worker drops the partition here, but returns to the
@@ -218,7 +221,9 @@ count_workers(struct share_leader *l)
     if (l->is_leaving && workers < l->state.workers)
         return;
 
-    l->state.has_changed |= workers != l->state.workers || sum != l->state.worker_sum;
+    l->state.has_changed |= workers != l->state.workers || sum != l->state.worker_sum ||
+                            has_forwarded != l->state.has_forwarded_worker;
+    l->state.has_forwarded_worker = has_forwarded;
     l->state.workers = workers;
     l->state.worker_sum = sum;
 }
@@ -531,7 +536,9 @@ share_await_claims(struct share_handle *handle)
     struct share_leader *l = handle->leader;
     if (!l || !handle->may_claim)
         return;
-    share_partition_await_claims(&l->state, handle->holder, now_ms(l) + SHARE_GRACE_MS);
+
+    int64_t grace_ms = handle->is_forwarded ? SHARE_FORWARDED_GRACE_MS : SHARE_GRACE_MS;
+    share_partition_await_claims(&l->state, handle->holder, now_ms(l) + grace_ms);
     task_wake(&l->task);
 }
 

@@ -43,6 +43,7 @@ struct share_handle {
     uint32_t member_crc;
     bool may_claim;    /* see struct share_origin */
     bool is_server;    /* likewise */
+    bool is_forwarded; /* see struct share_origin */
     bool has_returned; /* it is a worker of the previous load, and has no further claims */
 };
 
@@ -119,6 +120,7 @@ struct share_origin {
     bool may_claim;         /* the next load is to wait for this worker's claims */
     const char *member_id;  /* must be valid until the handle is closed */
     bool is_server;         /* the worker skips the requests that have been answered */
+    bool is_forwarded;      /* its claims are awaited for SHARE_FORWARDED_GRACE_MS */
 };
 
 /**
@@ -196,7 +198,7 @@ int share_cancel(struct share_handle *handle, struct cached_log *log, int64_t of
 void share_release(struct share_handle *handle);
 
 /**
- * Takes the records from the handle, but keeps them locked for SHARE_GRACE_MS, since their worker
+ * Takes the records from the handle, but keeps them locked for a grace period, since their worker
  * may still run them. Does nothing unless that worker can claim them.
  */
 void share_await_claims(struct share_handle *handle);

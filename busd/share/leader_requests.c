@@ -36,6 +36,7 @@ share_prepare(
     handle->member_id = origin->member_id;
     handle->may_claim = origin->may_claim;
     handle->is_server = origin->is_server;
+    handle->is_forwarded = origin->is_forwarded;
     l->is_leaving &= l->table->is_stopping; /* any handover has ended */
 
     /* The group may have been reset or deleted since the load, which only a fenced Store reveals. A

@@ -200,7 +200,8 @@ complete_load(struct share_leader *l)
      * nothing until those workers have claimed their jobs, or the grace period has ended. */
     l->awaited_workers = l->state.workers;
     l->awaited_sum = l->state.worker_sum;
-    l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + SHARE_GRACE_MS : 0;
+    int64_t grace_ms = l->state.has_forwarded_worker ? SHARE_FORWARDED_GRACE_MS : SHARE_GRACE_MS;
+    l->grace_end_ms = l->awaited_workers > 0 ? now_ms(l) + grace_ms : 0;
 
     l->token = l->call.response.share_load.token;
     l->progress_ms = now_ms(l);

@@ -84,7 +84,8 @@ struct share_partition {
     int32_t workers;     /* that may claim records after a load; the caller maintains it */
     bool had_workers;    /* when the decoded state was stored, even if a reboot has ended them */
     uint32_t worker_sum; /* of their member_crc, which identifies them as a set */
-    int64_t origin_ms;   /* when the first layer was encoded */
+    bool has_forwarded_worker;      /* among `workers` */
+    int64_t origin_ms;              /* when the first layer was encoded */
     int64_t restored_age_offset_ms; /* the age clock minus ours, if it may still leap; or 0 */
     /* The caller resets these when it has acted on them. */
     bool has_changed; /* in a way that should be stored */

@@ -438,12 +438,12 @@ struct bus_client_info {
     const char *user; /* the principal without "User:" */
     const char *client_id;
     const char *command;                   /* the name of the process */
-    const char *address;                   /* of a Kafka client */
+    const char *address;                   /* of a Kafka client, or "forwarded:PID" */
     const char *group;                     /* the consumer group that it has joined */
     const struct bus_client_topic *topics; /* sorted by name */
     size_t topic_count;
     int64_t connected_ms; /* the age of its oldest connection */
-    int32_t pid;          /* on the host of its broker; -1 if unknown */
+    int32_t pid;          /* on the host of its broker, so sshd's if forwarded; -1 if unknown */
     int32_t node_id;      /* the broker that it has connected to */
     int32_t connections;
     uint64_t reserved[8];

@@ -91,8 +91,10 @@ struct bus;
 /**
  * Connects to busd at `socket.path`. The default is $BUS_SOCKET or, if that is unset or empty, the
  * first that exists of $XDG_RUNTIME_DIR/shmbus/bus.sock, /tmp/shmbus-UID/bus.sock and
- * /run/shmbus/bus.sock; root tries /run/shmbus/bus.sock first. `config` may be NULL and is copied.
- * To wait for a busd that is still starting, set `daemon.wait.ms`.
+ * /run/shmbus/bus.sock; root tries /run/shmbus/bus.sock first. Without an XDG_RUNTIME_DIR of the
+ * user's own, /run/user/UID/shmbus/bus.sock is tried last. The socket may be one that ssh forwards
+ * from another host. `config` may be NULL and is copied. To wait for a busd that is still starting,
+ * set `daemon.wait.ms`.
  *
  * Fails with DAEMON_UNAVAILABLE if busd is not listening, TIMED_OUT if it does not respond,
  * PERMISSION or UNSUPPORTED_VERSION. If the connection is lost later, the handle reconnects

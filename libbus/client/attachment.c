@@ -642,6 +642,9 @@ update_mapping(struct attachment *attachment, struct conn_response *response)
 bool
 attachment_layout_differs(const struct bus *bus)
 {
+    if (conn_is_forwarded(bus->conn))
+        return true;
+
     /* Relaxed: an old value costs one more request. */
     uint32_t epoch = atomic_load_explicit(&bus->other_layout_epoch, memory_order_relaxed);
     return epoch != 0 && epoch == conn_epoch(bus->conn);
@@ -654,6 +657,9 @@ record_other_layout(struct attachment *attachment, const struct uuid *topic_id, 
     struct bus *bus = attachment->bus;
     if (!attachment->registered)
         attachment->topic_id = *topic_id;
+    if (conn_is_forwarded(bus->conn))
+        return;
+
     /* Relaxed: see attachment_layout_differs(). */
     if (atomic_exchange_explicit(&bus->other_layout_epoch, epoch, memory_order_relaxed) != epoch)
         client_log(

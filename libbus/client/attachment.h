@@ -75,8 +75,9 @@ void attachment_init(struct attachment *attachment, struct bus *bus, const char 
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
 /**
- * Returns true if an attach on the current connection has failed with LAYOUT_VERSION, so that
- * records must be read through the socket. Such an attach still sets `topic_id`. Thread: any.
+ * Returns true if an attach on the current connection has failed with LAYOUT_VERSION, or will
+ * because the socket is forwarded, so that records must be read through the socket. Such an attach
+ * still sets `topic_id`. Thread: any.
  */
 bool attachment_layout_differs(const struct bus *bus);
 

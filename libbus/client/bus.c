@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/metadata_watch.h"
 #include "client/router.h"
 #include "config.h"
 #include "process/checkers.h"
@@ -234,6 +235,7 @@ free_connection(struct bus *old)
 {
     router_free(&old->router);
     conn_close(&old->conn);
+    metadata_watch_free(atomic_load_explicit(&old->metadata_watch, memory_order_relaxed));
     fd_close(old->start_dir);
     positions_fini(&old->positions);
 

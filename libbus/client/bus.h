@@ -22,6 +22,7 @@ struct attachment_ref {
     int32_t count;
 };
 
+struct metadata_watch;
 struct shm_broker_page;
 
 struct bus {
@@ -47,6 +48,7 @@ struct bus {
     _Atomic(const struct shm_broker_page *) broker_page; /* NULL until it is needed */
     _Atomic uint32_t broker_page_epoch;                  /* the connection epoch that it is from */
     _Atomic bool has_other_clock;
+    _Atomic(struct metadata_watch *) metadata_watch; /* owned; only with a forwarded socket */
 
     pthread_mutex_t log_lock; /* held while the callback runs; no other lock is taken under it */
     bus_log_callback *log;

@@ -125,8 +125,10 @@ start_thread(struct conn *conn)
     return errnum == 0 ? 0 : err_sys(errnum, "start the connection thread");
 }
 
+enum connect_mode { CONNECT_NOW, CONNECT_IN_BACKGROUND };
+
 static int
-conn_new(const struct settings *settings, int32_t node, struct conn **conn)
+conn_new(const struct settings *settings, int32_t node, enum connect_mode mode, struct conn **conn)
 {
     struct conn *created = calloc(1, sizeof *created);
     if (!created)
@@ -149,7 +151,7 @@ conn_new(const struct settings *settings, int32_t node, struct conn **conn)
     int rc = 0;
     if (created->wake_fd < 0 || created->stop_fd < 0)
         rc = err_sys(errno, "create an eventfd");
-    else if (node < 0)
+    else if (mode == CONNECT_NOW)
         rc = conn_connect(created);
     else
         conn_record_error(
@@ -168,13 +170,13 @@ conn_new(const struct settings *settings, int32_t node, struct conn **conn)
 int
 conn_open(const struct settings *settings, struct conn **conn)
 {
-    return conn_new(settings, -1, conn);
+    return conn_new(settings, -1, CONNECT_NOW, conn);
 }
 
 int
 conn_open_routed(const struct settings *settings, int32_t node, struct conn **conn)
 {
-    return conn_new(settings, node, conn);
+    return conn_new(settings, node, CONNECT_IN_BACKGROUND, conn);
 }
 
 void
@@ -217,6 +219,18 @@ bool
 conn_is_cluster(const struct conn *conn)
 {
     return atomic_load_explicit(&conn->is_cluster, memory_order_relaxed);
+}
+
+bool
+conn_is_forwarded(const struct conn *conn)
+{
+    return atomic_load_explicit(&conn->is_forwarded, memory_order_relaxed);
+}
+
+bool
+conn_can_detect_absence(const struct conn *conn)
+{
+    return !conn_is_cluster(conn) && !conn_is_forwarded(conn);
 }
 
 uint32_t

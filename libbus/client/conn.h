@@ -65,8 +65,8 @@ int conn_open(const struct settings *settings, struct conn **conn);
  * Creates a connection to broker `node`, through the local busd, and starts the thread, which
  * connects in the background. While the broker is unreachable, calls fail with DAEMON_UNAVAILABLE,
  * and each such call brings the next attempt forward. The local busd closes the connection when the
- * broker is fenced. Its responses carry no file descriptors. Fails with NO_MEMORY or SYSTEM.
- * Thread: any. Blocks: no.
+ * broker is fenced. Its responses carry no file descriptors. A `node` of -1 is the local broker,
+ * whatever its id. Fails with NO_MEMORY or SYSTEM. Thread: any. Blocks: no.
  */
 int conn_open_routed(const struct settings *settings, int32_t node, struct conn **conn);
 
@@ -78,8 +78,8 @@ bool conn_is_connected(const struct conn *conn);
 
 /**
  * Returns the time (CLOCK_MONOTONIC, in ms) of the last connection attempt that found no busd
- * listening. Returns 0 if every attempt found one, even an unresponsive one. Always returns 0 in
- * a cluster, where the other brokers go on. Thread: any. Blocks: no.
+ * listening. Returns 0 if every attempt found one, even an unresponsive one. Always returns 0
+ * unless conn_can_detect_absence(). Thread: any. Blocks: no.
  */
 int64_t conn_absent_ms(const struct conn *conn);
 
@@ -88,6 +88,18 @@ int32_t conn_local_node(const struct conn *conn);
 
 /** Returns false if the last handshake found a single broker. Thread: any. Blocks: no. */
 bool conn_is_cluster(const struct conn *conn);
+
+/**
+ * Returns true if the last handshake found that a program such as ssh forwards the socket. The
+ * "local" broker may then be on another host, and passes no descriptors. Thread: any. Blocks: no.
+ */
+bool conn_is_forwarded(const struct conn *conn);
+
+/**
+ * Returns true if a socket without a listener proves that no broker is running. In a cluster, the
+ * other brokers go on, and a forwarded socket may only have lost its ssh. Thread: any. Blocks: no.
+ */
+bool conn_can_detect_absence(const struct conn *conn);
 
 /**
  * Returns the connection epoch, which starts at 1 and increases with each reconnect. After a
@@ -182,6 +194,12 @@ struct conn_task {
 
 /** Starts running a task, which is borrowed until conn_task_remove(). Thread: any. */
 void conn_task_add(struct conn *conn, struct conn_task *task);
+
+/**
+ * Makes the tasks run next, or as soon as the connection is established again. Unlike the other
+ * functions, this is for a conn_callback. Thread: the connection's.
+ */
+void conn_tasks_set_due(struct conn *conn);
 
 /** Stops running a task. Thread: any, with no lock held. Blocks: while tasks are running. */
 void conn_task_remove(struct conn *conn, struct conn_task *task);

@@ -110,7 +110,8 @@ connect_error(const char *path, int errnum)
     if (errnum == ENOENT || errnum == ECONNREFUSED || errnum == ENOTDIR)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
             "busd is not listening at %s: start busd, or if it is already running, put the socket "
-            "from its \"ready\" log line in BUS_SOCKET or socket.path",
+            "from its \"ready\" log line in BUS_SOCKET or socket.path; for a forwarded socket, "
+            "start ssh",
             path);
     if (errnum == EPROTOTYPE || errnum == ENOTSOCK)
         return err_set(
@@ -180,6 +181,10 @@ conn_open_socket(const char *path, int64_t deadline_ns)
     if (fd < 0)
         return err_sys(errno, "create a socket");
 
+    /* Have the kernel give the socket an abstract address, by which busd recognizes whether it is
+     * forwarded. If a sandbox forbids that, the client counts as local. */
+    (void)bind(fd, (const struct sockaddr *)&address, sizeof address.sun_family);
+
     int errnum = connect_until(fd, &address, deadline_ns);
     int rc = errnum == 0 ? check_listener(fd, path) : connect_error(path, errnum);
     if (rc == 0)
@@ -218,7 +223,8 @@ closed_error(void)
     return err_set(BUS_ERR_NETWORK_EXCEPTION,
         "busd closed the connection during the handshake: see the busd log; it may have reached "
         "max.connections or max.connections.per.user, and to use the system service, a user must "
-        "be in the group shmbus");
+        "be in the group shmbus; if ssh forwards the socket, check that busd runs at its other "
+        "end");
 }
 
 static int
@@ -347,7 +353,14 @@ negotiate_versions(int fd, struct handshake *handshake, struct api_versions_resp
     struct arena *arena)
 {
     struct api_versions_request request = {
-        .client_software_name = "libbus", .client_software_version = BUS_VERSION};
+        .client_software_name = "libbus", .client_software_version = BUS_VERSION, .pid = getpid()};
+
+    /* An abstract address begins with a NUL; see conn_open_socket(). */
+    struct sockaddr_un address = {0};
+    socklen_t bytes = sizeof address;
+    if (getsockname(fd, (struct sockaddr *)&address, &bytes) == 0 && address.sun_path[1] != '\0')
+        request.socket_name = address.sun_path + 1;
+
     int rc = exchange(fd, handshake, API_API_VERSIONS, &request, response, arena);
     if (rc < 0)
         return rc;
@@ -387,6 +400,7 @@ conn_handshake(int fd, struct handshake *handshake)
     if (rc == 0) {
         handshake->local_node = response.node_id;
         handshake->is_cluster = response.is_cluster;
+        handshake->is_forwarded = response.is_forwarded;
         if (response.is_cluster && handshake->node >= 0 && handshake->node != response.node_id)
             rc = route(fd, handshake, &arena);
     }

@@ -31,6 +31,7 @@ struct handshake {
     struct negotiated_versions versions; /* of the broker that serves the connection */
     int32_t local_node;
     bool is_cluster;
+    bool is_forwarded;
 };
 
 /**

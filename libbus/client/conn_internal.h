@@ -37,6 +37,7 @@ struct conn {
     /* From the last handshake. Relaxed: they publish no other data. */
     _Atomic int32_t local_node;
     _Atomic bool is_cluster;
+    _Atomic bool is_forwarded;
     _Atomic uint32_t epoch;
     _Atomic bool connected;
     _Atomic int64_t absent_ms; /* see conn_absent_ms() */

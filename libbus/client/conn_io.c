@@ -66,6 +66,7 @@ conn_connect(struct conn *conn)
     conn->versions = handshake.versions;
     atomic_store_explicit(&conn->local_node, handshake.local_node, memory_order_relaxed);
     atomic_store_explicit(&conn->is_cluster, handshake.is_cluster, memory_order_relaxed);
+    atomic_store_explicit(&conn->is_forwarded, handshake.is_forwarded, memory_order_relaxed);
     conn->sent = 0;
     conn->backoff_ms = 0;
     atomic_fetch_add_explicit(&conn->epoch, 1, memory_order_relaxed);
@@ -180,7 +181,7 @@ static int
 take_fds(struct conn *conn, const struct api_info *api, struct conn_response *response)
 {
     int expected = expected_fd_count(api, response->message);
-    if (expected == 0)
+    if (expected == 0 || conn_is_forwarded(conn))
         return 0;
 
     if (expected > conn->fd_count && conn->fds_lost) {
@@ -188,6 +189,14 @@ take_fds(struct conn *conn, const struct api_info *api, struct conn_response *re
         return err_set(BUS_ERR_LIMIT_REACHED,
             "no file descriptors left for the partition: raise the limit (ulimit -n)");
     }
+
+    /* An older busd does not recognize a forwarded socket. It would give the client's partitions
+     * and jobs to others when ssh ends, so do not fall back to the socket, and do not retry. */
+    if (conn->fd_count == 0)
+        return err_set(BUS_ERR_UNSUPPORTED_VERSION,
+            "file descriptors do not pass through %s: a forwarded socket needs busd 0.2.0 or "
+            "later, and a client that may call bind()",
+            conn_path(conn));
     if (expected > conn->fd_count)
         return err_set(BUS_ERR_NETWORK_EXCEPTION,
             "busd's %s response is missing its file descriptors", api->name);
@@ -348,6 +357,11 @@ receive(struct conn *conn)
      * busd. */
     if (n <= 0 && is_tunneled(conn))
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "lost the connection to broker %d", conn->node);
+    if (n <= 0 && conn_is_forwarded(conn))
+        return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
+            "lost the connection to busd at %s: will reconnect when it is running and its socket "
+            "is forwarded again",
+            conn_path(conn));
     if (n <= 0)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
             "lost the connection to busd at %s: will reconnect when it is running again",
@@ -468,7 +482,7 @@ reconnect(struct conn *conn)
         return;
 
     /* Relaxed: the timestamp publishes no other data. */
-    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE && !conn_is_cluster(conn))
+    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE && conn_can_detect_absence(conn))
         atomic_store_explicit(&conn->absent_ms, clock_mono_ms(), memory_order_relaxed);
 
     /* Callers wait and retry only after DAEMON_UNAVAILABLE, so give them that code for every
@@ -480,6 +494,12 @@ reconnect(struct conn *conn)
     conn_record_error(conn, transient ? -BUS_ERR_DAEMON_UNAVAILABLE : rc);
     pthread_cond_broadcast(&conn->changed);
     pthread_mutex_unlock(&conn->lock);
+}
+
+void
+conn_tasks_set_due(struct conn *conn)
+{
+    conn->tasks_due_ms = 0;
 }
 
 /* Runs the tasks if they are due. Returns the timeout for poll(). */

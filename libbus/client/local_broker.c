@@ -7,6 +7,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/lock_check.h"
+#include "client/metadata_watch.h"
+#include "process/fork.h"
 #include "shm/broker_page.h"
 #include "shm/control.h"
 
@@ -18,6 +20,29 @@ mapped_page(const struct bus *bus)
 {
     /* Acquire: pairs with the store in install_page(). */
     return atomic_load_explicit(&bus->broker_page, memory_order_acquire);
+}
+
+static struct metadata_watch *
+started_watch(const struct bus *bus)
+{
+    /* Acquire: pairs with the store in start_watch(). */
+    return atomic_load_explicit(&bus->metadata_watch, memory_order_acquire);
+}
+
+/* Starts the handle's watch, unless it has one. */
+static int
+start_watch(struct bus *bus)
+{
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+
+    pthread_mutex_lock(&bus->broker_page_lock);
+    struct metadata_watch *watch = started_watch(bus);
+    int rc = watch ? 0 : metadata_watch_new(&bus->settings, &watch);
+    /* Release: pairs with started_watch(). */
+    atomic_store_explicit(&bus->metadata_watch, watch, memory_order_release);
+    pthread_mutex_unlock(&bus->broker_page_lock);
+    return rc;
 }
 
 /* Makes `page` the handle's broker page, and takes ownership of the mapping. Lock held. */
@@ -75,6 +100,8 @@ local_broker_attach(struct bus *bus, int64_t deadline_ns)
     /* Acquire: pairs with the store in use_response(). */
     if (atomic_load_explicit(&bus->broker_page_epoch, memory_order_acquire) == epoch)
         return 0;
+    if (conn_is_forwarded(bus->conn))
+        return start_watch(bus);
 
     struct attach_broker_request request = {0};
     struct conn_response *response;
@@ -83,7 +110,9 @@ local_broker_attach(struct bus *bus, int64_t deadline_ns)
     if (rc < 0)
         return rc;
 
-    rc = use_response(bus, response, sent_ms, epoch);
+    /* The socket may have been replaced by a forwarded one since the check above. */
+    rc = conn_is_forwarded(bus->conn) ? start_watch(bus)
+                                      : use_response(bus, response, sent_ms, epoch);
     conn_response_free(&response);
     return rc;
 }
@@ -91,6 +120,10 @@ local_broker_attach(struct bus *bus, int64_t deadline_ns)
 int64_t
 local_broker_metadata_index(const struct bus *bus)
 {
+    const struct metadata_watch *watch = started_watch(bus);
+    if (watch && conn_is_forwarded(bus->conn))
+        return metadata_watch_index(watch);
+
     const struct shm_broker_page *page = mapped_page(bus);
     /* Acquire: pairs with busd's store. */
     return page ? atomic_load_explicit(&page->metadata_index, memory_order_acquire) : -1;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A client's mapping of the broker page (shm/broker_page.h). It is requested on first use; a
- * client of a single broker needs it only to watch for new topics and partitions.
+ * client of a single broker needs it only to watch for new topics and partitions. A client of a
+ * forwarded socket cannot map the page, and gets the metadata index from metadata_watch.h instead.
  */
 #ifndef CLIENT_LOCAL_BROKER_H
 #define CLIENT_LOCAL_BROKER_H

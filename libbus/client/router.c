@@ -91,6 +91,12 @@ router_is_cluster(const struct bus *bus)
     return conn_is_cluster(bus->conn);
 }
 
+bool
+router_uses_network(const struct bus *bus)
+{
+    return router_is_cluster(bus) || conn_is_forwarded(bus->conn);
+}
+
 int32_t
 router_local_node(const struct bus *bus)
 {
@@ -102,7 +108,8 @@ static int
 get_conn(struct bus *bus, int32_t node, enum conn_use use, struct conn **conn)
 {
     struct router *router = bus->router;
-    if (!router_is_cluster(bus) || (use == USE_SHARED && node == router_local_node(bus))) {
+    bool is_local = !router_is_cluster(bus) || node == router_local_node(bus);
+    if (is_local && (use == USE_SHARED || !router_uses_network(bus))) {
         *conn = bus->conn;
         return 0;
     }
@@ -390,6 +397,15 @@ router_wait_ms(const struct bus *bus, int64_t usual_ms)
     for (; routed; routed = routed->next)
         wait_ms = max_i64(wait_ms, conn_wait_ms(routed->conn, usual_ms));
     return wait_ms;
+}
+
+int64_t
+router_local_wait_ns(const struct bus *bus, int64_t usual_ms)
+{
+    enum { FORWARDED_WAIT_MS_MIN = 1000 };
+    if (!conn_is_forwarded(bus->conn))
+        return usual_ms * NS_PER_MS;
+    return router_wait_ms(bus, max_i64(usual_ms, FORWARDED_WAIT_MS_MIN)) * NS_PER_MS;
 }
 
 int

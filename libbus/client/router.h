@@ -28,6 +28,9 @@ void router_free(struct router **router);
  */
 bool router_is_cluster(const struct bus *bus);
 
+/** Returns true in a cluster, and if the socket is forwarded. Thread: any. Blocks: no. */
+bool router_uses_network(const struct bus *bus);
+
 /**
  * Returns true if a topic may have to be fetched: any in a cluster, and __cluster_metadata, which
  * has no shared memory. Blocks: no.
@@ -94,8 +97,15 @@ int64_t router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t 
 int64_t router_wait_ms(const struct bus *bus, int64_t usual_ms);
 
 /**
- * A flag of routed calls, beside those of conn_call(). In a cluster, the call uses a second
- * connection, where it does not wait for the records that producers have queued.
+ * Returns how long to wait for the local broker in one attempt, in nanoseconds. That is `usual_ms`,
+ * unless the socket is forwarded: the wait must then allow for a network, and grows like
+ * router_wait_ms(). Thread: any. Blocks: no.
+ */
+int64_t router_local_wait_ns(const struct bus *bus, int64_t usual_ms);
+
+/**
+ * A flag of routed calls, beside those of conn_call(). If router_uses_network(), the call uses a
+ * second connection, where it does not wait for the records that producers have queued.
  */
 enum { ROUTER_FOR_LEASE = 256 };
 

@@ -151,8 +151,8 @@ start_heartbeat(struct membership *membership,
     const struct consumer_group_heartbeat_request *request, struct arena *arena, int64_t *down_ms)
 {
     int rc = connect_to_coordinator(membership);
-    /* In a cluster, the other brokers may reassign the partitions while the local one is down. */
-    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE && !router_is_cluster(membership->consumer->bus))
+    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE &&
+        conn_can_detect_absence(membership->consumer->bus->conn))
         *down_ms = clock_mono_ms();
     if (rc < 0)
         return rc;

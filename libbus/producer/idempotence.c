@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/lock_check.h"
+#include "client/router.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/sender_wake.h"
@@ -301,7 +302,8 @@ change_id(struct partition_writer *writer)
 
     writer->idempotence.producer_id = -1;
     writer->idempotence.id_accepted = false;
-    int rc = idempotence_acquire_id(writer, 0, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
+    int rc = idempotence_acquire_id(writer, 0,
+        clock_mono_ns() + router_local_wait_ns(writer->topic->producer->bus, ID_WAIT_MS));
     if (rc < 0)
         writer->idempotence.producer_id = old;
     return rc;

@@ -73,7 +73,7 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
 {
     struct bus *bus = bus_of(writer);
     struct writer_route *route = &writer->route;
-    int64_t deadline_ns = now_ns + LOOKUP_WAIT_MS * NS_PER_MS;
+    int64_t deadline_ns = now_ns + router_local_wait_ns(bus, LOOKUP_WAIT_MS);
     int rc = local_broker_attach(bus, deadline_ns);
     int64_t index = local_broker_metadata_index(bus);
     if (rc < 0 || index == route->metadata_index)

@@ -19,6 +19,7 @@
 #include "base/list.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "client/router.h"
 #include "process/thread.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
@@ -141,7 +142,7 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
     MUST_HOLD_BIASED(&batch->writer->lock);
 
     struct partition_writer *writer = batch->writer;
-    int64_t deadline_ns = after_ms(now_ns, BUSD_WAIT_MS);
+    int64_t deadline_ns = now_ns + router_local_wait_ns(writer->topic->producer->bus, BUSD_WAIT_MS);
     int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, CONN_WAIT, deadline_ns)
                                           : writer_reattach(writer, deadline_ns);
 

@@ -103,7 +103,11 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, 
         }
     }
 
-    if (is_transient) {
+    /* No change of the leader lets a forwarded client write in place. */
+    if (is_transient && conn_is_forwarded(bus->conn)) {
+        rc = ATTACH_VIA_BROKER;
+        *reason = PATH_VIA_BROKER + (int)VIA_BROKER_FORWARDED;
+    } else if (is_transient) {
         writer->route.is_unconfirmed = true; /* so that route_confirm() tries again */
         rc = ATTACH_VIA_BROKER;
         *reason = PATH_NOT_LEADER;

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/err_class.h"
 #include "base/math.h"
+#include "client/router.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/writer_attach.h"
@@ -22,6 +23,12 @@ enum {
     GROWTH_FACTOR = 8,             /* of batch.size */
     GROWN_BYTES_MAX = 512 << 10,   /* below the minimum of segment.bytes */
 };
+
+static int64_t
+request_deadline_ns(const struct partition_writer *writer)
+{
+    return clock_mono_ns() + router_local_wait_ns(writer->topic->producer->bus, REQUEST_WAIT_MS);
+}
 
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 
@@ -182,7 +189,7 @@ writer_fetch_max_request(struct partition_writer *writer)
 
     struct broker_limits limits;
     uint32_t before = writer->limits.max_request;
-    int rc = fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS, &limits);
+    int rc = fetch_limits(writer, 0, request_deadline_ns(writer), &limits);
     if (writer->limits.max_request != before)
         writer->limits.is_stale = true;
     return rc;
@@ -230,7 +237,7 @@ writer_try_direct(struct partition_writer *writer)
         return;
 
     writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
-    if (writer_open(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS) < 0)
+    if (writer_open(writer, 0, request_deadline_ns(writer)) < 0)
         writer->mode = WRITE_VIA_BROKER;
 }
 
@@ -251,7 +258,7 @@ writer_update_limits(struct partition_writer *writer)
         return read_mapped_limits(writer);
     if (writer->mode != WRITE_VIA_BROKER || !writer->limits.is_stale)
         return 0;
-    return writer_fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS);
+    return writer_fetch_limits(writer, 0, request_deadline_ns(writer));
 }
 
 bool
@@ -280,5 +287,5 @@ writer_invalidate_limits(struct partition_writer *writer)
         SHM_STATE_OPEN)
         writer_refresh(writer, producer_coarse_ns());
     else
-        (void)writer_reattach(writer, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS);
+        (void)writer_reattach(writer, request_deadline_ns(writer));
 }

@@ -33,6 +33,7 @@ static const char *const path_reasons[] = {
     [PATH_VIA_BROKER + (int) VIA_BROKER_LAYOUT] = OTHER_LAYOUT_TEXT,
     [PATH_VIA_BROKER + (int) VIA_BROKER_LATER_TOPIC] =
         "the topic has scheduled jobs, each of which busd must validate",
+    [PATH_VIA_BROKER + (int) VIA_BROKER_FORWARDED] = FORWARDED_TEXT,
 };
 
 const char *

@@ -59,6 +59,13 @@ enum share_purpose { SHARE_PURPOSE_KAFKA = 0, SHARE_PURPOSE_QUEUE = 1, SHARE_PUR
  */
 enum { SHARE_RENEW_MS = 500, SHARE_CLAIM_MS = 2000, SHARE_GRACE_MS = 3000 };
 
+/**
+ * A forwarded socket stays open while its network is down, so its worker may not notice the end of
+ * its session. It therefore relies on a lock for at most SHARE_FORWARDED_LOCK_MS after a renewal,
+ * and a leader waits longer than that for its claims.
+ */
+enum { SHARE_FORWARDED_LOCK_MS = 8000, SHARE_FORWARDED_GRACE_MS = 10000 };
+
 /** How long after its last answer a worker queries whether its answers are stored (AcksStored). */
 enum { SHARE_QUERY_MS = 200 };
 

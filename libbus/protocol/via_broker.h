@@ -14,6 +14,7 @@ enum via_broker_reason {
     VIA_BROKER_DISK_FULL = 6,
     VIA_BROKER_LAYOUT = 7,
     VIA_BROKER_LATER_TOPIC = 8,
+    VIA_BROKER_FORWARDED = 9,
 };
 
 #endif

@@ -41,6 +41,8 @@ reader_path_reason(const struct partition_reader *reader)
         return "the local broker's mirror of the partition is mapped";
     if (reader->source != SOURCE_LEADER)
         return "the log of the local broker is mapped";
+    if (conn_is_forwarded(reader->attachment.bus->conn))
+        return FORWARDED_TEXT;
     if (attachment_layout_differs(reader->attachment.bus))
         return OTHER_LAYOUT_TEXT;
     if (reader->route.is_local_in_sync)

@@ -324,7 +324,8 @@ static int
 check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
 {
     if (!self->requests) {
-        int64_t attach_ns = max_i64(deadline_ns, now_ns + SERVICE_CALL_MS * NS_PER_MS);
+        int64_t attach_ns =
+            max_i64(deadline_ns, now_ns + router_local_wait_ns(self->bus, SERVICE_CALL_MS));
         int rc = attach_service(self, min_i64(attach_ns, bus_request_deadline_ns(self->bus)));
         if (rc < 0)
             return rc;
@@ -339,7 +340,7 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
      * whole timeout. So the longer that timeout is, the more time the brokers get. */
     int64_t check_ns =
         min_i64((deadline_ns - now_ns) / CHECKS_PER_TIMEOUT, CHECK_MS_MAX * NS_PER_MS);
-    check_ns = max_i64(check_ns, SERVICE_CALL_MS * NS_PER_MS);
+    check_ns = max_i64(check_ns, router_local_wait_ns(self->bus, SERVICE_CALL_MS));
 
     while (topic_lacks_readers(self->bus, self->service, clock_mono_ns() + check_ns)) {
         self->missed_ns = now_ns;

@@ -44,7 +44,7 @@ service_call_leader(
     struct bus *bus, const struct retain_records_request *request, struct leader_status *status)
 {
     int64_t wait_ms =
-        router_is_cluster(bus) ? router_wait_ms(bus, CLUSTER_CALL_MS) : SERVICE_CALL_MS;
+        router_uses_network(bus) ? router_wait_ms(bus, CLUSTER_CALL_MS) : SERVICE_CALL_MS;
     int64_t deadline_ns = clock_mono_ns() + wait_ms * NS_PER_MS;
 
     return call_leader(bus, request, ROUTER_FOR_LEASE, deadline_ns, status);

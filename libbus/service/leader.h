@@ -19,7 +19,7 @@ struct leader_status {
 /**
  * Sends the request, and sets `status` on success. Fails as router_call_leader() does, or with the
  * leader's error. Thread: any. Blocks: up to SERVICE_CALL_MS for a single broker, and up to a
- * second in a cluster, or router_wait_ms() on a slow link.
+ * second in a cluster or through a forwarded socket, or router_wait_ms() on a slow link.
  */
 int service_call_leader(
     struct bus *bus, const struct retain_records_request *request, struct leader_status *status);

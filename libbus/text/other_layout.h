@@ -8,4 +8,7 @@
 #define OTHER_LAYOUT_TEXT                                                                          \
     "libbus and busd have different shared memory layouts; upgrade the older of the two"
 
+/* A forwarded socket has the same effect, but is the user's choice, and causes no warning. */
+#define FORWARDED_TEXT "the socket is forwarded, as by ssh, and so provides no shared memory"
+
 #endif

@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err_class.h"
 #include "base/math.h"
+#include "client/router.h"
 #include "process/checkers.h"
 #include "shm/wait.h"
 
@@ -38,7 +39,7 @@ static int
 connect_to_coordinator(struct coordinator_link *link, const char *key)
 {
     int32_t node;
-    int64_t deadline_ns = clock_mono_ns() + LOOKUP_WAIT_MS * NS_PER_MS;
+    int64_t deadline_ns = clock_mono_ns() + router_local_wait_ns(link->bus, LOOKUP_WAIT_MS);
     int rc = router_find_coordinator_of(link->bus, link->type, key, deadline_ns, &node);
     if (rc < 0)
         return rc;

@@ -99,6 +99,15 @@ locks_maintain(struct worker_context *context, struct worker_partition *partitio
 
 /* ---- claims ---------------------------------------------------------------------------------- */
 
+/** Returns true if the partition's only replica is on the worker's own host. */
+static bool
+has_only_local_replica(
+    const struct worker_context *context, const struct worker_partition *partition)
+{
+    return partition->sole_replica >= 0 && partition->sole_replica == context->local_node &&
+           !conn_is_forwarded(context->readers->bus->conn);
+}
+
 void
 locks_suspend(
     struct worker_context *context, struct worker_partition *partition, int rc, int64_t now_ns)
@@ -130,10 +139,9 @@ locks_suspend(
          * broker has the only replica, no other worker can get the job while that is down, so it
          * may run up to its limit. A lock that has ended already must not be extended. */
         if (now_ns < job.lock_end_ns)
-            job.lock_end_ns =
-                partition->sole_replica >= 0 && partition->sole_replica == context->local_node
-                    ? max_i64(job.lock_end_ns, job.limit_ns)
-                    : min_i64(job.lock_end_ns, now_ns + SHARE_CLAIM_MS * NS_PER_MS);
+            job.lock_end_ns = has_only_local_replica(context, partition)
+                                  ? max_i64(job.lock_end_ns, job.limit_ns)
+                                  : min_i64(job.lock_end_ns, now_ns + SHARE_CLAIM_MS * NS_PER_MS);
 
         jobs->ack_count += job.has_ack;
         jobs->items[kept++] = job;

@@ -429,6 +429,15 @@ confirm_answers(struct session *session)
     session->query = (struct backoff){0};
 }
 
+/* Returns how long the worker may rely on a lock that it has acquired or renewed. */
+static int64_t
+lock_duration_ms(const struct session *session, const struct share_fetch_response *response)
+{
+    if (conn_is_forwarded(session->context->readers->bus->conn))
+        return min_i64(response->acquisition_lock_timeout_ms, SHARE_FORWARDED_LOCK_MS);
+    return response->acquisition_lock_timeout_ms;
+}
+
 static int
 receive_response(struct session *session, int64_t now_ns)
 {
@@ -441,7 +450,7 @@ receive_response(struct session *session, int64_t now_ns)
     if (is_fetch(session->request))
         session->has_records = false;
     if (rc == 0)
-        session->context->lock_ns = response->acquisition_lock_timeout_ms * NS_PER_MS;
+        session->context->lock_ns = lock_duration_ms(session, response) * NS_PER_MS;
 
     for (int32_t i = 0; i < response->responses_count; i++) {
         const struct share_fetch_response_topic *topic = &response->responses[i];

@@ -12,6 +12,7 @@ import sys
 
 import harness
 import pytest
+import ssh
 import toolchain
 
 PEERS = harness.SOURCE / "tests/bindings/peers"
@@ -116,3 +117,18 @@ def test_kcat_reads(tools):
         expected += (key or b"") + (value or b"")
     found = kcat(tools, "-C", "-e", "-f", "%o %T %K %S %h %k%s")
     assert found == expected, (found[:700], expected[:700])
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+@pytest.mark.root
+@pytest.mark.needs("ssh", "ip")
+@pytest.mark.needs("sshd", found=ssh.SSHD)
+def test_forwarded(tools, language):
+    """{language} writes and reads through a socket that ssh forwards."""
+    with ssh.Laptop(tools.bus) as laptop:
+        laptop.connect()
+        tools.run(*programs[language], "write", BUS_SOCKET=laptop.socket)
+        log.extend(RECORDS)
+        found = tools.run(*programs[language], "read", len(log), BUS_SOCKET=laptop.socket)
+
+    assert found.splitlines() == [line(offset, *record) for offset, record in enumerate(log)]

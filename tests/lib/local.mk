@@ -32,6 +32,7 @@ EXTRA_DIST += \
 	tests/lib/run_pytest.py \
 	tests/lib/select.sh \
 	tests/lib/summary.sh \
+	tests/lib/ssh.py \
 	tests/lib/supervise.py \
 	tests/lib/tsan.supp \
 	tests/lib/unsanitized \

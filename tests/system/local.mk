@@ -125,6 +125,7 @@ SYSTEM_TESTS = \
 	tests/system/network/costs.py \
 	tests/system/network/default_rights.py \
 	tests/system/network/fairness.py \
+	tests/system/network/forwarded.py \
 	tests/system/network/links.py \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \

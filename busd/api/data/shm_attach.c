@@ -34,9 +34,13 @@ enum {
     ATTACH_WRITE = 2,
 };
 
+/** Fails with LAYOUT_VERSION, after which libbus uses Fetch, if the client cannot map a log. */
 static int
-check_layout(int32_t version)
+check_layout(const struct api_request *r, int32_t version)
 {
+    if (r->session->is_forwarded)
+        return err_set(BUS_ERR_LAYOUT_VERSION,
+            "a forwarded socket provides no shared memory: run the program on the host of busd");
     if (version == SHM_LAYOUT_VERSION)
         return 0;
     return err_set(BUS_ERR_LAYOUT_VERSION,
@@ -227,7 +231,7 @@ map_mirror(struct api_request *r, const struct topic_image *topic)
     struct log_attachment attachment;
     out->topic_id = topic->id;
 
-    int rc = check_layout(request->layout_version);
+    int rc = check_layout(r, request->layout_version);
     if (rc == 0)
         rc = mirrors_attach(replication, topic, request->partition, position, r->session, &log);
     if (rc < 0)
@@ -317,7 +321,7 @@ attach(struct api_request *r)
 
     /* A reader with another layout falls back to Fetch, and needs the topic's id for that. So the
      * layout is checked only now that the id is in the response. */
-    rc = check_layout(request->layout_version);
+    rc = check_layout(r, request->layout_version);
     if (rc < 0)
         return rc;
     return attach_log(r, topic, log, granted == ATTACH_WRITE);
@@ -368,7 +372,7 @@ static int
 open_segment(struct api_request *r, struct log_segment *segment)
 {
     const struct open_segment_request *request = r->message;
-    int rc = check_layout(request->layout_version);
+    int rc = check_layout(r, request->layout_version);
     if (rc < 0)
         return rc;
 

@@ -317,7 +317,9 @@ const char *
 membership_client_host(const struct api_request *r, char buffer[MEMBERSHIP_HOST_BYTES])
 {
     const struct remote_client *remote = r->session->remote;
-    if (remote)
+    if (r->session->is_forwarded)
+        snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:forwarded:%d", r->session->forwarded_pid);
+    else if (remote)
         snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d@%d", (int)r->session->pid, remote->node);
     else
         snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d", (int)r->session->pid);

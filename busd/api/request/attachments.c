@@ -153,6 +153,8 @@ attach_via_broker_reason(struct api *api, struct session *session, const struct 
 {
     if (later_is_topic(topic->name))
         return VIA_BROKER_LATER_TOPIC;
+    if (session->is_forwarded)
+        return VIA_BROKER_FORWARDED;
     if (!session->same_pid_namespace)
         return VIA_BROKER_PID_NAMESPACE;
     if (bounds_timestamps(&topic->settings))

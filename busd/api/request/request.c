@@ -82,6 +82,8 @@ struct uuid
 request_client_boot(const struct api_request *r)
 {
     const struct session *session = r->session;
+    if (session->is_forwarded)
+        return (struct uuid){0};
     if (session->remote)
         return session->remote->boot;
     bool is_local = session->listener_kind == API_LISTENER_UNIX || session->owner.has_uid;

@@ -175,6 +175,7 @@ struct session {
     /* Whether the client shares busd's PID namespace. Direct appends require that, because the
      * append lock identifies threads by their ids. */
     bool same_pid_namespace;
+    char socket_name[8]; /* the abstract address of the peer's Unix socket; "" if it has none */
     struct resource_limit *limits; /* charged for attachments and parked requests; may be NULL */
     const char *name;              /* for messages: "uid 7, pid 12", "192.0.2.1:4711"; borrowed */
     const char *address;           /* in Kafka's format, "/192.0.2.1"; "" on the Unix socket */
@@ -184,7 +185,8 @@ struct session {
      * it has at its own broker, but no uid or gids. */
     const struct remote_client *remote;
     /* Set before api_session_closed() if the client itself has closed the connection, and all that
-     * it sent has been handled. False if a broker closed it, or if a tunnel broke. */
+     * it sent has been handled. False if a broker closed it, if a tunnel broke, or if the client is
+     * forwarded. */
     bool is_closed_by_client;
 
     /* Initialized by the connection, then updated by the API. */
@@ -194,6 +196,11 @@ struct session {
     char account[API_PRINCIPAL_BYTES];
     bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
     struct socket_owner owner;
+    /* The peer is a program such as sshd, which forwards the Unix socket. `uid`, `groups` and `pid`
+     * are then that program's. The client gets no descriptors, and can outlive both its connection
+     * and this host's boot. */
+    bool is_forwarded;
+    int32_t forwarded_pid; /* as that client states it; for display only */
 
     /* Private to the API. */
     uint64_t serial;                    /* later sessions have higher numbers */

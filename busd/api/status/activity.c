@@ -259,7 +259,7 @@ handle_report_positions(struct api_request *r)
         /* Of several consumers of one partition, the slowest matters. */
         if (usage && (usage->position < 0 || reader->position < usage->position)) {
             usage->position = reader->position;
-            usage->is_direct = !reader->is_fetching;
+            usage->is_direct = !reader->is_fetching && !r->session->is_forwarded;
         }
     }
     return HANDLED_DONE;

@@ -268,6 +268,12 @@ clients_command(struct arena *arena, const struct session *session)
 static const char *
 address_of(const struct client_list *l, const struct session *session)
 {
+    if (session->is_forwarded) {
+        char address[32];
+        snprintf(address, sizeof address, "forwarded:%d", session->forwarded_pid);
+        return copy_text(l, address);
+    }
+
     if (session->listener_kind != API_LISTENER_TCP)
         return "";
     if (session->remote)
@@ -349,6 +355,9 @@ compare_clients(const struct activity *a, const struct activity *b)
     /* Without a pid, as over TCP, each connection is a client of its own. */
     if (order == 0 && x->pid <= 0)
         return COMPARE((uintptr_t)a, (uintptr_t)b);
+    /* All programs that use one ssh connection have the pid of its sshd. */
+    if (order == 0)
+        order = COMPARE(x->forwarded_pid, y->forwarded_pid);
     if (order == 0)
         order = COMPARE(x->remote ? x->remote->node : -1, y->remote ? y->remote->node : -1);
     if (order == 0)

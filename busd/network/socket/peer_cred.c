@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 #ifndef SO_PEERGROUPS
@@ -80,6 +81,20 @@ in_our_pid_namespace(pid_t pid)
     return one;
 }
 
+static int
+read_socket_name(int fd, struct session *session)
+{
+    struct sockaddr_un address = {0};
+    socklen_t bytes = sizeof address;
+    if (getpeername(fd, (struct sockaddr *)&address, &bytes) < 0)
+        return err_sys(errno, "getpeername");
+
+    /* An abstract address begins with a NUL. Those that the kernel assigns have five digits. */
+    if (address.sun_path[0] == '\0')
+        memcpy(session->socket_name, address.sun_path + 1, sizeof session->socket_name - 1);
+    return 0;
+}
+
 int
 peer_cred_read(int fd, struct session *session)
 {
@@ -91,5 +106,7 @@ peer_cred_read(int fd, struct session *session)
     session->uid = cred.uid;
     session->pid = cred.pid;
     session->same_pid_namespace = in_our_pid_namespace(cred.pid);
-    return read_groups(fd, cred.gid, session);
+
+    int rc = read_socket_name(fd, session);
+    return rc < 0 ? rc : read_groups(fd, cred.gid, session);
 }

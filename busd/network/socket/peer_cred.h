@@ -7,8 +7,8 @@
 struct session;
 
 /**
- * Fills in the session's uid, pid, same_pid_namespace and groups. The caller frees the groups, also
- * after a failure. Returns 0 or a negative system error. Blocks: no.
+ * Fills in the session's uid, pid, same_pid_namespace, socket_name and groups. The caller frees the
+ * groups, also after a failure. Returns 0 or a negative system error. Blocks: no.
  */
 int peer_cred_read(int fd, struct session *session);
 

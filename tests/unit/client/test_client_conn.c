@@ -3,6 +3,7 @@
  */
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "client/conn.h"
 #include "lib/fake_busd.h"
 #include "process/fd.h"
@@ -310,7 +311,9 @@ test_unwanted_fds(void)
     tear_down();
 }
 
-/* Sends an AttachPartition response without its descriptors. */
+static _Atomic int sent_fd_count; /* 0 or 1 */
+
+/* Sends an AttachPartition response with too few descriptors. */
 static bool
 missing_fds(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -318,7 +321,7 @@ missing_fds(struct fake_busd *busd, const struct fake_request *request)
     if (request->api->key != API_ATTACH_PARTITION)
         return false;
     struct attach_partition_response response = {.access = 1};
-    fake_respond(request, &response, NULL, 0);
+    fake_respond(request, &response, &(int){STDERR_FILENO}, sent_fd_count);
     return true;
 }
 
@@ -348,7 +351,13 @@ test_fds(void)
     conn_response_free(&response);
     fd_close(fd);
 
+    /* None at all arrive if the socket of an older busd is forwarded. A retry cannot help then. */
+    sent_fd_count = 0;
     fake.hook = missing_fds;
+    CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_UNSUPPORTED_VERSION);
+    CU_ASSERT(strstr(err_text(), "forwarded socket") != NULL);
+
+    sent_fd_count = 1;
     int connections = fake.connections;
     CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_NETWORK_EXCEPTION);
 
