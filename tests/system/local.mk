@@ -132,6 +132,7 @@ SYSTEM_TESTS = \
 	tests/system/network/inherited_rights.py \
 	tests/system/network/kafka_rights.py \
 	tests/system/network/revocation.py \
+	tests/system/network/second_computer.py \
 	tests/system/network/security.py \
 	tests/system/network/shared_host.py \
 	tests/system/network/tcp_listener.py \
