@@ -7,6 +7,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/bench.py \
 	tests/system/cli/busctl.py \
 	tests/system/cli/clients.py \
+	tests/system/cli/decode.py \
 	tests/system/cli/completion.py \
 	tests/system/cli/consume_group.py \
 	tests/system/cli/doc_examples.py \

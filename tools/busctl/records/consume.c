@@ -23,7 +23,7 @@ enum {
     WAIT_MS = 1000, /* poll timeout, after which the patterns are checked again */
 };
 
-enum { OPT_DURABLE = OPT_LONG, OPT_UNCOMMITTED };
+enum { OPT_DURABLE = OPT_LONG, OPT_UNCOMMITTED, OPT_DECODE };
 
 struct consume {
     struct bus_config *config; /* owned */
@@ -32,6 +32,7 @@ struct consume {
     bool has_start;         /* -o was specified */
     bool has_reset_policy;  /* auto.offset.reset was specified */
     const char *partitions; /* NULL: all */
+    const char *decoder;    /* NULL: none */
     const char *format_text;
     struct format format;
     struct range_spec spec;
@@ -68,6 +69,9 @@ static const struct opt_def options[] = {
         "%S sizes %% \\n \\t \\xNN; also %{hex}s, %{base64}s (or k, h), %{date}T and %{%H:%M:%S}T; "
         "default: %s\\n",
         OPT_NOTHING},
+    {OPT_DECODE, "decode", "COMMAND",
+        "pass each value to this shell command, and print its output in place of the value",
+        OPT_NOTHING},
     {OPT_DURABLE, "durable", NULL, "read only records that are on stable storage", OPT_NOTHING},
     {OPT_UNCOMMITTED, "uncommitted", NULL,
         "also print the records of aborted and open transactions", OPT_NOTHING},
@@ -85,6 +89,7 @@ static const char *const examples[] = {
     "$0 consume -o @-1h:@-30m logs",
     "$0 consume -e -f '%{date}T %t %{hex}k %{base64}s\\n' users '^greet'",
     "$0 consume --latest -e users",
+    "$0 consume -e --decode 'od -An -tx1' greetings",
     "$0 consume -G billing orders payments",
     "$0 consume -G audit '^orders|^payments'",
     NULL,
@@ -115,6 +120,9 @@ parse_option(struct opts *opts, struct consume *consume, int key)
         return opts_config(opts, consume->config, missing_name, "true");
     case 'f':
         consume->format_text = opts->value;
+        return CTL_OK;
+    case OPT_DECODE:
+        consume->decoder = opts->value;
         return CTL_OK;
     case OPT_DURABLE:
     case OPT_UNCOMMITTED:
@@ -235,8 +243,9 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
         if (consume->spec.has_end && !range_has_time(&consume->spec, records[i].timestamp_ms))
             continue;
 
-        if (consume_print(ctl, &consume->format, &records[i], NULL) != CTL_OK ||
-            !stdout_wait(STDOUT_HAS_ROOM, -1))
+        int code =
+            consume_print_decoded(ctl, consume->decoder, &consume->format, &records[i], NULL);
+        if (code != CTL_OK || !stdout_wait(consume->decoder ? STDOUT_WRITTEN : STDOUT_HAS_ROOM, -1))
             return CTL_FAILED;
         /* A negative count means no limit. */
         consume->count -= consume->count > 0;
@@ -288,7 +297,9 @@ poll_topics(struct consume *consume, struct bus_record *records, int timeout_ms)
         consume->update_ms = clock_mono_ms() + WAIT_MS;
     }
 
-    int got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, timeout_ms);
+    /* A decoder takes milliseconds for each record, so each is polled and written by itself. */
+    int max = consume->decoder ? 1 : POLL_RECORDS_MAX;
+    int got = bus_poll(consume->consumer, records, max, timeout_ms);
     if (got != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || !follows)
         return got;
 
@@ -379,6 +390,7 @@ run_group(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bu
 {
     struct consume_group request = {.group = consume->group,
         .topics = opts_arguments(opts),
+        .decoder = consume->decoder,
         .format = &consume->format,
         .count = consume->count,
         .exit_at_end = consume->exit_at_end,

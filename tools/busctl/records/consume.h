@@ -149,6 +149,14 @@ bool consume_put_fields(struct out *out, const struct bus_record *record);
 int consume_print(
     struct ctl *ctl, const struct format *format, const struct bus_record *record, uint64_t *end);
 
+/**
+ * Works like consume_print(), but replaces the value by what the shell command `decoder` makes of
+ * it, unless that is NULL. If the command fails, reports that and skips the record. If an interrupt
+ * ends it, leaves `end` unchanged. Blocks: until the command ends.
+ */
+int consume_print_decoded(struct ctl *ctl, const char *decoder, const struct format *format,
+    const struct bus_record *record, uint64_t *end);
+
 /** Implements bus_reset_callback: reports the reset on stderr. `context` is the struct ctl. */
 void consume_report_reset(
     void *context, const char *topic, int32_t partition, int64_t from, int64_t to);
@@ -160,6 +168,7 @@ struct consume_group {
     const char *group;
     char **topics;
     size_t topic_count;
+    const char *decoder; /* NULL: none */
     const struct format *format;
     int64_t count; /* records to print; -1: no limit */
     bool exit_at_end;

@@ -432,9 +432,10 @@ print_records(struct group_consumer *g, const struct bus_record *records, size_t
     for (size_t i = 0; code == CTL_OK && i < count; i++) {
         /* Index from the end, because a commit removes records from the start of the array. */
         struct pending_record *pending = &g->pending[g->pending_count - (count - i)];
-        code = consume_print(g->ctl, g->request->format, &records[i], &pending->end);
+        code = consume_print_decoded(
+            g->ctl, g->request->decoder, g->request->format, &records[i], &pending->end);
         if (code == CTL_OK)
-            code = await_reader(g, STDOUT_HAS_ROOM);
+            code = await_reader(g, g->request->decoder ? STDOUT_WRITTEN : STDOUT_HAS_ROOM);
     }
     return code;
 }
@@ -447,8 +448,12 @@ static int
 poll_and_print(struct group_consumer *g, int timeout_ms, int *got)
 {
     static struct bus_record records[POLL_RECORDS_MAX];
-    int max =
-        g->remaining >= 0 && g->remaining < POLL_RECORDS_MAX ? (int)g->remaining : POLL_RECORDS_MAX;
+
+    /* A decoder takes milliseconds for each record, and many would delay a rebalance. */
+    int max = g->request->decoder ? 1 : POLL_RECORDS_MAX;
+    if (g->remaining >= 0 && g->remaining < max)
+        max = (int)g->remaining;
+
     *got = bus_poll(g->consumer, records, max, timeout_ms);
     if (*got == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
         ctl_note(g->ctl, "%s: continuing without it", bus_error());

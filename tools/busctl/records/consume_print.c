@@ -3,7 +3,9 @@
  */
 #include "busctl/records/consume.h"
 
+#include "busctl/cli/interrupt.h"
 #include "busctl/output/stdout.h"
+#include "busctl/records/handler.h"
 
 #include <stdlib.h>
 
@@ -59,6 +61,48 @@ consume_print(
     if (end)
         *end = position;
     return CTL_OK;
+}
+
+/** Reports that the decoder has failed with `rc`, and skips the record if it did run. */
+static int
+skip_undecoded(struct ctl *ctl, const struct bus_record *record, int rc, uint64_t *end)
+{
+    /* An interrupt also ends the decoder. A group must get that record again. */
+    if (interrupted())
+        return CTL_OK;
+
+    ctl_note(ctl, "cannot decode %s-%d at offset %lld: %s", record->topic, (int)record->partition,
+        (long long)record->offset, bus_error());
+    if (rc != -BUS_ERR_REMOTE_ERROR)
+        return CTL_FAILED;
+
+    if (end)
+        *end = 0; /* no output has to reach the reader */
+    return CTL_OK;
+}
+
+int
+consume_print_decoded(struct ctl *ctl, const char *decoder, const struct format *format,
+    const struct bus_record *record, uint64_t *end)
+{
+    if (!decoder || !record->value)
+        return consume_print(ctl, format, record, end);
+
+    char *shell[] = {(char *)"/bin/sh", (char *)"-c", (char *)decoder, NULL};
+    struct handler_output output;
+    int rc = handler_capture(shell, NULL, record, &output);
+    if (rc < 0)
+        return skip_undecoded(ctl, record, rc, end);
+
+    /* Most commands end their output with a newline, and the format adds its own. */
+    bool has_newline = output.size > 0 && output.bytes[output.size - 1] == '\n';
+    struct bus_record decoded = *record;
+    decoded.value = output.bytes;
+    decoded.value_size = output.size - has_newline;
+
+    int code = consume_print(ctl, format, &decoded, end);
+    handler_output_fini(&output);
+    return code;
 }
 
 void

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Runs the command with which `reply` and `work` handle a record.
+ * Runs the command with which `reply`, `work` and `consume --decode` handle a record.
  */
 #ifndef BUSCTL_RECORDS_HANDLER_H
 #define BUSCTL_RECORDS_HANDLER_H
@@ -10,11 +10,28 @@
  * Runs `command`, which ends with NULL, with the record's value as its input and the descriptor
  * `output` as its output. Returns 0 if it has exited with status 0, REMOTE_ERROR if it has ended
  * otherwise, or another error if it could not run. Kills the command and its descendants if the
- * worker loses its lock on the record, or if this process dies. Thread: main. Blocks: until the
+ * worker loses its lock on the record, or if this process dies. If `worker` is NULL, the command is
+ * a shell, there is no lock, and an interrupt kills them instead. Thread: main. Blocks: until the
  * command ends.
  */
 int handler_run(
     char **command, struct bus_consumer *worker, const struct bus_record *record, int output);
+
+/** What a command has printed. */
+struct handler_output {
+    const char *bytes; /* never NULL */
+    uint32_t size;
+};
+
+/**
+ * Works like handler_run(), and after a success sets `output`, which the caller releases with
+ * handler_output_fini().
+ */
+int handler_capture(char **command, struct bus_consumer *worker, const struct bus_record *record,
+    struct handler_output *output);
+
+/** Releases the bytes. */
+void handler_output_fini(struct handler_output *output);
 
 /**
  * Sets client.id to a name such as "node worker.js", unless it is set or `command` is empty. An

@@ -9,7 +9,6 @@
 
 #include <errno.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
 enum { CLOSE_MS = 10000 };
@@ -70,42 +69,21 @@ parse(struct opts *opts, struct server *server)
     return opts_config(opts, server->config, "group.id", server->service);
 }
 
-/* ---- running the command --------------------------------------------------------------------- */
+/* ---- serving --------------------------------------------------------------------------------- */
 
-static int
-reply_with_file(const struct server *server, const struct bus_record *request, int fd)
-{
-    off_t end = lseek(fd, 0, SEEK_END);
-    size_t size = end > 0 ? (size_t)end : 0;
-    void *bytes = size > 0 ? mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0) : NULL;
-    if (end < 0 || bytes == MAP_FAILED)
-        return err_sys(errno, "cannot read the output of %s", server->command[0]);
-
-    int rc = bus_reply(server->responder, request,
-        &(struct bus_message){.value = bytes ? bytes : "", .value_size = size});
-    if (bytes)
-        munmap(bytes, size);
-    return rc;
-}
-
-/*
- * Replies with the output of the command. Its input and output are files in memory, because with
- * pipes each process could block while it waits for the other.
- */
 static int
 reply_by_command(const struct server *server, const struct bus_record *request)
 {
-    int output = memfd_create("reply", MFD_CLOEXEC);
-    if (output < 0)
-        return err_sys(errno, "memfd_create");
-    int rc = handler_run(server->command, server->consumer, request, output);
-    if (rc == 0)
-        rc = reply_with_file(server, request, output);
-    close(output);
+    struct handler_output output;
+    int rc = handler_capture(server->command, server->consumer, request, &output);
+    if (rc < 0)
+        return rc;
+
+    rc = bus_reply(server->responder, request,
+        &(struct bus_message){.value = output.bytes, .value_size = output.size});
+    handler_output_fini(&output);
     return rc;
 }
-
-/* ---- serving --------------------------------------------------------------------------------- */
 
 static void
 serve_one(const struct ctl *ctl, const struct server *server, const struct bus_record *request)
