@@ -13,6 +13,9 @@ EXTRA_DIST += \
 	examples/camera/camera.py \
 	examples/camera/display.py \
 	examples/camera/tracker.py \
+	examples/dashboard/dashboard.py \
+	examples/dashboard/device.py \
+	examples/dashboard/index.html \
 	examples/frames/camera.cpp \
 	examples/hello/hello.c \
 	examples/hello/hello.cpp \

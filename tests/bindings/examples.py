@@ -34,6 +34,7 @@ def test_all_are_covered():
     """Every example has a test."""
     tested = {"frames", "hello", "kafkajs", "request_reply", "workers"}
     tested |= {"exactly_once", "presence"}  # by bindings/python/tests
+    tested |= {"dashboard"}  # by dashboard.py
     tested |= {"shop"}  # by shop.py
     tested |= {"any_language"}  # by tests/system/group/line_workers.py
     tested |= {"camera"}  # by tests/system/cli/tutorials.py

@@ -3,6 +3,7 @@
 
 BINDING_TESTS = \
 	tests/bindings/cpp.py \
+	tests/bindings/dashboard.py \
 	tests/bindings/examples.py \
 	tests/bindings/exchange.py \
 	tests/bindings/rust.py \
