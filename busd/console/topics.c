@@ -29,11 +29,12 @@ describe_topic(struct view *view, json_t *topics, const struct topic_image *topi
 
     if (shows_settings)
         view_set(view, entry, "settings",
-            json_pack("{ss ss sI sI}", "cleanup.policy",
+            json_pack("{ss ss sI sI sI}", "cleanup.policy",
                 settings_text(settings, TOPIC_CLEANUP_POLICY), "storage.type",
                 settings_int(settings, TOPIC_STORAGE_TYPE) ? "memory" : "disk", "retention.ms",
                 (json_int_t)settings_retention_ms(settings), "retention.bytes",
-                (json_int_t)settings_int(settings, TOPIC_RETENTION_BYTES)));
+                (json_int_t)settings_int(settings, TOPIC_RETENTION_BYTES), "segment.bytes",
+                (json_int_t)settings_int(settings, TOPIC_SEGMENT_BYTES)));
 
     json_t *partitions = view_set(view, entry, "partitions", json_array());
     for (int32_t i = 0; i < topic->partition_count && !view->is_full; i++) {
@@ -81,6 +82,10 @@ describe_offsets(struct view *view, const struct topic_image *topic, int32_t par
         (json_int_t)stats.bytes);
     if (stats.stable_offset >= 0)
         view_set(view, offsets, "stable_offset", json_integer(stats.stable_offset));
+
+    int64_t age_ms = log_newest_age_ms(view->request.api->deps.manager, &stats);
+    if (age_ms >= 0)
+        view_set(view, offsets, "newest_age_ms", json_integer(age_ms));
     return offsets;
 }
 

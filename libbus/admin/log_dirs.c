@@ -5,6 +5,7 @@
 #include "base/array.h"
 #include "base/disk.h"
 #include "base/err.h"
+#include "base/lag.h"
 #include "base/math.h"
 
 #include <bus/admin.h>
@@ -39,7 +40,8 @@ add_topic(struct bus_sizes *sizes, const struct describe_log_dirs_response_resul
             return -BUS_ERR_NO_MEMORY;
         sizes->items[sizes->count++] = (struct bus_size){.topic = topic->name,
             .partition = topic->partitions[i].partition_index,
-            .bytes = topic->partitions[i].partition_size};
+            .bytes = topic->partitions[i].partition_size,
+            .newest_age_ms = topic->partitions[i].newest_age_ms};
     }
     return 0;
 }
@@ -52,7 +54,7 @@ static int
 add_broker(struct bus *bus, int32_t node, int64_t deadline_ns, struct bus_sizes *sizes)
 {
     /* A null list means all topics. */
-    struct describe_log_dirs_request request = {.topics_count = -1};
+    struct describe_log_dirs_request request = {.topics_count = -1, .wants_ages = true};
     void *message;
     int rc = response_list_call(
         &sizes->responses, bus, node, API_DESCRIBE_LOG_DIRS, &request, deadline_ns, &message);
@@ -83,17 +85,19 @@ by_partition(const void *a, const void *b)
     return (left->partition > right->partition) - (left->partition < right->partition);
 }
 
-/* Keeps one entry for each partition: that of its largest replica. */
+/* Keeps one entry for each partition: the size of its largest replica, and the newest record of
+ * any. */
 static void
 merge_replicas(struct bus_sizes *sizes)
 {
     qsort(sizes->items, sizes->count, sizeof *sizes->items, by_partition);
     struct bus_size *last = sizes->items;
     for (size_t i = 1; i < sizes->count; i++) {
-        if (by_partition(last, &sizes->items[i]) != 0)
-            *++last = sizes->items[i];
-        else if (sizes->items[i].bytes > last->bytes)
-            last->bytes = sizes->items[i].bytes;
+        const struct bus_size *replica = &sizes->items[i];
+        if (by_partition(last, replica) != 0)
+            *++last = *replica;
+        last->bytes = max_i64(last->bytes, replica->bytes);
+        last->newest_age_ms = age_of_newer(last->newest_age_ms, replica->newest_age_ms);
     }
     sizes->count = (size_t)(last - sizes->items) + 1;
 }

@@ -41,6 +41,7 @@ send_report(struct positions *positions, conn_callback *callback)
             (struct report_positions_request_reader){.topic = entry->topic,
                 .partition = entry->partition,
                 .position = entry->sent_position,
+                .leader_end = entry->sent_leader_end,
                 .is_fetching = entry->sent_fetching,
                 .held_bytes = entry->sent_held.bytes,
                 .is_hold_limited = entry->sent_held.is_limited};
@@ -51,6 +52,15 @@ send_report(struct positions *positions, conn_callback *callback)
     return rc == 0;
 }
 
+static int64_t
+position_to_report(const struct position_entry *entry)
+{
+    /* Relaxed: these pair with reader_new() and position_publish(). */
+    if (atomic_load_explicit(&entry->hides_position, memory_order_relaxed))
+        return -1;
+    return atomic_load_explicit(&entry->position, memory_order_relaxed);
+}
+
 /** Collects the entries, and sends them if any has changed. Returns true if it has sent them. */
 static bool
 report_changes(struct positions *positions, conn_callback *callback)
@@ -58,8 +68,8 @@ report_changes(struct positions *positions, conn_callback *callback)
     uint32_t epoch = conn_epoch(positions->conn);
     pthread_mutex_lock(&positions->lock);
     for (struct position_entry *entry = positions->entries; entry; entry = entry->next) {
-        /* Relaxed: pairs with position_publish(). */
-        int64_t position = atomic_load_explicit(&entry->position, memory_order_relaxed);
+        int64_t position = position_to_report(entry);
+        /* Relaxed: pairs with reader_set_source(). */
         bool is_fetching = atomic_load_explicit(&entry->is_fetching, memory_order_relaxed);
         positions->has_changed |= position != entry->sent_position ||
                                   is_fetching != entry->sent_fetching || epoch != positions->epoch;
@@ -70,6 +80,11 @@ report_changes(struct positions *positions, conn_callback *callback)
         entry->sent_held = held;
         entry->sent_position = position;
         entry->sent_fetching = is_fetching;
+
+        /* Each end is used once, because an old one would hide the lag of a reader that has stopped
+         * fetching. Relaxed: pairs with the store in reader/fetcher.c. */
+        entry->sent_leader_end =
+            atomic_exchange_explicit(&entry->leader_end, -1, memory_order_relaxed);
     }
 
     /* busd knows nothing of a new connection, so the names must be sent again even without
@@ -141,7 +156,8 @@ void
 positions_add(
     struct positions *positions, struct position_entry *entry, const char *topic, int32_t partition)
 {
-    *entry = (struct position_entry){.topic = topic, .partition = partition, .position = -1};
+    *entry = (struct position_entry){
+        .topic = topic, .partition = partition, .position = -1, .leader_end = -1};
     pthread_mutex_lock(&positions->lock);
     DL_APPEND(positions->entries, entry);
     positions->count++;

@@ -17,10 +17,13 @@
 struct position_entry {
     const char *topic; /* borrowed */
     int32_t partition;
-    _Atomic int64_t position; /* the next offset to return; -1 if unknown */
-    _Atomic bool is_fetching; /* as opposed to reading in place */
-    _Atomic bool has_aged;    /* set every two seconds, so that the reader needs no clock */
-    int64_t sent_position;    /* as in the last report, like the next fields */
+    _Atomic int64_t position;    /* the next offset to return; -1 if unknown */
+    _Atomic int64_t leader_end;  /* from a Fetch since the last collection, or -1 */
+    _Atomic bool hides_position; /* see reader_context.reads_on_demand */
+    _Atomic bool is_fetching;    /* as opposed to reading in place */
+    _Atomic bool has_aged;       /* set every two seconds, so that the reader needs no clock */
+    int64_t sent_position;       /* as in the last report, like the next fields */
+    int64_t sent_leader_end;
     bool sent_fetching;
     struct hold_usage sent_held;
     struct position_entry *prev, *next;

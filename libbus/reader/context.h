@@ -30,6 +30,9 @@ struct reader_context {
     bool must_not_wait;    /* the owner is in bus_try_poll() */
     bool saw_retry_header; /* in a record that the current read has decoded; see decode.c */
     bool may_skip_records; /* the owner is a table, to which deleted records are no loss */
+    /* The owner is a table or a requester, and reads only when the program needs a value or a
+     * reply. The records after its position are no backlog, so busd must not show them as a lag. */
+    bool reads_on_demand;
     struct fetcher fetcher;
     struct reader_counters counters;
     _Atomic uint64_t lost_sessions; /* times that a worker has lost a partition of a session */

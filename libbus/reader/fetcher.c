@@ -270,6 +270,9 @@ deliver(struct partition_reader *reader, const struct reader_context *context,
     reader->known_end = reader_isolation_level(context) == ISOLATION_LEVEL_UNCOMMITTED
                             ? entry->high_watermark
                             : entry->last_stable_offset;
+    /* Relaxed: it publishes no other data. Pairs with report_changes() in client/positions.c. */
+    atomic_store_explicit(
+        &reader->reported.leader_end, entry->high_watermark, memory_order_relaxed);
 
     if (!entry->diverging_epoch || entry->diverging_epoch->end_offset < 0)
         return fetch_state_store(fetch, entry);

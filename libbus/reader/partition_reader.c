@@ -43,6 +43,9 @@ reader_new(const struct reader_context *context, const char *topic, int32_t part
 
     attachment_init(&reader->attachment, context->bus, name, partition, ATTACH_READ);
     positions_add(&context->bus->positions, &reader->reported, name, partition);
+    /* Relaxed: it publishes no other data. Pairs with position_to_report(). */
+    atomic_store_explicit(
+        &reader->reported.hides_position, context->reads_on_demand, memory_order_relaxed);
 
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);

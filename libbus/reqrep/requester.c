@@ -166,6 +166,7 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
         return rc;
 
     self->producer->append_wait_ns = 0; /* a request has its own timeout */
+    self->consumer->context.reads_on_demand = true;
     self->consumer->wait.has_channel = true;
     self->consumer->wait.channel = self->table.channel;
     bus_producer_on_delivery(self->producer, on_delivery, self);

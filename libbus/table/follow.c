@@ -302,6 +302,7 @@ open_reader(struct bus_table *table)
 {
     struct bus_consumer *consumer = table->consumer;
     const struct bus_assignment all = {.topic = table->name, .offset = BUS_OFFSET_BEGINNING};
+    consumer->context.reads_on_demand = true;
 
     /* A read must not wait for busd as long as bus_assign() would. */
     consumer->settings.default_api_timeout_ms = router_wait_ms(table->bus, READER_BUSD_WAIT_MS);

@@ -7,6 +7,7 @@
 #include "base/math.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "partition/topic_stats.h"
 #include "protocol/wire.h"
 #include "storage/log/log.h"
 #include "storage/manager/reclaim.h"
@@ -35,7 +36,7 @@ struct listing {
 
 static int
 add_partition(struct api_request *r, const struct topic_selection *requested, int32_t partition,
-    int64_t bytes)
+    int64_t bytes, int64_t newest_age_ms)
 {
     struct listing *l = r->state;
     struct describe_log_dirs_response *out = r->response;
@@ -53,7 +54,22 @@ add_partition(struct api_request *r, const struct topic_selection *requested, in
         &l->entry->partitions[l->entry->partitions_count++];
     entry->partition_index = partition;
     entry->partition_size = bytes;
+    entry->newest_age_ms = newest_age_ms;
     return 0;
+}
+
+/** Returns the age of the newest record, or -1. Like the offsets, it shows when records arrive. */
+static int64_t
+requested_age_ms(struct api_request *r, const struct topic_image *topic, int32_t partition)
+{
+    const struct describe_log_dirs_request *request = r->message;
+    if (!request->wants_ages || !request_may_see_offsets(r, topic))
+        return -1;
+
+    struct partition_stats stats;
+    if (log_cache_stats(r->api->deps.cache, topic, partition, &stats) < 0)
+        return -1;
+    return log_newest_age_ms(r->api->deps.manager, &stats);
 }
 
 /** Describes a replica. As in Kafka, one that is not here or cannot be opened is omitted. */
@@ -79,7 +95,8 @@ describe_partition(
     /* This notices what direct writers have appended since the last maintenance pass. */
     (void)log_bounds(log->log, &(struct log_bounds){0});
     log_usage(log->log, &usage);
-    return add_partition(r, requested, partition, usage.bytes);
+    return add_partition(
+        r, requested, partition, usage.bytes, requested_age_ms(r, topic, partition));
 }
 
 /** Describes partitions in time slices, because each may have to be opened. */

@@ -7,9 +7,13 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/status/renewal.h"
+#include "base/lag.h"
 #include "base/list.h"
 #include "base/math.h"
 #include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "replication/mirror/mirror.h"
+#include "replication/replica.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -68,7 +72,7 @@ get_usage(const struct api_request *r, const struct topic_image *topic, int32_t 
         return NULL;
 
     usage->key = key;
-    usage->position = -1;
+    usage->position = usage->lag = -1;
     HASH_ADD(hh, activity->usages, key, sizeof key, usage);
     if (!hash_added(&usage->hh)) {
         free(usage);
@@ -232,6 +236,33 @@ record_held(struct activity *activity, struct partition_usage *usage,
         activity->held = held;
 }
 
+int64_t
+activity_current_lag(
+    const struct api *api, const struct uuid *topic_id, int32_t partition, int64_t position)
+{
+    struct cached_log *log = log_cache_find(api->deps.cache, topic_id->b, partition);
+    struct log_bounds bounds;
+    if (!log || !replica_is_readable(log) || log_bounds(log->log, &bounds) < 0)
+        return -1;
+    return lag_in_log(position, bounds.start_offset, bounds.visible_offset);
+}
+
+/** Returns the lag of a reader whose report has just arrived, or -1 if it is unknown. */
+static int64_t
+reported_lag(const struct api_request *r, const struct usage_key *key,
+    const struct report_positions_request_reader *reader)
+{
+    int64_t lag = activity_current_lag(r->api, &key->topic_id, key->partition, reader->position);
+    if (lag >= 0)
+        return lag;
+
+    /* Without a replica, use the end that the leader has last sent to the mirror or the reader. */
+    const struct mirror_log *mirror =
+        mirrors_find(r->api->deps.replication, &key->topic_id, key->partition, r->session);
+    int64_t end_offset = mirror ? mirror->leader_end_offset : reader->leader_end;
+    return end_offset > 0 ? lag_in_log(reader->position, 0, end_offset) : -1;
+}
+
 int
 handle_report_positions(struct api_request *r)
 {
@@ -253,12 +284,16 @@ handle_report_positions(struct api_request *r)
         const struct report_positions_request_reader *reader = &request->readers[i];
         struct partition_usage *usage = get_usage(r,
             image_find_topic(request_cluster(r), reader->topic), reader->partition, USAGE_REPORTED);
-        if (usage)
-            record_held(activity, usage, reader);
+        if (!usage)
+            continue;
+        record_held(activity, usage, reader);
 
         /* Of several consumers of one partition, the slowest matters. */
-        if (usage && (usage->position < 0 || reader->position < usage->position)) {
+        bool is_slower = reader->position >= 0 && reader->position < usage->position;
+        if (usage->position < 0 || is_slower) {
             usage->position = reader->position;
+            usage->lag = reported_lag(r, &usage->key, reader);
+            usage->used_ms = request_now_ms(r);
             usage->is_direct = !reader->is_fetching && !r->session->is_forwarded;
         }
     }

@@ -27,6 +27,7 @@ struct partition_usage {
         int32_t kind;   /* enum usage_kind */
     } key;              /* hashed as bytes, so it must have no padding */
     int64_t position;   /* of a reader; -1 if unknown */
+    int64_t lag;        /* when libbus reported that position; -1 if unknown */
     int64_t used_ms;    /* monotonic */
     int64_t held_bytes; /* of shared memory, that held records keep; as reported */
     bool is_direct;     /* as reported */
@@ -58,6 +59,13 @@ void activity_note_request(const struct api_request *r);
 
 /** Returns the session's usage with this key (borrowed), or NULL. */
 struct partition_usage *activity_find(const struct activity *activity, const struct usage_key *key);
+
+/**
+ * Returns the number of records after `position`, or -1 if this broker has no readable replica of
+ * the partition.
+ */
+int64_t activity_current_lag(
+    const struct api *api, const struct uuid *topic_id, int32_t partition, int64_t position);
 
 /** Returns true if `a` is at the limit and `b` is not, or else if `a` is larger. */
 bool held_memory_is_worse(const struct held_memory *a, const struct held_memory *b);

@@ -11,10 +11,8 @@
 #include "api/status/viewer.h"
 #include "base/array.h"
 #include "base/err.h"
-#include "base/lag.h"
 #include "controller/controller.h"
 #include "partition/log_cache.h"
-#include "replication/replica.h"
 #include "runtime/clock_source.h"
 
 #include <fcntl.h>
@@ -26,6 +24,11 @@
 /* A Kafka client does not say when it is done with a partition. It has moved on if it leaves the
  * partition out of its requests for this long, or if the leader has changed. */
 enum { USAGE_EXPIRY_MS = 10000 };
+
+/* libbus reports a position that moves every two seconds. Compared with the present end of the log,
+ * a reader that keeps up would seem up to that far behind, so the lag at the report counts. A
+ * reader that has stopped sends no more reports, and after this time its lag grows with the log. */
+enum { REPORT_VALID_MS = 3000 };
 
 /*
  * The uses of one client, over all its connections, are sorted in one step. Any beyond this limit
@@ -87,10 +90,12 @@ collect_usage(
     struct client_list *l, const struct activity *activity, const struct partition_usage *usage)
 {
     const struct usage_key *key = &usage->key;
+    bool is_recent = l->now_ms - usage->used_ms < REPORT_VALID_MS;
     struct use use = {.topic = image_find_topic_by_id(l->image, &key->topic_id),
         .is_writer = key->kind == USAGE_PRODUCE,
         .is_direct = usage->is_direct,
-        .at = {key->partition, usage->position < 0 ? -1 : usage->position},
+        .at = {key->partition, usage->position < 0 ? -1 : usage->position,
+            is_recent ? usage->lag : -1},
         .held_bytes = usage->held_bytes};
 
     /* The topic may have been deleted. libbus reports its usages itself, so those need no
@@ -131,7 +136,7 @@ collect_uses(struct client_list *l, const struct activity *activity)
         struct use use = {.topic = image_find_topic_by_id(l->image, &key.topic_id),
             .is_writer = a->writable,
             .is_direct = true,
-            .at = {key.partition, -1}};
+            .at = {key.partition, -1, -1}};
 
         /* An attached reader that has reported its position was added above. One that has not is
          * listed without a position. */
@@ -169,11 +174,11 @@ sum_lag(
     int64_t lag = 0;
     for (int32_t i = 0; i < out->partitions; i++) {
         const struct client_position *at = &out->positions[i];
-        struct cached_log *log = log_cache_find(l->api->deps.cache, topic->id.b, at->partition);
-        struct log_bounds bounds;
-        if (!log || !replica_is_readable(log) || log_bounds(log->log, &bounds) < 0)
+        int64_t unread = at->lag;
+        if (unread < 0)
+            unread = activity_current_lag(l->api, &topic->id, at->partition, at->position);
+        if (unread < 0)
             return -1;
-        int64_t unread = lag_in_log(at->position, bounds.start_offset, bounds.visible_offset);
         if (__builtin_add_overflow(lag, unread, &lag))
             return INT64_MAX;
     }

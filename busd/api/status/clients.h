@@ -19,6 +19,7 @@ struct session;
 struct client_position {
     int32_t partition;
     int64_t position; /* the next offset that it reads */
+    int64_t lag;      /* when it reported that position, if that was recently; otherwise -1 */
 };
 
 /** One way in which a client uses a topic. A client that reads and writes it has two. */

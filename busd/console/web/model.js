@@ -8,6 +8,7 @@ import { compare } from "./dom.js";
 export const HISTORY_MS = 5 * 60000;
 const TIMEOUT_MS = 15000;
 export const FORBIDDEN = 403;
+const PAGES_WITH_CLIENTS = ["clients", "topic"];
 
 // The cause of an error if the connection to the page's own broker has failed. That fails the whole
 // poll, because its partial results would replace the last complete state.
@@ -79,7 +80,8 @@ async function askBroker(broker, page) {
   try {
     Object.assign(broker, await get("broker", where), { hasAnswered: true });
     broker.offsets = await getPages("offsets", where);
-    if (page === "clients") broker.clients = await getEntries(page, where, "index", ["topics"]);
+    if (PAGES_WITH_CLIENTS.includes(page))
+      broker.clients = await getEntries("clients", where, "index", ["topics"]);
     if (page === "transactions")
       broker.transactions = await getEntries(page, where, "producer_id", ["partitions"]);
     broker.groups = await getEntries("groups", where, "name", ["members", "offsets"]);
@@ -172,6 +174,9 @@ function summarizeTopic(topic, before) {
   topic.byteRate = total((p) => p.byteRate);
   topic.offline = topic.partitions.filter((p) => p.isOffline).length;
   topic.underReplicated = topic.partitions.filter((p) => p.isUnderReplicated).length;
+
+  const ages = topic.partitions.map((p) => p.log?.newest_age_ms).filter((ms) => ms != null);
+  topic.newestAgeMs = ages.sort(compare)[0];
 
   topic.recordHistory = remember(`records ${topic.id}`, topic.recordRate);
   topic.byteHistory = remember(`bytes ${topic.id}`, topic.byteRate);

@@ -272,7 +272,7 @@ function singleOverview([broker]) {
     h("div.pair", recordChart(topics, "topic"),
       hasOnlyQueues ? jobChart(queues, "queue") : lagChart(groups, "group")),
     h("div.pair.tables",
-      summaryCard("Topics", without(topicColumns(), "Partitions", "Bytes/s"), topics,
+      summaryCard("Topics", without(topicColumns(), "Partitions", "Size", "Bytes/s"), topics,
         (topic) => topic.bytes.value, topics.length < userTopics().length),
       summaryCard("Queues", without(queueColumns(), "Workers", "Oldest"), queues, failing)),
     resources(broker),
@@ -321,10 +321,27 @@ function settingsCard(kind, name, applies = () => true) {
 
 const factor = (topic) => Math.max(...topic.partitions.map((p) => p.replicas.length));
 
+const isInMemory = (topic) => topic.settings?.["storage.type"] === "memory";
+
+/** Returns what a topic is used for, if its name or its settings show that. */
+function topicKind(topic) {
+  if (isInternal(topic)) return "internal";
+  if (topic.compacted) return topic.partitions.length === 1 ? "table" : "compacted";
+  if (model.topics.has(`${topic.name}.replies`)) return "service";
+
+  const service = topic.name.match(/^(.+)\.replies(\.|$)/)?.[1];
+  return model.topics.has(service) ? "replies" : null;
+}
+
+/** busd dates records about once a second, so a smaller age says nothing. */
+function newestAge(ms) {
+  if (ms == null) return UNKNOWN;
+  return ms < 2000 ? "now" : `${duration(ms)} ago`;
+}
+
 const topicBadges = (topic) => [
-  isInternal(topic) && [" ", badge("internal")],
-  topic.settings?.["storage.type"] === "memory" && [" ", badge("memory")],
-  topic.compacted && [" ", badge("compacted")],
+  topicKind(topic) && [" ", badge(topicKind(topic))],
+  isInMemory(topic) && [" ", badge("memory")],
   !isCluster() && topic.offline > 0 && [" ", badge(...replicationState([topic]))],
 ];
 
@@ -333,10 +350,11 @@ const topicColumns = () => [
   isCluster() && { title: "State", cell: (t) => badge(...replicationState([t])) },
   numberColumn("Partitions", (t) => t.partitions.length, count, true),
   isCluster() && numberColumn("Replicas", factor, count, true),
-  sumColumn("Records", "records", count, isCluster()),
+  sumColumn("Records", "records", count, true),
   sumColumn("Size", "bytes", bytes, true),
   sumColumn("Records/s", "recordRate", rate),
   sumColumn("Bytes/s", "byteRate", byteRate, true),
+  numberColumn("Newest", (t) => t.newestAgeMs, newestAge, isCluster()),
 ];
 
 let showsInternal = false;
@@ -357,13 +375,23 @@ export function topicsPage() {
   ];
 }
 
-function retention({ settings }) {
+function sizeLimit(topic) {
+  const { "retention.bytes": retained, "segment.bytes": segment } = topic.settings;
+  if (retained < 0) return null;
+
+  // Show the size that --memory was given, which includes the active segment and the spare.
+  if (isInMemory(topic)) return `${bytes(retained + 2 * segment)} of memory per partition`;
+  return `${bytes(retained)} per partition`;
+}
+
+function retention(topic) {
+  const { settings } = topic;
   if (!settings) return null;
   if (settings["cleanup.policy"].includes("compact")) return "including those that were compacted";
 
   const limits = [
     settings["retention.ms"] >= 0 && duration(settings["retention.ms"]),
-    settings["retention.bytes"] >= 0 && `${bytes(settings["retention.bytes"])} per partition`,
+    sizeLimit(topic),
   ];
   return `retention: ${limits.filter(Boolean).join(" or ") || "unlimited"}`;
 }
@@ -392,6 +420,7 @@ export function topicPage(parameters) {
     numberColumn("End offset", (p) => p.log?.end_offset, count),
     numberColumn("Size", (p) => p.log?.bytes, bytes, true),
     numberColumn("Records/s", (p) => p.recordRate, rate, true),
+    numberColumn("Newest", (p) => p.log?.newest_age_ms, newestAge, true),
   ];
 
   // A group may read several topics. This page shows only its lag in this one.
@@ -412,7 +441,8 @@ export function topicPage(parameters) {
       tile("Records per second", total(topic.recordRate, rate), total(topic.byteRate, byteRate))),
     h("div.pair", recordChart([topic]), byteChart([topic])),
     card("Partitions", isCluster() && roleLegend(), table("partitions", columns, topic.partitions)),
-    card("Groups", null, table("readers", groupColumns(), groups, "No group reads this topic.")),
+    topicClientsCard(topic),
+    groups.length > 0 && card("Groups", null, table("readers", groupColumns(), groups)),
     settingsCard("topic", topic.name),
   ];
 }
@@ -641,28 +671,38 @@ function clientTopic({ name, writes, isDirect, brokers, lag, held }) {
     lag > 0 && muted(`${count(lag)} behind`), held > 0 && muted(`holds ${bytes(held)}`));
 }
 
+const clientIdentity = (c) => [
+  h("span.name", c.client_id || UNKNOWN),
+  h("div.name.muted", c.address || [c.command, c.pid >= 0 && ` pid ${c.pid}`]),
+];
+
+const clientColumns = () => [
+  { title: "Client", order: (c) => c.client_id, cell: clientIdentity },
+  textColumn("User", (c) => c.user, true),
+  isCluster() && { title: "Broker", order: (c) => c.broker, cell: (c) => c.broker, isMinor: true },
+  { title: "Topics", cell: (c) => h("div.lines", c.topics.map(clientTopic)) },
+  nameColumn("Group", "group", (c) => c.group, true),
+  numberColumn("Connected", (c) => c.connected_ms, duration, true),
+];
+
+const unlessLoading = (text) => (model.brokers.some((b) => b.clients) ? text : "Loading…");
+
+/** Describes the clients that use a topic, whether or not they are in a group. */
+function topicClientsCard({ name }) {
+  const clients = allClients()
+    .map((client) => ({ ...client, topics: client.topics.filter((use) => use.name === name) }))
+    .filter((client) => client.topics.length > 0);
+
+  return card("Writers and readers", null, table("topic-clients", clientColumns(), clients,
+    unlessLoading("No client that you may see uses this topic.")));
+}
+
 export function clientsPage() {
-  const clients = allClients();
-  const identity = (c) => [
-    h("span.name", c.client_id || UNKNOWN),
-    h("div.name.muted", c.address || [c.command, c.pid >= 0 && ` pid ${c.pid}`]),
-  ];
-
-  const columns = [
-    { title: "Client", order: (c) => c.client_id, cell: identity },
-    textColumn("User", (c) => c.user, true),
-    isCluster() &&
-      { title: "Broker", order: (c) => c.broker, cell: (c) => c.broker, isMinor: true },
-    { title: "Topics", cell: (c) => h("div.lines", c.topics.map(clientTopic)) },
-    nameColumn("Group", "group", (c) => c.group, true),
-    numberColumn("Connected", (c) => c.connected_ms, duration, true),
-  ];
-
   const text = (c) =>
     [c.client_id, c.user, c.command, c.address, c.group, ...c.topics.map((t) => t.name)].join(" ");
-  const isLoading = model.brokers.every((broker) => !broker.clients);
   return [
-    listCard("Clients", columns, clients, text, isLoading ? "Loading…" : "There are no clients."),
+    listCard("Clients", clientColumns(), allClients(), text,
+      unlessLoading("There are no clients.")),
     h("p.note", "The clients of other users are listed only for super users, or with an ACL to " +
       "describe the cluster."),
   ];

@@ -134,6 +134,7 @@ mirrors_on_data(struct replication *r, const struct peer_mirror_data *data)
 
     size_t n = data->records.len > 0 ? (size_t)data->records.len : 0;
     mirror_log_raise_start(&mirror->log, data->start_offset);
+    mirror->log.leader_end_offset = data->end_offset;
     size_t held = r->mirrors.held_segments.count;
     if (mirror_log_append(&mirror->log, data->records.data, n) < 0)
         end_mirror(r, mirror, SHM_STATE_FENCED, err_text());

@@ -47,6 +47,7 @@ struct mirror_log {
     uint32_t generation;
     uint32_t segment_bytes;
     int64_t start_offset;
+    int64_t leader_end_offset; /* as of its last response; 0 if unknown */
     struct mirror_position end;
     struct mirror_position previous; /* the end of the epoch before end.epoch; epoch -1: unknown */
     int64_t active_seq;

@@ -142,6 +142,7 @@ run_request(void *context)
     } else {
         struct peer_mirror_data data = response_to(&request->fetch, rc);
         data.start_offset = bounds.start_offset;
+        data.end_offset = bounds.visible_offset;
         if (rc == 0)
             data.records = (struct bytes){records.data, (int32_t)records.length};
         transport_send(r->transport, request->connection, PEER_MIRROR_DATA, &data);

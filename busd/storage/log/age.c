@@ -75,14 +75,20 @@ log_record_arrivals(struct log *log)
 }
 
 int64_t
+log_age_since(const struct log_manager *manager, int64_t time_ms)
+{
+    int64_t age_ms, now_ms = age_now(&manager->options.clock).now_ms;
+    return time_ms < now_ms && !__builtin_sub_overflow(now_ms, time_ms, &age_ms) ? age_ms : 0;
+}
+
+int64_t
 log_min_age_ms(struct log *log, int64_t offset)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t age_ms, time_ms = arrivals_time_ms(&log->arrivals, offset);
+    int64_t time_ms = arrivals_time_ms(&log->arrivals, offset);
     pthread_mutex_unlock(&log->mutex);
 
-    int64_t now_ms = age_now(&log->manager->options.clock).now_ms;
-    return time_ms < now_ms && !__builtin_sub_overflow(now_ms, time_ms, &age_ms) ? age_ms : 0;
+    return log_age_since(log->manager, time_ms);
 }
 
 void

@@ -14,6 +14,9 @@ struct arrivals log_saved_arrivals(
 /** Records that the records below log->end_offset have arrived by now. Requires log->mutex. */
 void log_record_arrivals(struct log *log);
 
+/** Returns the milliseconds since a time of the age clock, or 0 if that is not in the past. */
+int64_t log_age_since(const struct log_manager *manager, int64_t time_ms);
+
 /** Forgets the arrivals of records that the log no longer has. Requires log->mutex. */
 void log_trim_arrivals(struct log *log);
 

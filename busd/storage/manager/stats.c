@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "record/batch.h"
+#include "storage/log/age.h"
 #include "storage/log/checkpoint.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
@@ -27,6 +28,7 @@ log_take_stats(struct log *log, struct partition_stats *stats, struct log_append
     total->bytes += log->appended_bytes;
     log->appended_records = log->appended_bytes = 0;
     bool has_transactions = log_has_txns(log);
+    int64_t arrival_ms = arrivals_time_ms(&log->arrivals, log->end_offset - 1);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0)
         return rc;
@@ -36,8 +38,17 @@ log_take_stats(struct log *log, struct partition_stats *stats, struct log_append
         .stable_offset = has_transactions ? bounds.stable_offset : -1,
         .high_watermark = bounds.visible_offset,
         .end_offset = bounds.end_offset,
-        .bytes = usage.bytes};
+        .bytes = usage.bytes,
+        .newest_arrival_ms = arrival_ms};
     return 0;
+}
+
+int64_t
+log_newest_age_ms(const struct log_manager *manager, const struct partition_stats *stats)
+{
+    if (stats->start_offset >= stats->end_offset)
+        return -1;
+    return log_age_since(manager, stats->newest_arrival_ms);
 }
 
 /** Returns true if the batch with `offset` starts at `position`, or the file cannot be read. */
@@ -103,10 +114,12 @@ log_peek_stats(
     if (rc != 0)
         checkpoint = (struct log_checkpoint){0};
 
+    struct arrivals arrivals = log_saved_arrivals(manager, &checkpoint);
     *stats = (struct partition_stats){.start_offset = checkpoint.log_start_offset,
         .stable_offset = -1,
         .high_watermark = checkpoint.durable_offset,
-        .end_offset = checkpoint.durable_offset};
+        .end_offset = checkpoint.durable_offset,
+        .newest_arrival_ms = arrivals_time_ms(&arrivals, checkpoint.durable_offset - 1)};
 
     /* With any flag, the checkpoint alone does not describe the log: it is a replica, has
      * transactions, or is in the middle of a loss or a truncation. */

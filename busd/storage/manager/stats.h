@@ -19,6 +19,8 @@ struct partition_stats {
     int64_t high_watermark; /* the end offset if the log is unreplicated */
     int64_t end_offset;
     int64_t bytes; /* as in struct log_usage */
+    /* When the last record arrived, on the age clock; INT64_MAX if it has not been dated yet. */
+    int64_t newest_arrival_ms;
 };
 
 /** What producers have appended, directly or through busd. A follower's copies do not count. */
@@ -32,6 +34,9 @@ struct log_appended {
  * Returns 0 or an error of log_bounds(). Blocks: briefly.
  */
 int log_take_stats(struct log *log, struct partition_stats *stats, struct log_appended *total);
+
+/** Returns the time since the newest record arrived, or -1 if the log is empty. Blocks: no. */
+int64_t log_newest_age_ms(const struct log_manager *manager, const struct partition_stats *stats);
 
 /**
  * Derives the state of a log that is not open from its checkpoint and its directory. Returns false

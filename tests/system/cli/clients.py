@@ -88,6 +88,18 @@ def test_writers_and_groups(bus):
     member.kill()
 
 
+def test_table_has_no_lag(bus):
+    """A table reads on demand, so its unread records are no lag."""
+    bus.busctl("table", "create", "modes")
+    bus.busctl("table", "put", "modes", "arm", "idle")
+    command = bus.program("busctl"), "--socket", bus.socket, "table", "watch", "modes"
+    watcher = bus.spawn(command, "watch")
+    watcher.wait_for_line("idle")
+
+    expect(bus, {"pid": watcher.pid}, ("modes", "read", "direct", 1, None))
+    watcher.kill()
+
+
 def test_kafka_client(bus):
     """The list shows a Kafka client."""
     bus.busctl("topic", "create", "k")

@@ -15,6 +15,7 @@ import time
 
 import harness
 import pytest
+from group_member import Member
 
 try:
     import pyte
@@ -263,7 +264,7 @@ def test_screen():
 def test_windows():
     """The display fits any window size, including the smallest, and scrolls."""
     bus.busctl("topic", "create", *[f"many-{i:02}" for i in range(40)])
-    with Top("-d", "0.2", width=60, height=12) as top:
+    with Top("-d", "0.2", "-s", "name", width=60, height=13) as top:
         top.until(r"^TOPIC .* RECORDS/S +BYTES/S$", r"^logs ", r"\.\.\. \d+ more topics")
         for _ in range(3):
             top.type(b"\x1b[B" if b"\x1b[?1h" not in top.shown else b"\x1bOB")
@@ -316,6 +317,31 @@ def test_busd_unavailable_in_batch_mode():
     done = bus.busctl("top", "-b", "-n", "1", check=False)
     assert done.returncode == 1 and str(bus.socket) in done.stderr, done
     bus.start()
+
+
+def test_device():
+    """A small window shows health, the busiest topic, a stopped sensor and a lone reader."""
+    bus.busctl("topic", "create", *[f"empty-{i:02}" for i in range(20)])
+    bus.busctl("topic", "create", "--memory", "4m", "wheel", "stopped")
+    bus.busctl("produce", "stopped", stdin="x\n")
+    sensor = bus.worker("produce", "wheel", 1, 0, "worker.pause_us=10000")
+    reader = Member(bus, "client.id=viewer")
+    reader.do("assign stopped 0 0")
+
+    with Top("-d", "0.2", width=80, height=24) as top:
+        top.until("^health: OK", r"BYTES/S\nwheel .* now ", r"^stopped .* \d+\.\d s ")
+        top.until(rf"^viewer +stopped +{reader.process.pid} +1$")
+
+        bus.busctl("queue", "create", "mail")
+        bus.busctl("produce", "mail.dead", stdin="x\n")
+        assert "__consumer_offsets" not in top.until("^health: 1 problem: ")
+
+    (frame,) = frames("-n", "1", "-d", "0.1")
+    assert frame["problems"] == 1 and frame["readers"][0]["client_id"] == "viewer", frame
+    assert row(frame, "stopped")["newest_age_ms"] >= 2000, frame
+    assert row(frame, "empty-00")["newest_age_ms"] is None, frame
+    sensor.kill()
+    reader.process.kill()
 
 
 def test_terminal_closed():

@@ -9,7 +9,7 @@ import cluster
 import harness
 import pytest
 import web
-from group_member import Member
+from group_member import Member, poll_until
 
 SETTINGS = {**web.LISTENER, "cluster.auto.rebalance": "false"}
 OF_THE_MACHINE = ("disk_space", "shared_memory")
@@ -72,6 +72,35 @@ def test_clients_of_other_brokers(brokers):
     writer.kill()
     reader.process.kill()
     first.busctl("topic", "delete", "far", "--yes")
+
+
+@pytest.mark.parametrize("source", ["replica", "mirror", "fetch"])
+def test_lag_of_current_reader(brokers, source):
+    """Records that arrive after a reader's report are no lag, unless it has stopped reading."""
+    leader, topic = brokers.node(1), f"sensor-{source}"
+    host = leader if source == "replica" else brokers.node(2)
+    leader.busctl("topic", "create", topic, "-r", 1, "--memory", "4m")
+    host.busctl("topic", "alter", topic, "-c", "retention.ms=3600000")  # waits for the metadata
+    reader = Member(host, *(["isolation.level=read_durable"] if source == "fetch" else []))
+    reader.do(f"assign {topic} 0 0")
+
+    def shows(lag):
+        (client,) = [c for c in host.json("client", "list") if c["pid"] == reader.process.pid]
+        path = "busd" if source == "fetch" else "direct"
+        return [(use["path"], use["lag"]) for use in client["topics"]] == [(path, lag)]
+
+    def is_current_despite_new_record():
+        leader.busctl("produce", topic, stdin="x\n")
+        is_current = shows(0)
+        end = leader.partitions(topic)[0]["end_offset"]
+        poll_until(lambda: len(reader.read) == end, reader)
+        return is_current
+
+    harness.until(is_current_despite_new_record, "a reader without lag")
+    leader.busctl("produce", topic, stdin="x\n" * 5)
+    harness.until(lambda: shows(5), "the lag of a reader that has stopped")
+    reader.process.kill()
+    leader.busctl("topic", "delete", topic, "--yes")
 
 
 def test_brokers_fail(brokers):

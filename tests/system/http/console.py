@@ -11,6 +11,7 @@ import cluster
 import harness
 import pytest
 import web
+from group_member import Member
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, share, txn  # noqa: E402
@@ -112,7 +113,7 @@ def test_throughput(page, brokers):
     page.fill("input[type=search]", "PROTO")
     assert [cells[0].split()[0] for cells in rows(page, "topics")] == [HOSTILE_TOPIC]
     page.click("#topics a")
-    page.wait_for_text(HOSTILE_TOPIC, "No group reads this topic.")
+    page.wait_for_text(HOSTILE_TOPIC, "No client that you may see uses this topic.")
 
 
 def test_groups_and_clients(page, brokers):
@@ -528,6 +529,26 @@ def test_one_broker(page):
         go(page, "")
         bus.busctl("produce", "mail.dead", stdin="x\n")
         page.wait_for_text("1 problem", "Hint")
+
+
+def test_device(page):
+    """Topics show their use, their memory, their newest record and readers without a group."""
+    with harness.Bus(settings=web.LISTENER) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "--memory", "64m", "imu")
+        bus.busctl("topic", "create", "--memory", "4m", "arm", "arm.replies")
+        bus.busctl("table", "create", "modes")
+        bus.busctl("produce", "imu", stdin="a\nb\n")
+        Member(bus, "client.id=viewer").do("assign imu 0 0")
+
+        page.emulate(1280, 900)
+        page.open(web.url(bus))
+        page.until(lambda: "ago" in "".join(row(page, "top-topics", "imu memory")), "the age")
+        assert row(page, "top-topics", "modes table")[-1] == "–"
+        assert row(page, "top-topics", "arm service memory")
+
+        go(page, "topic", name="imu")
+        page.wait_for_text("64.0 MiB of memory", "viewer", "2 behind")
 
 
 def test_no_errors(page):

@@ -22,7 +22,7 @@ make_input(size_t topic_count, size_t group_count, int width, int height)
 {
     for (size_t i = 0; i < TOPICS; i++) {
         snprintf(names[i], sizeof names[i], "topic-%02zu", i);
-        topics[i] = (struct top_topic_row){names[i], 3, 1234567, 5 << 20, 12.4, 1536, NULL};
+        topics[i] = (struct top_topic_row){names[i], 3, 1234567, 5 << 20, 12.4, 1536, NULL, 61000};
     }
     for (size_t i = 0; i < GROUPS; i++) {
         snprintf(names[TOPICS + i], sizeof names[0], "group-%02zu", i);
@@ -68,7 +68,7 @@ all_words(const char *line, const char *const *words)
 static void
 test_whole(void)
 {
-    struct top_frame_input s = make_input(2, 1, 80, 20);
+    struct top_frame_input s = make_input(2, 1, 90, 20);
     struct top_frame frame;
 
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
@@ -82,7 +82,7 @@ test_whole(void)
         (const char *const[]){"4000 records/s", "2.0 KiB/s", "3.0 MiB", "lag 987", NULL}));
 
     CU_ASSERT(all_words(line_with(&frame, "topic-01"),
-        (const char *const[]){" 3 ", "1234567", "5.0 MiB", " 12 ", "1.5 KiB", NULL}));
+        (const char *const[]){" 3 ", "1234567", "5.0 MiB", "1m 01s", " 12 ", "1.5 KiB", NULL}));
     CU_ASSERT(all_words(line_with(&frame, "group-00"),
         (const char *const[]){"Stable", " 2 ", " 3 ", " 987 ", "0.2", NULL}));
 
@@ -148,7 +148,7 @@ test_narrow(void)
 static void
 test_long_name(void)
 {
-    struct top_frame_input s = make_input(1, 0, 80, 10);
+    struct top_frame_input s = make_input(1, 0, 89, 10);
     struct top_frame frame;
     topics[0].name = "warehouse.incoming.orders.dead";
 
@@ -208,6 +208,28 @@ test_groups_get_space(void)
 }
 
 static void
+test_readers_get_space(void)
+{
+    struct top_reader readers[20];
+    for (int i = 0; i < 20; i++)
+        readers[i] = (struct top_reader){"viewer", "warehouse.incoming.orders.dead", 700 + i, 42};
+
+    struct top_frame_input s = make_input(TOPICS, GROUPS, 80, 24);
+    struct top_frame frame;
+    s.readers = readers;
+    s.reader_count = 20;
+
+    CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
+    CU_ASSERT(all_words(
+        line_with(&frame, "viewer"), (const char *const[]){".dead ", " 700 ", " 42", NULL}));
+    CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "topic-05"));
+    CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "group-00"));
+    CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "more readers"));
+    CU_ASSERT_STRING_EQUAL(frame.lines[23].text, "the help");
+    top_frame_fini(&frame);
+}
+
+static void
 test_unavailable(void)
 {
     struct top_frame_input s = make_input(1, 0, 100, 10);
@@ -252,6 +274,7 @@ static const struct unit_case cases[] = {
     {"a long name keeps both ends", test_long_name},
     {"scrolling stops at the last row", test_scrolls},
     {"groups remain visible below many topics", test_groups_get_space},
+    {"readers remain visible below many topics and groups", test_readers_get_space},
     {"reports that the data is stale", test_unavailable},
     {"escapes control characters in names", test_strange_names},
     {NULL, NULL},

@@ -49,6 +49,7 @@ put_topics(struct out *out, const struct top_view *view, bool is_cluster)
         out_integer(out, "bytes", row->bytes);
         put_rate(out, "records_per_s", row->records_per_s);
         put_rate(out, "bytes_per_s", row->bytes_per_s);
+        out_offset(out, "newest_age_ms", row->newest_age_ms);
         if (is_cluster) {
             out_integer(out, "replicas", row->replicas->factor);
             out_integer(out, "smallest_isr", row->replicas->smallest_isr);
@@ -78,6 +79,22 @@ put_groups(struct out *out, const struct top_view *view)
 }
 
 static void
+put_readers(struct out *out, const struct top_sample *sample)
+{
+    out_list(out, "readers");
+    for (size_t i = 0; i < sample->reader_count; i++) {
+        const struct top_reader *reader = &sample->readers[i];
+        out_object(out, NULL);
+        out_text(out, "client_id", reader->client_id);
+        out_offset(out, "pid", reader->pid);
+        out_text(out, "topic", reader->topic);
+        out_integer(out, "lag", reader->lag);
+        out_end(out);
+    }
+    out_end(out);
+}
+
+static void
 put_frame(struct out *out, const struct top_sample *sample, const struct top_view *view)
 {
     const struct bus_status *status = &sample->status;
@@ -86,6 +103,7 @@ put_frame(struct out *out, const struct top_sample *sample, const struct top_vie
     out_boolean(out, "away", false);
     out_text(out, "version", status->version);
     out_integer(out, "uptime_ms", status->uptime_ms);
+    out_integer(out, "problems", (int64_t)bus_health_count(sample->health));
     out_integer(out, "connections", status->connections);
     out_offset(out, "memory_bytes", status->memory_bytes);
     out_offset(out, "disk_bytes_free", sample->disk_bytes);
@@ -106,6 +124,7 @@ put_frame(struct out *out, const struct top_sample *sample, const struct top_vie
 
     put_topics(out, view, cluster->brokers > 1);
     put_groups(out, view);
+    put_readers(out, sample);
     out_end(out);
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The layout of the `top` screen: header, topic and group tables, and help line.
+ * The layout of the `top` screen: header, tables of topics, groups and readers, and help line.
  */
 #include "busctl/top/frame.h"
 
@@ -13,8 +13,9 @@
 enum {
     LINE_BYTES = 1024,
     CELL_BYTES = 32,
-    NAME_COLUMNS_MIN = 12, /* other columns are dropped to keep this width */
-    CELLS_MAX = 7,
+    NAME_COLUMNS_MIN = 16, /* other columns are dropped to keep this width */
+    CELLS_MAX = 8,
+    TOPIC_COLUMNS = 24, /* in the table of readers */
     LEADERS_COLUMNS = 9,
     CLUSTER_COLUMNS = 2, /* the last topic columns, which a single broker does not show */
 };
@@ -87,6 +88,16 @@ count_text(int64_t count, char text[CELL_BYTES])
     snprintf(text, CELL_BYTES, count < 0 ? "-" : "%lld", (long long)count);
 }
 
+/** busd dates records about once a second, so a smaller age says nothing. */
+static void
+age_text(int64_t age_ms, char text[CELL_BYTES])
+{
+    if (age_ms >= 2000)
+        text_span(age_ms, text);
+    else
+        snprintf(text, CELL_BYTES, "%s", age_ms < 0 ? "-" : "now");
+}
+
 /* ---- Tables ---------------------------------------------------------------------------------- */
 
 struct column {
@@ -111,6 +122,7 @@ static const struct column topic_columns[] = {
     {"PARTITIONS", 10, 5, false},
     {"RECORDS", 12, 4, false},
     {"SIZE", 10, 3, false},
+    {"NEWEST", 8, 3, false},
     {"RECORDS/S", 10, 1, false},
     {"BYTES/S", 10, 2, false},
     {"ISR", 3, 1, false},
@@ -125,6 +137,12 @@ static const struct column group_columns[] = {
     {"RECORDS/S", 10, 2, false},
 };
 
+static const struct column reader_columns[] = {
+    {"TOPIC", TOPIC_COLUMNS, 2, true},
+    {"PID", 7, 3, false},
+    {"LAG", 12, 1, false},
+};
+
 static const char *
 fill_topic(const struct top_frame_input *input, size_t row, char cells[][CELL_BYTES])
 {
@@ -132,12 +150,13 @@ fill_topic(const struct top_frame_input *input, size_t row, char cells[][CELL_BY
     count_text((int64_t)topic->partitions, cells[0]);
     count_text(topic->records, cells[1]);
     size_text((double)topic->bytes, cells[2]);
-    rate_text(topic->records_per_s, cells[3]);
-    size_text(topic->bytes_per_s, cells[4]);
+    age_text(topic->newest_age_ms, cells[3]);
+    rate_text(topic->records_per_s, cells[4]);
+    size_text(topic->bytes_per_s, cells[5]);
     if (input->cluster) {
         const struct replica_summary *replicas = topic->replicas;
-        snprintf(cells[5], CELL_BYTES, "%d/%d", replicas->smallest_isr, replicas->factor);
-        text_integers(replicas->leaders, replicas->leader_count, cells[6], LEADERS_COLUMNS + 1);
+        snprintf(cells[6], CELL_BYTES, "%d/%d", replicas->smallest_isr, replicas->factor);
+        text_integers(replicas->leaders, replicas->leader_count, cells[7], LEADERS_COLUMNS + 1);
     }
     return topic->name;
 }
@@ -194,6 +213,19 @@ format_name(const char *name, int columns, char text[LINE_BYTES])
     return snprintf(text, LINE_BYTES, "%.*s%s%s", head_bytes, name, mark, tail);
 }
 
+static const char *
+fill_reader(const struct top_frame_input *input, size_t row, char cells[][CELL_BYTES])
+{
+    const struct top_reader *reader = &input->readers[row];
+    char topic[LINE_BYTES];
+    format_name(reader->topic, TOPIC_COLUMNS, topic);
+
+    snprintf(cells[0], CELL_BYTES, "%.*s", TOPIC_COLUMNS, topic);
+    count_text(reader->pid, cells[1]);
+    count_text(reader->lag, cells[2]);
+    return reader->client_id;
+}
+
 static bool
 add_row(struct top_frame *frame, const struct top_frame_input *input, const struct top_table *table,
     const char *name, char cells[][CELL_BYTES], bool is_title)
@@ -215,7 +247,7 @@ add_row(struct top_frame *frame, const struct top_frame_input *input, const stru
     return add_line(frame, input, is_title ? TOP_TITLE : TOP_PLAIN, text);
 }
 
-/** Adds a row with its name escaped, because clients can choose arbitrary group names. */
+/** Adds a row with its name escaped, because clients can choose arbitrary names. */
 static bool
 add_named_row(struct top_frame *frame, const struct top_frame_input *input,
     const struct top_table *table, size_t row)
@@ -270,6 +302,18 @@ add_cluster_line(struct top_frame *frame, const struct top_frame_input *input)
         cluster->offline_partitions);
 }
 
+/** Shows the most severe problem. busd has removed any control characters from its text. */
+static bool
+add_health_line(struct top_frame *frame, const struct top_frame_input *input)
+{
+    struct bus_problem first;
+    size_t count = bus_health_count(input->health);
+    if (bus_health_get(input->health, 0, &first) < 0)
+        return add_line(frame, input, TOP_PLAIN, "health: OK");
+    return add_linef(frame, input, TOP_ALERT, "health: %zu %s: %s", count,
+        count == 1 ? "problem" : "problems, among them", first.message);
+}
+
 static bool
 add_header(struct top_frame *frame, const struct top_frame_input *input)
 {
@@ -299,23 +343,29 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
                     disk, view->topic_count, status->partitions, status->open_partitions,
                     view->group_count, status->connections);
     good = good && (!input->cluster || add_cluster_line(frame, input));
+    good = good && (!input->health || add_health_line(frame, input));
     return good && add_linef(frame, input, TOP_PLAIN, "total: %s records/s, %s/s, %s, lag %lld",
                        rate, byte_rate, size, (long long)view->lag);
 }
 
+/** Returns the lines that a table below another needs: an empty one, its header and its rows. */
+static size_t
+needed_below(const struct top_table *table)
+{
+    return table->rows > 0 ? 2 + table->rows : 0;
+}
+
 /**
- * Returns how many of the `available` lines the groups get: up to a third, or more if the topics do
- * not need them.
+ * Returns how many of the `available` lines a lower table gets: up to a third, or more if the
+ * tables above it, which need `above`, leave them.
  */
 static size_t
-lines_of_groups(const struct top_view *view, size_t available)
+lines_below(const struct top_table *table, size_t above, size_t available)
 {
-    size_t needed = 2 + view->group_count, third = available / 3;
-    size_t topics = 1 + (view->topic_count ? view->topic_count : 1);
-    size_t spare = topics < available ? available - topics : 0;
+    size_t needed = needed_below(table), third = available / 3;
+    size_t spare = above < available ? available - above : 0;
     size_t max = third > spare ? third : spare;
-    /* The groups need an empty line, their header and at least one row. */
-    if (view->group_count == 0 || max < 3)
+    if (max < 3) /* no row would fit */
         return 0;
     return needed < max ? needed : max;
 }
@@ -329,6 +379,24 @@ scroll_max(const struct top_table *table, size_t lines)
 }
 
 static bool
+add_first_table(struct top_frame *frame, const struct top_frame_input *input,
+    const struct top_table *table, size_t lines)
+{
+    size_t max = scroll_max(table, lines);
+    frame->scroll = input->scroll < max ? input->scroll : max;
+    return add_table(frame, input, table, lines, frame->scroll);
+}
+
+static bool
+add_table_below(struct top_frame *frame, const struct top_frame_input *input,
+    const struct top_table *table, size_t lines)
+{
+    if (lines == 0)
+        return true;
+    return add_line(frame, input, TOP_PLAIN, "") && add_table(frame, input, table, lines - 1, 0);
+}
+
+static bool
 add_tables(struct top_frame *frame, const struct top_frame_input *input, size_t available)
 {
     const struct top_table topics = {"TOPIC", "no topics yet", "topics", topic_columns,
@@ -336,17 +404,20 @@ add_tables(struct top_frame *frame, const struct top_frame_input *input, size_t 
         input->view->topic_count, fill_topic};
     const struct top_table groups = {"GROUP", "no consumer groups", "groups", group_columns,
         sizeof group_columns / sizeof group_columns[0], input->view->group_count, fill_group};
+    const struct top_table readers = {"READER", "no readers", "readers", reader_columns,
+        sizeof reader_columns / sizeof reader_columns[0], input->reader_count, fill_reader};
 
-    const struct top_table *first = input->show == TOP_SHOW_GROUPS ? &groups : &topics;
-    size_t below = input->show == TOP_SHOW_BOTH ? lines_of_groups(input->view, available) : 0;
-    size_t lines = available - below, max = scroll_max(first, lines);
-    frame->scroll = input->scroll < max ? input->scroll : max;
-    if (!add_table(frame, input, first, lines, frame->scroll))
-        return false;
+    const struct top_table *const alone[TOP_SHOW_COUNT] = {
+        [TOP_SHOW_TOPICS] = &topics, [TOP_SHOW_GROUPS] = &groups, [TOP_SHOW_READERS] = &readers};
+    if (input->show != TOP_SHOW_ALL)
+        return add_first_table(frame, input, alone[input->show], available);
 
-    if (below == 0)
-        return true;
-    return add_line(frame, input, TOP_PLAIN, "") && add_table(frame, input, &groups, below - 1, 0);
+    size_t topics_need = 1 + (topics.rows > 0 ? topics.rows : 1);
+    size_t reader_lines = lines_below(&readers, topics_need + needed_below(&groups), available);
+    size_t group_lines = lines_below(&groups, topics_need, available - reader_lines);
+    return add_first_table(frame, input, &topics, available - reader_lines - group_lines) &&
+           add_table_below(frame, input, &groups, group_lines) &&
+           add_table_below(frame, input, &readers, reader_lines);
 }
 
 bool

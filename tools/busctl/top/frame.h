@@ -21,11 +21,14 @@ struct top_line {
 };
 
 /** Which tables are shown. */
-enum top_show { TOP_SHOW_BOTH, TOP_SHOW_TOPICS, TOP_SHOW_GROUPS, TOP_SHOW_COUNT };
+enum top_show { TOP_SHOW_ALL, TOP_SHOW_TOPICS, TOP_SHOW_GROUPS, TOP_SHOW_READERS, TOP_SHOW_COUNT };
 
 /** Everything needed to lay out a frame. All pointers are borrowed. */
 struct top_frame_input {
     const struct top_view *view;
+    const struct top_reader *readers;
+    size_t reader_count;
+    const struct bus_health *health; /* NULL if unknown */
     const struct bus_status *status;
     const struct bus_cluster_state *cluster; /* NULL for a single broker */
     int64_t disk_bytes;                      /* free disk space; -1: unknown */

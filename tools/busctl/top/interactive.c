@@ -12,7 +12,7 @@ enum { PAGE_ROWS = 10 };
 
 /* Must fit in 80 columns. */
 static const char help[] =
-    "q quit  sort: n name r records b bytes s size p parts l lag  g groups  arrows";
+    "q quit  sort: n name r records b bytes s size p parts l lag  g tables  arrows";
 
 /** Shown if busd became unavailable before the first sample. */
 static const struct top_sample empty_sample;
@@ -26,6 +26,9 @@ draw(struct top *top)
     struct top_view view;
     struct top_frame frame;
     struct top_frame_input input = {.view = &view,
+        .readers = now->readers,
+        .reader_count = now->reader_count,
+        .health = top->error[0] ? NULL : now->health,
         .status = &now->status,
         .cluster = now->cluster_state.brokers > 1 ? &now->cluster_state : NULL,
         .disk_bytes = now->disk_bytes,

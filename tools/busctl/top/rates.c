@@ -95,8 +95,10 @@ static void
 fill_topic(struct top_topic_row *row, const struct top_snapshot *now, const struct top_topic *topic,
     const struct top_snapshot *before)
 {
-    *row = (struct top_topic_row){
-        .name = topic->name, .partitions = topic->partitions, .replicas = &topic->replicas};
+    *row = (struct top_topic_row){.name = topic->name,
+        .partitions = topic->partitions,
+        .replicas = &topic->replicas,
+        .newest_age_ms = topic->newest_age_ms};
     for (size_t i = 0; i < topic->partitions; i++) {
         const struct top_partition *partition = &now->partitions[topic->first + i];
         if (partition->end >= 0 && partition->start >= 0)
@@ -143,12 +145,26 @@ compare(double a, double b, const char *name_a, const char *name_b, bool reverse
     return reversed ? -order : order;
 }
 
+/**
+ * Returns the rate of a topic, or a key below every rate if it is empty or internal. Those would
+ * otherwise take the rows of a small window from a topic whose writer has stopped.
+ */
+static double
+activity_key(const struct top_topic_row *row)
+{
+    if (strcmp(row->name, "__consumer_offsets") == 0)
+        return TOP_UNKNOWN - 2;
+    if (row->records == 0 && row->records_per_s <= 0)
+        return TOP_UNKNOWN - 1;
+    return row->records_per_s;
+}
+
 static double
 topic_key(const struct top_topic_row *row, enum top_sort sort)
 {
     switch (sort) {
     case TOP_BY_RECORDS_PER_S:
-        return row->records_per_s;
+        return activity_key(row);
     case TOP_BY_BYTES_PER_S:
         return row->bytes_per_s;
     case TOP_BY_BYTES:

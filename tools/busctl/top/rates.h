@@ -28,6 +28,7 @@ struct top_topic {
     size_t first;             /* index of its partition 0 in the snapshot */
     size_t partitions;
     struct replica_summary replicas;
+    int64_t newest_age_ms; /* of its newest record; -1 if there is none, or if unknown */
 };
 
 struct top_group {
@@ -57,6 +58,7 @@ struct top_topic_row {
     double records_per_s; /* this and the next may be TOP_UNKNOWN */
     double bytes_per_s;
     const struct replica_summary *replicas; /* borrowed */
+    int64_t newest_age_ms;
 };
 
 struct top_group_row {
@@ -66,6 +68,13 @@ struct top_group_row {
     size_t partitions;
     int64_t lag;
     double records_per_s; /* commit rate */
+};
+
+/** A client that reads a topic, with or without a group. The strings are borrowed. */
+struct top_reader {
+    const char *client_id, *topic;
+    int32_t pid; /* -1 if unknown */
+    int64_t lag;
 };
 
 enum top_sort {

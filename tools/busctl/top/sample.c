@@ -3,8 +3,10 @@
  */
 #include "busctl/top/sample.h"
 
+#include "base/array.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/lag.h"
 #include "busctl/group/group.h"
 
 #include <bus/groups.h>
@@ -26,6 +28,7 @@ make_topics(struct top_snapshot *snapshot, const struct bus_topics *topics)
     for (size_t i = 0, at = 0; i < count; i++) {
         struct top_topic *topic = &snapshot->topics[snapshot->topic_count++];
         *topic = (struct top_topic){.name = bus_topics_name(topics, i),
+            .newest_age_ms = -1,
             .first = at,
             .partitions = (size_t)bus_topics_partitions(topics, i)};
         memcpy(topic->id, bus_topics_id(topics, i), TOP_ID_BYTES);
@@ -101,13 +104,14 @@ find_sizes(struct bus *bus, struct top_sample *sample)
         return rc;
 
     for (size_t i = 0; bus_sizes_get(sizes, i, &size) == 0; i++) {
-        const struct top_topic *topic =
-            snapshot->topic_count == 0
-                ? NULL
-                : bsearch(size.topic, snapshot->topics, snapshot->topic_count,
-                      sizeof *snapshot->topics, by_name);
-        if (topic && size.partition >= 0 && (size_t)size.partition < topic->partitions)
-            snapshot->partitions[topic->first + (size_t)size.partition].bytes = size.bytes;
+        struct top_topic *topic = snapshot->topic_count == 0
+                                      ? NULL
+                                      : bsearch(size.topic, snapshot->topics, snapshot->topic_count,
+                                            sizeof *snapshot->topics, by_name);
+        if (!topic || size.partition < 0 || (size_t)size.partition >= topic->partitions)
+            continue;
+        snapshot->partitions[topic->first + (size_t)size.partition].bytes = size.bytes;
+        topic->newest_age_ms = age_of_newer(topic->newest_age_ms, size.newest_age_ms);
     }
 
     bus_sizes_disk(sizes, &total, &sample->disk_bytes);
@@ -174,6 +178,42 @@ find_groups(struct bus *bus, struct top_sample *sample)
     return rc;
 }
 
+static int
+largest_lag_first(const void *left, const void *right)
+{
+    const struct top_reader *a = left, *b = right;
+    int order = (a->lag < b->lag) - (a->lag > b->lag);
+    if (order == 0)
+        order = strcmp(a->topic, b->topic);
+    return order != 0 ? order : (a->pid > b->pid) - (a->pid < b->pid);
+}
+
+/** Lists the readers that have a lag, which leaves out workers, requesters and tables. */
+static int
+find_readers(struct bus *bus, struct top_sample *sample)
+{
+    int rc = bus_clients_fetch(bus, &sample->clients);
+    if (rc < 0)
+        return rc;
+
+    struct bus_client_info client;
+    for (size_t i = 0, capacity = 0; bus_clients_get(sample->clients, i, &client) == 0; i++) {
+        for (size_t j = 0; j < client.topic_count; j++) {
+            const struct bus_client_topic *use = &client.topics[j];
+            if (use->lag < 0)
+                continue;
+            if (!ARRAY_RESERVE(sample->readers, capacity, sample->reader_count + 1))
+                return err_no_memory();
+            sample->readers[sample->reader_count++] =
+                (struct top_reader){client.client_id, use->topic, client.pid, use->lag};
+        }
+    }
+
+    if (sample->reader_count > 0)
+        qsort(sample->readers, sample->reader_count, sizeof *sample->readers, largest_lag_first);
+    return 0;
+}
+
 /** Returns true if requests to all live brokers would wait for one that is down but not fenced. */
 static bool
 has_silent_broker(const struct bus_cluster *cluster)
@@ -207,11 +247,17 @@ fill_sample(struct bus *bus, struct top_sample *sample)
         rc = find_offsets(bus, sample, true);
     if (rc == 0)
         rc = find_sizes(bus, sample);
+    if (rc == 0)
+        rc = bus_health_fetch(bus, &sample->health);
 
-    /* Listing the groups needs every broker that is not fenced. Without a quorum, a broker that is
-     * down is never fenced, so every sample would time out. Show the topics without the groups
+    /* Listing the groups and the readers needs every broker that is not fenced. Without a quorum, a
+     * broker that is down is never fenced, so every sample would time out. Show only the topics
      * then. */
-    return rc == 0 && !has_silent_broker(sample->cluster) ? find_groups(bus, sample) : rc;
+    if (rc < 0 || has_silent_broker(sample->cluster))
+        return rc;
+
+    rc = find_groups(bus, sample);
+    return rc < 0 ? rc : find_readers(bus, sample);
 }
 
 struct top_sample *
@@ -260,6 +306,9 @@ top_sample_free(struct top_sample **sample)
     bus_topics_free(&old->topics);
     bus_groups_free(&old->groups);
     bus_cluster_free(&old->cluster);
+    bus_health_free(&old->health);
+    bus_clients_free(&old->clients);
+    free(old->readers);
     free(old->snapshot.topics);
     free(old->snapshot.partitions);
     free(old->snapshot.groups);

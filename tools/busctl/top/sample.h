@@ -19,6 +19,10 @@ struct top_sample {
     struct bus_topics *topics;
     struct bus_groups *groups;
     struct bus_cluster *cluster; /* NULL if unknown */
+    struct bus_health *health;   /* likewise */
+    struct bus_clients *clients; /* likewise */
+    struct top_reader *readers;  /* the largest lag first */
+    size_t reader_count;
 };
 
 /**

@@ -23,7 +23,8 @@ static const struct opt_def options[] = {
     {'d', "delay", "SECONDS", "refresh interval, 0.1 to 3600, or as in 500ms; default: 1",
         OPT_NOTHING},
     {'s', "sort", "name|records|bytes|size|partitions|lag",
-        "sort by name, or descending by records/s, bytes/s, size, partitions or lag; default: name",
+        "sort by name, or descending by records/s, bytes/s, size, partitions or lag; default: "
+        "records, and with -b name",
         OPT_NOTHING},
     {'r', "reverse", NULL, "reverse the sort order", OPT_NOTHING},
     {'b', "batch", NULL, "print frames one after another; no terminal is needed", OPT_NOTHING},
@@ -33,7 +34,7 @@ static const struct opt_def options[] = {
 
 static const char *const examples[] = {
     "$0 top",
-    "$0 top -d 0.5 -s records",
+    "$0 top -d 0.5 -s name",
     "$0 top -b -n 1",
     "$0 top -b -n 60 --json >minute.json",
     NULL,
@@ -54,6 +55,7 @@ parse_sort(const struct opts *opts, struct top *top)
     for (size_t i = 0; i < sizeof sorts / sizeof sorts[0]; i++)
         if (strcmp(opts->value, sorts[i]) == 0) {
             top->sort = (enum top_sort)i;
+            top->has_sort = true;
             return CTL_OK;
         }
     return ctl_usage(opts->ctl,
@@ -103,6 +105,10 @@ parse(struct opts *opts, struct top *top)
         code = opts_expect(opts, 0, 0, "");
     if (code != CTL_OK || top->batch)
         return code;
+
+    /* A window may not have room for all topics, so the busiest come first. */
+    if (!top->has_sort)
+        top->sort = TOP_BY_RECORDS_PER_S;
 
     if (opts->ctl->json)
         return ctl_usage(opts->ctl, "--json requires batch mode (-b)");

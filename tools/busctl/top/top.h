@@ -14,6 +14,7 @@ struct top {
     int64_t count; /* frames; -1: no limit */
     bool batch;
     enum top_sort sort;
+    bool has_sort; /* --sort was specified */
     bool reversed;
 
     struct bus *bus;           /* borrowed */

@@ -336,7 +336,8 @@ pub struct bus_size {
     pub topic: *const c_char,
     pub partition: i32,
     pub bytes: i64,
-    pub reserved: [u64; 4],
+    pub newest_age_ms: i64,
+    pub reserved: [u64; 3],
 }
 zero_default!(bus_size);
 
