@@ -445,6 +445,12 @@ def test_full_disks():
                 replayed = copy("unused.", "--file", path, "-n")
                 assert 0 < json.loads(replayed.stdout)["records"] < 512, replayed
 
+            other.fill()
+            os.truncate(other.path / "a.mcap", (other.path / "a.mcap").stat().st_size - 32768)
+            done = source.busctl("export", "-O", other.path / "b.mcap", "noise", check=False)
+            expect_failure(done, 1, "is valid, but incomplete")
+            assert "has no records" not in done.stderr, done.stderr
+
         source.busctl("produce", "noise", stdin=lines[: 2 << 20])
         assert source.partitions("noise")[0]["start_offset"] == 0
 

@@ -363,8 +363,10 @@ static void
 print_warnings(struct ctl *ctl, const struct exporter *exporter)
 {
     const struct totals *totals = &exporter->totals;
+
+    /* An export that has stopped early or skipped records does not know that a topic has none. */
     for (size_t i = 0; i < exporter->topic_count; i++)
-        if (exporter->topics[i].records == 0)
+        if (exporter->topics[i].records == 0 && !exporter->source->is_incomplete)
             ctl_note(ctl, "%s has no records in this range", exporter->source->topics[i]->name);
 
     if (totals->last_ms - totals->first_ms > VIEWER_SPAN_MAX_MS) {
