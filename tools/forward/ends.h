@@ -28,10 +28,12 @@ typedef void setting_visitor(
 /* The last settings of a new target, which Kafka knows only from 3.6 on. */
 enum { OPTIONAL_SETTINGS = 2 };
 
+enum { TARGET_SETTINGS_MAX = 9 };
+
 struct new_target {
     struct topic *topic;
     int32_t partitions;
-    struct bus_setting settings[INHERITED_SETTINGS];
+    struct bus_setting settings[TARGET_SETTINGS_MAX];
     size_t setting_count;
     char message_bytes[24]; /* the value of one of the settings */
 };

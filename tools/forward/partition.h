@@ -177,8 +177,9 @@ struct topic {
 
     /* Private to topics.c. */
     enum { LOOKUP_DONE, LOOKUP_PENDING, LOOKUP_MISSING, LOOKUP_CREATED } lookup;
-    bool is_listed, was_created, is_compared; /* by this process */
-    char settings[INHERITED_SETTINGS][24];    /* of the source; "" if unknown */
+    bool is_listed, was_created, is_compared;   /* by this process */
+    bool is_target_compacted, has_other_expiry; /* see compare_table_setting() */
+    char settings[INHERITED_SETTINGS][24];      /* of the source; "" if unknown */
 };
 
 /** Returns the smallest timestamp that no record before a position can have. */

@@ -12,6 +12,7 @@
  */
 #include "forward/topics.h"
 
+#include "base/programs.h"
 #include "text/later.h"
 #include "text/link_status.h"
 #include "text/topic_pattern.h"
@@ -303,11 +304,52 @@ source_limit(const struct topic *t, int setting)
     return is_unused ? 0 : parse_limit(t->settings[setting]);
 }
 
+/* Returns true if the source is a table whose keys expire. Its retention.ms is then its ttl. */
+static bool
+is_table_with_ttl(const struct topic *t)
+{
+    const char *policy = t->settings[CLEANUP_POLICY];
+    return t->source_partitions == 1 && strstr(policy, "compact") && strstr(policy, "delete");
+}
+
+/* Records whether a setting of the target lets keys expire at other times than in its source. */
+static void
+compare_table_setting(struct topic *t, const char *name, const char *value)
+{
+    if (strcmp(name, setting_names[CLEANUP_POLICY]) == 0) {
+        t->is_target_compacted = strstr(value, "compact") != NULL;
+        t->has_other_expiry |= !strstr(value, "delete");
+    } else if (strcmp(name, setting_names[RETENTION]) == 0) {
+        t->has_other_expiry |= parse_limit(value) != parse_limit(t->settings[RETENTION]);
+    } else if (strcmp(name, "retention.bytes") == 0) {
+        t->has_other_expiry |= parse_limit(value) != INT64_MAX;
+    }
+}
+
+/*
+ * Logs how to repair the copy of a table. The operator may have chosen its settings, so they are
+ * not changed. A target that is not compacted is a history of the table, and no copy.
+ */
+static void
+warn_of_other_expiry(struct topic *t)
+{
+    if (t->is_target_compacted && t->has_other_expiry)
+        trace(TRACE_WARNING,
+            "the copy of a table has another ttl or a size limit, so it may keep expired keys or "
+            "lose live ones; at the target, run: " BUSCTL " topic alter %s -c "
+            "cleanup.policy=compact,delete -c retention.ms=%s -c retention.bytes=-1",
+            t->target, t->settings[RETENTION]);
+    t->has_other_expiry = false;
+}
+
 /* Warns of a limit that is lower at the target than at its source. */
 static void
 visit_target_setting(struct link *link, const char *topic, const char *name, const char *value)
 {
-    const struct topic *t = find_by_target(link, topic);
+    struct topic *t = find_by_target(link, topic);
+    if (t && value && is_table_with_ttl(t))
+        compare_table_setting(t, name, value);
+
     for (int i = MESSAGE_BYTES; t && value && i < STORAGE_TYPE; i++)
         if (strcmp(name, setting_names[i]) == 0 && parse_limit(value) < source_limit(t, i))
             trace(TRACE_WARNING, "the target %s has %s=%s, but its source has %s: it may %s", topic,
@@ -345,11 +387,14 @@ plan_target(const struct link *link, struct topic *t, struct new_target *target)
         add_setting(target, setting_names[i], t->settings[i]);
     add_setting(target, setting_names[MESSAGE_BYTES], target->message_bytes);
 
-    /* A short retention only reflects the source's disk, so just a long one is inherited. */
+    /* A short retention only reflects the source's disk, so just a long one is inherited. But a
+     * key of a table must last exactly as long as in the source. */
     int64_t retention_ms = source_limit(t, RETENTION);
     bool would_fill_gateway = link->is_inbound && retention_ms == INT64_MAX;
-    if (retention_ms > DEFAULT_RETENTION_MS && !would_fill_gateway)
+    if (is_table_with_ttl(t) || (retention_ms > DEFAULT_RETENTION_MS && !would_fill_gateway))
         add_setting(target, setting_names[RETENTION], t->settings[RETENTION]);
+    if (is_table_with_ttl(t))
+        add_setting(target, "retention.bytes", "-1");
 
     add_setting(target, "message.timestamp.type", "CreateTime");
     /* The source has applied its limits on timestamps already, by its own clock and before any
@@ -494,6 +539,7 @@ topics_prepare_targets(struct link *link)
             t->write_failure.retry_ms =
                 max_i64(t->write_failure.retry_ms, clock_mono_ms() + RETRY_MS_MIN);
         }
+        warn_of_other_expiry(t);
         t->is_compared |= t->target_partitions > 0;
         t->lookup = LOOKUP_DONE;
     }

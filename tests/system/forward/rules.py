@@ -64,6 +64,31 @@ def test_fits_the_target(direction):
 
 
 @pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_copies_of_tables(direction):
+    """{direction}: a new copy of a table has its ttl and no size limit; an old one gets a hint."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        target.busctl("config", "set", "log.retention.bytes=7654321")
+        create(target, "old", "-c", "cleanup.policy=compact,delete")
+        for name in "new", "old":
+            source.busctl("table", "create", "--ttl", "1234567ms", name)
+            source.busctl("table", "put", name, "camera", "up")
+
+        def expires_like_source(name):
+            text = target.busctl("--json", "topic", "describe", "-a", name).stdout
+            return "1234567" in text and "7654321" not in text
+
+        forwarder = link.forward(direction, "new", "old")
+        expect(target, "new", ["up"])
+        expect(target, "old", ["up"])
+        assert expires_like_source("new") and not expires_like_source("old")
+
+        (command,) = re.findall("busctl (topic alter .*)", forwarder.err())
+        target.busctl(*command.split())
+        assert expires_like_source("old")
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
 def test_reports_its_state(direction):
     """{direction}: busd knows of an outage and of a crash."""
     with forwarding.link() as link:
