@@ -106,6 +106,9 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
         trackers_delete(broker->trackers, delta->topic, 0, delta->topic->partition_count);
         share_entries_on_topic_deleted(&broker->shares->entries, &delta->topic->id);
         return;
+    case METADATA_TOPIC_ADD_PARTITIONS: /* a former table now inherits log.retention.bytes */
+        configure_topic(broker, delta);
+        return;
     case METADATA_TOPIC_ALTER:
     case METADATA_PARTITION_REASSIGN:
         configure_topic(broker, delta);

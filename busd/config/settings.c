@@ -389,9 +389,23 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
                                    : set_joined(settings, id, "", old, text);
 }
 
+/** Returns true if a topic has the settings that bus_table_ensure() gives a table with a ttl. */
+static bool
+is_table_with_ttl(const struct settings *topic)
+{
+    return topic->has_one_partition && settings_list_has(topic, TOPIC_CLEANUP_POLICY, "compact") &&
+           settings_list_has(topic, TOPIC_CLEANUP_POLICY, "delete") &&
+           settings_int(topic, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME;
+}
+
 bool
 settings_inherits(const struct settings *settings, unsigned id)
 {
+    /* A table has the policy "delete" only for its ttl. A default size limit, which is meant for
+     * streams, would delete the keys that change least often. */
+    if (settings->table == &setting_table_topic && id == TOPIC_RETENTION_BYTES)
+        return !is_table_with_ttl(settings);
+
     /* If a topic inherited storage.type, a new default would change where its existing segments are
      * expected. */
     if (settings->table == &setting_table_topic)

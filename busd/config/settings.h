@@ -125,7 +125,8 @@ struct settings {
     const struct settings *parent;     /* borrowed; NULL inherits the defaults */
     struct setting_value *values;      /* owned, indexed by id; NULL until a value is set */
     enum setting_source source;        /* source of the values in this layer */
-    bool ends_shared; /* shared settings that this layer does not set have their defaults */
+    bool ends_shared;       /* shared settings that this layer does not set have their defaults */
+    bool has_one_partition; /* of a topic, which may then be a table; see settings_inherits() */
 };
 
 /**

@@ -574,6 +574,7 @@ commit_add_partitions(struct metadata_image *image, struct metadata_delta *delta
     image->partition_total += next->partition_count - topic->partition_count;
     topic->partitions = next->partitions;
     topic->partition_count = next->partition_count;
+    topic->settings.has_one_partition = false;
     next->partitions = partitions;
 }
 

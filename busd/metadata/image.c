@@ -132,6 +132,7 @@ topic_image_new(const struct metadata_image *image, const char *name, int32_t pa
     memcpy(topic->name, name, n);
     topic->partition_count = partition_count;
     settings_init(&topic->settings, &setting_table_topic, SETTING_FROM_TOPIC, &image->settings);
+    topic->settings.has_one_partition = partition_count == 1;
     return topic;
 }
 

@@ -67,6 +67,8 @@ def test_errors(bus):
         (["get", "errors", "arm"], 1, "table errors has no key 'arm'"),
         (["list", "missing"], 1, "table create missing"),
         (["put", "errors", "", "value"], 1, "the key is empty"),
+        (["put", "missing", "arm", "idle"], 1, "table create missing"),
+        (["delete", "plain", "arm"], 1, "is not a table"),
         (["delete", "errors"], 2, "key"),
         (["watch"], 2, "table name"),
         (["list"], 2, "topic list"),
@@ -77,6 +79,41 @@ def test_errors(bus):
         (["alter", "--ttl", "1h", "plain"], 1, "is not a table"),
     ]:
         expect_failure(bus.busctl("table", *arguments, check=False), code, text)
+
+
+def test_writes_load_nothing(bus):
+    """put and delete work on a table that is too large to be read."""
+    limit = "-X", "table.max.bytes=1m"
+    table(bus, "create", "large")
+    for key in "abc":
+        table(bus, "put", *limit, "large", key, stdin="x" * 700_000)
+    expect_failure(bus.busctl("table", "list", *limit, "large", check=False), 1, "table.max.bytes")
+
+    table(bus, "delete", *limit, "large", "a", "b")
+    bus.busctl("topic", "compact", "large")
+    assert table(bus, "list", *limit, "-f", "%k", "large") == "c"
+
+
+def test_default_size_limit():
+    """A table with a ttl does not inherit log.retention.bytes, but similar topics do."""
+    with harness.Bus(settings={"log.retention.bytes": 1234567}) as own:
+        own.start()
+        for name in "devices", "grown":
+            table(own, "create", "--ttl", "30d", name)
+        own.busctl("topic", "create", "changelog", "-c", "cleanup.policy=compact,delete")
+        own.kill()
+        own.start()
+
+        lines = "".join(f"{key}:{'x' * 100_000}\n" for key in range(50))
+        table(own, "put", "grown", "0", "opens the log")
+        own.busctl("topic", "alter", "grown", "-p", 2)
+        for name in "devices", "grown", "changelog":
+            own.busctl("produce", "-p", 0, "-k", ":", name, stdin=lines)
+        for name in "grown", "changelog":
+            harness.until(lambda: own.partitions(name)[0]["start_offset"] > 0, "retention")
+
+        assert table(own, "list", "-f", ".", "devices") == "." * 50
+        assert "1234567" not in own.busctl("--json", "topic", "describe", "-a", "devices").stdout
 
 
 def test_watch(bus):

@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "busctl/cli/command.h"
+#include "busctl/table/session.h"
 
 #include <bus/table.h>
 #include <stdio.h>
@@ -101,37 +102,6 @@ static const char *const alter_examples[] = {
     NULL,
 };
 
-/* Gets a table's ttl, or 0, by the rule of libbus/table/definition.c. Returns an exit code. */
-static int
-fetch_ttl(struct ctl *ctl, const char *name, int64_t *ttl_ms)
-{
-    struct bus_topics *topics;
-    int rc = bus_topics_fetch(ctl->bus, name, &topics);
-    bool is_table = rc == 0 && bus_topics_partitions(topics, 0) == 1;
-    bus_topics_free(&topics);
-
-    struct bus_settings *settings;
-    if (rc < 0 || (rc = bus_settings_fetch(ctl->bus, name, &settings)) < 0)
-        return ctl_fail_bus(ctl, rc, name);
-
-    const char *policy = "";
-    int64_t retention_ms = 0;
-    struct bus_setting_state state;
-    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
-        if (strcmp(state.name, "cleanup.policy") == 0)
-            policy = state.value;
-        else if (strcmp(state.name, "retention.ms") == 0)
-            retention_ms = strtoll(state.value, NULL, 10);
-    }
-    is_table = is_table && strstr(policy, "compact");
-    *ttl_ms = strstr(policy, "delete") && retention_ms > 0 ? retention_ms : 0;
-    bus_settings_free(&settings);
-
-    if (is_table)
-        return CTL_OK;
-    return ctl_fail(ctl, "topic %s is not a table, which is compacted and has one partition", name);
-}
-
 /* Expired records stay in the log for a while, and a longer ttl would make them valid again. */
 static int
 delete_expired(struct bus *bus, const char *name, int64_t ttl_ms)
@@ -152,9 +122,12 @@ static int
 alter_ttl(struct ctl *ctl, const char *name, int64_t ttl_ms)
 {
     int64_t old_ms = 0;
-    int code = fetch_ttl(ctl, name, &old_ms);
-    if (code != CTL_OK)
-        return code;
+    int rc = table_fetch_ttl(ctl->bus, name, &old_ms);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, name);
+    if (rc == 0)
+        return ctl_fail(
+            ctl, "topic %s is not a table, which is compacted and has one partition", name);
 
     char retention[24];
     snprintf(retention, sizeof retention, "%lld", (long long)ttl_ms);
@@ -164,7 +137,7 @@ alter_ttl(struct ctl *ctl, const char *name, int64_t ttl_ms)
         {"message.timestamp.type", ttl_ms > 0 ? "LogAppendTime" : NULL},
     };
 
-    int rc = old_ms > 0 ? delete_expired(ctl->bus, name, old_ms) : 0;
+    rc = old_ms > 0 ? delete_expired(ctl->bus, name, old_ms) : 0;
     if (rc == 0)
         rc = bus_topic_alter(ctl->bus, name, settings, sizeof settings / sizeof settings[0]);
     if (rc < 0)

@@ -3,6 +3,8 @@
  */
 #include "busctl/table/session.h"
 
+#include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 static int
@@ -38,6 +40,59 @@ parse(struct opts *opts, const struct table_action *action, struct bus_config *c
 }
 
 int
+table_fetch_ttl(struct bus *bus, const char *name, int64_t *ttl_ms)
+{
+    struct bus_topics *topics;
+    int rc = bus_topics_fetch(bus, name, &topics);
+    bool is_table = rc == 0 && bus_topics_partitions(topics, 0) == 1;
+    bus_topics_free(&topics);
+
+    struct bus_settings *settings;
+    if (rc < 0 || (rc = bus_settings_fetch(bus, name, &settings)) < 0)
+        return rc;
+
+    const char *policy = "";
+    int64_t retention_ms = 0;
+    struct bus_setting_state state;
+    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
+        if (strcmp(state.name, "cleanup.policy") == 0)
+            policy = state.value;
+        else if (strcmp(state.name, "retention.ms") == 0)
+            retention_ms = strtoll(state.value, NULL, 10);
+    }
+    is_table = is_table && strstr(policy, "compact");
+    *ttl_ms = strstr(policy, "delete") && retention_ms > 0 ? retention_ms : 0;
+    bus_settings_free(&settings);
+
+    return is_table;
+}
+
+/*
+ * Opens only a producer. Loading the entries would need the right to read them, and would fail for
+ * the very table that is too large and needs deletions.
+ */
+static int
+open_producer(struct table_session *session, struct bus_config *config)
+{
+    struct bus *bus = session->ctl->bus;
+    int64_t ttl_ms;
+    int rc = 0;
+
+    /* libbus explains why the name is not that of a table, and what to do. */
+    if (table_fetch_ttl(bus, session->name, &ttl_ms) <= 0)
+        rc = bus_table_open(bus, session->name, config, &session->table);
+
+    static const struct bus_setting fixed[] = {
+        {"acks", "all"}, {"transactional.id", ""}, {"allow.auto.create.topics", "false"}};
+    for (size_t i = 0; rc == 0 && i < sizeof fixed / sizeof fixed[0]; i++)
+        rc = bus_config_set(config, fixed[i].name, fixed[i].value);
+
+    if (rc == 0)
+        rc = bus_producer_open(bus, config, &session->producer);
+    return rc < 0 ? rc : bus_producer_topic(session->producer, session->name, &session->topic);
+}
+
+int
 table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action *action)
 {
     struct table_session session = {.ctl = ctl};
@@ -50,11 +105,14 @@ table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action 
         code = ctl_connect_with(ctl, config, &ctl->bus);
     if (code == CTL_OK) {
         bus_on_log(ctl->bus, ctl_print_warning, ctl);
-        int rc = bus_table_open(ctl->bus, session.name, config, &session.table);
+        int rc = action->only_writes
+                     ? open_producer(&session, config)
+                     : bus_table_open(ctl->bus, session.name, config, &session.table);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : action->run(&session);
     }
 
-    (void)bus_table_close(&session.table, 0); /* each write has been awaited */
+    (void)bus_table_close(&session.table, 0);
+    (void)bus_producer_close(&session.producer, 0); /* each write has been awaited */
     format_fini(&session.format);
     bus_config_free(&config);
     return code;

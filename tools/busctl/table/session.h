@@ -7,6 +7,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/records/format.h"
 
+#include <bus/producer.h>
 #include <bus/table.h>
 
 /** The entry of -X in a table of options. */
@@ -19,8 +20,10 @@
 struct table_session {
     struct ctl *ctl;
     const char *name;
-    char **arguments; /* those after the name; NULL-terminated */
-    struct bus_table *table;
+    char **arguments;              /* those after the name; NULL-terminated */
+    struct bus_table *table;       /* for a command that reads */
+    struct bus_producer *producer; /* for one that only writes */
+    struct bus_topic *topic;       /* the producer's */
     struct format format;
     bool has_own_format; /* -f was given */
 };
@@ -28,6 +31,7 @@ struct table_session {
 /** A command that works on an open table. */
 struct table_action {
     bool needs_key;                            /* the first argument after the name is a key */
+    bool only_writes;                          /* the entries are not loaded */
     int arguments_max;                         /* after the name; -1: no limit */
     const char *default_format;                /* for -f; NULL if the command prints no entries */
     int (*run)(struct table_session *session); /* returns an exit code */
@@ -35,5 +39,11 @@ struct table_action {
 
 /** Parses -f, -X and the arguments, opens the table, and runs the action. Returns an exit code. */
 int table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action *action);
+
+/**
+ * Gets a table's ttl, or 0, by the rule of libbus/table/definition.c. Returns 1, 0 if the topic is
+ * not a table, or an error of libbus.
+ */
+int table_fetch_ttl(struct bus *bus, const char *name, int64_t *ttl_ms);
 
 #endif

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `table put` and `table delete`. Like `produce`, they print nothing on success.
  */
+#include "base/err.h"
 #include "busctl/records/input.h"
 #include "busctl/table/session.h"
 
@@ -9,14 +10,30 @@
 
 static const struct opt_def options[] = {TABLE_OPTION_SET, {0}};
 
+/* Sets a key, or deletes it if `value` is NULL. Returns an exit code. */
+static int
+write_key(const struct table_session *session, const char *key, const char *value, size_t size)
+{
+    if (!*key)
+        return ctl_fail(session->ctl, "table %s: the key is empty: a key needs at least one byte",
+            session->name);
+
+    const struct bus_message message = {.has_partition = true,
+        .key = key,
+        .key_size = strlen(key),
+        .value = value,
+        .value_size = size};
+    int rc = err_prefix(
+        bus_send(session->topic, &message, NULL), "cannot write to table %s", session->name);
+    return rc < 0 ? ctl_fail_bus(session->ctl, rc, NULL) : CTL_OK;
+}
+
 /* ---- put ------------------------------------------------------------------------------------- */
 
 static int
 put_value(const struct table_session *session, const char *value, size_t size)
 {
-    const char *key = session->arguments[0];
-    int rc = bus_table_put(session->table, key, strlen(key), value, size);
-    return rc < 0 ? ctl_fail_bus(session->ctl, rc, NULL) : CTL_OK;
+    return write_key(session, session->arguments[0], size > 0 ? value : "", size);
 }
 
 static int
@@ -48,7 +65,8 @@ put(struct table_session *session)
 static int
 run_put(struct ctl *ctl, struct opts *opts)
 {
-    static const struct table_action action = {.needs_key = true, .arguments_max = 2, .run = put};
+    static const struct table_action action = {
+        .needs_key = true, .only_writes = true, .arguments_max = 2, .run = put};
     return table_session_run(ctl, opts, &action);
 }
 
@@ -74,17 +92,17 @@ const struct command command_table_put = {
 static int
 delete_keys(struct table_session *session)
 {
-    int rc = 0;
-    for (char **key = session->arguments; *key && rc == 0; key++)
-        rc = bus_table_delete(session->table, *key, strlen(*key));
-    return rc < 0 ? ctl_fail_bus(session->ctl, rc, NULL) : CTL_OK;
+    int code = CTL_OK;
+    for (char **key = session->arguments; *key && code == CTL_OK; key++)
+        code = write_key(session, *key, NULL, 0);
+    return code;
 }
 
 static int
 run_delete(struct ctl *ctl, struct opts *opts)
 {
     static const struct table_action action = {
-        .needs_key = true, .arguments_max = -1, .run = delete_keys};
+        .needs_key = true, .only_writes = true, .arguments_max = -1, .run = delete_keys};
     return table_session_run(ctl, opts, &action);
 }
 
