@@ -181,6 +181,8 @@ libbusd_a_SOURCES += \
 	busd/storage/cleaner/state.h \
 	busd/storage/cleaner/throttler.c \
 	busd/storage/cleaner/throttler.h \
+	busd/storage/cleaner/tombstones.c \
+	busd/storage/cleaner/tombstones.h \
 	busd/storage/cleaner/txn_filter.c \
 	busd/storage/cleaner/txn_filter.h \
 	busd/storage/cleaner/writer.c \
@@ -345,6 +347,8 @@ libbusd_a_SOURCES += \
 	busd/storage/manager/reclaim.h \
 	busd/storage/manager/retention.c \
 	busd/storage/manager/scheduler.c \
+	busd/storage/manager/shortage.c \
+	busd/storage/manager/shortage.h \
 	busd/storage/manager/stats.c \
 	busd/storage/manager/stats.h \
 	busd/storage/manager/zero_fill.c

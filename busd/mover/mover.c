@@ -408,6 +408,10 @@ select_jobs(struct mover *m)
         if (rc <= 0)
             return rc < 0 ? rc : count;
         count++;
+
+        /* The reserve of a full disk may still have space for fewer jobs. */
+        if (m->rejected_bytes > 0 && job_move_bytes(m->move) > m->rejected_bytes / 4)
+            break;
     }
     return count;
 }
@@ -483,6 +487,8 @@ step_copy(struct mover *m, const struct topic_image *later, const struct topic_i
 {
     int32_t leader = image_leader(image_of(m), &parent->partitions[m->partition]);
     int rc = peer_call_check(&m->call, leader);
+    if (rc == 0 || rc == -BUS_ERR_DISK_FULL)
+        m->rejected_bytes = rc == 0 ? 0 : m->moving_bytes;
     if (rc != 0)
         return rc < 0 ? rc : await_commit(m, later, parent->name);
 
@@ -672,7 +678,7 @@ mover_new(struct movers *all, const struct uuid *topic_id)
     m->topic_id = *topic_id;
     m->leader_epoch = m->partition = -1;
     m->failing_since_ms = m->overdue_since_ms = -1;
-    m->commit = (struct commit_wait){.task = &m->task, .may_use_reserve = true};
+    m->commit = (struct commit_wait){.task = &m->task, .space_use = SPACE_DERIVED};
 
     int rc = getrandom(m->secret, sizeof m->secret, 0) == (ssize_t)sizeof m->secret
                  ? task_init(&m->task, all->deps.tasks, TASK_REQUEST, run, m)

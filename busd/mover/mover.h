@@ -64,6 +64,7 @@ struct mover {
     int64_t wall_ms;       /* it takes the jobs that were due at this time */
     struct job_move *move; /* owned; may be NULL */
     size_t moving_bytes;   /* its part of all->moving_bytes */
+    size_t rejected_bytes; /* of the last move, if a full disk has rejected it; otherwise 0 */
     int32_t partition;     /* of the parent; each move takes the next one */
     struct peer_call call;
     struct commit_wait commit;

@@ -32,12 +32,15 @@ commit_wait_append(struct commit_wait *wait, struct cached_log *log,
 
     /* On a full disk, a batch that may use the reserve takes space there and tries again. */
     rc = log_append(log->log, batch, lock_timeout_ms, result);
-    if (wait->may_use_reserve && (rc == LOG_APPEND_BUSY || rc == -BUS_ERR_DISK_FULL)) {
+    if (wait->space_use != SPACE_RECORDS && (rc == LOG_APPEND_BUSY || rc == -BUS_ERR_DISK_FULL)) {
         enum log_reserve_status reserve =
-            log_use_reserve(log->log, batch->bytes, batch->size_bytes);
+            log_use_reserve(log->log, wait->space_use, batch->bytes, batch->size_bytes);
         if (reserve == LOG_RESERVE_USED)
             rc = log_append(log->log, batch, lock_timeout_ms, result);
-        else if (reserve == LOG_RESERVE_BUSY)
+
+        /* A direct writer can take the new space first. The batch then needs another attempt. */
+        if (reserve == LOG_RESERVE_BUSY ||
+            (reserve == LOG_RESERVE_USED && rc == -BUS_ERR_DISK_FULL))
             rc = LOG_APPEND_BUSY;
     }
     if (rc != LOG_APPENDED)

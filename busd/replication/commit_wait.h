@@ -10,17 +10,18 @@
 
 #include "replication/replica.h"
 #include "runtime/task.h"
+#include "storage/segment/space.h"
 
 struct append_batch;
 struct append_result;
 
 /** A batch from its append until its commit. The owner zeroes it, and sets the first members. */
 struct commit_wait {
-    struct task *task;    /* borrowed; woken when the result of a pending check may have changed */
-    bool is_leader_only;  /* acks=0 or 1: neither followers nor flush.on.ack count */
-    bool must_flush;      /* the leader flushes the batch, whatever flush.on.ack says */
-    bool may_use_reserve; /* see log_use_reserve() */
-    bool is_lazy;         /* requests no commit for now, but waits for that of another batch */
+    struct task *task;   /* borrowed; woken when the result of a pending check may have changed */
+    bool is_leader_only; /* acks=0 or 1: neither followers nor flush.on.ack count */
+    bool must_flush;     /* the leader flushes the batch, whatever flush.on.ack says */
+    bool is_lazy;        /* requests no commit for now, but waits for that of another batch */
+    enum space_use space_use; /* any but SPACE_RECORDS may use the reserve of the disk */
 
     struct cached_log *log; /* pinned; NULL unless the wait has begun */
     int32_t leader_epoch;

@@ -112,7 +112,8 @@ append_batch(struct share_append *a, const struct share_append_call *request)
         .flush = true};
     if (rc == 0)
         rc = commit_wait_append(&a->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
-    return rc == LOG_APPEND_BUSY ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy")
+    return rc == LOG_APPEND_BUSY ? err_set(BUS_ERR_REQUEST_TIMED_OUT,
+                                       "the partition is waiting for its append lock or for space")
                                  : rc;
 }
 
@@ -132,9 +133,10 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
     a->caller = caller;
     a->commit.task = &a->task;
 
-    /* A dead letter lets its queue go on, so it may use the reserve. A scheduled job is safe where
-     * it is. The mover deletes it next, so the copy is flushed even if its topic does not flush. */
-    a->commit.may_use_reserve = !request->has_jobs;
+    /* A dead letter lets its queue go on, and a scheduled job frees its space only after it has
+     * moved, so both may use the reserve. The mover deletes the job next, so the copy is flushed
+     * even if its topic does not flush. */
+    a->commit.space_use = request->has_jobs ? SPACE_JOBS : SPACE_DERIVED;
     a->commit.must_flush = request->has_jobs;
 
     int rc = task_init(&a->task, deps->tasks, TASK_REQUEST, await_commit, a);

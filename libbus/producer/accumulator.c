@@ -531,7 +531,8 @@ append_with_retry(
 {
     int rc = writer_append(writer, batch, writer->has_null_key, result);
     /* If the sender has found the log full too, the shortage is not a brief one. */
-    if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns || batch->no_wait)
+    if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns ||
+        writer->is_using_reserve || batch->no_wait)
         return rc;
 
     int64_t wait_ms = writer_settings(writer)->max_block_ms;

@@ -56,6 +56,7 @@ struct partition_writer {
 
     enum write_mode mode;
     bool is_replicated;    /* `attachment` maps a replicated log */
+    bool is_using_reserve; /* see handle_log_full(); until a direct append finds space */
     int64_t offline_ns;    /* since when attaching again has failed with PARTITION_OFFLINE, or 0 */
     int64_t try_direct_ns; /* via broker: when to try direct access again */
     struct attachment attachment;

@@ -90,7 +90,7 @@ open_window(struct partition_writer *writer)
 
     /* Only the general path clears a recorded failure, attaches to a restarted busd, and keeps a
      * copy of a batch until it is replicated. */
-    if (writer->log_full_since_ns || writer->route.failing_since_ns ||
+    if (writer->log_full_since_ns || writer->is_using_reserve || writer->route.failing_since_ns ||
         attachment_is_stale(&writer->attachment) || writer_must_commit(writer))
         return false;
 

@@ -111,21 +111,26 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
     MUST_HOLD_BIASED(&batch->writer->lock);
 
     struct partition_writer *writer = batch->writer;
-    if (!writer->log_full_since_ns) {
-        writer->log_full_since_ns = now_ns;
+    if (!writer->log_full_since_ns && !writer->is_using_reserve)
         writer_report_delay(
             writer, err_set(BUS_ERR_DISK_FULL, "no preallocated log space left: busd is not "
                                                "running or not keeping up, or its disk is full, "
                                                "or data.max.bytes is reached, "
                                                "or the topic belongs to a service that is busy"));
-    }
+    if (!writer->log_full_since_ns)
+        writer->log_full_since_ns = now_ns;
 
+    /* On a full disk, busd accepts tombstones, but adds space for only one batch at a time. A
+     * program that deletes many keys must not wait for the fallback again with each of them. */
     int64_t since_ns = now_ns - writer->log_full_since_ns;
+    bool falls_back = writer->is_using_reserve || since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS;
+    writer->is_using_reserve = falls_back && writer_is_compacted(writer);
+
     /* The writer cannot see why busd preallocates nothing. busd knows, and rejects a Produce
      * request at once if the disk is full. That request must not overtake uncommitted batches,
      * which may have to be sent again. */
-    if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && writer->ack.batches == 0 &&
-        idempotence_resequence(writer) && produce_request_send(batch) == 0)
+    if (falls_back && writer->ack.batches == 0 && idempotence_resequence(writer) &&
+        produce_request_send(batch) == 0)
         return NEVER_NS;
 
     if (since_ns > writer_settings(writer)->max_block_ms * NS_PER_MS) {

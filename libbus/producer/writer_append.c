@@ -79,6 +79,7 @@ writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
     MUST_HOLD_BIASED(&writer->lock);
 
     writer->log_full_since_ns = 0;
+    writer->is_using_reserve = false;
     /* For a replicated log, the uncommitted batches determine what is flushed. */
     if (writer_must_flush(writer) && !writer->is_replicated)
         writer->flush_end = end;

@@ -85,7 +85,7 @@ awk '
         allowed["CUnit/CUnit.h"] = "^tests/"
 
         # The files that own a part of struct log.
-        allowed["storage/log/compaction_private.h"] = "/(segment_swap|compaction)\\.c"
+        allowed["storage/log/compaction_private.h"] = "/(segment_swap|compaction|shortage)\\.c"
         allowed["storage/log/leader_epochs_private.h"] = "/(epoch_table|leader_epochs)\\.c"
         allowed["storage/log/preallocate_private.h"] = "/(preallocate(_trim)?|zero_fill)\\.c"
 

@@ -139,6 +139,7 @@ SYSTEM_TESTS = \
 	tests/system/network/tcp_listener.py \
 	tests/system/network/tls.py \
 	tests/system/storage/budget.py \
+	tests/system/storage/freeing_space.py \
 	tests/system/storage/compaction.py \
 	tests/system/storage/delete_topic.py \
 	tests/system/storage/idempotence.py \

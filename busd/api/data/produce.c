@@ -299,6 +299,7 @@ check_partition(struct api_request *r, struct produce_partition *partition)
     struct batch_header header;
     struct cached_log *log;
     const struct topic_image *topic = NULL;
+    bool only_deletes = false;
 
     int rc = check_request(r->message);
     if (rc == 0)
@@ -309,8 +310,8 @@ check_partition(struct api_request *r, struct produce_partition *partition)
         rc = request_get_log(r, topic, partition->out->index, &log);
 
     if (rc == 0)
-        rc = err_prefix(produce_validate(
-                            r, topic, &partition->records, &header, partition->out, &p->validation),
+        rc = err_prefix(produce_validate(r, topic, &partition->records, &header, &only_deletes,
+                            partition->out, &p->validation),
             "topic %s partition %d", partition->topic, partition->out->index);
     if (rc == 0 && (header.attributes & BATCH_ATTR_TRANSACTIONAL))
         rc = check_transactional(r, partition, topic, &header);
@@ -324,6 +325,7 @@ check_partition(struct api_request *r, struct produce_partition *partition)
     partition->flush_messages = settings_int(&topic->settings, TOPIC_FLUSH_MESSAGES);
     partition->offsets = (uint32_t)header.last_offset_delta + 1;
     partition->producer = producer_of(&header);
+    partition->commit.space_use = only_deletes ? SPACE_TOMBSTONES : SPACE_RECORDS;
     return 0;
 }
 
@@ -608,7 +610,8 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
     if (rc == 0 && partition->step != PARTITION_DONE && request_now_ms(r) >= p->expires_ms)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             partition->step == PARTITION_APPEND
-                ? "timed out waiting for the append lock, the transaction coordinator or the "
+                ? "timed out waiting for the append lock, space, the transaction coordinator or "
+                  "the "
                   "comparison with an earlier batch"
                 : "the records were appended, but their flush or replication timed out");
     if (rc < 0)

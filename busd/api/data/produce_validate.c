@@ -302,7 +302,7 @@ reclassify_corruption(const struct bytes *records, const struct batch_header *he
 
 int
 produce_validate(struct api_request *r, const struct topic_image *topic, struct bytes *records,
-    struct batch_header *header, struct produce_response_topic_partition *out,
+    struct batch_header *header, bool *only_deletes, struct produce_response_topic_partition *out,
     struct validation_job **validation)
 {
     struct record_validation found;
@@ -321,6 +321,7 @@ produce_validate(struct api_request *r, const struct topic_image *topic, struct 
     if (rc < 0 && add_record_errors(r, &found, out) < 0)
         return -BUS_ERR_NO_MEMORY;
 
+    *only_deletes = rc == 0 && found.tombstones > 0 && found.tombstones == header->count;
     if (rc == 0 && found.max_timestamp != header->max_timestamp)
         rc = set_max_timestamp(r, records, header, found.max_timestamp);
     return rc;

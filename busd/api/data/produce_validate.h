@@ -4,6 +4,8 @@
 #ifndef API_DATA_PRODUCE_VALIDATE_H
 #define API_DATA_PRODUCE_VALIDATE_H
 
+#include <stdbool.h>
+
 struct batch_header;
 struct api_request;
 struct bytes;
@@ -27,14 +29,15 @@ struct validation_job;
  * replaces `records` with a corrected copy in the arena. Returns 0 and sets *header, or returns the
  * error that Kafka would: INVALID_RECORD (with the invalid records in out->record_errors),
  * CORRUPT_MESSAGE, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
- * UNSUPPORTED_COMPRESSION_TYPE or INVALID_TXN_STATE.
+ * UNSUPPORTED_COMPRESSION_TYPE or INVALID_TXN_STATE. Sets *only_deletes if the topic is compacted
+ * and all records are tombstones.
  *
  * Returns PRODUCE_VALIDATE_PENDING while the validator thread has the batch. The caller repeats the
  * call with the same `*validation` (NULL at first) when the request is woken, and calls
  * produce_validate_end() in every case.
  */
 int produce_validate(struct api_request *r, const struct topic_image *topic, struct bytes *records,
-    struct batch_header *header, struct produce_response_topic_partition *out,
+    struct batch_header *header, bool *only_deletes, struct produce_response_topic_partition *out,
     struct validation_job **validation);
 
 /** Releases a validation, cancelling it if necessary, and clears the pointer. */

@@ -67,6 +67,7 @@ find_faults(
         const char *fault = rc > 0 ? fault_of(policy, &record, &code) : NULL;
         if (rc < 0)
             return rc;
+        found->tombstones += policy->require_keys && record.value_bytes < 0;
         if (!fault)
             continue;
 
@@ -86,6 +87,7 @@ record_validate(const struct bytes *batch, const struct batch_header *header,
     struct buf scratch;
     size_t size = (size_t)batch->len;
     found->fault_count = 0;
+    found->tombstones = 0;
     buf_init(&scratch);
     int rc = batch_verify_produced(batch->data, size, header, &scratch, policy->decompressed_max,
         policy->crc_verified ? BATCH_VERIFY_SKIP_CRC : 0, &found->max_timestamp);

@@ -33,6 +33,7 @@ struct record_fault {
 /** The result of validating the records. */
 struct record_validation {
     int64_t max_timestamp;
+    int32_t tombstones; /* counted only with `require_keys` */
     size_t fault_count; /* invalid records, at most RECORD_FAULTS_MAX */
     struct record_fault faults[RECORD_FAULTS_MAX];
 };

@@ -482,7 +482,7 @@ append_marker(struct marker_write *w, struct txn_producer producer, int flags, s
     batch_write_marker(bytes, &w->marker, clock_source_wall_ms(deps->clock));
     const struct append_batch batch = {
         .bytes = bytes, .size_bytes = sizeof bytes, .offset_count = 1, .flush = w->flush_ms == 0};
-    w->commit.may_use_reserve = true;
+    w->commit.space_use = SPACE_DERIVED;
     rc = commit_wait_append(&w->commit, log, &batch, LOCK_TIMEOUT_MS, &result);
     if (rc != LOG_APPENDED)
         return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");

@@ -17,7 +17,7 @@ enum { KEPT_BUFFER_BYTES = 4 * 1024 * 1024 };
 void
 cleaner_filter_init(struct cleaner_filter *filter)
 {
-    *filter = (struct cleaner_filter){0};
+    *filter = (struct cleaner_filter){.next_horizon_ms = INT64_MAX};
     buf_init(&filter->out);
     buf_init(&filter->records);
     buf_init(&filter->scratch);
@@ -313,6 +313,11 @@ finish_batch(struct batch_filter *state)
     const struct batch_header *header = &state->batch->header;
     state->set_horizon = state->has_tombstones && needs_horizon(state);
     filter->dropped += header->count - state->kept;
+
+    if (state->set_horizon)
+        filter->next_horizon_ms = min_i64(filter->next_horizon_ms, filter->horizon_ms);
+    else if (state->has_tombstones && header->attributes & BATCH_ATTR_DELETE_HORIZON)
+        filter->next_horizon_ms = min_i64(filter->next_horizon_ms, header->base_timestamp);
 
     /* A header without records stays if it marks the end of its segment, has the last sequence
      * number of an active producer, or is a loss batch that may stand for markers. */

@@ -44,12 +44,13 @@ struct cleaner_filter {
     bool keep_tombstones;     /* an earlier segment could not be compacted */
     struct txn_filter txns;
 
-    struct buf out;        /* the rewritten batch */
-    struct buf records;    /* the kept records, before compression */
-    struct buf scratch;    /* the decompressed input */
-    struct buf keep_flags; /* one byte per record: nonzero to keep it */
-    int64_t dropped;       /* total records removed */
-    int64_t purged_offset; /* all tombstones and markers that have expired are below it */
+    struct buf out;          /* the rewritten batch */
+    struct buf records;      /* the kept records, before compression */
+    struct buf scratch;      /* the decompressed input */
+    struct buf keep_flags;   /* one byte per record: nonzero to keep it */
+    int64_t dropped;         /* total records removed */
+    int64_t purged_offset;   /* all tombstones and markers that have expired are below it */
+    int64_t next_horizon_ms; /* the earliest of the tombstones that were kept, or INT64_MAX */
 };
 
 /** Initializes the buffers. The caller sets the other fields. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a log keeps between compactions. Private to manager/compaction.c, which plans them, and
- * segment_swap.c, which stores their results.
+ * What a log keeps between compactions. Private to manager/compaction.c and shortage.c, which plan
+ * them, and to segment_swap.c, which stores their results.
  */
 #ifndef STORAGE_LOG_COMPACTION_PRIVATE_H
 #define STORAGE_LOG_COMPACTION_PRIVATE_H
@@ -12,6 +12,16 @@ struct segment_swap {
     int64_t base_offset; /* of the first old segment and the new one; -1 if no swap */
     int64_t end_offset;  /* of the last old segment */
     int64_t bytes;       /* size of the new segment */
+};
+
+/** What manager/shortage.c knows about a log. It is zero when the log is opened. */
+struct shortage_state {
+    int64_t searched_offset; /* the search for tombstones continues here */
+    int64_t found_offset;    /* the end of the last batch in which it has found one */
+    int64_t next_horizon_ms; /* when the first tombstone that the last run has kept expires */
+    int64_t freed_bytes;     /* by the runs since its last request */
+    int64_t ended_ms;        /* the last time at which a request was open, monotonic */
+    int64_t pause_ms;        /* from then until the next request */
 };
 
 /** The compaction state of a log. Guarded by log->mutex, unless noted. */
@@ -32,6 +42,7 @@ struct cleaner_state {
     int64_t bytes_before, bytes_after, dropped; /* summed over the passes of the last run */
     double dirty_ratio;                         /* at the last check */
     char failure[CLEANER_TEXT_BYTES];           /* error or skip reason of the last run, or "" */
+    struct shortage_state shortage;
 };
 
 #endif

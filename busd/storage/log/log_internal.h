@@ -253,6 +253,7 @@ struct log {
     struct background_flush background;
 
     struct space *space;              /* NULL in memory and on another file system; immutable */
+    _Atomic int64_t own_reserve_base; /* without `space`: the size of a compacted log; else 0 */
     int64_t capacity_bytes;           /* of `space`, or else of the file system; 0 if unknown */
     struct maintenance_state {        /* of the passes in storage/manager */
         atomic_bool failed;           /* the last pass failed; has been logged */

@@ -25,6 +25,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
+#include "storage/cleaner/tombstones.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/deferred.h"
 #include "storage/log/log_internal.h"
@@ -91,12 +92,16 @@ prealloc_update_allowance(struct log *log)
 {
     MUST_HOLD(&log->mutex);
 
-    if (!log->space)
-        return;
-
     int64_t logs, closed = 0;
     for (size_t i = 0; i + 1 < log->count; i++)
         closed += max_i64(log->segments[i]->end, 0);
+
+    if (!log->space) {
+        /* Relaxed: pairs with segment_preallocate(). */
+        int64_t size = log->options.cleanup.compact ? closed + log->end_position : 0;
+        atomic_store_explicit(&log->own_reserve_base, size, memory_order_relaxed);
+        return;
+    }
 
     int64_t capacity = max_i64(space_capacity(log->space, &logs), 1);
     /* The capacity varies with every file on the disk, but the size of segments should not. So keep
@@ -547,8 +552,7 @@ extend_file(const struct log *log, enum space_use use, const char *path,
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", path);
-    int rc =
-        err_prefix(space_preallocate(log->space, use, fd, request, allocated, full), "%s", path);
+    int rc = err_prefix(segment_preallocate(log, use, fd, request, allocated, full), "%s", path);
     close(fd);
     return rc;
 }
@@ -623,20 +627,89 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
  * of them, so it gets no more than other batches.
  */
 static enum space_use
-use_of_batch(const struct log *log, const struct batch_header *header)
+use_of_batch(
+    const struct log *log, enum space_use use, const void *batch, const struct batch_header *header)
 {
-    bool ends_txn =
-        header->attributes & BATCH_ATTR_CONTROL && txns_find_open(log, header->producer_id);
-    return ends_txn ? SPACE_PROGRESS : SPACE_DERIVED;
+    if (header->attributes & BATCH_ATTR_CONTROL)
+        return txns_find_open(log, header->producer_id) ? SPACE_PROGRESS : use;
+
+    /* A follower with a smaller disk than its leader fills its part of the reserve with values. It
+     * could then never copy the tombstones that delete them. */
+    bool is_compacted_replica =
+        log->options.role == LOG_ROLE_FOLLOWER && log->options.cleanup.compact;
+    if (is_compacted_replica && tombstones_count(batch, header) == header->count)
+        return SPACE_REPLICA_TOMBSTONES;
+    return use;
+}
+
+void
+prealloc_mark_reclaimed(struct log *log, int64_t offset)
+{
+    MUST_HOLD(&log->mutex);
+    log->prealloc->reclaimed_offset = offset;
+}
+
+/*
+ * Records that the reserve has no space for a batch of tombstones. Returns true if it should wait,
+ * because a compaction or the reclaim pass may soon free some. Requires log->mutex.
+ */
+static bool
+defer_tombstones(struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    /* Another program may have filled the disk since the last pass, and the next one would free the
+     * file "reserve". So the first failure in a row always waits for a pass. */
+    int64_t now_ms = clock_mono_ms();
+    if (now_ms - log->prealloc->denied_ms > SHORTAGE_MS)
+        log->prealloc->reclaimed_offset = -1;
+    log->prealloc->denied_ms = now_ms;
+
+    /* Unless it finds space short, the reclaim pass neither compacts nor marks a log. */
+    const struct log_manager *manager = log->manager;
+    if (log->space && !atomic_load_explicit(&manager->reclaim.is_short, memory_order_relaxed))
+        return false;
+
+    return log->prealloc->reclaimed_offset != log->end_offset ||
+           now_ms < atomic_load_explicit(
+                        &manager->freeing_until_ms[log->in_memory], memory_order_relaxed);
+}
+
+/* Extends the active segment to `end`. Requires log->maintenance_lock and log->mutex. */
+static enum log_reserve_status
+extend_into_reserve(struct log *log, enum space_use use, int64_t end)
+{
+    MUST_HOLD(&log->mutex);
+
+    struct segment *active = segments_active(log);
+    struct prealloc_request request = {.current = active->allocated, .target = end, .min = end};
+    int64_t allocated = 0;
+    bool full;
+    char *path = segment_path(log, active);
+    if (path)
+        (void)extend_file(log, use, path, &request, &allocated, &full);
+    free(path);
+    if (allocated != end)
+        return use == SPACE_TOMBSTONES && defer_tombstones(log) ? LOG_RESERVE_BUSY
+                                                                : LOG_RESERVE_UNUSED;
+
+    /* Emptying a disk can take many compactions, and the output of each takes the reserve for a
+     * moment. A follower must wait for every one instead of leaving the ISR, so each batch that
+     * gets space restarts WAIT_MS_MAX. */
+    log->prealloc->full_since_ms = clock_mono_ms();
+    prealloc_set_limit(log, active, allocated);
+    return LOG_RESERVE_USED;
 }
 
 enum log_reserve_status
-log_use_reserve(struct log *log, const void *batch, size_t bytes)
+log_use_reserve(struct log *log, enum space_use use, const void *batch, size_t bytes)
 {
     struct batch_header header;
     struct shm_tail tail;
-    bool fits = false, full;
-    if (!log->space || batch_header_read(batch, bytes, &header) != BATCH_OK)
+    enum log_reserve_status status = LOG_RESERVE_UNUSED;
+    bool has_reserve =
+        log->space || atomic_load_explicit(&log->own_reserve_base, memory_order_relaxed) > 0;
+    if (!has_reserve || batch_header_read(batch, bytes, &header) != BATCH_OK)
         return LOG_RESERVE_UNUSED;
     if (!log_maintenance_trylock(log))
         return LOG_RESERVE_BUSY;
@@ -644,26 +717,23 @@ log_use_reserve(struct log *log, const void *batch, size_t bytes)
     /* The reserve is only for a log whose ordinary preallocation has failed. More space is of no
      * use to a log that is not open or to a sealed segment, since neither takes an append. */
     pthread_mutex_lock(&log->mutex);
-    if (log->prealloc->disk_full && log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
-        struct segment *active = segments_active(log);
-
+    if (log_tail(log, &tail) == 0 && is_open(&tail) && !tail.sealed) {
         /* Extend the file by exactly this batch, or producers would take the remainder. The reserve
          * is of no use to a batch that fits already, or that needs the next segment. */
-        int64_t end = log->end_position + (int64_t)batch_bytes(&header), allocated = 0;
-        struct prealloc_request request = {.current = active->allocated, .target = end, .min = end};
-        bool extends = end > active->allocated && end <= prealloc_roll_position(log);
-        char *path = extends ? segment_path(log, active) : NULL;
-        if (path)
-            (void)extend_file(log, use_of_batch(log, &header), path, &request, &allocated, &full);
-        free(path);
-        fits = allocated == end;
-        if (fits)
-            prealloc_set_limit(log, active, allocated);
+        int64_t size = (int64_t)batch_bytes(&header), end = log->end_position + size;
+        bool extends = end > segments_active(log)->allocated && end <= prealloc_roll_position(log);
+
+        /* Maintenance may have found space since the append failed. busd repeats its own batches
+         * anyway, but a client takes DISK_FULL as final. */
+        if (log->prealloc->disk_full && extends)
+            status = extend_into_reserve(log, use_of_batch(log, use, batch, &header), end);
+        else if (use == SPACE_TOMBSTONES && prealloc_fits(log, &tail, size))
+            status = LOG_RESERVE_BUSY;
     }
 
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
-    return fits ? LOG_RESERVE_USED : LOG_RESERVE_UNUSED;
+    return status;
 }
 
 /* Returns the target size of the active segment and the smallest size that is useful. */

@@ -31,6 +31,12 @@ void prealloc_expect_space(struct log *log);
  */
 bool prealloc_awaits_space(const struct log *log);
 
+/**
+ * Records that the tombstones below `offset` will free no more space soon, so that further ones do
+ * not wait for that. Requires log->mutex.
+ */
+void prealloc_mark_reclaimed(struct log *log, int64_t offset);
+
 /** Sets and returns DISK_FULL, with the advice that applies. Blocks: for statfs(). */
 int prealloc_full_error(const struct log *log);
 

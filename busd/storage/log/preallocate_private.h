@@ -29,6 +29,8 @@ struct prealloc_state {
     bool logged_full;               /* and no space could be freed, which has been logged */
     int64_t full_since_ms, full_ms; /* the first and the last of these failures, monotonic */
     int64_t awaited_pass;           /* the reclaim pass that follows the first; 0 if none will */
+    int64_t reclaimed_offset;       /* see prealloc_mark_reclaimed() */
+    int64_t denied_ms; /* when the reserve last had no space for tombstones, monotonic */
     struct zero_fill_state zero_fill;
 };
 

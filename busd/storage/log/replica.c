@@ -530,7 +530,7 @@ handle_full_disk(struct log *log, const struct follower_append *append)
 {
     /* Equal disks fill together, and a follower that rejected what its leader has accepted would
      * leave the ISR. So a follower may take a part of the reserve. */
-    enum log_reserve_status reserve = log_use_reserve(log, append->bytes, append->n);
+    enum log_reserve_status reserve = log_use_reserve(log, SPACE_DERIVED, append->bytes, append->n);
     if (reserve == LOG_RESERVE_USED)
         return 0;
 

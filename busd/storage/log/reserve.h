@@ -4,6 +4,8 @@
 #ifndef STORAGE_LOG_RESERVE_H
 #define STORAGE_LOG_RESERVE_H
 
+#include "storage/segment/space.h"
+
 #include <stddef.h>
 
 struct log;
@@ -16,9 +18,11 @@ enum log_reserve_status {
 };
 
 /**
- * Takes the space for one batch of busd's own, a marker or dead letters, from the reserve of the
- * disk. Call it after the append has failed. Blocks: to preallocate.
+ * Takes the space for one batch from the part of the reserve that `use` may have. Call it after the
+ * append has failed. Beyond that part, a client's tombstones get LOG_RESERVE_BUSY for as long as a
+ * compaction may free space. Blocks: to preallocate.
  */
-enum log_reserve_status log_use_reserve(struct log *log, const void *batch, size_t bytes);
+enum log_reserve_status log_use_reserve(
+    struct log *log, enum space_use use, const void *batch, size_t bytes);
 
 #endif

@@ -528,6 +528,27 @@ segment_punch_hole(const struct log *log, const struct segment *segment, int64_t
     return rc;
 }
 
+int
+segment_preallocate(const struct log *log, enum space_use use, int fd,
+    const struct prealloc_request *request, int64_t *allocated, bool *full)
+{
+    /* Relaxed: an outdated size only makes the reserve a little smaller or larger. */
+    int64_t own_bytes = atomic_load_explicit(&log->own_reserve_base, memory_order_relaxed);
+    if ((!log->space && own_bytes == 0) || request->target <= request->current)
+        return files_preallocate(fd, request, allocated, full);
+
+    struct space_status status =
+        log->space ? space_read(log->space) : space_read_alone(log->dir, own_bytes);
+    struct prealloc_request granted = *request;
+    granted.target = space_grant(&status, use, request);
+
+    int rc = files_preallocate(fd, &granted, allocated, full);
+    *full |= granted.target < request->target;
+    if (log->space)
+        space_add_use(log->space, use, *allocated - request->current);
+    return rc;
+}
+
 /* Creates and preallocates the file, and syncs its directory entry. */
 static int
 prepare_file(struct log *log, struct segment *segment, const char *path, int64_t bytes)
@@ -538,7 +559,7 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
 
     bool full;
     struct prealloc_request request = {.target = bytes};
-    int rc = space_preallocate(log->space, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
+    int rc = segment_preallocate(log, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
     close(fd);
 
     /* The event loop creates a new log without a flush; see directory.h. No other thread has the

@@ -183,4 +183,12 @@ void log_hints_clear(struct log *log);
  */
 int64_t log_roll_bytes(const struct log *log);
 
+/**
+ * Works like files_preallocate() for a segment file of the log, but within space_grant(). In memory
+ * and on another file system, only a compacted log keeps a reserve, since it cannot shrink without
+ * one. Needs no lock.
+ */
+int segment_preallocate(const struct log *log, enum space_use use, int fd,
+    const struct prealloc_request *request, int64_t *allocated, bool *full);
+
 #endif

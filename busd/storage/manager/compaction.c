@@ -626,6 +626,8 @@ record_result(struct log *log, struct cleaner_job *job)
     if (job->result == 0) {
         state->clean_offset = job->map_end_offset;
         state->runs++;
+        state->shortage.freed_bytes += job->bytes_before - job->bytes_after;
+        state->shortage.next_horizon_ms = job->filter.next_horizon_ms;
         update_totals(state, job);
         state->needs_another_pass = job->map_full;
         update_skipped_offset(state, job);
@@ -724,8 +726,6 @@ compaction_maintain(struct log *log)
 
 /* ---- queries --------------------------------------------------------------------------------- */
 
-enum { DIRTY_BYTES_MIN = 32 * 1024 }; /* less is not worth the flushes of a compaction */
-
 bool
 compaction_is_requested(const struct log *log)
 {
@@ -759,27 +759,6 @@ compaction_has_failed(const struct log *log)
 {
     MUST_HOLD(&log->mutex);
     return log->options.cleanup.compact && log->cleaner->failure[0] != '\0';
-}
-
-bool
-compaction_is_worthwhile(const struct log *log)
-{
-    MUST_HOLD(&log->mutex);
-
-    int64_t offset = max_i64(log->cleaner->clean_offset, log->cleaner->requested_offset);
-    if (!log->options.cleanup.compact || log->cleaner->requested || log->end_offset <= offset)
-        return false;
-
-    int64_t dirty = log->end_position;
-    for (size_t i = 0; i + 1 < log->count; i++)
-        if (log->segments[i]->next_offset > offset)
-            dirty += max_i64(log->segments[i]->end, 0);
-
-    /* The allowance is at least a quarter of the log, so this threshold grows with the log, which
-     * limits how often a record is rewritten. A log that cannot be written to does not wait for
-     * that. */
-    return dirty >=
-           max_i64(prealloc_has_failed(log) ? 0 : prealloc_allowance(log) / 4, DIRTY_BYTES_MIN);
 }
 
 void

@@ -125,13 +125,6 @@ bool compaction_needs_roll(struct log *log);
 /** Returns true if the log is compacted, and its last run has failed or skipped a segment. */
 bool compaction_has_failed(const struct log *log);
 
-/**
- * Returns true if a shortage of space justifies a compaction. Enough must have been appended since
- * the last one, or the last request for one, so that records which cannot be compacted yet cause
- * only one request.
- */
-bool compaction_is_worthwhile(const struct log *log);
-
 /** Adds the progress of compaction, and any request for it, to a snapshot. */
 void compaction_fill_snapshot(const struct log *log, struct cleanup_snapshot *snapshot);
 

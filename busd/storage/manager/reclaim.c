@@ -22,6 +22,7 @@
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
+#include "storage/manager/shortage.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -48,7 +49,7 @@ may_have_finished_jobs(struct log *log)
 }
 
 struct cleaning {
-    bool has_cleaner;
+    enum shortage_level level;
     bool has_waiting_writer; /* it lacks space, and has not been rejected yet */
 };
 
@@ -64,17 +65,11 @@ clean_log(void *context, struct log *log)
 
     pthread_mutex_lock(&log->mutex);
     bool is_usable = log_tail(log, &tail) == 0;
-    bool compacts = is_usable && pass->has_cleaner && compaction_is_worthwhile(log);
-    bool is_compacting = compaction_is_requested(log);
     if (pass->has_waiting_writer && may_have_finished_jobs(log))
         prealloc_expect_space(log);
     pthread_mutex_unlock(&log->mutex);
 
-    /* Make writers wait for a new compaction instead of failing. The cleaner has a low priority,
-     * and can take long on a busy host, so renew that wait while the compaction runs. */
-    if (compacts ? log_request_compaction(log) == 0 : is_compacting && pass->has_waiting_writer)
-        prealloc_expect_space(log);
-
+    shortage_compact(log, pass->level);
     if (is_usable)
         (void)log_maintain(log, &more);
 }
@@ -257,7 +252,8 @@ free_space(struct log_manager *manager, int64_t needed, bool has_grown)
     /* Once the writers on disk (index 0) are being rejected, they no longer wait for this pass. */
     bool rejects =
         clock_mono_ms() < atomic_load_explicit(&manager->full_until_ms[0], memory_order_relaxed);
-    struct cleaning cleaning = {config.cleaner_enabled, needed > 0 && !rejects};
+    bool is_full = needed > 0 || log_manager_is_full(manager, false);
+    struct cleaning cleaning = {is_full ? SHORTAGE_FULL : SHORTAGE_LOW, needed > 0 && !rejects};
 
     space_update_reserve_file(&manager->space, needed > 0);
     log_manager_for_each(manager, clean_log, &cleaning);

@@ -316,19 +316,25 @@ retention_check_is_due(struct log *log)
 
 /*
  * Returns the end offset of the log if the active segment is due for deletion after the first
- * `closed` segments, and otherwise -1. Only its age counts, since it holds the newest records,
- * which retention.bytes keeps.
+ * `closed` segments, and otherwise -1. Its size does not count, since it holds the newest
+ * records, which retention.bytes keeps.
  */
 static int64_t
 deletable_active_end(struct log *log, const struct retention_policy *policy, size_t closed)
 {
     pthread_mutex_lock(&log->mutex);
     int64_t end_offset = log->end_offset;
+    bool has_expired = log->end_position > 0 &&
+                       arrivals_time_ms(&log->arrivals, end_offset - 1) < policy->cutoff_ms;
+
+    /* A queue that cannot grow would never close the segment, whose finished jobs may have the very
+     * space that the next scheduled ones need. */
+    bool is_finished = prealloc_has_failed(log) && end_offset <= policy->log_start_offset;
+
     bool deletable = policy->delete_enabled && log->count == closed + 1 && log->end_position > 0 &&
-                     end_offset <= policy->limit_offset &&
-                     arrivals_time_ms(&log->arrivals, end_offset - 1) < policy->cutoff_ms;
+                     end_offset <= policy->limit_offset;
     pthread_mutex_unlock(&log->mutex);
-    return deletable ? end_offset : -1;
+    return deletable && (has_expired || is_finished) ? end_offset : -1;
 }
 
 static struct retention_policy

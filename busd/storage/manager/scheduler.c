@@ -9,6 +9,7 @@
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/manager/reclaim.h"
+#include "storage/manager/shortage.h"
 
 #include <stdlib.h>
 #include <sys/statvfs.h>
@@ -99,6 +100,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
             detect_lost_objects(log, shm_dir_changed);
         if (all || pending || log_needs_maintenance(log))
             (void)log_maintain(log, &more);
+        shortage_check_alone(log);
         waiting += more;
         log_manager_serve_writers(manager);
     }

@@ -587,7 +587,7 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
     if (request.target > segment->allocated)
         request.target = segment->allocated;
 
-    rc = space_preallocate(log->space, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
+    rc = segment_preallocate(log, SPACE_RECORDS, fd, &request, &segment->allocated, &full);
     if (rc == 0 && full && segment->allocated == end)
         trace(TRACE_WARNING,
             "%s: the disk is full; no records can be appended until space is freed", log->name);

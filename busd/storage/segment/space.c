@@ -42,7 +42,8 @@ space_init(struct space *space, const char *data_dir, const char *topics_dir)
     *space = (struct space){.data_dir = data_dir,
         .topics_dir = topics_dir,
         .device = status.st_dev,
-        .scanned_bytes = -1};
+        .scanned_bytes = -1,
+        .baseline_bytes = -1};
     pthread_mutex_init(&space->mutex, NULL);
 
     /* Until the first scan, the capacity is the whole file system. That is good enough to start
@@ -189,6 +190,29 @@ time_until_full_ms(struct space_sample sample, int64_t available)
     return ms < (double)(INT64_MAX / 2) ? (int64_t)ms : -1;
 }
 
+/*
+ * A lowered limit or another program can take the whole reserve at once, and deleting keys must
+ * still work then. So only the growth past a baseline counts as taken from the reserve. That is the
+ * lowest use since producers last had space. Sets status->overdraft to the remaining deficit.
+ * Requires space->mutex.
+ */
+static void
+update_overdraft(struct space *space, struct space_status *status)
+{
+    if (space->scanned_bytes < 0)
+        return;
+
+    /* A restart must not grant the reserve again. So the first reading attributes a deficit to
+     * earlier grants, unless it is larger than they can be. */
+    int64_t deficit = max_i64(-status->available, 0);
+    if (space->baseline_bytes < 0 && deficit <= status->reserve / 2)
+        space->baseline_bytes = max_i64(status->used - deficit, 0);
+    else if (space->baseline_bytes < 0 || deficit == 0 || status->used < space->baseline_bytes)
+        space->baseline_bytes = status->used;
+
+    status->overdraft = max_i64(deficit - (status->used - space->baseline_bytes), 0);
+}
+
 struct space_status
 space_read(struct space *space)
 {
@@ -210,13 +234,25 @@ space_read(struct space *space)
     if (status.is_limited)
         status.capacity = space->max_bytes;
     space->capacity = status.capacity;
-    struct space_sample sample = space->older;
-    pthread_mutex_unlock(&space->mutex);
 
     status.reserve = disk_reserve_bytes(status.capacity);
     status.available =
         (status.is_limited ? status.capacity - status.used : status.free) - status.reserve;
+    update_overdraft(space, &status);
+    struct space_sample sample = space->older;
+    pthread_mutex_unlock(&space->mutex);
+
     status.full_in_ms = time_until_full_ms(sample, status.available);
+    return status;
+}
+
+struct space_status
+space_read_alone(const char *dir, int64_t used)
+{
+    struct space_status status = {.used = used, .free = disk_free_bytes(dir), .full_in_ms = -1};
+    status.capacity = used + status.free;
+    status.reserve = disk_reserve_bytes(status.capacity);
+    status.available = status.free - status.reserve;
     return status;
 }
 
@@ -254,7 +290,23 @@ available_for(const struct space_status *status, enum space_use use)
      * small, and only the space for that compaction must remain. */
     if (use == SPACE_PROGRESS)
         return status->free - min_i64(status->reserve / 16, MIB);
-    return status->available + (use == SPACE_DERIVED ? status->reserve / 4 : 0);
+    if (use == SPACE_RECORDS)
+        return status->available;
+
+    /* The other uses divide the half of the reserve that the cleaner does not need, or what another
+     * program has left of it. If that is nothing, the cleaner can still remove segments whose keys
+     * are all deleted, so they share the remaining space with it. */
+    int64_t taken = -status->available - status->overdraft;
+    int64_t left = min_i64(status->reserve, status->free + taken), half = status->reserve / 2;
+    int64_t shared = left > half ? left - half : left / 2;
+
+    static const int eighths[] = {
+        [SPACE_JOBS] = 4,
+        [SPACE_TOMBSTONES] = 5,
+        [SPACE_DERIVED] = 7,
+        [SPACE_REPLICA_TOMBSTONES] = 8,
+    };
+    return shared / 8 * eighths[use] - taken;
 }
 
 void
@@ -292,22 +344,12 @@ space_grant(
     return max_i64(min_i64(max_i64(size, request->min), request->target), request->current);
 }
 
-int
-space_preallocate(struct space *space, enum space_use use, int fd,
-    const struct prealloc_request *request, int64_t *allocated, bool *full)
+void
+space_add_use(struct space *space, enum space_use use, int64_t bytes)
 {
-    if (!space || request->target <= request->current)
-        return files_preallocate(fd, request, allocated, full);
-
-    struct space_status status = space_read(space);
-    struct prealloc_request granted = *request;
-    granted.target = space_grant(&status, use, request);
-
-    int rc = files_preallocate(fd, &granted, allocated, full);
-    *full |= granted.target < request->target;
-
     pthread_mutex_lock(&space->mutex);
-    space->unscanned_bytes += *allocated - request->current;
+    space->unscanned_bytes += bytes;
+    if (use == SPACE_RECORDS && space->baseline_bytes >= 0)
+        space->baseline_bytes += bytes;
     pthread_mutex_unlock(&space->mutex);
-    return rc;
 }

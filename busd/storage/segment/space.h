@@ -17,10 +17,16 @@
 
 struct prealloc_request;
 
-/** What space is needed for, which determines how much of the reserve it may take. */
+/**
+ * What space is needed for, which determines how much of the reserve may be in use after it is
+ * granted. Each use leaves some for the later ones.
+ */
 enum space_use {
-    SPACE_RECORDS,  /* of producers: none */
-    SPACE_DERIVED,  /* dead letters, and what a leader has accepted: a quarter */
+    SPACE_RECORDS,            /* of producers: none */
+    SPACE_JOBS,               /* the copies of due jobs: 4/16 */
+    SPACE_TOMBSTONES,         /* of clients: 5/16 */
+    SPACE_DERIVED,            /* busd's other batches, and what a leader has accepted: 7/16 */
+    SPACE_REPLICA_TOMBSTONES, /* for a follower that other records have filled: 8/16 */
     SPACE_PROGRESS, /* the state log and the end of a transaction: also past data.max.bytes */
 };
 
@@ -31,6 +37,7 @@ struct space_status {
     int64_t capacity;   /* includes the reserve */
     int64_t reserve;    /* half of it is for the output of the cleaner */
     int64_t available;  /* to producers; negative if the reserve is in use */
+    int64_t overdraft;  /* the part of that deficit that is due to a fall of the capacity */
     int64_t unscanned;  /* the part of `used` that was preallocated since the last scan */
     int64_t full_in_ms; /* at the rate of the last one to two hours; -1 if never or unknown */
     bool is_limited;    /* the capacity is data.max.bytes */
@@ -49,6 +56,7 @@ struct space {
     int64_t scanned_bytes;          /* -1 before the first scan */
     int64_t unscanned_bytes;        /* preallocated since the last scan began */
     int64_t capacity;               /* at the last reading */
+    int64_t baseline_bytes;         /* see update_overdraft(); -1 before the first scan */
     int64_t open_logs, stored_logs; /* the latter at the last scan */
     struct space_sample older, newer;
 };
@@ -81,6 +89,12 @@ void space_scan(struct space *space, void (*yield)(void *context), void *context
 /** Returns the current figures. Blocks: for statfs(). */
 struct space_status space_read(struct space *space);
 
+/**
+ * Returns the figures for a log in `dir` that shares no `struct space` with others, as in memory.
+ * Its capacity is the `used` bytes that it has, plus what is free. Blocks: for statfs().
+ */
+struct space_status space_read_alone(const char *dir, int64_t used);
+
 /** Adds a sample for `full_in_ms`, taken at `now_ms` of the monotonic clock. */
 void space_add_sample(struct space *space, const struct space_status *status, int64_t now_ms);
 
@@ -105,11 +119,7 @@ void space_update_reserve_file(struct space *space, bool is_needed);
 int64_t space_grant(
     const struct space_status *status, enum space_use use, const struct prealloc_request *request);
 
-/**
- * Works like files_preallocate(), but within space_grant(). `space` is NULL for a file in memory or
- * on another file system.
- */
-int space_preallocate(struct space *space, enum space_use use, int fd,
-    const struct prealloc_request *request, int64_t *allocated, bool *full);
+/** Counts `bytes` that were preallocated for `use`, until the next scan finds them. */
+void space_add_use(struct space *space, enum space_use use, int64_t bytes);
 
 #endif

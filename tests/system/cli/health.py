@@ -127,7 +127,7 @@ def test_disk_fills(bus, disk):
         status = os.statvfs(disk.path)
         os.posix_fallocate(ballast.fileno(), 0, status.f_bavail * status.f_frsize - 5 * MIB)
     text = expect(bus, WARNING, "little disk space", str(bus.data))
-    assert text.count("little disk space") == 1 and "hint: lower retention" in text, text
+    assert text.count("little disk space") == 1 and "lower retention" in text, text
     response = web.get(bus, "/healthz")
     assert response.status == 200 and response.text.startswith("warning\nwarning disk_space: ")
     disk.empty()

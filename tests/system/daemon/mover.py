@@ -248,7 +248,7 @@ def test_too_large(count):
 
 
 def test_full_disk():
-    """On a full disk, the jobs stay and leave the reserve alone. They move once there is space."""
+    """On a full disk, jobs that exceed their part of the reserve stay until there is space."""
     with harness.Bus(settings={"data.max.bytes": "32m"}) as bus:
         set_clock = start_with_clock(bus)
         create(bus)

@@ -526,11 +526,38 @@ test_grants(void)
     CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 6), 6);
     CU_ASSERT_EQUAL(grant_mib(6, SPACE_RECORDS, 7), 0);
 
-    CU_ASSERT_EQUAL(grant_mib(-3, SPACE_DERIVED, 1), 1);
-    CU_ASSERT_EQUAL(grant_mib(-4, SPACE_DERIVED, 1), 0);
+    CU_ASSERT_EQUAL(grant_mib(-3, SPACE_JOBS, 1), 1);
+    CU_ASSERT_EQUAL(grant_mib(-4, SPACE_JOBS, 1), 0);
+    CU_ASSERT_EQUAL(grant_mib(-4, SPACE_TOMBSTONES, 1), 1);
+    CU_ASSERT_EQUAL(grant_mib(-5, SPACE_TOMBSTONES, 1), 0);
+    CU_ASSERT_EQUAL(grant_mib(-6, SPACE_DERIVED, 1), 1);
+    CU_ASSERT_EQUAL(grant_mib(-7, SPACE_DERIVED, 1), 0);
+    CU_ASSERT_EQUAL(grant_mib(-7, SPACE_REPLICA_TOMBSTONES, 1), 1);
+    CU_ASSERT_EQUAL(grant_mib(-8, SPACE_REPLICA_TOMBSTONES, 1), 0);
 
     CU_ASSERT_EQUAL(grant_mib(-14, SPACE_PROGRESS, 1), 1);
     CU_ASSERT_EQUAL(grant_mib(-15, SPACE_PROGRESS, 1), 0);
+}
+
+static int64_t
+tombstone_grant_mib(int64_t free_mib, int64_t min_mib)
+{
+    int64_t deficit = (32 - free_mib) * MIB;
+    struct space_status status = {
+        .free = free_mib * MIB, .reserve = 32 * MIB, .available = -deficit, .overdraft = deficit};
+    struct prealloc_request request = {.target = min_mib * MIB, .min = min_mib * MIB};
+    return space_grant(&status, SPACE_TOMBSTONES, &request) / MIB;
+}
+
+/* Another program has taken a part of a reserve of 32 MiB, of which the cleaner needs 16. */
+static void
+test_grants_after_overdraft(void)
+{
+    CU_ASSERT_EQUAL(tombstone_grant_mib(18, 1), 1);
+    CU_ASSERT_EQUAL(tombstone_grant_mib(18, 2), 0);
+
+    CU_ASSERT_EQUAL(tombstone_grant_mib(8, 2), 2);
+    CU_ASSERT_EQUAL(tombstone_grant_mib(8, 3), 0);
 }
 
 static void
@@ -615,6 +642,7 @@ static const struct unit_case cases[] = {
     {"a nearly full disk is preallocated in smaller steps", test_nearly_full_disk},
     {"a lack of space is reported only while it lasts", test_shortage_ends_without_writers},
     {"only what is needed now comes from the reserve", test_grants},
+    {"tombstones get a part of what another program has left", test_grants_after_overdraft},
     {"no writer is rejected before the first reclaim pass", test_wait_for_first_pass},
     {"the time until the disk is full follows its growth", test_time_until_full},
     {"a writer waits while old records are deleted", test_wait_for_early_deletion},

@@ -134,9 +134,9 @@ test_marker_uses_reserve(void)
 
     /* Only a marker that ends an open transaction may use the reserve. */
     batch_write_marker(marker, &(struct txn_marker){producer_id + 1, 0, 0, true}, 1000);
-    CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_UNUSED);
+    CU_ASSERT_EQUAL(log_use_reserve(log, SPACE_DERIVED, marker, sizeof marker), LOG_RESERVE_UNUSED);
     batch_write_marker(marker, &(struct txn_marker){producer_id, 0, 0, true}, 1000);
-    CU_ASSERT_EQUAL(log_use_reserve(log, marker, sizeof marker), LOG_RESERVE_USED);
+    CU_ASSERT_EQUAL(log_use_reserve(log, SPACE_DERIVED, marker, sizeof marker), LOG_RESERVE_USED);
 
     txn_log_append(f, "A");
     CU_ASSERT_EQUAL(stable_offset(), 2);
