@@ -368,6 +368,20 @@ open_mirror_segment(struct api_request *r, struct log_segment *segment)
     return mirror_log_open_segment(log, &query, segment);
 }
 
+/**
+ * Returns true if the session gets writable segments. The producers and consumers of a connection
+ * share one attachment, which stays writable after the leader has moved. Its consumers must go on
+ * reading here, and a producer that gets a read-only segment attaches again.
+ */
+static bool
+is_direct_writer(struct api_request *r, const struct topic_image *topic, int32_t partition)
+{
+    const struct api_attachment *a = attach_find(r->session, topic->id.b, partition);
+    struct cached_log *log;
+    return a && a->writable && attach_may_write(r->api, r->session, topic) &&
+           request_get_log(r, topic, partition, &log) != -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+}
+
 static int
 open_segment(struct api_request *r, struct log_segment *segment)
 {
@@ -384,11 +398,9 @@ open_segment(struct api_request *r, struct log_segment *segment)
     if ((uint32_t)request->generation & MIRROR_GENERATION_BIT)
         return open_mirror_segment(r, segment);
 
-    /* Only an attached writer that still has its right gets a writable descriptor. Any other client
-     * is treated as a reader. check_topic_id() comes first, because the error of the second check
-     * would reveal the name of a hidden topic. */
-    const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
-    bool writable = a && a->writable && attach_may_write(r->api, r->session, topic);
+    /* Any client but a direct writer is treated as a reader. check_topic_id() comes first, because
+     * the error of the second check would reveal the name of a hidden topic. */
+    bool writable = is_direct_writer(r, topic, request->partition);
     if (!writable && (rc = check_topic_id(r, topic)) == 0)
         rc = check_topic_read(r, topic);
     struct cached_log *log;
