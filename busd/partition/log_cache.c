@@ -577,7 +577,7 @@ static void
 run_flush(struct cached_log *log)
 {
     int64_t deadline = clock_mono_ns() + FLUSH_TIMEOUT_S * INT64_C(1000000000);
-    if (log_flush(log->log, log->flush.offset, deadline) < 0)
+    if (log_is_maintenance_error(log_flush(log->log, log->flush.offset, deadline)))
         trace(TRACE_ERROR, "cannot flush topic %s partition %d: %s", log_options(log->log)->topic,
             log->partition, err_text());
 }

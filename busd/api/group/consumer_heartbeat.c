@@ -65,13 +65,22 @@ uses_private_tags(const struct api_request *r)
 
 /* ---- the response ---------------------------------------------------------------------------- */
 
+/** Returns true for the empty heartbeat with which libbus only cancels LeaveOnDisconnect. */
+static bool
+only_cancels_leave(const struct api_request *r)
+{
+    const struct consumer_group_heartbeat_request *request = r->message;
+    return uses_private_tags(r) && request->group_id[0] == '\0' && request->member_id[0] == '\0';
+}
+
 static int
 reject(struct api_request *r, int rc)
 {
     struct consumer_group_heartbeat_response *out = r->response;
     out->error_message = request_error_text(r);
     /* librdkafka shows only the name of these errors, so the operator needs the log. */
-    if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED || rc == -BUS_ERR_INVALID_REQUEST)
+    if (rc == -BUS_ERR_GROUP_MAX_SIZE_REACHED ||
+        (rc == -BUS_ERR_INVALID_REQUEST && !only_cancels_leave(r)))
         request_log_bad_data(r);
     out->error_code = coordinator_error_code(r, coordinator_error(rc));
     return HANDLED_DONE;

@@ -392,4 +392,7 @@ void log_usage(struct log *log, struct log_usage *usage);
 /** Returns the log's options, including `topic`. They are borrowed until the log is closed. */
 const struct log_options *log_options(const struct log *log);
 
+/** Returns true if `rc` is an error other than the deletion of the topic or of this replica. */
+bool log_is_maintenance_error(int rc);
+
 #endif

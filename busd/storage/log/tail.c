@@ -183,7 +183,8 @@ log_tail(struct log *log, struct shm_tail *tail)
 bool
 log_is_maintenance_error(int rc)
 {
-    return rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    return rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
+           rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
 }
 
 int64_t

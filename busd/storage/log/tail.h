@@ -20,9 +20,6 @@ int log_tail(struct log *log, struct shm_tail *tail);
  */
 int log_apply_roll(struct log *log, const struct shm_tail *tail);
 
-/** Returns true if `rc` is an error other than a concurrent deletion of the topic. */
-bool log_is_maintenance_error(int rc);
-
 /** Marks the shm generation as corrupt and wakes maintenance. Returns PARTITION_OFFLINE. */
 int log_mark_corrupt(struct log *log, const char *what);
 
