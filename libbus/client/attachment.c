@@ -44,6 +44,9 @@ enum {
     FD_LOCK = 3,
 };
 
+/* Beside those of enum attach_status: the request must be repeated. See register_topic(). */
+enum { ATTACH_AGAIN = ATTACH_CHANGED + 1 };
+
 void
 attachment_init(struct attachment *attachment, struct bus *bus, const char *topic,
     int32_t partition, enum attach_access access)
@@ -565,20 +568,20 @@ unregister_topic(struct attachment *attachment)
     if (!attachment->registered)
         return;
     attachment->registered = false;
-    if (!attachment_ref_release(attachment->bus, &attachment->topic_id, attachment->partition))
-        return;
-
-    struct detach_partition_request request = {
-        .topic_id = attachment->topic_id, .partition = attachment->partition};
-    (void)conn_start(attachment->bus->conn, API_DETACH_PARTITION, &request, NULL, NULL, NULL);
+    attachment_ref_release(attachment->bus, &attachment->topic_id, attachment->partition);
 }
 
 /*
  * Counts the attachment under its topic's id. A writer follows a topic that was recreated. A reader
  * fails instead, because its position means nothing in the new log.
+ *
+ * Only the response has that id. Meanwhile, another thread may have closed what seemed to be the
+ * last attachment of the partition, and its detach has then ended this one in busd too. So this
+ * returns ATTACH_AGAIN if there has been any detach since `detach_count` was read. That happens
+ * only once, because the attachment is counted during the second request.
  */
 static int
-register_topic(struct attachment *attachment, const struct uuid *topic_id)
+register_topic(struct attachment *attachment, const struct uuid *topic_id, uint64_t detach_count)
 {
     bool same = memcmp(&attachment->topic_id, topic_id, sizeof *topic_id) == 0;
     if (attachment->registered && same)
@@ -591,11 +594,13 @@ register_topic(struct attachment *attachment, const struct uuid *topic_id)
     int rc = attachment_ref_acquire(attachment->bus, topic_id, attachment->partition);
     if (rc < 0)
         return rc;
+    bool may_be_detached = attachment_ref_detach_count(attachment->bus) != detach_count;
+
     cancel_prefetch(attachment);
     unregister_topic(attachment);
     attachment->topic_id = *topic_id;
     attachment->registered = true;
-    return 0;
+    return may_be_detached ? ATTACH_AGAIN : 0;
 }
 
 /*
@@ -667,7 +672,8 @@ record_other_layout(struct attachment *attachment, const struct uuid *topic_id, 
 }
 
 static int
-apply_attach_response(struct attachment *attachment, struct conn_response *response, uint32_t epoch)
+apply_attach_response(struct attachment *attachment, struct conn_response *response, uint32_t epoch,
+    uint64_t detach_count)
 {
     const struct attach_partition_response *body = response->message;
     int rc = conn_partition_error(
@@ -686,8 +692,8 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "no permission to read topic %s",
             attachment->topic);
 
-    rc = register_topic(attachment, &body->topic_id);
-    if (rc < 0)
+    rc = register_topic(attachment, &body->topic_id, detach_count);
+    if (rc != 0)
         return rc;
     attachment->found_epoch = body->leader_epoch;
     attachment->found_epoch_end = body->epoch_end_offset;
@@ -714,6 +720,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
 
     /* Read the epoch first, so that a reconnect during the call leaves the attachment stale. */
     uint32_t epoch = conn_epoch(attachment->bus->conn);
+    uint64_t detach_count = attachment_ref_detach_count(attachment->bus);
     struct conn_response *response;
     /* Existing mappings keep working, so retry after a lost connection only if the caller wants to
      * wait. */
@@ -724,9 +731,9 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
 
-    rc = apply_attach_response(attachment, response, epoch);
+    rc = apply_attach_response(attachment, response, epoch, detach_count);
     conn_response_free(&response);
-    if (rc >= 0)
+    if (rc >= 0 && rc != ATTACH_AGAIN)
         attachment->epoch = epoch;
     return rc;
 }
@@ -737,6 +744,8 @@ attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadlin
     int64_t until_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
     for (;;) {
         int rc = attach_once(attachment, flags, deadline_ns);
+        if (rc == ATTACH_AGAIN)
+            continue;
         if (rc != -BUS_ERR_PARTITION_OFFLINE || !(flags & CONN_WAIT) ||
             !backoff_sleep(REPLACE_RETRY_MS * NS_PER_MS, min_i64(until_ns, deadline_ns)))
             return rc;

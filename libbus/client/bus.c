@@ -365,6 +365,15 @@ bus_request_deadline_ns(const struct bus *bus)
     return clock_mono_ns() + bus->settings.request_timeout_ms * NS_PER_MS;
 }
 
+uint64_t
+attachment_ref_detach_count(struct bus *bus)
+{
+    pthread_mutex_lock(&bus->attachment_refs_lock);
+    uint64_t count = bus->detach_count;
+    pthread_mutex_unlock(&bus->attachment_refs_lock);
+    return count;
+}
+
 int
 attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t partition)
 {
@@ -387,7 +396,7 @@ attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t par
     return added ? 0 : err_no_memory();
 }
 
-bool
+void
 attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition)
 {
     const struct bus_use_key key = {*topic_id, partition};
@@ -395,11 +404,15 @@ attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t par
 
     pthread_mutex_lock(&bus->attachment_refs_lock);
     HASH_FIND(hh, bus->attachment_refs, &key, sizeof key, ref);
-    bool last = ref && --ref->count == 0;
-    if (last) {
+    if (ref && --ref->count == 0) {
         HASH_DEL(bus->attachment_refs, ref);
         free(ref);
+
+        /* Queue the request under the lock, so that it precedes the AttachPartition of any thread
+         * that has seen the new count. */
+        struct detach_partition_request request = {.topic_id = *topic_id, .partition = partition};
+        (void)conn_start(bus->conn, API_DETACH_PARTITION, &request, NULL, NULL, NULL);
+        bus->detach_count++;
     }
     pthread_mutex_unlock(&bus->attachment_refs_lock);
-    return last;
 }

@@ -35,7 +35,8 @@ struct bus {
     struct router *router; /* owned; see client/router.h */
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */
-    struct positions positions;             /* of the readers of all consumers */
+    uint64_t detach_count;      /* of the DetachPartition requests; under the same lock */
+    struct positions positions; /* of the readers of all consumers */
     /* The eventfd of the connection, which all direct writers share. Under the same lock. */
     int kick_fd; /* valid while it has users, and keeps its number meanwhile */
     int kick_users;
@@ -82,13 +83,14 @@ void client_warn(struct bus *bus, const char *format, ...) __attribute__((format
 /** Returns the CLOCK_MONOTONIC deadline for a request that starts now. */
 int64_t bus_request_deadline_ns(const struct bus *bus);
 
+/** Returns how often attachment_ref_release() has detached a partition. Thread: any. */
+uint64_t attachment_ref_detach_count(struct bus *bus);
+
 /** Counts a new attachment of a partition. Returns 0 or -BUS_ERR_NO_MEMORY. Thread: any. */
 int attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
-/**
- * Drops an attachment's count. Returns true if it was the last one, in which case the caller should
- * notify busd. Thread: any.
+/** Drops an attachment's count, and detaches in busd after the last one. Thread: any. Blocks: no.
  */
-bool attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition);
+void attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
 #endif
