@@ -258,7 +258,9 @@ libclient_la_SOURCES += \
 	libbus/client/router.c \
 	libbus/client/router.h \
 	libbus/client/settings.c \
-	libbus/client/settings.h
+	libbus/client/settings.h \
+	libbus/client/stall.c \
+	libbus/client/stall.h
 
 libclient_la_SOURCES += \
 	libbus/reader/context.h \

@@ -13,6 +13,7 @@ minutes=${1-}
 
 tests=(
     tests/sim/sim
+    tests/system/moves/moving_leaders.py
     tests/system/daemon/mover.py
     tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py
     tests/system/storage/idempotence.py

@@ -204,6 +204,11 @@ count_workers(struct share_leader *l)
      * take the place of another. The sum of the ids' checksums must match too. */
     bool have_all_returned = missing == 0 && missing_sum == 0;
     if (l->grace_end_ms != 0 && (have_all_returned || now_ms(l) >= l->grace_end_ms)) {
+        if (!have_all_returned)
+            trace(TRACE_INFO,
+                "share group %s: partition %" PRId32
+                " has waited %d ms for a worker that has not returned",
+                l->key.group, l->key.partition, SHARE_GRACE_MS);
         l->grace_end_ms = 0;
         wait_list_wake(&l->store_waiters);
     }

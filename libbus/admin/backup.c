@@ -406,7 +406,8 @@ static int
 find_offset(const struct copy *copy, int64_t which, int64_t *offset)
 {
     struct bus *bus = copy->backup->bus;
-    const struct offset_query query = {copy->topic->name, copy->partition, which, false};
+    const struct offset_query query = {
+        .topic = copy->topic->name, .partition = copy->partition, .timestamp_ms = which};
     struct offset_result found = {0};
     int rc = list_offsets(bus, &query, bus_request_deadline_ns(bus), &found);
     if (rc == 0)

@@ -184,6 +184,9 @@ void bus_entries_free(struct bus_entries **entries);
  * Waits until reads show every write that was acknowledged to any client before this call. An open
  * transaction in the topic delays that until it ends.
  *
+ * A leader that is cut off from its cluster makes the call fail once its lease has ended. If it is
+ * replaced sooner, the call can miss writes until then; see libbus(3).
+ *
  * Fails with TIMED_OUT, after which it can be repeated; with DAEMON_UNAVAILABLE or
  * LEADER_NOT_AVAILABLE if a restart or a fail-over takes too long (see <bus/admin.h>); with
  * INTERRUPTED after bus_table_wakeup(); with UNKNOWN_TOPIC_OR_PARTITION; or like any read.
@@ -192,6 +195,16 @@ void bus_entries_free(struct bus_entries **entries);
  * read.
  */
 int bus_table_sync(struct bus_table *table, int timeout_ms);
+
+/**
+ * Returns false if the contents cannot advance: busd is down, this host has been without contact
+ * with its cluster for some seconds, or the last read could not get the new records. Only reads try
+ * again, so a program that checks an otherwise unused table should call bus_table_count() first.
+ *
+ * A result of true does not prove that the contents are current; bus_table_sync() does that.
+ * Thread: any. Blocks: no.
+ */
+bool bus_table_connected(const struct bus_table *table);
 
 /**
  * For a thread that must not wait for busd, such as that of an event loop. While `no_wait` is set,

@@ -43,6 +43,7 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
         .name = query->topic, .partitions = &partition, .partitions_count = 1};
     struct list_offsets_request request = {.replica_id = -1,
         .isolation_level = (int8_t)query->isolation,
+        .needs_lease = query->needs_lease,
         .topics = &topic,
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
@@ -61,6 +62,11 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
     } else {
         const struct list_offsets_response_topic_partition *entry = &body->topics[0].partitions[0];
         rc = partition_error(query->topic, query->partition, entry->error_code);
+        if (query->needs_lease && rc == -BUS_ERR_LEADER_NOT_AVAILABLE)
+            err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+                "%s-%d: the leader has no contact with the controller, and may have been replaced: "
+                "see " BUSCTL " cluster status",
+                query->topic, query->partition);
         *found = (struct offset_result){.offset = entry->offset,
             .timestamp_ms = entry->timestamp,
             .leader_epoch = entry->leader_epoch};

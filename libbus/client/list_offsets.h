@@ -20,6 +20,7 @@ struct offset_query {
     int32_t partition;
     int64_t timestamp_ms;           /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
     enum isolation_level isolation; /* determines the end */
+    bool needs_lease;               /* a leader without its lease fails with LEADER_NOT_AVAILABLE */
 };
 
 struct offset_result {

@@ -571,7 +571,10 @@ check_topics(struct bus_consumer *consumer)
     consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     fd_watcher_unlock(&consumer->watcher);
 
-    return rc < 0 && !err_is_in(rc, ERRS_TRANSIENT) ? rc : 0;
+    if (rc < 0 && !err_is_in(rc, ERRS_TRANSIENT))
+        return rc;
+    stall_record(&consumer->whole_topics.stall, consumer->bus, rc, "open new partitions");
+    return 0;
 }
 
 int

@@ -5,6 +5,7 @@
 #define CONSUMER_ASSIGN_H
 
 #include "client/local_broker.h"
+#include "client/stall.h"
 
 struct bus_consumer;
 struct partition_reader;
@@ -15,6 +16,7 @@ struct whole_topics {
     struct whole_topic *first; /* owned */
     struct metadata_etag etag; /* all their partitions in it are assigned */
     int64_t next_check_ns;     /* they are not looked up before this time */
+    struct stall stall;
 };
 
 /** Frees the readers of an assignment, their array and its whole topics. */

@@ -165,6 +165,21 @@ start_heartbeat(struct membership *membership,
     return rc;
 }
 
+/* Logs a coordinator that stays unavailable. A poll returns any other lasting error. */
+static void
+record_heartbeat(
+    struct membership *membership, const struct consumer_group_heartbeat_response *response)
+{
+    int rc = 0;
+    if (!response)
+        rc = err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "there is none, or it does not respond");
+    else if (err_is_in(err_from_wire(response->error_code), ERRS_COORDINATOR))
+        rc = conn_server_error(response->error_code, response->error_message);
+
+    stall_record(&membership->heartbeat_stall, membership->consumer->bus, rc,
+        "reach the coordinator of group %s", membership->settings.group_id);
+}
+
 /* Ends the heartbeat in flight. `response` is NULL if there will be none. Lock held. */
 static void
 end_heartbeat(
@@ -173,6 +188,7 @@ end_heartbeat(
     MUST_HOLD(&membership->lock);
 
     struct member *member = &membership->member;
+    record_heartbeat(membership, response);
     membership->is_coordinator_known = response && response->error_code == BUS_ERR_NONE;
     if (!response) {
         member_on_disconnect(member, clock_mono_ms());

@@ -10,6 +10,7 @@
 #define CONSUMER_MEMBERSHIP_H
 
 #include "base/err.h"
+#include "client/stall.h"
 #include "consumer/consumer.h"
 #include "group/member.h"
 
@@ -38,6 +39,7 @@ struct membership {
     int32_t coordinator;       /* the broker that `conn` leads to */
     bool is_coordinator_known; /* false: look it up before the next request */
     int64_t reminded_ms;       /* the polled_ms for which a reminder was sent */
+    struct stall heartbeat_stall;
 
     /* Owned by the application's thread. */
     pthread_t thread;
@@ -45,6 +47,7 @@ struct membership {
     int32_t applied_epoch;  /* epoch of the open partitions; -1: none */
     struct backoff backoff; /* before the next attempt to open the missing partitions */
     int open_failure;       /* the last error that a poll has returned for them, or 0 */
+    struct stall open_stall;
 };
 
 /**

@@ -46,8 +46,8 @@ struct assignment_change {
     int32_t *epochs; /* of the commits of the partitions to add */
     int failure;     /* the first non-transient error; see `text` */
     char text[ERR_TEXT_BYTES_MAX];
-    bool missing;       /* some partition could not be opened */
-    bool has_timed_out; /* one of the reasons for that */
+    bool missing;             /* some partition could not be opened */
+    struct saved_error cause; /* of the first such partition */
 };
 
 static int
@@ -249,7 +249,7 @@ static void
 record_missing(struct assignment_change *change, int rc)
 {
     change->missing = true;
-    change->has_timed_out |= rc == -BUS_ERR_REQUEST_TIMED_OUT;
+    saved_error_set(&change->cause, rc);
     if (!err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC) && rc != -BUS_ERR_STALE_MEMBER_EPOCH &&
         rc != -BUS_ERR_UNKNOWN_MEMBER_ID)
         record_failure(change, rc);
@@ -370,7 +370,9 @@ open_added(struct membership *membership, struct assignment_change *change, int3
         while (topic->name != offsets[i].topic)
             topic++;
         if (offsets[i].offset == COMMIT_UNSTABLE) {
-            change->missing = true;
+            record_missing(change,
+                err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "an open transaction has an offset of %s-%d",
+                    offsets[i].topic, offsets[i].partition));
             continue;
         }
 
@@ -390,20 +392,12 @@ add_partitions(struct membership *membership, struct assignment_change *change, 
     static const struct reader_list none;
     struct bus_consumer *consumer = membership->consumer;
     struct conn_response *metadata = NULL;
-    int64_t wait_ms = router_wait_ms(consumer->bus, READER_BUSD_WAIT_MS);
     int rc = describe_topics(consumer->bus, change, &metadata);
     if (rc == 0)
         rc = open_added(membership, change, epoch, metadata->message);
     if (rc < 0)
         record_missing(change, rc);
     conn_response_free(&metadata);
-
-    /* The waits grow after late responses. Warn only once even the longest one is too short. */
-    if (change->has_timed_out && wait_ms == CONN_WAIT_MS_MAX)
-        client_log(consumer->bus, BUS_LOG_WARNING,
-            "group %s: new partitions wait, because a broker has not returned their offsets within "
-            "%d ms: check the disks and the network",
-            consumer->settings.group_id, CONN_WAIT_MS_MAX);
 
     if (change->added.count == 0)
         return;
@@ -472,6 +466,10 @@ membership_apply_assignment(struct membership *membership, bool *missing)
     if (rc == 0 && epoch > 0)
         apply_change(membership, &change, epoch);
     *missing = rc < 0 || change.missing;
+    if (rc == 0)
+        stall_record(&membership->open_stall, membership->consumer->bus,
+            saved_error_take(&change.cause), "open the new partitions of group %s",
+            membership->settings.group_id);
     if (change.failure < 0)
         rc = err_set((enum bus_err) - change.failure, "%s", change.text);
 

@@ -124,9 +124,13 @@ handle_end(struct partition_reader *reader)
 {
     /* A replica that has left the ISR may get no more records. Those below its high watermark are
      * still valid, so the reader checks the ISR only here, after it has read them all. */
-    return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
-               ? reader_check_replica(reader)
-               : 0;
+    if (reader->source != SOURCE_LOCAL && reader_route_is_stale(reader))
+        return reader_check_replica(reader);
+
+    /* With a backoff, an attach has just failed, and this is only the end of the old mapping. */
+    if (reader->retry_ns == 0)
+        reader_record_success(reader);
+    return 0;
 }
 
 /*
@@ -142,11 +146,12 @@ handle_failure(struct partition_reader *reader, const struct reader_context *con
 
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return reader_handle_out_of_range(reader, context);
+    if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
+        return reader_handle_denied_segment(reader, context);
 
     /* With these, the mapped control page no longer serves the partition. A new attach finds its
      * successor, or the reason why there is none. */
-    if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
-        rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_PARTITION_OFFLINE)
+    if (rc == CURSOR_FENCED || rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_PARTITION_OFFLINE)
         return reader_reattach(reader, context, true);
 
     if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && reader->source == SOURCE_REPLICA)

@@ -122,6 +122,17 @@ back_off(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_
     backoff_fail(&leader->backoff, now_ns, NS_PER_MS, settings_retry_ns(run->context->settings));
 }
 
+/* Records a failure of the leader's partitions that the fetcher retries by itself. */
+static void
+record_unreachable(const struct fetcher_run *run, const struct leader_conn *leader)
+{
+    int rc =
+        err_set(BUS_ERR_NETWORK_EXCEPTION, "its leader, broker %d, does not respond", leader->node);
+    for (size_t i = 0; i < run->count; i++)
+        if (is_requested(run->readers[i], leader))
+            reader_record_attempt(run->readers[i], rc);
+}
+
 /* ---- responses ------------------------------------------------------------------------------- */
 
 /* Runs on the connection's thread. */
@@ -304,6 +315,8 @@ distribute(const struct fetcher_run *run, struct leader_conn *leader)
         int rc = deliver(run->readers[i], run->context, leader->response->message);
         if (rc < 0)
             fail_partition(fetch, rc);
+        else
+            reader_record_success(run->readers[i]);
         reader_check_invariants(run->readers[i]);
         leader->is_quiet &= fetch->status == FETCH_ACTIVE && !fetch->batches;
     }
@@ -339,10 +352,15 @@ finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_
             return;
         }
 
+        if (now_ns >= leader->deadline_ns)
+            record_unreachable(run, leader);
+
         /* Only closing the connection cancels a request. */
         conn_close(&leader->conn);
         leader->is_quiet = false;
     } else if (!leader->response) {
+        record_unreachable(run, leader);
+        leader->is_quiet = false; /* a long poll would hide that the leader is back */
         back_off(run, leader, now_ns);
     } else if (distribute(run, leader)) {
         leader->backoff.delay_ns = 0;
@@ -461,6 +479,8 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
         leader->request_id != 0 ? leader->deadline_ns : leader->backoff.due_ns);
 
     /* An unreachable leader is retried here. The readers must handle any other error. */
+    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE)
+        record_unreachable(run, leader);
     if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         return false;
     for (size_t i = 0; i < run->count; i++)
@@ -480,6 +500,18 @@ remove_leader(struct fetcher *fetcher, struct leader_conn *leader)
     free(leader);
 }
 
+/* A partition without a leader has no request that could fail, so its stall needs a timer. */
+static void
+record_leaderless(struct fetcher *fetcher, struct partition_reader *reader)
+{
+    if (reader->fetch.status != FETCH_ACTIVE || reader->paused)
+        return;
+
+    reader_record_attempt(reader, err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "it has no leader"));
+    if (!reader->stall.is_logged)
+        lower_due(fetcher, reader->stall.since_ns + STALL_LOG_MS * NS_PER_MS);
+}
+
 /* Marks the leaders that readers have, and adds those that are missing. */
 static void
 mark_leaders(const struct fetcher_run *run)
@@ -491,8 +523,12 @@ mark_leaders(const struct fetcher_run *run)
 
     for (size_t i = 0; i < run->count; i++) {
         struct partition_reader *reader = run->readers[i];
-        if (reader->source != SOURCE_LEADER || reader->route.leader < 0)
+        if (reader->source != SOURCE_LEADER)
             continue;
+        if (reader->route.leader < 0) {
+            record_leaderless(fetcher, reader);
+            continue;
+        }
 
         LL_SEARCH_SCALAR(fetcher->leaders, leader, node, reader->route.leader);
         if (!leader && (leader = calloc(1, sizeof *leader))) {
@@ -539,7 +575,7 @@ fetcher_run(struct reader_context *context, struct partition_reader *const *read
             has_progress |= start_request(run, leader, now_ns);
     }
 
-    fetcher->is_active = fetcher->leaders != NULL;
+    fetcher->is_active = fetcher->leaders != NULL || fetcher->due_ns != INT64_MAX;
     return has_progress;
 }
 

@@ -36,6 +36,7 @@ reader_new(const struct reader_context *context, const char *topic, int32_t part
     reader->reset_from = -1;
     reader->unhandled_offset = NO_UNHANDLED_OFFSET;
     reader->resumed_offset = -1;
+    atomic_init(&reader->failed_position, NO_FAILED_POSITION);
     reader->min_last_byte = 1;
     reader->fault_offset = reader->held_fault_offset = INT64_MAX;
     pthread_mutex_init(&reader->spans_lock, NULL);
@@ -237,9 +238,34 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
     return 0;
 }
 
+static void
+update_stall(struct partition_reader *reader, int rc)
+{
+    stall_record(
+        &reader->stall, reader->attachment.bus, rc, "read %s-%d", reader->topic, reader->partition);
+}
+
+/* A stall belongs to one position, and so ends here if the reader has advanced since. */
+static void
+set_failed_position(struct partition_reader *reader, int64_t position)
+{
+    /* Relaxed: pairs with reader_is_failing(). */
+    if (atomic_exchange_explicit(&reader->failed_position, position, memory_order_relaxed) !=
+        position)
+        update_stall(reader, 0);
+}
+
+void
+reader_record_attempt(struct partition_reader *reader, int rc)
+{
+    set_failed_position(reader, rc < 0 ? reader->position : NO_FAILED_POSITION);
+    update_stall(reader, rc);
+}
+
 int
 reader_back_off(struct partition_reader *reader)
 {
+    set_failed_position(reader, reader->position);
     reader->retry_ns = clock_mono_ns() + reader->retry_delay_ns;
     return 0;
 }
@@ -254,8 +280,11 @@ reader_return_error(struct partition_reader *reader, int rc)
 int
 reader_fail(struct partition_reader *reader, int rc)
 {
-    return err_is_in(rc, ERRS_TRANSIENT) ? reader_back_off(reader)
-                                         : reader_return_error(reader, rc);
+    if (!err_is_in(rc, ERRS_TRANSIENT))
+        return reader_return_error(reader, rc);
+
+    reader_record_attempt(reader, rc);
+    return reader_back_off(reader);
 }
 
 bool

@@ -13,6 +13,7 @@
 #include "base/math.h"
 #include "client/attachment.h"
 #include "client/router.h"
+#include "client/stall.h"
 #include "reader/context.h"
 #include "reader/lookahead.h"
 #include "record/batch.h"
@@ -48,6 +49,7 @@ struct jump {
 };
 
 #define NO_UNHANDLED_OFFSET INT64_MAX
+#define NO_FAILED_POSITION INT64_MIN
 
 struct partition_reader {
     struct attachment attachment;
@@ -95,6 +97,11 @@ struct partition_reader {
     struct lookahead lookahead;
     bool has_progressed; /* a read passed batches without returning them; the owner clears it */
     int64_t transaction_offsets; /* how many markers and aborted records it has passed */
+
+    /* The position of the last attempt to read if that has failed, or else NO_FAILED_POSITION. A
+     * read that returns records thus need not clear it. Relaxed: it publishes no other data. */
+    _Atomic int64_t failed_position;
+    struct stall stall;
 
     /* See mapping_fault.h. */
     uint8_t min_last_byte; /* of an unverified batch: 1, or 0 once an intact one has ended in 0 */
@@ -221,7 +228,42 @@ int reader_page_end(
 /** Returns the leader epoch in the control page, or -1. The reader must not be fetching. */
 int32_t reader_page_epoch(const struct partition_reader *reader);
 
-/** Makes the reader back off for retry.backoff.ms. Returns 0. */
+/**
+ * Records the result of an attempt to read, like stall_record(). Finding that there are no more
+ * records is a success.
+ */
+void reader_record_attempt(struct partition_reader *reader, int rc);
+
+/** Like reader_record_attempt() with 0, but costs only a load unless an attempt has failed. */
+static inline void
+reader_record_success(struct partition_reader *reader)
+{
+    /* Relaxed: only this thread stores it. */
+    if (atomic_load_explicit(&reader->failed_position, memory_order_relaxed) != NO_FAILED_POSITION)
+        reader_record_attempt(reader, 0);
+}
+
+/** Returns the reader's position. Thread: any. */
+static inline int64_t
+reader_published_position(const struct partition_reader *reader)
+{
+    /* Relaxed: pairs with position_publish(). */
+    return atomic_load_explicit(&reader->reported.position, memory_order_relaxed);
+}
+
+/** Returns true if the last attempt to read at the present position has failed. Thread: any. */
+static inline bool
+reader_is_failing(const struct partition_reader *reader)
+{
+    /* Relaxed: pairs with set_failed_position(). */
+    return atomic_load_explicit(&reader->failed_position, memory_order_relaxed) ==
+           reader_published_position(reader);
+}
+
+/**
+ * Makes the reader back off for retry.backoff.ms after a failure. Returns 0. Unless the caller
+ * limits the retries or returns an error, it must use reader_fail(), which logs a stall.
+ */
 int reader_back_off(struct partition_reader *reader);
 
 /** Returns `rc` for the application, and backs off so that other readers are not starved. */

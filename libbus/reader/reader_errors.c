@@ -33,8 +33,35 @@ reader_reattach(struct partition_reader *reader, const struct reader_context *co
     /* If busd has passed the fenced page again, reading on at once would be a busy loop. */
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && !fenced))
         return 1;
+    if (rc == ATTACH_DONE)
+        rc = err_set(
+            BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the mapped log has ended, and busd has no newer one");
+    if (err_is_in(rc, ERRS_TRANSIENT))
+        return reader_fail(reader, rc);
+
     reader_back_off(reader);
-    return rc < 0 && !err_is_in(rc, ERRS_TRANSIENT) ? rc : 0;
+    return rc;
+}
+
+/* Continues at the leader, and tries the local replica again only after some seconds. Returns 1. */
+static int
+avoid_replica(struct partition_reader *reader)
+{
+    reader_start_fetching(reader);
+    reader->next_attach_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
+    return 1;
+}
+
+int
+reader_handle_denied_segment(struct partition_reader *reader, const struct reader_context *context)
+{
+    /* If the control page is still current, another attach may just return it again. The busd of
+     * 0.1.0 does that for ever, to a connection that has written while this broker was the leader.
+     */
+    int rc = reader_reattach(reader, context, true);
+    if (rc == 0 && reader->source == SOURCE_REPLICA && reader_is_current(reader))
+        return avoid_replica(reader);
+    return rc;
 }
 
 int
@@ -135,9 +162,7 @@ leave_corrupt_replica(struct partition_reader *reader)
 {
     (void)report_corruption(reader,
         reader->iter_state == ITER_UNDECIDED ? reader->lookahead.cursor.offset : reader->position);
-    reader_start_fetching(reader);
-    reader->next_attach_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
-    return 1;
+    return avoid_replica(reader);
 }
 
 int
@@ -176,6 +201,7 @@ reader_handle_corruption(struct partition_reader *reader, const struct reader_co
                       (rc == -BUS_ERR_PARTITION_OFFLINE && !reader_has_waited(reader));
     if (is_pending) {
         reader->reported_end = 0;
+        reader_record_attempt(reader, rc);
         return reader_back_off(reader);
     }
     if (rc < 0 && rc != -BUS_ERR_OFFSET_OUT_OF_RANGE)
@@ -263,6 +289,8 @@ reader_refresh(struct partition_reader *reader, const struct reader_context *con
                  ? reader_update_route(reader, reader_deadline_ns(reader->attachment.bus))
                  : reader_reattach(reader, context, reader_is_fenced(reader));
     bool is_done = reader->source == SOURCE_LEADER ? rc >= 0 : rc > 0;
+    if (is_done)
+        reader_record_success(reader);
     reader_update_deletion(reader, rc);
     reader->next_refresh_ns = is_done ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
     return 0;

@@ -14,6 +14,10 @@
 int reader_reattach(
     struct partition_reader *reader, const struct reader_context *context, bool fenced);
 
+/** Handles NOT_LEADER_OR_FOLLOWER for a segment. Returns like reader_reattach(). */
+int reader_handle_denied_segment(
+    struct partition_reader *reader, const struct reader_context *context);
+
 /**
  * Handles a position outside the mapped log. Returns 1 if auto.offset.reset was applied, the log
  * continues in a new control page, or the leader will decide; 0 if a writer overwrote the log's

@@ -169,6 +169,8 @@ reader_check_replica(struct partition_reader *reader)
     int rc = reader_update_route(reader, reader_deadline_ns(reader->attachment.bus));
     if (rc < 0)
         return reader_fail(reader, rc);
+    reader_record_success(reader);
+
     /* A mirror is never in the ISR. busd ends it when it can no longer be used. */
     if (reader->route.is_local_in_sync || reader->source == SOURCE_MIRROR)
         return 0;

@@ -7,6 +7,7 @@
 #include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
+#include "reader/partition_reader.h"
 #include "reqrep/replies.h"
 
 enum {
@@ -23,6 +24,42 @@ set_lease(const struct bus_requester *self, const char *topic, int32_t partition
     const struct retain_records_request request = {
         .topic = topic, .partition = partition, .lease_id = self->lease_id, .offset = offset};
     return service_call_leader(self->bus, &request, status);
+}
+
+/*
+ * Decides whether the requester is stuck: replies are in the log, but it cannot read them. Neither
+ * lease would then advance, and the service would stop for all requesters once a topic is full.
+ *
+ * A reader that fails gets as long as a stopped process does. Any other may be receiving a large
+ * response over a slow link, and gets as long as that request may take. `lease_lock` held.
+ */
+static void
+update_progress(struct bus_requester *self, int64_t now_ns)
+{
+    /* The assignment changes only under this lock. */
+    MUST_HOLD(&self->lease_lock);
+    if (self->consumer->count == 0)
+        return;
+
+    const struct partition_reader *reader = self->consumer->readers[0];
+    int64_t position = reader_published_position(reader);
+    if (position != self->progress.position || position >= self->reply_status.end_offset)
+        self->progress.time_ns = now_ns;
+    self->progress.position = position;
+
+    int64_t limit_ms = RETAIN_LEASE_MS;
+    if (!reader_is_failing(reader))
+        limit_ms += self->bus->settings.request_timeout_ms;
+    self->progress.is_stuck = now_ns - self->progress.time_ns >= limit_ms * NS_PER_MS;
+}
+
+/* Like set_lease(), but a requester that is stuck retains none of the existing records. */
+static int
+renew_lease(const struct bus_requester *self, const char *topic, int32_t partition, int64_t offset,
+    struct leader_status *status)
+{
+    return set_lease(
+        self, topic, partition, self->progress.is_stuck ? RETAIN_FROM_END : offset, status);
 }
 
 /*
@@ -129,7 +166,7 @@ renew_requests(struct bus_requester *self, int32_t index)
     struct leader_status before = partition->status, status = before;
     pthread_mutex_unlock(&self->lock);
 
-    int rc = set_lease(self, self->service, index, offset, &status);
+    int rc = renew_lease(self, self->service, index, offset, &status);
 
     pthread_mutex_lock(&self->lock);
     /* If the end has moved back, the known offsets are void, and any request may be lost. */
@@ -166,7 +203,7 @@ renew_replies(struct bus_requester *self)
     int64_t offset = self->reply_offset;
     self->finished_bytes = 0;
     pthread_mutex_unlock(&self->lock);
-    (void)set_lease(self, self->reply_topic, self->reply_partition, offset, &self->reply_status);
+    (void)renew_lease(self, self->reply_topic, self->reply_partition, offset, &self->reply_status);
     return self->reply_status.start_offset != start_offset;
 }
 
@@ -192,6 +229,8 @@ leases_acquire(struct bus_requester *self)
     pthread_mutex_lock(&self->poll_lock);
     skip_replies(self, end);
     pthread_mutex_unlock(&self->poll_lock);
+    self->progress.time_ns = clock_mono_ns();
+    self->progress.is_stuck = false;
 
     pthread_mutex_lock(&self->lock);
     self->reply_offset = end;
@@ -232,6 +271,7 @@ renew_all(struct bus_requester *self)
         pthread_mutex_unlock(&self->poll_lock);
     }
 
+    update_progress(self, started_ns);
     bool has_deleted = renew_replies(self);
     for (int32_t i = 0; i < self->partition_count; i++)
         has_deleted |= renew_requests(self, i);

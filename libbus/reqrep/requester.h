@@ -60,6 +60,12 @@ struct bus_requester {
     pthread_mutex_t lease_lock; /* held during the calls to the leaders */
     int32_t reply_partition;    /* only the application changes it */
     struct leader_status reply_status;
+    /* See update_progress() in leases.c. */
+    struct {
+        int64_t position; /* of the reader of the replies */
+        int64_t time_ns;  /* when it last had advanced, or had nothing to read */
+        bool is_stuck;
+    } progress;
 
     pthread_mutex_t poll_lock;
     struct bus_consumer *consumer;

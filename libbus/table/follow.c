@@ -33,6 +33,7 @@ enum {
     SYNC_SLICE_MS = 100,      /* between checks for a wake-up, or for a truncated log */
     LOAD_LIMIT_MS_MIN = 100,  /* see load() */
     BACKOFF_FACTOR = 4,       /* see back_off() */
+    LEASE_GRACE_MS = 2000,    /* a busy busd renews the lease in the broker page late */
 };
 
 /* Returns true if the error `rc` ends with a restart or a fail-over. */
@@ -104,6 +105,52 @@ would_block(const struct bus_table *table)
 {
     return err_set(BUS_ERR_WOULD_BLOCK,
         "table %s: the read has to wait for busd: repeat it without no_wait", table->name);
+}
+
+/* ---- whether the handle advances ------------------------------------------------------------- */
+
+static enum table_progress
+get_progress(const struct bus_table *table)
+{
+    const struct partition_reader *reader = table->reader;
+    if (stall_is_active(&table->stall))
+        return TABLE_STALLED;
+    if (!reader)
+        return table->is_missing ? TABLE_ADVANCES : TABLE_STALLED;
+
+    /* A fetch also fails while its connection is being opened. Reads query the leader every second,
+     * which is a better test. */
+    if (reader->source != SOURCE_LEADER && reader_is_failing(reader))
+        return TABLE_STALLED;
+    return reader->source == SOURCE_REPLICA ? TABLE_ADVANCES_WITH_LEASE : TABLE_ADVANCES;
+}
+
+static void
+publish_progress(struct bus_table *table)
+{
+    /* Relaxed: pairs with table_is_connected(), and publishes no other data. */
+    atomic_store_explicit(&table->progress, get_progress(table), memory_order_relaxed);
+}
+
+bool
+table_is_connected(const struct bus_table *table)
+{
+    /* Relaxed: pairs with publish_progress(). */
+    enum table_progress progress = atomic_load_explicit(&table->progress, memory_order_relaxed);
+    if (progress == TABLE_STALLED || !conn_is_connected(table->bus->conn))
+        return false;
+
+    /* The replica on a host that is cut off just gets no more records, so no read fails. Only the
+     * end of the broker's lease shows that. */
+    if (progress == TABLE_ADVANCES_WITH_LEASE && !local_broker_has_other_clock(table->bus))
+        return clock_mono_ms() - LEASE_GRACE_MS < local_broker_lease_ms(table->bus);
+    return true;
+}
+
+static void
+update_stall(struct bus_table *table, int rc)
+{
+    stall_record(&table->stall, table->bus, rc, "update table %s", table->name);
 }
 
 /* ---- reading records ------------------------------------------------------------------------- */
@@ -293,6 +340,9 @@ request_offset(const struct bus_table *table, int64_t which, enum isolation_leve
 {
     struct offset_query query = {
         .topic = table->name, .timestamp_ms = which, .isolation = isolation};
+
+    /* This end must cover every acknowledged write, which that of a replaced leader does not. */
+    query.needs_lease = which == BUS_OFFSET_END && isolation == ISOLATION_LEVEL_UNCOMMITTED;
     return list_offsets(table->bus, &query, reader_deadline_ns(table->bus), found);
 }
 
@@ -539,6 +589,9 @@ catch_up_with_retries(struct bus_table *table, enum isolation_level isolation, i
         int64_t slice_ms = min_i64((deadline_ns - start_ns) / NS_PER_MS, SYNC_SLICE_MS);
         int rc = catch_up(table, isolation, &goal, slice_ms);
         record_result(table, rc, start_ns);
+        if (rc == 0)
+            update_stall(table, 0);
+        publish_progress(table);
         if (!is_transient(table, rc))
             return rc;
 
@@ -609,7 +662,10 @@ table_update(struct bus_table *table)
         has_entry_before(table, reader_page_start(table->reader)))
         mark_outdated(table);
 
-    if (needs_request(table) && may_request(table)) {
+    if (!needs_request(table)) {
+        if (stall_is_active(&table->stall))
+            update_stall(table, 0);
+    } else if (may_request(table)) {
         if (table->no_wait)
             return would_block(table);
 
@@ -618,8 +674,11 @@ table_update(struct bus_table *table)
                      ? catch_up(table, ISOLATION_LEVEL_COMMITTED, &goal, READER_BUSD_WAIT_MS)
                      : ensure_following(table);
         record_result(table, rc, start_ns);
+        update_stall(table, is_transient(table, rc) ? rc : 0);
         contents_expire(&table->contents);
     }
+
+    publish_progress(table);
     return report_failure(table);
 }
 

@@ -27,6 +27,9 @@ int table_await_records(struct bus_table *table, int timeout_ms);
 /** Returns the milliseconds after which table_update() is due, even if no record arrives. */
 int table_next_update_ms(const struct bus_table *table);
 
+/** Implements bus_table_connected(). Thread: any. */
+bool table_is_connected(const struct bus_table *table);
+
 /** Implements bus_table_sync(). */
 int table_sync(struct bus_table *table, int timeout_ms);
 

@@ -9,6 +9,7 @@
 
 #include "base/err.h"
 #include "client/local_broker.h"
+#include "client/stall.h"
 #include "table/contents.h"
 #include "table/definition.h"
 
@@ -17,6 +18,13 @@
 enum { TABLE_POLL_RECORDS = 256 };
 
 struct partition_reader;
+
+/** What the last read has found, for bus_table_connected(). */
+enum table_progress {
+    TABLE_STALLED,
+    TABLE_ADVANCES,
+    TABLE_ADVANCES_WITH_LEASE, /* it reads the local replica, which may be cut off */
+};
 
 struct bus_table {
     unsigned fork_depth; /* of the process that opened the handle */
@@ -47,6 +55,8 @@ struct bus_table {
     int64_t retry_ns;           /* reads make no request before this time */
     uint32_t retry_conn_epoch;  /* the connection's epoch when that was set */
     struct saved_error failure; /* what reads fail with until the next load */
+    struct stall stall;         /* of the requests that reads make */
+    _Atomic(enum table_progress) progress;
 
     _Atomic bool is_woken;
     _Atomic bool is_stopped;

@@ -254,6 +254,12 @@ bus_table_sync(struct bus_table *table, int timeout_ms)
     return announce_changes(table, table_sync(table, timeout_ms));
 }
 
+bool
+bus_table_connected(const struct bus_table *table)
+{
+    return !fork_is_inherited(table->fork_depth) && table_is_connected(table);
+}
+
 void
 bus_table_set_no_wait(struct bus_table *table, bool no_wait)
 {

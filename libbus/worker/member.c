@@ -11,6 +11,7 @@
 #include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/router.h"
+#include "client/stall.h"
 #include "process/thread.h"
 #include "protocol/share.h"
 #include "reader/partition_reader.h"
@@ -60,6 +61,7 @@ struct share_member {
     struct backoff heartbeat;  /* when the next one is due */
     struct metadata_etag etag; /* that on_topic() has been given */
     uint32_t restored_epoch;   /* of the connection; see restore_service_topics() */
+    struct stall heartbeat_stall, metadata_stall;
 };
 
 const char *
@@ -152,6 +154,8 @@ send_heartbeat(struct share_member *member)
     int rc = epoch == SHARE_EPOCH_OPEN ? connect_to_coordinator(member) : 0;
     if (rc == 0)
         rc = call_coordinator(member, epoch, call_deadline_ns(member));
+    stall_record(&member->heartbeat_stall, member->bus, err_is_in(rc, ERRS_TRANSIENT) ? rc : 0,
+        "reach the coordinator of queue %s", member->settings->group_id);
     if (rc > 0) {
         member->has_joined = true;
         member->heartbeat = (struct backoff){.due_ns = clock_mono_ns() + rc * NS_PER_MS};
@@ -255,7 +259,8 @@ create_dead_letter_topic(struct share_member *member)
     queue_warn_of_missing_dead_letter_topic(member->bus, group);
 }
 
-static void
+/* Fails if the update must be repeated. */
+static int
 update_metadata(struct share_member *member)
 {
     /* Read the etag first, so that a change during the request causes another one. */
@@ -267,9 +272,10 @@ update_metadata(struct share_member *member)
         .topics_count = member->topic_count,
         .allow_auto_topic_creation = member->settings->allow_auto_create_topics};
     struct conn_response *response;
-    if (conn_call(
-            member->bus->conn, API_METADATA, &request, 0, call_deadline_ns(member), &response) < 0)
-        return;
+    int rc = conn_call(
+        member->bus->conn, API_METADATA, &request, 0, call_deadline_ns(member), &response);
+    if (rc < 0)
+        return rc;
 
     const struct metadata_response *body = response->message;
     for (int32_t i = 0; i < member->topic_count; i++) {
@@ -287,6 +293,10 @@ update_metadata(struct share_member *member)
 
     if (member->lacks_dead_letter_topic)
         create_dead_letter_topic(member);
+    if (etag.conn_epoch == 0)
+        return err_set(
+            BUS_ERR_LEADER_NOT_AVAILABLE, "busd cannot describe or create them at present");
+    return 0;
 }
 
 /* ---- the thread ------------------------------------------------------------------------------ */
@@ -305,7 +315,8 @@ run_thread(void *arg)
         if (clock_mono_ns() >= member->heartbeat.due_ns)
             send_heartbeat(member);
         if (member->has_joined && !local_broker_has_etag(member->bus, member->etag))
-            update_metadata(member);
+            stall_record(&member->metadata_stall, member->bus, update_metadata(member),
+                "find the topics of queue %s", member->settings->group_id);
         wait_sleep(&set, member->heartbeat.due_ns);
     }
     return NULL;

@@ -139,6 +139,23 @@ worker_partition_release_unread(struct worker_context *context, struct worker_pa
 /* ---- failures -------------------------------------------------------------------------------- */
 
 void
+worker_partition_record_request(
+    const struct worker_context *context, struct worker_partition *partition, int rc)
+{
+    MUST_HOLD(context->lock);
+    stall_record(&partition->request_stall, context->readers->bus, rc, "take jobs from %s-%d",
+        partition->topic, partition->index);
+}
+
+void
+worker_partition_record_leaderless(
+    const struct worker_context *context, struct worker_partition *partition)
+{
+    worker_partition_record_request(
+        context, partition, err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "it has no leader"));
+}
+
+void
 worker_partition_save_ack_error(
     struct worker_context *context, const struct worker_partition *partition, int rc)
 {

@@ -7,6 +7,7 @@
 #ifndef WORKER_PARTITION_H
 #define WORKER_PARTITION_H
 
+#include "client/stall.h"
 #include "worker/context.h"
 #include "worker/jobs.h"
 
@@ -46,6 +47,7 @@ struct worker_partition {
     enum { NOT_LISTED, LISTED, LISTED_AND_SENT } request; /* its part in the session's request */
     enum { COMMIT_DONE, COMMIT_REQUESTED, COMMIT_SENT } commit;
     struct backoff backoff; /* delays its next listing */
+    struct stall request_stall, read_stall;
 
     struct unread unread;
     struct worker_partition *prev, *next; /* in the context's queue, if it has unread records */
@@ -82,6 +84,14 @@ void worker_partition_release_unread(struct worker_context *context,
 /** Forgets the unread records, if any. */
 void worker_partition_drop_unread(
     struct worker_context *context, struct worker_partition *partition);
+
+/** Records the result of a request for the partition, like stall_record(). */
+void worker_partition_record_request(
+    const struct worker_context *context, struct worker_partition *partition, int rc);
+
+/** Records that no request can be sent, because the partition has no leader. */
+void worker_partition_record_leaderless(
+    const struct worker_context *context, struct worker_partition *partition);
 
 /** Makes the next commit fail with `rc`. Keeps this thread's error text, which is the reason. */
 void worker_partition_save_ack_error(

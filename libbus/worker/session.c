@@ -92,6 +92,9 @@ fail_session(struct session *session, int rc, int64_t now_ns)
 {
     struct worker_context *context = session->context;
     report_error(session, rc);
+    for (size_t i = 0; i < context->count && is_transient(rc); i++)
+        if (context->partitions[i]->leader == session->node)
+            worker_partition_record_request(context, context->partitions[i], rc);
 
     /* After a transient error, the next session claims the jobs. After any other, they are lost. */
     for (size_t i = 0; i < context->count; i++)
@@ -385,6 +388,22 @@ end_request(const struct session *session, struct worker_partition *partition,
         partition->commit = COMMIT_DONE;
 }
 
+static void
+handle_partition_error(const struct session *session, struct worker_partition *partition,
+    const struct share_fetch_response_topic_partition *entry, int64_t now_ns)
+{
+    int rc = conn_partition_error(
+        entry->error_code, entry->error_message, partition->topic, partition->index);
+    report_error(session, rc);
+    if (is_transient(rc))
+        worker_partition_record_request(session->context, partition, rc);
+
+    /* The same broker may lead again in a new epoch, as after the move of a follower. Like any new
+     * leader, it then delivers nothing until it has the claims of this worker. */
+    if (err_is_in(rc, ERRS_LEADER) && !partition->must_claim)
+        locks_suspend(session->context, partition, rc, now_ns);
+}
+
 static int
 receive_partition(struct session *session, const struct uuid *topic_id,
     const struct share_fetch_response_topic_partition *entry, int64_t now_ns)
@@ -402,8 +421,7 @@ receive_partition(struct session *session, const struct uuid *topic_id,
         end_request(session, partition, entry, now_ns);
 
     if (partition && entry->error_code != 0)
-        report_error(session, conn_partition_error(entry->error_code, entry->error_message,
-                                  partition->topic, partition->index));
+        handle_partition_error(session, partition, entry, now_ns);
     /* The next request removes the partition from the session. Otherwise the leader would go on
      * returning the error, or acquiring records that this worker does not read. */
     if (!partition || entry->error_code != 0)
@@ -438,6 +456,19 @@ lock_duration_ms(const struct session *session, const struct share_fetch_respons
     return response->acquisition_lock_timeout_ms;
 }
 
+/* Ends the stalls of the partitions that are still in the session, which a response may omit. */
+static void
+end_stalls(const struct session *session)
+{
+    const struct worker_context *context = session->context;
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[i];
+        if (stall_is_active(&partition->request_stall) && partition->leader == session->node &&
+            partition->is_listed)
+            worker_partition_record_request(context, partition, 0);
+    }
+}
+
 static int
 receive_response(struct session *session, int64_t now_ns)
 {
@@ -458,6 +489,8 @@ receive_response(struct session *session, int64_t now_ns)
             rc = receive_partition(session, &topic->topic_id, &topic->partitions[j], now_ns);
     }
 
+    if (rc == 0 && session->request != SESSION_CLAIM)
+        end_stalls(session);
     if (rc == 0 && response->acks_stored)
         confirm_answers(session);
     return rc;

@@ -155,6 +155,11 @@ update_partition(struct worker_context *context, struct worker_partition *partit
 
     partition->leader = now ? now->leader_id : -1;
     partition->backoff = (struct backoff){0};
+    if (!now)
+        partition->request_stall = (struct stall){0}; /* a missing topic has its own warning */
+    else if (partition->leader < 0)
+        worker_partition_record_leaderless(context, partition);
+
     /* The epochs of a new topic start again. Within one topic, the epoch stays that of the last
      * records, so that the next records reveal a change, which may have ended all locks. */
     if (now && !is_same) {
@@ -248,7 +253,12 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
             session->backoff.delay_ns = 0;
         else if (rc != -BUS_ERR_WOULD_BLOCK)
             session_back_off(session, now_ns);
-        if (err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE))
+
+        bool is_retried = err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE);
+        if (is_retried || (rc >= 0 && stall_is_active(&partition->read_stall)))
+            stall_record(&partition->read_stall, context->readers->bus, rc,
+                "read the jobs of %s-%d", partition->topic, partition->index);
+        if (is_retried)
             rc = 0;
         worker_wake_thread(context);
     }
@@ -257,6 +267,15 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
     for (struct worker_partition *other = context->unread; other; other = other->next)
         other->unread.since_ns = now_ns;
     return rc;
+}
+
+/* Does the work that polls repeat every RELEASE_DELETED_MS. */
+static void
+maintain_partition(const struct worker_context *context, struct worker_partition *partition)
+{
+    unread_release_deleted(partition);
+    if (partition->leader < 0 && stall_is_active(&partition->request_stall))
+        worker_partition_record_leaderless(context, partition);
 }
 
 /* Returns true if the session may fetch now. Otherwise does what it needs first. */
@@ -383,7 +402,7 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
     if (now_ns >= worker->release_deleted_ns) {
         worker->release_deleted_ns = now_ns + RELEASE_DELETED_MS * NS_PER_MS;
         for (size_t i = 0; i < context->count; i++)
-            unread_release_deleted(context->partitions[i]);
+            maintain_partition(context, context->partitions[i]);
     }
 
     int rc = saved_error_take(&context->poll_error);

@@ -119,6 +119,8 @@ SYSTEM_TESTS = \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
 	tests/system/http/server.py \
+	tests/system/moves/moving_leaders.py \
+	tests/system/moves/stalls.py \
 	tests/system/mqtt/faults.py \
 	tests/system/mqtt/guide.py \
 	tests/system/mqtt/publish.py \
@@ -207,6 +209,11 @@ check_PROGRAMS += tests/system/lib/queue_client
 tests_system_lib_queue_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_lib_queue_client_LDADD = libbus.la
 tests_system_lib_queue_client_SOURCES = tests/system/lib/queue_client.c
+
+check_PROGRAMS += tests/system/moves/roles
+tests_system_moves_roles_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_system_moves_roles_LDADD = libbus.la
+tests_system_moves_roles_SOURCES = tests/system/moves/roles.c
 
 check_PROGRAMS += tests/system/table/table_client
 tests_system_table_table_client_LDADD = libbus.la

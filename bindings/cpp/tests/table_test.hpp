@@ -27,6 +27,7 @@ TEST_F(Tables, TablesAreMaps)
     table.erase_async(binary);
     table.flush();
     other.sync();
+    CHECK(other.connected());
     CHECK(other.entries() == std::map<std::string, std::string>{{"arm", binary}, {"leg", "busy"}});
 
     for (const auto &[key, value] : table.entries())

@@ -141,6 +141,7 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
         self._cursor_lock = threading.Lock()  # held while a Watcher uses the cursor of `_native`
         self._async_waiters: set[Callable[[], object]] = set()
+        self._refresh: Future[int] | None = None  # the last read that `connected` has started
 
     def _open_native(self, connection: _native.Connection) -> _native.Table:
         try:
@@ -171,8 +172,22 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
     @property
     def connected(self) -> bool:
-        """Whether the client is open and connected to busd. It reconnects by itself."""
-        return self._is_connected()
+        """Whether the table is open and can get new records. Never waits.
+
+        It is false while busd is down, the leader is unreachable, or this host is cut off from its
+        cluster. The table recovers by itself. Only sync() proves that its contents are current.
+        """
+        if not self._is_connected():
+            return False
+
+        # Only a read notices a stall or its end, and a program that is not ready may make none.
+        try:
+            needs_busd = self._native.count(False) is NotImplemented
+        except Error:
+            return False
+        if needs_busd and (self._refresh is None or self._refresh.done()):
+            self._refresh = self._reader.submit(self._native.count, True)
+        return self._native.is_connected()
 
     @property
     def closed(self) -> bool:

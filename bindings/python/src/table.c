@@ -125,6 +125,12 @@ table_is_closed(struct table *self, PyObject *Py_UNUSED(args))
     return PyBool_FromLong(self->is_closed);
 }
 
+static PyObject *
+table_is_connected(struct table *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(!self->is_closed && bus_table_connected(self->handle));
+}
+
 static void
 table_dealloc(struct table *self)
 {
@@ -578,6 +584,7 @@ static PyMethodDef methods[] = {
     METHOD("duplicate_fd", table_duplicate_fd, METH_NOARGS, NULL),
     METHOD("stop", table_stop, METH_NOARGS, NULL),
     METHOD("close", table_close, METH_NOARGS, NULL),
+    METHOD("is_connected", table_is_connected, METH_NOARGS, NULL),
     METHOD("is_closed", table_is_closed, METH_NOARGS, NULL),
     {0},
 };

@@ -242,6 +242,17 @@ class TableTest(BusTest):
         sync.exception(TIMEOUT)  # it fails if the restart was slow
         self.assertEqual(next(changes), ("leg", b"busy"))
 
+    def test_connected_shows_whether_the_table_advances(self):
+        table = self.table()
+        self.assertTrue(table.connected)
+
+        # The table needs busd after a change of the metadata. The program itself makes no read.
+        self.admin.create_topic(f"{self.topic}-other")
+        self.admin.topic_config(self.topic)  # busd has now published the change
+        with self.bus.paused():
+            harness.until(lambda: not table.connected, "the stall")
+        harness.until(lambda: table.connected, "the recovery")
+
     @in_loop
     async def test_tasks_share_a_table(self):
         async def collect():

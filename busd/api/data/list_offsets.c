@@ -205,6 +205,20 @@ flush_up_to(struct api_request *r, struct cached_log *log, int64_t offset)
     return min_i64(offset, end_offset);
 }
 
+/**
+ * A leader that is cut off does not learn that it was replaced. Its offsets still serve the
+ * consumers and the operator of its host, but not a client that needs every acknowledged record.
+ */
+static int
+check_lease(const struct api_request *r, const struct cached_log *log)
+{
+    const struct list_offsets_request *request = r->message;
+    bool needs_lease = request->needs_lease && r->session->listener_kind == API_LISTENER_UNIX;
+    if (needs_lease && replica_check_append(log, false) < 0)
+        return err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "the lease of the leader has ended");
+    return 0;
+}
+
 static int
 find_offset(struct api_request *r, const struct topic_image *topic,
     const struct list_offsets_request_topic_partition *requested, struct timestamp_offset *found)
@@ -219,6 +233,8 @@ find_offset(struct api_request *r, const struct topic_image *topic,
     if (rc == 0)
         rc = check_leader_epoch(
             r, topic, requested->partition_index, requested->current_leader_epoch);
+    if (rc == 0)
+        rc = check_lease(r, log);
     if (rc < 0)
         return rc;
 

@@ -557,6 +557,38 @@ abandoned(void)
     bus_requester_close(&patient);
 }
 
+/* A requester waits for ever, but cannot read past a reply that is too large for it to unpack. */
+static void
+unreadable_reply(void)
+{
+    struct bus_requester *stuck;
+    struct bus_config *config = config_new("max.unpacked.batch.bytes", "100000");
+    CHECK_EQUAL(bus_requester_open(client, service, config, &stuck), 0);
+    bus_config_free(&config);
+
+    struct bus_responder *compressing;
+    config = config_new("compression.type", "zstd");
+    CHECK_EQUAL(bus_responder_open(server, service, config, &compressing), 0);
+    bus_config_free(&config);
+
+    CHECK(bus_request_start(stuck, &hello, -1) > 0);
+    struct bus_record request = next_request();
+    CHECK_EQUAL(bus_reply(compressing, &request, &large), 0);
+    CHECK_EQUAL(bus_responder_close(&compressing, WAIT_MS), 0);
+
+    struct bus_request_result result;
+    CHECK(bus_request_poll(stuck, &result, WAIT_MS) < 0);
+
+    /* Both topics wrap. */
+    for (int i = 0; i < BURST; i++) {
+        CHECK(bus_request_start(requester, &large, -1) > 0);
+        request = next_request();
+        echo(&request);
+        CHECK_EQUAL(next_result(requester).error, 0);
+    }
+    bus_requester_close(&stuck);
+}
+
 static sem_t reported;
 
 static void
@@ -907,6 +939,7 @@ main(int argc, char **argv)
         {"full_buffer", full_buffer},
         {"stopped", stopped},
         {"abandoned", abandoned},
+        {"unreadable_reply", unreadable_reply},
         {"deleted_reply", deleted_reply},
         {"deleted_last_reply", deleted_last_reply},
         {"recreated_reply_topic", recreated_reply_topic},

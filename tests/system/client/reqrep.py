@@ -212,6 +212,11 @@ def test_abandoned(bus):
     run("abandoned", bus, bus)
 
 
+def test_unreadable_reply(bus):
+    """A requester that cannot read its replies does not stop the service for the others."""
+    run("unreadable_reply", bus, bus)
+
+
 def test_deleted_reply(bus):
     """A request whose reply is deleted ends even without a timeout."""
     run("deleted_reply", bus, bus)

@@ -194,6 +194,13 @@ sync_table(char **words)
     return bus_table_sync(table, number(words[0]));
 }
 
+static int
+connected(char **words)
+{
+    (void)words;
+    return bus_table_connected(table);
+}
+
 /* 0|1 */
 static int
 set_no_wait(char **words)
@@ -306,6 +313,7 @@ static const struct {
     {"count", count},
     {"list", list},
     {"sync", sync_table},
+    {"connected", connected},
     {"no-wait", set_no_wait},
     {"fork", use_in_child},
     {"watch", watch},

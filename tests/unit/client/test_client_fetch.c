@@ -636,6 +636,66 @@ test_truncation_is_reported(void)
     tear_down();
 }
 
+static bool
+deny_segments(struct fake_busd *busd, const struct fake_request *request)
+{
+    const struct open_segment_response denied = {.error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER};
+    if (request->api->key != API_OPEN_SEGMENT)
+        return play_cluster(busd, request);
+    fake_respond(request, &denied, NULL, 0);
+    return true;
+}
+
+static void
+test_denied_segment(void)
+{
+    set_up(DEFAULTS, 3, true);
+    for (int i = 0; i < 3; i++)
+        replicate(i);
+    fake.hook = deny_segments;
+
+    CU_ASSERT_EQUAL_FATAL(assign_at(5), 0);
+    expect(0, 1, 5, 15);
+    CU_ASSERT(state.fetches > 0);
+    tear_down();
+}
+
+static _Atomic(struct bus_consumer *) closing;
+static _Atomic bool is_attached;
+
+/* Closes a consumer while the attach of another one is in flight. */
+static bool
+close_during_attach(struct fake_busd *busd, const struct fake_request *request)
+{
+    if (request->api->key == API_DETACH_PARTITION)
+        is_attached = false;
+    if (request->api->key == API_ATTACH_PARTITION) {
+        struct bus_consumer *old = atomic_exchange(&closing, NULL);
+        bus_consumer_close(&old, 0);
+        is_attached = true;
+    }
+    return play_cluster(busd, request);
+}
+
+static void
+test_close_during_attach(void)
+{
+    set_up(DEFAULTS, 0, true);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    closing = consumer;
+    fake.hook = close_during_attach;
+
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+
+    /* The fake responds in order, so it has seen the detach when this call returns. */
+    int64_t offset;
+    set_leader(0, true);
+    CU_ASSERT_EQUAL(bus_offset_find(bus, "t", 0, BUS_OFFSET_END, &offset, NULL), 0);
+    CU_ASSERT(is_attached);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"fetches from the leader, and seeks during a long poll", test_fetch_and_seek},
     {"prefetches one response, and no more", test_prefetch_is_bounded},
@@ -649,6 +709,8 @@ static const struct unit_case cases[] = {
     {"commits the epoch of the last batch, and rewinds after a truncation",
         test_truncation_rewinds},
     {"reports a truncation with auto.offset.reset=none", test_truncation_is_reported},
+    {"continues at the leader if the local replica denies a segment", test_denied_segment},
+    {"a close in one thread does not detach what another is attaching", test_close_during_attach},
     {NULL, NULL},
 };
 

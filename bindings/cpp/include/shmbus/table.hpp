@@ -199,6 +199,16 @@ public:
     }
 
     /**
+     * Returns false if the contents cannot advance: busd is down, this host is cut off from its
+     * cluster, or the last read could not get the new records. Only reads try again. Thread-safe.
+     */
+    bool connected() const
+    {
+        detail::Call call(detail::Context::ready);
+        return bus_table_connected(state().raw);
+    }
+
+    /**
      * Returns the next change, as in `while (auto change = table.watch())`, or nothing after the
      * timeout or stop(). The first calls return all entries. A slow caller gets only the newest
      * state of each key.

@@ -963,6 +963,7 @@ extern "C" {
     pub fn bus_entries_get(entries: *const bus_entries, index: usize, entry: *mut bus_entry) -> c_int;
     pub fn bus_entries_free(entries: *mut *mut bus_entries);
     pub fn bus_table_sync(table: *mut bus_table, timeout_ms: c_int) -> c_int;
+    pub fn bus_table_connected(table: *const bus_table) -> bool;
     pub fn bus_table_set_no_wait(table: *mut bus_table, no_wait: bool);
     pub fn bus_table_watch(table: *mut bus_table, entry: *mut bus_entry, timeout_ms: c_int) -> c_int;
     pub fn bus_table_rewind(table: *mut bus_table) -> c_int;

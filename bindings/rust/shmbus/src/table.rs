@@ -161,6 +161,12 @@ impl Table {
         check_unit(unsafe { sys::bus_table_sync(self.raw()?, timeout) })
     }
 
+    /// Returns false if the contents cannot advance: busd is down, this host is cut off from its
+    /// cluster, or the last read could not get the new records. Only reads try again.
+    pub fn is_connected(&self) -> Result<bool> {
+        Ok(unsafe { sys::bus_table_connected(self.raw()?) })
+    }
+
     /// Returns the next change, or `None` after the timeout or a stop. The first calls return all
     /// entries. A slow caller gets only the newest state of each key.
     pub fn watch(&mut self, timeout: impl Into<Option<Duration>>) -> Result<Option<Change>> {

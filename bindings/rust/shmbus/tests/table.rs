@@ -34,6 +34,7 @@ fn tables_are_maps() -> Result<()> {
     table.start_delete(b"\0\xff")?;
     table.flush(None)?;
     other.sync(None)?;
+    assert!(other.is_connected()?);
     let entries = other.entries()?;
 
     // The snapshot outlasts the changes and the handle.
