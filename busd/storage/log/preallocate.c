@@ -461,6 +461,12 @@ begin_shortage(struct log *log)
     log->prealloc->full_since_ms = clock_mono_ms();
     log_request_size_check(log);
 
+    /* No reclaim pass covers this log, but maintenance will check whether to compact it. */
+    if (!log->space && log->options.cleanup.compact) {
+        prealloc_expect_space(log);
+        log_wake_maintenance(log);
+    }
+
     /* The measured use is too high between scans, so writers are rejected only after a reclaim pass
      * that starts after this failure. There is none to wait for if the log is on another file
      * system, or if nothing runs the passes. */

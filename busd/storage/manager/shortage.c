@@ -221,15 +221,16 @@ shortage_compact(struct log *log, enum shortage_level level)
 void
 shortage_check_alone(struct log *log)
 {
-    if (log->space || !log_space_is_short(log))
+    /* Relaxed: the next pass sees a later size. Pairs with prealloc_update_allowance(). */
+    int64_t size = atomic_load_explicit(&log->own_reserve_base, memory_order_relaxed);
+    if (size == 0)
         return;
 
     /* The roll for a compaction gives up the log's preallocated space, which the topic that has
-     * filled the memory would take. A small log keeps working with that space instead. Relaxed:
-     * prealloc_update_allowance() stores the size under the same lock. */
+     * filled the memory would take. A small log keeps working with that space instead. */
     pthread_mutex_lock(&log->mutex);
-    int64_t size = atomic_load_explicit(&log->own_reserve_base, memory_order_relaxed);
-    bool has_gain = prealloc_has_failed(log) || size > prealloc_min_step(log);
+    bool has_gain =
+        prealloc_has_failed(log) || (log_space_is_short(log) && size > prealloc_min_step(log));
     pthread_mutex_unlock(&log->mutex);
 
     if (has_gain)

@@ -241,10 +241,11 @@ def small_shared_memory():
 
 @small_disk.needs("tmpfs")
 def test_table_in_memory():
-    """Half of the keys are deleted from a table that has filled the shared memory."""
+    """In full shared memory, updates wait for a compaction, and keys can be deleted."""
     with small_shared_memory(), harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("table", "create", "t", "-c", "storage.type=memory")
+        assert produce(bus, "t", ["k"] * (LIMIT // len(VALUE)), VALUE, "-Xdirect=never")
         keys = fill(bus, "t", "k" * 2000)
 
         assert send(bus, "t", keys[::2], None)
