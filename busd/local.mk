@@ -596,6 +596,8 @@ libbusd_a_SOURCES += \
 	busd/share/leader_service.c \
 	busd/share/leader_state.h \
 	busd/share/leader_store.c \
+	busd/share/page.c \
+	busd/share/page.h \
 	busd/share/partition.c \
 	busd/share/partition.h \
 	busd/share/reader.c \

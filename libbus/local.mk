@@ -209,6 +209,8 @@ libshm_la_SOURCES = \
 	libbus/shm/pin.h \
 	libbus/shm/segment.c \
 	libbus/shm/segment.h \
+	libbus/shm/take_page.c \
+	libbus/shm/take_page.h \
 	libbus/shm/wait.c \
 	libbus/shm/wait.h \
 	libbus/shm/wait_pool.c \
@@ -361,6 +363,8 @@ libclient_la_SOURCES += \
 	libbus/worker/locks.h \
 	libbus/worker/member.c \
 	libbus/worker/member.h \
+	libbus/worker/page.c \
+	libbus/worker/page.h \
 	libbus/worker/partition.c \
 	libbus/worker/partition.h \
 	libbus/worker/service_topics.c \

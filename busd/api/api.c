@@ -11,6 +11,8 @@
 #include "replication/mirror/mirror.h"
 #include "runtime/clock_source.h"
 #include "security/login_limiter.h"
+#include "share/page.h"
+#include "share/share.h"
 
 #include <stdlib.h>
 
@@ -64,6 +66,7 @@ void
 api_reauthorize(struct api *api)
 {
     mirrors_end_all(api->deps.replication);
+    share_pages_close_all(&api->deps.shares->leaders);
 
     /* A request waits only for revocations that were postponed after it began. This change may add
      * to older ones, so have the time recorded again. */

@@ -95,8 +95,8 @@ fd_passing_limit(const struct settings *settings)
     return settings_int(settings, BROKER_CLIENT_MAX_FDS);
 }
 
-static bool
-may_send_fds(const struct connection *c)
+bool
+fd_passing_may_send(const struct connection *c)
 {
     const struct server *server = c->server;
     /* Assume the largest possible response, but no more than a small limit could ever allow. */
@@ -115,7 +115,8 @@ bool
 fd_passing_has_capacity(struct connection *c)
 {
     fd_passing_release_received(c);
-    bool has_capacity = !api_passes_fds(frame_reader_peek_api_key(&c->reader)) || may_send_fds(c);
+    bool has_capacity =
+        !api_passes_fds(frame_reader_peek_api_key(&c->reader)) || fd_passing_may_send(c);
 
     if (has_capacity)
         c->fd_wait_since_ms = -1;

@@ -47,6 +47,9 @@ void fd_passing_reject_incoming(int listening_fd);
  */
 bool fd_passing_has_capacity(struct connection *connection);
 
+/** Returns true if the limits permit a further response with fds. */
+bool fd_passing_may_send(const struct connection *connection);
+
 /** Returns the maximum number of fds that one connection may have in transit. */
 int64_t fd_passing_limit(const struct settings *settings);
 

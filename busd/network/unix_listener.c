@@ -229,6 +229,13 @@ fini_connection(struct connection *c)
         close(local->kick_fd);
 }
 
+/** Implements session_ops.may_pass_fds. */
+static bool
+may_pass_fds(struct session *session)
+{
+    return fd_passing_may_send(&((struct unix_connection *)session)->connection);
+}
+
 /* A client that uses shared memory may send no request for days. */
 static const struct connection_kind kind = {
     .listener_kind = API_LISTENER_UNIX,
@@ -242,6 +249,7 @@ static const struct connection_kind kind = {
     .ops = {.respond = connection_respond,
         .pipeline = connection_pipeline,
         .kick_fd = on_kick_fd,
+        .may_pass_fds = may_pass_fds,
         .route = connection_route},
 };
 

@@ -33,7 +33,7 @@ check_ranges(const struct share_partition *p)
 static void
 check_not_loaded(const struct share_leader *l)
 {
-    MUST(l->state.next == 0 && l->memory.amount == 0);
+    MUST(l->state.next == 0 && l->memory.amount == 0 && !l->page);
     MUST(l->store_ms == INT64_MAX && !l->is_leaving);
     MUST(!dead_letters_are_selected(&l->dead_letters) && !l->retry_reasons.by_offset);
     for (const struct share_handle *h = l->handles; h; h = h->next)
@@ -78,6 +78,7 @@ check_handle(const struct share_leader *l, const struct share_handle *h)
 {
     MUST(h->leader == l && h->holder != 0);
     MUST(h->reported_losses <= h->losses);
+    MUST(h->take_row == 0 || (l->page && !l->is_leaving && l->grace_end_ms == 0));
 
     /* In each load, a session waits for one Store before it acquires records. */
     MUST(is_stored_or_coming(l, h->first_serial));

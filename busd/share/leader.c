@@ -8,6 +8,7 @@
  *     leader_service.c   deferring the Stores of a service in memory
  *     leader_memory.c    the charge for the state
  *     leader_problems.c  what health reports
+ *     page.c             the page from which local servers take requests
  *     jobs/leader_jobs.c listing and cancelling jobs
  *
  * The durable copy of the state is at the coordinator of the group (entry.h). The leader fetches
@@ -52,6 +53,7 @@
 #include "share/dead_letter.h"
 #include "share/layers.h"
 #include "share/leader_state.h"
+#include "share/page.h"
 #include "share/reader.h"
 #include "share/stats.h"
 #include "storage/log/log.h"
@@ -138,6 +140,9 @@ share_deleted_offset(
 void
 share_leader_trim(struct share_leader *l, const struct log_bounds *bounds)
 {
+    share_page_absorb(l);
+    if (bounds->start_offset > l->state.next)
+        share_page_close(l);
     l->log_start_offset = bounds->start_offset;
 
     /* The jobs that an operator has deleted, or whose loss was acknowledged, do not count. Nor do
@@ -252,6 +257,7 @@ run_state(struct share_leader *l)
     share_partition_tick(p, &config, now);
     share_leader_charge_state(l);
     int64_t due_ms = run_dead_letters(l, &config);
+    due_ms = min_i64(due_ms, share_page_run(l));
     if (l->record_waiters.head)
         wake_next_request(l, &config);
 
@@ -409,6 +415,8 @@ prepare_to_leave(struct share_leader *l)
     if (l->phase != LOADED)
         return true;
 
+    share_page_close(l);
+
     /* Only the changes so far need this wait. From now on, each request waits for the Store of its
      * own acknowledgements; see share_must_confirm(). */
     if (!l->is_leaving)
@@ -471,6 +479,9 @@ share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
         load_for_letters(leaders, &key, request->user);
 
     struct share_leader *l = share_leaders_find(leaders, &key);
+    if (l)
+        share_page_absorb(l);
+
     struct partition_stats log = {0};
     int rc = share_read_offsets(leaders->deps, &key, &log);
     struct share_describe_result response = {.start_offset = log.start_offset,
@@ -529,6 +540,9 @@ share_release(struct share_handle *handle)
     struct share_leader *l = handle->leader;
     if (!l)
         return;
+    if (handle->take_row != 0)
+        share_page_close(l);
+
     const struct share_config config = share_leader_config(l);
     share_leader_explain_release(l, &config, handle->holder);
     share_partition_release(&l->state, &config, now_ms(l), handle->holder);
@@ -541,6 +555,8 @@ share_await_claims(struct share_handle *handle)
     struct share_leader *l = handle->leader;
     if (!l || !handle->may_claim)
         return;
+    if (handle->take_row != 0)
+        share_page_close(l);
 
     int64_t grace_ms = handle->is_forwarded ? SHARE_FORWARDED_GRACE_MS : SHARE_GRACE_MS;
     share_partition_await_claims(&l->state, handle->holder, now_ms(l) + grace_ms);
@@ -564,6 +580,6 @@ bool
 share_handle_is_idle(const struct share_handle *handle)
 {
     const struct share_leader *l = handle->leader;
-    return !l ||
-           (share_acks_are_stored(handle) && !share_partition_is_held(&l->state, handle->holder));
+    return !l || (handle->take_row == 0 && share_acks_are_stored(handle) &&
+                     !share_partition_is_held(&l->state, handle->holder));
 }

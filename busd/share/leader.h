@@ -26,6 +26,7 @@ struct share_leaders {
     struct share_leader *by_key; /* owned; hash table */
     uint64_t last_holder;
     struct fair_quota memory; /* bytes for unfinished records, by the user that loaded them */
+    struct fair_quota pages;  /* take pages, likewise */
     bool is_stopping;         /* every acknowledgement waits for its Store */
 };
 
@@ -41,6 +42,7 @@ struct share_handle {
     uint64_t losses, reported_losses; /* times that an unload has dropped some of those */
     struct share_holder worker;
     uint32_t member_crc;
+    uint8_t take_row;  /* in the current take page, or 0 */
     bool may_claim;    /* see struct share_origin */
     bool is_server;    /* likewise */
     bool is_forwarded; /* see struct share_origin */
@@ -108,7 +110,7 @@ int share_handle_open(
 /** Releases the handle's records and closes it. Does nothing if it is closed. */
 void share_handle_close(struct share_handle *handle);
 
-/** Returns true if the handle has neither records nor unconfirmed acknowledgements. */
+/** Returns true if the handle has no records, take page or unconfirmed acknowledgements. */
 bool share_handle_is_idle(const struct share_handle *handle);
 
 /* ---- acquiring ------------------------------------------------------------------------------- */

@@ -12,6 +12,7 @@
 #include "record/crc32c.h"
 #include "replication/replica.h"
 #include "share/leader_state.h"
+#include "share/page.h"
 #include "share/reader.h"
 #include "storage/log/log.h"
 
@@ -67,6 +68,7 @@ share_claim(struct share_handle *handle, struct cached_log *log, struct share_cl
         log_find_epoch_end(log->log, leader_epoch, &end) < 0)
         return false;
 
+    share_page_close(l);
     share_leader_trim(l, &bounds);
     task_wake(&l->task);
     claim->holder = handle->holder;
@@ -84,9 +86,8 @@ share_end_claims(struct share_handle *handle)
     task_wake(&handle->leader->task);
 }
 
-/** Returns true if the handle's worker keeps failing, and can leave the records to another. */
-static bool
-is_slowed(const struct share_handle *handle)
+bool
+share_handle_is_slowed(const struct share_handle *handle)
 {
     const struct share_leader *l = handle->leader;
     if (!share_holder_is_failing(&handle->worker))
@@ -103,7 +104,8 @@ int64_t
 share_resume_ms(struct share_handle *handle)
 {
     handle->worker.active_ms = now_ms(handle->leader);
-    return max_i64(handle->leader->grace_end_ms, is_slowed(handle) ? handle->worker.resume_ms : 0);
+    return max_i64(handle->leader->grace_end_ms,
+        share_handle_is_slowed(handle) ? handle->worker.resume_ms : 0);
 }
 
 /** The context of acquire_batch(). */
@@ -186,21 +188,23 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     if (!is_at_lock_limit(l, &scan.config))
         l->progress_ms = acquisition->now_ms;
 
-    /* Read from the first available offset. acquire_batch() locks the records on the way. A worker
-     * that keeps failing gets as few as possible. */
+    /* A worker that keeps failing gets as few records as possible. No worker can acquire more than
+     * unfinished_max, so it is useless to read more. */
+    if (share_handle_is_slowed(handle))
+        acquisition->remaining = 1;
+    int64_t records_max = min_i64(acquisition->remaining, scan.config.unfinished_max);
+    int64_t end = share_visible_end(l->table->deps, &l->key, &bounds);
+    share_page_begin_acquire(l, records_max, end, &scan.config);
+
+    /* Read from the first available offset. acquire_batch() locks the records on the way. */
     struct log_read_options options = *limits;
     options.offset = share_partition_peek(&l->state, &scan.config);
     options.on_batch = acquire_batch;
     options.context = &scan;
     int64_t record_count = acquisition->record_count;
     acquisition->holder = handle->holder;
-    if (is_slowed(handle))
-        acquisition->remaining = 1;
-
-    /* No worker can acquire more than unfinished_max records, so it is useless to read more. */
-    if (options.offset < share_visible_end(l->table->deps, &l->key, &bounds))
-        rc = share_read(l->table->deps, &l->key, log->log, &options,
-            min_i64(acquisition->remaining, scan.config.unfinished_max), slice);
+    if (options.offset < end)
+        rc = share_read(l->table->deps, &l->key, log->log, &options, records_max, slice);
 
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = handle_corruption(l, &scan.config, log, options.offset, slice->next_offset);
@@ -266,6 +270,9 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
         return err_set(BUS_ERR_INVALID_RECORD_STATE,
             "this session holds no records of the partition; a new leader ends all locks");
 
+    if (count > 0 && items[count - 1].end > l->state.next)
+        share_page_absorb(l);
+
     const struct share_config config = share_leader_config(l);
     const struct share_acks acks = {items, count, handle->holder, l->log_start_offset};
     bool had_changed = l->state.has_changed;
@@ -273,7 +280,7 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
     if (rc < 0)
         return rc;
 
-    share_holder_add_acks(&handle->worker, &acks, is_slowed(handle), now_ms(l));
+    share_holder_add_acks(&handle->worker, &acks, share_handle_is_slowed(handle), now_ms(l));
     if (!is_at_lock_limit(l, &config))
         l->progress_ms = now_ms(l);
     task_wake(&l->task);

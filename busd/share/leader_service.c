@@ -39,6 +39,15 @@ share_may_be_outdated(const struct share_deps *deps, const struct share_key *key
            find_replies(image, image_find_topic_by_id(image, &key->topic_id));
 }
 
+void
+share_leader_defer_records(struct share_leader *l, int64_t records)
+{
+    if (l->deferred.records == 0)
+        l->deferred.since_ms = now_ms(l);
+    l->deferred.records += records;
+    l->deferred.has_begun = true;
+}
+
 bool
 share_leader_defer_acks(const struct share_handle *handle, const struct share_acks *acks)
 {
@@ -58,12 +67,9 @@ share_leader_defer_acks(const struct share_handle *handle, const struct share_ac
         !find_replies(image_of(l), image_find_topic_by_id(image_of(l), &l->key.topic_id)))
         return false;
 
-    if (l->deferred.records == 0) {
-        l->deferred.since_ms = now_ms(l);
+    if (l->deferred.records == 0)
         l->deferred.check_ms = now_ms(l) + STORE_DELAY_MS;
-    }
-    l->deferred.records += records;
-    l->deferred.has_begun = true;
+    share_leader_defer_records(l, records);
     return true;
 }
 
@@ -123,7 +129,7 @@ share_leader_run_deferred(struct share_leader *l)
 
     /* The replies for other partitions and groups fill the topic too, so this check is repeated
      * even while no request arrives here. */
-    deferred->check_ms = now_ms(l) + STORE_DELAY_MS;
+    deferred->check_ms = next_period_ms(l, STORE_DELAY_MS);
     if (deferred->records >= DEFERRED_RECORDS_MAX ||
         now_ms(l) - deferred->since_ms >= DEFER_MS_MAX || !are_receipts_safe(l))
         l->store_ms = min_i64(l->store_ms, now_ms(l));

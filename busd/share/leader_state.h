@@ -48,6 +48,8 @@ struct share_leader {
 
     struct share_partition state; /* empty unless it is LOADED */
     struct quota_charge memory;   /* of the state */
+    struct share_page *page;      /* owned; see page.h; NULL if there is none */
+    int64_t next_page_ms;         /* no page is opened before this time */
     int64_t log_start_offset;
     int64_t outdated_end;  /* an earlier load may have finished the records below this offset */
     int64_t progress_ms;   /* of the last fetch or acknowledgement below the limit of locks */
@@ -83,6 +85,13 @@ static inline int64_t
 now_ms(const struct share_leader *l)
 {
     return clock_source_mono_ms(l->table->deps->clock);
+}
+
+/** Returns the next multiple of an interval, so that periodic work shares the wake-ups of busd. */
+static inline int64_t
+next_period_ms(const struct share_leader *l, int64_t interval_ms)
+{
+    return (now_ms(l) / interval_ms + 1) * interval_ms;
 }
 
 /** Returns the current metadata (borrowed). */
@@ -125,8 +134,16 @@ void share_leader_report_expiry(struct share_leader *l, int64_t count);
 int64_t share_deleted_offset(
     const struct share_deps *deps, const struct share_key *key, int64_t start_offset);
 
-/** Finishes the records before the start of the log, and counts the lost ones as expired. */
+/**
+ * Absorbs the take page. Then finishes the records before the start of the log, and counts the lost
+ * ones as expired.
+ */
 void share_leader_trim(struct share_leader *l, const struct log_bounds *bounds);
+
+/* ---- leader_requests.c ----------------------------------------------------------------------- */
+
+/** Returns true if the handle's worker keeps failing, and can leave the records to another. */
+bool share_handle_is_slowed(const struct share_handle *handle);
 
 /* ---- leader_store.c -------------------------------------------------------------------------- */
 
@@ -158,6 +175,9 @@ int64_t share_leader_run_call(struct share_leader *l);
 
 /** Returns true, and counts them, if applied acknowledgements are final without a Store. */
 bool share_leader_defer_acks(const struct share_handle *handle, const struct share_acks *acks);
+
+/** Counts acceptances that are final without a Store, such as those in a take page. */
+void share_leader_defer_records(struct share_leader *l, int64_t records);
 
 /**
  * Makes the Store due once it can no longer be deferred. Returns when to continue, or INT64_MAX.

@@ -14,6 +14,7 @@
 #include "share/epochs.h"
 #include "share/layers.h"
 #include "share/leader_state.h"
+#include "share/page.h"
 #include "share/reader.h"
 #include "storage/log/log.h"
 
@@ -47,6 +48,8 @@ current_epoch(const struct share_leader *l)
 void
 share_leader_unload(struct share_leader *l)
 {
+    share_page_close(l);
+
     /* Each session must report its unstored acknowledgements as lost. A worker that holds no
      * records has nothing to claim, so the next load need not wait for that worker. */
     for (struct share_handle *h = l->handles; h; h = h->next) {

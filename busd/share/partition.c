@@ -308,6 +308,39 @@ share_partition_acquire(struct share_partition *p, const struct share_config *co
     return 0;
 }
 
+int
+share_partition_reserve(struct share_partition *p, size_t count)
+{
+    return count == 0 || reserve(p, count) ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+void
+share_partition_lock_taken(
+    struct share_partition *p, int64_t offset, uint64_t holder, int64_t deadline_ms)
+{
+    MUST(offset >= p->next && holder != 0 && p->range_count < p->range_capacity);
+    const struct share_range taken = {.first = offset,
+        .end = offset + 1,
+        .deadline_ms = deadline_ms,
+        .holder = holder,
+        .deliveries = 1,
+        .state = SHARE_ACQUIRED};
+    take_new(p, &taken);
+    p->counts[SHARE_ACQUIRED]++;
+}
+
+int
+share_partition_add_available(struct share_partition *p, int64_t end)
+{
+    MUST(end > p->next);
+    if (!reserve(p, 1))
+        return -BUS_ERR_NO_MEMORY;
+
+    take_new(p, &(struct share_range){.first = p->next, .end = end});
+    normalize(p);
+    return 0;
+}
+
 void
 share_partition_expire(struct share_partition *p, int64_t end)
 {

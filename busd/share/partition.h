@@ -149,6 +149,19 @@ int64_t share_partition_peek(const struct share_partition *p, const struct share
 int share_partition_acquire(struct share_partition *p, const struct share_config *config,
     struct share_acquisition *acquisition, int64_t first, int64_t end);
 
+/** Reserves the memory for `count` calls of share_partition_lock_taken(). Fails with NO_MEMORY. */
+int share_partition_reserve(struct share_partition *p, size_t count);
+
+/**
+ * Locks an offset from `next` on that `holder` has taken by itself, as its first delivery and
+ * regardless of the limits. The offsets between `next` and it are finished.
+ */
+void share_partition_lock_taken(
+    struct share_partition *p, int64_t offset, uint64_t holder, int64_t deadline_ms);
+
+/** Makes the offsets from `next` to `end`, which is above it, available. Fails with NO_MEMORY. */
+int share_partition_add_available(struct share_partition *p, int64_t end);
+
 /** A record that a worker still has, although its lock has ended with a session or a load. */
 struct share_claim {
     int64_t offset;

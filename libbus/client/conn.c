@@ -258,6 +258,13 @@ conn_wake(struct conn *conn)
 }
 
 void
+conn_expect_fds(struct conn *conn)
+{
+    /* Relaxed: see receive(). */
+    atomic_store_explicit(&conn->expects_fds, true, memory_order_relaxed);
+}
+
+void
 conn_set_reader(struct conn *conn, enum conn_reader reader)
 {
     pthread_mutex_lock(&conn->lock);

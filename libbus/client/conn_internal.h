@@ -38,6 +38,7 @@ struct conn {
     _Atomic int32_t local_node;
     _Atomic bool is_cluster;
     _Atomic bool is_forwarded;
+    _Atomic bool expects_fds; /* see conn_expect_fds() */
     _Atomic uint32_t epoch;
     _Atomic bool connected;
     _Atomic int64_t absent_ms; /* see conn_absent_ms() */

@@ -181,6 +181,10 @@ static int
 take_fds(struct conn *conn, const struct api_info *api, struct conn_response *response)
 {
     int expected = expected_fd_count(api, response->message);
+    /* A take page is optional: a server that has no descriptor left for it fetches instead. Its
+     * session has one ShareFetch in flight, so any fd belongs to that. */
+    if (api->key == API_SHARE_FETCH)
+        expected = conn->fd_count;
     if (expected == 0 || conn_is_forwarded(conn))
         return 0;
 
@@ -348,9 +352,12 @@ receive(struct conn *conn)
     if (!space)
         return -BUS_ERR_NO_MEMORY;
 
-    /* Only the connection of the bus attaches. The others save the system call in fd_begin(). */
-    ssize_t n = conn->node < 0 ? recv_with_fds(conn, space, available)
-                               : recv(conn->fd, space, available, 0);
+    /* A connection that gets no fds saves the system call in fd_begin(). Relaxed: it is set before
+     * the request is sent. */
+    bool gets_fds =
+        conn->node < 0 || atomic_load_explicit(&conn->expects_fds, memory_order_relaxed);
+    ssize_t n =
+        gets_fds ? recv_with_fds(conn, space, available) : recv(conn->fd, space, available, 0);
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return 0;
     /* A tunnel also ends if only the other broker is down, so its error must not blame the local

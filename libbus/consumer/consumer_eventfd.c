@@ -17,6 +17,7 @@
 #include "process/fd.h"
 #include "process/fork.h"
 #include "process/thread.h"
+#include "worker/worker.h"
 
 #include <errno.h>
 #include <sys/eventfd.h>
@@ -97,10 +98,14 @@ watcher_main(void *arg)
         consumer_wait_begin(consumer, &watcher->word, &set);
         int64_t alarm_ns = min_i64(
             watcher->alarm_ns, atomic_load_explicit(&watcher->result_ns, memory_order_relaxed));
-        if (now_ns >= alarm_ns || consumer_is_stopped(consumer) ||
+        bool can_take = watcher->awaits_pages && worker_begin_wait(consumer->worker, &set);
+        if (can_take || now_ns >= alarm_ns || consumer_is_stopped(consumer) ||
             assignment_needs_check(consumer, now_ns) ||
             consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(watcher);
+            /* The event loop may be busy for a long time, so other servers must not rely on it. */
+            if (watcher->awaits_pages)
+                worker_end_wait(consumer->worker);
             continue;
         }
 

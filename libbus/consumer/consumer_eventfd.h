@@ -29,7 +29,8 @@ struct fd_watcher {
     pthread_t thread;
     int event_fd;
     enum watcher_state state;
-    int64_t alarm_ns;          /* when to make the fd readable even without records */
+    bool awaits_pages; /* see struct worker_poll; only then may the watcher use the worker */
+    int64_t alarm_ns;  /* when to make the fd readable even without records */
     _Atomic int64_t result_ns; /* see fd_watcher_expect_result() */
     _Atomic uint32_t word;     /* wakes a watcher that is armed */
 };

@@ -26,6 +26,7 @@
 #include "reader/partition_reader.h"
 #include "reader/reader_errors.h"
 #include "shm/channel.h"
+#include "worker/worker.h"
 
 enum {
     SPIN_MIN_NS = 1000,         /* long enough that a spin can still succeed */
@@ -554,9 +555,10 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     return 0;
 }
 
-/* Spins for up to the current budget. Returns 1 if a reader became ready, else 0. */
-static int
-spin(struct bus_consumer *consumer, int64_t deadline_ns)
+/* Spins for up to the current budget. Returns 1 if `is_ready` became true, else 0. */
+static inline __attribute__((always_inline)) int
+spin(struct bus_consumer *consumer, bool (*is_ready)(const struct bus_consumer *),
+    int64_t deadline_ns)
 {
     int64_t max_ns = consumer->settings.spin_us * 1000;
     if (max_ns == 0)
@@ -574,7 +576,7 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
         /* Each any_ready() checks all awake readers. The `| 1` advances the loop if there are
          * none. */
         for (size_t i = 0; i < CHECKS_PER_CLOCK_READ; i += consumer->wait.awake_count | 1) {
-            if (any_ready(consumer)) {
+            if (is_ready(consumer)) {
                 consumer->wait.spin_ns = min_i64(consumer->wait.spin_ns * 2 + SPIN_MIN_NS, max_ns);
                 return 1;
             }
@@ -586,6 +588,18 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
 
     consumer->wait.spin_ns = max_i64(consumer->wait.spin_ns / 2, SPIN_MIN_NS);
     return 0;
+}
+
+static bool
+any_page_ready(const struct bus_consumer *consumer)
+{
+    return worker_can_take(consumer->worker);
+}
+
+bool
+consumer_spin_on_pages(struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    return spin(consumer, any_page_ready, deadline_ns) == 1;
 }
 
 /*
@@ -603,7 +617,7 @@ consumer_wait(
     struct bus_consumer *consumer, struct bus_record *records, int max, int64_t deadline_ns)
 {
     struct wait_set set;
-    if (spin(consumer, deadline_ns) == 1 && !is_late(consumer, deadline_ns)) {
+    if (spin(consumer, any_ready, deadline_ns) == 1 && !is_late(consumer, deadline_ns)) {
         int rc = consumer_read_next(consumer, records, max);
         if (rc != 0)
             return rc;

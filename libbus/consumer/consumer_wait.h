@@ -40,6 +40,9 @@ struct consumer_wait {
 int consumer_wait(
     struct bus_consumer *consumer, struct bus_record *records, int max, int64_t deadline_ns);
 
+/** Spins as consumer_wait() does, for a server. Returns true if a take page became ready. */
+bool consumer_spin_on_pages(struct bus_consumer *consumer, int64_t deadline_ns);
+
 /** Tries each reader that is not parked, without waiting. Returns what bus_poll() returns. */
 int consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max);
 

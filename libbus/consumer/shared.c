@@ -74,13 +74,14 @@ bus_consumer_set_concurrency(struct bus_consumer *consumer, int concurrency)
  * response which has arrived since makes the descriptor readable again.
  */
 static void
-arm_fd(struct bus_consumer *consumer, uint32_t seen, int64_t due_ns)
+arm_fd(struct bus_consumer *consumer, uint32_t seen, const struct worker_poll *poll)
 {
     fd_watcher_lock(&consumer->watcher);
     consumer->group_seen = seen;
     if (consumer->watcher.is_started) {
         fd_watcher_arm(consumer);
-        consumer->watcher.alarm_ns = due_ns;
+        consumer->watcher.alarm_ns = poll->due_ns;
+        consumer->watcher.awaits_pages = poll->awaits_pages;
     }
     fd_watcher_unlock_and_wake(&consumer->watcher);
 }
@@ -88,9 +89,32 @@ arm_fd(struct bus_consumer *consumer, uint32_t seen, int64_t due_ns)
 void
 shared_poll_later(struct bus_consumer *consumer)
 {
+    const struct worker_poll poll = {
+        .due_ns = clock_mono_ns() + settings_retry_ns(&consumer->settings)};
     /* Acquire: pairs with wait_word_wake(). */
-    arm_fd(consumer, atomic_load_explicit(&consumer->group_word, memory_order_acquire),
-        clock_mono_ns() + settings_retry_ns(&consumer->settings));
+    arm_fd(consumer, atomic_load_explicit(&consumer->group_word, memory_order_acquire), &poll);
+}
+
+/* Begins the wait of a poll, before its step. Returns the value of the group word. */
+static uint32_t
+begin_wait(struct bus_consumer *consumer, struct wait_set *set)
+{
+    wait_init(set);
+    wait_add_word(set, &consumer->group_word);
+    wait_add_word(set, &consumer->wake);
+    set->max_sleep_ms = SLEEP_MAX_MS;
+    wait_begin(set);
+    return set->entries[0].seen;
+}
+
+/* Returns true if a take page became ready. The spin ends if the group word is no longer `seen`. */
+static bool
+spin_on_pages(struct bus_consumer *consumer, uint32_t seen, int64_t deadline_ns)
+{
+    fd_watcher_lock(&consumer->watcher);
+    consumer->group_seen = seen;
+    fd_watcher_unlock(&consumer->watcher);
+    return consumer_spin_on_pages(consumer, deadline_ns);
 }
 
 int
@@ -99,11 +123,6 @@ shared_poll(
 {
     struct worker_poll poll = {records, max_records, .concurrency = consumer->concurrency,
         .deadline_ns = poll_deadline_ns(timeout_ms)};
-    struct wait_set set;
-    wait_init(&set);
-    wait_add_word(&set, &consumer->group_word);
-    wait_add_word(&set, &consumer->wake);
-    set.max_sleep_ms = SLEEP_MAX_MS;
 
     /* A poll waits beyond its timeout for a leader that is about to respond. If the leader is slow,
      * that would block an event loop, which learns of the response through the descriptor anyway.
@@ -112,8 +131,11 @@ shared_poll(
     if (consumer->watcher.is_started || consumer->context.must_not_wait)
         response_limit_ns = clock_mono_ns() + NS_PER_MS;
 
+    uint32_t seen;
+    bool has_spun = false;
     for (;;) {
-        wait_begin(&set);
+        struct wait_set set;
+        seen = begin_wait(consumer, &set);
         if (timeout_ms != 0 && consumer_is_woken(consumer)) {
             consumer_ack_wakeup(consumer);
             poll.due_ns = 0; /* records may be available */
@@ -128,15 +150,27 @@ shared_poll(
         int64_t end_ns = max_i64(poll.deadline_ns, min_i64(poll.response_ns, response_limit_ns));
         if (clock_mono_ns() >= end_ns)
             break;
-        wait_sleep(&set, min_i64(end_ns, poll.due_ns));
+
+        int64_t until_ns = min_i64(end_ns, poll.due_ns);
+        if (poll.awaits_pages) {
+            bool is_ready = !has_spun && spin_on_pages(consumer, seen, until_ns);
+            has_spun = true;
+            if (is_ready || worker_begin_wait(consumer->worker, &set))
+                continue;
+        }
+        wait_sleep(&set, until_ns);
     }
+
+    /* The application may not poll again soon, so another server must watch for requests. */
+    if (has_spun)
+        worker_end_wait(consumer->worker);
 
     /* A leader is about to respond, probably with records. Without a descriptor, the caller would
      * not learn of that, and would take a result of 0 for an empty queue. */
     if (consumer->context.must_not_wait && !consumer->watcher.is_started && poll.response_ns != 0)
         return -BUS_ERR_WOULD_BLOCK;
 
-    arm_fd(consumer, set.entries[0].seen, poll.due_ns);
+    arm_fd(consumer, seen, &poll);
     return 0;
 }
 

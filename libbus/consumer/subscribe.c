@@ -125,6 +125,10 @@ subscription_end(struct bus_consumer *consumer, int64_t deadline_ns)
         for (size_t i = 0; i < consumer->unfiltered.count; i++)
             (void)bus_ack(consumer, &consumer->unfiltered.records[i], BUS_PUT_BACK);
         consumer->unfiltered.count = 0;
+
+        fd_watcher_lock(&consumer->watcher);
+        consumer->watcher.awaits_pages = false;
+        fd_watcher_unlock(&consumer->watcher);
         return worker_close(&consumer->worker, deadline_ns);
     }
 

@@ -50,6 +50,9 @@ enum { SHARE_JOBS_MAX = 1000 };
 /** StartAt, in the order of the choices of share.auto.offset.reset. */
 enum share_start { SHARE_START_LATEST = 0, SHARE_START_EARLIEST = 1 };
 
+/** The TakeRow that withdraws a take page. */
+enum { SHARE_PAGE_WITHDRAWN = -1 };
+
 /** Purpose of ShareGroupHeartbeat: whose defaults the group gets. */
 enum share_purpose { SHARE_PURPOSE_KAFKA = 0, SHARE_PURPOSE_QUEUE = 1, SHARE_PURPOSE_SERVICE = 2 };
 

@@ -314,8 +314,13 @@ request_filter_check(
         filter->handovers = handovers;
         reload_receipts(filter, record);
     }
+
+    /* After a crash of busd, a fast service gets thousands of answered requests again. Those whose
+     * receipts are known must not cost a Fetch each. */
     int64_t now_ms = clock_wall_coarse_ms();
     if (needs_update(filter, record, now_ms)) {
+        if (answered_contains(find_partition(filter, record->partition), record->offset, &envelope))
+            return REQUEST_SKIP;
         update_receipts(filter, record, now_ms);
         now_ms = clock_wall_coarse_ms();
     }

@@ -5,6 +5,7 @@
 #ifndef WORKER_CONTEXT_H
 #define WORKER_CONTEXT_H
 
+#include "base/backoff.h"
 #include "base/err.h"
 #include "reader/context.h"
 #include "shm/wait.h"
@@ -38,6 +39,9 @@ struct worker_context {
 
     struct held_answer *held;           /* owned; the oldest first; see held.h */
     _Atomic bool commit_awaits_replies; /* each of those replies must bump `poll_word` */
+
+    size_t page_count;           /* partitions with a take page */
+    struct backoff page_backoff; /* delays the next request for one */
 
     _Atomic uint32_t thread_word; /* wakes the worker's thread */
     _Atomic bool is_thread_woken; /* it will run without a further wake-up */

@@ -6,6 +6,7 @@
 #include "base/list.h"
 #include "base/lock_check.h"
 #include "service/registry.h"
+#include "worker/page.h"
 
 #include <string.h>
 
@@ -92,7 +93,9 @@ held_release(struct worker_context *context, int64_t now_ns)
         if (job) {
             job->is_held = false;
             job->limit_ns = now_ns + context->readers->settings->max_job_duration_ms * NS_PER_MS;
-            jobs_set_ack(jobs, job, status == REPLY_FINAL ? held->ack : release, now_ns);
+            struct job_ack ack = status == REPLY_FINAL ? held->ack : release;
+            if (!worker_page_accept(context, held->partition, job, ack.type))
+                jobs_set_ack(jobs, job, ack, now_ns);
         }
         remove_answer(context, held);
     }

@@ -45,6 +45,14 @@ jobs_find(const struct jobs *jobs, uint64_t id)
 }
 
 void
+jobs_remove(struct jobs *jobs, struct job *job)
+{
+    const struct job *last = &jobs->items[--jobs->count];
+    job_fini(job);
+    memmove(job, job + 1, (size_t)(last - job) * sizeof *job);
+}
+
+void
 jobs_set_ack(struct jobs *jobs, struct job *job, struct job_ack ack, int64_t now_ns)
 {
     if (jobs->ack_count == 0)

@@ -96,6 +96,9 @@ job_fini(const struct job *job)
         free((char *)job->ack.reason);
 }
 
+/** Removes a job that has no acknowledgement. Pointers to later jobs become invalid. */
+void jobs_remove(struct jobs *jobs, struct job *job);
+
 /** Sets the acknowledgement of a running job. Copies its reason, or omits it if out of memory. */
 void jobs_set_ack(struct jobs *jobs, struct job *job, struct job_ack ack, int64_t now_ns);
 

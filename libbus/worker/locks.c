@@ -10,6 +10,7 @@
 
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "worker/page.h"
 
 #include <stdlib.h>
 
@@ -66,12 +67,28 @@ locks_lose_all(
 }
 
 int64_t
+locks_renewal_interval_ns(const struct worker_context *context)
+{
+    return min_i64(context->lock_ns / 3, SHARE_RENEW_MS * NS_PER_MS);
+}
+
+void
+locks_renew_all(struct worker_partition *partition, int64_t now_ns)
+{
+    /* The time 0 makes the renewals overdue, so that they are sent without lingering. */
+    struct jobs *jobs = &partition->jobs;
+    for (size_t i = 0; i < jobs->count; i++)
+        if (job_may_be_renewed(&jobs->items[i], now_ns))
+            jobs_set_ack(jobs, &jobs->items[i], (struct job_ack){.type = SHARE_ACK_RENEW}, 0);
+}
+
+int64_t
 locks_maintain(struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
 {
     MUST_HOLD(context->lock);
 
     struct jobs *jobs = &partition->jobs;
-    int64_t interval_ns = min_i64(context->lock_ns / 3, SHARE_RENEW_MS * NS_PER_MS);
+    int64_t interval_ns = locks_renewal_interval_ns(context);
     int64_t due_ns = INT64_MAX, renew_ns = INT64_MAX;
 
     remove_lost(context, partition, now_ns,
@@ -89,11 +106,8 @@ locks_maintain(struct worker_context *context, struct worker_partition *partitio
     if (renew_ns > now_ns)
         return min_i64(due_ns, renew_ns);
 
-    /* Once one renewal is due, renew all jobs in the same request. The time 0 makes the renewals
-     * overdue, so that they are sent without lingering. */
-    for (size_t i = 0; i < jobs->count; i++)
-        if (job_may_be_renewed(&jobs->items[i], now_ns))
-            jobs_set_ack(jobs, &jobs->items[i], (struct job_ack){.type = SHARE_ACK_RENEW}, 0);
+    /* Once one renewal is due, renew all jobs in the same request. */
+    locks_renew_all(partition, now_ns);
     return due_ns;
 }
 
@@ -158,6 +172,7 @@ locks_suspend(
 
     /* The leader waits for each worker that has fetched, so claim even if there is no job. */
     worker_partition_drop_unread(context, partition);
+    worker_page_drop(context, partition);
     partition->must_claim = partition->was_fetched;
     partition->request = NOT_LISTED;
     /* The count makes a server check which requests have been answered. A partition that was never

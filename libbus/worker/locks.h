@@ -9,6 +9,12 @@
 
 #include "worker/partition.h"
 
+/** Returns the time after which the lock of a running job is renewed. */
+int64_t locks_renewal_interval_ns(const struct worker_context *context);
+
+/** Queues a renewal of each job that permits one, to be sent at once. */
+void locks_renew_all(struct worker_partition *partition, int64_t now_ns);
+
 /** Gives up the jobs whose locks have ended, and queues due renewals. Returns when to call again.
  */
 int64_t locks_maintain(

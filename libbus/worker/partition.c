@@ -43,11 +43,25 @@ is_well_formed(const struct share_fetch_response_topic_partition *acquired)
     return acquired->location || acquired->records.len > 0;
 }
 
+void
+worker_partition_set_epoch(
+    struct worker_context *context, struct worker_partition *partition, int32_t leader_epoch)
+{
+    /* A new leader epoch may end all locks, even if the leader and its session stay. Count it as a
+     * lost session, so that a server checks which requests have been answered. */
+    counter_add(&context->readers->lost_sessions, leader_epoch != partition->leader_epoch);
+    partition->leader_epoch = leader_epoch;
+}
+
 int
 worker_partition_add_unread(struct worker_context *context, struct worker_partition *partition,
     const struct share_fetch_response_topic_partition *acquired, int64_t now_ns)
 {
     MUST_HOLD(context->lock);
+
+    /* A server takes from its page while its long poll is in flight. These records are older. */
+    if (partition->unread.is_from_page)
+        worker_partition_release_unread(context, partition, 0, now_ns);
 
     if (partition->unread.ranges || !is_well_formed(acquired))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent invalid ranges of acquired records");
@@ -78,11 +92,7 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
     if (acquired->location)
         context->local_node = partition->leader;
     context->may_run_alone |= unread.runs_alone;
-
-    /* A new leader epoch may end all locks, even if the leader and its session stay. Count it as a
-     * lost session, so that a server checks which requests have been answered. */
-    counter_add(&context->readers->lost_sessions, unread.leader_epoch != partition->leader_epoch);
-    partition->leader_epoch = unread.leader_epoch;
+    worker_partition_set_epoch(context, partition, unread.leader_epoch);
 
     partition->unread = unread;
     DL_APPEND(context->unread, partition);

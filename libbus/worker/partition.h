@@ -17,16 +17,17 @@ struct unread_range {
     int32_t deliveries;
 };
 
-/** What remains of one response. A session does not fetch while the worker has unread records. */
+/** What remains of one response or take. No fetch starts while the worker has unread records. */
 struct unread {
     struct unread_range *ranges; /* owned; NULL if there is nothing */
     size_t at, count;            /* the ranges from `at` on remain */
     int64_t lock_end_ns;
     int32_t leader_epoch;
-    bool runs_alone;  /* there is one record, beside which no other job may run */
-    int64_t since_ns; /* the last time that records arrived or were read */
-    bool is_begun;    /* the reader is at these records, and has taken `batches` */
-    uint8_t *batches; /* owned; NULL if the records are read in place, at `location` */
+    bool runs_alone;   /* there is one record, beside which no other job may run */
+    int64_t since_ns;  /* the last time that records arrived or were read */
+    bool is_begun;     /* the reader is at these records, and has taken `batches` */
+    bool is_from_page; /* they are read in place, but have no `location` */
+    uint8_t *batches;  /* owned; NULL if the records are read in place, at `location` */
     size_t size;
     struct share_fetch_response_topic_partition_location location;
 };
@@ -49,6 +50,7 @@ struct worker_partition {
     struct backoff backoff; /* delays its next listing */
     struct stall request_stall, read_stall;
 
+    struct worker_page *page; /* owned; see page.h; NULL if the worker fetches all records */
     struct unread unread;
     struct worker_partition *prev, *next; /* in the context's queue, if it has unread records */
     struct jobs jobs;
@@ -65,6 +67,10 @@ int worker_partitions_add(struct worker_context *context, const char *topic, int
 
 /** Frees all partitions. Their records become invalid. */
 void worker_partitions_free(struct worker_context *context);
+
+/** Records the leader epoch in which the next records are acquired. */
+void worker_partition_set_epoch(
+    struct worker_context *context, struct worker_partition *partition, int32_t leader_epoch);
 
 /** Queues the records that a response has acquired. Returns 0, NO_MEMORY or CORRUPT_MESSAGE. */
 int worker_partition_add_unread(struct worker_context *context, struct worker_partition *partition,

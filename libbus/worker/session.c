@@ -18,6 +18,7 @@
 #include "process/checkers.h"
 #include "reader/partition_reader.h"
 #include "worker/locks.h"
+#include "worker/page.h"
 
 #include <stdlib.h>
 
@@ -142,7 +143,7 @@ must_list(const struct worker_partition *partition, enum session_request kind, i
         return kind == SESSION_CLAIM && partition->must_claim &&
                now_ns >= partition->backoff.due_ns;
 
-    if (partition->jobs.ack_count > 0)
+    if (partition->jobs.ack_count > 0 || (partition->page && is_fetch(kind)))
         return true;
     if (kind == SESSION_CONFIRM && partition->commit == COMMIT_REQUESTED)
         return true;
@@ -185,6 +186,7 @@ fill_partitions(const struct session *session, enum session_request kind, int64_
                                  partition->jobs.may_have_renewal;
 
         entry->partition_index = partition->index;
+        entry->has_page = partition->page != NULL;
         topic->partitions_count++;
         int rc = kind == SESSION_CLAIM ? locks_fill_claims(partition, arena, entry++)
                                        : jobs_take_acks(&partition->jobs, now_ns, arena, entry++);
@@ -239,7 +241,10 @@ start_request(struct session *session, enum session_request kind, int max_record
                                                                           : SHARE_START_LATEST,
         .in_place = !attachment_layout_differs(session->context->readers->bus),
         .may_claim = true,
-        .is_server = session->context->is_server};
+        .is_server = session->context->is_server,
+        .may_take = worker_pages_are_wanted(session->context, now_ns)};
+    if (request.may_take)
+        conn_expect_fds(session->conn);
 
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);
@@ -340,6 +345,7 @@ fail_partition(struct session *session, struct worker_partition *partition,
         return -BUS_ERR_NO_MEMORY;
     session->failed[session->failed_count++] = failed;
     if (partition) {
+        worker_page_drop(session->context, partition);
         partition->is_listed = false;
         /* Jobs are lost unless they are claimed within SHARE_CLAIM_MS, so retry sooner for them. */
         int64_t max_ms = partition->must_claim && partition->jobs.count > 0
@@ -427,6 +433,10 @@ receive_partition(struct session *session, const struct uuid *topic_id,
     if (!partition || entry->error_code != 0)
         return fail_partition(session, partition,
             (struct failed_partition){*topic_id, entry->partition_index}, now_ns);
+
+    if (entry->take_row != 0)
+        worker_page_receive(context, partition, entry,
+            session->response->fd_count > 0 ? session->response->fds[0] : -1);
 
     /* The ranges in the response to a claim are the granted claims, and not new records. */
     if (entry->acquired_records_count <= 0 || session->request == SESSION_CLAIM)

@@ -5,6 +5,7 @@
 
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "client/local_broker.h"
 #include "reader/decode.h"
 #include "reader/held_buffer.h"
 #include "reader/mapping_fault.h"
@@ -19,6 +20,29 @@ fail_moved(void)
     return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the log has changed since the acquisition");
 }
 
+/*
+ * Returns false if busd may not know this client after a reconnect, if the shm generation has
+ * ended, or if the mapping has lost pages and shows zeros.
+ */
+static bool
+is_mapping_usable(const struct partition_reader *reader)
+{
+    const struct attachment *attachment = &reader->attachment;
+    return attachment->mapped && !attachment_is_stale(attachment) &&
+           !attachment_is_fenced(attachment) && !reader_has_fault(reader);
+}
+
+/* Maps the current shm generation. Returns like attachment_attach(). */
+static int
+map_log(struct partition_reader *reader)
+{
+    struct attachment *attachment = &reader->attachment;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
+    cursor_fini(&reader->cursor);
+    cursor_init(&reader->cursor, &attachment->mapping, 0, CURSOR_UNCOMMITTED);
+    return attachment_attach(attachment, 0, reader_deadline_ns(attachment->bus));
+}
+
 /* Maps the shm generation in which the records were acquired. */
 static int
 attach(const struct worker_context *context, struct partition_reader *reader,
@@ -26,19 +50,12 @@ attach(const struct worker_context *context, struct partition_reader *reader,
 {
     struct attachment *attachment = &reader->attachment;
     uint32_t generation = (uint32_t)partition->unread.location.generation;
-    /* Even in the same generation, attach again if busd may not know this client after a reconnect,
-     * if the generation has ended, or if the mapping has lost pages and shows zeros. */
-    if (attachment->mapped && attachment->generation == generation &&
-        !attachment_is_stale(attachment) && !attachment_is_fenced(attachment) &&
-        !reader_has_fault(reader))
+    if (is_mapping_usable(reader) && attachment->generation == generation)
         return 0;
     if (context->readers->must_not_wait)
         return -BUS_ERR_WOULD_BLOCK;
 
-    reader->iter_state = ITER_BETWEEN_BATCHES;
-    cursor_fini(&reader->cursor);
-    cursor_init(&reader->cursor, &attachment->mapping, 0, CURSOR_UNCOMMITTED);
-    int rc = attachment_attach(attachment, 0, reader_deadline_ns(attachment->bus));
+    int rc = map_log(reader);
     /* This libbus cannot map the log. With a transient error, the jobs are released unseen, and the
      * next request has them sent through the socket. */
     if (rc == -BUS_ERR_LAYOUT_VERSION)
@@ -62,17 +79,24 @@ suits_unread(const struct partition_reader *reader, const struct worker_partitio
            (!attachment->registered || uuid_equal(&attachment->topic_id, &partition->topic_id));
 }
 
+/* Returns the partition's reader, which is new unless it was suitable, or NULL if out of memory. */
+static struct partition_reader *
+ensure_reader(struct worker_context *context, struct worker_partition *partition)
+{
+    if (partition->reader && !suits_unread(partition->reader, partition))
+        reader_free(&partition->reader);
+    if (!partition->reader)
+        partition->reader = reader_new(context->readers, partition->topic, partition->index);
+    return partition->reader;
+}
+
 /* Moves the reader to the first unread record. */
 static int
 begin_unread(struct worker_context *context, struct worker_partition *partition)
 {
     struct unread *unread = &partition->unread;
-    struct partition_reader *reader = partition->reader;
-    if (reader && !suits_unread(reader, partition))
-        reader_free(&partition->reader);
-    if (!partition->reader)
-        partition->reader = reader_new(context->readers, partition->topic, partition->index);
-    if (!(reader = partition->reader))
+    struct partition_reader *reader = ensure_reader(context, partition);
+    if (!reader)
         return -BUS_ERR_NO_MEMORY;
 
     if (unread->batches) {
@@ -85,7 +109,7 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
         return 0;
     }
 
-    int rc = attach(context, reader, partition);
+    int rc = unread->is_from_page ? 0 : attach(context, reader, partition);
     int64_t first = unread->ranges[0].first;
     /* If the records follow in the batch that the reader is in, keep the iterator. A worker that
      * takes the records of a large batch one at a time then decodes it only once. */
@@ -93,8 +117,15 @@ begin_unread(struct worker_context *context, struct worker_partition *partition)
                       first < reader->batch_next))
         return rc;
 
+    /* A seek needs busd, so a server with a page passes over the requests of the others instead. */
     reader->iter_state = ITER_BETWEEN_BATCHES;
-    cursor_move(&reader->cursor, first, unread->location.segment_offset, unread->location.position);
+    if (!unread->is_from_page)
+        cursor_move(
+            &reader->cursor, first, unread->location.segment_offset, unread->location.position);
+    else if (reader->cursor.segment && first >= reader->cursor.offset)
+        cursor_skip_to(&reader->cursor, first);
+    else
+        cursor_seek(&reader->cursor, first);
     return 0;
 }
 
@@ -299,6 +330,16 @@ read_record(struct read *read)
                                              : take_gap(read, offset + 1);
 }
 
+/*
+ * Returns true if a batch from a take page must be released unseen. Only the leader knows whether a
+ * transaction is committed, and it must count the offsets that the log has lost.
+ */
+static bool
+needs_leader(const struct batch_header *header)
+{
+    return (header->attributes & BATCH_ATTR_TRANSACTIONAL) || header->count == 0;
+}
+
 static int
 read_batches(struct read *read)
 {
@@ -321,6 +362,8 @@ read_batches(struct read *read)
         reader->batch_next = 0; /* unknown, if the header is corrupt */
         if ((rc = next_batch(reader, settings, read->count > 0, &bytes, &header)) <= 0)
             return rc;
+        if (read->partition->unread.is_from_page && needs_leader(&header))
+            return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the batch must be fetched");
         if ((rc = begin_batch(reader, settings, read->count > 0, bytes, &header)) == 0)
             reader->iter_state = ITER_IN_BATCH;
     }
@@ -395,6 +438,40 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     if (rc < 0)
         worker_partition_release_unread(context, partition, 0, now_ns);
     return rc;
+}
+
+bool
+unread_is_attached(const struct worker_partition *partition)
+{
+    const struct partition_reader *reader = partition->reader;
+    return reader && reader->source != SOURCE_LEADER && is_mapping_usable(reader) &&
+           uuid_equal(&reader->attachment.mapped_topic_id, &partition->topic_id);
+}
+
+int
+unread_attach(
+    struct worker_context *context, struct worker_partition *partition, pthread_mutex_t *lock)
+{
+    MUST_HOLD(lock);
+
+    release_faulty_jobs(context, partition, clock_mono_ns());
+    struct partition_reader *reader = ensure_reader(context, partition);
+    if (!reader)
+        return -BUS_ERR_NO_MEMORY;
+
+    /* Handlers must be able to answer, and locks to be renewed, while this thread waits for busd.
+     * Those threads would read the mapping, so the partition has no reader until it is complete. */
+    partition->reader = NULL;
+    pthread_mutex_unlock(lock);
+
+    struct bus *bus = context->readers->bus;
+    int rc = local_broker_attach(bus, reader_deadline_ns(bus));
+    if (rc == 0 && !is_mapping_usable(reader))
+        rc = map_log(reader);
+
+    pthread_mutex_lock(lock);
+    partition->reader = reader;
+    return rc < 0 ? rc : 0;
 }
 
 void

@@ -24,6 +24,17 @@ enum { RECORD_JOB_ID, RECORD_PARTITION_SLOT };
 int unread_read(struct worker_context *context, struct worker_partition *partition,
     struct bus_record *records, int max, int64_t now_ns);
 
+/** Returns true if the partition's reader has the current log mapped. Thread: any. Blocks: no. */
+bool unread_is_attached(const struct worker_partition *partition);
+
+/**
+ * Maps the current log of a partition without unread records, and compares the clock with that of
+ * busd. Releases `lock`, which is the worker's, meanwhile. Returns 0, NO_MEMORY or an error of
+ * attachment_attach(). Invalidates records. Blocks: until reader_deadline_ns(), twice.
+ */
+int unread_attach(
+    struct worker_context *context, struct worker_partition *partition, pthread_mutex_t *lock);
+
 /** Unmaps the partition's deleted segments, unless it has unread records. Invalidates records. */
 void unread_release_deleted(struct worker_partition *partition);
 

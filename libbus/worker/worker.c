@@ -10,6 +10,9 @@
  *     sent          the answer is in flight; the response removes the job
  *     unconfirmed   the leader has applied the answer, but may not have stored it
  *
+ * A server with a take page (page.h) makes new requests unread without a fetch, and usually accepts
+ * them in the page, which removes the job at once.
+ *
  * Polls, commits and the worker's thread all process responses and send requests, under the
  * worker's lock. A session has one request in flight, so each of them may first have to end a long
  * poll. The member's thread reports the leaders.
@@ -30,6 +33,7 @@
 #include "worker/job_limit.h"
 #include "worker/locks.h"
 #include "worker/member.h"
+#include "worker/page.h"
 #include "worker/session.h"
 #include "worker/unread.h"
 
@@ -49,7 +53,13 @@ struct worker {
     struct job_limit job_limit;
     struct handlers handlers;
     int64_t release_deleted_ns;
+
+    size_t first_page;     /* the partition whose page is tried first, so that they take turns */
+    bool is_turn_of_pages; /* the last records came from a partition without a page */
+    bool has_taken;        /* from a page, since the thread's last run */
+
     pthread_t thread;
+    int64_t thread_due_ns; /* of its next run, at the latest */
     bool is_stopping;
 };
 
@@ -235,6 +245,14 @@ isolate_job(struct worker *worker, int64_t now_ns)
     return is_busy;
 }
 
+/* Returns false if, after a take, the thread only has locks to renew, and will run in time. */
+static bool
+needs_thread(const struct worker *worker, const struct worker_partition *partition, int64_t now_ns)
+{
+    return partition->unread.ranges || partition->jobs.ack_count > 0 ||
+           worker->thread_due_ns > now_ns + locks_renewal_interval_ns(&worker->context);
+}
+
 /* Reads from the first partition whose unread offsets have records. Returns like bus_poll(). */
 static int
 read_unread(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
@@ -244,8 +262,14 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
     while (rc == 0 && context->unread) {
         struct worker_partition *partition = context->unread;
         struct session *session = find_session(worker, partition->leader);
+        bool is_from_page = partition->unread.is_from_page;
         rc = unread_read(context, partition, poll->records, max_records, now_ns);
         poll->reader = rc > 0 ? partition->reader : NULL;
+        worker->is_turn_of_pages = !partition->page;
+
+        /* The leader handles whatever is unusual in a log: transactions, gaps and corruption. */
+        if (is_from_page && rc <= 0 && rc != -BUS_ERR_WOULD_BLOCK)
+            worker_page_fail(context, partition);
 
         /* Unreadable records have been released, and the next fetch would bring them back at once.
          * So back off, but report only an error that will not pass. */
@@ -260,7 +284,8 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
                 "read the jobs of %s-%d", partition->topic, partition->index);
         if (is_retried)
             rc = 0;
-        worker_wake_thread(context);
+        if (!is_from_page || needs_thread(worker, partition, now_ns))
+            worker_wake_thread(context);
     }
 
     /* The application is polling, so the remaining records may wait for its next poll. */
@@ -331,10 +356,11 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
     }
 
     /* The turn is that of the leader that was fetched from longest ago. Its request must not wait
-     * if other leaders are next, or if the poll ends soon and needs a prompt response. No turn
-     * begins while the response of another leader is imminent, or the two would race. */
+     * if other leaders or pages are next, or if the poll ends soon and needs a prompt response. No
+     * turn begins while the response of another leader is imminent, or the two would race. */
     if (turn && !is_waiting) {
-        bool needs_answer = candidates > 1 || poll->deadline_ns < now_ns + response_wait_ns;
+        bool needs_answer = candidates > 1 || worker->context.page_count > 0 ||
+                            poll->deadline_ns < now_ns + response_wait_ns;
         session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, max_records, now_ns);
     }
 
@@ -372,6 +398,90 @@ receive_from_backlog(struct worker *worker)
     free_unused_sessions(worker);
 }
 
+/* Attaches the log of a page. Returns 0 or WOULD_BLOCK. Lock held, but released meanwhile. */
+static int
+attach_for_page(struct worker *worker, struct worker_partition *partition)
+{
+    struct worker_context *context = &worker->context;
+    if (context->readers->must_not_wait)
+        return -BUS_ERR_WOULD_BLOCK;
+
+    worker_pages_end_wait(context);
+    worker_page_end_attach(context, partition, unread_attach(context, partition, &worker->lock));
+    return 0;
+}
+
+/*
+ * Takes requests from the first page that has any, and reads them. Returns like bus_poll(). Lock
+ * held, but released for an attach.
+ */
+static int
+read_pages(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
+{
+    struct worker_context *context = &worker->context;
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[worker->first_page];
+        if (worker_page_needs_attach(partition)) {
+            int rc = attach_for_page(worker, partition);
+            if (rc < 0)
+                return rc;
+            now_ns = clock_mono_ns();
+        }
+
+        /* A response has brought records while the lock was released. It has also changed the
+         * poll's word, so the next step follows at once. */
+        if (context->unread)
+            return 0;
+
+        if (++worker->first_page == context->count)
+            worker->first_page = 0;
+        enum take_status status = worker_page_take(context, partition, max_records, now_ns);
+        if (status == TAKE_DONE) {
+            worker->has_taken = true;
+            return read_unread(worker, poll, max_records, now_ns);
+        }
+
+        /* A renewal makes the leader absorb the page, which frees all seats. */
+        if (status == TAKE_NO_SEAT) {
+            locks_renew_all(partition, now_ns);
+            session_end_wait(find_session(worker, partition->leader));
+            poll->due_ns = min_i64(poll->due_ns, now_ns + linger_ns);
+            return 0;
+        }
+    }
+
+    poll->awaits_pages = context->page_count > 0;
+    return 0;
+}
+
+/*
+ * Fetches or takes new records. Returns like bus_poll(). Lock held, but released meanwhile.
+ *
+ * A page is always faster than a leader. So a server waits for a leader that probably has records,
+ * or a backlog would keep it from ever running a repeated request. If those records are merely of
+ * another partition, the pages get every other turn.
+ */
+static int
+get_records(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
+{
+    struct worker_context *context = &worker->context;
+    if (context->page_count > 0 && worker->is_turn_of_pages) {
+        worker->is_turn_of_pages = false;
+        int rc = read_pages(worker, poll, max_records, now_ns);
+        poll->awaits_pages = false;
+        if (rc != 0 || context->unread)
+            return rc;
+    }
+
+    request_records(worker, poll, max_records, now_ns);
+    receive_from_backlog(worker);
+    int rc = saved_error_take(&context->poll_error);
+
+    if (rc == 0 && context->page_count > 0 && poll->response_ns == 0 && !context->unread)
+        rc = read_pages(worker, poll, max_records, now_ns);
+    return rc;
+}
+
 /*
  * Forgets a failed acknowledgement once the worker has reached all its leaders again. It then gets
  * the affected jobs like any others, and its close, perhaps weeks later, must not fail for them.
@@ -392,6 +502,7 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
     poll->reader = NULL;
     poll->due_ns = INT64_MAX;
     poll->response_ns = 0;
+    poll->awaits_pages = false;
 
     pthread_mutex_lock(&worker->lock);
     int64_t now_ns = clock_mono_ns();
@@ -412,13 +523,40 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
 
     if (max_records > 0)
         rc = read_unread(worker, poll, max_records, now_ns);
-    if (max_records > 0 && rc == 0) {
-        request_records(worker, poll, max_records, now_ns);
-        receive_from_backlog(worker);
-        rc = saved_error_take(&context->poll_error);
-    }
+    if (max_records > 0 && rc == 0)
+        rc = get_records(worker, poll, max_records, now_ns);
+
+    if (!poll->awaits_pages)
+        worker_pages_end_wait(context);
     pthread_mutex_unlock(&worker->lock);
     return rc;
+}
+
+bool
+worker_can_take(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->lock);
+    bool is_ready = worker_pages_are_ready(&worker->context);
+    pthread_mutex_unlock(&worker->lock);
+    return is_ready;
+}
+
+bool
+worker_begin_wait(struct worker *worker, struct wait_set *set)
+{
+    pthread_mutex_lock(&worker->lock);
+    worker_pages_begin_wait(&worker->context, set);
+    bool is_ready = worker_pages_are_ready(&worker->context);
+    pthread_mutex_unlock(&worker->lock);
+    return is_ready;
+}
+
+void
+worker_end_wait(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->lock);
+    worker_pages_end_wait(&worker->context);
+    pthread_mutex_unlock(&worker->lock);
 }
 
 /* ---- acknowledging --------------------------------------------------------------------------- */
@@ -472,7 +610,7 @@ ack_if_intact(struct worker_context *context, struct worker_partition *partition
     }
 
     int rc = held_add(context, partition, job, ack);
-    if (rc == 0)
+    if (rc == 0 && !worker_page_accept(context, partition, job, ack.type))
         jobs_set_ack(&partition->jobs, job, ack, now_ns);
     return rc < 0 ? saved_error_set(&context->commit_error, rc) : 0;
 }
@@ -489,10 +627,14 @@ set_ack(struct worker_context *context, const struct bus_record *record, struct 
         context->partitions[record->reserved[RECORD_PARTITION_SLOT]];
     if (ack.type == SHARE_ACK_RENEW)
         job->limit_ns = now_ns + context->readers->settings->max_job_duration_ms * NS_PER_MS;
-    /* The first pending acknowledgement starts the thread's timer, in case no poll follows. */
-    if (partition->jobs.ack_count == 0)
+
+    /* The first pending acknowledgement starts the thread's timer, in case no poll follows. A held
+     * answer may have a reply that is complete already, and that will wake no thread. */
+    bool had_acks = partition->jobs.ack_count > 0;
+    int rc = ack_if_intact(context, partition, job, ack, now_ns);
+    if (!had_acks && (partition->jobs.ack_count > 0 || context->held))
         worker_wake_thread(context);
-    return ack_if_intact(context, partition, job, ack, now_ns);
+    return rc;
 }
 
 int
@@ -701,6 +843,11 @@ run_overdue(struct worker *worker, int64_t now_ns)
             due_ns = min_i64(due_ns, ack_ns + linger_ns);
         due_ns = min_i64(due_ns, query_stored_answers(session, now_ns));
     }
+
+    /* More requests will probably be taken. With this timer, they need not wake the thread. */
+    if (worker->has_taken)
+        due_ns = min_i64(due_ns, now_ns + locks_renewal_interval_ns(context));
+    worker->has_taken = false;
     return due_ns;
 }
 
@@ -721,7 +868,7 @@ run_thread(void *arg)
 
         pthread_mutex_lock(&worker->lock);
         bool is_stopping = worker->is_stopping;
-        int64_t due_ns = run_overdue(worker, clock_mono_ns());
+        int64_t due_ns = worker->thread_due_ns = run_overdue(worker, clock_mono_ns());
         pthread_mutex_unlock(&worker->lock);
         if (is_stopping)
             return NULL;
@@ -758,6 +905,8 @@ worker_free(struct worker *worker)
     }
     held_clear(&worker->context);
     handlers_fini(&worker->handlers);
+    for (size_t i = 0; i < worker->context.count; i++)
+        worker_page_drop(&worker->context, worker->context.partitions[i]);
     worker_partitions_free(&worker->context);
     pthread_mutex_unlock(&worker->lock);
 
@@ -835,6 +984,7 @@ worker_close(struct worker **worker, int64_t deadline_ns)
      * collect the fetches in flight, and release their records as unseen. */
     pthread_mutex_lock(&old->lock);
     warn_of_unanswered_jobs(&old->context);
+    worker_pages_end_wait(&old->context);
     int rc = run_until_done(old, step_drain, deadline_ns);
     if (rc == 0)
         rc = confirm_acks(old, deadline_ns);

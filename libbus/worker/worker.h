@@ -14,6 +14,7 @@
 #include "reader/context.h"
 #include "worker/jobs.h"
 
+struct wait_set;
 struct worker;
 
 /**
@@ -43,6 +44,7 @@ struct worker_poll {
     /* A leader probably has records and is about to respond, so the poll should not end before this
      * time, even after its deadline. */
     int64_t response_ns;
+    bool awaits_pages; /* the next step could take from a page, which does not change the word */
 };
 
 /**
@@ -51,6 +53,19 @@ struct worker_poll {
  * a millisecond for the response.
  */
 int worker_poll_step(struct worker *worker, struct worker_poll *poll);
+
+/** Returns true if a take page has work for a step. Thread: any. Blocks: for the worker's lock. */
+bool worker_can_take(struct worker *worker);
+
+/**
+ * Adds the futexes of the take pages to a set, after wait_begin(), and then returns like
+ * worker_can_take(). Other servers now rely on this one to notice new requests, until
+ * worker_end_wait() or a step without `awaits_pages`. Thread: any. Blocks: for the worker's lock.
+ */
+bool worker_begin_wait(struct worker *worker, struct wait_set *set);
+
+/** Leaves the waiting to other servers. Thread: any. Blocks: for the worker's lock. */
+void worker_end_wait(struct worker *worker);
 
 /**
  * Queues the acknowledgement of a record. Fails with INVALID_RECORD_STATE if the worker has no lock

@@ -101,6 +101,11 @@ struct session_ops {
      */
     int (*kick_fd)(struct session *session);
     /**
+     * Returns true if the limits permit fds in a response that is sent now. A request needs it if
+     * its fds are optional, so that api_passes_fds() does not delay it. NULL if there can be none.
+     */
+    bool (*may_pass_fds)(struct session *session);
+    /**
      * Has broker `node` serve the connection once the current response has been sent. Returns 0 or
      * BROKER_NOT_AVAILABLE. NULL if the connection cannot be routed.
      */

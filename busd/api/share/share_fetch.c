@@ -5,7 +5,11 @@
  *
  * A request with claims acquires nothing new. It only locks the jobs again that its worker was
  * running when its last session ended. See docs/design/queues.md.
+ *
+ * A server with a take page keeps a request waiting too. That brings only repeated deliveries, or
+ * the next page. See docs/design/take-page.md.
  */
+#include "api/request/attachments.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/share/share_request.h"
@@ -14,6 +18,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "share/confirmation.h"
+#include "share/page.h"
 #include "share/share.h"
 
 #include <stdlib.h>
@@ -36,6 +41,8 @@ struct fetch_item {
     bool awaits_records;
     int32_t leader_epoch;
     bool runs_alone;
+    bool has_page;                                            /* the request says so */
+    int8_t take_row;                                          /* for the response */
     const struct share_fetch_request_topic_partition *claims; /* NULL unless they are undecided */
     int32_t claimed;                                          /* the number that are decided */
     struct cached_log *watched; /* pinned; NULL until the request waits for it */
@@ -50,8 +57,9 @@ struct share_fetch {
     int64_t expires_ms;
     int64_t resume_ms; /* the earliest share_resume_ms() in the future, or INT64_MAX */
     bool has_claims;
-    bool has_failed; /* a partition has an error */
-    bool has_more;   /* a partition has so far found only offsets without records */
+    bool has_take_row; /* a partition has one */
+    bool has_failed;   /* a partition has an error */
+    bool has_more;     /* a partition has so far found only offsets without records */
 };
 
 /* ---- one partition --------------------------------------------------------------------------- */
@@ -124,6 +132,38 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
     return reads_in_place(r) ? locate(r, topic, bounds.generation, found) : 0;
 }
 
+/**
+ * Returns true if the client may get a take page. Through it, a server can skip or repeat requests,
+ * which gives it no new power only if it may write their log directly.
+ */
+static bool
+may_get_page(struct api_request *r, const struct topic_image *topic)
+{
+    const struct share_fetch_request *request = r->message;
+    struct session *session = r->session;
+    if (!request->may_take || !reads_in_place(r) || !session->ops->may_pass_fds)
+        return false;
+    return attach_may_write(r->api, session, topic) && session->ops->may_pass_fds(session);
+}
+
+/** Returns true if the client has the current take page, or gets it with this response. */
+static bool
+provide_page(struct api_request *r, struct share_handle *handle, const struct topic_image *topic,
+    struct fetch_item *found)
+{
+    if (found->has_page && share_page_is_usable(handle))
+        return true;
+
+    int fd, row = may_get_page(r, topic) ? share_page_attach(handle, &fd) : 0;
+    if (row == 0)
+        return false;
+
+    request_add_fd(r, fd);
+    found->take_row = (int8_t)row;
+    found->leader_epoch = share_leader_epoch(handle);
+    return true;
+}
+
 /* Decides the claims for one partition. Returns 0, YIELDED or NO_MEMORY. */
 static int
 grant_claims(struct api_request *r, struct share_handle *handle, struct cached_log *log,
@@ -187,9 +227,11 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
 
     /* The worker must wait while others may still claim their jobs, or if it keeps failing. */
     int64_t resume_ms = share_resume_ms(&p->handle);
-    if (resume_ms <= request_now_ms(r))
+    if (resume_ms > request_now_ms(r))
+        f->resume_ms = min_i64(f->resume_ms, resume_ms);
+    else if (!provide_page(r, &p->handle, topic, found) || share_page_has_repeats(&p->handle))
         return acquire(r, &p->handle, topic, log, found);
-    f->resume_ms = min_i64(f->resume_ms, resume_ms);
+
     share_await_store(&p->handle, &item->waiter, &r->task);
     return PEER_CALL_PENDING;
 }
@@ -239,6 +281,7 @@ fill_partition(struct api_request *r, size_t i, struct share_acknowledge_respons
         .location = found->location,
         .leader_epoch = found->leader_epoch,
         .runs_alone = found->runs_alone,
+        .take_row = found->take_row,
     };
 
     if (!out->current_leader)
@@ -285,8 +328,10 @@ respond(struct api_request *r)
 
     for (size_t i = 0; i < s->count; i++) {
         const struct uuid *id = &s->items[i].partition->key.topic_id;
-        /* A partition that the request does not list appears only with records or an error. */
-        if (!s->items[i].is_listed && !f->items[i].error.code && f->items[i].range_count == 0)
+        /* A partition that the request does not list appears only if it has a result. */
+        const struct fetch_item *found = &f->items[i];
+        bool has_result = found->error.code || found->range_count > 0 || found->take_row != 0;
+        if (!s->items[i].is_listed && !has_result)
             continue;
         if (!topic || !uuid_equal(&topic->topic_id, id)) {
             topic = &out->responses[out->responses_count++];
@@ -310,6 +355,14 @@ respond(struct api_request *r)
 }
 
 /* ---- scanning and waiting -------------------------------------------------------------------- */
+
+/** Withdraws a take page that the client must no longer use, unless it is getting a new one. */
+static void
+withdraw_old_page(const struct share_item *item, struct fetch_item *found)
+{
+    if (found->has_page && found->take_row == 0 && !share_page_is_usable(&item->partition->handle))
+        found->take_row = SHARE_PAGE_WITHDRAWN;
+}
 
 /** Begins or continues a scan. Returns false if the request has to yield first. */
 static bool
@@ -338,6 +391,12 @@ scan_partitions(struct api_request *r)
          * others. */
         if (is_first && f->acquisition.record_count > 0)
             s->session->first_position = i + 1;
+
+        /* A response has room for one page. The server's next request follows at once. */
+        withdraw_old_page(&s->items[i], &f->items[i]);
+        if ((f->has_take_row = f->items[i].take_row != 0))
+            break;
+
         /* The locks of acquired records are already running, so respond instead of yielding. */
         if (request_yields(r, since_ms))
             return f->acquisition.record_count > 0;
@@ -383,6 +442,16 @@ continue_claims(struct api_request *r)
     return is_done ? respond(r) : HANDLED_PARKED;
 }
 
+/** Returns true if take pages serve all partitions. Their leaders then check the logs. */
+static bool
+has_only_pages(const struct share_fetch *f)
+{
+    for (size_t i = 0; i < f->request.count; i++)
+        if (!f->items[i].has_page || f->items[i].awaits_records)
+            return false;
+    return true;
+}
+
 /** Parks a fetch that has nothing to report yet, until records may be available. */
 static int
 park_fetch(struct api_request *r, int64_t now_ms)
@@ -393,6 +462,8 @@ park_fetch(struct api_request *r, int64_t now_ms)
     /* Scan again at once if this scan has stopped early, at offsets without records or at its limit
      * of verified bytes. */
     int64_t pause_ms = f->has_more || f->check_bytes == 0 ? 0 : RECHECK_MS;
+    if (has_only_pages(f))
+        pause_ms = f->expires_ms - now_ms;
     for (size_t i = 0; i < s->count; i++)
         if (f->items[i].awaits_records && !await_records(r, &s->items[i], &f->items[i]))
             pause_ms = min_i64(pause_ms, POLL_MS);
@@ -426,7 +497,7 @@ continue_fetch(struct api_request *r)
     /* An error of a partition or of an acknowledgement also ends the wait, so that the client can
      * act on it at once. */
     int64_t now_ms = request_now_ms(r);
-    if (f->acquisition.record_count > 0 || f->has_failed || s->has_ack_error ||
+    if (f->acquisition.record_count > 0 || f->has_failed || s->has_ack_error || f->has_take_row ||
         now_ms >= f->expires_ms)
         return respond(r);
 
@@ -512,19 +583,23 @@ forget_partitions(const struct share_fetch_request *request, const struct share_
     }
 }
 
+/** Finds the partitions for which the request has claims or a take page. */
 static void
-find_claims(const struct share_fetch_request *request, struct share_fetch *f)
+read_partition_tags(const struct share_fetch_request *request, struct share_fetch *f)
 {
     for (int32_t i = 0; i < request->topics_count; i++) {
         const struct share_fetch_request_topic *topic = &request->topics[i];
         for (int32_t j = 0; j < topic->partitions_count; j++) {
             const struct share_fetch_request_topic_partition *listed = &topic->partitions[j];
-            if (!listed->is_returning)
+            if (!listed->is_returning && !listed->has_page)
                 continue;
             struct session_partition *p = share_session_find(f->request.session,
                 &(struct session_partition_key){topic->topic_id, listed->partition_index});
-            f->items[p->position].claims = listed;
-            f->has_claims = true;
+            f->items[p->position].has_page = listed->has_page;
+            if (listed->is_returning) {
+                f->items[p->position].claims = listed;
+                f->has_claims = true;
+            }
         }
     }
 }
@@ -561,7 +636,7 @@ handle_share_fetch(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     forget_partitions(request, f->request.session);
     if (may_claim(r))
-        find_claims(request, f);
+        read_partition_tags(request, f);
 
     int64_t wait_ms_max = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     f->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, wait_ms_max);

@@ -143,8 +143,13 @@ note_share_fetch(const struct api_request *r)
         const struct share_fetch_request_topic *requested = &request->topics[i];
         const struct topic_image *topic =
             image_find_topic_by_id(request_cluster(r), &requested->topic_id);
-        for (int32_t j = 0; j < requested->partitions_count; j++)
-            get_usage(r, topic, requested->partitions[j].partition_index, USAGE_FETCH);
+        for (int32_t j = 0; j < requested->partitions_count; j++) {
+            struct partition_usage *usage =
+                get_usage(r, topic, requested->partitions[j].partition_index, USAGE_FETCH);
+            if (usage)
+                usage->is_direct = requested->partitions[j].has_page &&
+                                   r->session->listener_kind == API_LISTENER_UNIX;
+        }
     }
 }
 

@@ -12,6 +12,7 @@
 #include "base/array.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "runtime/clock_source.h"
 
@@ -104,6 +105,10 @@ collect_usage(
         return 0;
     if (key->kind == USAGE_REPORTED)
         return add_use(l, use);
+
+    /* A server with a take page is listed by its attachment. */
+    if (usage->is_direct)
+        return 0;
 
     /* A Kafka client does not say when it is done with a partition. On a broker that does not lead
      * it, silence means that the client has gone to the leader. On the leader, it may only be idle,
@@ -217,6 +222,19 @@ clients_describe_topic(struct client_list *l, struct client_topic *out)
     return 0;
 }
 
+/**
+ * Returns true if the current uses are the attachments of a server that is already listed as
+ * fetching. It reads in place, but "direct" is to mean that its calls do not pass through busd.
+ */
+static bool
+is_fetching_server(const struct client_list *l)
+{
+    const struct use *use = &l->uses[l->first];
+    bool follows_fetch =
+        l->first > 0 && !use->is_writer && uuid_equal(&use[-1].topic_id, &use->topic_id);
+    return follows_fetch && origin_is_service(l->image, l->topic);
+}
+
 bool
 clients_next_topic(struct client_list *l)
 {
@@ -225,7 +243,7 @@ clients_next_topic(struct client_list *l)
         while (l->end < l->use_count && !l->uses[l->end].is_first)
             l->end++;
         l->topic = image_find_topic_by_id(l->image, &l->uses[l->first].topic_id);
-        if (l->topic && viewer_sees_topic(&l->viewer, l->topic))
+        if (l->topic && viewer_sees_topic(&l->viewer, l->topic) && !is_fetching_server(l))
             return true;
     }
     return false;

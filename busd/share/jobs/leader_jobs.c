@@ -8,6 +8,7 @@
 #include "partition/topic_stats.h"
 #include "share/jobs/cursor.h"
 #include "share/leader_state.h"
+#include "share/page.h"
 #include "share/reader.h"
 
 #include <inttypes.h>
@@ -63,8 +64,11 @@ share_leaders_list_jobs(struct share_leaders *leaders, struct peer_caller caller
     struct partition_stats log = {0};
     int rc = share_read_offsets(leaders->deps, &key, &log);
 
+    struct share_leader *l = share_leaders_find(leaders, &key);
+    if (l)
+        share_page_absorb(l);
+
     /* With another token, the group was reset after the load, and the state here is outdated. */
-    const struct share_leader *l = share_leaders_find(leaders, &key);
     struct share_list_jobs_result response = {.start_offset = log.start_offset,
         .is_loaded = l && l->phase == LOADED && l->token == request->token};
 
@@ -102,6 +106,7 @@ share_cancel(struct share_handle *handle, struct cached_log *log, int64_t offset
     int rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
+    share_page_close(l);
     share_leader_trim(l, &bounds);
     task_wake(&l->task);
 
