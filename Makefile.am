@@ -189,6 +189,7 @@ SANITIZED_CLIENT_TESTS = \
 	tests/system/client/transactions.py \
 	tests/system/client/handles.py \
 	tests/system/client/reqrep.py \
+	tests/system/service/take_page.py \
 	tests/system/client/isolation.py \
 	tests/system/table/rules.py \
 	tests/system/client/latest.py
@@ -227,6 +228,7 @@ SANITIZER_NEEDS = \
 	tests/system/client/queues \
 	tests/system/client/handles \
 	tests/system/client/reqrep \
+	tests/system/service/service_client \
 	tests/system/client/transactions \
 	tests/system/table/table_client \
 	tests/system/lib/member \

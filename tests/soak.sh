@@ -16,6 +16,7 @@ tests=(
     tests/system/moves/moving_leaders.py
     tests/system/daemon/mover.py
     tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py
+    tests/system/service/take_page.py
     tests/system/storage/idempotence.py
     tests/system/table/model.py
 )

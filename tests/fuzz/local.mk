@@ -14,7 +14,8 @@ FUZZERS = \
 	tests/fuzz/fuzz_peer \
 	tests/fuzz/fuzz_protocol \
 	tests/fuzz/fuzz_requests \
-	tests/fuzz/fuzz_sasl
+	tests/fuzz/fuzz_sasl \
+	tests/fuzz/fuzz_take
 if WITH_FUZZ
 FUZZ_DRIVER = tests/fuzz/target.h
 else
@@ -37,6 +38,7 @@ EXTRA_DIST += \
 	tests/fuzz/corpus/protocol \
 	tests/fuzz/corpus/requests \
 	tests/fuzz/corpus/sasl \
+	tests/fuzz/corpus/take \
 	tests/fuzz/replay.c \
 	tests/fuzz/run.sh \
 	tests/fuzz/target.h
@@ -106,3 +108,13 @@ tests_fuzz_fuzz_sasl_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_sasl_LDFLAGS = $(FUZZ_LINK_FLAGS)
 tests_fuzz_fuzz_sasl_LDADD = $(BUSD_LAYERS)
 tests_fuzz_fuzz_sasl_SOURCES = tests/fuzz/fuzz_sasl.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_take_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_take_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_take_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_take_SOURCES = \
+	tests/fuzz/fuzz_take.c \
+	tests/fuzz/request_fixture.c \
+	tests/fuzz/take_fixture.c \
+	tests/fuzz/take_fixture.h \
+	$(FUZZ_DRIVER)

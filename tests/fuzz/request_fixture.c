@@ -100,7 +100,15 @@ kick_fd(struct session *session)
     return p->kick_fd;
 }
 
-static const struct session_ops unix_ops = {.respond = store_response, .kick_fd = kick_fd};
+static bool
+may_pass_fds(struct session *session)
+{
+    (void)session;
+    return true;
+}
+
+static const struct session_ops unix_ops = {
+    .respond = store_response, .kick_fd = kick_fd, .may_pass_fds = may_pass_fds};
 static const struct session_ops kafka_ops = {.respond = store_response};
 
 static bool

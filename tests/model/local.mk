@@ -7,4 +7,5 @@ EXTRA_DIST += \
 	tests/model/check.sh \
 	tests/model/litmus \
 	tests/model/litmus.sh \
-	tests/model/recycle.pml
+	tests/model/recycle.pml \
+	tests/model/take.pml

@@ -101,6 +101,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/share_group/schedule.h \
 	tests/sim/cluster/share_group/share_group.c \
 	tests/sim/cluster/share_group/share_group.h \
+	tests/sim/cluster/share_group/take_page.c \
 	tests/sim/cluster/share_group/worker.c \
 	tests/sim/cluster/share_group/worker.h \
 	tests/sim/cluster/transaction/calls.c \

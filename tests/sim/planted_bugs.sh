@@ -312,6 +312,17 @@ plant "groups: keep a deleted entry in the snapshot" busd/coordinator/state_log/
     'entry->node.stored = false; snapshot_mark_deleted(partition->state_log, &entry->node);' \
     'cache consistency: '
 
+default_model=take-page
+plant "take page: read the seats without marking the last taker" busd/share/page.c \
+    'take_page_mark_winner(page->shared, cursor);' '' \
+    'completeness: '
+plant "take page: fetch past the cursor" busd/share/page.c \
+    'if (!take_page_advance(page->shared, cursor, taken_end, 0))' 'if (false)' \
+    'exclusivity: |finality: '
+plant "take page: outlast the grace period of the next load" busd/share/page.c \
+    'now_ms(l) + VALID_MS' 'INT64_MAX' \
+    'expiry: '
+
 default_model=share-group
 plant "queues: confirm before the Store" busd/share/leader_requests.c \
     'l ? share_leader_check_stored(l, handle->ack_serial) : 0' '0' \

@@ -162,6 +162,8 @@ SYSTEM_TESTS += \
 	tests/system/table/rules.py
 EXTRA_DIST += tests/system/table/table_client.py
 
+SYSTEM_TESTS += tests/system/service/take_page.py
+
 TESTS += $(SYSTEM_TESTS)
 EXTRA_DIST += $(SYSTEM_TESTS) tests/system/http/rules_test.yml
 
@@ -214,6 +216,20 @@ check_PROGRAMS += tests/system/moves/roles
 tests_system_moves_roles_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_moves_roles_LDADD = libbus.la
 tests_system_moves_roles_SOURCES = tests/system/moves/roles.c
+
+check_PROGRAMS += tests/system/service/service_client
+tests_system_service_service_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_system_service_service_client_LDADD = libbus.la
+tests_system_service_service_client_SOURCES = tests/system/service/service_client.c
+
+check_PROGRAMS += tests/system/service/take_steps
+TESTS += tests/system/service/take_steps
+tests_system_service_take_steps_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_system_service_take_steps_LDADD = $(BUSD_LAYERS)
+tests_system_service_take_steps_SOURCES = \
+	tests/fuzz/request_fixture.c \
+	tests/fuzz/take_fixture.c \
+	tests/system/service/take_steps.c
 
 check_PROGRAMS += tests/system/table/table_client
 tests_system_table_table_client_LDADD = libbus.la
@@ -289,4 +305,5 @@ tests_system_fault_single_step_LDADD = libshm.la librecord.la libbase.la
 tests_system_fault_single_step_SOURCES = \
 	tests/lib/shm_fixture.c \
 	tests/lib/shm_fixture.h \
+	tests/lib/single_step.h \
 	tests/system/fault/single_step.c

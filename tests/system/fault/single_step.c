@@ -2,10 +2,8 @@
  * A producer is killed, or stopped and evicted, at every instruction of an
  * append, a short append with and without the bias, a roll, a loan with its commit, and a flush.
  *
- * The processor's trap flag sends the victim a signal after each instruction. For n = 0, 1, 2, …,
- * the victim stops itself n instructions into the operation. Once it reaches the end of the
- * operation, every instruction has been covered. This is ten times faster than single-stepping with
- * ptrace().
+ * For n = 0, 1, 2, …, the victim stops itself n instructions into the operation. Once it reaches
+ * the end of the operation, every instruction has been covered.
  *
  * Kill: this process, which maps the same partition, then appends and flushes with a short deadline
  * and reads everything back. It must get the locks, no batch may be torn, and the victim's batch
@@ -24,6 +22,7 @@
  * stopped, the file must be pinned unless the victim has read it already. The pin must end when the
  * victim releases the segment or is killed.
  */
+#include "lib/single_step.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "lib/shm_fixture.h"
@@ -41,7 +40,6 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/wait.h>
-#include <ucontext.h>
 #include <unistd.h>
 
 #ifdef __x86_64__
@@ -50,7 +48,6 @@ enum {
     SEGMENT_BYTES = 16 * 1024, /* small, so that the operations include rolls */
     MARGIN_NS = 2000000000,    /* far longer than a lock handover takes */
     STEPS_MAX = 200000,
-    TRAP_FLAG = 0x100, /* in EFLAGS */
 };
 
 static struct shm_fixture fixture;
@@ -192,34 +189,6 @@ victim_read_tail(const struct append_batch *batch)
 }
 
 /* ---- single-stepping ------------------------------------------------------------------------- */
-
-static volatile int64_t steps_left; /* instructions until the victim stops */
-
-static void
-on_step(int signal, siginfo_t *info, void *context)
-{
-    (void)signal;
-    (void)info;
-    if (steps_left-- > 0)
-        return;
-    ((ucontext_t *)context)->uc_mcontext.gregs[REG_EFL] &= ~TRAP_FLAG;
-    raise(SIGSTOP);
-}
-
-/* The first signal arrives after the next instruction. */
-static void
-begin_steps(void)
-{
-    struct sigaction action = {.sa_sigaction = on_step, .sa_flags = SA_SIGINFO};
-    sigaction(SIGTRAP, &action, NULL);
-    __builtin_ia32_writeeflags_u64(__builtin_ia32_readeflags_u64() | TRAP_FLAG);
-}
-
-static void
-end_steps(void)
-{
-    __builtin_ia32_writeeflags_u64(__builtin_ia32_readeflags_u64() & ~(uint64_t)TRAP_FLAG);
-}
 
 static void
 await_stop(pid_t victim, int64_t at)

@@ -52,6 +52,13 @@ get_kick_fd(struct session *session)
     return fd;
 }
 
+static bool
+may_pass_fds(struct session *session)
+{
+    (void)session;
+    return true;
+}
+
 /** Returns the leader of the client's topic in the metadata of its host, or -1. */
 static int32_t
 find_leader(const struct sim_connection *c)
@@ -76,7 +83,8 @@ choose_broker(struct sim_connection *c)
 bool
 sim_connect(struct sim_connection *c, int32_t node)
 {
-    static const struct session_ops ops = {.respond = on_response, .kick_fd = get_kick_fd};
+    static const struct session_ops ops = {
+        .respond = on_response, .kick_fd = get_kick_fd, .may_pass_fds = may_pass_fds};
     if (c->session.node != 0)
         return true;
 

@@ -33,10 +33,12 @@ static struct observed_queue {
 static uint32_t strike_percent, steps_per_copy;
 static int32_t victim; /* 0 if there is none */
 static int64_t strike_step;
+static bool has_queues; /* other models have share groups without a plan */
 
 void
 calls_init(void)
 {
+    has_queues = true;
     strike_percent = random_chance(40) ? 0 : 2U << random_below(3);
     steps_per_copy = random_chance(50) ? 0 : 100U << random_below(3);
 }
@@ -95,6 +97,9 @@ __wrap_peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t
         schedule_check_move(request->as.share_append.batch);
 
     int rc = __real_peer_call_start(calls, call, node, request, task);
+    if (!has_queues)
+        return rc;
+
     if (rc == 0 && request->type == SHARE_CALL_APPEND)
         calls_threaten(node);
     if (rc == 0 && request->type == SHARE_CALL_LOAD)
@@ -111,7 +116,7 @@ __wrap_share_epochs_truncate(
     struct uuid id;
     memcpy(&id, log->options.topic_id, sizeof id);
     int rc = __real_share_epochs_truncate(p, epoch, log, start_offset);
-    if (rc == SHARE_EPOCHS_NONE_COMMON)
+    if (has_queues && rc == SHARE_EPOCHS_NONE_COMMON)
         queue_lose_epochs(share_topic_index(&id));
     return rc;
 }

@@ -1,0 +1,202 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Sends the requests of servers and callers to a busd in this process; see take_fixture.h.
+ */
+#include "fuzz/take_fixture.h"
+
+#include "base/check.h"
+#include "fuzz/request_fixture.h"
+#include "protocol/frame.h"
+#include "protocol/messages.h"
+#include "record/builder.h"
+#include "share/invariants.h"
+#include "share/share.h"
+
+#include <stdio.h>
+
+enum { WAIT_MS = 5, ROUNDS_MAX = 1000, ARENA_BYTES = 1 << 20 };
+
+static struct fuzz_fixture fixture;
+static struct fuzz_session *const client = &fixture.sessions[0];
+static struct arena arena; /* of the last response */
+
+void
+take_fixture_init(void)
+{
+    fuzz_fixture_init(&fixture);
+    arena_init(&arena, ARENA_BYTES);
+}
+
+void
+take_fixture_fini(void)
+{
+    arena_fini(&arena);
+    fuzz_fixture_fini(&fixture);
+}
+
+void
+take_fixture_advance(int64_t ms)
+{
+    fuzz_fixture_advance(&fixture, ms);
+    share_leaders_check_invariants(&fixture.broker.shares->leaders);
+}
+
+/* Returns the response, which is valid until the next request. */
+static const void *
+send_request(int16_t key, int16_t version, const void *request)
+{
+    const struct api_info *api = api_find(key);
+    struct buf frame = {0};
+    request_header_encode(&frame, api,
+        &(struct request_header){.api_key = key, .api_version = version, .client_id = "test"});
+    MUST(wire_encode(api->request, version, request, &frame) == 0);
+
+    client->responses = 0;
+    MUST(api_dispatch(fixture.api, &client->session, frame.data, frame.length) >= 0);
+    for (int round = 0; client->responses == 0; round++) {
+        MUST(round < ROUNDS_MAX);
+        take_fixture_advance(1);
+    }
+    buf_fini(&frame);
+
+    size_t size = 0;
+    const uint8_t *bytes = fuzz_fixture_response(client, &size);
+    int at = response_header_decode(api, version, bytes, size, &(int32_t){0});
+    arena_fini(&arena);
+    arena_init(&arena, ARENA_BYTES);
+    void *response = wire_array(api->response, &arena, 1);
+    MUST(at >= 0 && response);
+    MUST(wire_decode(api->response, version, bytes + at, size - (size_t)at, response, &arena) == 0);
+    return response;
+}
+
+static void
+create_topic(const char *name)
+{
+    struct create_topics_request_topic_config configs[] = {
+        {"storage.type", "memory"}, {"retention.bytes", "4194304"}};
+    struct create_topics_request_topic topic = {.name = name,
+        .num_partitions = 1,
+        .replication_factor = 1,
+        .configs = configs,
+        .configs_count = 2};
+    const struct create_topics_response *response = send_request(API_CREATE_TOPICS, 7,
+        &(struct create_topics_request){.topics = &topic, .topics_count = 1, .timeout_ms = 500});
+    MUST(response->topics->error_code == 0);
+}
+
+void
+take_fixture_create(const char *service)
+{
+    char replies[64];
+    snprintf(replies, sizeof replies, "%s.replies", service);
+    create_topic(replies);
+    create_topic(service);
+
+    send_request(API_FIND_COORDINATOR, 3, &(struct find_coordinator_request){.key = service});
+    const struct share_group_heartbeat_response *response =
+        send_request(API_SHARE_GROUP_HEARTBEAT, 1,
+            &(struct share_group_heartbeat_request){.group_id = service,
+                .member_id = "member",
+                .subscribed_topic_names = &service,
+                .subscribed_topic_names_count = 1});
+    MUST(response->error_code == 0);
+}
+
+int64_t
+take_fixture_call(const char *service)
+{
+    const struct builder_record record = {
+        .ts = fixture.wall_ms, .key_bytes = -1, .value_bytes = -1};
+    struct batch_builder builder;
+    const void *batch;
+    size_t size;
+    MUST(builder_init(&builder, 256, 256) == 0);
+    MUST(builder_append(&builder, &record) == 0 && builder_finish(&builder, &batch, &size) == 0);
+
+    struct produce_request_topic_partition partition = {.records = {batch, (int32_t)size}};
+    struct produce_request_topic topic = {
+        .name = service, .partition_data = &partition, .partition_data_count = 1};
+    const struct produce_response *response = send_request(API_PRODUCE, 9,
+        &(struct produce_request){
+            .acks = 1, .timeout_ms = 500, .topic_data = &topic, .topic_data_count = 1});
+    builder_fini(&builder);
+
+    MUST(response->responses->partition_responses->error_code == 0);
+    return response->responses->partition_responses->base_offset;
+}
+
+/* Sends `ack` or, if that is NULL, fetches. */
+static const struct share_fetch_response_topic_partition *
+send_share_fetch(struct take_server *server, struct share_fetch_request_topic_partition_batch *ack)
+{
+    struct share_fetch_request_topic_partition partition = {.acknowledgement_batches = ack,
+        .acknowledgement_batches_count = ack != NULL,
+        .has_page = server->row != 0};
+    struct share_fetch_request_topic topic = {
+        image_find_topic(&fixture.controller.image, server->service)->id, &partition, 1};
+    const struct share_fetch_request request = {.group_id = server->service,
+        .member_id = server->member_id,
+        .share_session_epoch = server->epoch++,
+        .max_wait_ms = WAIT_MS,
+        .max_bytes = 1 << 20,
+        .max_records = !ack,
+        .share_acquire_mode = SHARE_RECORD_LIMIT,
+        .topics = &topic,
+        .topics_count = 1,
+        .no_wait = true,
+        .start_at = SHARE_START_EARLIEST,
+        .in_place = true,
+        .may_claim = true,
+        .is_server = true,
+        .may_take = server->may_take};
+
+    const struct share_fetch_response *response = send_request(API_SHARE_FETCH, 2, &request);
+    MUST(response->error_code == 0 && response->responses->partitions->error_code == 0);
+    return response->responses->partitions;
+}
+
+static void
+unmap_page(struct take_server *server)
+{
+    if (server->page)
+        take_page_unmap(server->page);
+    server->page = NULL;
+    server->row = 0;
+}
+
+int64_t
+take_server_fetch(struct take_server *server)
+{
+    const struct share_fetch_response_topic_partition *result = send_share_fetch(server, NULL);
+    MUST(client->response.fd_count == (result->take_row > 0));
+
+    if (result->take_row == SHARE_PAGE_WITHDRAWN) {
+        server->row = 0;
+    } else if (result->take_row > 0) {
+        unmap_page(server);
+        MUST(take_page_map(client->response.fds[0], &server->page) == 0);
+        server->row = (unsigned)result->take_row;
+    }
+    return result->acquired_records_count > 0 ? result->acquired_records->first_offset : -1;
+}
+
+bool
+take_server_ack(struct take_server *server, int64_t offset, enum share_ack_type type)
+{
+    struct share_fetch_request_topic_partition_batch ack = {.first_offset = offset,
+        .last_offset = offset,
+        .acknowledge_types = &(int8_t){(int8_t)type},
+        .acknowledge_types_count = 1};
+    return server->epoch != SHARE_EPOCH_OPEN &&
+           send_share_fetch(server, &ack)->acknowledge_error_code == 0;
+}
+
+void
+take_server_close(struct take_server *server)
+{
+    if (server->epoch != SHARE_EPOCH_OPEN) {
+        server->epoch = SHARE_EPOCH_CLOSE;
+        send_share_fetch(server, NULL);
+    }
+    unmap_page(server);
+}
