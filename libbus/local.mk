@@ -270,6 +270,8 @@ libclient_la_SOURCES += \
 	libbus/reader/decode.h \
 	libbus/reader/fetch_once.c \
 	libbus/reader/fetch_once.h \
+	libbus/reader/fetch_state.c \
+	libbus/reader/fetch_state.h \
 	libbus/reader/fetcher.c \
 	libbus/reader/fetcher.h \
 	libbus/reader/held_buffer.c \
@@ -278,6 +280,8 @@ libclient_la_SOURCES += \
 	libbus/reader/mapping_fault.h \
 	libbus/reader/latest.c \
 	libbus/reader/latest.h \
+	libbus/reader/latest_feed.c \
+	libbus/reader/latest_feed.h \
 	libbus/reader/lookahead.c \
 	libbus/reader/lookahead.h \
 	libbus/reader/partition_reader.c \

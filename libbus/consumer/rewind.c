@@ -120,7 +120,6 @@ rewind_readers(struct bus_consumer *consumer)
             reader->iter_state = ITER_BETWEEN_BATCHES;
         }
 
-        reader->jump.end = 0;
         consumer_unpark(consumer, reader);
     }
     consumer_unlock_changed(consumer);
@@ -143,7 +142,6 @@ rewind_to_unhandled(struct bus_consumer *consumer)
     /* Unlike a seek, this keeps the leader epoch, so a truncation is still detected. */
     fd_watcher_lock(&consumer->watcher);
     reader_set_position(reader, offset);
-    reader->jump.end = 0;
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
 }

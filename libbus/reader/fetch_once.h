@@ -6,12 +6,6 @@
 
 #include "reader/context.h"
 
-struct fetch_source {
-    const char *topic; /* borrowed */
-    struct uuid topic_id;
-    int32_t partition;
-};
-
 /**
  * Fetches batches from `fetch->offset` into `fetch`, which has none. Fails as router_call_leader()
  * does, or with the leader's error. Thread: the context's. Blocks: until `deadline_ns`.

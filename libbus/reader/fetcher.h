@@ -6,52 +6,21 @@
  * readers, so it travels while the application works. Its response is held until the readers have
  * used up the previous one, which bounds the memory.
  *
- * The fetcher has no thread: polls run it. Thread: owner, with the watcher lock held.
+ * The fetcher has no thread: polls run it. With consume.mode=latest, it leaves the requests to a
+ * feed for each leader; see latest_feed.h.
+ *
+ * Thread: owner, with the watcher lock held.
  */
 #ifndef READER_FETCHER_H
 #define READER_FETCHER_H
 
-#include "record/batch_header.h"
+#include "reader/fetch_state.h"
 
 #include <stdatomic.h>
 
-struct fetch_response_topic_partition;
-struct held_buffer;
 struct leader_conn;
 struct partition_reader;
 struct reader_context;
-
-/** A leader epoch and the offset after its last record. Both are -1 if the epoch is unknown. */
-struct epoch_end {
-    int32_t epoch;
-    int64_t offset;
-};
-
-/** The reader moves a partition to FETCH_ACTIVE, and the fetcher moves it on from there. */
-enum fetch_status {
-    FETCH_IDLE,
-    FETCH_ACTIVE,   /* requests include the partition, unless it is paused */
-    FETCH_FAILED,   /* see `error` */
-    FETCH_DIVERGED, /* the leader's log does not continue the batch before `offset` */
-};
-
-/** The fetcher's state of one partition. When zeroed, nothing is buffered or requested. */
-struct fetch_state {
-    enum fetch_status status;
-    int64_t offset;         /* where the next request starts: the end of `batches` */
-    int32_t epoch;          /* of the batch before `offset`, or -1 */
-    int64_t high_watermark; /* only fetch_once() sets it */
-
-    uint64_t request_id;                  /* the last request that included the partition, or 0 */
-    int32_t topic_index, partition_index; /* its place in that request */
-
-    uint8_t *batches;         /* owned: whole batches with valid headers; NULL if none */
-    size_t size, at;          /* bytes in `batches`, and bytes read */
-    struct held_buffer *held; /* of `batches`; see held_buffer.h */
-
-    int error;                   /* negative if FETCH_FAILED, and otherwise 0 */
-    struct epoch_end divergence; /* if FETCH_DIVERGED */
-};
 
 /** Idle when zeroed. */
 struct fetcher {
@@ -88,23 +57,5 @@ bool fetcher_run(
 
 /** Closes the connections. Blocks: briefly, until their threads have ended. */
 void fetcher_fini(struct fetcher *fetcher);
-
-/**
- * Fills the empty buffer from a response for `fetch->offset`, and advances that offset. The batches
- * of the aborted transactions that the response lists get a count of 0. Stops before a corrupt or
- * partial batch. Returns 0, NO_MEMORY, or CORRUPT_MESSAGE if that is the first batch.
- */
-int fetch_state_store(
-    struct fetch_state *fetch, const struct fetch_response_topic_partition *entry);
-
-/** Gets the next buffered batch, or returns false. `*bytes` is valid until the buffer is freed. */
-bool fetch_state_next(
-    struct fetch_state *fetch, const uint8_t **bytes, struct batch_header *header);
-
-/** Frees the buffer, or leaves it to the holds of its records. */
-void fetch_state_drop_batches(struct fetch_state *fetch);
-
-/** Drops the buffer and zeroes the state, so that a response in flight is ignored. */
-void fetch_state_reset(struct fetch_state *fetch);
 
 #endif

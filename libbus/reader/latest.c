@@ -81,11 +81,11 @@ search_mapped(struct partition_reader *reader, const struct reader_context *cont
     return rc;
 }
 
-/* Moves to `offset`, and counts the offsets from `from` to there. */
+/* Moves to `offset`, and counts the offsets that are skipped. */
 static void
-supersede(
-    struct partition_reader *reader, struct reader_context *context, int64_t from, int64_t offset)
+supersede(struct partition_reader *reader, struct reader_context *context, int64_t offset)
 {
+    int64_t from = reader->position;
     reader_move(reader, offset);
     if (offset > from)
         counter_add(&context->counters.superseded_records, (uint64_t)(offset - from));
@@ -117,7 +117,7 @@ reader_skip_mapped(struct partition_reader *reader, struct reader_context *conte
     if (skip_plain(&reader->cursor, end)) {
         reader->cursor.seek_offset = reader->cursor.offset;
         reader->iter_state = ITER_BETWEEN_BATCHES;
-        supersede(reader, context, reader->position, end - 1);
+        supersede(reader, context, end - 1);
         return 0;
     }
 
@@ -134,10 +134,10 @@ reader_skip_mapped(struct partition_reader *reader, struct reader_context *conte
         reader->cursor = last;
         reader->cursor.stops_after_zeros = true;
         reader->iter_state = ITER_BETWEEN_BATCHES;
-        supersede(reader, context, reader->position, last.offset);
+        supersede(reader, context, last.offset);
     } else if (rc == 0 && reader->iter_state == ITER_IN_BATCH) {
         /* No later batch has a record, so the newest one is the last of the current batch. */
-        supersede(reader, context, reader->position, reader->batch_next - 1);
+        supersede(reader, context, reader->batch_next - 1);
     }
     return rc;
 }
@@ -162,56 +162,18 @@ skip_buffered(struct fetch_state *fetch)
     return last;
 }
 
-static void
-start_jump(struct partition_reader *reader, const struct reader_context *context, struct jump jump)
-{
-    (void)reader_seek(reader, context, jump.target); /* only a bound can fail */
-    reader->jump = jump;
-}
-
-/*
- * Fetching a whole backlog only to discard it would be slow. If the leader has more than the
- * buffer, the reader therefore jumps: it seeks to the leader's last offset. If it finds no record
- * there, it seeks ever further back, but not before `jump->start`.
- */
 void
 reader_skip_fetched(struct partition_reader *reader, struct reader_context *context)
 {
-    struct fetch_state *fetch = &reader->fetch;
-    struct jump *jump = &reader->jump;
-
-    /* Move to the newest record that is buffered or, failing that, in the current batch. `last`
-     * stays negative if there is neither. During a jump, the position is already past offsets that
-     * were not counted as superseded yet, so the count begins at `jump->start`. */
-    int64_t last = skip_buffered(fetch);
+    /* Move to the newest record that is buffered or, failing that, in the current batch. */
+    int64_t last = skip_buffered(&reader->fetch);
     if (last >= 0)
         reader->iter_state = ITER_BETWEEN_BATCHES;
     else if (reader->iter_state == ITER_IN_BATCH)
         last = reader->batch_next - 1;
-    if (last >= 0) {
-        supersede(reader, context, jump->end > 0 ? jump->start : reader->position, last);
-        jump->start = last;
-    }
 
-    /* An end of 0 means that no jump is under way. A new one may have to return to the newest
-     * record seen or, without one, to the first offset that was not fetched. */
-    if (jump->end == 0) {
-        if (reader->known_end > fetch->offset)
-            start_jump(reader, context,
-                (struct jump){
-                    last >= 0 ? last : fetch->offset, reader->known_end - 1, reader->known_end});
-    } else if (reader->iter_state == ITER_IN_BATCH) {
-        /* The jump has found its record. The reader returns that before it jumps again, or a fast
-         * writer could starve it. */
-        jump->end = 0;
-    } else if (last < 0 && fetch->offset >= jump->end) {
-        /* The whole range has been fetched, and has no record. Widen it, if that is possible. */
-        if (jump->target <= jump->start)
-            jump->end = 0;
-        else
-            start_jump(reader, context,
-                (struct jump){jump->start, widen(jump->start, jump->target, jump->end), jump->end});
-    }
+    if (last >= 0)
+        supersede(reader, context, last);
 }
 
 /* Fetches at least [from, to), and raises `*last` to the last offset that has a record. */

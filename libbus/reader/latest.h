@@ -26,8 +26,8 @@ int reader_skip_mapped(
     struct partition_reader *reader, struct reader_context *context, int64_t end);
 
 /**
- * Moves the position of a fetching reader to its newest buffered record, or jumps to the end of the
- * leader's log. Call it before each response is read, and before each record. Blocks: no.
+ * Moves the position of a fetching reader to its newest buffered record. Call it before each
+ * response is read, and before each record. Blocks: no.
  */
 void reader_skip_fetched(struct partition_reader *reader, struct reader_context *context);
 

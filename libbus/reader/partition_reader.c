@@ -230,7 +230,6 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
         offset = offset == BUS_OFFSET_END ? end : reader_page_start(reader);
 
     reader_set_position(reader, offset);
-    reader->jump.end = 0;
     reader->lacks_position = false;
     reader->truncated_at = -1;
     reader->epoch = uses_page_epoch(reader) ? reader_page_epoch(reader) : -1;

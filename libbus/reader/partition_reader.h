@@ -41,13 +41,6 @@ enum topic_deletion {
     DELETION_REPORTED, /* members only: a poll has returned it */
 };
 
-/** A fetching reader's search for the newest record in [start, end); see latest.c. */
-struct jump {
-    int64_t start;
-    int64_t target; /* where the reader has sought to */
-    int64_t end;    /* 0: no jump is under way */
-};
-
 #define NO_UNHANDLED_OFFSET INT64_MAX
 #define NO_FAILED_POSITION INT64_MIN
 
@@ -90,7 +83,6 @@ struct partition_reader {
     struct backoff mirror_backoff; /* while fetching: when to request a mirror again */
     int64_t retry_delay_ns;        /* retry.backoff.ms */
     int64_t known_end;             /* the end that the leader reported last, or -1 */
-    struct jump jump;
     struct fetch_state fetch;
     struct position_entry reported; /* a copy of `position` for the connection's thread */
     struct wait_item wait;          /* must be removed before the control page is unmapped */
@@ -143,6 +135,14 @@ reader_move(struct partition_reader *reader, int64_t position)
     position_publish(&reader->reported, position);
 }
 
+/** Records the high watermark of a Fetch response, for the reader's lag. Thread: owner. */
+static inline void
+reader_set_leader_end(struct partition_reader *reader, int64_t end)
+{
+    /* Relaxed: it publishes no other data. Pairs with report_changes() in client/positions.c. */
+    atomic_store_explicit(&reader->reported.leader_end, end, memory_order_relaxed);
+}
+
 /** Records whether `rc`, the result of a read or a lookup, shows that the topic was deleted. */
 static inline void
 reader_update_deletion(struct partition_reader *reader, int rc)
@@ -178,6 +178,14 @@ static inline bool
 reader_maps_whole_log(const struct partition_reader *reader)
 {
     return reader->source == SOURCE_LOCAL || reader->source == SOURCE_REPLICA;
+}
+
+/** Returns true if the requests to broker `node` should include the reader's partition. */
+static inline bool
+reader_fetches_from(const struct partition_reader *reader, int32_t node)
+{
+    return reader->source == SOURCE_LEADER && reader->route.leader == node &&
+           reader->fetch.status == FETCH_ACTIVE && !reader->paused;
 }
 
 /** Works like lookahead_decide(), for any batch, source and isolation level. */

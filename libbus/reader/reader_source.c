@@ -61,7 +61,6 @@ apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_
 
     int64_t from = reader->position;
     reader->epoch = end.epoch;
-    reader->jump.end = 0;
     reader_set_position(reader, is_truncated ? end.offset : from);
     if (is_truncated)
         reader_record_reset(reader, from);
@@ -658,8 +657,12 @@ is_mirror_due(
     /* A mirror does not know how far the leader has flushed. */
     if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE)
         return false;
+
+    /* A mirror copies every record, so on a slow link its newest one grows ever older. */
+    if (context->settings->consume_mode == SETTING_CONSUME_LATEST)
+        return false;
     return reader->position >= reader->known_end && now_ns >= reader->mirror_backoff.due_ns &&
-           reader->jump.end == 0 && !attachment_layout_differs(context->bus);
+           !attachment_layout_differs(context->bus);
 }
 
 /*
@@ -680,12 +683,12 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
     reader->attachment.mirror_offset = 0;
 }
 
-/* Returns true if the reader should try its local replica. A jump must first find its record. */
+/* Returns true if the reader should try its local replica. */
 static bool
 is_attach_due(const struct partition_reader *reader, int64_t now_ns)
 {
     return reader->route.is_local_in_sync && now_ns >= reader->next_attach_ns &&
-           reader->jump.end == 0 && !attachment_layout_differs(reader->attachment.bus);
+           !attachment_layout_differs(reader->attachment.bus);
 }
 
 /*

@@ -116,8 +116,6 @@ skip_backlogs(enum bus_path path)
     open_consumer(SETTINGS(LATEST, "max.partition.fetch.bytes", "20000"));
     CHECK_EQUAL(assign(name, 0, BUS_OFFSET_BEGINNING), 0);
     CHECK(next_offset(name) == BACKLOG - 1 && is_idle());
-    while (bus_consumer_path(consumer, name, 0, NULL) != (int)path) /* a mirror takes a moment */
-        CHECK(is_idle());
     int64_t end = BACKLOG;
     for (int64_t more = 1; more < BACKLOG; end += more, more *= 3) {
         fill(topic, end, end + more);
@@ -128,6 +126,7 @@ skip_backlogs(enum bus_path path)
         }
         CHECK(is_idle());
     }
+    CHECK_EQUAL(bus_consumer_path(consumer, name, 0, NULL), (int)path);
     struct bus_consumer_counters counters;
     bus_consumer_get_counters(consumer, &counters);
     CHECK_EQUAL(counters.records + counters.superseded_records, (uint64_t)end);

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The latest value, and assignments by pattern: in place, from a mirror and fetched. The program
-is latest.c."""
+"""The latest value, and assignments by pattern: in place and fetched. The program is latest.c."""
 
 import cluster
 import harness
@@ -54,9 +53,9 @@ def test_in_place(hosts):
     run("in_place", hosts["local"], hosts["local"])
 
 
-def test_mirror(hosts):
-    """A poll skips the backlog in a mirror."""
-    run("in_place", hosts["local"], hosts["mirroring"])
+def test_no_mirror(hosts):
+    """A consumer of the newest record fetches it, even where it could have a mirror."""
+    run("fetched", hosts["local"], hosts["mirroring"])
 
 
 def test_fetched(hosts):
