@@ -440,6 +440,16 @@ find_target(
         "the partition has no leader: start a broker that holds it; see " BUSCTL " cluster status");
 }
 
+int
+router_check_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns)
+{
+    const struct target target = {.topic = topic, .partition = partition};
+    int32_t node;
+    struct conn *conn;
+    int rc = find_target(bus, &target, false, deadline_ns, &node);
+    return rc < 0 ? rc : await_conn(bus, node, USE_SHARED, deadline_ns, &conn);
+}
+
 /* Calls a leader or a coordinator. Looks it up again and retries while it is moving. */
 static int
 call_target(struct bus *bus, const struct target *target, const struct routed_call *call,

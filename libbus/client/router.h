@@ -66,6 +66,13 @@ int router_find_leader(struct bus *bus, const char *topic, int32_t partition, bo
     int64_t deadline_ns, struct partition_route *route);
 
 /**
+ * Returns 0 if a partition has a leader that the local busd reaches, without retrying. Otherwise
+ * fails with LEADER_NOT_AVAILABLE or DAEMON_UNAVAILABLE, or as router_find_leader() does. Blocks:
+ * for one attempt to connect, which busd rejects at once if it has no link to the leader.
+ */
+int router_check_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns);
+
+/**
  * Finds the coordinator of a group; the result is not cached. Fails with COORDINATOR_NOT_AVAILABLE
  * (retriable), another error from busd, or one of conn_call(). Blocks: like router_find_leader().
  */

@@ -650,6 +650,31 @@ needs_request(const struct bus_table *table)
            !local_broker_has_etag(table->bus, table->etag) || is_leader_check_due(table);
 }
 
+static int
+check_leader(const struct bus_table *table)
+{
+    return router_check_leader(table->bus, table->name, 0, reader_deadline_ns(table->bus));
+}
+
+/* Makes the requests that a read needs. Fails like catch_up(). */
+static int
+request_update(struct bus_table *table)
+{
+    int rc = update_definition(table);
+    if (rc < 0 || (table->reader && !is_leader_check_due(table)))
+        return rc;
+
+    /* A request to the leader is retried for a while, to outlast a fail-over. Once that has failed,
+     * the leader may be absent for hours, so further reads must not wait for it. */
+    bool has_failed = table->retry_ns != 0;
+    if (has_failed && (rc = check_leader(table)) < 0)
+        return rc;
+
+    int64_t goal = INT64_MAX;
+    return table->reader ? catch_up(table, ISOLATION_LEVEL_COMMITTED, &goal, READER_BUSD_WAIT_MS)
+                         : ensure_following(table);
+}
+
 int
 table_update(struct bus_table *table)
 {
@@ -669,10 +694,8 @@ table_update(struct bus_table *table)
         if (table->no_wait)
             return would_block(table);
 
-        int64_t start_ns = clock_mono_ns(), goal = INT64_MAX;
-        int rc = is_leader_check_due(table)
-                     ? catch_up(table, ISOLATION_LEVEL_COMMITTED, &goal, READER_BUSD_WAIT_MS)
-                     : ensure_following(table);
+        int64_t start_ns = clock_mono_ns();
+        int rc = request_update(table);
         record_result(table, rc, start_ns);
         update_stall(table, is_transient(table, rc) ? rc : 0);
         contents_expire(&table->contents);
@@ -699,17 +722,19 @@ table_update_with_own_writes(struct bus_table *table)
     if (rc < 0 || table->own_end == 0)
         return rc;
 
-    /* One read has waited in vain for an absent busd. The others need not. */
+    /* One read has waited in vain for an absent busd or leader. The others need not. */
     bool has_arrived = table->reader && table->reader->position >= table->own_end;
     if (!has_arrived && table->has_missed_own_end && !conn_is_connected(table->bus->conn))
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
             "table %s: cannot read the last write of this handle while busd is down", table->name);
     if (!has_arrived && table->no_wait)
         return would_block(table);
+    if (!has_arrived && table->has_missed_own_end)
+        rc = check_leader(table);
 
     /* The write may be in a log that has since been truncated or deleted. The leader's end then
      * limits the wait. */
-    if (!has_arrived)
+    if (!has_arrived && rc == 0)
         rc = catch_up_with_retries(table, ISOLATION_LEVEL_UNCOMMITTED, table->own_end,
             bus_request_deadline_ns(table->bus), IGNORE_WAKEUP);
 

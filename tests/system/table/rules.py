@@ -608,3 +608,30 @@ def test_without_replica(name):
         leader.busctl("topic", "delete-records", name, "--before", "offset", 1, "--yes")
         for reader in readers:
             harness.until(lambda: reader.entries() == {"own": "19"}, f"the deletions at {reader}")
+
+
+@pytest.mark.needs("strace")
+def test_absent_leader(name):
+    """After one failure, reads no longer wait for an absent leader. They notice its return."""
+    with cluster.Cluster(1) as brokers:
+        leader, remote = brokers.node(1), brokers.add({"node.roles": "", "mirrors.max": 0})
+        remote.busctl("table", "create", name)
+        leader.busctl("table", "put", name, "gain", 1)
+        reader = handle(remote, name)
+        leader.kill()
+        with pytest.raises(table_client.Failure):
+            reader.call("sync", 0)
+
+        # A read that waits for a leader sleeps between its attempts.
+        command = ["strace", "-e", "trace=/nanosleep", "-p", reader.process.popen.pid]
+        tracer = remote.spawn(command, "strace")
+        tracer.wait_for_line("attached")
+        started = time.monotonic()
+        while time.monotonic() < started + 3:  # longer than the backoff after that failure
+            assert reader.get("gain") == "1"
+        tracer.stop()
+        assert "nanosleep" not in tracer.err()
+
+        leader.start()
+        leader.busctl("table", "put", name, "gain", 2)
+        harness.until(lambda: reader.get("gain") == "2", "the new value")
