@@ -13,13 +13,17 @@
 #include "admin/group_request.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/programs.h"
 #include "client/bus.h"
+#include "client/local_broker.h"
 #include "client/metadata.h"
+#include "client/router.h"
 #include "protocol/share.h"
 #include "text/dead_letter_topic.h"
 
 #include <bus/admin.h>
+#include <bus/cluster.h>
 #include <bus/groups.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -119,6 +123,7 @@ struct queue {
     struct bus *bus;
     const char *name, *topic;
     struct bus_topic_options options;
+    bool skips_coordinator; /* see exists_without_controller() */
 };
 
 /** Copies the settings of the group, or those of the topic, to `out`. Returns their number. */
@@ -293,6 +298,57 @@ check_group(const struct queue *q)
     return rc;
 }
 
+static bool
+list_contains(const char *list, const char *item)
+{
+    while (list && *list) {
+        size_t length = strcspn(list, ", ");
+        if (length == strlen(item) && memcmp(list, item, length) == 0)
+            return true;
+        list += length + strspn(list + length, ", ");
+    }
+    return false;
+}
+
+static bool
+lacks_controller(struct bus *bus)
+{
+    if (!router_is_cluster(bus) || local_broker_attach(bus, bus_request_deadline_ns(bus)) < 0)
+        return false;
+    if (local_broker_lease_ms(bus) > clock_mono_ms())
+        return false;
+
+    /* Not every client can read the lease, so have busd confirm its end if the user may query it.
+     */
+    struct bus_cluster *cluster;
+    struct bus_cluster_state state;
+    if (bus_cluster_fetch(bus, &cluster) < 0)
+        return true;
+    bus_cluster_summary(cluster, &state);
+    bus_cluster_free(&cluster);
+    return state.controller < 0;
+}
+
+/**
+ * Returns true if the local broker has no contact with a controller, but knows that the queue is
+ * complete. The group's coordinator is then unavailable too, and must not keep a program from
+ * starting. The topic lists a queue from the last step of its creation until its deletion.
+ */
+static bool
+exists_without_controller(const struct queue *q)
+{
+    if (!lacks_controller(q->bus))
+        return false;
+
+    struct bus_settings *of_jobs;
+    if (bus_settings_fetch(q->bus, q->topic, &of_jobs) < 0)
+        return false;
+    bool exists =
+        list_contains(find_value(of_jobs, "retention.queues", BUS_SETTING_TOPIC), q->name);
+    bus_settings_free(&of_jobs);
+    return exists;
+}
+
 int
 queue_check_name(const char *queue)
 {
@@ -370,7 +426,7 @@ static int
 ensure_group(const struct queue *q, struct bus_setting *selected, bool is_new)
 {
     int rc = configure_group(q, selected);
-    if (rc < 0)
+    if (rc < 0 || q->skips_coordinator)
         return rc;
 
     rc = start_group(q);
@@ -390,8 +446,16 @@ bus_queue_ensure(
     if (options)
         q.options = *options;
     int rc = queue_check_name(queue);
-    if (rc == 0)
-        rc = check_group(&q);
+    if (rc < 0)
+        return rc;
+
+    /* The lease may end while the check waits for a coordinator that has just become absent. */
+    q.skips_coordinator = exists_without_controller(&q);
+    rc = q.skips_coordinator ? 0 : check_group(&q);
+    if (err_is_in(rc, ERRS_TRANSIENT) && exists_without_controller(&q)) {
+        q.skips_coordinator = true;
+        rc = 0;
+    }
 
     /* A user that may only send jobs is not authorized to describe the group. That user can still
      * declare the topic, so the denial is not a failure. */

@@ -356,6 +356,13 @@ prepare_increments(struct api_request *r, int32_t index, struct metadata_record 
     return rc < 0 ? rc : make_record(r, &resource, &changes, record);
 }
 
+static bool
+is_group_declared(struct api_request *r, int32_t index)
+{
+    return is_declaration(r, index) &&
+           prepare_increments(r, index, &(struct metadata_record){0}) == PROPOSAL_NONE;
+}
+
 static int
 finish_increments(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
@@ -379,8 +386,9 @@ finish_increments(struct api_request *r, int32_t index, int rc, const struct met
 int
 handle_incremental_alter_configs(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {
-        .prepare = prepare_increments, .finish = finish_increments};
+    static const struct proposal_iter_ops ops = {.prepare = prepare_increments,
+        .finish = finish_increments,
+        .is_declared = is_group_declared};
     const struct incremental_alter_configs_request *request = r->message;
     struct incremental_alter_configs_response *out = r->response;
     struct duplicates *duplicates = start_duplicate_check(r, request->resources_count);

@@ -154,6 +154,13 @@ find_declared_topic(const struct api_request *r, const char *name)
     return topic && request_may_describe(r, topic) ? topic : NULL;
 }
 
+static bool
+is_topic_declared(struct api_request *r, int32_t index)
+{
+    const struct create_topics_request *request = r->message;
+    return find_declared_topic(r, request->topics[index].name) != NULL;
+}
+
 static int
 prepare_topic(struct api_request *r, int32_t index, struct metadata_record *record)
 {
@@ -271,7 +278,8 @@ finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata
 int
 handle_create_topics(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {.prepare = prepare_topic, .finish = finish_topic};
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_topic, .finish = finish_topic, .is_declared = is_topic_declared};
     const struct create_topics_request *request = r->message;
     struct create_topics_response *out = r->response;
     struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);

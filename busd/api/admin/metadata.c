@@ -381,7 +381,8 @@ finish_creation(struct api_request *r, int32_t index, int rc, const struct metad
 static int
 create_and_respond(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {prepare_creation, finish_creation, fill_response};
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_creation, .finish = finish_creation, .end = fill_response};
     const struct metadata_request *request = r->message;
     create_offsets_topic(r);
     if (!should_auto_create(r))

@@ -259,7 +259,8 @@ check_elect(const struct api_request *r, size_t partitions)
 int
 handle_elect_leaders(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {prepare_election, finish_item, await_leaders};
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_election, .finish = finish_item, .end = await_leaders};
     const struct elect_leaders_request *request = r->message;
     struct elect_leaders_response *out = r->response;
     bool all = request->topic_partitions_count < 0;
@@ -369,7 +370,8 @@ add_reassignments(struct api_request *r,
 int
 handle_alter_partition_reassignments(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {prepare_reassignment, finish_item, NULL};
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_reassignment, .finish = finish_item};
     const struct alter_partition_reassignments_request *request = r->message;
     struct alter_partition_reassignments_response *out = r->response;
     size_t partitions = 0;

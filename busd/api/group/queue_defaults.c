@@ -168,7 +168,8 @@ end_heartbeat(struct api_request *r)
 int
 queue_defaults_apply(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {prepare_item, finish_item, end_heartbeat};
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_item, .finish = finish_item, .end = end_heartbeat};
     const struct share_group_heartbeat_request *request = r->message;
     const struct share_member *member = find_member(r);
     bool is_queue = request->purpose == SHARE_PURPOSE_QUEUE;

@@ -23,6 +23,7 @@
 
 enum { PENDING_MAX = 128 };           /* of independent items */
 enum { TIMEOUT_LIMIT_MS_MIN = 5000 }; /* or a short request.timeout.ms could not be undone */
+enum { CONTROLLER_POLL_MS = 100 };
 enum { REPLICA_LIST_BYTES = 1024, REPLICA_ITEM_BYTES = 16 };
 
 struct pending_item {
@@ -253,12 +254,55 @@ end_iteration(struct api_request *r, const struct proposal_iter *iter)
     return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
 }
 
+/**
+ * Returns true if this broker has had no controller for longer than an election takes, or than it
+ * takes to connect after a start.
+ */
+static bool
+is_controller_absent(const struct api_request *r)
+{
+    const struct controller *controller = r->api->deps.controller;
+    int64_t session_ms =
+        settings_int(&controller->image.settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
+    int64_t lease_ms = controller_lease_ms(controller);
+    if (request_now_ms(r) < (lease_ms > 0 ? lease_ms : r->api->started_ms + session_ms))
+        return false;
+
+    struct quorum_status status;
+    controller_status(controller, &status);
+    return status.controller < 0;
+}
+
+/**
+ * Programs declare their topics at each start, also on a host that is cut off. The barrier could
+ * only show that one was deleted meanwhile, so give it up when the controller is absent.
+ */
+static void
+limit_barrier_of_declaration(struct api_request *r)
+{
+    struct proposal_iter *iter = r->state;
+    if (!is_controller_absent(r)) {
+        r->deadline_ms = request_now_ms(r) + CONTROLLER_POLL_MS;
+        return;
+    }
+
+    for (int32_t i = 0; i < iter->count; i++)
+        if (!iter->ops->is_declared(r, i))
+            return;
+
+    controller_cancel(&iter->pending[0].proposal);
+    iter->pending_count--;
+    iter->awaits_barrier = false;
+}
+
 static int
 resume_iteration(struct api_request *r)
 {
     struct proposal_iter *iter = r->state;
     int64_t since_ms = request_now_ms(r);
     r->deadline_ms = -1; /* the controller ends a proposal at its deadline */
+    if (iter->awaits_barrier && iter->ops->is_declared)
+        limit_barrier_of_declaration(r);
 
     while (!iter->awaits_barrier && iter->pending_count < iter->capacity && iter->error == 0 &&
            iter->index < iter->count) {

@@ -46,6 +46,11 @@ struct proposal_iter_ops {
      */
     int (*finish)(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta);
     int (*end)(struct api_request *r); /* returns like a handler; NULL: the response is complete */
+    /**
+     * Returns true if an item only declares what this broker's image already has. A request of such
+     * items does not wait for an absent controller. May be NULL.
+     */
+    bool (*is_declared)(struct api_request *r, int32_t index);
 };
 
 /** An iteration. The handler sets the first members; the others are private. */
