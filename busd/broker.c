@@ -23,6 +23,7 @@
 #include "share/share.h"
 
 #include <errno.h>
+#include <string.h>
 #include <sys/random.h>
 
 /** Returns the number of replicas that are in the ISR of `of`, but not in that of `in`. */
@@ -223,6 +224,14 @@ open_partitions(struct broker *broker, const struct broker_options *options)
     return rc < 0 ? rc : log_cache_init(&broker->cache);
 }
 
+static void
+before_handover(void *context, const char *topic, int32_t partition)
+{
+    struct broker *broker = context;
+    if (broker->offsets && strcmp(topic, OFFSETS_TOPIC) == 0)
+        offsets_prepare_handover(broker->offsets, partition);
+}
+
 static bool
 prepare_handover(void *context, const struct uuid *topic_id, int32_t partition)
 {
@@ -240,6 +249,7 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .controller = options->api.controller,
         .cache = &broker->cache,
         .trackers = broker->trackers,
+        .before_handover = before_handover,
         .prepare_handover = prepare_handover,
         .context = broker,
     };

@@ -459,6 +459,8 @@ libbusd_a_SOURCES += \
 libbusd_a_SOURCES += \
 	busd/coordinator/offsets/cache.c \
 	busd/coordinator/offsets/cache.h \
+	busd/coordinator/offsets/deferred.c \
+	busd/coordinator/offsets/deferred.h \
 	busd/coordinator/offsets/expiration.c \
 	busd/coordinator/offsets/expiration.h \
 	busd/coordinator/offsets/node.c \

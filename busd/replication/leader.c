@@ -294,6 +294,21 @@ prepare_handover(const struct replica *replica)
            r->options.prepare_handover(r->options.context, &replica->topic->id, replica->index);
 }
 
+/*
+ * Prepares a handover that has just begun, before any client can notice it. The log is not sealed
+ * yet, so a coordinator can still append what it has kept in memory. The flag would reject that.
+ */
+static void
+begin_handover(struct replica *replica)
+{
+    const struct replication_options *options = &replica->owner->options;
+    replica->isr.is_handing_over = false;
+    options->before_handover(options->context, replica->topic->name, replica->index);
+    replica->isr.is_handing_over = true;
+
+    (void)prepare_handover(replica);
+}
+
 static void
 request_own_flush(
     struct replica *replica, const struct isr_input *input, const struct log_bounds *bounds)
@@ -337,9 +352,8 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
         proposals_add(replica);
     }
 
-    /* If this step has begun a handover, prepare it before any client can notice it. */
-    if (!was_handing_over)
-        (void)prepare_handover(replica);
+    if (!was_handing_over && isr->is_handing_over)
+        begin_handover(replica);
 
     publish_state(replica, bounds);
     commit_timer_update(replica, &input);

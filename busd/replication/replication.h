@@ -31,6 +31,8 @@ struct replication_options {
     struct controller *controller;
     struct log_cache *cache;
     struct producer_trackers *trackers;
+    /* Is called as a handover begins, and may still append to the partition. */
+    void (*before_handover)(void *context, const char *topic, int32_t partition);
     /* Is polled during a handover. Returns true once the successor would find all state that this
      * broker keeps for the partition outside its log. */
     bool (*prepare_handover)(void *context, const struct uuid *topic_id, int32_t partition);

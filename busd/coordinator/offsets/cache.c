@@ -305,10 +305,33 @@ offsets_entry_set_metadata(
     return 0;
 }
 
+struct offsets_position
+offsets_entry_position(const struct offsets_entry *entry)
+{
+    if (entry->deferred)
+        return entry->deferred->position;
+    return (struct offsets_position){.offset = entry->offset,
+        .leader_epoch = entry->leader_epoch,
+        .read_epoch = entry->read_epoch,
+        .metadata = entry->metadata ? entry->metadata : "",
+        .commit_ms = entry->commit_ms};
+}
+
+void
+offsets_entry_end_deferral(struct offsets *o, struct offsets_entry *entry)
+{
+    if (!entry->deferred)
+        return;
+    DL_DELETE(o->deferred, entry->deferred);
+    free(entry->deferred);
+    entry->deferred = NULL;
+}
+
 void
 offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
 {
     MUST(entry->group->entry_count > 0 && entry->topic->entry_count > 0);
+    offsets_entry_end_deferral(o, entry);
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
     if (--entry->group->entry_count == 0)
@@ -372,6 +395,7 @@ free_group(struct offsets *o, struct offsets_group *group)
     while (group->entries) {
         struct offsets_entry *entry = group->entries;
         group->entries = entry->next;
+        offsets_entry_end_deferral(o, entry);
         fair_quota_release(state_log_space(o->log), &entry->space);
         free(entry->metadata);
         free(entry);

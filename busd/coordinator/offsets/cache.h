@@ -78,4 +78,10 @@ void offsets_entry_drop(struct offsets *offsets, struct offsets_entry *entry);
 struct offsets_entry *offsets_entry_lookup(
     const struct offsets *offsets, const char *group, const char *topic, int32_t partition);
 
+/** Returns the last position that was committed, which may be deferred. Borrows the metadata. */
+struct offsets_position offsets_entry_position(const struct offsets_entry *entry);
+
+/** Frees the deferred commit of an entry, if it has one. */
+void offsets_entry_end_deferral(struct offsets *offsets, struct offsets_entry *entry);
+
 #endif

@@ -40,7 +40,7 @@ static void
 remove_offset(struct offsets *o, const char *group, const char *topic, int32_t index)
 {
     struct state_log_job *job = tombstone_job(o, state_log_partition_for(o->log, group));
-    if (!job || offsets_put_tombstone(job, group, topic, index) < 0)
+    if (!job || offsets_put_tombstone(o, job, group, topic, index) < 0)
         trace(TRACE_WARNING, "cannot remove an offset of group %s: %s", group, err_text());
 }
 

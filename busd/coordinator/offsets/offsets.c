@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "coordinator/offsets/cache.h"
+#include "coordinator/offsets/deferred.h"
 #include "coordinator/offsets/expiration.h"
 #include "coordinator/offsets/node.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -19,16 +20,6 @@
 
 /* ---- reading -------------------------------------------------------------------------------- */
 
-static struct offsets_position
-position_of(const struct offsets_entry *entry)
-{
-    return (struct offsets_position){.offset = entry->offset,
-        .leader_epoch = entry->leader_epoch,
-        .read_epoch = entry->read_epoch,
-        .metadata = entry->metadata ? entry->metadata : "",
-        .commit_ms = entry->commit_ms};
-}
-
 bool
 offsets_find(const struct offsets *o, const char *group, const char *topic, int32_t partition,
     struct offsets_position *position)
@@ -36,7 +27,7 @@ offsets_find(const struct offsets *o, const char *group, const char *topic, int3
     const struct offsets_entry *entry = offsets_entry_lookup(o, group, topic, partition);
     if (!entry || entry->topic->dead)
         return false;
-    *position = position_of(entry);
+    *position = offsets_entry_position(entry);
     return true;
 }
 
@@ -72,7 +63,7 @@ offsets_each(const struct offsets *o, const char *name,
 
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < count; i++) {
-        struct offsets_position position = position_of(sorted[i]);
+        struct offsets_position position = offsets_entry_position(sorted[i]);
         rc = each(context, sorted[i]->topic->name, sorted[i]->partition, &position);
     }
     free(sorted);
@@ -218,7 +209,7 @@ renew_offset(struct offsets *o, const char *group, const struct offsets_item *it
 {
     struct offsets_entry *entry = offsets_entry_lookup(o, group, item->topic, item->partition);
     if (!entry || entry->topic->dead || entry->retention_ms >= 0 ||
-        !is_same_position(position_of(entry), offsets_position_of(o, item)))
+        !is_same_position(offsets_entry_position(entry), offsets_position_of(o, item)))
         return false;
 
     entry->repeated_ms = state_log_uptime_ms(o->log) - entry->uptime_ms;
@@ -253,7 +244,7 @@ offsets_commit(struct offsets *o, const struct offsets_commit *commit,
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
 
     /* An empty job writes nothing, but runs the callback like any other. */
-    if (renew_offsets(o, partition, commit))
+    if (renew_offsets(o, partition, commit) || offsets_defer(o, commit))
         return submit_job(new_job, 0, callback, job);
 
     state_log_job_charge(new_job, commit->user, growth);
@@ -275,12 +266,13 @@ offsets_delete(struct offsets *o, const struct offsets_commit *request,
 
     for (size_t i = 0; i < request->count && rc == 0; i++)
         rc = offsets_put_tombstone(
-            new_job, request->group, request->items[i].topic, request->items[i].partition);
+            o, new_job, request->group, request->items[i].topic, request->items[i].partition);
     return submit_job(new_job, rc, callback, job);
 }
 
 /** The state of a group deletion while its tombstones are built. */
 struct group_deletion {
+    const struct offsets *offsets;
     const char *group;
     struct state_log_job *job;
     int rc;
@@ -290,7 +282,8 @@ static void
 add_tombstone(struct group_deletion *deletion, const char *topic, int32_t partition)
 {
     if (deletion->rc == 0)
-        deletion->rc = offsets_put_tombstone(deletion->job, deletion->group, topic, partition);
+        deletion->rc = offsets_put_tombstone(
+            deletion->offsets, deletion->job, deletion->group, topic, partition);
     if (deletion->rc == 0 && state_log_job_is_full(deletion->job))
         deletion->rc = state_log_job_continue(&deletion->job);
 }
@@ -310,7 +303,8 @@ offsets_delete_group(struct offsets *o, const char *name, const struct state_log
     int32_t partition = state_log_writable_partition(o->log, name);
     if (partition < 0)
         return partition;
-    struct group_deletion deletion = {.group = name, .job = state_log_job_new(o->log, partition)};
+    struct group_deletion deletion = {
+        .offsets = o, .group = name, .job = state_log_job_new(o->log, partition)};
     if (!deletion.job)
         return -BUS_ERR_NO_MEMORY;
 
@@ -361,6 +355,7 @@ static void
 on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
     struct offsets *o = context;
+    offsets_deferred_follow_leaders(o);
     if (o->has_dead_topics)
         offsets_topics_refresh(o);
     if (delta->type == METADATA_TOPIC_DELETE && strcmp(delta->topic->name, OFFSETS_TOPIC) != 0)
@@ -368,15 +363,18 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
 }
 
 static void
-run_expiration(void *context)
+run_timers(void *context)
 {
+    offsets_deferred_run(context);
     offsets_expire_run(context);
 }
 
 static int64_t
-expiration_deadline_ms(const void *context)
+next_deadline_ms(const void *context)
 {
     const struct offsets *o = context;
+    if (o->deferred && o->store_ms < o->expiration_check_ms)
+        return o->store_ms;
     return o->groups ? o->expiration_check_ms : -1;
 }
 
@@ -390,8 +388,8 @@ static const struct state_log_cache_ops cache_ops = {
     .on_ready = on_ready,
     .on_names_moved = on_names_moved,
     .on_metadata_changed = on_metadata_changed,
-    .run = run_expiration,
-    .deadline_ms = expiration_deadline_ms,
+    .run = run_timers,
+    .deadline_ms = next_deadline_ms,
 };
 
 int
@@ -426,11 +424,21 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
 }
 
 void
+offsets_prepare_handover(struct offsets *o, int32_t partition)
+{
+    if (!o->deferred)
+        return;
+    offsets_deferred_store(o, partition);
+    state_log_append_partition(o->log, partition);
+}
+
+void
 offsets_close(struct offsets **offsets)
 {
     struct offsets *o = *offsets;
     if (!o)
         return;
+    offsets_deferred_store(o, -1);
     state_log_stop(o->log);
     arena_fini(&o->arena);
     buf_fini(&o->scratch);

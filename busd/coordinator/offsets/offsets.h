@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Committed offsets and group metadata. They are stored in the state log, in Kafka's record
  * formats, and cached on every replica. A change becomes visible, and its callback runs, only when
- * it is committed; see coordinator/state_log/state_log.h.
+ * it is committed; see coordinator/state_log/state_log.h. The exception is a frequent commit for
+ * memory topics; see deferred.h.
  *
  * Callers are responsible for checking membership, generations and authorization.
  *
@@ -54,6 +55,9 @@ struct offsets_options {
 
 /** Creates the cache in `*offsets`, and starts the state log; see state_log_start(). */
 int offsets_open(const struct offsets_options *options, struct offsets **offsets);
+
+/** Appends the deferred commits of a partition of __consumer_offsets, before it is sealed. */
+void offsets_prepare_handover(struct offsets *offsets, int32_t partition);
 
 /** Stops the state log, see state_log_stop(), and frees `*offsets`, which may be NULL. */
 void offsets_close(struct offsets **offsets);
@@ -142,7 +146,7 @@ struct offsets_commit {
 /**
  * Queues an atomic commit of offsets, creating __consumer_offsets on first use. `callback` is
  * copied. If `job` is not NULL, it receives a handle for state_log_job_cancel_callback(). A commit
- * that changes nothing usually succeeds without a write.
+ * that changes nothing usually succeeds without a write, and so does one that is deferred.
  *
  * Returns 0, NO_MEMORY, an error of state_log_ready(),
  * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if the user has no space for more

@@ -27,6 +27,8 @@ struct offsets_group {
     struct offsets_entry *entries; /* linked list */
     size_t entry_count;
     struct quota_charge space; /* for the name, while the group has entries */
+    int64_t frequent_until_ms; /* a commit before this monotonic time may be deferred */
+    int64_t store_ms;          /* when its deferred commits are due */
 };
 
 enum { MS_PER_MINUTE = 60000 };
@@ -54,12 +56,26 @@ struct offsets_entry {
     int32_t leader_epoch;
     int32_t read_epoch; /* see offsets_position */
     int64_t offset;
-    int64_t commit_ms;         /* wall clock */
-    int64_t uptime_ms;         /* time of the commit; see state_log_uptime_ms() */
-    int64_t repeated_ms;       /* how much later it was last repeated without a write */
-    int64_t retention_ms;      /* requested by the client, or -1 */
-    char *metadata;            /* owned; NULL means "" */
-    struct quota_charge space; /* charged to the user of the last commit */
+    int64_t commit_ms;                /* wall clock */
+    int64_t uptime_ms;                /* time of the commit; see state_log_uptime_ms() */
+    int64_t repeated_ms;              /* how much later it was last repeated without a write */
+    int64_t retention_ms;             /* requested by the client, or -1 */
+    char *metadata;                   /* owned; NULL means "" */
+    struct quota_charge space;        /* charged to the user of the last commit */
+    struct deferred_commit *deferred; /* owned; a later commit that is not stored, or NULL */
+};
+
+/** A commit that is confirmed, but not stored yet; see deferred.h. */
+struct deferred_commit {
+    struct deferred_commit *prev, *next; /* in offsets.deferred */
+    struct offsets_entry *entry;
+    struct offsets_position position;
+    int64_t retention_ms;
+    /* Its own record has been queued, or a later one that it must not overwrite. It stays visible
+     * until the record with `record_offset` is applied, since earlier ones may be pending too. */
+    bool has_record;
+    int64_t record_offset;
+    char metadata[];
 };
 
 /** The groups and topics that have been loaded from the snapshot, sorted by number. */
@@ -84,6 +100,9 @@ struct offsets {
     struct offsets_topic *unknown_topics; /* hash table by name: the topics whose id is zero */
     uint32_t next_number;                 /* for the next group or topic */
     bool has_dead_topics;                 /* false only if there is none */
+
+    struct deferred_commit *deferred; /* list */
+    int64_t store_ms;                 /* none of them is due earlier */
 
     struct state_log_job *tombstones; /* being filled by expiration.c, otherwise NULL */
     int64_t expiration_check_ms;      /* time of the next expiration check */

@@ -70,6 +70,18 @@ offsets_position_of(const struct offsets *o, const struct offsets_item *item)
         .metadata = item->metadata ? item->metadata : ""};
 }
 
+/** Keeps an earlier deferred commit from being stored after the record that is being queued. */
+static void
+supersede_deferred(const struct offsets *o, struct offset_commit_key key, int64_t offset)
+{
+    struct offsets_entry *entry =
+        o->deferred ? offsets_entry_lookup(o, key.group, key.topic, key.partition) : NULL;
+    if (entry && entry->deferred) {
+        entry->deferred->has_record = true;
+        entry->deferred->record_offset = offset;
+    }
+}
+
 static int
 put_commit(const struct offsets *o, struct state_log_job *job, struct offset_commit_key key,
     const struct offsets_position *position, int64_t wall_ms, int64_t retention_ms)
@@ -107,6 +119,7 @@ put_commit(const struct offsets *o, struct state_log_job *job, struct offset_com
     else if (expires)
         version = VALUE_COMMIT_EXPIRES;
 
+    supersede_deferred(o, key, position->offset);
     return state_log_job_add(job, &(struct state_log_message){&commit_key_format, KEY_COMMIT, &key},
         &(struct state_log_message){&commit_format, version, &value});
 }
@@ -129,10 +142,21 @@ offsets_put_position(const struct offsets *o, struct state_log_job *job, const c
 }
 
 int
-offsets_put_tombstone(
-    struct state_log_job *job, const char *group, const char *topic, int32_t partition)
+offsets_put_deferred(
+    const struct offsets *o, struct state_log_job *job, const struct deferred_commit *deferred)
+{
+    const struct offsets_entry *entry = deferred->entry;
+    const struct offset_commit_key key = {entry->group->name, entry->topic->name, entry->partition};
+    return put_commit(
+        o, job, key, &deferred->position, deferred->position.commit_ms, deferred->retention_ms);
+}
+
+int
+offsets_put_tombstone(const struct offsets *o, struct state_log_job *job, const char *group,
+    const char *topic, int32_t partition)
 {
     struct offset_commit_key key = {.group = group, .topic = topic, .partition = partition};
+    supersede_deferred(o, key, -1);
     return state_log_job_add(
         job, &(struct state_log_message){&commit_key_format, KEY_COMMIT, &key}, NULL);
 }
@@ -247,6 +271,16 @@ retention_of(const struct offset_commit_value *value)
     return retention_ms > 0 ? retention_ms : 0;
 }
 
+/** Returns true if a commit of `offset` that is being applied is newer than the deferred one. */
+static bool
+replaces_deferred(const struct offsets *o, const struct offsets_entry *entry, int64_t offset)
+{
+    /* A replayed record may come from another coordinator. */
+    if (!state_log_partition_is_ready(o->log, entry->group->partition))
+        return true;
+    return entry->deferred->has_record && entry->deferred->record_offset == offset;
+}
+
 static int
 apply_commit(struct offsets *o, const struct offsets_record *record, const char *user)
 {
@@ -258,6 +292,8 @@ apply_commit(struct offsets *o, const struct offsets_record *record, const char 
     if (!entry)
         return -BUS_ERR_NO_MEMORY;
     offsets_drop_superseded(o, group, record->topic, record->partition, topic);
+    if (entry->deferred && replaces_deferred(o, entry, record->commit.offset))
+        offsets_entry_end_deferral(o, entry);
 
     entry->offset = record->commit.offset;
     entry->repeated_ms = 0;

@@ -22,9 +22,13 @@ struct offsets_record {
 int offsets_put_commit(const struct offsets *offsets, struct state_log_job *job,
     const struct offsets_commit *commit, const struct offsets_item *item, int64_t wall_ms);
 
+/** Adds the record of a deferred commit to a job. Returns 0 or a negative error. */
+int offsets_put_deferred(const struct offsets *offsets, struct state_log_job *job,
+    const struct deferred_commit *deferred);
+
 /** Adds a tombstone for an offset to a job. Returns 0 or a negative error. */
-int offsets_put_tombstone(
-    struct state_log_job *job, const char *group, const char *topic, int32_t partition);
+int offsets_put_tombstone(const struct offsets *offsets, struct state_log_job *job,
+    const char *group, const char *topic, int32_t partition);
 
 /** Receives a pending commit record, which is valid during the call. */
 typedef void offsets_record_visit(void *context, const struct offsets_record *record);

@@ -147,6 +147,9 @@ bool state_log_has_pending(const struct state_log *log, int32_t partition);
 void state_log_each_pending(
     struct state_log *log, int32_t partition, state_log_record_visit *visit, void *context);
 
+/** Appends the queued jobs of a partition at once if it is ready, without running callbacks. */
+void state_log_append_partition(struct state_log *log, int32_t partition);
+
 /** Appends the queued jobs at once, without running their callbacks. Only for a single broker. */
 void state_log_append_now(struct state_log *log);
 

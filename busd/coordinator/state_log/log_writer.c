@@ -633,6 +633,16 @@ state_log_partition_deadline_ms(const struct state_log_partition *partition)
 }
 
 void
+state_log_append_partition(struct state_log *log, int32_t index)
+{
+    if (index >= log->partition_count)
+        return;
+    struct state_log_partition *partition = &log->partitions[index];
+    if (partition->ready && state_log_check_leader(partition) == 0)
+        append_all(partition);
+}
+
+void
 state_log_append_now(struct state_log *log)
 {
     for (int32_t i = 0; i < log->partition_count; i++) {

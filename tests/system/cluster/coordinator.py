@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The group coordinator moves with the leader of its partition of __consumer_offsets."""
 
+import itertools
+
 import cluster
 import forwarding
 import harness
@@ -138,6 +140,37 @@ def test_recreated_topic(brokers, member):
         coordinator.kill()
     follow(brokers, member)
     assert member.committed() == -1
+
+
+def test_deferred_commits():
+    """Frequent commits for a memory topic survive an orderly stop or move of the coordinator."""
+    with cluster.Cluster(1, settings={**SETTINGS, "cluster.auto.rebalance": "false"}) as brokers:
+        first = brokers.node(1)
+        first.busctl("topic", "create", "t", "--memory", "4m")
+        first.busctl("produce", "t", stdin="x\n" * 20)
+        member = wire_member.Member(first, "m", session_ms=120000)
+        join(brokers, member)
+
+        def restart():
+            assert member.bus.stop() == 0
+            member.bus.start()
+            brokers.wait_healthy()
+
+        def grow():
+            brokers.wait_isr(OFFSETS, [first, brokers.add()])
+
+        def drain():
+            assert member.bus is not first
+            first.busctl("cluster", "drain", member.bus.node)
+
+        brokers.add({"node.roles": "voter"})
+        offsets = iter(range(20))
+        for change in restart, grow, restart, drain:
+            for offset in itertools.islice(offsets, 3):
+                commit(brokers, member, offset)
+            change()
+            follow(brokers, member)
+            assert member.committed() == offset, change
 
 
 def test_slow_disks():

@@ -315,6 +315,85 @@ test_crash_after_truncation(void)
     offsets_fx_tear_down();
 }
 
+/* ---- deferred commits ------------------------------------------------------------------------ */
+
+/** Leaves group g with the offset 2 stored for the memory topic m, and 3 deferred. */
+static void
+set_up_deferred(void)
+{
+    offsets_fx_set_up();
+    api_fixture_create_topic(
+        &offsets_fx, "m", 2, (const char *const[]){"storage.type=memory", NULL});
+    for (int64_t offset = 1; offset <= 3; offset++)
+        offsets_fx_commit("g", "m", 0, offset);
+    CU_ASSERT_EQUAL(offsets_fx_end_of("g"), 2);
+}
+
+/** Commits an offset of group g. Returns true if that has written a record. */
+static bool
+is_stored_at_once(const char *topic, int32_t partition, int64_t offset)
+{
+    int64_t end = offsets_fx_end_of("g");
+    offsets_fx_commit("g", topic, partition, offset);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", topic, partition), offset);
+    return offsets_fx_end_of("g") > end;
+}
+
+static void
+test_deferred_commits(void)
+{
+    set_up_deferred();
+    /* The record of each interval is queued by the advance, and pending during the next commit. */
+    for (int64_t offset = 10; offset < 130; offset++) {
+        offsets_fx_advance(100);
+        (void)is_stored_at_once("m", 0, offset);
+    }
+    CU_ASSERT_EQUAL(offsets_fx_end_of("g"), 4);
+
+    CU_ASSERT(state_log_deadline_ms(offsets_fx_state_log()) <= offsets_fx.mono_ms + 3000);
+    offsets_fx_advance(3000);
+    offsets_fx_advance(2000);
+    CU_ASSERT(offsets_fx_end_of("g") == 5 && !offsets_fx_offsets()->deferred);
+
+    CU_ASSERT(is_stored_at_once("m", 0, 200));
+    CU_ASSERT(!is_stored_at_once("m", 0, 201));
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "m", 0), 201);
+    offsets_fx_tear_down();
+}
+
+static void
+test_commits_not_deferred(void)
+{
+    set_up_deferred();
+    CU_ASSERT(is_stored_at_once("m", 0, 2)); /* it goes back */
+    CU_ASSERT(is_stored_at_once("m", 1, 1)); /* the first of its partition */
+    CU_ASSERT(!is_stored_at_once("m", 1, 2));
+
+    CU_ASSERT(is_stored_at_once("t", 0, 1));
+    CU_ASSERT(is_stored_at_once("m", 1, 3)); /* the group also reads from the disk */
+    offsets_fx_tear_down();
+}
+
+static void
+test_deferred_commit_is_superseded(void)
+{
+    enum { REWIND, DELETE_GROUP, DELETE_TOPIC, CHANGES };
+    for (int change = 0; change < CHANGES; change++) {
+        set_up_deferred();
+        if (change == REWIND)
+            CU_ASSERT_EQUAL(offsets_fx_submit("g", "m", 0, 1, NULL), 0);
+        if (change == DELETE_GROUP)
+            CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", NULL, NULL), 0);
+        if (change == DELETE_TOPIC)
+            offsets_fx_delete_topic("m");
+
+        api_fixture_restart(&offsets_fx);
+        CU_ASSERT_EQUAL(offsets_fx_committed("g", "m", 0), change == REWIND ? 1 : -1);
+        offsets_fx_tear_down();
+    }
+}
+
 static const struct unit_case cases[] = {
     {"offsets survive a restart", test_restart},
     {"records covered by the snapshot are not replayed", test_topic_is_not_read_again},
@@ -326,6 +405,9 @@ static const struct unit_case cases[] = {
     {"a snapshot that is ahead of the log is discarded", test_snapshot_ahead},
     {"a corrupt commit is reported as lost", test_commit_corrupt},
     {"a crash while a rebuilt snapshot is saved loses no offset", test_crash_after_truncation},
+    {"frequent commits for a memory topic are stored every five seconds", test_deferred_commits},
+    {"a commit whose loss could skip records is stored at once", test_commits_not_deferred},
+    {"a deferred commit does not overwrite a later change", test_deferred_commit_is_superseded},
     {NULL, NULL},
 };
 
