@@ -36,11 +36,12 @@ describe_brokers(struct view *view, json_t *brokers)
         const struct node_info *node =
             image_find_node(request_cluster(&view->request), broker->node_id);
         view_append(view, brokers,
-            json_pack("{si so si so sb sb sb sb sb si si}", "id", broker->node_id, "host",
+            json_pack("{si so si so sb sb sb sb sb sb si si}", "id", broker->node_id, "host",
                 view_text(broker->host), "port", broker->port, "rack",
                 view_text(node->addresses.rack), "fenced", broker->is_fenced, "reachable",
                 broker->is_reachable, "voter", broker->is_voter, "draining", broker->is_draining,
-                "lost", broker->is_lost, "leaders", broker->leaders, "replicas", broker->replicas));
+                "lost", broker->is_lost, "has_roles", node_has_any_role(node), "leaders",
+                broker->leaders, "replicas", broker->replicas));
     }
     return 0;
 }
@@ -62,7 +63,8 @@ view_cluster(struct view *view)
      * order to query the brokers. */
     for (size_t i = 0; i < image->node_count; i++)
         view_append(view, brokers,
-            json_pack("{si sb}", "id", image->nodes[i].id, "fenced", image->nodes[i].is_fenced));
+            json_pack("{si sb sb}", "id", image->nodes[i].id, "fenced", image->nodes[i].is_fenced,
+                "has_roles", node_has_any_role(&image->nodes[i])));
     return 0;
 }
 

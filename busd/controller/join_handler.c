@@ -87,7 +87,7 @@ send_members(const struct controller *controller, uint64_t connection, const str
 
     trace(TRACE_INFO, "admitted broker %d at %s:%d", node->id, node->addresses.host,
         node->addresses.port);
-    if (controller->image.node_count == 2)
+    if (node_has_any_role(node) && image_count_nodes_with_roles(image) == 2)
         trace(TRACE_NOTICE, TWO_BROKERS_ADVICE);
     transport_send(controller->transport, connection, PEER_JOIN_RESPONSE, &response);
 }

@@ -168,6 +168,20 @@ controller_reload(struct controller *controller)
     controller_wake(controller);
 }
 
+/**
+ * Returns true if the roles in the image apply. One start without the option must not turn a laptop
+ * into a voter with replicas. A node with another key is the broker that this one replaces.
+ */
+static bool
+keeps_stored_roles(const struct controller *controller, const struct node_info *node)
+{
+    const uint8_t *key = controller->registration.addresses.key;
+    return controller_is_member(controller) &&
+           settings_source(&controller->image.settings, BROKER_NODE_ROLES) ==
+               SETTING_FROM_DEFAULT &&
+           memcmp(node->addresses.key, key, sizeof node->addresses.key) == 0;
+}
+
 int64_t
 local_node_register(struct controller *controller)
 {
@@ -185,7 +199,10 @@ local_node_register(struct controller *controller)
         return propose(controller,
             &(struct metadata_record){.type = METADATA_UPGRADE, .upgrade.version = version});
 
-    const struct node_addresses addresses = registration->addresses;
+    struct node_addresses addresses = registration->addresses;
+    if (keeps_stored_roles(controller, node))
+        addresses.omitted_roles = node->addresses.omitted_roles;
+
     if (is_current(controller, node, &addresses)) {
         if (!registration->is_done)
             wait_list_wake(&controller->lease_waiters);

@@ -20,6 +20,7 @@ quorum_view_init(struct quorum_view *view, const struct metadata_image *image, b
                 .raft_id = node->raft_id,
                 .is_fenced = node->is_fenced,
                 .is_standby_only = !node_may_vote(node),
+                .lacks_roles = !node_has_any_role(node),
                 .is_removing = node->is_removing,
                 .fault = node->fault,
                 .has_fault_history = node->fault_count > 0,

@@ -3,6 +3,7 @@
  */
 #include "http/metrics_page.h"
 
+#include "api/request/placement.h"
 #include "api/request/request.h"
 #include "api/status/health.h"
 #include "base/clock.h"
@@ -81,14 +82,15 @@ clock_skew_ms(const struct quorum_status *quorum, int32_t local_node)
     int64_t skew_ms = 0;
     for (const struct quorum_member *own = members; own < end; own++)
         for (const struct quorum_member *at = members; own->node == local_node && at < end; at++)
-            if (own->has_wall && at->has_wall)
+            if (own->has_wall && at->has_wall && !at->lacks_roles)
                 skew_ms = max_i64(skew_ms, llabs(wall_offset_distance_ms(own->wall, at->wall)));
     return skew_ms;
 }
 
 static void
-read_cluster(const struct controller *controller, double *values)
+read_cluster(const struct api *api, double *values)
 {
+    const struct controller *controller = api->deps.controller;
     const struct metadata_image *image = &controller->image;
     struct quorum_status quorum;
     controller_status(controller, &quorum);
@@ -98,8 +100,11 @@ read_cluster(const struct controller *controller, double *values)
     values[METRIC_CLOCK_SKEW] = (double)clock_skew_ms(&quorum, image->local_node) / 1e3;
 
     values[METRIC_BROKERS] = (double)image->node_count;
-    for (size_t i = 0; i < image->node_count; i++)
+    for (size_t i = 0; i < image->node_count; i++) {
         values[METRIC_FENCED_BROKERS] += image->nodes[i].is_fenced;
+        values[METRIC_ABSENT_WITHOUT_ROLES] +=
+            placement_is_absent_without_roles(api, &image->nodes[i]);
+    }
 
     values[METRIC_PARTITIONS] = (double)image->partition_total;
     for (size_t i = 0; i < image->topic_count; i++) {
@@ -184,7 +189,7 @@ metrics_put_broker(struct http_request *r)
     read_space(deps->data_dir, &values[METRIC_DISK_SIZE], &values[METRIC_DISK_AVAILABLE]);
     read_data_space(deps->manager, values);
     read_space(SHM_DIR_PARENT, &values[METRIC_SHM_SIZE], &values[METRIC_SHM_AVAILABLE]);
-    read_cluster(deps->controller, values);
+    read_cluster(r->api, values);
     read_transactions(deps->txns, values);
 
     /* metrics.def lists the metrics of the whole broker first. */

@@ -286,6 +286,21 @@ node_has_role(const struct node_info *node, enum node_role role)
 }
 
 bool
+node_has_any_role(const struct node_info *node)
+{
+    return node->addresses.omitted_roles != NODE_ROLES_ALL;
+}
+
+size_t
+image_count_nodes_with_roles(const struct metadata_image *image)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < image->node_count; i++)
+        count += node_has_any_role(&image->nodes[i]);
+    return count;
+}
+
+bool
 node_accepts_replicas(const struct node_info *node)
 {
     return node_has_role(node, NODE_ROLE_REPLICA) && !node->is_draining;

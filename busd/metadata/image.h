@@ -97,6 +97,15 @@ bool nodes_share_rack(const struct node_info *a, const struct node_info *b);
 /** Returns true if the node.roles of a broker include `role`. */
 bool node_has_role(const struct node_info *node, enum node_role role);
 
+/**
+ * Returns false if the node.roles of a broker are empty. Such a broker may come and go, like a
+ * laptop, so nothing on the other brokers may depend on it.
+ */
+bool node_has_any_role(const struct node_info *node);
+
+/** Returns the number of brokers for which node_has_any_role() is true. */
+size_t image_count_nodes_with_roles(const struct metadata_image *image);
+
 /** Returns true if a broker has the replica role and is not draining. It may be fenced. */
 bool node_accepts_replicas(const struct node_info *node);
 

@@ -127,6 +127,8 @@ can_act_on_faults(const struct quorum *q)
     bool has_faulty = false, has_healthy = false;
     for (size_t i = 0; i < q->view.node_count; i++) {
         const struct quorum_node *node = &q->view.nodes[i];
+        if (node->lacks_roles)
+            continue;
         has_faulty = has_faulty || diagnosis_confirmed_fault(q, node->node) != FAULT_NONE;
         has_healthy = has_healthy || (!node->is_fenced && is_healthy(q, node->node));
     }
@@ -141,7 +143,10 @@ static int
 record_fault(struct quorum *q, const struct quorum_node *node, bool can_act)
 {
     struct quorum_peer *peer = quorum_get_peer(q, node->node);
-    enum broker_fault fault = diagnosis_recent_fault(q, node->node);
+
+    /* A broker without roles has no partition to lose, so its faults concern only itself. */
+    enum broker_fault fault =
+        node->lacks_roles ? FAULT_NONE : diagnosis_recent_fault(q, node->node);
 
     /* No partition moves to a fenced broker, so its fault is recorded only when it is confirmed.
      * After a long time without any fault, a further record of FAULT_NONE clears the history. */
@@ -425,7 +430,7 @@ static bool
 misses_heartbeats(const struct quorum *q)
 {
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
-        if (peer->is_connected && !heartbeat_is_received(q, peer) &&
+        if (peer->is_connected && !peer->lacks_roles && !heartbeat_is_received(q, peer) &&
             diagnosis_confirmed_fault(q, peer->node) != FAULT_NONE)
             return true;
     return false;

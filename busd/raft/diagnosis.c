@@ -7,6 +7,9 @@
  * is *recent* for some seconds after it was last seen, which keeps partitions from moving to that
  * broker. It is *confirmed* once the broker has been suspected without interruption for
  * confirm_ms(), and decisions.c then deposes it. See docs/design/cluster.md.
+ *
+ * A broker without roles may have a firewall and a poor link. It can have faults, which its own
+ * health reports, but is never evidence for or against another broker.
  */
 #include "base/math.h"
 #include "raft/quorum_internal.h"
@@ -52,13 +55,21 @@ report_of(const struct quorum *q, int32_t node)
     return peer && peer->echo_ms >= 0 && is_recent(q, peer->heard_ms) ? &peer->report : NULL;
 }
 
+/** Like report_of(), for what a node reports about the others. */
+static const struct fault_report *
+evidence_of(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    return peer && peer->lacks_roles ? NULL : report_of(q, node);
+}
+
 /** Returns false if this broker hears several others late or not at all, and none in time. */
 static bool
 hears_well(const struct quorum *q)
 {
     size_t late = 0;
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
-        if (!peer->is_connected)
+        if (!peer->is_connected || peer->lacks_roles)
             continue;
         if (q->real_ms - peer->echo_ms < q->view.session_timeout_ms / 2)
             return true;
@@ -95,12 +106,12 @@ observe_late_node(const struct quorum *q)
     struct slow_node latest = {0};
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
         int32_t delay_ms = delay_usual_ms(&peer->lateness, q->real_ms);
-        if (delay_ms > latest.delay_ms)
+        if (delay_ms > latest.delay_ms && !peer->lacks_roles)
             latest = (struct slow_node){peer->node, delay_ms};
     }
 
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
-        if (peer->node != latest.node &&
+        if (peer->node != latest.node && !peer->lacks_roles &&
             !delay_stands_out(latest.delay_ms, delay_usual_ms(&peer->lateness, q->real_ms)))
             return (struct slow_node){0};
     return latest;
@@ -116,7 +127,7 @@ lateness_ms(const struct quorum *q, int32_t node)
         struct slow_node late = {peer->last.late_node_id, peer->last.late_ms};
         if (peer->node == q->options.node)
             late = q->late;
-        if (late.node != node || late.delay_ms <= second || !report_of(q, peer->node))
+        if (late.node != node || late.delay_ms <= second || !evidence_of(q, peer->node))
             continue;
 
         second = (int32_t)min_i64(first, late.delay_ms);
@@ -131,7 +142,7 @@ least_lateness_ms(const struct quorum *q)
 {
     int64_t least_ms = INT32_MAX;
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
-        if (peer->is_connected)
+        if (peer->is_connected && !peer->lacks_roles)
             least_ms = min_i64(least_ms, delay_usual_ms(&peer->lateness, q->real_ms));
     return least_ms;
 }
@@ -144,7 +155,7 @@ delay_ms(const struct quorum *q, int32_t node)
     for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++) {
         const struct slow_node *slow =
             peer->node == q->options.node ? &q->view.report.slow : &peer->report.slow;
-        if (slow->node != node || slow->delay_ms <= longest || !report_of(q, peer->node))
+        if (slow->node != node || slow->delay_ms <= longest || !evidence_of(q, peer->node))
             continue;
 
         /* A leader that blames itself cannot distinguish its own slow link from a network that is
@@ -165,6 +176,8 @@ find_slow_node(const struct quorum *q)
     struct slow_node slowest = {0};
     int64_t least_ms = INT32_MAX;
     for (size_t i = 0; i < q->view.node_count; i++) {
+        if (q->view.nodes[i].lacks_roles)
+            continue;
         struct slow_node each = {q->view.nodes[i].node, delay_ms(q, q->view.nodes[i].node)};
         least_ms = min_i64(least_ms, each.delay_ms);
         if (each.delay_ms > slowest.delay_ms)
@@ -206,7 +219,8 @@ build_graph(const struct quorum *q, struct link_graph *graph)
             continue;
         add_links(q, report, i, graph);
         heard |= bit(i);
-        if (heartbeat_state(q, q->view.nodes[i].node) == BROKER_READY)
+        if (heartbeat_state(q, q->view.nodes[i].node) == BROKER_READY &&
+            !q->view.nodes[i].lacks_roles)
             running |= ~graph->broken[i];
     }
 
@@ -228,6 +242,29 @@ blame(enum broker_fault *found, enum broker_fault fault)
 {
     if (*found == FAULT_NONE || fault < *found) /* the table begins with the most severe */
         *found = fault;
+}
+
+/**
+ * Takes the links of the brokers without roles out of the graph. Such a broker is to blame for a
+ * link to one with a role, and two of them need no link.
+ */
+static void
+blame_links_without_roles(
+    const struct quorum *q, struct link_graph *graph, enum broker_fault *faults)
+{
+    const struct quorum_node *nodes = q->view.nodes;
+    for (size_t from = 0; from < q->view.node_count; from++)
+        for (size_t to = 0; graph->broken[from] && to < q->view.node_count; to++) {
+            if (!(graph->broken[from] & bit(to)) ||
+                (!nodes[from].lacks_roles && !nodes[to].lacks_roles))
+                continue;
+
+            graph->broken[from] &= ~bit(to);
+            if (!nodes[to].lacks_roles)
+                blame(&faults[from], FAULT_CANNOT_DIAL);
+            else if (!nodes[from].lacks_roles)
+                blame(&faults[to], FAULT_UNREACHABLE);
+        }
 }
 
 /**
@@ -281,7 +318,7 @@ has_blocked_listener(const struct quorum *q, int32_t node)
 {
     size_t reports = 0, blocked = 0;
     for (size_t i = 0; i < q->view.node_count; i++) {
-        const struct fault_report *report = report_of(q, q->view.nodes[i].node);
+        const struct fault_report *report = evidence_of(q, q->view.nodes[i].node);
         reports += report && q->view.nodes[i].node != node;
         blocked += reports_blocked(report, node);
     }
@@ -297,6 +334,8 @@ blame_listener(const struct quorum *q, const enum broker_fault *own, enum broker
 {
     size_t faults = 0, blocked = SIZE_MAX;
     for (size_t i = 0; i < q->view.node_count; i++) {
+        if (q->view.nodes[i].lacks_roles)
+            continue;
         if (own[i] != FAULT_NONE || network[i] != FAULT_NONE) {
             faults++;
         } else if (has_blocked_listener(q, q->view.nodes[i].node)) {
@@ -350,6 +389,7 @@ diagnosis_update(struct quorum *q)
     node_set neighbors[QUORUM_NODES_MAX] = {0};
 
     build_graph(q, &graph);
+    blame_links_without_roles(q, &graph, network);
     blame_links(&graph, q->view.node_count, network, neighbors);
     q->late = observe_late_node(q);
     q->slow = find_slow_node(q);

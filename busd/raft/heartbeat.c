@@ -282,7 +282,11 @@ heartbeat_on_view(struct quorum *q)
     lease_on_view(q);
     for (size_t i = 0; i < q->view.node_count; i++) {
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
-        if (peer && q->view.nodes[i].is_fenced != (peer->fenced_ms >= 0))
+        if (!peer)
+            continue;
+
+        peer->lacks_roles = q->view.nodes[i].lacks_roles;
+        if (q->view.nodes[i].is_fenced != (peer->fenced_ms >= 0))
             peer->fenced_ms = q->view.nodes[i].is_fenced ? q->now_ms : -1;
     }
 }

@@ -404,6 +404,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
         status->members[i] = (struct quorum_member){
             .node = node,
             .is_voter = member && member->is_voter && member->raft_id == q->view.nodes[i].raft_id,
+            .lacks_roles = q->view.nodes[i].lacks_roles,
             .is_connected = heartbeat_is_present(q, node),
             .has_expired = heartbeat_has_expired(q, node),
             .has_newer_log = heartbeat_has_newer_log(q, node),

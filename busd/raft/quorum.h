@@ -117,6 +117,7 @@ struct quorum_view {
         int64_t raft_id;
         bool is_fenced;
         bool is_standby_only; /* it must give up its vote, and gets none */
+        bool lacks_roles;     /* it has no say in the time, or in the faults of the others */
         bool is_removing;
         enum broker_fault fault; /* as the last DECISION_FAULT has set it */
         bool has_fault_history;  /* a further DECISION_FAULT without a fault would clear it */
@@ -136,10 +137,11 @@ int64_t wall_offset_distance_ms(struct wall_offset a, struct wall_offset b);
 
 /** Where the wall-clock time of the cluster comes from. */
 enum wall_source {
-    WALL_UNKNOWN, /* this broker hears none of the others */
-    WALL_SINGLE,  /* there is no other broker */
-    /* The median of the brokers that are heard, and of this one; of an even number, the range
-     * between the middle two. It includes the true time if at most half of the clocks are wrong. */
+    WALL_UNKNOWN, /* this broker hears none of the others that have a role */
+    WALL_SINGLE,  /* no other broker has a role */
+    /* The median of the brokers with a role that are heard, or are this one; of an even number,
+     * the range between the middle two. It includes the true time if at most half of the clocks
+     * are wrong. */
     WALL_MEDIAN,
 };
 
@@ -161,7 +163,7 @@ struct quorum_status {
     size_t member_count;
     struct quorum_member {
         int32_t node;
-        bool is_voter, is_connected;
+        bool is_voter, is_connected, lacks_roles;
         bool has_expired;             /* it has been gone for long enough to be fenced */
         bool has_newer_log;           /* than this broker, by the rule of Raft's elections */
         int16_t max_metadata_version; /* as of its last heartbeat; 0 if that had none */

@@ -48,6 +48,7 @@ struct quorum_peer {
     struct delay_history lateness; /* of its echoes */
     int64_t closed_ms; /* when its connections closed, or -1 if it has been heard since */
     int64_t fenced_ms; /* when it was fenced, or -1 */
+    bool lacks_roles;  /* as in the view */
     int64_t fence_index, fence_term; /* of this broker's last decision to fence it */
     int64_t led_real_ms;             /* when it was last heard as the leader */
     int64_t catch_up_index;          /* what it must apply to be unfenced, or 0 if not yet chosen */

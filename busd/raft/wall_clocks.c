@@ -43,19 +43,30 @@ void
 wall_clocks_get_status(const struct quorum *q, struct quorum_status *status)
 {
     int64_t mins[QUORUM_NODES_MAX], maxes[QUORUM_NODES_MAX];
-    size_t count = 0;
+    size_t count = 0, with_roles = 0;
+    bool has_own_role = true;
     for (size_t i = 0; i < status->member_count; i++) {
         struct quorum_member *member = &status->members[i];
         member->has_wall = find_offset(q, member->node, &member->wall);
-        if (!member->has_wall)
+        with_roles += !member->lacks_roles;
+        if (member->node == q->options.node)
+            has_own_role = !member->lacks_roles;
+
+        if (!member->has_wall || member->lacks_roles)
             continue;
         insert_sorted(mins, count, member->wall.min_ms);
         insert_sorted(maxes, count++, member->wall.max_ms);
     }
 
-    if (count < 2) {
-        bool is_single = q->view.node_count <= 1 && !q->view.is_partial;
-        status->wall_source = is_single ? WALL_SINGLE : WALL_UNKNOWN;
+    bool is_single = with_roles <= 1 && !q->view.is_partial;
+    if (is_single && has_own_role) {
+        status->wall_source = WALL_SINGLE;
+        return;
+    }
+
+    /* One clock may be wrong, so it suffices only if the cluster has no other. */
+    if (count < (is_single ? 1u : 2u)) {
+        status->wall_source = WALL_UNKNOWN;
         return;
     }
 

@@ -130,6 +130,7 @@ SYSTEM_TESTS = \
 	tests/system/network/fairness.py \
 	tests/system/network/forwarded.py \
 	tests/system/network/links.py \
+	tests/system/network/no_roles.py \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \
 	tests/system/network/inherited_rights.py \

@@ -66,14 +66,14 @@ export_settings(const struct settings *from, struct settings *to)
     return rc;
 }
 
-/** Returns true if each broker has a replica of every partition. */
+/** Returns true if each broker with a role has a replica of every partition. */
 static bool
 is_fully_replicated(const struct metadata_image *image)
 {
     for (size_t i = 0; i < image->topic_count; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
         for (int32_t j = 0; j < topic->partition_count; j++)
-            if ((size_t)topic->partitions[j].replica_count < (size_t)image->node_count)
+            if ((size_t)topic->partitions[j].replica_count < image_count_nodes_with_roles(image))
                 return false;
     }
     return true;

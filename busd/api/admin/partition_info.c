@@ -16,6 +16,10 @@ broker_is_live(const struct api_request *r, const struct node_info *node)
 bool
 broker_is_reachable(const struct api_request *r, const struct node_info *node)
 {
+    /* Tools query every broker that is listed, and would fail for as long as this one is. */
+    if (placement_is_absent_without_roles(r->api, node))
+        return false;
+
     struct broker_address address;
     placement_locate(r->api, r->session, node, &address);
     /* libbus reaches every broker through this one, and needs no address. */

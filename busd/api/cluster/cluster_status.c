@@ -5,6 +5,7 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/placement.h"
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "controller/controller.h"
@@ -52,7 +53,9 @@ add_brokers(const struct api_request *r, struct cluster_status_response *out)
         if (!broker)
             continue;
         broker->is_voter = member->is_voter;
-        broker->is_reachable |= member->is_connected && member->silent_ms < timeout_ms;
+        broker->is_reachable |=
+            member->is_connected && member->silent_ms < timeout_ms &&
+            !placement_is_absent_without_roles(r->api, image_find_node(image, member->node));
         broker->silent_ms = member->silent_ms;
         broker->max_metadata_version = broker->is_reachable ? member->max_metadata_version : -1;
     }

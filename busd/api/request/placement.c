@@ -11,6 +11,7 @@
 #include "base/programs.h"
 #include "controller/controller.h"
 #include "metadata/reassignment.h"
+#include "replication/replication.h"
 #include "text/later.h"
 
 #include <stdio.h>
@@ -404,4 +405,12 @@ placement_check_needed(struct api_request *r, int32_t node)
     struct missing_listener *missing = &r->api->missing_listener;
     *missing = (struct missing_listener){.node = node, .time_ms = request_now_ms(r)};
     snprintf(missing->used, sizeof missing->used, "%s", r->session->listener->name);
+}
+
+bool
+placement_is_absent_without_roles(const struct api *api, const struct node_info *node)
+{
+    if (node_has_any_role(node) || node->id == controller_node_id(api->deps.controller))
+        return false;
+    return node->is_fenced || replication_connection(api->deps.replication, node->id) == 0;
 }

@@ -89,4 +89,10 @@ struct placement_address placement_node_address(
  */
 int placement_add_storage_type(struct api_request *r, struct metadata_record *record);
 
+/**
+ * Returns true for another broker that has no roles, and to which this one cannot send requests. It
+ * may be behind a firewall, and is then never fenced.
+ */
+bool placement_is_absent_without_roles(const struct api *api, const struct node_info *node);
+
 #endif

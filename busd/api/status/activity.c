@@ -6,6 +6,7 @@
 
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/placement.h"
 #include "api/status/renewal.h"
 #include "base/lag.h"
 #include "base/list.h"
@@ -332,5 +333,10 @@ handle_find_readers(struct api_request *r)
                             request_now_ms(r) - r->api->started_ms < READERS_KNOWN_AFTER_MS;
     for (const struct activity *a = r->api->activities; a && !out->may_have_readers; a = a->next)
         out->may_have_readers = may_read(a, topic);
+
+    /* The client does not query a broker behind a firewall, whose programs may still be reading. */
+    const struct metadata_image *image = request_cluster(r);
+    for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++)
+        out->may_have_readers |= !at->is_fenced && placement_is_absent_without_roles(r->api, at);
     return HANDLED_DONE;
 }

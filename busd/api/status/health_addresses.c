@@ -10,7 +10,7 @@ static void
 check_missing_listener(struct survey *s)
 {
     const struct missing_listener *missing = &s->api->missing_listener;
-    const struct node_info *node = image_find_node(s->image, missing->node);
+    const struct node_info *node = survey_find_node(s, missing->node);
     int64_t age_ms = request_now_ms(&s->viewer.request) - missing->time_ms;
     if (missing->used[0] && node && age_ms < MISSING_LISTENER_MS)
         survey_add_problem(s, health_warning(CHECK_LISTENER),
@@ -54,7 +54,8 @@ health_check_addresses(struct survey *s)
 
     struct subjects brokers = {0};
     for (size_t i = 0; i < s->image->node_count; i++)
-        if (deps->ops->check_address(deps->context, s->image->nodes[i].id) < 0)
+        if (survey_find_node(s, s->image->nodes[i].id) &&
+            deps->ops->check_address(deps->context, s->image->nodes[i].id) < 0)
             subjects_add(&brokers, "%d (%s)", s->image->nodes[i].id, err_text());
     survey_add_subjects(
         s, &brokers, "brokers whose address does not work", health_warning(CHECK_BROKER_ADDRESS));

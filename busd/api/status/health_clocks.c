@@ -19,7 +19,7 @@ is_outvoted(
     int agree = 0, disagree = 0;
     for (size_t i = 0; member->has_wall && i < quorum->member_count; i++) {
         const struct quorum_member *other = &quorum->members[i];
-        if (other == member || !other->has_wall)
+        if (other == member || !other->has_wall || other->lacks_roles)
             continue;
         int64_t distance_ms = wall_offset_distance_ms(member->wall, other->wall);
         if (llabs(distance_ms) <= WALL_CLOCK_TOLERANCE_MS)
@@ -36,7 +36,7 @@ health_check_clocks(struct survey *s)
     struct subjects wrong = {0};
     for (size_t i = 0; i < s->quorum->member_count; i++) {
         const struct quorum_member *member = &s->quorum->members[i];
-        const struct node_info *node = image_find_node(s->image, member->node);
+        const struct node_info *node = survey_find_node(s, member->node);
         int64_t ahead_ms = 0;
         if (!node || !is_outvoted(s->quorum, member, &ahead_ms))
             continue;

@@ -44,8 +44,16 @@ check_quorum(struct survey *s, const struct quorum_status *quorum)
 {
     int voters, reachable;
     count_voters(s->image, quorum, &voters, &reachable);
+
+    /* The usual hint suggests a recovery, for which a broker without roles has no records. */
+    const struct node_info *self = image_find_node(s->image, s->image->local_node);
+    struct health_problem no_quorum = health_critical(CHECK_QUORUM);
+    if (self && !node_has_any_role(self))
+        no_quorum.hint = "connect this host to the other brokers, or start them; it has no roles, "
+                         "so they do not depend on it";
+
     if (voters > 0 && reachable <= voters / 2)
-        survey_add_problem(s, health_critical(CHECK_QUORUM),
+        survey_add_problem(s, no_quorum,
             "no quorum: this broker reaches %d of %d voters, so the metadata cannot change and "
             "replicated partitions accept no writes",
             reachable, voters);
@@ -68,7 +76,7 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
     struct subjects down = {0}, fenced = {0}, lost = {0};
     bool is_self_fenced = false;
     for (size_t i = 0; i < quorum->member_count; i++) {
-        const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
+        const struct node_info *node = survey_find_node(s, quorum->members[i].node);
         if (!node)
             continue;
 
@@ -116,7 +124,7 @@ check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fa
     bool is_critical = false;
 
     for (size_t i = 0; i < quorum->member_count; i++) {
-        const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
+        const struct node_info *node = survey_find_node(s, quorum->members[i].node);
         if (!node || node->is_lost || quorum->members[i].fault != fault)
             continue;
         subjects_add(&faulty, "%d (%s)", node->id, node->addresses.host);
@@ -136,7 +144,7 @@ check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fa
 static void
 check_delays(struct survey *s, struct slow_node slow)
 {
-    const struct node_info *node = slow.delay_ms > 0 ? image_find_node(s->image, slow.node) : NULL;
+    const struct node_info *node = slow.delay_ms > 0 ? survey_find_node(s, slow.node) : NULL;
     if (node && node->fault == FAULT_NONE)
         survey_add_problem(s, health_warning(CHECK_BROKER_SLOW),
             "broker %d (%s) is much slower than the others, and delays commits by about %d ms",

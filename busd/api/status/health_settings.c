@@ -92,6 +92,9 @@ check_files(struct survey *s, const struct settings *own)
     struct subjects found = {0};
     for (size_t i = 0; i < image->node_count; i++) {
         int32_t node = image->nodes[i].id;
+        if (!survey_find_node(s, node))
+            continue;
+
         /* Skip the other fenced brokers, since one that is joining has yet to report its file. */
         if (node != image->local_node && image->nodes[i].is_fenced)
             continue;

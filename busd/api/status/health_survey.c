@@ -157,3 +157,10 @@ health_find_problem(const struct health_report *report, const char *check)
             return &report->problems[i];
     return NULL;
 }
+
+const struct node_info *
+survey_find_node(const struct survey *s, int32_t id)
+{
+    const struct node_info *node = image_find_node(s->image, id);
+    return node && (node_has_any_role(node) || id == s->image->local_node) ? node : NULL;
+}

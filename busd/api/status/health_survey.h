@@ -48,6 +48,12 @@ struct survey {
     struct subjects blocked[2]; /* partitions that lack space: on the disk, and in shared memory */
 };
 
+/**
+ * Returns a broker (borrowed) whose problems this one reports, or else NULL. Those of a broker
+ * without roles harm no other, so they are left to its own health.
+ */
+const struct node_info *survey_find_node(const struct survey *s, int32_t id);
+
 /** Counts a partition or a broker, and names it if it is among the first. */
 void subjects_add(struct subjects *subjects, const char *format, ...)
     __attribute__((format(printf, 2, 3)));

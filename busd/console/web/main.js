@@ -71,7 +71,8 @@ function notices() {
       ? notice("warn", `Data of broker ${id} is missing: ${error}.`,
         "The page may lack its clients, and the offsets and groups that it is in charge of.")
       : notice("warn", `Data is missing: ${error}.`, "The page may be incomplete.");
-  return [problems(), model.brokers.filter((broker) => broker.error).map(incomplete)];
+  const silent = model.brokers.filter((broker) => broker.error && broker.has_roles);
+  return [problems(), silent.map(incomplete)];
 }
 
 function header(currentTab) {

@@ -73,13 +73,14 @@ const consumerGroups = () => [...model.groups.values()].filter((group) => group.
 
 /** A fenced broker coordinates no groups, but then they may have no coordinator. */
 const mayLackGroups = () =>
-  model.brokers.some((broker) => broker.error && !broker.fenced) ||
+  model.brokers.some((broker) => broker.error && broker.has_roles && !broker.fenced) ||
   model.topics.get("__consumer_offsets")?.offline > 0;
 
 // ---- brokers and replicas ----------------------------------------------------------------------
 
 function brokerState(broker) {
   if (broker.lost) return badge("lost", "bad");
+  if (!broker.has_roles && !broker.hasAnswered) return muted("absent");
   if (broker.fenced) return badge("fenced", "bad");
   if (!broker.hasAnswered) return badge(broker.reachable ? "no answer" : "unreachable", "bad");
   return broker.draining ? badge("draining", "warn") : badge("up", "good");
@@ -178,9 +179,10 @@ function replicationState(topics) {
 }
 
 /** Returns the class of the tile that counts the brokers, of which `up` are available. */
-function brokersClass(controller, up) {
+function brokersClass(controller) {
   if (controller < 0) return "bad";
-  return up < model.brokers.length ? "warn" : "";
+  const isMissing = (broker) => broker.has_roles && (!broker.hasAnswered || broker.fenced);
+  return model.brokers.some(isMissing) ? "warn" : "";
 }
 
 // ---- the overview ------------------------------------------------------------------------------
@@ -208,7 +210,7 @@ function clusterOverview() {
   return [
     h("div.tiles",
       tile("Brokers up", `${up} of ${model.brokers.length}`, controller != null && role,
-        brokersClass(controller, up)),
+        brokersClass(controller)),
       tile("Partitions", count(partitions), ...replicationState(topics)),
       rateTile(), lagTile(groups)),
     h("div.pair", recordChart(userTopics(), "topic"), lagChart(groups, "group")),

@@ -268,7 +268,7 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
     /* A deposed coordinator goes on extending the sessions of its members until its lease ends. Our
      * first sessions must outlast those, or we could reassign a partition that a member still
      * reads. */
-    int64_t grace_ms = image->node_count > 1
+    int64_t grace_ms = image_count_nodes_with_roles(image) > 1
                            ? 2 * settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS)
                            : 0;
 

@@ -109,7 +109,7 @@ advance_query(struct space_query *query, struct peer_calls *calls, struct task *
 {
     static const struct call_request request = {.type = BROKER_CALL_SPACE};
     const struct node_info *node = image_find_node(calls->replication->image, query->node);
-    if (query->has_report || !node || node->is_fenced)
+    if (query->has_report || !node || node->is_fenced || !node_has_any_role(node))
         return false;
 
     int rc = 0;

@@ -37,9 +37,10 @@ struct broker {
     struct buf disk[KEYS];
     int64_t writes;
     bool has_full_disk, is_paused, is_stuck, is_leaving, wants_snapshot;
+    bool is_standby_only, lacks_roles;
     struct fault_report report;
     struct state state;
-    int64_t applied_index, due_ms, view_ms;
+    int64_t applied_index, due_ms, view_ms, wall_offset_ms;
     struct quorum_item *items;
     int64_t proposed, succeeded, failed, snapshots;
 };
@@ -143,11 +144,14 @@ view_of(const struct broker *b)
         .voters = 3,
         .is_registered = true,
         .is_leaving = b->is_leaving,
+        .wall_offset_ms = b->wall_offset_ms,
         .report = b->report};
     for (int32_t i = 0; i < b->state.node_count; i++)
         view.nodes[view.node_count++] = (struct quorum_node){.node = i,
             .raft_id = i + 1,
             .is_fenced = b->state.is_fenced[i],
+            .is_standby_only = w.brokers[i].is_standby_only || w.brokers[i].lacks_roles,
+            .lacks_roles = w.brokers[i].lacks_roles,
             .fault = b->state.faults[i]};
     return view;
 }
@@ -590,6 +594,45 @@ test_blocked_listener(void)
     b->blocked = (struct blocked_brokers){2, {0, 2}};
     c->blocked = (struct blocked_brokers){1, {0}};
     expect_faults(FAULT_NONE, FAULT_NONE, FAULT_NONE);
+    end();
+}
+
+static void
+test_time_without_roles(void)
+{
+    begin(3, 1);
+    struct broker *device = w.brokers, *other = device + 1, *laptop = device + 2;
+    other->lacks_roles = laptop->lacks_roles = true;
+    other->wall_offset_ms = laptop->wall_offset_ms = 3600000;
+    run(2 * SESSION_MS);
+    CU_ASSERT_EQUAL(status_of(device).wall_source, WALL_SINGLE);
+    CU_ASSERT(
+        status_of(laptop).wall_source == WALL_MEDIAN && status_of(laptop).wall.max_ms < SESSION_MS);
+
+    /* A replica that does not vote has a say, and the laptop does not break the tie. */
+    other->lacks_roles = false;
+    other->is_standby_only = true;
+    run(2 * SESSION_MS);
+    CU_ASSERT(status_of(device).wall.min_ms == 0 && status_of(device).wall.max_ms > SESSION_MS);
+
+    crash(other);
+    run(2 * SESSION_MS);
+    CU_ASSERT_EQUAL(status_of(device).wall_source, WALL_UNKNOWN);
+    end();
+}
+
+static void
+test_faults_without_roles(void)
+{
+    begin(3, 1);
+    w.brokers[2].lacks_roles = true;
+    w.brokers[2].report = (struct fault_report){.link_count = 1, .links = {{.node_id = 0}}};
+    expect_faults(FAULT_NONE, FAULT_NONE, FAULT_NONE);
+    CU_ASSERT_EQUAL(status_of(&w.brokers[2]).members[2].fault, FAULT_CANNOT_DIAL);
+
+    /* Neither its fault nor its vote hides that of another broker. */
+    w.brokers[0].report.blocked = (struct blocked_brokers){1, {1}};
+    expect_faults(FAULT_NONE, FAULT_BLOCKED, FAULT_NONE);
     end();
 }
 
@@ -1139,6 +1182,8 @@ static const struct unit_case cases[] = {
         test_controller_misses_heartbeats},
     {"a blocked listener is a fault if most report it, and there is no other",
         test_blocked_listener},
+    {"only a broker without roles has no say in the time", test_time_without_roles},
+    {"a broker without roles is no evidence about the others", test_faults_without_roles},
     {"a broker that reports itself as slow is believed on a fast network", test_blames_itself},
     {"a lease ends before any controller fences its holder for silence", test_lease_ends_first},
     {"the others keep their leases while a controller is replaced", test_lease_outlasts_election},

@@ -29,6 +29,13 @@ void replicas_summarize(
 bool replicas_leader_is_up(
     const struct bus_cluster *cluster, const struct bus_partition_replicas *partition);
 
+/** Returns false for a broker with empty node.roles, on which no other broker depends. */
+static inline bool
+broker_has_roles(const struct bus_broker_state *broker)
+{
+    return broker->has_replica_role || broker->has_voter_role;
+}
+
 /** Returns true for a memory topic, unless the user may not read its settings. Blocks: for busd. */
 bool replicas_are_in_memory(struct bus *bus, const char *topic);
 

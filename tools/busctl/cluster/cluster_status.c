@@ -131,21 +131,23 @@ add_problem(struct report *report, bool is_error, const char *format, ...)
 }
 
 static void
-check_voters(
-    struct report *report, const struct bus_cluster *cluster, const struct bus_cluster_state *state)
+check_voters(struct report *report, const struct bus_cluster *cluster)
 {
     struct bus_broker_state broker;
-    int candidates = 0;
-    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
+    int candidates = 0, with_roles = 0;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
         candidates += broker.has_voter_role && !broker.is_lost;
+        with_roles += broker_has_roles(&broker);
+    }
 
-    if (state->brokers == 2 && candidates == 2)
+    if (with_roles == 2 && candidates == 2)
         add_problem(report, false,
             "a cluster of two brokers cannot survive a crash, because the other one alone is no "
             "majority. Add a third with '%s cluster invite'; with node.roles=voter it is a "
-            "witness, which stores no records.",
+            "witness, which stores no records. For a host that comes and goes, see the guide "
+            "\"A second computer\".",
             report->ctl->program);
-    else if (state->brokers > 1 && candidates < 3)
+    else if (with_roles > 1 && candidates < 3)
         add_problem(report, false,
             "only %d broker%s may vote, so the crash of one voter stops the cluster. Run three "
             "with "
@@ -193,7 +195,8 @@ check_snapshot(
 {
     struct bus_broker_state broker;
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
-        if (broker.is_lost || broker.is_fenced || !broker.is_reachable)
+        if (broker_has_roles(&broker) &&
+            (broker.is_lost || broker.is_fenced || !broker.is_reachable))
             add_problem(report, true, "broker %d is %s.", broker.id, state_of(&broker));
 
     if (state->controller < 0)
@@ -359,7 +362,7 @@ print(struct ctl *ctl, struct bus *bus, const struct bus_cluster *cluster,
 
     if (ctl->json)
         out_list(out, "problems");
-    check_voters(&report, cluster, &state);
+    check_voters(&report, cluster);
     check_drains(&report, cluster);
     check_version(&report, cluster, &state);
     check_health(&report, queries);

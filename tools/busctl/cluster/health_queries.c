@@ -3,6 +3,7 @@
  */
 #include "busctl/cluster/health_queries.h"
 
+#include "busctl/cli/replicas.h"
 #include "busctl/cluster/health.h"
 
 #include <stdio.h>
@@ -31,7 +32,8 @@ health_queries_run(struct health_queries *queries, struct bus *bus,
         return false;
 
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
-        if (broker.id != state.node_id && (is_local || !broker.is_reachable || broker.is_fenced))
+        bool is_relevant = broker.is_reachable && !broker.is_fenced && broker_has_roles(&broker);
+        if (broker.id != state.node_id && (is_local || !is_relevant))
             continue;
 
         struct health_query *query = &queries->items[queries->count++];

@@ -25,7 +25,8 @@ struct health_queries {
 };
 
 /**
- * Queries the local broker and, unless `is_local`, all others that respond and are not fenced.
+ * Queries the local broker and, unless `is_local`, all others that have a role, respond and are
+ * not fenced.
  * Returns false if memory is short. Blocks: up to request.timeout.ms.
  */
 bool health_queries_run(struct health_queries *queries, struct bus *bus,

@@ -2,6 +2,7 @@
  * `cluster invite`, `cluster tokens` and `cluster revoke`: the tokens with which brokers join.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cli/replicas.h"
 #include "text/two_brokers.h"
 
 #include <bus/cluster.h>
@@ -13,10 +14,12 @@
 
 /* ---- cluster invite -------------------------------------------------------------------------- */
 
-enum { OPT_USES = OPT_LONG, OPT_REPLACE, OPT_FORCE, USES_MAX = 63 };
+enum { OPT_USES = OPT_LONG, OPT_REPLACE, OPT_FORCE, OPT_NO_ROLES, USES_MAX = 63 };
 
 static const struct opt_def options[] = {
     {OPT_USES, "uses", "N", "the number of brokers that may join with the token (default: 1)",
+        OPT_NOTHING},
+    {OPT_NO_ROLES, "no-roles", NULL, "print the command for a host that may come and go",
         OPT_NOTHING},
     {OPT_REPLACE, "replace", "ID", "the new broker takes the place of this one, whose disk is lost",
         OPT_NOTHING},
@@ -28,6 +31,7 @@ static const struct opt_def options[] = {
 static const char *const examples[] = {
     "$0 cluster invite > token",
     "$0 cluster invite --uses 2 > token",
+    "$0 cluster invite --no-roles > token",
     "$0 cluster invite --replace 3 > token",
     NULL,
 };
@@ -50,30 +54,33 @@ protect_output(struct ctl *ctl)
         strerror(errno));
 }
 
-/** Returns true if this broker is known to be the only one. */
+/** Returns true if only one broker is known to have a role. */
 static bool
 is_single_broker(struct ctl *ctl)
 {
     struct bus_cluster *cluster;
-    struct bus_cluster_state state;
-
     if (bus_cluster_fetch(ctl->bus, &cluster) < 0)
         return false;
-    bus_cluster_summary(cluster, &state);
+
+    struct bus_broker_state broker;
+    int count = 0;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
+        count += broker_has_roles(&broker);
     bus_cluster_free(&cluster);
-    return state.brokers == 1;
+    return count == 1;
 }
 
 static int
-print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
+print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses, bool has_roles)
 {
     if (!ctl->json) {
         puts(invitation->token);
         ctl_note(ctl,
             "the token admits %d broker%s within an hour; keep it secret, and run on %s: "
-            "busd --set cluster.listener=HOST:PORT --join FILE",
-            (int)uses, uses == 1 ? "" : "s", uses == 1 ? "the new host" : "each new host");
-        if (uses == 1 && is_single_broker(ctl))
+            "busd --set cluster.listener=HOST:PORT %s--join FILE",
+            (int)uses, uses == 1 ? "" : "s", uses == 1 ? "the new host" : "each new host",
+            has_roles ? "" : "--set node.roles= ");
+        if (has_roles && uses == 1 && is_single_broker(ctl))
             ctl_note(ctl, TWO_BROKERS_ADVICE);
         return ctl_flush(ctl);
     }
@@ -92,12 +99,15 @@ run(struct ctl *ctl, struct opts *opts)
     struct bus_invitation invitation;
     int64_t uses = 1, replaced = -1;
     uint32_t flags = 0;
+    bool has_roles = true;
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPT_USES)
             code = opts_number(opts, "--uses", 1, USES_MAX, &uses);
         else if (key == OPT_REPLACE)
             code = opts_number(opts, "--replace", 0, INT32_MAX, &replaced);
+        else if (key == OPT_NO_ROLES)
+            has_roles = false;
         else
             flags = BUS_DEPARTURE_FORCE;
     }
@@ -121,7 +131,7 @@ run(struct ctl *ctl, struct opts *opts)
 
     int rc = replaced < 0 ? bus_cluster_invite(ctl->bus, (int32_t)uses, &invitation)
                           : bus_cluster_replace(ctl->bus, (int32_t)replaced, flags, &invitation);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &invitation, uses);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &invitation, uses, has_roles);
 }
 
 const struct command command_cluster_invite = {

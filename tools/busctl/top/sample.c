@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/lag.h"
+#include "busctl/cli/replicas.h"
 #include "busctl/group/group.h"
 
 #include <bus/groups.h>
@@ -220,7 +221,7 @@ has_silent_broker(const struct bus_cluster *cluster)
 {
     struct bus_broker_state broker;
     for (size_t i = 0; cluster && bus_cluster_get(cluster, i, &broker) == 0; i++)
-        if (!broker.is_reachable && !broker.is_fenced)
+        if (!broker.is_reachable && !broker.is_fenced && broker_has_roles(&broker))
             return true;
     return false;
 }
