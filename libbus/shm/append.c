@@ -144,6 +144,17 @@ report_no_space(struct shm_partition *mapping, size_t bytes)
 }
 
 /*
+ * Returns the result of an append whose wait for the lock has timed out. busd evicts a stalled
+ * holder only from an open page. On any other, a writer that tried again could wait for ever.
+ */
+static __attribute__((cold)) int
+report_busy(const struct shm_control *control)
+{
+    int rc = check_state(control);
+    return rc != 0 ? rc : APPEND_BUSY;
+}
+
+/*
  * Makes the spare the active segment. If this thread dies midway, the next lock owner repeats the
  * step.
  */
@@ -285,7 +296,7 @@ lock_and_find_space(struct shm_partition *mapping, const struct append_batch *ba
     for (int attempt = 0; attempt < SHM_SLOTS; attempt++) {
         enum shm_lock_status lock = shm_lock_append(mapping->control, deadline_ns);
         if (lock == SHM_LOCK_TIMED_OUT)
-            return APPEND_BUSY;
+            return report_busy(mapping->control);
         if (lock == SHM_LOCK_NESTED)
             return err_set(BUS_ERR_WRONG_STATE,
                 "this thread has an open loan: commit or abort it before the next append");

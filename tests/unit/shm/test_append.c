@@ -427,6 +427,13 @@ test_busy_lock(void)
     struct append_result result;
     CU_ASSERT_EQUAL(shm_append(&writer, &batch, clock_mono_ns(), &result), APPEND_BUSY);
 
+    shm_go_offline(&writer);
+    CU_ASSERT_EQUAL(
+        shm_append(&writer, &batch, clock_mono_ns(), &result), -BUS_ERR_PARTITION_OFFLINE);
+    shm_fence(&writer, SHM_STATE_DELETED);
+    CU_ASSERT_EQUAL(
+        shm_append(&writer, &batch, clock_mono_ns(), &result), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
     builder_fini(&builder);
     tear_down();
 }
@@ -901,7 +908,7 @@ static const struct unit_case cases[] = {
     {"an offline partition is readable, and a deleted one is not", test_offline_and_deleted},
     {"a publish after a fence fails", test_publish_after_fence_fails},
     {"a loan can be committed or aborted", test_loan},
-    {"a held lock gives APPEND_BUSY", test_busy_lock},
+    {"a held lock gives APPEND_BUSY, but only while the page is open", test_busy_lock},
     {"LogAppendTime is stamped under the lock", test_log_append_time},
     {"seek finds the batch of an offset", test_seek},
     {"readers stop at the durable offset and the high watermark", test_isolation},
