@@ -10,10 +10,13 @@ command -v nm >/dev/null || { echo "nm is missing" && exit 77; }
 [ "${SANITIZED:-no}" = no ] || { echo "a sanitizer adds its own symbols" && exit 77; }
 bad=0
 
-duplicates=$(for library in base record protocol shm client busd busctl; do
-    nm -g --defined-only "$top_builddir/.libs/lib$library.a" 2>/dev/null |
-        awk 'NF == 3 { print $3 }' | sort -u
-done | sort | uniq -d)
+# nm is in no pipeline, so that a library that has moved fails the lint.
+defined=
+for library in .libs/lib{base,record,protocol,shm,client}.a lib{busd,busctl,console}.a; do
+    symbols=$(nm -g --defined-only "$top_builddir/$library")
+    defined+=$(awk 'NF == 3 { print $3 }' <<<"$symbols" | sort -u)$'\n'
+done
+duplicates=$(sort <<<"$defined" | uniq -d)
 [ -z "$duplicates" ] || { printf 'in two libraries:\n%s\n' "$duplicates" && bad=1; }
 
 exported=$(nm -D --defined-only "$top_builddir/.libs/libbus.so" | awk '$2 != "A" { print $3 }' |
