@@ -272,6 +272,25 @@ flush(struct model *w)
     }
 }
 
+/**
+ * Returns true if the daemon knows the producer of a batch, and cannot expire it before the
+ * producer has given that batch up and all later ones have arrived.
+ */
+static bool
+stays_known(struct model *w, const struct batch_metadata *batch)
+{
+    struct batch_metadata older = *batch, known;
+    older.epoch = -1;
+    if (producer_state_check(&w->state, &older, &known) >= 0)
+        return false;
+
+    int64_t last_arrival_ms = w->sim->now_ms + DELIVERY_TIMEOUT_MS + 2 * NETWORK_DELAY_MAX_MS;
+    for (int64_t i = w->log_end - 1; i >= 0; i--)
+        if (w->log[i].id == batch->producer_id)
+            return w->log[i].at_ms + EXPIRY_MS > last_arrival_ms;
+    return false;
+}
+
 /** Handles a Produce request in the daemon. */
 static void
 produce(struct model *w, const struct message *m)
@@ -287,12 +306,10 @@ produce(struct model *w, const struct message *m)
         return;
     }
 
-    /* Later batches must not overtake a failed append. Inject failures only for known producers,
-     * because for an unknown or expired one any batch is accepted as the first. */
-    struct batch_metadata older = batch;
-    older.epoch = -1;
+    /* Later batches must not overtake a failed append. As in Kafka, that holds only while the
+     * producer is known: from an unknown or expired one, any batch is accepted as the first. */
     if (rc == PRODUCER_STATE_NEW && w->faulty && m->first > 0 && sim_chance(w->sim, 2) &&
-        producer_state_check(&w->state, &older, &known) < 0)
+        stays_known(w, &batch))
         rc = -BUS_ERR_DISK_FULL;
     if (rc < 0) {
         send_response(w, m, (enum bus_err) - rc, -1);
