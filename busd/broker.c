@@ -236,8 +236,18 @@ static bool
 prepare_handover(void *context, const struct uuid *topic_id, int32_t partition)
 {
     struct broker *broker = context;
-    return !broker->shares ||
-           share_leaders_prepare_handover(&broker->shares->leaders, topic_id, partition);
+    if (!broker->shares)
+        return true;
+
+    return share_leaders_prepare_handover(&broker->shares->leaders, topic_id, partition) &&
+           !share_appends_have_jobs(&broker->shares->appends, topic_id, partition);
+}
+
+static bool
+owes_append(void *context, const struct uuid *topic_id)
+{
+    const struct broker *broker = context;
+    return broker->movers && movers_have_copies(broker->movers, topic_id);
 }
 
 static int
@@ -251,6 +261,7 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .trackers = broker->trackers,
         .before_handover = before_handover,
         .prepare_handover = prepare_handover,
+        .owes_append = owes_append,
         .context = broker,
     };
 

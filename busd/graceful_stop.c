@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The steps of a graceful stop.
  *
- * 1. Store the state of the share groups, so that finished jobs do not run again.
+ * 1. Store the state of the share groups, and complete the moves of scheduled jobs that have begun,
+ *    so that no job runs again.
  * 2. Give the workers time to learn that their acknowledgements are stored.
  * 3. In a cluster, hand the replicated partitions over to other brokers.
  * 4. Have the controller fence this broker.
@@ -13,6 +14,7 @@
 #include "base/clock.h"
 #include "base/trace.h"
 #include "broker.h"
+#include "mover/movers.h"
 #include "protocol/share.h"
 #include "replication/replication.h"
 #include "runtime/loop.h"
@@ -77,15 +79,25 @@ on_timer(void *context)
     controller_leave(controller);
 }
 
+/** Begins or continues the first step. Returns true once it is complete. */
+static bool
+prepare_stop(struct broker *broker)
+{
+    bool is_done = share_leaders_prepare_stop(&broker->shares->leaders);
+    is_done &= movers_prepare_stop(broker->movers);
+    is_done &= share_appends_prepare_stop(&broker->shares->appends);
+    return is_done;
+}
+
 static void
 on_store_timer(void *context)
 {
     struct stop *stop = context;
-    if (!share_leaders_prepare_stop(&stop->broker->shares->leaders)) {
+    if (!prepare_stop(stop->broker)) {
         if (clock_mono_ms() < stop->deadline_ms)
             return;
-        trace(TRACE_WARNING, "stopping without having stored all share groups, because that takes "
-                             "too long; their last jobs may run again");
+        trace(TRACE_WARNING, "stopping without having stored all share groups and moved jobs, "
+                             "because that takes too long; their last jobs may run again");
     }
     loop_stop(stop->loop);
 }
@@ -118,7 +130,7 @@ run_step(struct broker *broker, struct loop *loop, void (*check)(void *stop), in
 void
 graceful_stop(struct broker *broker, struct loop *loop)
 {
-    if (!share_leaders_prepare_stop(&broker->shares->leaders))
+    if (!prepare_stop(broker))
         run_step(broker, loop, on_store_timer, STORE_TIMEOUT_MS);
     if (!share_leaders_have_confirmed(&broker->shares->leaders))
         run_step(broker, loop, on_confirm_timer, CONFIRM_TIMEOUT_MS);

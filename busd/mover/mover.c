@@ -12,7 +12,8 @@
  *   COMMIT  Wait until the tombstones are committed, so that a crash repeats only one move.
  *
  * An error ends the move, and READ follows after a backoff. A job thus leaves the log only after
- * its copy is committed. See docs/design/queues.md.
+ * its copy is committed. If the move ends in COPY or DELETE, its jobs are copied again, so a stop
+ * and a handover wait for those two phases. See docs/design/queues.md.
  */
 #include "mover/mover.h"
 
@@ -42,6 +43,7 @@ enum {
     RETRY_MS_MIN = 10,
     RETRY_MS_MAX = 1000,
     FAILURE_AFTER_MS = 3000, /* longer than an election */
+    COPY_WAIT_MS = 2000,     /* see mover_has_copies() */
 };
 
 /** What a step returns, unless it fails. After STEP_WAIT, an event or a deadline runs the task. */
@@ -470,22 +472,40 @@ start_copy(struct mover *m, const struct topic_image *parent, struct bytes copie
 static int
 step_fetch(struct mover *m, const struct topic_image *parent)
 {
+    /* busd may end before it could write the tombstones, so leave the jobs to the next leader. */
+    if (m->all->is_stopping)
+        return STEP_WAIT;
+
     int rc = job_move_fetch(m->move, &m->source, &m->task, m->all->deps.worker);
     if (rc != 0)
         return rc < 0 ? rc : STEP_WAIT;
 
     struct bytes copies = job_move_end_fetch(m->move, &m->window);
     enter_phase(m, copies.len > 0 ? MOVER_COPY : MOVER_DELETE);
+    m->copy_ms = now_ms(m);
     rc = copies.len > 0 ? start_copy(m, parent, copies) : 0;
     return rc < 0 ? rc : STEP_AGAIN;
 }
 
 /* ---- COPY, DELETE and COMMIT ----------------------------------------------------------------- */
 
+bool
+mover_has_copies(const struct mover *m)
+{
+    /* A commit has no time-out, and a parent that hangs must not prevent a handover. */
+    return (m->phase == MOVER_COPY || m->phase == MOVER_DELETE) &&
+           now_ms(m) < m->copy_ms + COPY_WAIT_MS;
+}
+
 static int
 step_copy(struct mover *m, const struct topic_image *later, const struct topic_image *parent)
 {
-    int32_t leader = image_leader(image_of(m), &parent->partitions[m->partition]);
+    /* A leader of the parent responds before it hands over, but the metadata with its successor may
+     * arrive first. Giving up then would repeat the copies. */
+    int32_t leader = m->call.node;
+    if (!mover_has_copies(m))
+        leader = image_leader(image_of(m), &parent->partitions[m->partition]);
+
     int rc = peer_call_check(&m->call, leader);
     if (rc == 0 || rc == -BUS_ERR_DISK_FULL)
         m->rejected_bytes = rc == 0 ? 0 : m->moving_bytes;

@@ -17,6 +17,7 @@ struct movers {
     struct mover_deps deps;
     struct mover *by_id; /* owned; hash table */
     bool is_incomplete;  /* a mover could not be created */
+    bool is_stopping;    /* no mover sends further copies */
     size_t window_jobs;  /* the size of a full window; the simulator lowers it */
     size_t entry_count;  /* in all windows */
     size_t moving_bytes; /* in all moves */
@@ -70,6 +71,7 @@ struct mover {
     struct commit_wait commit;
 
     /* Monotonic times. */
+    int64_t copy_ms; /* when the phase COPY began, or was skipped */
     int64_t retry_ms, backoff_ms;
     int64_t failing_since_ms, overdue_since_ms; /* -1 if it is not */
     char *failure; /* owned; NULL unless the attempts have failed for some time */
@@ -92,6 +94,9 @@ void mover_set_timer(struct mover *m, int64_t wall_ms);
 
 /** Makes the mover forget what it has read, and start again. */
 void mover_restart(struct mover *m);
+
+/** Implements movers_have_copies(). */
+bool mover_has_copies(const struct mover *m);
 
 /** Sends the count to the callers that wait for it, or an error if it is unknown. */
 void mover_respond(struct mover *m);

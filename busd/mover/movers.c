@@ -106,6 +106,23 @@ movers_on_append(struct movers *all, const struct uuid *topic_id)
         mover_wake(m);
 }
 
+bool
+movers_have_copies(const struct movers *all, const struct uuid *topic_id)
+{
+    const struct mover *m = find_mover(all, topic_id);
+    return m && mover_has_copies(m);
+}
+
+bool
+movers_prepare_stop(struct movers *all)
+{
+    all->is_stopping = true;
+    for (const struct mover *m = all->by_id; m; m = m->hh.next)
+        if (mover_has_copies(m))
+            return false;
+    return true;
+}
+
 /* ---- clocks and monitoring ------------------------------------------------------------------- */
 
 void

@@ -43,6 +43,16 @@ void movers_on_metadata_change(struct movers *movers, const struct metadata_delt
 void movers_on_append(struct movers *movers, const struct uuid *topic_id);
 
 /**
+ * Returns true if the mover of a later topic has sent copies, and has yet to append their
+ * tombstones. Another leader would move those jobs again. Returns false once in each move, and also
+ * if the move has taken two seconds.
+ */
+bool movers_have_copies(const struct movers *movers, const struct uuid *topic_id);
+
+/** Lets no mover send further copies. Returns true once movers_have_copies() is false for all. */
+bool movers_prepare_stop(struct movers *movers);
+
+/**
  * Adjusts the timers to the wall clock, which may have been set, and finds overdue jobs. Call it
  * about once a second.
  */

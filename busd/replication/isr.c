@@ -384,6 +384,7 @@ step_handover(struct isr_state *state, const struct isr_input *input)
         state->is_handing_over = input->is_stopping || is_requested_leader_due(state, input) ||
                                  is_preferred_leader_due(state, input) ||
                                  is_reassignment_due(state, input);
+        state->is_handing_over &= !input->owes_append;
         state->handover_ms = input->now_ms;
         return -1;
     }

@@ -59,6 +59,7 @@ struct isr_input {
     bool flushes;         /* committing requires stable storage */
     bool is_sealed;       /* the log takes no appends, so end_offset is final */
     bool is_stopping;     /* the broker is shutting down */
+    bool owes_append;     /* the broker itself must append before the log is sealed */
     bool is_storing;      /* the successor needs state outside the log that is not stored yet */
 };
 

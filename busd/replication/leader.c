@@ -177,6 +177,7 @@ input_of(const struct replica *replica, const struct log_bounds *bounds)
         .flushes = log_cache_flushes_on_ack(replica->log),
         .is_sealed = bounds->role == LOG_ROLE_FOLLOWER,
         .is_stopping = r->is_stopping,
+        .owes_append = r->options.owes_append(r->options.context, &replica->topic->id),
     };
 }
 

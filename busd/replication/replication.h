@@ -33,6 +33,9 @@ struct replication_options {
     struct producer_trackers *trackers;
     /* Is called as a handover begins, and may still append to the partition. */
     void (*before_handover)(void *context, const char *topic, int32_t partition);
+    /* Returns true while this broker has begun work that an append to the topic will complete. No
+     * handover begins meanwhile, so that must end soon. */
+    bool (*owes_append)(void *context, const struct uuid *topic_id);
     /* Is polled during a handover. Returns true once the successor would find all state that this
      * broker keeps for the partition outside its log. */
     bool (*prepare_handover)(void *context, const struct uuid *topic_id, int32_t partition);

@@ -8,6 +8,7 @@
 #include "base/list.h"
 #include "controller/controller.h"
 #include "metadata/origin.h"
+#include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
 #include "replication/commit_wait.h"
@@ -27,6 +28,7 @@ struct share_append {
     struct share_appends *table;
     struct share_append *prev, *next;
     struct peer_caller caller;
+    bool has_jobs;
     struct task task;
     struct commit_wait commit;
 };
@@ -96,6 +98,9 @@ append_batch(struct share_append *a, const struct share_append_call *request)
         batch_bytes(&header) != bytes || !batch_crc_ok(request->batch.data, bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch from another broker is corrupt");
 
+    if (a->has_jobs && a->table->is_stopping)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the leader of their topic is stopping");
+
     int rc = share_open_log(deps, &key, &log, &bounds);
     const struct topic_image *target =
         image_find_topic_by_id(&deps->controller->image, &key.topic_id);
@@ -131,6 +136,7 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
     DL_APPEND(appends->uncommitted, a);
     a->table = appends;
     a->caller = caller;
+    a->has_jobs = request->has_jobs;
     a->commit.task = &a->task;
 
     /* A dead letter lets its queue go on, and a scheduled job frees its space only after it has
@@ -149,6 +155,29 @@ share_appends_serve(struct share_appends *appends, struct peer_caller caller,
 
     peer_call_respond(appends->calls, caller, rc, NULL);
     free_append(a);
+}
+
+bool
+share_appends_have_jobs(
+    const struct share_appends *appends, const struct uuid *topic_id, int32_t partition)
+{
+    for (const struct share_append *a = appends->uncommitted; a; a = a->next) {
+        const struct cached_log *log = a->commit.log;
+        if (a->has_jobs && log && log->partition == partition &&
+            memcmp(log->topic_id, topic_id->b, sizeof topic_id->b) == 0)
+            return true;
+    }
+    return false;
+}
+
+bool
+share_appends_prepare_stop(struct share_appends *appends)
+{
+    appends->is_stopping = true;
+    for (const struct share_append *a = appends->uncommitted; a; a = a->next)
+        if (a->has_jobs)
+            return false;
+    return true;
 }
 
 void

@@ -8,6 +8,7 @@ races that need exact timing.
     SHMBUS_ROUNDS   how often each fault strikes (1)"""
 
 import concurrent.futures
+import contextlib
 import itertools
 import os
 import pathlib
@@ -355,6 +356,131 @@ def test_compaction(bus):
     start_with_clock(bus)(2)
     wait_scheduled(bus, 0)
     assert [record[1:] for record in read(bus)] == [kept[1:]]
+
+
+def slow_environment(bus):
+    """Returns an environment for busd, with which slow_move() can delay a flush. The delay is more
+    than a handover waits for producers."""
+    fault = f"before:fdatasync@/{QUEUE}-0/:1+:delay:700"
+    return bus.environment(fault=fault, when=bus.directory / "slow")
+
+
+@contextlib.contextmanager
+def slow_move(brokers):
+    """Runs its body while the copy of a job waits for a flush, and checks that there is no second
+    copy."""
+    target, record = brokers.leader(QUEUE), job("slow")
+    slow, faults = target.directory / "slow", target.directory / "faults"
+    before = keys(read(target))
+    faults.write_text("")
+    slow.touch()
+    harness.until(lambda: try_send(brokers.leader(LATER), [record]) == 0, "the leader")
+    harness.until(faults.read_text, "the flush of the copy")
+    slow.unlink()
+    yield
+
+    wait_scheduled(target, 0)
+    assert keys(wait_moved(brokers.leader(QUEUE), len(before) + 1)) == [*before, record[1]]
+
+
+@pytest.fixture(scope="module")
+def three_brokers():
+    settings = {
+        "offsets.topic.num.partitions": 1,
+        "cluster.auto.rebalance": "false",
+        "leader.imbalance.check.interval.ms": 0,
+    }
+    with cluster.Cluster(0, settings=settings) as brokers:
+        for node in range(3):
+            broker = brokers.prepare()
+            if node > 0:
+                broker.token = broker.directory / "token"
+                broker.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
+            broker.start(env=slow_environment(broker))
+        brokers.wait_healthy()
+
+        create(brokers.node(1), "-p", 1)
+        brokers.node(1).busctl("produce", "--delay", 0, QUEUE, stdin="first\n")
+        wait_scheduled(brokers.node(1), 0)
+        yield brokers
+
+
+def elect(brokers, topic, node, factor=3):
+    replicas = [node, *{1, 2, 3} - {node}][:factor]
+    partitions = [{"PartitionIndex": 0, "Replicas": replicas}]
+    with connection.Client(brokers.node(3).socket) as client:
+        client.call(
+            "AlterPartitionReassignments", 0, Topics=[{"Name": topic, "Partitions": partitions}]
+        )
+        client.call("ElectLeaders", 2, TopicPartitions=[{"Topic": topic, "Partitions": [0]}])
+
+    def is_known(broker):
+        row = brokers.partition(topic, via=broker)
+        return (row["leader"], row["replicas"], len(row["isr"])) == (node, replicas, factor)
+
+    brokers.until(lambda: all(map(is_known, brokers)), "the new leader")
+
+
+@pytest.fixture
+def brokers(three_brokers):
+    """A cluster in which broker 1 has the mover, and broker 2 leads the queue's topic."""
+    elect(three_brokers, LATER, 1)
+    elect(three_brokers, QUEUE, 2)
+    return three_brokers
+
+
+@contextlib.contextmanager
+def stopped(brokers, broker):
+    assert broker.stop() == 0
+    yield
+    broker.start(env=slow_environment(broker))
+    brokers.wait_healthy()
+
+
+@pytest.mark.parametrize("topic", [LATER, QUEUE])
+def test_restart_during_move(brokers, topic):
+    """An orderly restart of the leader of {topic} repeats no job."""
+    leader = brokers.leader(topic)
+    with slow_move(brokers), stopped(brokers, leader):
+        brokers.leader(topic, other_than=leader)
+
+
+@pytest.mark.parametrize("topic", [LATER, QUEUE])
+def test_handover_during_move(brokers, topic):
+    """A planned change of the leader of {topic}, which also follows a restart, repeats no job."""
+    with slow_move(brokers):
+        elect(brokers, topic, 3)
+
+
+def test_no_copy_without_tombstone(brokers):
+    """A leader that may not append to the later topic sends no copies."""
+    mover, target, other = brokers
+    before, record = read(target), job("blocked", -HOUR_MS)
+
+    def set_min_isr(topic, count):
+        brokers.leader(topic).busctl("topic", "alter", topic, "-c", f"min.insync.replicas={count}")
+
+    with stopped(brokers, other):
+        # First only the queue's topic rejects appends, and then only the later topic does.
+        brokers.wait_isr(QUEUE, [mover, target])
+        set_min_isr(QUEUE, 3)
+        send(mover, record)
+        set_min_isr(LATER, 3)
+        set_min_isr(QUEUE, 2)
+        mover.wait_problem("scheduled_jobs", text=f"topic {LATER} partition 0 has 2 in-sync")
+        assert read(target) == before
+        set_min_isr(LATER, 2)
+
+    assert keys(wait_moved(target, len(before) + 1)) == keys([*before, record])
+
+
+def test_stop_without_handover(three_brokers):
+    """An orderly restart of the only replica of a later topic repeats no job."""
+    elect(three_brokers, LATER, 1, factor=1)
+    elect(three_brokers, QUEUE, 2, factor=1)
+    leader = three_brokers.leader(LATER)
+    with slow_move(three_brokers), stopped(three_brokers, leader):
+        pass
 
 
 class Scheduler:

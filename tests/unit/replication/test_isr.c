@@ -315,6 +315,22 @@ test_graceful_stop(void)
 }
 
 static void
+test_handover_awaits_append(void)
+{
+    begin("123", 10, 10, false);
+    report(2, 10, 10);
+    isr_request_handover(&state, 2);
+
+    input.owes_append = true;
+    step(1);
+    CU_ASSERT_FALSE(state.is_handing_over);
+
+    input.owes_append = false;
+    step(1);
+    CU_ASSERT_TRUE(state.is_handing_over);
+}
+
+static void
 test_handover_awaits_store(void)
 {
     for (int times_out = 0; times_out <= 1; times_out++) {
@@ -464,6 +480,7 @@ static const struct unit_case cases[] = {
     {"a follower that is always one step behind joins", test_slow_follower_joins},
     {"a restarted leader waits out the proposals of its last run", test_restart},
     {"an epoch is committed when all members have reported and flushed", test_epoch_committed},
+    {"a handover begins only after an append that the broker owes", test_handover_awaits_append},
     {"a stopping leader hands over to a follower with the whole log", test_graceful_stop},
     {"a handover waits for a Store, but not for ever", test_handover_awaits_store},
     {"the preferred leader takes over after the interval", test_preferred_leader},
