@@ -306,6 +306,8 @@ libclient_la_SOURCES += \
 	libbus/jobs/scheduled.h \
 	libbus/jobs/snapshot.c \
 	libbus/jobs/snapshot.h \
+	libbus/jobs/unstable.c \
+	libbus/jobs/unstable.h \
 	libbus/producer/accumulator.c \
 	libbus/producer/accumulator.h \
 	libbus/producer/append_outcome.c \

@@ -274,6 +274,9 @@ int bus_jobs_get(const struct bus_jobs *jobs, size_t index, struct bus_job *job)
  * then reads the queue's unfinished jobs to find it, and cancels it only for this queue. Before, it
  * cancels the job for all queues of its topic. A job may still run if it is just becoming due.
  *
+ * If a job in the queue follows an open transaction of its partition, the call waits up to
+ * `request.timeout.ms` for that to end, and otherwise fails with CONCURRENT_TRANSACTIONS.
+ *
  * The caller needs the rights of a worker, and for a scheduled job also those of a sender. Fails
  * with INVALID_RECORD_STATE (the job is running, finished or dead, or no job has this id),
  * OFFSET_OUT_OF_RANGE (the topic has no such record yet), LIMIT_REACHED (about

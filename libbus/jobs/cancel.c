@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * bus_job_cancel(): CancelJob for a job in the queue, and a tombstone for a scheduled one.
  */
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
@@ -15,6 +16,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+enum { TRANSACTION_POLL_MS = 200 };
 
 /** A parsed id. */
 struct job_ref {
@@ -90,7 +93,7 @@ cancel_error(const void *response)
 }
 
 static int
-cancel_in_queue(const struct job_queue *queue, const struct job_ref *ref)
+request_cancel(const struct job_queue *queue, const struct job_ref *ref)
 {
     /* The request is not repeated after a lost connection. The second one could find the job
      * finished, and the caller would conclude that it has run. */
@@ -108,6 +111,19 @@ cancel_in_queue(const struct job_queue *queue, const struct job_ref *ref)
     const struct cancel_job_response *body = response->message;
     rc = conn_server_error(body->error_code, body->error_message);
     conn_response_free(&response);
+    return rc;
+}
+
+/** A queue cannot finish a job that follows an open transaction, so this waits for its end. */
+static int
+cancel_in_queue(const struct job_queue *queue, const struct job_ref *ref)
+{
+    int64_t deadline_ns = bus_request_deadline_ns(queue->bus);
+    int rc;
+    do
+        rc = request_cancel(queue, ref);
+    while (rc == -BUS_ERR_CONCURRENT_TRANSACTIONS &&
+           backoff_sleep(TRANSACTION_POLL_MS * NS_PER_MS, deadline_ns));
     return rc;
 }
 

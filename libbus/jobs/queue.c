@@ -7,8 +7,10 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "client/bus.h"
+#include "jobs/unstable.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -139,7 +141,10 @@ job_queue_scan(struct job_queue *queue, const struct record_scan *scan)
                 "timed out reading %s-%d: check that the partition has a leader", at.topic,
                 (int)at.partition);
     }
-    return rc < 0 ? rc : 0;
+    if (rc < 0 || next == INT64_MAX)
+        return rc < 0 ? rc : 0;
+
+    return unstable_scan(queue->bus, scan, max_i64(end, max_i64(scan->first, next)));
 }
 
 static int16_t

@@ -50,8 +50,9 @@ struct record_scan {
 };
 
 /**
- * Visits the committed records from `first` up to the present end. Returns 0, the visitor's error,
- * an error of bus_assign() or bus_poll(), or TIMED_OUT if the partition stops delivering.
+ * Visits the committed records from `first` up to the present end, also those that follow an open
+ * transaction. Returns 0, the visitor's error, an error of bus_assign(), bus_poll() or
+ * unstable_scan(), or TIMED_OUT if the partition stops delivering.
  */
 int job_queue_scan(struct job_queue *queue, const struct record_scan *scan);
 

@@ -113,6 +113,11 @@ share_cancel(struct share_handle *handle, struct cached_log *log, int64_t offset
     /* The state machine knows nothing of the log. It would finish an offset that has no record yet,
      * and the job that is later sent there would never run. */
     int64_t end = share_visible_end(l->table->deps, &l->key, &bounds);
+    if (offset >= end && offset < bounds.visible_offset)
+        return err_set(BUS_ERR_CONCURRENT_TRANSACTIONS,
+            "the job waits for the open transaction at offset %" PRId64
+            ", and may still run: try again when that has ended",
+            end);
     if (offset < 0 || offset >= end)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "there is no such job: the partition's jobs end before offset %" PRId64, end);

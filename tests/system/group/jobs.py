@@ -13,9 +13,10 @@ import wire_member
 from harness import expect_failure
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import batches, connection, fixture, share  # noqa: E402
+from wire_client import batches, connection, fixture, share, txn  # noqa: E402
 from wire_client.share import ACCEPT, REJECT, RELEASE, batch  # noqa: E402
 
+BUSCTL = harness.BUILD / "tools/busctl/busctl"
 HOUR_MS = 3600 * 1000
 EXHAUSTED = "the record has reached the delivery limit"
 DIED = "the worker died or disconnected without an answer"
@@ -333,6 +334,94 @@ def test_cancels_due_job(bus):
         expect_failure(cancel(bus, "due", running), 1, "the job is running")
         assert cancel(bus, "due", delayed).returncode == 0
         assert ids(bus, "due") == ["0:0", "0:3"]
+
+
+def send_in_transaction(producer, topic, key, value):
+    """Sends the only record of a transaction, which stays open."""
+    fields = {"ProducerId": producer.id, "ProducerEpoch": producer.epoch, "BaseSequence": 0}
+    record = fixture.NOW, key.encode(), value, []
+    built = batches.build([record], Attributes=txn.TRANSACTIONAL, **fields)
+    data = [{"Name": topic, "PartitionData": [{"Index": 0, "Records": built}]}]
+    assert producer.request("Produce", Acks=-1, TimeoutMs=60000, TopicData=data) == 0
+
+
+def test_scheduled_after_open_transaction(bus):
+    """Scheduled jobs and cancellations after an open transaction count if they are committed."""
+    create(bus, "tx", 0)
+    bus.busctl("topic", "create", "--if-not-exists", "tx.later")
+    early, undecided, aborted, committed, plain, large = (f"4102444800000/{i}" for i in range(6))
+    write_later(bus, "tx", [(early, b"early")])
+
+    with connection.Client(bus.socket) as client:
+        slow, other = txn.start(client, "slow", txn.V2), txn.start(client, "other", txn.V2)
+        send_in_transaction(slow, "tx.later", undecided, b"undecided")
+        write_later(bus, "tx", [(plain, b"plain")])
+        for key, value, end in [
+            (aborted, b"aborted", other.abort),
+            (committed, b"committed", other.commit),
+            (plain, None, other.abort),
+        ]:
+            send_in_transaction(other, "tx.later", key, value)
+            write_later(bus, "tx", [(large, bytes(700_000))])  # so that it takes several fetches
+            assert end() == 0
+        write_later(bus, "tx", [(large, None)])
+        send_in_transaction(other, "tx.later", committed, None)
+
+        assert [job[-1] for job in jobs(bus, "tx")] == ["early", "committed", "plain"]
+        assert cancel(bus, "tx", early, committed, plain).returncode == 0
+        assert ids(bus, "tx") == []
+        for job_id in early, undecided, aborted, large:
+            expect_failure(cancel(bus, "tx", job_id), 1, "no such job is scheduled")
+        assert other.abort() == slow.commit() == 0
+
+    harness.until(lambda: ids(bus, "tx") == [undecided], "the job of the transaction")
+
+
+def test_waiting_after_open_transaction(bus):
+    """A job in the queue after an open transaction is listed, and its cancellation waits."""
+    create(bus, "held", 0, "share.isolation.level=read_committed")
+    with connection.Client(bus.socket) as client:
+        producer = txn.start(client, "holder", txn.V2)
+        producer.send("held", "undecided")
+        due = bus.busctl("produce", "--delay", "1ms", "held", stdin="due\n").stdout.strip()
+        states = "--state", "waiting", "--state", "scheduled"
+        harness.until(lambda: ids(bus, "held", *states) == ["0:1"], "the move")
+
+        # The command gets to the second id while we list the effect of the first.
+        first = bus.busctl("produce", "--delay", "1h", "held", stdin="x\n").stdout.strip()
+        command = [BUSCTL, "--socket", bus.socket, "queue", "cancel", "held", first, due]
+        patient = bus.spawn(command, "cancel")
+        harness.until(lambda: ids(bus, "held") == [], "the first cancellation")
+        assert jobs(bus, "held", *states) == [("0:1", "waiting", 0, None, "due")]
+        assert producer.commit() == 0
+
+    assert patient.wait() == 0, patient.tail()
+    assert ids(bus, "held", *states) == ["0:0"]
+
+
+def test_cancel_awaits_claims(bus):
+    """After a restart, a job is not cancelled while its worker may still claim it."""
+    create(bus, "claimed", 1)
+    with connection.Client(bus.socket) as client:
+        joined = share.heartbeat(client, "claimed", "m", topics=["claimed"])
+        topic_id = joined["Assignment"]["TopicPartitions"][0]["TopicId"]
+        first = share.Worker(client, "claimed", topic_id)
+        (row,) = share.rows(first.fetch(MayClaim=True))
+        bus.kill()
+    bus.start()
+
+    # The request times out long before the leader would stop waiting for the worker.
+    bus.busctl("config", "set", "request.timeout.ms=500")
+    done = cancel(bus, "claimed", "0:0")
+    bus.busctl("config", "unset", "request.timeout.ms")
+    expect_failure(done, 1, "the job may still run")
+
+    with share.Worker(connection.Client(bus.socket), "claimed", topic_id) as second:
+        second.member = first.member
+        claim = {"Offset": 0, "DeliveryCount": 1, "LeaderEpoch": row.get("LeaderEpoch", 0)}
+        partition = {"PartitionIndex": 0, "IsReturning": True, "Claims": [claim]}
+        second.fetch(Topics=[{"TopicId": topic_id, "Partitions": [partition]}], MayClaim=True)
+        expect_failure(cancel(bus, "claimed", "0:0"), 1, "the job is running")
 
 
 def test_several_topics(bus):
