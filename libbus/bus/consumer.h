@@ -540,12 +540,17 @@ int32_t bus_consumer_member(struct bus_consumer *consumer, char *member_id, size
  *
  * Records are read in place if the local broker leads their partition. A new group starts according
  * to `auto.offset.reset`, unless it has `share.auto.offset.reset`. A worker waits while a topic
- * does not exist or busd is down. While records keep coming, a poll waits for the leader's response
- * even beyond its timeout, for at most half a second. bus_poll() fails if the group rejects the
- * worker: with GROUP_ID_NOT_FOUND (it is not a share group), GROUP_AUTHORIZATION_FAILED,
- * TOPIC_AUTHORIZATION_FAILED, GROUP_MAX_SIZE_REACHED or SHARE_SESSION_LIMIT_REACHED.
- * A batch that cannot be decoded fails the poll, and counts as delivered.
- * Functions for positions and offsets fail with WRONG_STATE.
+ * does not exist or busd is down.
+ *
+ * Once the worker has joined, even a poll with a timeout of 0 finds a job that has been waiting: it
+ * waits beyond its timeout for each leader that may have one, for at most half a second for each
+ * response. After bus_consumer_fd(), a timeout of 0 is that of an event loop: the poll then waits
+ * only 1 ms, and the descriptor reports a job that takes longer.
+ *
+ * bus_poll() fails if the group rejects the worker: with GROUP_ID_NOT_FOUND (it is not a share
+ * group), GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, GROUP_MAX_SIZE_REACHED or
+ * SHARE_SESSION_LIMIT_REACHED. A batch that cannot be decoded fails the poll, and counts as
+ * delivered. Functions for positions and offsets fail with WRONG_STATE.
  *
  * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, a pattern, or
  * a queue among several topics), INVALID_CONFIG, or WRONG_STATE (there is a subscription or an

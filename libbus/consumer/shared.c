@@ -122,13 +122,14 @@ shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
     struct worker_poll poll = {records, max_records, .concurrency = consumer->concurrency,
-        .deadline_ns = poll_deadline_ns(timeout_ms)};
+        .deadline_ns = poll_deadline_ns(timeout_ms),
+        .uses_descriptor = consumer->watcher.is_started && timeout_ms == 0};
 
     /* A poll waits beyond its timeout for a leader that is about to respond. If the leader is slow,
      * that would block an event loop, which learns of the response through the descriptor anyway.
      */
     int64_t response_limit_ns = INT64_MAX;
-    if (consumer->watcher.is_started || consumer->context.must_not_wait)
+    if (poll.uses_descriptor || consumer->context.must_not_wait)
         response_limit_ns = clock_mono_ns() + NS_PER_MS;
 
     uint32_t seen;

@@ -280,9 +280,11 @@ session_send(struct session *session, enum session_request request, int max_reco
     struct worker_context *context = session->context;
     MUST(session->request == SESSION_IDLE && request != SESSION_IDLE);
 
-    int rc = session->conn ? 0
-                           : conn_open_routed(
-                                 &context->readers->bus->settings, session->node, &session->conn);
+    int rc = 0;
+    if (!session->conn) {
+        session->opened_ns = now_ns;
+        rc = conn_open_routed(&context->readers->bus->settings, session->node, &session->conn);
+    }
     if (rc == 0)
         rc = start_request(session, request, max_records, now_ns);
     if (rc < 0) {

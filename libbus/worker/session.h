@@ -35,10 +35,11 @@ struct session {
     struct worker_context *context;
     int32_t node;
     struct conn *conn;      /* owned; NULL: must be opened */
+    int64_t opened_ns;      /* when it began to connect */
     int32_t epoch;          /* of the next request */
     struct backoff backoff; /* delays the next fetch */
-    int64_t fetched_ns;     /* when the last one was sent */
-    bool has_records;       /* the last fetch brought records, so the leader probably has more */
+    int64_t fetched_ns;     /* when the last one was sent, or 0 */
+    bool has_records;       /* probably: the last fetch brought some, or a poll needs to know */
     /* The last request brought records within SESSION_RECEIVE_MS. The thread that sends the next
      * fetch must call conn_receive(). */
     bool has_backlog;

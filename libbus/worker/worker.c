@@ -53,6 +53,8 @@ struct worker {
     struct job_limit job_limit;
     struct handlers handlers;
     int64_t release_deleted_ns;
+    int64_t joined_ns; /* when a poll first found it in the group; 0 before that */
+    bool has_metadata; /* the member has reported a topic, or an error */
 
     size_t first_page;     /* the partition whose page is tried first, so that they take turns */
     bool is_turn_of_pages; /* the last records came from a partition without a page */
@@ -189,6 +191,12 @@ on_topic(void *context, const char *topic, const struct metadata_response_topic 
             update_partition(&worker->context, worker->context.partitions[i], found);
     if (rc == 0)
         rc = update_sessions(worker);
+    worker->has_metadata = true;
+
+    /* A long poll that lacks a partition does not show that its leader has no records. */
+    for (struct session *session = worker->sessions; session; session = session->next)
+        if (session_get_needs(session).list_ns <= clock_mono_ns())
+            session_end_wait(session);
     pthread_mutex_unlock(&worker->lock);
     wait_word_wake(worker->context.poll_word);
     return rc;
@@ -200,6 +208,7 @@ on_error(void *context, int rc)
     struct worker *worker = context;
     pthread_mutex_lock(&worker->lock);
     saved_error_set(&worker->context.poll_error, rc);
+    worker->has_metadata = true;
     pthread_mutex_unlock(&worker->lock);
     wait_word_wake(worker->context.poll_word);
 }
@@ -303,8 +312,8 @@ maintain_partition(const struct worker_context *context, struct worker_partition
         worker_partition_record_leaderless(context, partition);
 }
 
-/* Returns true if the session may fetch now. Otherwise does what it needs first. */
-static bool
+/* Does what a session needs before it can fetch. */
+static void
 prepare_session(struct session *session, struct worker_poll *poll, int64_t now_ns)
 {
     struct session_needs needs = session_get_needs(session);
@@ -320,6 +329,11 @@ prepare_session(struct session *session, struct worker_poll *poll, int64_t now_n
 
     if (needs.list_ns > now_ns)
         poll->due_ns = min_i64(poll->due_ns, needs.list_ns);
+}
+
+static bool
+may_fetch(const struct session *session, int64_t now_ns)
+{
     return session->request == SESSION_IDLE && now_ns >= session->backoff.due_ns;
 }
 
@@ -331,6 +345,70 @@ is_about_to_respond(const struct session *session, int64_t now_ns)
            now_ns < session->sent_ns + response_wait_ns;
 }
 
+/* Returns true if a new session could not fetch yet, probably because it is still connecting. */
+static bool
+is_connecting(const struct session *session, int64_t now_ns)
+{
+    return session->conn && session->fetched_ns == 0 &&
+           now_ns < session->opened_ns + response_wait_ns;
+}
+
+/*
+ * A poll that ends soon would miss the response to a new long poll, and its caller would take the
+ * queue for empty. Only a long poll that is waiting already shows that a leader has no records. So
+ * assume that all other leaders have some, which makes the poll wait for their responses. That
+ * happens once in a poll, except for the sessions that have yet to send their first fetch.
+ */
+static void
+expect_records(struct worker *worker, const struct worker_poll *poll)
+{
+    for (struct session *session = worker->sessions; session; session = session->next)
+        if (session->request != SESSION_LONG_POLL &&
+            (!poll->has_requested || session->fetched_ns == 0))
+            session->has_records = true;
+}
+
+/* Makes the poll wait for a worker that has just joined, and cannot reach all its leaders yet. */
+static void
+await_first_fetches(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
+{
+    if (!worker->has_metadata && share_member_epoch(worker->member) > 0) {
+        if (worker->joined_ns == 0)
+            worker->joined_ns = now_ns;
+        if (now_ns < worker->joined_ns + response_wait_ns)
+            poll->response_ns = worker->joined_ns + response_wait_ns;
+    }
+
+    for (const struct session *session = worker->sessions; session; session = session->next)
+        if (is_connecting(session, now_ns))
+            poll->response_ns = max_i64(poll->response_ns, session->opened_ns + response_wait_ns);
+}
+
+/*
+ * Gives the turn to the leader with records that was fetched from longest ago. Its request must not
+ * wait if other leaders or pages are next, or if the poll ends soon and needs a prompt response.
+ * Returns false if the request could not be sent. That session then backs off, and the turn is
+ * still free.
+ */
+static bool
+start_turn(struct worker *worker, bool ends_soon, int max_records, int64_t now_ns)
+{
+    struct session *turn = NULL;
+    int candidates = 0;
+    for (struct session *session = worker->sessions; session; session = session->next) {
+        if (session->has_records && may_fetch(session, now_ns)) {
+            candidates++;
+            turn = turn && turn->fetched_ns <= session->fetched_ns ? turn : session;
+        }
+    }
+    if (!turn)
+        return true;
+
+    bool needs_answer = candidates > 1 || worker->context.page_count > 0 || ends_soon;
+    session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, max_records, now_ns);
+    return turn->request != SESSION_IDLE;
+}
+
 /*
  * Leaders without records get a long poll. The others take turns: if they raced, the nearest would
  * always win, and a slow application would never get the records of the others.
@@ -338,31 +416,24 @@ is_about_to_respond(const struct session *session, int64_t now_ns)
 static void
 request_records(struct worker *worker, struct worker_poll *poll, int max_records, int64_t now_ns)
 {
-    struct session *turn = NULL;
-    int candidates = 0;
-    bool is_waiting = false;
+    bool ends_soon = poll->deadline_ns < now_ns + response_wait_ns;
+    if (ends_soon && !poll->uses_descriptor)
+        expect_records(worker, poll);
+    poll->has_requested = true;
 
+    bool is_waiting = false;
     for (struct session *session = worker->sessions; session; session = session->next) {
         /* A poll that reads one connection would not notice the records of another leader. */
         session->has_backlog &= !worker->sessions->next;
-        bool may_fetch = prepare_session(session, poll, now_ns);
-        if (may_fetch && !session->has_records) {
+        prepare_session(session, poll, now_ns);
+        if (!session->has_records && may_fetch(session, now_ns))
             session_send(session, SESSION_LONG_POLL, max_records, now_ns);
-        } else if (may_fetch) {
-            candidates++;
-            turn = turn && turn->fetched_ns <= session->fetched_ns ? turn : session;
-        }
         is_waiting |= is_about_to_respond(session, now_ns);
     }
 
-    /* The turn is that of the leader that was fetched from longest ago. Its request must not wait
-     * if other leaders or pages are next, or if the poll ends soon and needs a prompt response. No
-     * turn begins while the response of another leader is imminent, or the two would race. */
-    if (turn && !is_waiting) {
-        bool needs_answer = candidates > 1 || worker->context.page_count > 0 ||
-                            poll->deadline_ns < now_ns + response_wait_ns;
-        session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, max_records, now_ns);
-    }
+    /* No turn begins while the response of another leader is imminent, or the two would race. */
+    while (!is_waiting)
+        is_waiting = start_turn(worker, ends_soon, max_records, now_ns);
 
     /* The poll must run again when an imminent response becomes overdue, so that the next leader
      * gets its turn, and when the backoff of an idle session ends. */
@@ -374,6 +445,7 @@ request_records(struct worker *worker, struct worker_poll *poll, int max_records
             poll->due_ns = min_i64(poll->due_ns, session->backoff.due_ns);
         }
     }
+    await_first_fetches(worker, poll, now_ns);
 }
 
 /*

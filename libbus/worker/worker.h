@@ -37,6 +37,8 @@ struct worker_poll {
     int max;
     int concurrency; /* see bus_consumer_set_concurrency() */
     int64_t deadline_ns;
+    bool uses_descriptor; /* the caller learns of records that arrive after the poll */
+    bool has_requested;   /* in an earlier step */
 
     /* The results of the last step. */
     struct partition_reader *reader; /* of the records */

@@ -109,6 +109,7 @@ class Consumer(Client):
         self._assignment: frozenset[tuple[str, int]] = frozenset()
         self._is_rebalancing = False
         self._async_waiters: set[Callable[[], object]] = set()
+        self._uses_descriptor = False
         self._next_yield = 0.0
         self._worker = Worker(lingers=True)
         self._poll_error: BaseException | None = None  # of the worker, for the next coroutine
@@ -316,6 +317,14 @@ class Consumer(Client):
         self._raise_poll_error()
         return has_ended and future.result()
 
+    async def _request_waiting_job(self) -> None:
+        """Lets a queue's next poll find a waiting job, although that poll will not wait.
+
+        Once the event loop has the descriptor, libbus leaves the leader's response to that.
+        """
+        if self._uses_descriptor and not self._worker:
+            await self._poll_ahead(1, time.monotonic())
+
     def _raise_poll_error(self) -> None:
         if self._poll_error is not None:
             try:
@@ -336,6 +345,7 @@ class Consumer(Client):
             await asyncio.sleep(0)
         else:
             fd = self._native.duplicate_fd()
+            self._uses_descriptor = True
             await wait_readable(fd, deadline, self._async_waiters, self._native.is_closed)
 
     # ---- choosing partitions --------------------------------------------------------------------

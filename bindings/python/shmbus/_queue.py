@@ -185,6 +185,9 @@ class Queue:
 
     async def poll_async(self, timeout: float | None = None) -> Job | None:
         """Like poll(), but waits in the asyncio event loop. Cancelling it loses no job."""
+        if timeout == 0:
+            await self._consumer._request_waiting_job()
+
         message = await self._consumer.poll_async(timeout)
         return self._new_job(message) if message else None
 

@@ -11,7 +11,7 @@ enum {
     RECORDS_MAX = 100000, /* the limit of bus_poll() */
     NO_WAIT = -1,         /* as the timeout of a poll: not even for busd or another thread */
     KEEP_MS = 500,        /* see consumer_expire_kept() */
-    JOB_WAIT_MS = 20,     /* see consumer_poll_ahead() */
+    JOB_WAIT_MS = 1,      /* see consumer_poll_ahead() */
 };
 
 static bool
@@ -141,7 +141,9 @@ consumer_poll_ahead(struct consumer *self, PyObject *args)
     if (!PyArg_ParseTuple(args, "Oi", &listener, &max_records) || !turn_enter(self, IDLE, &outer))
         return NULL;
 
-    /* If this thread has started late, libbus has released the jobs and must request them again. */
+    /* If this thread has started late, libbus has released the jobs and must request them again.
+     * With any timeout but 0, it waits for that response, even if an event loop has its descriptor.
+     */
     int timeout_ms = self->is_worker ? JOB_WAIT_MS : 0;
     bool is_done = poll_records(self, listener, max_records, timeout_ms, &count);
     if (count > 0) {

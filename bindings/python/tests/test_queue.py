@@ -3,6 +3,7 @@
 
 import asyncio
 import datetime
+import time
 
 from support import TIMEOUT, BusTest, in_thread, shmbus
 
@@ -52,6 +53,24 @@ class QueueTest(BusTest):
                 self.assertEqual(job.deliveries(), 1)
                 queue.stop()
                 job.put_back()
+
+    def test_a_coroutine_finds_a_waiting_job_without_a_timeout(self):
+        async def work(queue):
+            self.assertIsNone(await queue.poll_async(0.6))  # it waits on the descriptor
+            self.fill(b"first")
+            job = await queue.poll_async(TIMEOUT)
+            self.assertIsNone(await queue.poll_async(0.05))
+            job.accept()
+            await queue.commit_async()  # ends the fetch that was waiting
+
+            # On an overloaded machine, the poll may give up on busd, but only after having waited.
+            self.fill(b"second")
+            start = time.monotonic()
+            job = await queue.poll_async(0)
+            self.assertTrue(job or time.monotonic() - start >= 0.4)
+            (job or await queue.poll_async(TIMEOUT)).accept()
+
+        asyncio.run(work(self.queue()))
 
     def test_other_threads_answer_while_the_queue_waits(self):
         self.fill(b"a", b"b")

@@ -28,6 +28,7 @@ enum {
     CHECK_BYTES_MAX = 2 << 20,  /* bytes verified per scan */
     POLL_MS = 10,               /* between scans if a log cannot be watched */
     RECHECK_MS = 250,           /* otherwise */
+    SCAN_WAIT_MS = 400,         /* see response_deadline_ms(); less than a poll waits for it */
     YIELDED = PEER_CALL_PENDING + 1,
 };
 
@@ -54,12 +55,13 @@ struct share_fetch {
     struct share_acquisition acquisition;
     size_t first, scanned; /* where the scan has begun, and the items that it has passed */
     size_t bytes_left, check_bytes;
-    int64_t expires_ms;
+    int64_t start_ms, expires_ms;
     int64_t resume_ms; /* the earliest share_resume_ms() in the future, or INT64_MAX */
     bool has_claims;
     bool has_take_row; /* a partition has one */
     bool has_failed;   /* a partition has an error */
     bool has_more;     /* a partition has so far found only offsets without records */
+    bool is_loading;   /* a partition waits for its load, or for the session's first Store */
 };
 
 /* ---- one partition --------------------------------------------------------------------------- */
@@ -217,8 +219,10 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
         rc = share_handle_open(&r->api->deps.shares->leaders, &key, &p->handle);
     if (rc == 0)
         rc = share_prepare(&p->handle, log, &origin);
-    if (rc == PEER_CALL_PENDING)
+    if (rc == PEER_CALL_PENDING) {
+        f->is_loading = true;
         share_await_store(&p->handle, &item->waiter, &r->task);
+    }
     if (rc != 0)
         return rc;
 
@@ -374,7 +378,7 @@ scan_partitions(struct api_request *r)
     if (f->scanned == 0) {
         f->first = s->session->first_position;
         f->check_bytes = CHECK_BYTES_MAX;
-        f->has_more = false;
+        f->is_loading = f->has_more = false;
         f->resume_ms = INT64_MAX;
     }
 
@@ -452,6 +456,19 @@ has_only_pages(const struct share_fetch *f)
     return true;
 }
 
+/**
+ * Returns when a fetch without records ends. libbus takes an empty response for an empty queue. So
+ * its request waits beyond MaxWaitMs if the scan could not determine that, as in a new session.
+ */
+static int64_t
+response_deadline_ms(const struct api_request *r)
+{
+    const struct share_fetch *f = r->state;
+    if (may_claim(r) && (f->is_loading || f->has_more))
+        return max_i64(f->expires_ms, f->start_ms + SCAN_WAIT_MS);
+    return f->expires_ms;
+}
+
 /** Parks a fetch that has nothing to report yet, until records may be available. */
 static int
 park_fetch(struct api_request *r, int64_t now_ms)
@@ -469,7 +486,7 @@ park_fetch(struct api_request *r, int64_t now_ms)
             pause_ms = min_i64(pause_ms, POLL_MS);
 
     request_wait(r, &s->session->close_waiters);
-    r->deadline_ms = min_i64(min_i64(f->expires_ms, f->resume_ms), now_ms + pause_ms);
+    r->deadline_ms = min_i64(min_i64(response_deadline_ms(r), f->resume_ms), now_ms + pause_ms);
     return HANDLED_PARKED;
 }
 
@@ -498,7 +515,7 @@ continue_fetch(struct api_request *r)
      * act on it at once. */
     int64_t now_ms = request_now_ms(r);
     if (f->acquisition.record_count > 0 || f->has_failed || s->has_ack_error || f->has_take_row ||
-        now_ms >= f->expires_ms)
+        now_ms >= response_deadline_ms(r))
         return respond(r);
 
     return park_fetch(r, now_ms);
@@ -639,7 +656,8 @@ handle_share_fetch(struct api_request *r)
         read_partition_tags(request, f);
 
     int64_t wait_ms_max = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
-    f->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, wait_ms_max);
+    f->start_ms = request_now_ms(r);
+    f->expires_ms = f->start_ms + min_i64(request->max_wait_ms, wait_ms_max);
     f->bytes_left = (size_t)min_i64(max_i64(request->max_bytes, 0), FETCH_BYTES_MAX);
     f->acquisition.remaining = request->max_records;
     f->acquisition.mode = (enum share_acquire_mode)request->share_acquire_mode;

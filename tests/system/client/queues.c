@@ -10,7 +10,8 @@
  *   later JOB      accepts the job on another thread, and does not wait for that
  *   locked JOB     bus_record_lock_ms()
  *   held JOB       the job's value, which a hold has kept
- *   commit [MS], counters, misuse, close
+ *   schedule       schedules the job "later" for now, and passes NULL for each id
+ *   commit [MS], joined, counters, misuse, close
  */
 #include "lib/client_check.h"
 
@@ -21,9 +22,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 enum { JOBS_MAX = 20000, TOPICS_MAX = 8 };
 
+static struct bus *bus;
 static struct bus_consumer *consumer;
 static const char *topics[TOPICS_MAX];
 static struct bus_record jobs[JOBS_MAX];
@@ -130,6 +133,18 @@ misuse(void)
     return bus_subscribe_shared(consumer, topics, 1);
 }
 
+static int
+schedule_without_id(void)
+{
+    struct bus_producer *producer;
+    const struct bus_message job = {.value = "later", .value_size = 5};
+    CHECK_EQUAL(bus_producer_open(bus, NULL, &producer), 0);
+    CHECK_EQUAL(bus_schedule(producer, topics[0], (int64_t)time(NULL) * 1000, NULL, &job, NULL), 0);
+    CHECK_EQUAL(bus_unschedule(producer, topics[0], NULL), -BUS_ERR_INVALID_ARGUMENT);
+    CHECK_EQUAL(bus_job_cancel(bus, topics[0], NULL), -BUS_ERR_INVALID_ARGUMENT);
+    return bus_producer_close(&producer, -1);
+}
+
 /* The reason is `length` letters, or NULL if that is negative. */
 static int
 reject_job(int job, int length)
@@ -171,6 +186,10 @@ run_command(const char *name, int first, int second)
         bus_consumer_get_counters(consumer, &counters);
         printf("[%llu,%llu]\n", (unsigned long long)counters.direct_records,
             (unsigned long long)counters.broker_records);
+    } else if (strcmp(name, "joined") == 0) {
+        printf("%d\n", bus_consumer_member(consumer, NULL, 0) > 0);
+    } else if (strcmp(name, "schedule") == 0) {
+        print_status(schedule_without_id());
     } else if (strcmp(name, "misuse") == 0) {
         print_status(misuse());
     } else {
@@ -183,7 +202,6 @@ run_command(const char *name, int first, int second)
 int
 main(int argc, char **argv)
 {
-    struct bus *bus;
     struct bus_config *config = bus_config_new();
     size_t count = 0;
     CHECK(argc >= 3 && bus_config_set(config, "socket.path", argv[1]) == 0);

@@ -20,6 +20,7 @@ PROGRAM = harness.BUILD / "tests/system/client/queues"
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 OFFSETS = "__consumer_offsets"
 PATIENT_MS = int(harness.TIMEOUT_S * 1000)
+RESPONSE_WAIT_S = 0.4  # after which a leader responds even without having loaded the queue
 FOREVER = "share.record.lock.duration.ms=86400000"  # so that only the tested event ends a lock
 UNLIMITED = "max.poll.records=100000"  # for a worker that collects many jobs before it answers
 Job = collections.namedtuple("Job", "id partition offset deliveries value")
@@ -56,6 +57,15 @@ class Worker:
             assert isinstance(more, list) and more, (more, jobs, self.process.tail())
             jobs += more
         return jobs
+
+    def take_at_once(self):
+        """Takes a waiting job with a timeout of 0. On an overloaded machine, that poll may give up
+        on the leader, but it must not return nothing without having waited."""
+        harness.until(lambda: self.call("joined"), "the worker to join")
+        start = time.monotonic()
+        jobs = self.call("poll", 1, 0)
+        assert jobs or time.monotonic() - start >= RESPONSE_WAIT_S, "the poll has missed the job"
+        return jobs or self.take()
 
     def ack(self, jobs, kind=ACCEPT):
         for job in jobs:
@@ -263,6 +273,38 @@ def test_idle_worker(bus):
         assert summary(other.take()) == [("b", 1)]
         queue.send("c")
         assert summary(idle.take()) == [("c", 1)]
+
+
+def test_first_poll_without_timeout(bus):
+    """The first poll finds a waiting job even with a timeout of 0, also in a group that is new."""
+    with Queue(bus) as queue:
+        queue.send("ab")
+        for value in "ab":
+            worker = queue.worker()
+            worker.finish(jobs := worker.take_at_once())
+            assert summary(jobs) == [(value, 1)]
+
+
+def test_later_poll_without_timeout(bus):
+    """A poll with a timeout of 0 finds a job that has arrived while no fetch was waiting."""
+    with Queue(bus) as queue:
+        queue.send("a")
+        worker = queue.worker()
+        jobs = worker.take()
+        assert worker.call("poll", 1, 0) == []
+        worker.finish(jobs)  # ends the long poll
+
+        queue.send("b")
+        worker.finish(worker.take_at_once())
+
+
+def test_null_ids(bus):
+    """bus_schedule() accepts NULL for the id, and the calls that cancel a job reject it."""
+    with Queue(bus) as queue:
+        worker = queue.worker()
+        assert worker.call("schedule") == "OK"
+        worker.finish(jobs := worker.take())
+        assert summary(jobs) == [("later", 1)]
 
 
 def test_other_thread(bus):
@@ -756,6 +798,16 @@ def test_leaders_take_turns(brokers):
         assert len({job[1:3] for job in jobs}) == 1200 and worker.call("counters") == [400, 800]
         assert all(worker.call("held", job.id) == job.value for job in jobs[::100])
         worker.finish(jobs)
+
+
+def test_poll_without_timeout_tries_all_leaders(brokers):
+    """A poll with a timeout of 0 finds a waiting job, whichever leader has it."""
+    with Queue(brokers.node(1), options=["-p", 3]) as queue:
+        for partition in range(3):
+            queue.send("a", "-p", partition)
+            worker = queue.worker()
+            worker.finish(worker.take_at_once())
+            assert worker.call("close") == "OK"
 
 
 def test_delays_fail_over(brokers):
