@@ -380,6 +380,9 @@ plant "queues: wake no worker for a released record" busd/share/leader.c \
 plant "queues: name a location in the wrong segment" busd/api/share/share_fetch.c \
     '.segment_offset = found->slice.segment_offset' '.segment_offset = 0' \
     'integrity: '
+plant "queues: confirm a cancellation before it is stored" busd/api/share/cancel_job.c \
+    'share_confirm(&c->handle, c->begun)' '0' \
+    'finality: '
 plant "scheduling: delete a job before its copy is committed" busd/mover/mover.c \
     'peer_call_check(&m->call, leader)' '0 * leader' \
     'never lost: '

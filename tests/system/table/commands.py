@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests busctl table. rules.py tests the tables themselves."""
 
+import re
 import signal
 
 import harness
@@ -27,7 +28,12 @@ def test_create(bus):
     assert table(bus, "create", "--ttl", "10s", "presence") == "table presence: created\n"
     assert table(bus, "create", "--ttl", "10s", "presence") == "table presence: exists\n"
     assert len(bus.partitions("presence")) == 1
-    assert "alter --ttl 5000ms" in bus.busctl("table", "create", "--ttl", "5s", "presence").stderr
+
+    for options, warning in [
+        (["--ttl", "5s"], "exists with a ttl of 10000 ms: .* alter --ttl 5000ms"),
+        (["--ttl", "10s", "-c", "segment.ms=1h"], "is not as declared, and keeps segment.ms="),
+    ]:
+        assert re.search(warning, bus.busctl("table", "create", *options, "presence").stderr)
 
     bus.busctl("topic", "create", "stream", "-p", 1)
     bus.busctl("topic", "create", "wide", "-c", "cleanup.policy=compact")

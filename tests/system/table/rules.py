@@ -324,6 +324,38 @@ def test_stopped_in_load(bus, name):
     assert reader.entries() == {"kept": "1", "filler": "x"}
 
 
+def test_compacted_in_load(bus, name):
+    """A load has a key whose record compaction replaces with one that is newer than the load."""
+    writer = create(bus, name, "-c", "min.compaction.lag.ms=1h")
+    for segment in range(6):
+        writer.call("put", f"filler{segment}", "x", 600_000)
+        if segment == 3:
+            put(writer, moved="old")
+
+    second_segment = sorted(bus.partition_dir(name).glob("*.log"))[1]
+    env = bus.environment(fault=f"after:mmap@{second_segment.name}:1:stop")
+    reader = table_client.Client(bus, PROGRAM, None, env=env)
+    reader.start("open", name)
+    reader.process.wait_stopped()
+
+    # A poll reads from one segment, so the load cannot get this record by chance.
+    writer.call("put", "filler6", "x", 600_000)
+    put(writer, moved="new")
+    bus.busctl("topic", "alter", name, "-c", "min.compaction.lag.ms=0")
+
+    def is_replaced():
+        bus.busctl("topic", "compact", name)
+        return bus.busctl("consume", "-e", "-f", "%k\\n", name).stdout.count("moved") == 1
+
+    harness.until(is_replaced, "compaction to remove the old record")
+    reader.resume()
+    reader.finish()
+
+    # A read would catch up by itself, unless it needs busd for the next segment.
+    with bus.paused():
+        assert reader.get("moved") == "new"
+
+
 def test_deleted_records(bus, name):
     """A handle that has read the whole log drops the keys whose records are deleted."""
     reader = create(bus, name, "--ttl", "1h", a="1", b="2", c="3")

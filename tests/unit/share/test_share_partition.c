@@ -5,6 +5,7 @@
 
 #include "base/buf.h"
 #include "share/epochs.h"
+#include "share/jobs/reasons.h"
 #include "share/layers.h"
 #include "unit/fixture/follower.h"
 #include "unit/unit.h"
@@ -438,6 +439,22 @@ test_diverged_log(void)
     CU_ASSERT_EQUAL(next_after_election("1224888"), 4);
 }
 
+static void
+test_replaced_reason(void)
+{
+    struct job_reasons reasons = {0};
+    job_reasons_set(&reasons, 7, 1, "busy");
+    int64_t bytes = reasons.bytes;
+
+    job_reasons_set(&reasons, 7, 2, "down");
+    CU_ASSERT_STRING_EQUAL(job_reasons_find(&reasons, 7, 2), "down");
+    CU_ASSERT_EQUAL(reasons.bytes, bytes);
+
+    job_reasons_set(&reasons, 7, 3, "");
+    CU_ASSERT_EQUAL(reasons.bytes, 0);
+    job_reasons_clear(&reasons);
+}
+
 static const struct unit_case cases[] = {
     {"batch_optimized ends at a batch, but not beyond the limit", test_modes},
     {"released ranges are acquired in order, across batches", test_fragments},
@@ -453,6 +470,7 @@ static const struct unit_case cases[] = {
     {"layers restore the state, and their size follows the changes", test_layers},
     {"a layer is rejected without the one from which it inherits", test_invalid_layer},
     {"forgets the epochs that a new leader lacks", test_diverged_log},
+    {"the reason for a failure replaces that of the last attempt", test_replaced_reason},
     {NULL, NULL},
 };
 

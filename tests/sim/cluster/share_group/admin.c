@@ -10,12 +10,13 @@
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/connection.h"
 #include "sim/cluster/operator/proposal.h"
+#include "sim/cluster/share_group/calls.h"
 #include "sim/cluster/share_group/queue.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { STEPS_PER_OUTAGE = 600, RESET_STEPS_MAX = 300, HEADER_BYTES = 64 };
+enum { STEPS_PER_OUTAGE = 600, STEPS_PER_CANCEL = 30, RESET_STEPS_MAX = 300, HEADER_BYTES = 64 };
 
 static struct reset {
     struct sim_connection connection;
@@ -209,6 +210,44 @@ admin_step(void)
             admin_reset(group);
         step_reset(group);
     }
+}
+
+/* ---- cancellations --------------------------------------------------------------------------- */
+
+static void
+send_cancel(struct sim_connection *connection, struct queue_cancel *cancel)
+{
+    cancel->group = (int)random_below(SHARE_GROUPS);
+    cancel->topic = (int)random_below(JOB_TOPICS);
+    cancel->node = serving_leader(sim_topic_name(cancel->topic));
+    const struct share_plan *plan = &share_plans[cancel->group];
+    if (!cancel->node || plan->is_stopped ||
+        !share_plan_is_in(plan, &sim_broker(cancel->node)->controller->image))
+        return;
+
+    sim_disconnect(connection);
+    MUST(sim_connect(connection, cancel->node));
+    queue_begin_cancel(cancel);
+    sim_send(connection, API_CANCEL_JOB, 0,
+        &(struct cancel_job_request){.group_id = plan->id,
+            .topic = sim_topic_name(cancel->topic),
+            .offset = cancel->offset});
+}
+
+void
+admin_cancel_jobs(void)
+{
+    static struct sim_connection connection;
+    static struct queue_cancel cancel;
+    if (!cluster.is_calm && sim_is_idle(&connection) && sim_partition(OFFSETS_TOPIC) &&
+        random_below(STEPS_PER_CANCEL) == 0)
+        send_cancel(&connection, &cancel);
+
+    const struct cancel_job_response *response = sim_receive(&connection);
+    if (response)
+        queue_end_cancel(&cancel, response->error_code);
+    if (response && response->error_code == 0)
+        calls_threaten(cancel.node);
 }
 
 /* ---- the results ----------------------------------------------------------------------------- */

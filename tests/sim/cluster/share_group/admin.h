@@ -8,6 +8,9 @@
 /** Lets the administrator act. */
 void admin_step(void);
 
+/** Sometimes cancels a job, one at a time. Call it after the workers have run. */
+void admin_cancel_jobs(void);
+
 /** Stops the workers of a group until a reset has succeeded; see share_plan.is_stopped. */
 void admin_reset(int group);
 

@@ -34,8 +34,9 @@ struct job {
 struct lock {
     struct job *job; /* NULL if the load has not delivered it */
     int32_t deliveries;
-    int64_t holder; /* 0 once the lock has ended, unless by its time-out */
-    int64_t end_ms; /* of the lock, at the latest */
+    int64_t holder;  /* 0 once the lock has ended, unless by its time-out */
+    int64_t end_ms;  /* of the lock, at the latest */
+    int64_t held_ms; /* and at the earliest */
     /* The record becomes available between these times, which may be INT64_MAX. */
     int64_t earliest_ms, latest_ms;
 };
@@ -48,11 +49,19 @@ struct load {
     size_t count, capacity;
 };
 
+/** A CancelJob that was not rejected. Of `job`, only the confirmation is set. */
+struct cancellation {
+    int64_t offset;
+    struct job job;
+};
+
 static struct queue {
     char name[32];
     struct job **jobs; /* lists, by offset */
     size_t count, capacity;
     struct load loads[NODES];
+    struct cancellation *cancellations;
+    size_t cancellation_count, cancellation_capacity;
     int64_t lost_epochs_id;
     int64_t begun_reset_id, begun_reset_offset;
     int64_t reset_id, reset_end_id; /* of the last reset that has succeeded */
@@ -121,6 +130,15 @@ is_job(int topic, int64_t offset)
     return sim_history_is_transactional(topic, offset)
                ? ledger_must_remain(topic, offset)
                : !sim_history_is_excused(topic, offset, offset + 1);
+}
+
+static bool
+may_be_cancelled(const struct queue *q, int64_t offset)
+{
+    for (size_t i = 0; i < q->cancellation_count; i++)
+        if (q->cancellations[i].offset == offset)
+            return true;
+    return false;
 }
 
 /** Returns the bounds of a broker's log as they are now, or zeroes if it is not open. */
@@ -223,6 +241,7 @@ start_lock(struct lock *lock, const struct share_plan *plan)
 {
     bool is_last = lock->deliveries >= plan->deliveries_max;
     lock->end_ms = sim_now() + plan->lock_ms;
+    lock->held_ms = step_began_ms + plan->lock_ms;
     lock->earliest_ms = is_last ? INT64_MAX : step_began_ms + plan->lock_ms + plan->backoff_ms;
     /* The backoff starts only when the broker runs again. */
     lock->latest_ms = is_last || plan->backoff_ms > 0 ? INT64_MAX : lock->end_ms;
@@ -296,12 +315,12 @@ check_next_delivery(const struct queue *q, const struct lock *lock, int64_t offs
 
 /** Counts only the records that the load has delivered, and that cannot be dead. */
 static int32_t
-count_unfinished(const struct load *load, int topic, int64_t start_offset)
+count_unfinished(const struct queue *q, const struct load *load, int topic, int64_t start_offset)
 {
     int32_t count = 0;
     for (size_t i = (size_t)start_offset; i < load->count; i++)
         count += load->locks[i].job && load->locks[i].earliest_ms != INT64_MAX &&
-                 is_job(topic, (int64_t)i);
+                 is_job(topic, (int64_t)i) && !may_be_cancelled(q, (int64_t)i);
     return count;
 }
 
@@ -329,6 +348,10 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     struct job *job = add_job(q, &header, batch);
     struct lock *lock = lock_at(load, offset);
     check_not_confirmed(q, load, job, offset);
+    for (size_t i = 0; i < q->cancellation_count && !sim_history_may_lose(topic); i++)
+        if (q->cancellations[i].offset == offset)
+            check_not_confirmed(q, load, &q->cancellations[i].job, offset);
+
     SIM_MUST(session->id < q->reset_end_id || !precedes(load, q->reset_id) ||
                  sim_history_may_lose(TOPIC_OFFSETS),
         "reset fencing: %s: node %d serves a new session from before the reset", q->name,
@@ -345,16 +368,16 @@ queue_deliver(struct queue_session *session, int topic, struct bytes batch, int3
     session->served_by[topic] = load->id;
 
     int32_t unfinished =
-        count_unfinished(load, topic, bounds_on(session->node, topic).start_offset);
+        count_unfinished(q, load, topic, bounds_on(session->node, topic).start_offset);
     SIM_MUST(unfinished <= plan->unfinished_max || has_lost_log(session->node, topic),
         "flow control: %s: %d records are unfinished", q->name, unfinished);
 }
 
 /** Returns true for a job that a node can deliver. Its log may have lost even a committed one. */
 static bool
-has_job(int32_t node, int topic, int64_t offset)
+has_job(const struct queue *q, int32_t node, int topic, int64_t offset)
 {
-    return is_job(topic, offset) &&
+    return !may_be_cancelled(q, offset) && is_job(topic, offset) &&
            (!sim_history_may_lose(topic) || sim_history_has_record(topic, node, offset));
 }
 
@@ -373,13 +396,13 @@ queue_find_available(const struct queue_session *session, int topic)
     struct log_bounds bounds = bounds_on(session->node, topic);
     for (int64_t i = bounds.start_offset; i < (int64_t)load->count; i++)
         if (load->locks[i].job && load->locks[i].latest_ms <= sim_now() &&
-            has_job(session->node, topic, i))
+            has_job(q, session->node, topic, i))
             return i;
 
     /* A new record is certainly available only if the log is too short to reach the limit on
      * unfinished records. */
     int64_t first_new = max_i64((int64_t)q->count, max_i64(q->reset_offset, bounds.start_offset));
-    while (first_new < bounds.stable_offset && !has_job(session->node, topic, first_new))
+    while (first_new < bounds.stable_offset && !has_job(q, session->node, topic, first_new))
         first_new++;
     return first_new < bounds.stable_offset &&
                    bounds.visible_offset < share_plans[session->group].unfinished_max
@@ -452,6 +475,43 @@ queue_confirm(const struct queue_session *session, const struct queue_ack *ack)
     job->confirmed_ms = sim_now();
 }
 
+/* ---- cancellations --------------------------------------------------------------------------- */
+
+void
+queue_begin_cancel(struct queue_cancel *cancel)
+{
+    struct queue *q = queue_at(cancel->group, cancel->topic);
+    cancel->offset = max_i64((int64_t)q->count + 2 - random_below(8), 0);
+    cancel->id = ++last_id;
+    SIM_TRACE("%s: node %d is to cancel offset %" PRId64, q->name, cancel->node, cancel->offset);
+
+    MUST(ARRAY_RESERVE(q->cancellations, q->cancellation_capacity, q->cancellation_count + 1));
+    q->cancellations[q->cancellation_count++] = (struct cancellation){.offset = cancel->offset};
+}
+
+void
+queue_end_cancel(const struct queue_cancel *cancel, int16_t error)
+{
+    struct queue *q = queue_at(cancel->group, cancel->topic);
+    SIM_TRACE("%s: the cancellation gets the error %d", q->name, error);
+
+    /* After any other error, the leader may have cancelled the job without confirming that. */
+    if (error == BUS_ERR_INVALID_RECORD_STATE || error == BUS_ERR_OFFSET_OUT_OF_RANGE)
+        q->cancellation_count--;
+    if (error != 0)
+        return;
+
+    struct load *load = &q->loads[cancel->node];
+    const struct lock *lock = lock_at(load, cancel->offset);
+    SIM_MUST(lock->holder == 0 || sim_now() >= lock->held_ms,
+        "cancellation: %s: offset %" PRId64 " is cancelled while session %" PRId64 " holds it",
+        q->name, cancel->offset, lock->holder);
+
+    q->cancellations[q->cancellation_count - 1].job = (struct job){.confirmed_id = cancel->id,
+        .confirmed_epoch = load->leader_epoch,
+        .confirmed_ms = sim_now()};
+}
+
 /* ---- completeness ---------------------------------------------------------------------------- */
 
 void
@@ -505,7 +565,7 @@ queue_problem(void)
         for (int64_t offset = max_i64(q->reset_offset, q->expired_offset); offset < end; offset++) {
             int32_t epoch = sim_history_epoch_at(topic, offset);
             const char *problem = job_problem(q, &share_plans[group], find_job(q, offset, epoch));
-            if (epoch >= 0 && problem && is_job(topic, offset)) {
+            if (epoch >= 0 && problem && is_job(topic, offset) && !may_be_cancelled(q, offset)) {
                 snprintf(text, sizeof text, "%s: offset %" PRId64 " %s", q->name, offset, problem);
                 return text;
             }

@@ -13,6 +13,9 @@
  *   that the response names.
  * - Flow control: the unfinished records do not exceed the limit, and none stays available while a
  *   worker waits.
+ * - Cancellation: CancelJob never succeeds for a record that a worker holds. Its success is as
+ *   final as a confirmed acceptance, unless the log may have lost records. Its rejection has no
+ *   effect.
  * - Reset fencing: a session that opens after a reset gets no records from a load that precedes the
  *   reset.
  *
@@ -81,6 +84,20 @@ void queue_acknowledge(const struct queue_session *session, struct queue_ack *ac
 
 /** Records that a response has confirmed such an acknowledgement. */
 void queue_confirm(const struct queue_session *session, const struct queue_ack *ack);
+
+/** A CancelJob. */
+struct queue_cancel {
+    int group, topic;
+    int32_t node;
+    /* Set by queue_begin_cancel(). */
+    int64_t offset, id;
+};
+
+/** Chooses an offset near the newest deliveries, and records that it may be cancelled from now. */
+void queue_begin_cancel(struct queue_cancel *cancel);
+
+/** Checks and records the response to that request. */
+void queue_end_cancel(const struct queue_cancel *cancel, int16_t error);
 
 /** Returns the offset of a record that the session could certainly acquire now, or -1. */
 int64_t queue_find_available(const struct queue_session *session, int topic);

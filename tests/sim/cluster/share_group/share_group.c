@@ -5,7 +5,7 @@
  *
  *     plan.h      the groups and their settings
  *     worker.c    the workers
- *     admin.c     settings, resets, and an unavailable dead-letter topic
+ *     admin.c     settings, resets, cancellations, and an unavailable dead-letter topic
  *     calls.c     late copies of the calls between brokers, and crashes at the worst times
  *     queue.c     checks all this; queue.h lists the rules
  *     schedule.c  jobs for later; schedule.h lists their rules
@@ -110,6 +110,7 @@ step(void)
     sim_share_groups_begin_step();
     sim_cluster_step_brokers();
     sim_share_groups_step();
+    admin_cancel_jobs();
     schedule_step();
 }
 
