@@ -362,6 +362,10 @@ is_connecting(const struct session *session, int64_t now_ns)
 static void
 expect_records(struct worker *worker, const struct worker_poll *poll)
 {
+    /* Take pages show their new requests themselves, and those must not wait for busd. */
+    if (worker->context.page_count == worker->context.count)
+        return;
+
     for (struct session *session = worker->sessions; session; session = session->next)
         if (session->request != SESSION_LONG_POLL &&
             (!poll->has_requested || session->fetched_ns == 0))
