@@ -10,6 +10,7 @@ import random
 import resource
 import signal
 import struct
+import time
 
 import cluster
 import harness
@@ -21,7 +22,8 @@ PATIENT = "request", "-t", f"{harness.TIMEOUT_S:.0f}s"
 FETCHING = "direct=never"  # such a server sends the same requests as one of 0.1.0
 
 # The layout of libbus/shm/take_page.h.
-CLOSED, OFFSET_SHIFT, WATCHING_AT, ROW_SEATS = 1 << 11, 12, 16, 32
+CLOSED, OFFSET_SHIFT, ROW_SEATS = 1 << 11, 12, 32
+EXPIRY_AT, WATCHING_AT = 8, 16
 
 numbers = itertools.count()
 each_style = pytest.mark.parametrize("style", ["poll", "loop"])
@@ -278,7 +280,7 @@ def test_stops(service):
 
 
 def test_stopped_watchers(service):
-    """A request is served although both servers that watch the log are stopped."""
+    """If both servers that watch the log are stopped, another one takes their place."""
     watchers = [service.serve(), service.serve()]
     page = service.page(watchers[0])
     harness.until(lambda: page[WATCHING_AT] == 0b110, "two watchers")
@@ -286,8 +288,8 @@ def test_stopped_watchers(service):
         server.signal(signal.SIGSTOP)
 
     third = service.serve()
-    service.call("a")
-    assert runs(third) == ["a"]
+    harness.until(lambda: service.call("a") or not page[WATCHING_AT] & 0b110, "their replacement")
+    assert runs(third) and not runs(*watchers)
 
 
 def test_stopped_in_handler(service):
@@ -498,6 +500,25 @@ def test_restarts(service):
             bus.start()
             service.page(servers[0])
             advance()
+
+
+def test_expiry(service):
+    """A server takes nothing from a page that has expired, and continues when busd renews it."""
+    server = service.serve()
+    service.call("first")
+    service.hold([server])
+    service.send(["waiting"])
+    page = service.page(server)
+
+    def has_expired():
+        return time.monotonic() * 1000 > struct.unpack_from("q", page, EXPIRY_AT)[0]
+
+    with service.bus.paused():
+        harness.until(has_expired, "the expiry")
+        server.signal(signal.SIGUSR1)
+        harness.until(lambda: page[WATCHING_AT], "the server to sleep")
+        assert cursor(page) >> OFFSET_SHIFT == 2
+    server.wait_for_line("run waiting")
 
 
 def test_restart_with_stopped_server(service):

@@ -364,6 +364,21 @@ step_caller(int32_t leader)
             .acks = -1, .timeout_ms = 1000, .topic_data = &data, .topic_data_count = 1});
 }
 
+/* A simulated busd frees its memory when it is killed, and so closes its page. A real one cannot.
+ */
+static void
+kill_broker(int32_t node, int64_t down_ms)
+{
+    uint64_t cursors[SERVERS];
+    for (int i = 0; i < SERVERS; i++)
+        cursors[i] = servers[i].page ? take_page_cursor(servers[i].page) : 0;
+
+    sim_broker_crash(node, CRASH_KILL, down_ms);
+    for (int i = 0; i < SERVERS; i++)
+        if (servers[i].page)
+            servers[i].page->cursor = cursors[i];
+}
+
 /* None of these faults loses shared memory, so an offset always names the same request. */
 static void
 disturb_broker(int32_t node)
@@ -372,8 +387,13 @@ disturb_broker(int32_t node)
     int64_t duration_ms = random_between(1, 2000);
     uint32_t kind = random_below(4);
     SIM_TRACE("node %d is %s", node, names[kind]);
+
+    /* Random stops would rarely keep a server with an old page past the next grace period. */
+    if (random_chance(50))
+        servers[SERVERS - 1].paused_until_ms = sim_now() + duration_ms + 2 * SHARE_GRACE_MS;
+
     if (kind == 0)
-        sim_broker_crash(node, CRASH_KILL, duration_ms);
+        kill_broker(node, duration_ms);
     else if (kind == 1)
         sim_broker_terminate(node, duration_ms);
     else if (kind == 2)
