@@ -288,7 +288,8 @@ read_unread(struct worker *worker, struct worker_poll *poll, int max_records, in
             session_back_off(session, now_ns);
 
         bool is_retried = err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE);
-        if (is_retried || (rc >= 0 && stall_is_active(&partition->read_stall)))
+        /* A request that goes back from a page is no stall. If it is aborted, no read follows. */
+        if ((is_retried && !is_from_page) || (rc >= 0 && stall_is_active(&partition->read_stall)))
             stall_record(&partition->read_stall, context->readers->bus, rc,
                 "read the jobs of %s-%d", partition->topic, partition->index);
         if (is_retried)
