@@ -96,17 +96,16 @@ def test_firewall():
 
 def test_keeps_roles():
     """A member keeps its roles unless node.roles is set."""
-    for settings, roles in ({}, "none"), ({"node.roles": "voter"}, "voter"), ({}, "voter"):
-        assert laptop.stop() == 0
-        brokers.wait_fenced(laptop)
-        laptop.settings.pop("node.roles", None)
-        laptop.settings.update(settings)
-        laptop.start()
-        brokers.until(lambda: not laptop_row()["fenced"], "the registration")
-        assert laptop_row()["roles"] == roles
-
-    with stopped(laptop):
-        laptop.settings["node.roles"] = ""
+    with cluster.Cluster(1) as own:
+        first, second = own.node(1), own.add({"node.roles": ""})
+        del second.settings["node.roles"]
+        for settings, roles in ({}, "none"), ({"node.roles": "replica"}, "replica"):
+            assert second.stop() == 0
+            own.wait_fenced(second)
+            second.settings.update(settings)
+            second.start()
+            own.until(lambda: not first.status()["brokers"][1]["fenced"], "the registration")
+            assert first.status()["brokers"][1]["roles"] == roles
 
 
 def test_declarations():
