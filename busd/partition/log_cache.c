@@ -341,6 +341,9 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
         return rc;
     }
 
+    struct log_bounds bounds;
+    log->undelivered_offset = log_bounds(log->log, &bounds) == 0 ? bounds.end_offset : INT64_MAX;
+
     /* A new /dev/shm affects all logs at once, and a new epoch for each would take quadratic time.
      * If no log was closed since the current epoch began, this one has not been used in it, so that
      * epoch covers its loss too. If clearing fails, the log just gets another epoch. */

@@ -58,6 +58,9 @@ struct cached_log {
     /* The lowest offset at which the log was truncated, or INT64_MAX. The offsets store resets it.
      */
     int64_t truncated_to;
+    /* The group of a service has delivered no request from here on, unless it is loaded. It starts
+     * at the end of the log, and share/leader_service.c maintains it. */
+    int64_t undelivered_offset;
     struct replica *replica;  /* set by replication, which pins the log; NULL if unreplicated */
     uint64_t revoked_in_pass; /* last reauthorization pass that revoked it */
     int readers;              /* requests waiting for records; each holds a pin */

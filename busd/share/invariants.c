@@ -66,6 +66,10 @@ check_stores(const struct share_leader *l)
     MUST(l->base_serial == 0 || l->base_serial == l->stored_serial);
     MUST(l->done_offset <= l->state.next);
 
+    /* Only a state that is ahead lacks a token, and a Store is coming to end that. */
+    MUST(l->phase != LOADED || l->token != 0 || l->lone.is_ahead);
+    MUST(!l->lone.is_ahead || is_stored_or_coming(l, l->stored_serial + 1));
+
     /* A record is stored as dead before its dead letter is written. */
     if (dead_letters_are_selected(&l->dead_letters))
         MUST(is_stored_or_coming(l, l->dead_serial));
@@ -80,10 +84,11 @@ check_handle(const struct share_leader *l, const struct share_handle *h)
     MUST(h->reported_losses <= h->losses);
     MUST(h->take_row == 0 || (l->page && !l->is_leaving && l->grace_end_ms == 0));
 
-    /* In each load, a session waits for one Store before it acquires records. */
+    /* In each load, a session waits for one Store before it acquires records. A server may have
+     * acquired its records without a quorum. */
     MUST(is_stored_or_coming(l, h->first_serial));
     if (share_partition_is_held(&l->state, h->holder))
-        MUST(h->first_serial != 0 && h->first_serial <= l->stored_serial);
+        MUST(h->first_serial != 0 && (h->is_server || h->first_serial <= l->stored_serial));
 
     /* An acknowledgement is confirmed only after a Store that includes it. */
     MUST(is_stored_or_coming(l, h->ack_serial));

@@ -5,7 +5,7 @@
  *     leader.c           the table, the task of each share-partition, and its handles
  *     leader_requests.c  acquiring and acknowledging
  *     leader_store.c     the calls to the coordinator
- *     leader_service.c   deferring the Stores of a service in memory
+ *     leader_service.c   a service in memory: deferred Stores, and serving without a quorum
  *     leader_memory.c    the charge for the state
  *     leader_problems.c  what health reports
  *     page.c             the page from which local servers take requests
@@ -15,7 +15,7 @@
  * that copy with a Load, and writes its changes back with Stores.
  *
  *     UNLOADED -> LOADING    a worker fetches, or the coordinator reports dead records
- *     LOADING  -> LOADED     the Load has succeeded
+ *     LOADING  -> LOADED     the Load has succeeded, or a service is alone
  *     LOADING  -> UNLOADED   the Load was rejected, or the leader epoch has changed
  *     LOADED   -> UNLOADED   the leadership has ended; a Store was fenced; or a Store was rejected
  *                            and no session is left
@@ -31,6 +31,7 @@
  * - In each load, a session waits for one Store before it acquires records.
  * - A record is stored as dead before its dead letter is written.
  *
+ * The servers of a service without a quorum are exempt from both waits; see leader_service.c.
  * invariants.c asserts those that the state in memory shows. See docs/design/queues.md.
  */
 #include "share/leader.h"
@@ -407,7 +408,7 @@ share_leaders_fini(struct share_leaders *leaders)
 
 /**
  * Prepares for a stop or a handover. Returns true once the next load would repeat no acknowledged
- * job and no letter in flight, or if the Store was rejected.
+ * job and no letter in flight, or if the Store was rejected or lacks a quorum.
  */
 static bool
 prepare_to_leave(struct share_leader *l)
@@ -416,6 +417,8 @@ prepare_to_leave(struct share_leader *l)
         return true;
 
     share_page_close(l);
+    if (share_leader_is_alone(l))
+        return true;
 
     /* Only the changes so far need this wait. From now on, each request waits for the Store of its
      * own acknowledgements; see share_must_confirm(). */

@@ -30,13 +30,13 @@ share_prepare(
     if (rc < 0)
         return rc;
 
+    handle->is_server = origin->is_server;
     share_leader_unload_if_deposed(l);
     if (l->phase != LOADED)
         return l->phase == LOADING ? PEER_CALL_PENDING : share_leader_start_load(l, origin);
 
     handle->member_id = origin->member_id;
     handle->may_claim = origin->may_claim;
-    handle->is_server = origin->is_server;
     handle->is_forwarded = origin->is_forwarded;
     l->is_leaving &= l->table->is_stopping; /* any handover has ended */
 
@@ -47,7 +47,9 @@ share_prepare(
         handle->first_serial = l->sent_serial + 1;
         handle->member_crc = crc32c_extend(0, origin->member_id, strlen(origin->member_id));
     }
-    return share_leader_check_stored(l, handle->first_serial);
+
+    rc = share_leader_check_stored(l, handle->first_serial);
+    return rc != 0 && share_handle_skips_stores(handle) ? 0 : rc;
 }
 
 int32_t
@@ -72,6 +74,7 @@ share_claim(struct share_handle *handle, struct cached_log *log, struct share_cl
     share_leader_trim(l, &bounds);
     task_wake(&l->task);
     claim->holder = handle->holder;
+    claim->may_reopen = claim->offset >= bounds.start_offset && claim->offset < l->lone.skipped_end;
 
     /* An offset after the end of the worker's epoch may now have another record. */
     return claim->offset <
@@ -294,7 +297,8 @@ share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t c
      * confirmed by the next Store. */
     for (size_t i = 0; i < count; i++)
         if (items[i].type != SHARE_ACK_RENEW) {
-            handle->ack_serial = l->sent_serial + 1;
+            if (!share_handle_skips_stores(handle))
+                handle->ack_serial = l->sent_serial + 1;
             l->done_offset = max_i64(l->done_offset, items[i].end);
             l->state.has_changed = true;
             if (items[i].reason)

@@ -5,6 +5,12 @@
  * stored to be final. But the next load must find all those receipts, and the reply topic
  * overwrites them. So the leader watches that topic, and makes the Store in time.
  *
+ * A service that is only in this broker's memory can do without Stores altogether, because no other
+ * broker could take over its requests. While the broker has no quorum, the service is *alone*: it
+ * loads without the coordinator, and its servers wait for no Store. Its state is then *ahead*,
+ * until it has replaced the stored one. The calls to the coordinator are repeated all the time, and
+ * all other sessions wait for them as usual.
+ *
  * The design is in docs/design/queues.md.
  */
 #include "base/math.h"
@@ -12,6 +18,9 @@
 #include "partition/log_cache.h"
 #include "share/leader_state.h"
 #include "storage/log/log.h"
+#include "storage/log/retention_lease.h"
+
+#include <string.h>
 
 enum {
     DEFER_MS_MAX = 60000,
@@ -35,8 +44,13 @@ share_may_be_outdated(const struct share_deps *deps, const struct share_key *key
     const struct share_partition *stored)
 {
     const struct metadata_image *image = &deps->controller->image;
-    return stored->had_workers &&
-           find_replies(image, image_find_topic_by_id(image, &key->topic_id));
+    const struct topic_image *requests = image_find_topic_by_id(image, &key->topic_id);
+    if (!find_replies(image, requests))
+        return false;
+
+    /* Servers that have come and gone without a quorum have left nothing in the stored state. */
+    bool may_have_been_alone = image->node_count > 1 && requests->partitions[0].replica_count == 1;
+    return stored->had_workers || may_have_been_alone;
 }
 
 void
@@ -152,4 +166,109 @@ share_leader_describe_progress(const struct share_leader *l, struct share_descri
     response->next_offset = l->state.next;
     response->unfinished = share_partition_unfinished(&l->state);
     response->delayed = l->state.counts[SHARE_DELAYED];
+}
+
+/* ---- without a quorum ------------------------------------------------------------------------ */
+
+static bool
+is_only_here(const struct metadata_image *image, const struct topic_image *topic)
+{
+    return topic->partition_count == 1 && topic->partitions[0].replica_count == 1 &&
+           topic->partitions[0].leader == image->local_node;
+}
+
+/* Returns true if the requests and their receipts depend on no other broker. */
+static bool
+is_local_service(const struct share_leader *l)
+{
+    const struct metadata_image *image = image_of(l);
+    const struct topic_image *requests = image_find_topic_by_id(image, &l->key.topic_id);
+    const struct topic_image *replies = find_replies(image, requests);
+    if (!replies || !is_only_here(image, requests) || !is_only_here(image, replies))
+        return false;
+
+    /* The leader checks a client's rights on the topic and the group. But only the coordinator
+     * limits the number of groups, and decides which topics may reach a dead-letter topic. */
+    return strcmp(l->key.group, requests->name) == 0 && !share_leader_config(l).keeps_dead;
+}
+
+static bool
+has_server(const struct share_leader *l)
+{
+    for (const struct share_handle *h = l->handles; h; h = h->next)
+        if (h->is_server)
+            return true;
+    return false;
+}
+
+bool
+share_leader_is_alone(const struct share_leader *l)
+{
+    if (now_ms(l) < controller_lease_ms(l->table->deps->controller))
+        return false;
+
+    /* Workers that read no receipts rely on the stored state, so they must not cause its loss. */
+    bool is_served = has_server(l) || l->deferred.has_begun || l->lone.is_ahead;
+    return is_served && is_local_service(l);
+}
+
+bool
+share_leader_load_alone(struct share_leader *l)
+{
+    struct cached_log *log;
+    struct log_bounds bounds;
+    int64_t leased_offset;
+    if (share_open_log(l->table->deps, &l->key, &log, &bounds) < 0 ||
+        !log_get_leased_offset(log->log, &leased_offset))
+        return false;
+
+    /* From the start of the log, the servers would have to skip thousands of requests, and would
+     * repeat those that were finished without a receipt. Start at the first one for which a
+     * requester waits. A Kafka caller has no lease, so also include all that cannot have been
+     * delivered. */
+    int64_t offset = min_i64(leased_offset, log->undelivered_offset);
+    offset = min_i64(max_i64(offset, bounds.start_offset), bounds.visible_offset);
+    l->state.next = l->lone.skipped_end = offset;
+    l->outdated_end = bounds.end_offset;
+    l->log_start_offset = bounds.start_offset;
+    l->progress_ms = now_ms(l);
+
+    /* The servers of the previous load are unknown, so wait the whole grace period for their
+     * claims. A sum of 0 stands for a worker that never returns. */
+    l->awaited_workers = 1;
+    l->awaited_sum = 0;
+    l->grace_end_ms = max_i64(l->load_ms + SHARE_GRACE_MS, now_ms(l) + 2 * SHARE_RENEW_MS);
+    return true;
+}
+
+void
+share_leader_go_ahead(struct share_leader *l)
+{
+    if (l->lone.is_ahead)
+        return;
+
+    l->lone.is_ahead = true;
+    for (struct share_handle *h = l->handles; h; h = h->next)
+        if (h->is_server)
+            h->ack_serial = min_i64(h->ack_serial, l->stored_serial);
+    wait_list_wake(&l->store_waiters);
+
+    /* Only a Store ends this, so one must be due. Without the delay, a broker that reaches its
+     * coordinator but no controller would store all the time. */
+    l->store_ms = min_i64(l->store_ms, now_ms(l) + CHECK_DELAY_MS);
+}
+
+bool
+share_handle_skips_stores(const struct share_handle *handle)
+{
+    return handle->is_server && handle->leader->lone.is_ahead && is_local_service(handle->leader);
+}
+
+void
+share_leader_save_progress(const struct share_leader *l)
+{
+    struct cached_log *log =
+        log_cache_find(l->table->deps->cache, l->key.topic_id.b, l->key.partition);
+    if (log && is_local_service(l))
+        log->undelivered_offset = l->state.next;
 }

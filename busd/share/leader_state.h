@@ -29,6 +29,12 @@ struct deferred_store {
     bool has_begun;      /* there have been some in this load */
 };
 
+/** What a service has done without a quorum in this load; see leader_service.c. */
+struct lone_service {
+    bool is_ahead; /* it has been alone since its last Store, so its state overrides that one */
+    int64_t skipped_end; /* the load has taken the requests below this offset for finished; or 0 */
+};
+
 struct share_leader {
     struct share_leaders *table;
     struct share_key key; /* the group points into `hash_key` */
@@ -41,6 +47,7 @@ struct share_leader {
     int32_t leader_epoch;   /* unless it is UNLOADED */
     enum share_start start; /* LOADING */
     bool is_for_letters;    /* the coordinator has requested the load, and not a worker */
+    int64_t load_ms;        /* when the last load has begun */
     char *user;             /* owned; of the last request that has started a load */
     int refusal;            /* the error of the last call, until retry_ms */
     char *refusal_text;     /* owned; may be NULL */
@@ -65,7 +72,7 @@ struct share_leader {
     struct peer_call call;    /* the Load or the Store */
     int64_t done_offset;      /* after the last record that was acknowledged or has died */
     struct read_wait records; /* until the records that the Store finishes are durable */
-    int64_t token;
+    int64_t token;            /* 0 while LOADED: the next call is a Load that only gets a token */
     int64_t check_ms; /* when a Store must check the token, unless a call confirms it before */
     int64_t sent_serial, stored_serial, refused_serial;
     bool is_leaving;      /* a stop or a handover has begun */
@@ -73,6 +80,7 @@ struct share_leader {
     int64_t base_serial;  /* stored_serial, or 0 if this load has stored nothing */
     int64_t store_ms;     /* when the next Store is due; INT64_MAX if there is no need */
     struct deferred_store deferred;
+    struct lone_service lone;
     int64_t retry_ms, backoff_ms;
     int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
 
@@ -190,6 +198,24 @@ void share_leader_end_deferral(struct share_leader *l);
 /** Adds the counts that the coordinator cannot get from the stored state. */
 void share_leader_describe_progress(
     const struct share_leader *l, struct share_describe_result *response);
+
+/** Returns true if this is a service of this host only, and the broker has no quorum. */
+bool share_leader_is_alone(const struct share_leader *l);
+
+/**
+ * Builds the state of a LOADING share-partition that is alone. Returns false if that is not
+ * possible yet.
+ */
+bool share_leader_load_alone(struct share_leader *l);
+
+/** Ends the waits of the servers for Stores. The share-partition must be LOADED and alone. */
+void share_leader_go_ahead(struct share_leader *l);
+
+/** Returns true if a session needs no Store at present to acquire or to finish records. */
+bool share_handle_skips_stores(const struct share_handle *handle);
+
+/** Records how far a LOADED share-partition has got, for a later load without a quorum. */
+void share_leader_save_progress(const struct share_leader *l);
 
 /* ---- leader_memory.c ------------------------------------------------------------------------- */
 

@@ -59,6 +59,9 @@ share_leader_unload(struct share_leader *l)
         h->first_serial = h->ack_serial = h->confirmed_serial = 0;
     }
 
+    if (l->phase == LOADED)
+        share_leader_save_progress(l);
+
     peer_call_end(&l->call);
     read_wait_end(&l->records);
     l->records.offset = l->done_offset = 0;
@@ -71,6 +74,7 @@ share_leader_unload(struct share_leader *l)
     l->is_leaving = l->is_for_letters = false;
     l->store_ms = l->calling_since_ms = INT64_MAX;
     l->deferred = (struct deferred_store){0};
+    l->lone = (struct lone_service){0};
 
     wait_list_wake(&l->record_waiters);
     wait_list_wake(&l->store_waiters);
@@ -109,6 +113,7 @@ share_leader_start_load(struct share_leader *l, const struct share_origin *origi
     l->refusal = 0;
     l->start = origin->start;
     l->leader_epoch = current_epoch(l);
+    l->load_ms = now_ms(l);
     l->phase = LOADING;
     task_wake(&l->task);
     return PEER_CALL_PENDING;
@@ -307,7 +312,7 @@ start_call(struct share_leader *l)
     int32_t node = find_coordinator(l);
     if (node < 0)
         return node;
-    if (l->phase == LOADED)
+    if (l->phase == LOADED && l->token != 0)
         return call_store(l, node);
 
     const struct call_request request = {.type = SHARE_CALL_LOAD,
@@ -342,6 +347,14 @@ fail_call(struct share_leader *l, int rc)
     trace(TRACE_DEBUG, "share group %s: cannot load or store partition %" PRId32 ": %s",
         l->key.group, l->key.partition, err_text());
     peer_call_end(&l->call);
+
+    /* To the coordinator, the group of a service that was alone has had no members, so it may have
+     * expired. Loading it again would repeat answered requests. Keep the state, and get a new
+     * token. */
+    if (rc == -BUS_ERR_FENCED_STATE_EPOCH && l->lone.is_ahead) {
+        l->token = l->base_serial = 0;
+        rc = -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+    }
 
     if (l->phase == LOADED && rc == -BUS_ERR_FENCED_STATE_EPOCH)
         l->backoff_ms = 0; /* the coordinator is back, and the workers wait for the Load */
@@ -383,6 +396,14 @@ fail_call(struct share_leader *l, int rc)
 static int
 complete_call(struct share_leader *l)
 {
+    /* The state here is newer than the one in the response, which the pending Store will replace.
+     */
+    if (l->phase == LOADED && l->token == 0) {
+        l->token = l->call.response.share_load.token;
+        peer_call_end(&l->call);
+        return 0;
+    }
+
     int rc = l->phase == LOADING ? complete_load(l) : 0;
     if (rc < 0)
         return rc;
@@ -391,6 +412,7 @@ complete_call(struct share_leader *l)
         l->stored_serial = l->sent_serial;
     l->base_serial = l->phase == LOADED ? l->sent_serial : 0;
     l->phase = LOADED;
+    l->lone.is_ahead = false;
 
     l->check_ms = max_i64(l->check_ms, now_ms(l) + CHECK_DELAY_MS);
     l->backoff_ms = 0;
@@ -404,9 +426,27 @@ complete_call(struct share_leader *l)
     return 0;
 }
 
+/* Lets a service go on without a quorum; see leader_service.c. A call in flight continues. */
+static void
+run_alone(struct share_leader *l)
+{
+    if (l->phase == LOADING && share_leader_load_alone(l)) {
+        l->phase = LOADED;
+        l->token = l->base_serial = 0;
+    }
+    if (l->phase != LOADED)
+        return;
+
+    share_leader_go_ahead(l);
+    l->calling_since_ms = INT64_MAX; /* the service works, so health must not report a stall */
+}
+
 int64_t
 share_leader_run_call(struct share_leader *l)
 {
+    if (share_leader_is_alone(l))
+        run_alone(l);
+
     /* Collect the response if a call is in flight, which `call.calls` shows. A Store is complete
      * only once its records are flushed too. */
     int rc = l->call.calls ? peer_call_check(&l->call, find_coordinator(l)) : 0;

@@ -364,6 +364,9 @@ may_claim(const struct share_partition *p, const struct share_config *config,
         return has_room &&
                claim->offset - p->next < config->unfinished_max - share_partition_unfinished(p);
 
+    if (claim->may_reopen && !share_partition_find(p, claim->offset))
+        return has_room && share_partition_unfinished(p) < config->unfinished_max;
+
     /* The claim is too late if the record is finished, dead, or was delivered again. */
     size_t i = find(p, claim->offset);
     if (i == p->range_count || p->ranges[i].first > claim->offset ||
@@ -377,6 +380,15 @@ may_claim(const struct share_partition *p, const struct share_config *config,
     return p->ranges[i].holder == claim->holder || p->ranges[i].holder == absent_holder;
 }
 
+/** Adds a range for a finished offset. The caller must have reserved it, and must normalize. */
+static void
+reopen(struct share_partition *p, int64_t offset)
+{
+    size_t i = find(p, offset);
+    memmove(&p->ranges[i + 1], &p->ranges[i], (p->range_count++ - i) * sizeof *p->ranges);
+    p->ranges[i] = (struct share_range){.first = offset, .end = offset + 1};
+}
+
 bool
 share_partition_claim(struct share_partition *p, const struct share_config *config, int64_t now_ms,
     const struct share_claim *claim)
@@ -387,6 +399,8 @@ share_partition_claim(struct share_partition *p, const struct share_config *conf
     /* The acquisition was not stored. The offsets before the claimed one become available. */
     if (claim->offset >= p->next)
         take_new(p, &(struct share_range){.first = p->next, .end = claim->offset + 1});
+    else if (!share_partition_find(p, claim->offset))
+        reopen(p, claim->offset);
 
     struct share_range *range = &p->ranges[split(p, claim->offset)];
     split(p, claim->offset + 1);

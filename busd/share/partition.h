@@ -167,6 +167,7 @@ struct share_claim {
     int64_t offset;
     int32_t deliveries;
     uint64_t holder;
+    bool may_reopen; /* the record may count as finished only because the state began after it */
 };
 
 /**

@@ -37,7 +37,8 @@ struct bus_requester;
  * Opens a requester. `config` may be NULL and is copied; it holds `reply.topic`, and the settings
  * of a producer and of a consumer without a group.
  *
- * The service need not exist yet: requests fail with NO_RESPONDERS until a server runs.
+ * The service need not exist yet, and its host may be off: requests fail with NO_RESPONDERS until a
+ * server runs.
  *
  * Fails with INVALID_ARGUMENT (the name), INVALID_CONFIG, or as bus_producer_topic() and
  * bus_assign() do. Thread: any. Blocks: like those.
@@ -121,7 +122,8 @@ struct bus_responder;
 /**
  * Opens a responder, and creates those of the service's topics that do not exist, as memory topics.
  * They get three replicas if that many brokers hold replicas, and otherwise one, on the local
- * broker. `config` may be NULL and is copied; it holds the settings of a producer.
+ * broker. service.replicated=false always chooses the latter. `config` may be NULL and is copied;
+ * it holds the settings of a producer.
  *
  * Open it before the consumer subscribes to the service or assigns it by name. Every consumer of
  * this process that does so afterwards is a server: its polls skip answered and expired requests.
@@ -140,6 +142,9 @@ int bus_responder_close(struct bus_responder **responder, int timeout_ms);
 
 /**
  * Queues the reply to a request, which must be valid or held. The partition of `reply` is ignored.
+ *
+ * A worker may call bus_ack() at once: the acknowledgement is sent only when the reply is in its
+ * log, or has failed for good, which is logged.
  *
  * Fails with INVALID_RECORD if the record is not a well-formed request, or asks for a reply to a
  * topic other than S.replies and S.replies.NAME. Otherwise fails as bus_producer_topic() and

@@ -20,6 +20,7 @@
 #include "base/list.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "base/programs.h"
 #include "client/metadata.h"
 #include "client/router.h"
 #include "process/fork.h"
@@ -37,6 +38,7 @@
 #include <sys/random.h>
 
 enum {
+    PROBE_MS = 1000,   /* how long an open waits for a host that has just fallen silent */
     HANDOVER_MS = 200, /* a partition that moves within a group has no reader for a moment */
     RECHECK_MS = 1000, /* a reply or a check for servers is valid this long */
     CHECK_MS_MAX = 2000,
@@ -177,14 +179,33 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
     return bus_assign(self->consumer, NULL, 0);
 }
 
-/* Opens the topic of the requests. Until that has succeeded, the other threads have no work. */
+/* Fails with NO_RESPONDERS if the only host with a topic of the service is down. */
 static int
-attach_service(struct bus_requester *self, int64_t deadline_ns)
+check_hosts(const struct bus_requester *self, int64_t deadline_ns)
+{
+    const char *const topics[] = {self->service, self->reply_topic};
+    for (size_t i = 0; i < sizeof topics / sizeof *topics; i++)
+        if (service_is_host_down(self->bus, topics[i], deadline_ns))
+            return err_set(BUS_ERR_NO_RESPONDERS,
+                "service %s has no responders: the only host with topic %s is off or unreachable: "
+                "see " BUSCTL " cluster status",
+                self->service, topics[i]);
+    return 0;
+}
+
+/*
+ * Opens the topic of the requests. Until that has succeeded, the other threads have no work. Waits
+ * for the local broker until `deadline_ns`, and for a sign of life from another until `probe_ns`.
+ */
+static int
+attach_service(struct bus_requester *self, int64_t deadline_ns, int64_t probe_ns)
 {
     /* bus_producer_topic() would wait for busd regardless of a request's timeout, so first find the
      * topic with a call that observes the deadline. */
     struct metadata_topic found;
     int rc = metadata_find(self->bus, self->service, false, deadline_ns, &found);
+    if (rc == 0 && found.partitions == 1)
+        rc = check_hosts(self, probe_ns);
     if (rc == 0)
         rc = bus_producer_topic(self->producer, self->service, &self->requests);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
@@ -208,16 +229,17 @@ attach_service(struct bus_requester *self, int64_t deadline_ns)
     return 0;
 }
 
-/* Reports missing rights at once. Topics that do not exist yet are left to the first request. */
+/* Reports missing rights at once. Missing or unreachable topics are left to the first request. */
 static int
 attach_existing_topics(struct bus_requester *self)
 {
-    int rc = attach_service(self, bus_request_deadline_ns(self->bus));
+    int64_t probe_ns = clock_mono_ns() + PROBE_MS * NS_PER_MS;
+    int rc = attach_service(self, bus_request_deadline_ns(self->bus), probe_ns);
     if (rc == 0)
         rc = assign_replies(self);
 
     bool is_missing = rc == -BUS_ERR_NO_RESPONDERS || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    return is_missing ? 0 : rc;
+    return is_missing || rc == -BUS_ERR_LEADER_NOT_AVAILABLE ? 0 : rc;
 }
 
 static void
@@ -327,7 +349,8 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
     if (!self->requests) {
         int64_t attach_ns =
             max_i64(deadline_ns, now_ns + router_local_wait_ns(self->bus, SERVICE_CALL_MS));
-        int rc = attach_service(self, min_i64(attach_ns, bus_request_deadline_ns(self->bus)));
+        attach_ns = min_i64(attach_ns, bus_request_deadline_ns(self->bus));
+        int rc = attach_service(self, attach_ns, attach_ns);
         if (rc < 0)
             return rc;
     }

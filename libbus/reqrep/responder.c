@@ -190,7 +190,7 @@ bus_responder_open(struct bus *bus, const char *service, const struct bus_config
     if (rc == 0)
         rc = open_producer(self, bus, config);
     if (rc == 0)
-        rc = service_create_topics(bus, service);
+        rc = service_create_topics(bus, service, &self->producer->settings);
 
     if (rc == 0)
         rc = bus_producer_topic(self->producer, self->default_name, &self->default_topic);

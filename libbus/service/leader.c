@@ -4,6 +4,7 @@
 #include "service/leader.h"
 
 #include "base/clock.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "client/router.h"
 
@@ -48,6 +49,22 @@ service_call_leader(
     int64_t deadline_ns = clock_mono_ns() + wait_ms * NS_PER_MS;
 
     return call_leader(bus, request, ROUTER_FOR_LEASE, deadline_ns, status);
+}
+
+bool
+service_is_host_down(struct bus *bus, const char *topic, int64_t deadline_ns)
+{
+    struct partition_route route;
+    if (router_find_leader(bus, topic, 0, false, deadline_ns, &route) < 0 || route.is_replicated ||
+        route.leader == router_local_node(bus))
+        return false;
+    if (route.leader < 0)
+        return true;
+
+    /* A host is fenced only after some seconds, and never without a quorum. */
+    const struct retain_records_request request = {.topic = topic, .offset = RETAIN_NOTHING};
+    struct leader_status status;
+    return err_is_in(call_leader(bus, &request, 0, deadline_ns, &status), ERRS_TRANSIENT);
 }
 
 void

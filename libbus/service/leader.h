@@ -24,6 +24,12 @@ struct leader_status {
 int service_call_leader(
     struct bus *bus, const struct retain_records_request *request, struct leader_status *status);
 
+/**
+ * Returns true if partition 0 of a topic has its only replica on another host, which is fenced or
+ * does not respond. Thread: any. Blocks: until `deadline_ns`, but not for a fenced host.
+ */
+bool service_is_host_down(struct bus *bus, const char *topic, int64_t deadline_ns);
+
 /** Updates `skew_ms` if the leader responds. Thread: any. Blocks: until `deadline_ns`. */
 void service_measure_skew(
     struct bus *bus, const char *service, int64_t deadline_ns, int64_t *skew_ms);

@@ -30,6 +30,7 @@ enum {
     CALL_TIMEOUT_MS = 2000,
     METADATA_CHECK_MS = 100, /* a change of the metadata wakes no futex */
     BACKOFF_MS_MAX = 500,
+    SERVER_JOIN_MS = 1000, /* after which a server fetches without having joined */
     SUBSCRIPTION_BYTES_MAX = 16 << 20,
 };
 
@@ -55,7 +56,8 @@ struct share_member {
     /* Owned by the thread while it runs. */
     struct conn *conn; /* its own, because the member leaves when it closes; NULL: must be opened */
     int32_t coordinator;
-    bool has_joined; /* once, so the group exists */
+    int64_t started_ms;
+    bool may_fetch; /* normally once it has joined, so that the group exists */
     bool lacks_dead_letter_topic;
     bool logged_dead_letter_topic;
     struct backoff heartbeat;  /* when the next one is due */
@@ -157,7 +159,7 @@ send_heartbeat(struct share_member *member)
     stall_record(&member->heartbeat_stall, member->bus, err_is_in(rc, ERRS_TRANSIENT) ? rc : 0,
         "reach the coordinator of queue %s", member->settings->group_id);
     if (rc > 0) {
-        member->has_joined = true;
+        member->may_fetch = true;
         member->heartbeat = (struct backoff){.due_ns = clock_mono_ns() + rc * NS_PER_MS};
         return;
     }
@@ -167,6 +169,11 @@ send_heartbeat(struct share_member *member)
     if (epoch == SHARE_EPOCH_OPEN && !err_is_in(rc, ERRS_TRANSIENT))
         report_rejection(member, rc);
     settings_back_off(member->settings, &member->heartbeat, clock_mono_ns(), BACKOFF_MS_MAX);
+
+    /* On a host that is cut off, a server cannot join, but its own broker may still have requests
+     * for it. Any other leader lets the fetch wait, or fails it with a transient error. */
+    if (share_member_is_server(member) && err_is_in(rc, ERRS_TRANSIENT))
+        member->may_fetch |= clock_mono_ms() - member->started_ms >= SERVER_JOIN_MS;
 }
 
 /* ---- metadata -------------------------------------------------------------------------------- */
@@ -205,7 +212,10 @@ restore_service_topics(struct share_member *member)
 
     for (int32_t i = 0; i < member->topic_count; i++) {
         const char *topic = member->topics[i];
-        int rc = service_is_served(topic) ? service_create_topics(member->bus, topic) : 0;
+        if (!service_is_served(topic))
+            continue;
+
+        int rc = service_create_topics(member->bus, topic, member->settings);
         if (err_is_in(rc, ERRS_TRANSIENT))
             return false;
         if (rc < 0)
@@ -314,7 +324,7 @@ run_thread(void *arg)
     while (atomic_load_explicit(&member->stop_word, memory_order_relaxed) == 0) {
         if (clock_mono_ns() >= member->heartbeat.due_ns)
             send_heartbeat(member);
-        if (member->has_joined && !local_broker_has_etag(member->bus, member->etag))
+        if (member->may_fetch && !local_broker_has_etag(member->bus, member->etag))
             stall_record(&member->metadata_stall, member->bus, update_metadata(member),
                 "find the topics of queue %s", member->settings->group_id);
         wait_sleep(&set, member->heartbeat.due_ns);
@@ -326,6 +336,7 @@ int
 share_member_start(struct share_member *member, struct share_member_ops ops)
 {
     member->ops = ops;
+    member->started_ms = clock_mono_ms();
     /* The log callback runs on this thread. */
     int errnum = thread_start(&member->thread, THREAD_STACK_DEFAULT, run_thread, member);
     if (errnum != 0)

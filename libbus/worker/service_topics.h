@@ -8,9 +8,10 @@
 #include "client/bus.h"
 
 /**
- * Creates those of the two topics of a service that do not exist. Returns 0, or fails as
+ * Creates those of the two topics of a service that do not exist, as `service.replicated` says.
+ * Warns if existing ones are on other hosts in spite of that. Returns 0, or fails as
  * bus_topic_create() does. Thread: any but the connection's. Blocks: for a few calls to busd.
  */
-int service_create_topics(struct bus *bus, const char *service);
+int service_create_topics(struct bus *bus, const char *service, const struct settings *settings);
 
 #endif

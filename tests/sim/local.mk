@@ -94,6 +94,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/share_group/admin.h \
 	tests/sim/cluster/share_group/calls.c \
 	tests/sim/cluster/share_group/calls.h \
+	tests/sim/cluster/share_group/lone_service.c \
 	tests/sim/cluster/share_group/plan.h \
 	tests/sim/cluster/share_group/queue.c \
 	tests/sim/cluster/share_group/queue.h \

@@ -323,6 +323,20 @@ plant "take page: outlast the grace period of the next load" busd/share/page.c \
     'now_ms(l) + VALID_MS' 'INT64_MAX' \
     'expiry: '
 
+default_model=lone-service
+plant "lone service: wait for the coordinator" busd/share/leader_service.c \
+    'return is_served && is_local_service(l);' 'return is_served && false;' \
+    'availability: '
+plant "lone service: load from the start of the log" busd/share/leader_service.c \
+    'min_i64(leased_offset, log->undelivered_offset)' '0' \
+    'finality: '
+plant "lone service: load the old state after the return" busd/share/leader_store.c \
+    'rc == -BUS_ERR_FENCED_STATE_EPOCH && l->lone.is_ahead' 'false' \
+    'finality: '
+plant "lone service: exempt Kafka workers" busd/share/leader_service.c \
+    'return handle->is_server && ' 'return ' \
+    'confinement: |first_serial'
+
 default_model=share-group
 plant "queues: confirm before the Store" busd/share/leader_requests.c \
     'l ? share_leader_check_stored(l, handle->ack_serial) : 0' '0' \

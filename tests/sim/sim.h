@@ -45,6 +45,7 @@ extern const struct sim_model sim_transaction;
 extern const struct sim_model sim_transaction_bad_host;
 extern const struct sim_model sim_transaction_race;
 extern const struct sim_model sim_mixed;
+extern const struct sim_model sim_lone_service;
 
 /** Returns a random number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);

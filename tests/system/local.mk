@@ -163,7 +163,7 @@ SYSTEM_TESTS += \
 	tests/system/table/rules.py
 EXTRA_DIST += tests/system/table/table_client.py
 
-SYSTEM_TESTS += tests/system/service/take_page.py
+SYSTEM_TESTS += tests/system/service/one_host.py tests/system/service/take_page.py
 
 TESTS += $(SYSTEM_TESTS)
 EXTRA_DIST += $(SYSTEM_TESTS) tests/system/http/rules_test.yml

@@ -77,6 +77,16 @@ log_leased_offset(const struct log *log)
     return offset;
 }
 
+bool
+log_get_leased_offset(struct log *log, int64_t *offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_known = !may_lack_leases(log, clock_mono_ms());
+    *offset = log_leased_offset(log);
+    pthread_mutex_unlock(&log->mutex);
+    return is_known;
+}
+
 /* Returns true if a lease covers a segment that the log must delete to stay within its bound. */
 static bool
 is_blocked(const struct log *log)

@@ -33,6 +33,12 @@ bool log_follows_leases(const struct log *log);
 /** Returns the first offset that a lease covers, or INT64_MAX. Requires log->mutex. */
 int64_t log_leased_offset(const struct log *log);
 
+/**
+ * Gets log_leased_offset(), and takes log->mutex for that. Returns false after a restart, while
+ * requesters may have yet to renew their leases.
+ */
+bool log_get_leased_offset(struct log *log, int64_t *offset);
+
 /** Returns the initial log->leases, or NULL if out of memory. */
 struct lease_table *lease_table_new(void);
 
