@@ -103,9 +103,10 @@ EXTRA_DIST += \
 # Only `./quickstart bench` installs the libraries of this program, so bench-programs omits it.
 EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/compare/client
 tests_bench_compare_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
-tests_bench_compare_client_LDADD = libbus.la -lhiredis -lnats -lzmq
+tests_bench_compare_client_LDADD = libbus.la -lhiredis -lnats -lsystemd -lzmq
 tests_bench_compare_client_SOURCES = \
 	tests/bench/compare/client.c \
+	tests/bench/compare/dbus.c \
 	tests/bench/compare/file.c \
 	tests/bench/compare/nats.c \
 	tests/bench/compare/redis.c \

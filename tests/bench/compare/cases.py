@@ -27,6 +27,7 @@ class Case:
     columns: tuple  # the first is shmbus with its default settings
     rate: str = ""  # the label of the row with the rate, if there is one
     times: str = ""  # the label of the row with the p50 and the p99, if there is one
+    caller_host: int = 0  # in a cluster, where the server is on host 0
 
     @property
     def name(self):
@@ -72,9 +73,16 @@ WORKERS = (
 LINES = (Column("shmbus", "node", FLUSHED),)
 CALLS = (
     Column("shmbus", "shmbus", MEMORY),
-    Column("shmbus, assigned", "shmbus-assigned", MEMORY),
+    Column("shmbus, socket", "shmbus-socket", MEMORY),
     Column("ZeroMQ", "zeromq", MEMORY),
     Column("Redis", "redis", MEMORY),
+    Column("NATS", "nats", MEMORY),
+    Column("D-Bus", "dbus", MEMORY),
+)
+PYTHON_CALLS = tuple(column for column in CALLS if column.system in ("shmbus", "zeromq", "redis"))
+CLUSTERS = (
+    Column("shmbus", "shmbus", MEMORY),
+    Column("shmbus, not replicated", "shmbus-unreplicated", MEMORY),
     Column("NATS", "nats", MEMORY),
 )
 TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[1:])
@@ -97,6 +105,13 @@ CASES = (
     Case("jobs", "Node.js", "work", 16, LINES, rate="one worker, 16 at once"),
     Case("calls", "C", "call", 1, CALLS, rate="one caller", times="a call, one caller"),
     Case("calls", "C", "call", 16, CALLS, rate="16 callers", times="a call, 16 callers"),
+    Case("calls", "C", "call", 64, CALLS, rate="64 callers", times="a call, 64 callers"),
+    Case("calls", "C", "paced", 1000, CALLS, times="a call each millisecond"),
+    Case("calls", "Python", "call", 1, PYTHON_CALLS, "one caller", "a call, one caller"),
+    Case("calls", "Python", "call", 16, PYTHON_CALLS, "16 callers", "a call, 16 callers"),
+    Case("calls", "Python", "call", 64, PYTHON_CALLS, "64 callers", "a call, 64 callers"),
+    Case("cluster", "C", "call", 1, CLUSTERS, times="from the server's host"),
+    Case("cluster", "C", "call", 1, CLUSTERS, times="from another host", caller_host=1),
     Case("tables", "C", "get", 1000, TABLES, times="get"),
     Case("tables", "Python", "get", 1000, without_nats(TABLES), times="get"),
     Case("tables", "C", "open", 100_000, TABLES, times="opening 100,000 keys"),
@@ -107,5 +122,6 @@ SUBJECTS = {
     "writes": "Durable writes",
     "jobs": "Jobs",
     "calls": "Calls",
+    "cluster": "Calls in a cluster",
     "tables": "Tables",
 }

@@ -7,8 +7,11 @@
  *     stream COUNT    the rate at a consumer, whose producer writes COUNT records at a time
  *     write COUNT     writing COUNT records, until they are acknowledged
  *     call CALLERS    a request and its reply, with one server and CALLERS processes
+ *     paced PAUSE     such calls from one process, which sleeps for PAUSE microseconds before each
  *     get KEYS        reading one value from a table of KEYS keys
  *     open KEYS       opening such a table, and reading one value
+ *
+ * In a cluster, ADDRESS is that of the server's broker, a comma, and that of the callers' broker.
  *
  * The workload runs for SECONDS, after a warm-up of a quarter of that. The output is a JSON object
  * with "rate" (a second), and "p50" and "p99" (in microseconds), as far as they apply. The object
@@ -58,7 +61,7 @@ struct results {
 };
 
 static const struct system *tested;
-static const char *address;
+static const char *address, *caller_address;
 static int number;
 static int64_t duration_ns;
 static struct results *results;
@@ -192,6 +195,13 @@ time_call(void)
 }
 
 static void
+sleep_and_time_call(void)
+{
+    nanosleep(&(struct timespec){.tv_nsec = number * 1000L}, NULL);
+    time_call();
+}
+
+static void
 serve(void)
 {
     tested->serve();
@@ -234,7 +244,7 @@ spawn(enum role role, void (*step)(void))
 
     if (child == 0) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);
-        tested->open(address, role);
+        tested->open(role == ROLE_CALLER ? caller_address : address, role);
         if (role == ROLE_TABLE) {
             tested->table_fill(value, number);
             tested->table_open();
@@ -319,6 +329,11 @@ run_workload(const char *name)
             spawn(ROLE_CALLER, time_call);
         measure(number);
         print_rate_and_times(1);
+    } else if (strcmp(name, "paced") == 0 && tested->call) {
+        spawn(ROLE_SERVER, serve);
+        spawn(ROLE_CALLER, sleep_and_time_call);
+        measure(1);
+        print_rate_and_times(1);
     } else if (strcmp(name, "get") == 0 && tested->table_get) {
         spawn(ROLE_TABLE, time_get);
         measure(1);
@@ -336,15 +351,19 @@ int
 main(int argc, char **argv)
 {
     static const char usage[] = "usage: client SYSTEM ADDRESS WORKLOAD NUMBER SECONDS";
-    static const struct system *const systems[] = {&file_system, &nats_system, &redis_system,
-        &shmbus_system, &shmbus_assigned_system, &zeromq_system};
+    static const struct system *const systems[] = {&dbus_system, &file_system, &nats_system,
+        &redis_system, &shmbus_system, &shmbus_socket_system, &shmbus_unreplicated_system,
+        &zeromq_system};
     require(argc == 6, usage);
 
     for (size_t i = 0; i < sizeof systems / sizeof systems[0]; i++) {
         if (strcmp(argv[1], systems[i]->name) == 0)
             tested = systems[i];
     }
-    address = argv[2];
+
+    char *remaining = argv[2];
+    address = strsep(&remaining, ",");
+    caller_address = remaining ? remaining : address;
     number = (int)strtol(argv[4], NULL, 10);
     duration_ns = (int64_t)(strtod(argv[5], NULL) * SECOND_NS);
     if (!tested || number <= 0 || duration_ns <= 0)

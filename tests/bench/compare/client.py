@@ -4,7 +4,7 @@
 
 usage: client.py SYSTEM ADDRESS WORKLOAD NUMBER SECONDS
 
-The workloads are `latency`, `stream`, `write` and `get` of client.c, and these:
+The workloads are `latency`, `stream`, `write`, `call` and `get` of client.c, and these:
 
     enqueue 1    sending one job, until it is acknowledged
     work COUNT   the rate at which one worker, with COUNT jobs at once, runs a backlog of empty jobs
@@ -13,6 +13,7 @@ The workloads are `latency`, `stream`, `write` and `get` of client.c, and these:
 import itertools
 import json
 import multiprocessing
+import os
 import pathlib
 import random
 import struct
@@ -57,6 +58,18 @@ class Shmbus:
         consumer = self.shmbus.Consumer(self.config)
         consumer.assign([self.shmbus.TopicPartition(NAME, 0, 0)])
         return (message.value() for message in consumer)
+
+    def serve(self):
+        self.shmbus.Server(NAME, self.config).run(lambda request: request.value())
+
+    def caller(self):
+        request = self.shmbus.Requester(NAME, self.config).request
+        while True:
+            try:
+                request(VALUE)
+                return request
+            except self.shmbus.NoRespondersError:  # the server is still starting
+                pass
 
     def enqueuer(self, count):
         with self.shmbus.AdminClient(self.config) as admin:
@@ -116,6 +129,22 @@ class ZeroMQ:
         pull.bind(self.url)
         return iter(pull.recv, None)
 
+    def serve(self):
+        server = self.zmq.Context.instance().socket(self.zmq.REP)
+        server.bind(self.url)
+        while True:
+            server.send(server.recv())
+
+    def caller(self):
+        client = self.zmq.Context.instance().socket(self.zmq.REQ)
+        client.connect(self.url)
+
+        def call(value):
+            client.send(value)
+            return client.recv()
+
+        return call
+
 
 class Redis:
     backlog = 8000
@@ -149,6 +178,24 @@ class Redis:
             [(_, entries)] = self.client.xread({NAME: last_id}, count=500, block=0)
             for last_id, fields in entries:
                 yield fields[b"v"]
+
+    def push_and_pop(self, target, value, source):
+        """Sends both commands in one round trip, and returns the popped value."""
+        connection = self.connection
+        commands = ("LPUSH", target, value), ("BRPOP", source, 0)
+        connection.send_packed_command(connection.pack_commands(commands))
+        connection.read_response()
+        return connection.read_response()[1]
+
+    def serve(self):
+        """The first 8 bytes of a request are the name of its caller's list."""
+        _, request = self.client.brpop(NAME)
+        while True:
+            request = self.push_and_pop(request[:8], request, NAME)
+
+    def caller(self):
+        replies = b"%08d" % os.getpid()
+        return lambda value: self.push_and_pop(NAME, replies + value[8:], replies)
 
     enqueuer = writer
 
@@ -210,10 +257,10 @@ def summarize(times, elapsed, items=1):
     return {"rate": round(len(times) * items / elapsed, 1), "p50": p50, "p99": p99}
 
 
-def time_each(operation, arguments, seconds, items=1):
-    """Times operation(*argument) for one argument after another."""
+def sample(operation, arguments, start, seconds):
+    """Calls operation(*argument) for one argument after another. Returns the times of the calls
+    that began after `start`, and when the last one ended."""
     clock, times = time.monotonic, []
-    start = clock() + seconds / 4
 
     for argument in arguments:
         began = clock()
@@ -223,7 +270,13 @@ def time_each(operation, arguments, seconds, items=1):
         if began >= start:
             times.append(ended - began)
         if began >= start + seconds:
-            return summarize(times, ended - start, items)
+            return times, ended
+
+
+def time_each(operation, arguments, seconds, items=1):
+    start = time.monotonic() + seconds / 4
+    times, ended = sample(operation, arguments, start, seconds)
+    return summarize(times, ended - start, items)
 
 
 def with_producer(produce, system):
@@ -283,6 +336,32 @@ def measure_write(system, count, seconds):
     return time_each(system.writer(count), itertools.repeat(()), seconds, count)
 
 
+def measure_call(system, callers, seconds):
+    start, results = multiprocessing.RawValue("d"), multiprocessing.SimpleQueue()
+
+    def begin_warm_up():
+        start.value = time.monotonic() + seconds / 4
+
+    all_ready = multiprocessing.Barrier(callers, begin_warm_up)
+    all_done = multiprocessing.Barrier(callers)
+
+    def run_caller():
+        call = system.caller()
+        call(VALUE)
+        all_ready.wait()
+        result = sample(call, itertools.repeat((VALUE,)), start.value, seconds)
+
+        # The exit of a process would take the CPU from the last calls of the others.
+        all_done.wait()
+        results.put(result)
+
+    for target in [system.serve] + [run_caller] * callers:
+        multiprocessing.Process(target=target, daemon=True).start()
+
+    times, ends = zip(*(results.get() for _ in range(callers)))
+    return summarize(list(itertools.chain(*times)), max(ends) - start.value)
+
+
 def measure_enqueue(system, count, seconds):
     return time_each(system.enqueuer(count), itertools.repeat(()), seconds, count)
 
@@ -318,6 +397,7 @@ SYSTEMS = {
     "zeromq": ZeroMQ,
 }
 WORKLOADS = {
+    "call": measure_call,
     "enqueue": measure_enqueue,
     "get": measure_get,
     "latency": measure_latency,

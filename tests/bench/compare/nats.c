@@ -73,6 +73,21 @@ subscribe_to_stream(void)
     check(natsSubscription_SetPendingLimits(subscription, -1, -1));
 }
 
+/* In a cluster, the server's subscription takes a moment to reach the caller's broker. */
+static void
+wait_for_server(void)
+{
+    static const char value[VALUE_BYTES];
+    natsMsg *reply;
+    natsStatus status;
+
+    do
+        status = natsConnection_Request(&reply, connection, NAME, value, VALUE_BYTES, TIMEOUT_MS);
+    while (status == NATS_NO_RESPONDERS);
+    check(status);
+    natsMsg_Destroy(reply);
+}
+
 static void
 nats_open(const char *url, enum role role)
 {
@@ -89,6 +104,8 @@ nats_open(const char *url, enum role role)
         subscribe_to_stream();
     if (role == ROLE_SERVER)
         check(natsConnection_QueueSubscribeSync(&subscription, connection, NAME, NAME));
+    if (role == ROLE_CALLER)
+        wait_for_server();
     check(natsConnection_Flush(connection));
 }
 

@@ -23,8 +23,8 @@ BACKLOG_US = 20_000
 # Runs on a virtual machine differ by about this factor, so a smaller difference is not a loss.
 LOSS_FACTOR = 1.25
 
-# The rows that the plots show, as their subjects and labels. The two plots have the same number
-# of bars, so that they are equally high.
+# The rows that the plots show, as their subjects and labels. The two plots have about the same
+# number of bars, so that they fit side by side.
 RATE_PANELS = (
     ("streams", "C, highest rate"),
     ("writes", "C, 10,000 at a time"),
@@ -151,7 +151,8 @@ def render_losses(rows):
 
 def render_summary(data):
     versions = data["versions"]
-    peers = ", ".join(f"{name} {versions[name]}" for name in ("ZeroMQ", "Redis", "NATS"))
+    names = "ZeroMQ", "Redis", "NATS", "dbus-broker"
+    peers = ", ".join(f"{name} {versions[name]}" for name in names)
     conditions = (
         f"Measured on {data['date']} at commit {data['commit']}, with {data['cpus']} CPUs "
         f"({data['processor']}) for all clients and servers, {data['system']}, Linux "

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Measures shmbus beside ZeroMQ, Redis, NATS and RQ. `./quickstart bench` provides those.
+"""Measures shmbus beside ZeroMQ, Redis, NATS, D-Bus and RQ. `./quickstart bench` provides those.
 
 A full run writes its results to docs/performance.json, and replaces the plots and the tables of
 docs/performance.md. Any other run writes the same files to BUILD/bench. If a system fails, the
@@ -31,6 +31,7 @@ from cases import CASES, FLUSHED, MEMORY, SUBJECTS, WRITTEN
 
 ROUNDS, SECONDS, SMOKE_SECONDS = 3, 1, 0.1
 TIMEOUT_SECONDS = 60
+HOSTS = 3  # the brokers of a cluster, which all run on this machine
 
 
 class Failure(Exception):
@@ -101,7 +102,20 @@ def server(address, *command):
             yield
 
 
+def free_addresses(count):
+    with contextlib.ExitStack() as stack:
+        probes = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [probe.getsockname() for probe in probes]
+
+
 # ---- the servers, each of which yields the address for a client ----
+
+
+def delete_memory_topics(busctl):
+    """Memory topics are outside the data directory, and would outlast the server."""
+    for topic in ("bench", "bench.replies"):
+        with contextlib.suppress(Failure):
+            output(*busctl, "topic", "delete", topic, "--yes")
 
 
 @contextlib.contextmanager
@@ -119,11 +133,8 @@ def running_busd(case, storage, data, path):
         try:
             yield path
         finally:
-            # Memory topics are outside the data directory, and would outlast the server.
             if storage == MEMORY:
-                for topic in ("bench", "bench.replies"):
-                    with contextlib.suppress(Failure):
-                        output(*busctl, "topic", "delete", topic, "--yes")
+                delete_memory_topics(busctl)
 
 
 @contextlib.contextmanager
@@ -147,8 +158,7 @@ def running_nats(case, storage, data, path):
             raise Unsupported("needs 2.10")
         settings += ", sync_interval: always"
 
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        address = probe.getsockname()
+    [address] = free_addresses(1)
     config = pathlib.Path(data, "nats.conf")
     config.write_text('listen: "%s:%d"\njetstream { %s }\n' % (*address, settings))
 
@@ -156,7 +166,55 @@ def running_nats(case, storage, data, path):
         yield "nats://%s:%d" % address
 
 
+@contextlib.contextmanager
+def running_busd_cluster(case, storage, data, path):
+    paths, token = [f"{path}-{host}" for host in range(HOSTS)], pathlib.Path(data, "token")
+    busctl = ["busctl", "--socket", paths[0]]
+
+    def has_all_voters():
+        status = json.loads(output(*busctl, "--json", "cluster", "status"))
+        return sum(broker["voter"] for broker in status["brokers"]) == HOSTS
+
+    with contextlib.ExitStack() as stack:
+        for host, address in enumerate(free_addresses(HOSTS)):
+            busd = ["busd", "--data", f"{data}/{host}", "--socket", paths[host]]
+            busd += ["--set", "listeners=", "--set", "cluster.listener=%s:%d" % address]
+            if host > 0:
+                token.touch(0o600)
+                token.write_text(output(*busctl, "cluster", "invite"))
+                busd += ["--join", token]
+            stack.enter_context(server(paths[host], *busd))
+
+        try:
+            waiting.wait_until(has_all_voters)
+        except TimeoutError:
+            raise Failure("the brokers have not formed a cluster") from None
+
+        stack.callback(delete_memory_topics, busctl)
+        yield f"{paths[0]},{paths[case.caller_host]}"
+
+
+@contextlib.contextmanager
+def running_nats_cluster(case, storage, data, path):
+    addresses = free_addresses(2 * HOSTS)
+    urls = ["nats://%s:%d" % address for address in addresses]
+    routes = urls[HOSTS:]
+
+    with contextlib.ExitStack() as stack:
+        for address, route in zip(addresses, routes):
+            nats = ["nats-server", "--addr", address[0], "--port", address[1]]
+            nats += ["--cluster_name", "bench", "--cluster", route, "--routes", ",".join(routes)]
+            stack.enter_context(server(address, *nats))
+        yield f"{urls[0]},{urls[case.caller_host]}"
+
+
+CLUSTERS = {
+    "nats": running_nats_cluster,
+    "shmbus": running_busd_cluster,
+    "shmbus-unreplicated": running_busd_cluster,
+}
 SERVERS = {
+    "dbus": lambda case, storage, data, path: contextlib.nullcontext(path),  # see dbus.c
     "file": lambda case, storage, data, path: contextlib.nullcontext(f"{data}/file"),
     "nats": running_nats,
     "node": running_busd,
@@ -164,7 +222,7 @@ SERVERS = {
     "rq": running_redis,
     "rq-simple": running_redis,
     "shmbus": running_busd,
-    "shmbus-assigned": running_busd,
+    "shmbus-socket": running_busd,
     "zeromq": lambda case, storage, data, path: contextlib.nullcontext(path),
 }
 
@@ -190,9 +248,11 @@ def run_client(build, case, system, address, seconds):
 
 def run_once(build, case, column, seconds):
     """Measures a system with a new server, so that no run inherits the data of another."""
+    servers = CLUSTERS if case.subject == "cluster" else SERVERS
+
     # The data must be on a real disk, which /tmp may not be, but a socket needs a short path.
     with tempfile.TemporaryDirectory(dir=build) as data, tempfile.TemporaryDirectory() as sockets:
-        with SERVERS[column.system](case, column.storage, data, f"{sockets}/socket") as address:
+        with servers[column.system](case, column.storage, data, f"{sockets}/socket") as address:
             result = run_client(build, case, column.system, address, seconds)
 
     # Otherwise the first flush of the next system would wait for the deletion of these files.
@@ -236,7 +296,7 @@ def measure(build, cases, rounds, seconds):
 
 
 def version_of(*command):
-    return re.search(r"\d+\.\d+(\.\d+)?", output(*command))[0]
+    return re.search(r"\d+(\.\d+){0,2}", output(*command))[0]
 
 
 def or_unknown(function, *arguments):
@@ -254,6 +314,7 @@ def versions():
         "ZeroMQ": ("pkg-config", "--modversion", "libzmq"),
         "Redis": ("redis-server", "--version"),
         "NATS": ("nats-server", "--version"),
+        "dbus-broker": ("dbus-broker", "--version"),
         "RQ": python("rq", "VERSION"),
         "Python": (sys.executable, "--version"),
         "Node.js": ("node", "--version"),

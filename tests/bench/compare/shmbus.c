@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * shmbus through libbus, with the default settings of each client.
+ * shmbus through libbus, with the default settings of each client, and two variants of a server.
  */
 #include "bench/compare/systems.h"
 
@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 static struct bus *bus;
+static struct bus_config *server_config;
 static struct bus_producer *producer;
 static struct bus_topic *topic;
 static struct bus_consumer *consumer;
@@ -45,15 +46,21 @@ open_assigned_consumer(void)
 }
 
 static void
-open_shared_consumer(void)
+set_for_server(const char *name, const char *value)
 {
-    struct bus_config *config = bus_config_new();
-    require(config != NULL, "out of memory");
-    check(bus_config_set(config, "group.id", NAME));
+    if (!server_config)
+        server_config = bus_config_new();
+    require(server_config != NULL, "out of memory");
+    check(bus_config_set(server_config, name, value));
+}
 
-    check(bus_consumer_open(bus, config, &consumer));
+static void
+open_server(void)
+{
+    set_for_server("group.id", NAME);
+    check(bus_responder_open(bus, NAME, server_config, &responder));
+    check(bus_consumer_open(bus, server_config, &consumer));
     check(bus_subscribe_shared(consumer, (const char *[]){NAME}, 1));
-    bus_config_free(&config);
 }
 
 /* A server joins its group during its first poll, and requests are rejected until then. */
@@ -88,7 +95,7 @@ shmbus_open(const char *path, enum role role)
         open_requester();
         break;
     case ROLE_SERVER:
-        check(bus_responder_open(bus, NAME, NULL, &responder));
+        open_server();
         break;
     case ROLE_TABLE:
         break;
@@ -96,19 +103,17 @@ shmbus_open(const char *path, enum role role)
 }
 
 static void
-shmbus_open_shared(const char *path, enum role role)
+shmbus_open_socket(const char *path, enum role role)
 {
+    set_for_server("direct", "never");
     shmbus_open(path, role);
-    if (role == ROLE_SERVER)
-        open_shared_consumer();
 }
 
 static void
-shmbus_open_assigned(const char *path, enum role role)
+shmbus_open_unreplicated(const char *path, enum role role)
 {
+    set_for_server("service.replicated", "false");
     shmbus_open(path, role);
-    if (role == ROLE_SERVER)
-        open_assigned_consumer();
 }
 
 static void
@@ -151,28 +156,15 @@ shmbus_call(const char *value)
 }
 
 static void
-reply_to_next(struct bus_record *request)
+shmbus_serve(void)
 {
-    while (check(bus_poll(consumer, request, 1, -1)) == 0)
+    struct bus_record request;
+    while (check(bus_poll(consumer, &request, 1, -1)) == 0)
         continue;
 
-    struct bus_message reply = {.value = request->value, .value_size = request->value_size};
-    check(bus_reply(responder, request, &reply));
-}
-
-static void
-shmbus_serve_shared(void)
-{
-    struct bus_record request;
-    reply_to_next(&request);
+    struct bus_message reply = {.value = request.value, .value_size = request.value_size};
+    check(bus_reply(responder, &request, &reply));
     check(bus_ack(consumer, &request, BUS_ACCEPT));
-}
-
-static void
-shmbus_serve_assigned(void)
-{
-    struct bus_record request;
-    reply_to_next(&request);
 }
 
 /* Each record is a batch of its own, as after bus_table_put(), which would wait for each flush. */
@@ -219,22 +211,30 @@ shmbus_table_close(void)
 
 const struct system shmbus_system = {
     .name = "shmbus",
-    .open = shmbus_open_shared,
+    .open = shmbus_open,
     .send = shmbus_send,
     .write = shmbus_write,
     .receive = shmbus_receive,
     .call = shmbus_call,
-    .serve = shmbus_serve_shared,
+    .serve = shmbus_serve,
     .table_fill = shmbus_table_fill,
     .table_open = shmbus_table_open,
     .table_get = shmbus_table_get,
     .table_close = shmbus_table_close,
 };
 
-/* The only server of a service can read its partition itself, without a share group in busd. */
-const struct system shmbus_assigned_system = {
-    .name = "shmbus-assigned",
-    .open = shmbus_open_assigned,
+/* A server that may not append directly, as in a container, fetches each request from busd. */
+const struct system shmbus_socket_system = {
+    .name = "shmbus-socket",
+    .open = shmbus_open_socket,
     .call = shmbus_call,
-    .serve = shmbus_serve_assigned,
+    .serve = shmbus_serve,
+};
+
+/* In a cluster, this server keeps its service on its own host. */
+const struct system shmbus_unreplicated_system = {
+    .name = "shmbus-unreplicated",
+    .open = shmbus_open_unreplicated,
+    .call = shmbus_call,
+    .serve = shmbus_serve,
 };
