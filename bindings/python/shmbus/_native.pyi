@@ -161,7 +161,7 @@ class Responder:
     def __new__(cls, connection: Connection, service: str, /) -> Responder: ...
     def reply(
         self,
-        request: tuple[int, int, object],
+        request: Message,
         value: object,
         key: object,
         headers: object,

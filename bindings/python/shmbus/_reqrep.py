@@ -234,7 +234,7 @@ class Requester(ReopeningClient):
             while True:
                 forward_logs(self._connection)
                 with self._lock:
-                    if self._poller is caller:
+                    if self._poller is caller and self._waiters:
                         self._wake_finished()
                     if is_done():
                         return
@@ -348,18 +348,11 @@ class Responder(Client):
     ) -> None:
         """Queues a reply. Raises INVALID_RECORD if the message is not a request."""
         forward_logs(self._connection)
-        self._native.reply(_envelope(request), value, key, header_pairs(headers), None)
+        self._native.reply(request, value, key, header_pairs(headers), None)
 
     def reply_error(self, request: Message, text: str) -> None:
         """Like reply(), but makes the request fail with REMOTE_ERROR and this text."""
-        self._native.reply(_envelope(request), None, None, None, to_c_string(text))
-
-
-def _envelope(request: Message) -> tuple[int, int, tuple[tuple[str, bytes | None], ...]]:
-    # libbus takes the name of a header as a C string, which cannot contain NUL.
-    headers = tuple(header for header in request.headers() or () if "\0" not in header[0])
-    partition, offset = request.partition(), request.offset()
-    return -1 if partition is None else partition, -1 if offset is None else offset, headers
+        self._native.reply(request, None, None, None, to_c_string(text))
 
 
 class _RequestRunner(Runner):
@@ -390,7 +383,7 @@ class _RequestRunner(Runner):
             responder = self._responder
             forward_logs(responder._connection)
             with contextlib.suppress(Exception):
-                responder._native.reply(_envelope(job.message), result, None, None, None, False)
+                responder._native.reply(job.message, result, None, None, None, False)
                 return
 
         await call_on_thread(self.finish, job, result, error)

@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Handler = Callable[[Any], Any]
 
+# The usual results of a handler, which skip the slower checks for coroutines and generators.
+PLAIN_RESULTS = frozenset((type(None), bytes, str))
+
 _active_runners: set[Runner] = set()
 
 # The runner whose handler is the caller, on whichever thread or task that runs.
@@ -112,12 +115,6 @@ class Runner(abc.ABC):
             _active_runners.discard(self)
             self._has_ended.set()
 
-    def _poll(self, count: int) -> list[Job]:
-        """Waits for up to `count` jobs. Returns none after a stop."""
-        if self.consumer.stopped:
-            return []
-        return [Job(self.consumer._native, each) for each in self.consumer.consume(count)]
-
     # ---- threads --------------------------------------------------------------------------------
 
     def run(self, handler: Handler, concurrency: int) -> None:
@@ -167,12 +164,13 @@ class Runner(abc.ABC):
 
         def work() -> None:
             _current_runner.set(self)
+            consumer, native = self.consumer, self.consumer._native
             while True:
                 with polling:
-                    jobs = self._poll(1)
-                if not jobs:
+                    messages = None if native.is_stopped() else consumer.consume()
+                if not messages:
                     return
-                self._run_job(handler, jobs.pop(), loop)
+                self._run_job(handler, Job(native, messages.pop()), loop)
 
         def run_thread(ended: threading.Event) -> None:
             try:
@@ -220,9 +218,10 @@ class Runner(abc.ABC):
         with job, call:
             try:
                 result = handler(self.argument(job))
-                if isinstance(result, Awaitable):
-                    result = loop.wait_for(result, call)
-                _check_has_run(result)
+                if type(result) not in PLAIN_RESULTS:
+                    if isinstance(result, Awaitable):
+                        result = loop.wait_for(result, call)
+                    _check_has_run(result)
             except BaseException as error:
                 if self._exits.ends_program(error):
                     raise

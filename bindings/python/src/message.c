@@ -164,6 +164,36 @@ message_job(PyObject *message)
     return ((struct message *)message)->job;
 }
 
+/* libbus takes the name of a header as a C string, but a Kafka client can put NUL into one. */
+static bool
+has_nul_in_name(PyObject *header)
+{
+    if (!PyTuple_Check(header) || PyTuple_Size(header) == 0)
+        return false;
+
+    PyObject *name = PyTuple_GetItem(header, 0);
+    return PyUnicode_Check(name) && PyUnicode_FindChar(name, 0, 0, PY_SSIZE_T_MAX, 1) >= 0;
+}
+
+PyObject *
+message_as_request(PyObject *message, struct bus_request_copy *request)
+{
+    const struct message *self = (struct message *)message;
+    request->partition = self->partition;
+    request->offset = self->offset;
+
+    PyObject *kept = PyList_New(0);
+    for (Py_ssize_t i = 0; kept && self->headers && i < PyTuple_Size(self->headers); i++) {
+        PyObject *header = PyTuple_GetItem(self->headers, i);
+        if (!has_nul_in_name(header) && PyList_Append(kept, header) < 0)
+            Py_CLEAR(kept);
+    }
+
+    PyObject *headers = kept ? PyList_AsTuple(kept) : NULL;
+    Py_XDECREF(kept);
+    return headers;
+}
+
 static PyObject *
 message_new(PyTypeObject *type, PyObject *args, PyObject *keywords)
 {

@@ -162,6 +162,12 @@ PyObject *messages_new(
 /** Makes each Message of a list from messages_new() keep what identifies its record as a job. */
 bool messages_keep_jobs(PyObject *list, const struct bus_record *records);
 
+/**
+ * Sets the partition and the offset of `request` from a Message. Returns a tuple of those of its
+ * headers that libbus can take, for outgoing_init().
+ */
+PyObject *message_as_request(PyObject *message, struct bus_request_copy *request);
+
 /** Returns the record of a Message for bus_ack(), or NULL if it is not a job. Sets no error. */
 const struct bus_record *message_job(PyObject *message);
 

@@ -290,30 +290,32 @@ check_responder(const struct endpoint *self)
     return self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed");
 }
 
-/*
- * reply((partition, offset, headers), value, key, headers, error, may_wait=True); `error` is a str
- * or None.
- */
+/* reply(request, value, key, headers, error, may_wait=True); `error` is a str or None. */
 static PyObject *
 responder_reply(struct endpoint *self, PyObject *args)
 {
-    PyObject *request_headers, *value, *key, *headers, *result = NULL;
+    PyObject *message, *value, *key, *headers, *result = NULL;
     const char *error;
-    int partition, may_wait = true;
-    long long offset;
+    int may_wait = true;
+    if (!PyArg_ParseTuple(
+            args, "O!OOOz|p", message_type, &message, &value, &key, &headers, &error, &may_wait))
+        return NULL;
+
+    struct bus_request_copy copy = {0};
+    PyObject *request_headers = message_as_request(message, &copy);
+    if (!request_headers)
+        return NULL;
+
     struct outgoing request = {0}, reply = {0};
-    if (PyArg_ParseTuple(args, "(iLO)OOOz|p", &partition, &offset, &request_headers, &value, &key,
-            &headers, &error, &may_wait) &&
-        outgoing_init(&request, Py_None, Py_None, BUS_PARTITION_ANY, Py_None, request_headers) &&
+    if (outgoing_init(&request, Py_None, Py_None, BUS_PARTITION_ANY, Py_None, request_headers) &&
         outgoing_init(&reply, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
         check_responder(self)) {
-        const struct bus_request_copy copy = {.partition = partition,
-            .offset = offset,
-            .headers = request.headers,
-            .header_count = request.message.header_count};
+        copy.headers = request.headers;
+        copy.header_count = request.message.header_count;
         result = none_or_error(send_reply(self, &copy, reply.message, error, may_wait));
     }
 
+    Py_DECREF(request_headers);
     outgoing_fini(&request);
     outgoing_fini(&reply);
     return result;
