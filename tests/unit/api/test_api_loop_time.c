@@ -403,6 +403,7 @@ test_items_are_limited(void)
 static int
 send_tags(uint32_t in_header, uint32_t in_body)
 {
+    enum { FIRST_UNKNOWN_TAG = 10000 };
     uint8_t *frame = new_array(in_header + in_body + 16, 8), *at = frame + 10;
     bytes_put_i16(frame, API_API_VERSIONS);
     bytes_put_i16(frame + 2, 3);
@@ -413,7 +414,7 @@ send_tags(uint32_t in_header, uint32_t in_body)
             at = mempcpy(at, "\2a\2b", 4); /* the name and the version of the software */
         at += uvarint_put(at, count);
         for (uint32_t tag = 0; tag < count; tag++)
-            at += uvarint_put(at, tag) + 1;
+            at += uvarint_put(at, FIRST_UNKNOWN_TAG + tag) + 1;
     }
 
     encoded_response_fini(&f.clients[0].response);
