@@ -145,6 +145,7 @@ SLOW_TESTS = \
 	tests/bindings/examples.py \
 	tests/system/forward/faults.py \
 	tests/system/cluster/faults.py \
+	tests/system/table/coordination.py \
 	tests/system/network/tcp_listener.py \
 	tests/system/forward/rules.py \
 	tests/interop/fail_over/applications.py \

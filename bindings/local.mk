@@ -10,6 +10,7 @@ CXX_INCLUDES = \
 	bindings/cpp/include/shmbus/client.hpp \
 	bindings/cpp/include/shmbus/consumer.hpp \
 	bindings/cpp/include/shmbus/detail.hpp \
+	bindings/cpp/include/shmbus/lock.hpp \
 	bindings/cpp/include/shmbus/producer.hpp \
 	bindings/cpp/include/shmbus/progress.hpp \
 	bindings/cpp/include/shmbus/queue.hpp \
@@ -44,6 +45,7 @@ EXTRA_DIST += $(CXX_TEMPLATES) \
 	bindings/cpp/Doxyfile \
 	bindings/cpp/README.md \
 	bindings/cpp/tests/binding_test.cpp \
+	bindings/cpp/tests/lock_test.hpp \
 	bindings/cpp/tests/schedule_test.hpp \
 	bindings/cpp/tests/table_test.hpp \
 	bindings/cpp/tests/type_checks.hpp

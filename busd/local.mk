@@ -536,6 +536,8 @@ libbusd_a_SOURCES += \
 	busd/coordinator/group/group_table.c \
 	busd/coordinator/group/identity.h \
 	busd/coordinator/group/join.c \
+	busd/coordinator/group/lock_member.c \
+	busd/coordinator/group/lock_member.h \
 	busd/coordinator/group/member_index.c \
 	busd/coordinator/group/protocol_vote.c \
 	busd/coordinator/group/rebalance.c \

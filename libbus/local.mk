@@ -13,6 +13,7 @@ businclude_HEADERS = \
 	libbus/bus/errors.def \
 	libbus/bus/errors.h \
 	libbus/bus/groups.h \
+	libbus/bus/lock.h \
 	libbus/bus/producer.h \
 	libbus/bus/reqrep.h \
 	libbus/bus/security.h \
@@ -69,6 +70,7 @@ libbase_la_SOURCES += \
 	libbus/text/later.h \
 	libbus/text/link_status.c \
 	libbus/text/link_status.h \
+	libbus/text/lock_names.h \
 	libbus/text/other_layout.h \
 	libbus/text/retry_header.h \
 	libbus/text/memory_topic.c \
@@ -482,6 +484,9 @@ libclient_la_SOURCES += \
 libclient_la_SOURCES += libbus/schedule/schedule.c
 
 libclient_la_SOURCES += \
+	libbus/lock/lease.c \
+	libbus/lock/lease.h \
+	libbus/lock/lock.c \
 	libbus/table/contents.c \
 	libbus/table/contents.h \
 	libbus/table/definition.c \

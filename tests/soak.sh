@@ -18,7 +18,7 @@ tests=(
     tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py
     tests/system/service/take_page.py
     tests/system/storage/idempotence.py
-    tests/system/table/model.py
+    tests/system/table/{coordination,model}.py
 )
 
 rounds=0

@@ -103,6 +103,7 @@ libbusctl_a_SOURCES += \
 	tools/busctl/records/input.h \
 	tools/busctl/records/lines.c \
 	tools/busctl/records/lines.h \
+	tools/busctl/records/lock.c \
 	tools/busctl/records/produce.c \
 	tools/busctl/records/produce.h \
 	tools/busctl/records/produce_file.c \

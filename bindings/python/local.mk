@@ -12,6 +12,7 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_errors.py \
 	bindings/python/shmbus/_exits.py \
 	bindings/python/shmbus/_job.py \
+	bindings/python/shmbus/_lock.py \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \
 	bindings/python/shmbus/_queue.py \
@@ -52,6 +53,7 @@ PYTHON_TESTS = \
 	bindings/python/tests/test_exit.py \
 	bindings/python/tests/test_fork.py \
 	bindings/python/tests/test_hang.py \
+	bindings/python/tests/test_lock.py \
 	bindings/python/tests/test_loops.py \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \
@@ -84,6 +86,7 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/consumer_poll.c \
 	bindings/python/src/exit.c \
 	bindings/python/src/loan.c \
+	bindings/python/src/lock.c \
 	bindings/python/src/message.c \
 	bindings/python/src/module.c \
 	bindings/python/src/native.h \

@@ -46,6 +46,7 @@ KEYWORDS = {
     "docs/how-to/scheduled-jobs": "delay, later, schedule, cron, recurring",
     "docs/how-to/transactions": "transactions, exactly once",
     "docs/how-to/tables": "tables, key-value store, kv, presence, ttl",
+    "docs/how-to/locks": "locks, leader election, mutex, lease, fencing token, standby",
     "docs/how-to/services": "services, rpc, request/reply",
     "docs/how-to/kafka-clients": "kafka, node.js, nodejs, javascript, typescript, go, golang, java",
     "docs/how-to/one-broker": "console, web interface, dashboard, prometheus, backup, restore",

@@ -62,6 +62,7 @@ def facts():
 
 
 C_PROGRAM = """#include <bus/bus.h>
+#include <bus/lock.h>
 #include <bus/table.h>
 #include <stdio.h>
 static const long long facts[] = {%s};

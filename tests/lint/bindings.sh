@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Checks that each binding uses each function of producer.h, consumer.h, reqrep.h and table.h, unless
-# it is listed here with a reason. An entry that is no longer needed fails too.
+# Checks that each binding uses each function of producer.h, consumer.h, reqrep.h, table.h and
+# lock.h, unless it is listed here with a reason. An entry that is no longer needed fails too.
 . "$(dirname "$0")/files.sh"
 
 exceptions='
@@ -10,6 +10,9 @@ bus_consumer_member           cpp,python,rust  for diagnostics; describe_group()
 bus_consumer_set_concurrency  cpp,rust         start no handlers; the program sets max.poll.records
 bus_end_offset                python           has get_watermark_offsets(), like confluent-kafka
 bus_loan_guard                cpp,rust         do not map the pages of a loan a second time
+bus_lock_acquire              python           waits in slices, so that Ctrl-C interrupts it
+bus_lock_begin                cpp,rust         use bus_lock_acquire()
+bus_lock_wait                 cpp,rust         use bus_lock_acquire()
 bus_producer_set_partitioner  python           calls the partitioner itself, because of the GIL
 bus_record_get_header         cpp,python,rust  iterate with bus_record_next_header()
 bus_reply                     python           uses bus_reply_to(): a Message outlives its poll
@@ -42,7 +45,7 @@ names_in() {
 }
 
 bad=0
-functions=$(comm -12 <(public_functions) <(names_in libbus/bus/{producer,consumer,reqrep,table}.h))
+functions=$(comm -12 <(public_functions) <(names_in libbus/bus/{producer,consumer,reqrep,table,lock}.h))
 for binding in "${!sources[@]}"; do
     mapfile -t paths < <(files "${sources[$binding]}")
     unused=$(comm -23 - <(names_in "${paths[@]}") <<<"$functions")

@@ -16,9 +16,9 @@ for macro in "BUS_VERSION \"$version\"" "BUS_VERSION_NUMBER $number"; do
 done
 
 diff <(sed -nE '/^typedef/d; s/^[a-z].*[ *](bus_[a-z0-9_]*)\(.*/\1/p' \
-    libbus/bus/{cluster,table}.h | sort) \
+    libbus/bus/{cluster,lock,table}.h | sort) \
     <(sed -n '/^LIBBUS_UNSTABLE/,/^}/s/^ *\(bus_.*\);/\1/p' libbus.map | sort) ||
-    { echo "libbus.map: the unstable node (>) differs from cluster.h and table.h (<)" && bad=1; }
+    { echo "libbus.map: the unstable node (>) differs from the unstable headers (<)" && bad=1; }
 
 listed=$(sed -n 's/^ \(bus_[a-z0-9_]*\)@.*/\1/p' debian/libbus0.symbols | sort)
 node=$(grep -o '^LIBBUS_[0-9][0-9.]*' libbus.map | tail -n 1)

@@ -26,7 +26,7 @@ awk '
         layer_of(5, "libbus/worker")
         layer_of(6, "libbus/producer libbus/consumer")
         layer_of(7, "libbus/reqrep libbus/schedule libbus/table libbus/transaction")
-        layer_of(8, "libbus/jobs")
+        layer_of(8, "libbus/jobs libbus/lock")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
         layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/storage/txn busd/raft")
@@ -137,7 +137,7 @@ awk '
             next
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
-        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|service|worker|producer|consumer|admin|reqrep|schedule|table|transaction)$/)
+        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|service|worker|producer|consumer|admin|reqrep|schedule|table|lock|transaction)$/)
             report("busd must not use the client library: " header)
         else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
             report("a tool may use only <bus/...>, base, process, record, shm and text: " header)

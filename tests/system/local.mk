@@ -159,6 +159,8 @@ EXTRA_DIST += tests/system/versions/data tests/system/versions/release_sample.py
 
 SYSTEM_TESTS += \
 	tests/system/table/commands.py \
+	tests/system/table/coordination.py \
+	tests/system/table/locks.py \
 	tests/system/table/model.py \
 	tests/system/table/rules.py
 EXTRA_DIST += tests/system/table/table_client.py

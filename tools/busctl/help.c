@@ -139,10 +139,11 @@ print_overview(FILE *to)
         {NULL, "export", "Write topics to an MCAP file"},
         {NULL, "replay", "Play topics or an MCAP file back, with the original timing"},
 
-        {"Job queues and services", "queue", NULL},
+        {"Job queues, services and locks", "queue", NULL},
         {NULL, "work", "Pass the jobs of a queue to a command"},
         {NULL, "request", "Send requests to a service, and print the replies"},
         {NULL, "reply", "Provide a service: run a command for each request"},
+        {NULL, "lock", "Run a command on one host at a time"},
 
         {"Monitoring", "status", "Show the status of busd"},
         {NULL, "health", "Check busd for problems"},

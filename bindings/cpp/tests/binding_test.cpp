@@ -1186,6 +1186,7 @@ TEST_F(Binding, Administration)
     FAILS(GROUP_ID_NOT_FOUND, admin.describe_group(name));
 }
 
+#include "lock_test.hpp"
 #include "table_test.hpp"
 
 } // namespace

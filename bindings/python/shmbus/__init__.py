@@ -18,8 +18,8 @@ Conventions:
   since the Unix epoch.
 - Failures raise Error, or a subclass such as TimedOutError. A call on a closed client raises it
   with the code WRONG_STATE. A wrong argument raises TypeError or ValueError.
-- In a forked child, a Producer without a transactional.id, a Requester, a Table and an AdminClient
-  open themselves again at their first use. The other inherited clients raise WRONG_STATE.
+- In a forked child, a Producer without a transactional.id, a Requester, a Table, a Lock and an
+  AdminClient open themselves again at their first use. Other inherited clients raise WRONG_STATE.
 - Any thread may call any method. A call that blocks releases the GIL.
 - libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes,
   and after each call of an AdminClient. Unless logging is configured, warnings go to standard
@@ -79,6 +79,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._job import Job
+from ._lock import Lock, LockLost
 from ._producer import Delivery, Loan, Producer, Transaction
 from ._queue import Queue
 from ._reqrep import Requester, Responder, Server
@@ -111,6 +112,8 @@ __all__ = [
     "Job",
     "JobInfo",
     "Loan",
+    "Lock",
+    "LockLost",
     "MemberInfo",
     "Message",
     "NoRespondersError",

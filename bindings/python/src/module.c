@@ -11,7 +11,8 @@ enum { YIELD_NS = 200 * 1000 };
 unsigned fork_count;
 PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
 PyObject *consumer_type;
-static PyObject *producer_type, *requester_type, *responder_type, *table_type, *error_type;
+static PyObject *producer_type, *requester_type, *responder_type, *table_type, *lock_type,
+    *error_type;
 static PyObject *errors_by_number; /* BY_NUMBER of _errors.py */
 
 PyObject *
@@ -230,6 +231,7 @@ static const struct {
     {"Requester", &requester_spec, &requester_type},
     {"Responder", &responder_spec, &responder_type},
     {"Table", &table_spec, &table_type},
+    {"Lock", &lock_spec, &lock_type},
     {"Loan", &loan_spec, &loan_type},
     {NULL, &held_value_spec, &held_value_type},
     {NULL, &loan_value_spec, &loan_value_type},

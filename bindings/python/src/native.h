@@ -189,7 +189,7 @@ void consumers_close_at_exit(int timeout_ms);
 /* ---- the definitions that module.c registers ------------------------------------------------- */
 
 extern PyType_Spec connection_spec, message_spec, held_value_spec, consumer_spec, producer_spec,
-    loan_spec, loan_value_spec, requester_spec, responder_spec, table_spec;
+    loan_spec, loan_value_spec, lock_spec, requester_spec, responder_spec, table_spec;
 extern PyMethodDef admin_functions[];
 
 /** Detaches the values of open loans from the log, in a forked child. */

@@ -25,6 +25,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/lock_member.h"
 #include "metadata/group_settings.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
@@ -409,6 +410,19 @@ find_sender(const struct api_request *r, const struct consumer_heartbeat *reques
     return consumer_find(group->consumer, request->identity.id);
 }
 
+/** Returns true if the member is to be removed when the client closes this connection. */
+static bool
+ends_with_connection(const struct api_request *r, const struct consumer_heartbeat *request)
+{
+    if (request->leaves_on_disconnect)
+        return true;
+
+    /* A lock does not send that tag, which would also shorten its session after a restart. */
+    const struct group_member_ref ref = {request->group_id, request->identity.id, NULL, -1};
+    return uses_private_tags(r) &&
+           lock_member_find(coordinator_groups(r->api->deps.coordinator), &ref);
+}
+
 /** Returns like a handler, or an error for the response. */
 static int
 submit(struct api_request *r, struct heartbeat *h)
@@ -436,7 +450,7 @@ submit(struct api_request *r, struct heartbeat *h)
 
     /* libbus can ask to leave the group when its connection closes. A heartbeat with a negative
      * epoch is itself a leave, so there is nothing left to do for it then. */
-    if (rc == 0 && request->leaves_on_disconnect && request->epoch >= 0)
+    if (rc == 0 && request->epoch >= 0 && ends_with_connection(r, request))
         rc = membership_leave_on_disconnect(r->session, request->group_id, request->identity.id);
     if (rc < 0)
         return rc;

@@ -20,6 +20,7 @@
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
+#include "coordinator/group/lock_member.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
@@ -600,7 +601,9 @@ leave_group(struct api_request *r, const char *member_id, const char *instance_i
     enum bus_err error = member_id[0] == '\0'
                              ? coordinator_check_access(r, request->group_id, ACL_READ)
                              : coordinator_check_member(r, &ref);
-    return error ? error : group_leave(all_groups(r), request_now_ms(r), &ref);
+    if (error)
+        return error;
+    return group_leave_or_expire(all_groups(r), request_now_ms(r), &ref, REMOVAL_REQUESTED);
 }
 
 /**
@@ -698,9 +701,10 @@ membership_end_session(struct api *api, struct session *session)
         struct groups *groups = coordinator_groups(api->deps.coordinator);
         struct share_group *share_group =
             share_groups_find(&api->deps.shares->groups, ref.group_id);
+        int64_t now_ms = clock_source_mono_ms(api->deps.clock);
         if (share_group
                 ? share_group_leave(share_group, ref.member_id) == 0
-                : group_leave(groups, clock_source_mono_ms(api->deps.clock), &ref) == BUS_ERR_NONE)
+                : group_leave_or_expire(groups, now_ms, &ref, REMOVAL_DISCONNECTED) == BUS_ERR_NONE)
             trace_failure(session->account,
                 "group %s: removed a member whose process has ended (%s)", member->group_id,
                 session->name);

@@ -102,7 +102,7 @@ struct consumer_member {
     int32_t epoch;
     int32_t previous_epoch; /* the one that it still has if it has missed the last response */
     int32_t session_timeout_ms, rebalance_timeout_ms;
-    bool has_left;             /* a static member, with CONSUMER_EPOCH_STATIC_LEAVE */
+    bool has_left;             /* after CONSUMER_EPOCH_STATIC_LEAVE, or see lock_member.h */
     bool leaves_on_disconnect; /* as its join has requested */
 
     /* The rest is not stored, except as the owners of the partitions. */

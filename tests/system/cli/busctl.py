@@ -796,6 +796,7 @@ COMMANDS = [
     ["request"],
     ["reply"],
     ["work"],
+    ["lock"],
     ["log", "dump"],
     ["log", "verify"],
     ["bench", "suite"],

@@ -37,12 +37,19 @@ ROLES = {
     "work": SHARED,
     "serve": SHARED,
     "call": OWN,
+    "hold": OWN,
     "put": OWN,
     "watch": ALL,
 }
 
 # The command that creates each topic. The server creates those of its service.
-CREATED = {"stream": "topic", "ledger": "topic", "jobs": "queue", "state": "table"}
+CREATED = {
+    "stream": "topic",
+    "ledger": "topic",
+    "jobs": "queue",
+    "state": "table",
+    "locks": "table",
+}
 USER_TOPICS = [*CREATED, "echo", "echo.replies"]
 TOPICS = [*USER_TOPICS, OFFSETS]
 

@@ -11,6 +11,7 @@
  */
 #include "lib/client_check.h"
 
+#include <bus/lock.h>
 #include <bus/table.h>
 #include <pthread.h>
 #include <semaphore.h>
@@ -244,6 +245,29 @@ watch(struct role *role)
     }
 }
 
+/* The hosts compete for one lock, and take it once in each round. */
+static void
+hold(struct role *role)
+{
+    int64_t last_token = -1;
+    for (struct items items = {0};;) {
+        struct bus_lock *held;
+        next_item(&items);
+        CHECK_EQUAL(bus_lock_acquire(bus, role->name, NULL, -1, &held), 0);
+        CHECK(bus_lock_token(held) > last_token);
+        last_token = bus_lock_token(held);
+
+        for (int i = 1; i < ROUND_ITEMS; i++) {
+            report(role, items.value);
+            next_item(&items);
+        }
+
+        int rc = bus_lock_release(&held, WAIT_MS);
+        CHECK(rc == 0 || rc == -BUS_ERR_FENCED_MEMBER_EPOCH);
+        report(role, items.value);
+    }
+}
+
 /* They are opened in this order. */
 static struct role roles[] = {
     {"send", send_items, "stream"},
@@ -255,6 +279,7 @@ static struct role roles[] = {
     {"work", work, "jobs"},
     {"serve", serve, "echo"},
     {"call", call, "echo"},
+    {"hold", hold, "locks"},
     {"put", put, "state"},
     {"watch", watch, "state"},
 };

@@ -57,9 +57,9 @@ coprocess_start(struct coprocess *process, char **argv)
 
     const int other_ends[] = {input[WRITE_END], output[READ_END]};
     const struct supervised_command command = {
-        argv, input[READ_END], output[WRITE_END], other_ends};
+        argv, input[READ_END], output[WRITE_END], other_ends, NULL};
     if (rc == 0)
-        rc = supervisor_start(&process->supervisor, &command, LEASE_UNLIMITED);
+        rc = supervisor_start(&process->supervisor, &command, INT64_MAX);
     close_if_open(input[READ_END]);
     close_if_open(output[WRITE_END]);
     return rc;

@@ -65,7 +65,7 @@ run_command(const struct supervised_command *command, struct bus_consumer *worke
     int lock_ms = remaining_ms(worker, record);
     if (lock_ms >= 0) {
         struct supervisor supervisor;
-        int rc = supervisor_start(&supervisor, command, lock_ms);
+        int rc = supervisor_start(&supervisor, command, supervisor_deadline_ms(lock_ms));
         if (rc < 0)
             return rc;
         await_end(&supervisor, worker, record);
@@ -90,8 +90,8 @@ handler_run(
         return err_sys(errno, "memfd_create");
     int rc = fill_input(input, record);
     if (rc == 0)
-        rc =
-            run_command(&(struct supervised_command){command, input, output, NULL}, worker, record);
+        rc = run_command(
+            &(struct supervised_command){command, input, output, NULL, NULL}, worker, record);
     close(input);
     return rc;
 }

@@ -22,6 +22,12 @@
 
 enum { RENEWAL_MS_MAX = 100 };
 
+/** A message from busctl. */
+struct update {
+    int64_t deadline_ms;   /* INT64_MAX: none */
+    int64_t signal_number; /* for the command, or 0 */
+};
+
 /* ---- the supervisor's process ---------------------------------------------------------------- */
 
 static _Noreturn void
@@ -59,12 +65,23 @@ kill_children(void)
     return has_killed;
 }
 
-static int
-time_left_ms(int lease_ms, int64_t since_ms)
+/**
+ * Returns when no descendant is left. One that runs as another user, as under sudo, cannot be
+ * killed. It is awaited, so that busctl keeps the lock for as long as it can.
+ */
+static void
+end_descendants(void)
 {
-    if (lease_ms == LEASE_UNLIMITED)
+    while (kill_children() || wait(NULL) > 0)
+        continue;
+}
+
+static int
+time_left_ms(int64_t deadline_ms)
+{
+    if (deadline_ms == INT64_MAX)
         return -1;
-    return (int)max_i64(since_ms + lease_ms - clock_mono_ms(), 0);
+    return (int)max_i64(deadline_ms - clock_mono_ms(), 0);
 }
 
 /*
@@ -72,11 +89,10 @@ time_left_ms(int lease_ms, int64_t since_ms)
  * Each message from busctl is a new lease.
  */
 static struct supervisor_result
-await_command(pid_t command, int signals, int control, int lease_ms)
+await_command(pid_t command, int signals, int control, int64_t deadline_ms)
 {
     struct pollfd fds[] = {{signals, POLLIN, 0}, {control, POLLIN, 0}};
-    int64_t since_ms = clock_mono_ms();
-    while (poll(fds, 2, time_left_ms(lease_ms, since_ms)) != 0) {
+    while (poll(fds, 2, time_left_ms(deadline_ms)) != 0) {
         struct signalfd_siginfo info;
         int status;
         while (read(signals, &info, sizeof info) > 0)
@@ -86,15 +102,18 @@ await_command(pid_t command, int signals, int control, int lease_ms)
 
         if (!fds[1].revents)
             continue;
-        if (recv(control, &lease_ms, sizeof lease_ms, 0) != (ssize_t)sizeof lease_ms)
+        struct update update;
+        if (recv(control, &update, sizeof update, 0) != (ssize_t)sizeof update)
             break;
-        since_ms = clock_mono_ms();
+        deadline_ms = update.deadline_ms;
+        if (update.signal_number != 0)
+            kill(command, (int)update.signal_number);
     }
     return (struct supervisor_result){COMMAND_CANCELLED, 0};
 }
 
 static _Noreturn void
-supervise(const struct supervised_command *command, int control, int lease_ms)
+supervise(const struct supervised_command *command, int control, int64_t deadline_ms)
 {
     /* The supervisor must outlive busctl in order to kill the command. So it blocks the signals
      * that the process group may get, and takes a name that a kill of every busctl does not
@@ -104,6 +123,12 @@ supervise(const struct supervised_command *command, int control, int lease_ms)
     pthread_sigmask(SIG_BLOCK, &all, &old);
     signal(SIGCHLD, SIG_DFL);
     prctl(PR_SET_NAME, "job-supervisor");
+
+    /* busctl may have been stopped since it has checked its lease. */
+    if (time_left_ms(deadline_ms) == 0)
+        exit_with(control, (struct supervisor_result){COMMAND_CANCELLED, 0});
+    if (command->lock_token && setenv("BUS_LOCK_TOKEN", command->lock_token, 1) < 0)
+        exit_with(control, (struct supervisor_result){COMMAND_NOT_STARTED, errno});
 
     prctl(PR_SET_CHILD_SUBREAPER, 1L);
     int signals = signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
@@ -132,7 +157,14 @@ supervise(const struct supervised_command *command, int control, int lease_ms)
         close(command->other_ends[1]);
     }
 
-    struct supervisor_result result = await_command(pid, signals, control, lease_ms);
+    /* SIGKILL and SIGSTOP cannot be blocked, so leave the process group that may get them. The
+     * command stays in it, and so keeps the terminal. */
+    if (command->lock_token)
+        setpgid(0, 0);
+
+    struct supervisor_result result = await_command(pid, signals, control, deadline_ms);
+    if (command->lock_token)
+        end_descendants();
 
     /* Killing a child makes its children those of the supervisor, so repeat until none is left. */
     bool has_succeeded = result.kind == COMMAND_ENDED && result.value == 0;
@@ -143,18 +175,28 @@ supervise(const struct supervised_command *command, int control, int lease_ms)
 
 /* ---- busctl's side --------------------------------------------------------------------------- */
 
+int64_t
+supervisor_deadline_ms(int lease_ms)
+{
+    return lease_ms == LEASE_UNLIMITED ? INT64_MAX : clock_mono_ms() + lease_ms;
+}
+
 int
 supervisor_start(
-    struct supervisor *supervisor, const struct supervised_command *command, int lease_ms)
+    struct supervisor *supervisor, const struct supervised_command *command, int64_t deadline_ms)
 {
     int control[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, control) < 0)
         return err_sys(errno, "cannot run %s", command->argv[0]);
 
+    /* If the supervisor itself is killed, the descendants become children of busctl. */
+    if (command->lock_token)
+        prctl(PR_SET_CHILD_SUBREAPER, 1L);
+
     pid_t pid = fork();
     if (pid == 0) {
         close(control[0]);
-        supervise(command, control[1], lease_ms);
+        supervise(command, control[1], deadline_ms);
     }
 
     int rc = pid < 0 ? err_sys(errno, "cannot run %s", command->argv[0]) : 0;
@@ -162,14 +204,21 @@ supervisor_start(
     if (rc < 0)
         close(control[0]);
     else
-        *supervisor = (struct supervisor){pid, control[0]};
+        *supervisor = (struct supervisor){pid, control[0], command->lock_token != NULL};
     return rc;
 }
 
 bool
 supervisor_set_lease(const struct supervisor *supervisor, int lease_ms)
 {
-    return send(supervisor->control, &lease_ms, sizeof lease_ms, MSG_NOSIGNAL | MSG_DONTWAIT) > 0;
+    return supervisor_update(supervisor, supervisor_deadline_ms(lease_ms), 0);
+}
+
+bool
+supervisor_update(const struct supervisor *supervisor, int64_t deadline_ms, int signal_number)
+{
+    const struct update update = {deadline_ms, signal_number};
+    return send(supervisor->control, &update, sizeof update, MSG_NOSIGNAL | MSG_DONTWAIT) > 0;
 }
 
 int
@@ -191,8 +240,12 @@ supervisor_finish(struct supervisor *supervisor)
         continue;
 
     close(supervisor->control);
-    while (waitpid(supervisor->pid, NULL, 0) < 0 && errno == EINTR)
+    int status = 0;
+    while (waitpid(supervisor->pid, &status, 0) < 0 && errno == EINTR)
         continue;
+    if (supervisor->is_under_lock && WIFSIGNALED(status))
+        end_descendants();
+
     *supervisor = (struct supervisor){.control = -1};
     return result;
 }

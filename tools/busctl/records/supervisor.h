@@ -4,6 +4,7 @@
  * would take the terminal from the command.
  *
  * The command has a lease: the time for which it may continue, unless busctl sets a new one.
+ * The supervisor gets it as a deadline of clock_mono_ms(), which a late message cannot prolong.
  *
  * Thread: main.
  */
@@ -12,6 +13,7 @@
 
 #include <limits.h>
 #include <stdbool.h>
+#include <stdint.h>
 #include <sys/types.h>
 
 enum { LEASE_UNLIMITED = INT_MAX };
@@ -23,11 +25,15 @@ struct supervised_command {
      * records, and busctl decides when it stops. So it gets no signals from the terminal, and its
      * descendants never outlive it. Those of any other command do if it succeeds. */
     const int *other_ends;
+    /* For a command under a lock: the value of BUS_LOCK_TOKEN. Otherwise NULL. Such a command has
+     * ended only when all its descendants have. */
+    const char *lock_token;
 };
 
 struct supervisor {
     pid_t pid;
     int control; /* a socket, which becomes readable when the command has ended */
+    bool is_under_lock;
 };
 
 /** The only message of a supervisor. */
@@ -36,15 +42,21 @@ struct supervisor_result {
     int value; /* the status from waitpid(), or errno */
 };
 
+/** Returns the deadline of a lease that begins now. */
+int64_t supervisor_deadline_ms(int lease_ms);
+
 /** Starts a supervisor, which runs the command. Returns 0 or the error of a system call. */
 int supervisor_start(
-    struct supervisor *supervisor, const struct supervised_command *command, int lease_ms);
+    struct supervisor *supervisor, const struct supervised_command *command, int64_t deadline_ms);
 
 /**
  * Replaces the lease. A negative one has run out. Returns false if the supervisor cannot take the
  * message now. Blocks: no.
  */
 bool supervisor_set_lease(const struct supervisor *supervisor, int lease_ms);
+
+/** Like supervisor_set_lease(), and also sends `signal_number` to the command unless it is 0. */
+bool supervisor_update(const struct supervisor *supervisor, int64_t deadline_ms, int signal_number);
 
 /** Returns how soon to replace a lease that is not negative, in milliseconds. */
 int supervisor_renewal_ms(int lease_ms);

@@ -157,6 +157,7 @@ public:
 private:
     friend class Admin;
     friend class Consumer;
+    friend class Lock;
     friend class Producer;
     friend class Requester;
     friend class Responder;

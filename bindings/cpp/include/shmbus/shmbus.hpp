@@ -6,6 +6,7 @@
 #include <shmbus/admin.hpp>
 #include <shmbus/client.hpp>
 #include <shmbus/consumer.hpp>
+#include <shmbus/lock.hpp>
 #include <shmbus/producer.hpp>
 #include <shmbus/queue.hpp>
 #include <shmbus/reqrep.hpp>

@@ -596,6 +596,8 @@ pub struct bus_offset_query {
 }
 zero_default!(bus_offset_query);
 
+opaque!(bus_lock);
+
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct bus_header {
@@ -899,6 +901,12 @@ extern "C" {
     pub fn bus_jobs_get(jobs: *const bus_jobs, index: usize, job: *mut bus_job) -> c_int;
     pub fn bus_job_cancel(bus: *mut bus, queue: *const c_char, id: *const c_char) -> c_int;
     pub fn bus_offsets_find(bus: *mut bus, queries: *mut bus_offset_query, count: usize) -> c_int;
+    pub fn bus_lock_acquire(bus: *mut bus, name: *const c_char, config: *const bus_config, timeout_ms: c_int, lock: *mut *mut bus_lock) -> c_int;
+    pub fn bus_lock_begin(bus: *mut bus, name: *const c_char, config: *const bus_config, timeout_ms: c_int, lock: *mut *mut bus_lock) -> c_int;
+    pub fn bus_lock_wait(lock: *mut bus_lock) -> c_int;
+    pub fn bus_lock_remaining_ms(lock: *const bus_lock) -> c_int;
+    pub fn bus_lock_token(lock: *const bus_lock) -> i64;
+    pub fn bus_lock_release(lock: *mut *mut bus_lock, timeout_ms: c_int) -> c_int;
     pub fn bus_producer_open(bus: *mut bus, config: *const bus_config, producer: *mut *mut bus_producer) -> c_int;
     pub fn bus_producer_close(producer: *mut *mut bus_producer, timeout_ms: c_int) -> c_int;
     pub fn bus_producer_on_delivery(producer: *mut bus_producer, callback: bus_delivery_callback, context: *mut c_void);

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The members that hold or await a lock (text/lock_names.h). A holder acts on its lease without
+ * asking busd, so its partition must not move at once when it is removed. Thread: event loop.
+ */
+#ifndef COORDINATOR_GROUP_LOCK_MEMBER_H
+#define COORDINATOR_GROUP_LOCK_MEMBER_H
+
+#include "coordinator/group/consumer.h"
+
+enum removal_cause {
+    REMOVAL_REQUESTED,    /* by LeaveGroup, which a lock itself never sends */
+    REMOVAL_DISCONNECTED, /* the client has closed its connection, probably by dying */
+};
+
+/** Returns the member of `ref` if it holds or awaits a lock, and otherwise NULL. */
+struct consumer_member *lock_member_find(struct groups *groups, const struct group_member_ref *ref);
+
+/**
+ * Like group_leave(), except for the holder of a lock. That one gets no more renewals, but keeps
+ * its partition until it releases the lock, or has had the time to stop.
+ */
+enum bus_err group_leave_or_expire(struct groups *groups, int64_t now_ms,
+    const struct group_member_ref *ref, enum removal_cause cause);
+
+#endif
