@@ -113,7 +113,7 @@ QUICK_TESTS = \
 	tests/system/storage/idempotence.py \
 	tests/system/network/tls.py \
 	tests/torture/torture \
-	tests/system/cli/tutorials.py \
+	tests/system/guides/tutorials.py \
 	tests/system/client/producer_api.py \
 	tests/system/daemon/admin.py \
 	tests/interop/wire_data.py \

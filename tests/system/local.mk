@@ -10,10 +10,8 @@ SYSTEM_TESTS = \
 	tests/system/cli/decode.py \
 	tests/system/cli/completion.py \
 	tests/system/cli/consume_group.py \
-	tests/system/cli/doc_examples.py \
 	tests/system/cli/group_admin.py \
 	tests/system/cli/health.py \
-	tests/system/cli/how_to_guides.py \
 	tests/system/cli/health_classes.py \
 	tests/system/cli/export.py \
 	tests/system/cli/interrupted.py \
@@ -26,8 +24,6 @@ SYSTEM_TESTS = \
 	tests/system/cli/sandbox.py \
 	tests/system/cli/terminal.py \
 	tests/system/cli/top.py \
-	tests/system/cli/tutorials.py \
-	tests/system/cli/shop_tutorial.py \
 	tests/system/cli/transactions.py \
 	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
@@ -115,6 +111,10 @@ SYSTEM_TESTS = \
 	tests/system/group/subscriptions.py \
 	tests/system/checkers/checker_test.py \
 	tests/system/checkers/queue_checker_test.py \
+	tests/system/guides/doc_examples.py \
+	tests/system/guides/how_to_guides.py \
+	tests/system/guides/shop_tutorial.py \
+	tests/system/guides/tutorials.py \
 	tests/system/http/console.py \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
