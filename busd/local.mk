@@ -338,6 +338,7 @@ libbusd_a_SOURCES += \
 	busd/storage/manager/delete.c \
 	busd/storage/manager/indexer.c \
 	busd/storage/manager/invariants.c \
+	busd/storage/manager/iterate.c \
 	busd/storage/manager/maintenance.c \
 	busd/storage/manager/manager.h \
 	busd/storage/manager/manager_internal.h \

@@ -32,3 +32,12 @@ share_now(const struct share_deps *deps)
         now.wall = (struct wall_range){0, INT64_MAX};
     return now;
 }
+
+int32_t
+share_find_leader(const struct share_deps *deps, const struct share_key *key)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    const struct topic_image *topic = image_find_topic_by_id(image, &key->topic_id);
+    const struct partition_info *p = topic ? image_find_partition(topic, key->partition) : NULL;
+    return p ? image_leader(image, p) : -1;
+}

@@ -65,4 +65,7 @@ int share_open_log(const struct share_deps *deps, const struct share_key *key,
 /** Reads all clocks; see layers.h. */
 struct share_time share_now(const struct share_deps *deps);
 
+/** Returns the leader of the key's partition, or -1. */
+int32_t share_find_leader(const struct share_deps *deps, const struct share_key *key);
+
 #endif

@@ -17,15 +17,6 @@ enum { INTERVAL_MS_MIN = 2000 };
 
 static const struct share_stats unknown = {.start_offset = -1, .lag = -1, .oldest_timestamp = -1};
 
-int32_t
-share_find_leader(const struct share_deps *deps, const struct share_key *key)
-{
-    const struct metadata_image *image = &deps->controller->image;
-    const struct topic_image *topic = image_find_topic_by_id(image, &key->topic_id);
-    const struct partition_info *p = topic ? image_find_partition(topic, key->partition) : NULL;
-    return p ? image_leader(image, p) : -1;
-}
-
 const struct topic_image *
 share_find_dead_letter_topic(const struct metadata_image *image, const char *group)
 {

@@ -63,9 +63,6 @@ void share_monitor_stop(struct share_monitor *monitor);
 /** Returns the age of the oldest record in the monitor's last result, or -1 if it has none. */
 int64_t share_monitor_age_ms(const struct share_monitor *monitor);
 
-/** Returns the leader of the key's partition, or -1. */
-int32_t share_find_leader(const struct share_deps *deps, const struct share_key *key);
-
 /** Returns the dead-letter topic of a group (borrowed), or NULL. */
 const struct topic_image *share_find_dead_letter_topic(
     const struct metadata_image *image, const char *group);

@@ -14,6 +14,9 @@ struct log *log_new(struct log_manager *manager, const struct log_options *optio
 /** Frees a log that is not on the manager's list. */
 void log_free(struct log *log);
 
+/** Pins and returns the log after `previous` (the first log if NULL), and unpins `previous`. */
+struct log *log_manager_next(struct log_manager *manager, struct log *previous);
+
 /** Takes the log out of the queue of background flushes. Requires manager->mutex. */
 void background_flush_cancel(struct log *log);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Passes over all open logs, and the maintenance pass.
+ * The maintenance pass over all open logs.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -13,29 +13,6 @@
 
 #include <stdlib.h>
 #include <sys/statvfs.h>
-
-/* Pins and returns the log after `previous` (the first log if NULL), and unpins `previous`. */
-static struct log *
-next_log(struct log_manager *manager, struct log *previous)
-{
-    pthread_mutex_lock(&manager->mutex);
-    MUST(!previous || previous->pin_count > 0);
-    struct log *next = previous ? previous->next : manager->logs;
-    if (next)
-        next->pin_count++;
-    if (previous && --previous->pin_count == 0)
-        pthread_cond_broadcast(&manager->log_unpinned);
-    pthread_mutex_unlock(&manager->mutex);
-    return next;
-}
-
-void
-log_manager_for_each(
-    struct log_manager *manager, void (*visit)(void *context, struct log *log), void *context)
-{
-    for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log))
-        visit(context, log);
-}
 
 enum { PREALLOC_INTERVAL_MS = 10 }; /* minimum time between urgent preallocation passes */
 
@@ -93,7 +70,8 @@ log_manager_maintain(struct log_manager *manager, bool all)
     bool shm_dir_changed = all && shm_dir_poll(&manager->shm);
     log_manager_serve_writers(manager);
 
-    for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
+    for (struct log *log = log_manager_next(manager, NULL); log;
+         log = log_manager_next(manager, log)) {
         bool more = false;
         bool pending = atomic_load_explicit(&log->maintenance.pending, memory_order_relaxed);
         if (all)
