@@ -657,12 +657,15 @@ libbusd_a_SOURCES += \
 	busd/api/request/unsupported.h
 
 libbusd_a_SOURCES += \
+	busd/api/data/append_if.c \
 	busd/api/data/attach_broker.c \
 	busd/api/data/duplicate.c \
 	busd/api/data/duplicate.h \
 	busd/api/data/fetch.c \
 	busd/api/data/isolation.c \
 	busd/api/data/isolation.h \
+	busd/api/data/key_scan.c \
+	busd/api/data/key_scan.h \
 	busd/api/data/list_offsets.c \
 	busd/api/data/offset_for_leader_epoch.c \
 	busd/api/data/produce.c \

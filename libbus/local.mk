@@ -154,6 +154,7 @@ noinst_LTLIBRARIES += libprotocol.la
 libprotocol_la_SOURCES = \
 	libbus/protocol/apis.c \
 	libbus/protocol/apis.h \
+	libbus/protocol/append_if.h \
 	libbus/protocol/arena.c \
 	libbus/protocol/arena.h \
 	libbus/protocol/assignment.h \
@@ -487,6 +488,7 @@ libclient_la_SOURCES += \
 	libbus/lock/lease.c \
 	libbus/lock/lease.h \
 	libbus/lock/lock.c \
+	libbus/table/conditional.c \
 	libbus/table/contents.c \
 	libbus/table/contents.h \
 	libbus/table/definition.c \

@@ -93,6 +93,7 @@ const struct handler_entry handler_table[] = {
     {API_RETAIN_RECORDS, handle_retain_records},
     {API_DESCRIBE_JOBS, handle_describe_jobs},
     {API_CANCEL_JOB, handle_cancel_job},
+    {API_APPEND_IF, handle_append_if},
 };
 
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];

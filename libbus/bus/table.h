@@ -130,6 +130,48 @@ int bus_table_send_async(struct bus_table *table, const struct bus_message *mess
  */
 void bus_table_on_delivery(struct bus_table *table, bus_delivery_callback *callback, void *context);
 
+/* ---- compare-and-set ------------------------------------------------------------------------- */
+
+/**
+ * Sets a key only if it has the value `expected`, in one atomic step. A NULL `expected` requires
+ * that the key is absent, and a NULL `value` deletes it; pass "" for an empty value. The caller
+ * needs the rights to read and to write. Queued writes count only after bus_table_flush().
+ *
+ * Returns 1 if the write has taken effect, exactly once, and is acknowledged. Returns 0 if the key
+ * had another value at some time during the call; reads then show that value or a later one.
+ *
+ * Fails with IN_DOUBT if the write may have taken effect, or may yet do so. After any other error,
+ * nothing was written: TIMED_OUT, UNSUPPORTED_VERSION (busd 0.1.0), DISK_FULL, or an error of
+ * bus_table_put() or of a read.
+ *
+ * Thread: owner. Blocks: up to `delivery.timeout.ms`, plus like any read. It waits for an absent
+ * busd, and may wait for an open transaction in the topic. A wake-up does not end it.
+ */
+int bus_table_put_if(struct bus_table *table, const void *key, size_t key_size,
+    const void *expected, size_t expected_size, const void *value, size_t value_size);
+
+/**
+ * Adds `amount`, which may be negative, to a counter in one atomic step. A counter is a key whose
+ * value is a decimal integer, and an absent key counts as 0. Stores the new number in `*sum`,
+ * unless that is NULL.
+ *
+ * Returns 0. Fails with INVALID_ARGUMENT if the value is not a number or the sum would overflow,
+ * or like bus_table_put_if(). Thread: owner. Blocks: like bus_table_put_if().
+ */
+int bus_table_add(
+    struct bus_table *table, const void *key, size_t key_size, int64_t amount, int64_t *sum);
+
+/** The callback of bus_table_on_wait(). It must not call libbus, except bus_table_wakeup(). */
+typedef void bus_table_wait_callback(void *context, bool is_waiting);
+
+/**
+ * For language bindings, in which threads take turns as the owner. bus_table_put_if() and
+ * bus_table_add() call `callback` with true before a wait, and with false after it. Until the
+ * second call returns, other threads may own the handle, but must not close it. Call this before
+ * the first write. Thread: owner. Blocks: no.
+ */
+void bus_table_on_wait(struct bus_table *table, bus_table_wait_callback *callback, void *context);
+
 /* ---- reading --------------------------------------------------------------------------------- */
 
 /**

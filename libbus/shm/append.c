@@ -623,6 +623,16 @@ store_batch(struct shm_partition *mapping, const struct append_batch *batch,
     return rc;
 }
 
+static int
+check_condition(const struct append_condition *condition, const struct append_point *point)
+{
+    const struct append_prefix prefix = {.bytes = point->segment->bytes,
+        .size_bytes = point->position,
+        .base_offset = point->base_offset - SHM_PUBLISHED_COUNT(point->published),
+        .end_offset = point->base_offset};
+    return condition->check(condition->context, &prefix);
+}
+
 int
 shm_append(struct shm_partition *mapping, const struct append_batch *batch, int64_t deadline_ns,
     struct append_result *result)
@@ -634,6 +644,11 @@ shm_append(struct shm_partition *mapping, const struct append_batch *batch, int6
         rc = lock_and_find_space(mapping, batch, deadline_ns, &point);
     if (rc != 0)
         return rc;
+
+    if (batch->condition && (rc = check_condition(batch->condition, &point)) != 0) {
+        shm_unlock(&control->append_lock);
+        return rc;
+    }
 
     *result = (struct append_result){.base_offset = point.base_offset, .log_append_time_ms = -1};
     bool write = should_use_pwrite(control, batch, &point);

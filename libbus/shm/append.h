@@ -18,6 +18,20 @@ enum append_status {
         4, /* Like APPEND_FENCED, but the batch was written, so log recovery may find it. */
 };
 
+/** What the active segment has before the place of a new batch. All of it is untrusted. */
+struct append_prefix {
+    const uint8_t *bytes; /* mapped */
+    size_t size_bytes;
+    int64_t base_offset, end_offset;
+};
+
+/** A check that runs under the append lock, so that no other batch can come after it. */
+struct append_condition {
+    /* Returns 0, or the error with which the append fails. It must not call into the log. */
+    int (*check)(void *context, const struct append_prefix *prefix);
+    void *context;
+};
+
 struct append_batch {
     const void *bytes;     /* a complete RecordBatch v2; borrowed, not modified */
     size_t size_bytes;     /* at least BATCH_HEADER_BYTES */
@@ -26,6 +40,8 @@ struct append_batch {
     bool defers_flush;     /* no thread or report waits for that flush yet */
     bool no_wait;          /* return APPEND_BUSY instead of requesting a segment from the source */
     struct batch_gap gap;  /* a part of `size_bytes` that is not in `bytes` */
+
+    const struct append_condition *condition; /* may be NULL */
 };
 
 /** The values that an append assigned to the batch. */
@@ -44,7 +60,7 @@ struct append_result {
  * Returns an enum append_status, or fails with MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
  * PARTITION_OFFLINE, UNKNOWN_TOPIC_OR_PARTITION (deleted), CORRUPT_MESSAGE (corrupt control page),
  * DISK_FULL or KAFKA_STORAGE_ERROR (pwrite() failed; nothing was published), or an error of the
- * mapping's source.
+ * mapping's source or the batch's condition.
  *
  * Thread: one at a time per mapping. Blocks: for the lock, until `deadline_ns` (CLOCK_MONOTONIC).
  */

@@ -69,6 +69,8 @@ read_settings(const char *name, const struct describe_configs_response_result *r
             " topic alter %s -c cleanup.policy=compact",
             name, policy, name);
 
+    definition->max_message_bytes =
+        (int32_t)strtol(find_value(result, "max.message.bytes"), NULL, 10);
     definition->loses_old_records = strstr(policy, "delete") != NULL;
     definition->delete_retention_ms = strtoll(find_value(result, "delete.retention.ms"), NULL, 10);
 
@@ -87,8 +89,8 @@ table_definition_fetch(
     if (rc < 0)
         return rc;
 
-    const char *keys[] = {
-        "cleanup.policy", "delete.retention.ms", "retention.ms", "retention.queues"};
+    const char *keys[] = {"cleanup.policy", "delete.retention.ms", "max.message.bytes",
+        "retention.ms", "retention.queues"};
     struct describe_configs_request_resource resource = {.resource_type = RESOURCE_TOPIC,
         .resource_name = name,
         .configuration_keys = keys,

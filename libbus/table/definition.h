@@ -10,7 +10,8 @@ struct table_definition {
     struct metadata_topic topic;
     int64_t ttl_ms;              /* 0: none */
     int64_t delete_retention_ms; /* how long compaction keeps a tombstone */
-    bool loses_old_records;      /* cleanup.policy includes delete */
+    int32_t max_message_bytes;
+    bool loses_old_records; /* cleanup.policy includes delete */
 };
 
 /**

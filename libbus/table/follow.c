@@ -627,6 +627,28 @@ table_sync(struct bus_table *table, int timeout_ms)
     return err_prefix(rc, "table %s: cannot sync", table->name);
 }
 
+int
+table_sync_step(struct bus_table *table, int64_t *goal)
+{
+    int64_t start_ns = clock_mono_ns();
+    int rc = catch_up(table, ISOLATION_LEVEL_UNCOMMITTED, goal, SYNC_SLICE_MS);
+    record_result(table, rc, start_ns);
+    if (rc == 0)
+        update_stall(table, 0);
+    publish_progress(table);
+    if (rc < 0)
+        return is_transient(table, rc) ? 0 : rc;
+
+    contents_expire(&table->contents);
+    return 1;
+}
+
+void
+table_require_load(struct bus_table *table)
+{
+    mark_outdated(table);
+}
+
 /* ---- before each read ------------------------------------------------------------------------ */
 
 /*

@@ -33,4 +33,14 @@ bool table_is_connected(const struct bus_table *table);
 /** Implements bus_table_sync(). */
 int table_sync(struct bus_table *table, int timeout_ms);
 
+/**
+ * Takes one step of a sync, which reads up to the offset `*goal`, or up to the leader's end if that
+ * is lower. Keep `*goal` between the steps. Returns 1 if the handle is following and has got there,
+ * 0 with the reason in err_text() if another step is needed, or an error that lasts.
+ */
+int table_sync_step(struct bus_table *table, int64_t *goal);
+
+/** Makes the next read or sync load the whole topic again. */
+void table_require_load(struct bus_table *table);
+
 #endif

@@ -37,6 +37,8 @@ struct bus_table {
     _Atomic int64_t acknowledged_end;   /* of the writes since the owner last took it; or 0 */
     bus_delivery_callback *on_delivery; /* the application's; may be NULL */
     void *delivery_context;
+    bus_table_wait_callback *on_wait; /* may be NULL */
+    void *wait_context;
 
     struct table_contents contents;
     struct entry *returned; /* a reference to the entry that the application has got last */
@@ -67,6 +69,9 @@ struct bus_table {
 
 /** Returns 0, or fails with INVALID_ARGUMENT for an empty key, or in a forked child. */
 int table_check_key(const struct bus_table *table, const void *key, size_t key_size);
+
+/** Notifies a watcher of the changes that another call has applied. Thread: owner. */
+void table_announce_changes(struct bus_table *table);
 
 /** The delivery callback of the table's producer. Its context is the table. */
 bus_delivery_callback table_on_delivery;

@@ -136,13 +136,11 @@ bus_table_fd(struct bus_table *table)
     return fd;
 }
 
-/* Notifies a watcher of what another call has applied. Returns `rc`. */
-static int
-announce_changes(struct bus_table *table, int rc)
+void
+table_announce_changes(struct bus_table *table)
 {
     if (table->contents.changes)
         update_alarm(table);
-    return rc;
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
@@ -152,7 +150,10 @@ begin_read(struct bus_table *table)
 {
     if (fork_is_inherited(table->fork_depth))
         return fork_error();
-    return announce_changes(table, table_update_with_own_writes(table));
+
+    int rc = table_update_with_own_writes(table);
+    table_announce_changes(table);
+    return rc;
 }
 
 /*
@@ -251,7 +252,10 @@ bus_table_sync(struct bus_table *table, int timeout_ms)
 {
     if (fork_is_inherited(table->fork_depth))
         return fork_error();
-    return announce_changes(table, table_sync(table, timeout_ms));
+
+    int rc = table_sync(table, timeout_ms);
+    table_announce_changes(table);
+    return rc;
 }
 
 bool
@@ -314,7 +318,10 @@ bus_table_rewind(struct bus_table *table)
         return fork_error();
 
     contents_rewind(&table->contents);
-    return announce_changes(table, 0);
+
+    int rc = 0;
+    table_announce_changes(table);
+    return rc;
 }
 
 void

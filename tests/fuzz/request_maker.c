@@ -315,6 +315,8 @@ blob(struct request_maker *maker, const struct field *field)
         return records(maker);
     if (strcmp(field->name, "auth_bytes") == 0)
         return maker_token(maker);
+    if (strcmp(field->name, "key") == 0 && maker_below(maker, 2) == 0)
+        return (struct bytes){(const uint8_t *)"key", 3}; /* as in build_batch() */
     return maker_below(maker, 2) ? subscription() : raw_bytes(maker);
 }
 

@@ -47,6 +47,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/clients/connection.c \
 	tests/sim/cluster/clients/connection.h \
 	tests/sim/cluster/clients/consumer.c \
+	tests/sim/cluster/clients/counter.c \
 	tests/sim/cluster/clients/direct_writer.c \
 	tests/sim/cluster/clients/group.c \
 	tests/sim/cluster/clients/producer.c \

@@ -506,6 +506,17 @@ plant_in_libbus "transactions: commit after losing a partition" libbus/consumer/
     'if (consumer->rewind.has_lost_partition)' 'if (false)' \
     'after a lost partition' tests/system/client/transactions.py
 
+default_model=counter
+plant "counter: take an earlier attempt for a conflict" busd/api/data/key_scan.c \
+    '? KEY_SCAN_OWN :' '? KEY_SCAN_CONFLICT :' \
+    'counter: .* took effect'
+plant "counter: overlook the key in the first record" busd/api/data/key_scan.c \
+    'record.offset >= scan->offset' 'record.offset > scan->offset' \
+    'counter: .* has the number'
+plant "counter: respond before the commit" busd/api/data/append_if.c \
+    '(rc = commit_wait_check(&state->commit)) == 0' 'true' \
+    'counter: .* is lost'
+
 default_model=mixed
 plant "mixed: acknowledge a batch of the state log that the followers lack" \
     busd/replication/commit_wait.c \

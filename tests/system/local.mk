@@ -158,11 +158,13 @@ SYSTEM_TESTS += tests/system/versions/data_directory.py tests/system/versions/fo
 EXTRA_DIST += tests/system/versions/data tests/system/versions/release_sample.py
 
 SYSTEM_TESTS += \
+	tests/system/table/atomic.py \
 	tests/system/table/commands.py \
 	tests/system/table/coordination.py \
 	tests/system/table/locks.py \
 	tests/system/table/model.py \
 	tests/system/table/rules.py
+EXTRA_DIST += tests/system/table/counter_load.py
 EXTRA_DIST += tests/system/table/table_client.py
 
 SYSTEM_TESTS += tests/system/service/one_host.py tests/system/service/take_page.py

@@ -35,6 +35,17 @@ TEST_F(Tables, TablesAreMaps)
     CHECK(!table.contains("arm") && table.size() == 0);
 }
 
+TEST_F(Tables, TablesCompareAndSet)
+{
+    CHECK(table.compare_and_set("mode", table.get("mode"), std::string_view()));
+    CHECK(!table.compare_and_set("mode", std::nullopt, "idle"));
+    CHECK(table.compare_and_set("mode", table.get("mode"), "busy"));
+    FAILS(INVALID_ARGUMENT, table.add("mode"));
+
+    CHECK(table.compare_and_set("mode", "busy", std::nullopt) && !table.contains("mode"));
+    CHECK(table.add("visits") == 1 && Table(bus, name).add("visits", -3) == -2);
+}
+
 TEST_F(Tables, TablesRejectMisuse)
 {
     FAILS(INVALID_ARGUMENT, table.put("", "value"));

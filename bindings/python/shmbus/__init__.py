@@ -69,6 +69,7 @@ from ._consumer import Consumer
 from ._errors import (
     AlreadyExistsError,
     AuthorizationError,
+    InDoubtError,
     InvalidArgumentError,
     NoRespondersError,
     NotFoundError,
@@ -108,6 +109,7 @@ __all__ = [
     "ErrorCode",
     "GroupInfo",
     "GroupOffset",
+    "InDoubtError",
     "InvalidArgumentError",
     "Job",
     "JobInfo",

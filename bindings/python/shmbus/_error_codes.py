@@ -151,3 +151,4 @@ class ErrorCode(enum.IntEnum):
     UNUSABLE_STATE = 1021
     INTERRUPTED = 1022
     WOULD_BLOCK = 1023
+    IN_DOUBT = 1024

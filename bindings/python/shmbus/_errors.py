@@ -129,6 +129,12 @@ class TransactionAbortableError(Error):
     _codes = (ErrorCode.TRANSACTION_ABORTABLE,)
 
 
+class InDoubtError(Error):
+    """Table.compare_and_set() or add() may have taken effect, so repeating it is not safe."""
+
+    _codes = (ErrorCode.IN_DOUBT,)
+
+
 def _allocator(cls: Any) -> Callable[[Any], Any]:
     """Returns a function that makes an instance from a message, without running Python code."""
     return functools.partial(super(Error, cls).__new__, cls)

@@ -51,6 +51,7 @@ T = TypeVar("T")
 Key = Union[str, bytes]
 Change = tuple[str, Optional[bytes]]
 Writes = tuple[tuple[bytes, Optional[bytes]], ...]
+Backlog = collections.deque[tuple[int, Writes, "Future[None]"]]
 
 _MISSING: Any = object()
 
@@ -79,6 +80,10 @@ def _encode_value(value: Data) -> bytes:
             f"the value of a key must be bytes-like or a str, not {type(value).__name__}: "
             "encode it first, for example with json.dumps()"
         ) from None
+
+
+def _encode_optional(value: Data | None) -> bytes | None:
+    return None if value is None else _encode_value(value)
 
 
 def _encode_all(other: Any, values: Mapping[str, Data]) -> Writes:
@@ -110,7 +115,8 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
     A read is local, and shows the writes of this object; see sync() for those of others. While busd
     is down, it returns the old contents. A write returns once it is on stable storage, like
-    Producer.send(). The last write of a key wins: pop() and setdefault() are not atomic.
+    Producer.send(). The last write of a key wins: pop() and setdefault() are not atomic, unlike
+    compare_and_set() and add().
 
     Iteration, keys(), values() and items() use a snapshot, so the table may change meanwhile. But
     dict(table) looks each key up again, and raises KeyError if one has just vanished. Use copy().
@@ -132,7 +138,7 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         self._reader = Worker(lingers=True, is_daemon=True)
 
         # The writes of tasks that `_writer` has yet to take, each with its fork_count().
-        self._backlog: collections.deque[tuple[int, Writes, Future[None]]] = collections.deque()
+        self._backlog: Backlog = collections.deque()
         super().__init__("table", settings)
 
     def _open(self, connection: _native.Connection) -> None:
@@ -349,6 +355,38 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         """Like update(), but waits in the asyncio event loop; see put_async()."""
         await self._write_async(_encode_all(other, values))
 
+    # ---- compare-and-set ------------------------------------------------------------------------
+
+    def compare_and_set(self, key: Key, expected: Data | None, value: Data | None) -> bool:
+        """Sets a key only if it has the value `expected`, atomically. Returns whether it did.
+
+        An `expected` of None requires that the key is absent, and a `value` of None removes it.
+
+        Waits for up to `delivery.timeout.ms`. After InDoubtError or Ctrl-C, the write may or may
+        not take effect. After the other errors of bus_table_put_if(3), nothing was written.
+        """
+        arguments = _encode_key(key), _encode_optional(expected), _encode_optional(value)
+        return self._write_if(_native.Table.put_if, *arguments)
+
+    def add(self, key: Key, amount: int = 1) -> int:
+        """Adds to a counter atomically, and returns the new number.
+
+        The value is decimal text, and an absent key counts as 0. Raises InvalidArgumentError if
+        the value is not a number or the sum exceeds 64 bits, and the errors of compare_and_set().
+        """
+        return self._write_if(_native.Table.add, _encode_key(key), amount)
+
+    async def compare_and_set_async(
+        self, key: Key, expected: Data | None, value: Data | None
+    ) -> bool:
+        """Like compare_and_set(), but waits in the event loop. Cancelling does not withdraw it."""
+        arguments = _encode_key(key), _encode_optional(expected), _encode_optional(value)
+        return await self._write_if_async(_native.Table.put_if, *arguments)
+
+    async def add_async(self, key: Key, amount: int = 1) -> int:
+        """Like add(), but waits in the asyncio event loop. Cancelling does not withdraw it."""
+        return await self._write_if_async(_native.Table.add, _encode_key(key), amount)
+
     # ---- watching -------------------------------------------------------------------------------
 
     def watch(self, timeout: float | None = None) -> Watcher:
@@ -412,6 +450,15 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         future = self._reader.submit(lambda: self._read(method, *arguments))
         return await result_of(future, "a read of a table")
 
+    def _write_if(self, method: Callable[..., T], *arguments: Any) -> T:
+        self._ensure_open()
+        return self._call(method, self._native, *arguments)
+
+    async def _write_if_async(self, method: Callable[..., T], *arguments: Any) -> T:
+        self._backlog = collections.deque()  # later puts must not join those before this write
+        future = self._writer.submit(lambda: self._write_if(method, *arguments))
+        return await result_of(future, "a write to a table")
+
     def _write(self, writes: Writes) -> None:
         self._ensure_open()
         (result,) = self._native.write(False, (writes,))
@@ -438,16 +485,16 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         return results
 
     async def _write_async(self, writes: Writes) -> None:
-        future = new_future()
-        self._backlog.append((fork_count(), writes, future))
-        self._writer.post(self._write_backlog)
+        future, backlog = new_future(), self._backlog
+        backlog.append((fork_count(), writes, future))
+        self._writer.post(lambda: self._write_backlog(backlog))
         await result_of(future, "a write to a table")
 
-    def _write_backlog(self) -> None:
+    def _write_backlog(self, backlog: Backlog) -> None:
         """Runs on the thread of `_writer`, and makes all waiting writes with one flush."""
         waiting: dict[Future[None], Writes] = {}
-        while self._backlog:
-            forks, writes, future = self._backlog.popleft()
+        while backlog:
+            forks, writes, future = backlog.popleft()
             if forks == fork_count():  # a child must not repeat the writes of its parent
                 waiting[future] = writes
         if not waiting:

@@ -31,6 +31,7 @@ struct table {
 };
 
 static bus_delivery_callback on_delivery;
+static bus_table_wait_callback on_wait;
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
@@ -55,6 +56,7 @@ table_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     PyEval_RestoreThread(thread);
     if (rc == 0) {
         bus_table_on_delivery(self->handle, on_delivery, NULL);
+        bus_table_on_wait(self->handle, on_wait, self);
         return &self->ob_base;
     }
 
@@ -506,6 +508,80 @@ table_sync(struct table *self, PyObject *args)
     return PyArg_ParseTuple(args, "i", &read.timeout_ms) ? run_read(self, &read) : NULL;
 }
 
+/* ---- compare-and-set ------------------------------------------------------------------------- */
+
+/* Of a thread that is in a conditional write, and has released the GIL. */
+static _Thread_local PyThreadState *updating_thread;
+
+/* Takes the turn to read, and releases the GIL. */
+static void
+begin_turn(struct table *self)
+{
+    await_turn(self);
+    self->is_reading = true;
+    updating_thread = PyEval_SaveThread();
+}
+
+static void
+end_turn(struct table *self)
+{
+    PyEval_RestoreThread(updating_thread);
+    self->is_reading = false;
+}
+
+/* A conditional write may wait for as long as busd is down, during which reads must still work. */
+static void
+on_wait(void *context, bool is_waiting)
+{
+    if (is_waiting) {
+        end_turn(context);
+        updating_thread = PyEval_SaveThread();
+    } else {
+        PyEval_RestoreThread(updating_thread);
+        begin_turn(context);
+    }
+}
+
+/* put_if(key, expected or None, value or None): returns a bool. */
+static PyObject *
+table_put_if(struct table *self, PyObject *args)
+{
+    const char *key, *old, *value;
+    Py_ssize_t key_size, old_size, value_size;
+    if (!PyArg_ParseTuple(args, "y#z#z#", &key, &key_size, &old, &old_size, &value, &value_size) ||
+        !begin_use(self))
+        return NULL;
+
+    begin_turn(self);
+    int rc = bus_table_put_if(
+        self->handle, key, (size_t)key_size, old, (size_t)old_size, value, (size_t)value_size);
+    end_turn(self);
+
+    PyObject *result = rc < 0 ? none_or_error(rc) : PyBool_FromLong(rc);
+    end_use(self);
+    return result;
+}
+
+/* add(key, amount): returns the sum. */
+static PyObject *
+table_add(struct table *self, PyObject *args)
+{
+    const char *key;
+    Py_ssize_t key_size;
+    long long amount;
+    if (!PyArg_ParseTuple(args, "y#L", &key, &key_size, &amount) || !begin_use(self))
+        return NULL;
+
+    int64_t sum;
+    begin_turn(self);
+    int rc = bus_table_add(self->handle, key, (size_t)key_size, amount, &sum);
+    end_turn(self);
+
+    PyObject *result = rc < 0 ? none_or_error(rc) : PyLong_FromLongLong(sum);
+    end_use(self);
+    return result;
+}
+
 /* ---- watching -------------------------------------------------------------------------------- */
 
 /*
@@ -573,6 +649,8 @@ table_duplicate_fd(struct table *self, PyObject *Py_UNUSED(args))
 
 static PyMethodDef methods[] = {
     METHOD("write", table_write, METH_VARARGS, NULL),
+    METHOD("put_if", table_put_if, METH_VARARGS, NULL),
+    METHOD("add", table_add, METH_VARARGS, NULL),
     METHOD("get", table_get, METH_VARARGS, NULL),
     METHOD("try_get", table_try_get, METH_O, NULL),
     METHOD("count", table_count, METH_VARARGS, NULL),

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from unittest import mock
 
 from support import BUILD, SOURCE, TIMEOUT, BusTest, harness, in_thread, shmbus
@@ -61,6 +62,52 @@ class TableTest(BusTest):
         other.clear()
         table.sync(TIMEOUT)
         self.assertEqual((table.copy(), other.copy()), ({}, {}))
+
+    def test_compare_and_set(self):
+        table, other = self.table(), self.table()
+        self.assertIs(table.compare_and_set("mode", None, b""), True)
+        self.assertIs(other.compare_and_set("mode", None, b"idle"), False)
+        self.assertTrue(other.compare_and_set(b"mode", bytearray(), "busy"))
+        self.assertRaisesRegex(ValueError, "not a number", table.add, "mode")
+        self.assertRaises(TypeError, table.add, "visits", 1.5)
+        self.assertRaises(OverflowError, table.add, "visits", 2**63)
+        self.assertTrue(table.compare_and_set("mode", "busy", None))
+        self.assertEqual(table, {})
+
+    def test_threads_share_a_counter(self):
+        def add(table):
+            number = table.add("n")
+            self.assertGreaterEqual(int(table["n"]), number)
+            return number
+
+        with ThreadPoolExecutor(6) as pool:
+            numbers = sorted(pool.map(add, [self.table(), self.table()] * 50))
+        self.assertEqual(numbers, list(range(1, 101)))
+
+    @in_loop
+    async def test_counters_keep_the_order_of_tasks(self):
+        table = self.table()
+        results = await asyncio.gather(
+            table.put_async("n", "5"),
+            table.add_async("n", -7),
+            table.put_async("n", "text"),
+            table.compare_and_set_async("n", "text", None),
+        )
+        self.assertEqual(results, [None, -2, None, True])
+
+    def test_reads_work_while_a_counter_waits_for_busd(self):
+        with harness.Bus() as bus, ThreadPoolExecutor(1) as pool:
+            bus.start()
+            with shmbus.Table("t", {"socket.path": bus.socket}) as table:
+                self.assertEqual((table.add("n"), table["n"]), (1, b"1"))
+                bus.kill()
+                adding = pool.submit(table.add, "n")
+                for _ in range(10):
+                    self.assertFalse(wait([adding], 0.02).done)
+                    self.assertEqual(table["n"], b"1")
+
+                bus.start()
+                self.assertEqual(adding.result(TIMEOUT), 2)
 
     def test_setdefault_returns_bytes(self):
         table = self.table()

@@ -194,7 +194,7 @@ throttle_end(struct api_request *r, bool done)
         return;
 
     /* Time is charged after each time slice, but bytes only once, when the request is done. */
-    if (r->info->key == API_PRODUCE)
+    if (r->info->key == API_PRODUCE || r->info->key == API_APPEND_IF)
         bytes_ms = record_usage(r, USAGE_PRODUCED, (int64_t)r->bytes);
     else if (r->info->key == API_FETCH || r->info->key == API_SHARE_FETCH)
         bytes_ms = record_usage(r, USAGE_FETCHED, (int64_t)r->bytes);

@@ -5,7 +5,7 @@
  *
  *     machine/   what busd runs on: clocks, disks, threads and the network
  *     busd.c     starts, runs and ends busd
- *     clients/   producers, direct writers, consumers and a group
+ *     clients/   producers, direct writers, consumers, a group and counters
  *     operator/  changes the members and the topics
  *     faults.c   chooses the faults
  *     checks/    Raft, the rules of replication and the history of the clients
@@ -44,7 +44,7 @@ choose_parameters(void)
     cluster.step_ms = 5 << random_below(4);
     cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
     cluster.write_percent = 2U << random_below(3);
-    cluster.has_retention = random_chance(30);
+    cluster.has_retention = random_chance(30) && !cluster.workload; /* counters read from 0 */
 }
 
 void
@@ -183,4 +183,25 @@ const struct sim_model sim_cluster = {
     .steps = 2000,
     .seeds = 30,
     .run = run,
+};
+
+static void
+run_with_counters(void)
+{
+    cluster.workload = &sim_counter_workload;
+    run_cluster();
+}
+
+static void
+run_counter(struct sim *sim)
+{
+    sim_run_in_child(sim, run_with_counters);
+}
+
+const struct sim_model sim_counter = {
+    .name = "counter",
+    .invariant = "a conditional append takes effect once, or after a conflict not at all",
+    .steps = 1500,
+    .seeds = 3,
+    .run = run_counter,
 };

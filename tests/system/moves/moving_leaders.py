@@ -40,6 +40,7 @@ ROLES = {
     "hold": OWN,
     "put": OWN,
     "watch": ALL,
+    "count": OWN,
 }
 
 # The command that creates each topic. The server creates those of its service.
@@ -49,6 +50,7 @@ CREATED = {
     "jobs": "queue",
     "state": "table",
     "locks": "table",
+    "counts": "table",
 }
 USER_TOPICS = [*CREATED, "echo", "echo.replies"]
 TOPICS = [*USER_TOPICS, OFFSETS]
@@ -65,6 +67,9 @@ class Hosts:
         for topic, kind in CREATED.items():
             brokers.node(1).busctl(kind, "create", topic, "-r", 3)
         self.wait_metadata(CREATED, lambda row: True, "the topics")
+
+        # Compaction could leave an increment in doubt.
+        brokers.node(1).busctl("topic", "alter", "counts", "-cmin.compaction.lag.ms=864000000")
 
         for broker in brokers:
             command = [PROGRAM, broker.socket, broker.node]
@@ -193,6 +198,12 @@ def test_random_moves(hosts):
         hosts.survive(hosts.reassign, chance.sample(nodes, chance.choice([2, 3])))
         hosts.survive(hosts.restart, chance.choice(nodes), chance.choice(["stop", "kill"]))
         hosts.survive(hosts.elect)
+
+
+def test_counter(hosts):
+    """Each increment has taken effect once."""
+    total = hosts.brokers.node(1).busctl("table", "add", "counts", "total", 0).stdout
+    assert int(total) == len(hosts.items(hosts.processes))
 
 
 def test_stalls_are_logged(hosts):

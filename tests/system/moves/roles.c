@@ -268,6 +268,27 @@ hold(struct role *role)
     }
 }
 
+/* Increments a counter of all hosts, and keeps a key of its own at its last item. */
+static void
+count(struct role *role)
+{
+    struct bus_table *table;
+    CHECK_EQUAL(bus_table_open(bus, role->topic, NULL, &table), 0);
+
+    char last[32] = "";
+    for (struct items items = {0};;) {
+        const struct bus_message *item = next_item(&items);
+        CHECK_EQUAL(bus_table_put(table, item->key, item->key_size, item->value, ITEM_BYTES), 0);
+        CHECK_EQUAL(bus_table_add(table, "total", 5, 1, NULL), 0);
+
+        int rc = bus_table_put_if(table, host, strlen(host), *last ? last : NULL, strlen(last),
+            items.value, strlen(items.value));
+        CHECK_EQUAL(rc, 1);
+        memcpy(last, items.value, sizeof last);
+        report(role, items.value);
+    }
+}
+
 /* They are opened in this order. */
 static struct role roles[] = {
     {"send", send_items, "stream"},
@@ -282,6 +303,7 @@ static struct role roles[] = {
     {"hold", hold, "locks"},
     {"put", put, "state"},
     {"watch", watch, "state"},
+    {"count", count, "counts"},
 };
 
 /* ---- the process ----------------------------------------------------------------------------- */

@@ -113,6 +113,18 @@ def test_lowered_limit(bus):
     expect_space(bus)
 
 
+def test_conditional_deletion(bus):
+    """A conditional put fails cleanly on a full disk, and a conditional deletion works."""
+    key = "k" * 100_000  # too large for the space that remains
+    bus.busctl("table", "create", "t")
+    bus.busctl("table", "add", "t", key)
+    fill(bus, "t")
+
+    puts = (bus.busctl("table", "add", "t", f"{key}{i}", check=False) for i in range(200))
+    harness.expect_failure(next(done for done in puts if done.returncode), 1, "is full")
+    bus.busctl("table", "delete", "--if-value", "1", "t", key)
+
+
 def test_few_tombstones_free_space(bus):
     """A few compressed cancellations from before a restart free the space of their jobs."""
     bus.busctl("queue", "create", "jobs")

@@ -18,6 +18,7 @@ import struct
 import cluster
 import harness
 from cluster_load import OFFSETS, SLOWDOWN
+from counter_load import Counters
 
 import powerloss
 import pytest
@@ -79,7 +80,7 @@ class Locks:
         assert tokens == sorted(set(tokens))
 
 
-WORKLOADS = [Locks]
+WORKLOADS = [Locks, Counters]  # the second runs tests/system/table/table_client
 
 
 class Host:
@@ -256,7 +257,7 @@ def test_faults():
         faults = run.random.sample(FAULTS, len(FAULTS))
         for i in range(int(os.environ.get("SHMBUS_ROUNDS", len(FAULTS)))):
             fault = faults[i % len(faults)]
-            leaders = [brokers.leader(topic) for topic in (OFFSETS, "locks")]
+            leaders = [brokers.leader(topic) for topic in (OFFSETS, "locks", "history", "counts")]
             run.mark_progress()
             victim = run.random.choice([run.holder(), run.holder(), *leaders])
             print(fault.__name__, victim)

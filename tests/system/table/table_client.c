@@ -124,6 +124,115 @@ end(char **words)
     return rc < 0 ? rc : bus_producer_close(&transactional, WAIT_MS);
 }
 
+/* ---- compare-and-set ------------------------------------------------------------------------- */
+
+/* KEY AMOUNT: returns the sum. */
+static int
+add(char **words)
+{
+    int64_t sum = 0;
+    int rc = bus_table_add(table, words[0], strlen(words[0]), number(words[1]), &sum);
+    return rc < 0 ? rc : (int)sum;
+}
+
+/* Sets the pace of an endless command. Ends the process if the test has closed the socket. */
+static void
+pace(long microseconds)
+{
+    struct pollfd input = {.fd = STDIN_FILENO, .events = POLLIN};
+    if (ppoll(&input, 1, &(struct timespec){.tv_nsec = microseconds * 1000}, NULL) > 0)
+        _exit(0);
+}
+
+/* KEY: puts multiples of 2000 for ever, in bursts. */
+static int
+put_numbers(char **words)
+{
+    for (int i = 0;; i = (i + 1) % 100000) {
+        char value[16];
+        size_t size = (size_t)snprintf(value, sizeof value, "%d", 2000 * i);
+        int rc = bus_table_put(table, words[0], strlen(words[0]), value, size);
+        if (rc < 0)
+            return rc;
+        pace(i % 8 == 0 ? 2000 : 50);
+    }
+}
+
+static void
+pause_at_random(void)
+{
+    pace(random() % 100000);
+}
+
+static void
+open_with_retries(const char *name)
+{
+    srandom((unsigned)getpid());
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    while (bus_table_open(bus, name, NULL, &table) < 0)
+        pause_at_random();
+}
+
+static void
+print_result(int rc, const char *value)
+{
+    if (rc >= 0)
+        printf("%s %s\n", rc == 1 ? "done" : "mismatch", value);
+    else if (rc == -BUS_ERR_IN_DOUBT)
+        printf("doubt %s\n", value);
+    else
+        errx(1, "unexpected %s: %s", bus_err_name(rc), bus_error());
+}
+
+/* TABLE add|swap: updates the key "k" for ever; see counter_load.py. */
+static int
+keep_updating(char **words)
+{
+    open_with_retries(words[0]);
+    for (int i = 0; i < INT32_MAX; i++) {
+        char value[128];
+        struct bus_entry old = {0};
+        pause_at_random();
+
+        if (strcmp(words[1], "add") == 0) {
+            int64_t sum = 0;
+            puts("begin 1");
+            int rc = bus_table_add(table, "k", 1, 1, &sum);
+            snprintf(value, sizeof value, "%lld", (long long)sum);
+            print_result(rc < 0 ? rc : 1, value);
+        } else if (bus_table_get(table, "k", 1, &old) >= 0) {
+            const char *name = old.value ? old.value : "";
+            size_t size = (size_t)snprintf(value, sizeof value, "swap-%d-%d<%.*s", (int)getpid(), i,
+                (int)strcspn(name, "< "), name);
+            printf("begin %s\n", value);
+            print_result(
+                bus_table_put_if(table, "k", 1, old.value, old.value_size, value, size), value);
+        }
+    }
+    return 0;
+}
+
+/* TABLE KIND: sets "k" and another key for ever, and ignores errors; see counter_load.py. */
+static int
+keep_writing(char **words)
+{
+    open_with_retries(words[0]);
+    snprintf(table_name, sizeof table_name, "%s", words[0]);
+    for (int i = 0; i < INT32_MAX; i++) {
+        /* The padding makes compression worthwhile. */
+        char key[] = {i % 2 ? 'x' : 'k', '\0'}, value[64], size[] = "300", how[8];
+        snprintf(value, sizeof value, "%s-%d-%d", words[1], (int)getpid(), i);
+        snprintf(how, sizeof how, "%s", i % 3 == 2 ? "abort" : "commit");
+
+        if (strcmp(words[1], "transactional") != 0)
+            (void)put((char *[]){key, value, size});
+        else if (begin((char *[]){key, value}) < 0 || end((char *[]){how}) < 0)
+            bus_producer_close(&transactional, 0);
+        pause_at_random();
+    }
+    return 0;
+}
+
 /* ---- reading --------------------------------------------------------------------------------- */
 
 /* TABLE */
@@ -223,7 +332,9 @@ use_in_child(char **words)
             bus_table_list(table, &entries), bus_table_put(table, "k", 1, "v", 1),
             bus_table_delete_async(table, "k", 1), bus_table_flush(table, 0),
             bus_table_sync(table, 0), bus_table_watch(table, &entry, 0), bus_table_rewind(table),
-            bus_table_fd(table), bus_table_ensure(bus, "t", 0, NULL)};
+            bus_table_fd(table), bus_table_ensure(bus, "t", 0, NULL),
+            bus_table_add(table, "k", 1, 1, NULL),
+            bus_table_put_if(table, "k", 1, NULL, 0, "v", 1)};
 
         int allowed = bus_table_close(&table, 0) != 0 || table;
         for (size_t i = 0; i < sizeof results / sizeof results[0]; i++)
@@ -308,6 +419,10 @@ static const struct {
     {"fill", fill},
     {"begin", begin},
     {"end", end},
+    {"add", add},
+    {"put-numbers", put_numbers},
+    {"keep-updating", keep_updating},
+    {"keep-writing", keep_writing},
     {"get", get},
     {"get-often", get_often},
     {"count", count},

@@ -17,6 +17,11 @@ parse(struct opts *opts, const struct table_action *action, struct bus_config *c
         if (key == 'f') {
             format = opts->value;
             session->has_own_format = true;
+        } else if (key == TABLE_OPT_IF_ABSENT || key == TABLE_OPT_IF_VALUE) {
+            if (session->has_condition)
+                return ctl_usage(opts->ctl, "give only one condition: --if-absent or --if-value");
+            session->has_condition = true;
+            session->expected = key == TABLE_OPT_IF_VALUE ? opts->value : NULL;
         } else {
             code = opts_config_pair(opts, config);
         }
@@ -105,7 +110,7 @@ table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action 
         code = ctl_connect_with(ctl, config, &ctl->bus);
     if (code == CTL_OK) {
         bus_on_log(ctl->bus, ctl_print_warning, ctl);
-        int rc = action->only_writes
+        int rc = action->only_writes && !session.has_condition
                      ? open_producer(&session, config)
                      : bus_table_open(ctl->bus, session.name, config, &session.table);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : action->run(&session);

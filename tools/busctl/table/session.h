@@ -17,6 +17,8 @@
             "set a client setting, such as table.max.bytes; may be repeated", OPT_CLIENT_SETTING   \
     }
 
+enum { TABLE_OPT_IF_ABSENT = OPT_LONG, TABLE_OPT_IF_VALUE };
+
 struct table_session {
     struct ctl *ctl;
     const char *name;
@@ -25,7 +27,9 @@ struct table_session {
     struct bus_producer *producer; /* for one that only writes */
     struct bus_topic *topic;       /* the producer's */
     struct format format;
-    bool has_own_format; /* -f was given */
+    bool has_own_format;  /* -f was given */
+    bool has_condition;   /* --if-absent or --if-value was given; `table` is then open */
+    const char *expected; /* the argument of --if-value, or NULL */
 };
 
 /** A command that works on an open table. */
@@ -37,7 +41,7 @@ struct table_action {
     int (*run)(struct table_session *session); /* returns an exit code */
 };
 
-/** Parses -f, -X and the arguments, opens the table, and runs the action. Returns an exit code. */
+/** Parses the command line, opens the table, and runs the action. Returns an exit code. */
 int table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action *action);
 
 /**

@@ -1,19 +1,47 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `table put` and `table delete`. Like `produce`, they print nothing on success.
+ * `table put`, `table delete` and `table add`. Like `produce`, the first two print nothing on
+ * success.
  */
 #include "base/err.h"
 #include "busctl/records/input.h"
 #include "busctl/table/session.h"
 
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-static const struct opt_def options[] = {TABLE_OPTION_SET, {0}};
+enum { EXIT_MISMATCH = 4, EXIT_IN_DOUBT = 5 };
+
+/* Reports the error of a conditional write. Returns an exit code. */
+static int
+fail_update(const struct table_session *session, int rc)
+{
+    int code = ctl_fail_bus(session->ctl, rc, NULL);
+    return rc == -BUS_ERR_IN_DOUBT ? EXIT_IN_DOUBT : code;
+}
+
+static int
+write_key_if(const struct table_session *session, const char *key, const char *value, size_t size)
+{
+    const char *expected = session->expected;
+    int rc = bus_table_put_if(
+        session->table, key, strlen(key), expected, expected ? strlen(expected) : 0, value, size);
+    if (rc != 0)
+        return rc < 0 ? fail_update(session, rc) : CTL_OK;
+
+    ctl_fail(session->ctl, "table %s: nothing was written, because key %s %s", session->name, key,
+        expected ? "does not have the expected value" : "exists");
+    return EXIT_MISMATCH;
+}
 
 /* Sets a key, or deletes it if `value` is NULL. Returns an exit code. */
 static int
 write_key(const struct table_session *session, const char *key, const char *value, size_t size)
 {
+    if (session->has_condition)
+        return write_key_if(session, key, value, size);
     if (!*key)
         return ctl_fail(session->ctl, "table %s: the key is empty: a key needs at least one byte",
             session->name);
@@ -70,8 +98,18 @@ run_put(struct ctl *ctl, struct opts *opts)
     return table_session_run(ctl, opts, &action);
 }
 
+static const struct opt_def put_options[] = {
+    {TABLE_OPT_IF_ABSENT, "if-absent", NULL,
+        "only if the key does not exist; otherwise exit with 4", OPT_NOTHING},
+    {TABLE_OPT_IF_VALUE, "if-value", "OLD", "only if the key has this value; otherwise exit with 4",
+        OPT_NOTHING},
+    TABLE_OPTION_SET,
+    {0},
+};
+
 static const char *const put_examples[] = {
     "$0 table put robots arm idle",
+    "$0 table put --if-value idle robots arm busy",
     "date | $0 table put robots started",
     NULL,
 };
@@ -81,7 +119,7 @@ const struct command command_table_put = {
     .name = "put",
     .arguments = "TABLE KEY [VALUE]",
     .text = "Set a key to VALUE, or to all of standard input.",
-    .options = options,
+    .options = put_options,
     .examples = put_examples,
     .first = OPT_TOPIC,
     .run = run_put,
@@ -92,6 +130,9 @@ const struct command command_table_put = {
 static int
 delete_keys(struct table_session *session)
 {
+    if (session->has_condition && session->arguments[1])
+        return ctl_usage(session->ctl, "--if-value takes only one key");
+
     int code = CTL_OK;
     for (char **key = session->arguments; *key && code == CTL_OK; key++)
         code = write_key(session, *key, NULL, 0);
@@ -106,6 +147,13 @@ run_delete(struct ctl *ctl, struct opts *opts)
     return table_session_run(ctl, opts, &action);
 }
 
+static const struct opt_def delete_options[] = {
+    {TABLE_OPT_IF_VALUE, "if-value", "OLD", "only if the key has this value; otherwise exit with 4",
+        OPT_NOTHING},
+    TABLE_OPTION_SET,
+    {0},
+};
+
 static const char *const delete_examples[] = {"$0 table delete robots started", NULL};
 
 const struct command command_table_delete = {
@@ -113,8 +161,57 @@ const struct command command_table_delete = {
     .name = "delete",
     .arguments = "TABLE KEY...",
     .text = "Delete keys, which need not exist. To delete the whole table, use 'topic delete'.",
-    .options = options,
+    .options = delete_options,
     .examples = delete_examples,
     .first = OPT_TOPIC,
     .run = run_delete,
+};
+
+/* ---- add ------------------------------------------------------------------------------------- */
+
+static int
+add(struct table_session *session)
+{
+    const char *key = session->arguments[0];
+    const char *text = session->arguments[1] ? session->arguments[1] : "1";
+    char *end;
+    errno = 0;
+    int64_t amount = strtoll(text, &end, 10);
+    if (errno != 0 || end == text || *end)
+        return ctl_usage(
+            session->ctl, "invalid amount '%s': expected an integer of up to 64 bits", text);
+
+    int64_t sum;
+    int rc = bus_table_add(session->table, key, strlen(key), amount, &sum);
+    if (rc < 0)
+        return fail_update(session, rc);
+
+    printf("%lld\n", (long long)sum); /* which is also JSON */
+    return CTL_OK;
+}
+
+static int
+run_add(struct ctl *ctl, struct opts *opts)
+{
+    static const struct table_action action = {.needs_key = true, .arguments_max = 2, .run = add};
+    return table_session_run(ctl, opts, &action);
+}
+
+static const struct opt_def add_options[] = {TABLE_OPTION_SET, {0}};
+
+static const char *const add_examples[] = {
+    "$0 table add robots parts",
+    "$0 table add robots parts -- -5",
+    NULL,
+};
+
+const struct command command_table_add = {
+    .group = "table",
+    .name = "add",
+    .arguments = "TABLE KEY [N]",
+    .text = "Add N, or 1, to a counter atomically, and print the new number.",
+    .options = add_options,
+    .examples = add_examples,
+    .first = OPT_TOPIC,
+    .run = run_add,
 };

@@ -83,8 +83,8 @@ value_of(const bus_entry &entry)
  * copy of all entries, so a read is local. While busd is down, reads return the old contents.
  *
  * A read shows the writes of this object, and after sync() those of all programs. The const
- * functions, which include all writes, are thread-safe. One thread at a time may call the others; a
- * concurrent call throws. The destructor is like `close(forever)`, but ignores errors.
+ * functions, which include put() and erase(), are thread-safe. One thread at a time may call the
+ * others; a concurrent call throws. The destructor is like `close(forever)`, but ignores errors.
  */
 class Table {
 public:
@@ -142,6 +142,40 @@ public:
     {
         detail::Call call(detail::Context::ready);
         detail::check(bus_table_flush(state().raw, timeout.milliseconds()));
+    }
+
+    /**
+     * Sets a key only if it has the value `expected`, atomically, and returns whether it did. With
+     * `std::nullopt`, `expected` requires that the key is absent, and `value` removes it. Throws
+     * BUS_ERR_IN_DOUBT if the write may have taken effect. After the other errors of
+     * bus_table_put_if(), it has not.
+     */
+    [[nodiscard]] bool compare_and_set(BytesView key, BytesView expected, BytesView value)
+    {
+        detail::TableRead read(state());
+        return detail::check(bus_table_put_if(read.raw(), key.data(), key.size(), expected.data(),
+                   expected.size(), value.data(), value.size())) == 1;
+    }
+
+    /** Like the other compare_and_set(), but expects a result of get(). */
+    template <typename Text>
+    [[nodiscard]] bool compare_and_set(
+        BytesView key, const std::optional<Text> &expected, BytesView value)
+    {
+        return compare_and_set(key, expected ? BytesView(*expected) : BytesView(), value);
+    }
+
+    /**
+     * Adds to a counter atomically, and returns the new number. The value is decimal text, and an
+     * absent key counts as 0. Throws BUS_ERR_INVALID_ARGUMENT if the value is not a number or the
+     * sum would overflow, and like compare_and_set().
+     */
+    std::int64_t add(BytesView key, std::int64_t amount = 1)
+    {
+        detail::TableRead read(state());
+        std::int64_t sum;
+        detail::check(bus_table_add(read.raw(), key.data(), key.size(), amount, &sum));
+        return sum;
     }
 
     /** Returns a copy of the value of a key, or nothing if the table does not have the key. */

@@ -223,6 +223,7 @@ pub const BUS_ERR_REMOTE_ERROR: bus_err = 1020;
 pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
 pub const BUS_ERR_INTERRUPTED: bus_err = 1022;
 pub const BUS_ERR_WOULD_BLOCK: bus_err = 1023;
+pub const BUS_ERR_IN_DOUBT: bus_err = 1024;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
@@ -245,6 +246,7 @@ pub type bus_acl_resource = c_int;
 pub type bus_acl_pattern = c_int;
 pub type bus_acl_operation = c_int;
 pub type bus_acl_permission = c_int;
+pub type bus_table_wait_callback = Option<unsafe extern "C" fn(context: *mut c_void, is_waiting: bool)>;
 
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
@@ -964,6 +966,9 @@ extern "C" {
     pub fn bus_table_flush(table: *mut bus_table, timeout_ms: c_int) -> c_int;
     pub fn bus_table_send_async(table: *mut bus_table, message: *const bus_message) -> c_int;
     pub fn bus_table_on_delivery(table: *mut bus_table, callback: bus_delivery_callback, context: *mut c_void);
+    pub fn bus_table_put_if(table: *mut bus_table, key: *const c_void, key_size: usize, expected: *const c_void, expected_size: usize, value: *const c_void, value_size: usize) -> c_int;
+    pub fn bus_table_add(table: *mut bus_table, key: *const c_void, key_size: usize, amount: i64, sum: *mut i64) -> c_int;
+    pub fn bus_table_on_wait(table: *mut bus_table, callback: bus_table_wait_callback, context: *mut c_void);
     pub fn bus_table_get(table: *mut bus_table, key: *const c_void, key_size: usize, entry: *mut bus_entry) -> c_int;
     pub fn bus_table_count(table: *mut bus_table, count: *mut usize) -> c_int;
     pub fn bus_table_list(table: *mut bus_table, entries: *mut *mut bus_entries) -> c_int;

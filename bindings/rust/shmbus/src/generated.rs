@@ -290,4 +290,6 @@ impl ErrorCode {
     pub const INTERRUPTED: Self = Self(sys::BUS_ERR_INTERRUPTED);
     /// `the call would have to wait`
     pub const WOULD_BLOCK: Self = Self(sys::BUS_ERR_WOULD_BLOCK);
+    /// `the write may or may not have taken effect`
+    pub const IN_DOUBT: Self = Self(sys::BUS_ERR_IN_DOUBT);
 }

@@ -7,7 +7,7 @@ use crate::error::{c_string, check, check_unit, to_slice};
 use crate::{sys, Bus, Config, Result, Stopper, Waker};
 use std::os::raw::{c_int, c_void};
 use std::os::unix::io::BorrowedFd;
-use std::ptr::null_mut;
+use std::ptr::{null, null_mut};
 use std::time::Duration;
 
 type Put =
@@ -126,6 +126,35 @@ impl Table {
     pub fn flush(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
         let timeout = timeout_ms(timeout.into());
         check_unit(unsafe { sys::bus_table_flush(self.raw()?, timeout) })
+    }
+
+    /// Sets a key only if it has the value `expected`, atomically, and returns whether it did. With
+    /// `None`, `expected` requires that the key is absent, and `value` removes it. Fails with
+    /// `IN_DOUBT` if the write may have taken effect. After the other errors of
+    /// `bus_table_put_if()`, it has not.
+    pub fn compare_and_set(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        expected: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<bool> {
+        let to_c =
+            |bytes: Option<&[u8]>| bytes.map_or((null(), 0), |b| (b.as_ptr().cast(), b.len()));
+        let (key, old, new) = (to_c(Some(key.as_ref())), to_c(expected), to_c(value));
+        let raw = self.raw()?;
+        let rc = unsafe { sys::bus_table_put_if(raw, key.0, key.1, old.0, old.1, new.0, new.1) };
+        Ok(check(rc)? == 1)
+    }
+
+    /// Adds to a counter atomically, and returns the new number. The value is decimal text, and an
+    /// absent key counts as 0. Fails with `INVALID_ARGUMENT` if the value is not a number or the
+    /// sum would overflow, and like [`compare_and_set`](Self::compare_and_set).
+    pub fn add(&mut self, key: impl AsRef<[u8]>, amount: i64) -> Result<i64> {
+        let (key, raw, mut sum) = (key.as_ref(), self.raw()?, 0);
+        check(unsafe {
+            sys::bus_table_add(raw, key.as_ptr().cast(), key.len(), amount, &mut sum)
+        })?;
+        Ok(sum)
     }
 
     /// Returns the value of a key, or `None` if the table does not have the key.

@@ -48,6 +48,20 @@ fn tables_are_maps() -> Result<()> {
 }
 
 #[test]
+fn tables_compare_and_set() -> Result<()> {
+    let (mut table, mut other) = (open("atomic", None)?, open("atomic", None)?);
+    assert!(table.compare_and_set("mode", None, Some(b""))?);
+    assert!(!other.compare_and_set("mode", None, Some(b"idle"))?);
+    assert!(other.compare_and_set("mode", Some(b""), Some(b"busy"))?);
+    assert_eq!(table.add("mode", 1).unwrap_err().code(), ErrorCode::INVALID_ARGUMENT);
+
+    assert!(table.compare_and_set("mode", Some(b"busy"), None)?);
+    assert_eq!(table.get("mode")?, None);
+    assert_eq!((table.add("visits", 1)?, other.add("visits", -3)?), (1, -2));
+    Ok(())
+}
+
+#[test]
 fn tables_reject_misuse() -> Result<()> {
     let bus = Bus::open(&Config::new())?;
     let code = |name| Table::new(&bus, name, &Config::new()).unwrap_err().code();

@@ -22,7 +22,14 @@
 enum { TOPIC_OFFSETS = TOPICS };
 
 /** The producers of a topic. Each numbers its batches, and appends each of them at most once. */
-enum sim_writer { WRITER_IDEMPOTENT, WRITER_ACKS_ONE, WRITER_DIRECT, WRITERS };
+enum sim_writer {
+    WRITER_IDEMPOTENT,
+    WRITER_ACKS_ONE,
+    WRITER_DIRECT,
+    WRITER_COUNTER_1,
+    WRITER_COUNTER_2,
+    WRITERS
+};
 
 /** The writer of transactional batches and markers, whose order transaction/ checks. */
 enum { WRITER_TRANSACTIONAL = -1 };

@@ -24,6 +24,9 @@ extern const struct sim_client sim_durable_consumer;    /* Fetch with read_durab
 extern const struct sim_client sim_group_member;        /* joins a group and commits offsets */
 extern const struct sim_client sim_offset_reader;       /* OffsetFetch from any broker */
 
+/** Two clients for each topic that increment one counter with AppendIf. */
+extern const struct sim_workload sim_counter_workload;
+
 /** The wait of a client for an acknowledgement, over all its attempts. */
 struct sim_wait {
     int64_t since_ms; /* 0 if it does not wait */

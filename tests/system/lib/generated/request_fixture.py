@@ -171,6 +171,8 @@ class Fixture:
         if name in ("OpenSegment", "DetachPartition", "ReportStall"):
             attached = self.call("AttachPartition", client=client, access=2)
             return {"generation": attached["generation"]}
+        if name == "AppendIf":
+            return {**self.create_topic(**COMPACTED), "key": b"k"}
         if name == "RetainRecords":
             for topic in "service", "service.replies":  # they exist after the first time
                 self.request("CreateTopics", **self.topic_values(topic))

@@ -262,6 +262,12 @@ def produce(run):
     send_batch(run)
 
 
+@varies("AppendIf")
+def append_if(run):
+    run.use("records")
+    run.call("AppendIf", cluster_id=None, key=run.name.encode(), timestamp_ms=1000)
+
+
 @varies("DeleteRecords")
 def delete_records(run):
     run.use("trimmed")
