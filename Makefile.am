@@ -143,6 +143,9 @@ SLOW_TESTS = \
 	tests/system/fault/hostile_fields.py \
 	tests/packages/image.py \
 	tests/bindings/examples.py \
+	tests/bindings/frameworks/celery_current.py \
+	tests/bindings/frameworks/celery_workers.py \
+	tests/bindings/frameworks/django_workers.py \
 	tests/system/forward/faults.py \
 	tests/system/cluster/faults.py \
 	tests/system/table/coordination.py \

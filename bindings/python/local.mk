@@ -26,8 +26,24 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/pytest_plugin.py \
 	bindings/python/shmbus/testing.py
 
+PYTHON_CELERY = \
+	bindings/python/shmbus/celery/__init__.py \
+	bindings/python/shmbus/celery/_bus.py \
+	bindings/python/shmbus/celery/_channel.py \
+	bindings/python/shmbus/celery/_transient.py \
+	bindings/python/shmbus/celery/_transport.py
+
+PYTHON_DJANGO = \
+	bindings/python/shmbus/django/__init__.py \
+	bindings/python/shmbus/django/_api.py \
+	bindings/python/shmbus/django/_backend.py \
+	bindings/python/shmbus/django/_store.py
+PYTHON_COMMANDS = bindings/python/shmbus/django/management/commands/shmbus_worker.py
+
+PYTHON_FILES = $(PYTHON_PACKAGE) $(PYTHON_CELERY) $(PYTHON_DJANGO) $(PYTHON_COMMANDS)
+
 EXTRA_DIST += \
-	$(PYTHON_PACKAGE) \
+	$(PYTHON_FILES) \
 	bindings/python/MANIFEST.in \
 	bindings/python/README.md \
 	bindings/python/pyproject.toml \
@@ -76,6 +92,12 @@ if WITH_PYTHON
 pymoduledir = $(pyexecdir)/shmbus
 pymodule_DATA = $(PYTHON_PACKAGE)
 pymodule_LTLIBRARIES = bindings/python/_native.la
+pycelerydir = $(pymoduledir)/celery
+pycelery_DATA = $(PYTHON_CELERY)
+pydjangodir = $(pymoduledir)/django
+pydjango_DATA = $(PYTHON_DJANGO)
+pycommandsdir = $(pydjangodir)/management/commands
+pycommands_DATA = $(PYTHON_COMMANDS)
 
 bindings_python__native_la_SOURCES = \
 	bindings/python/src/admin.c \
@@ -113,10 +135,10 @@ noinst_DATA += bindings/python/package.stamp
 CLEANFILES += bindings/python/sanitized-python
 CLEANFILES += bindings/python/package.stamp bindings/python/shmbus/_native.abi3.so
 DISTCLEANFILES = $(PYTHON_LINKS)
-PYTHON_LINKS = `test $(srcdir) = . || echo $(PYTHON_PACKAGE)`
+PYTHON_LINKS = `test $(srcdir) = . || echo $(PYTHON_FILES)`
 
 bindings/python/package.stamp: Makefile
-	$(AM_V_GEN)$(MKDIR_P) bindings/python/shmbus && \
+	$(AM_V_GEN)$(MKDIR_P) `dirname $(PYTHON_FILES)` && \
 	for file in $(PYTHON_LINKS); do ln -sf "$(abs_srcdir)/$$file" $$file || exit; done && \
 	ln -sf ../.libs/_native.abi3.so bindings/python/shmbus/ && touch $@
 endif

@@ -6,8 +6,17 @@ BINDING_TESTS = \
 	tests/bindings/dashboard.py \
 	tests/bindings/examples.py \
 	tests/bindings/exchange.py \
+	tests/bindings/frameworks/celery_current.py \
+	tests/bindings/frameworks/celery_workers.py \
+	tests/bindings/frameworks/django_workers.py \
 	tests/bindings/rust.py \
 	tests/bindings/shop.py \
 	tests/bindings/web.py
 TESTS += $(BINDING_TESTS)
 EXTRA_DIST += $(BINDING_TESTS) tests/bindings/peers tests/bindings/toolchain.py
+EXTRA_DIST += \
+	tests/bindings/frameworks/application.py \
+	tests/bindings/frameworks/celery_app.py \
+	tests/bindings/frameworks/conda-packages \
+	tests/bindings/frameworks/django_app.py \
+	tests/bindings/frameworks/journal.py

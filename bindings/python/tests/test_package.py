@@ -41,8 +41,17 @@ class PackageTest(BusTest):
         for name in ("_native.abi3.so", "_native.pyi", "py.typed"):
             self.assertTrue((work / "site/shmbus" / name).exists(), name)
 
+        # pip and make each have a list of what belongs to the package.
+        for path in PROJECT.glob("shmbus/**/*.py"):
+            for root in work / "site", BUILD / "bindings/python":
+                self.assertTrue((root / path.relative_to(PROJECT)).exists(), (root, path))
+
         self.run_program(*self.script("shmbus.Producer().send(topic, b'installed')"), env=env)
         self.assertEqual(self.values(), [b"installed"])
+
+    def test_the_package_imports_no_framework(self):
+        code = "import sys; print({'celery', 'django', 'kombu'} & set(sys.modules))"
+        self.assertEqual(self.run_program(*self.script(code)).stdout, "set()\n")
 
     def test_the_stubs_name_what_the_module_has(self):
         stubs = (PROJECT / "shmbus/_native.pyi").read_text()

@@ -1,0 +1,12 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A backend for Django's tasks; see docs/how-to/django-tasks.md.
+
+    INSTALLED_APPS = [..., "shmbus.django"]
+    TASKS = {"default": {"BACKEND": "shmbus.django.TaskBackend"}}
+
+`manage.py shmbus_worker` runs the tasks.
+"""
+
+from ._backend import TaskBackend
+
+__all__ = ["TaskBackend"]

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The command `manage.py shmbus_worker`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import signal
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError
+
+import shmbus
+from shmbus.django import TaskBackend
+from shmbus.django._api import task_backends
+
+
+async def _serve(backend: TaskBackend, workers: list[shmbus.Queue], concurrency: int) -> None:
+    """Runs tasks until SIGTERM, or until one of the workers fails."""
+
+    def stop() -> None:
+        for worker in workers:
+            worker.stop()
+
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
+    runs = [asyncio.create_task(each.run_async(backend.run_job, concurrency)) for each in workers]
+
+    # After a failure, the tasks of the other queues may still finish.
+    await asyncio.wait(runs, return_when=asyncio.FIRST_COMPLETED)
+    stop()
+    await asyncio.wait(runs)
+    for run in runs:
+        run.result()
+
+
+class Command(BaseCommand):
+    help = "Runs the tasks of a shmbus backend. At SIGTERM, finishes the running ones and exits."
+
+    def add_arguments(self, parser: argparse.ArgumentParser) -> None:
+        parser.add_argument("queues", nargs="*", help="default: all QUEUES of the backend")
+        parser.add_argument("--backend", default="default", help="its name in the setting TASKS")
+        parser.add_argument(
+            "--concurrency", type=int, default=1, help="the threads for each queue; default: 1"
+        )
+
+    def handle(self, *_: Any, **options: Any) -> None:
+        alias = options["backend"]
+        backend = task_backends[alias]
+        if not isinstance(backend, TaskBackend):
+            raise CommandError(f"the BACKEND of TASKS[{alias!r}] is not shmbus.django.TaskBackend")
+
+        queues = options["queues"] or sorted(backend.queues) or ["default"]
+        for queue in queues:
+            if backend.queues and queue not in backend.queues:
+                raise CommandError(f"the queue {queue} is not in the QUEUES of TASKS[{alias!r}]")
+
+        try:
+            workers = [backend.open_worker(queue) for queue in queues]
+            self.stdout.write(f"running the tasks of {', '.join(queues)}")
+            asyncio.run(_serve(backend, workers, options["concurrency"]))
+        except shmbus.Error as error:
+            raise CommandError(str(error)) from error
