@@ -52,6 +52,7 @@ COMMANDS = (
     "table create",
     "table alter",
     "table put",
+    "table add",
     "table get",
     "table list",
     "table watch",

@@ -109,7 +109,7 @@ static const struct opt_def put_options[] = {
 
 static const char *const put_examples[] = {
     "$0 table put robots arm idle",
-    "$0 table put --if-value idle robots arm busy",
+    "$0 table put --if-absent robots crane idle",
     "date | $0 table put robots started",
     NULL,
 };
