@@ -19,6 +19,7 @@
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 #include "runtime/clock_source.h"
+#include "transport/dialer.h"
 #include "transport/transport.h"
 
 #include <errno.h>
@@ -121,6 +122,18 @@ update_revocations(const struct controller *controller)
 }
 
 static void
+update_optional_brokers(const struct controller *controller)
+{
+    const struct metadata_image *image = &controller->image;
+    int32_t nodes[CLUSTER_NODES_MAX] = {0};
+    size_t count = 0;
+    for (size_t i = 0; i < image->node_count; i++)
+        if (!node_has_any_role(&image->nodes[i]))
+            nodes[count++] = image->nodes[i].id;
+    dialer_set_optional(controller->transport, nodes, count);
+}
+
+static void
 update_transport(const struct controller *controller)
 {
     const struct metadata_image *image = &controller->image;
@@ -129,6 +142,7 @@ update_transport(const struct controller *controller)
         return;
 
     update_revocations(controller);
+    update_optional_brokers(controller);
 
     /* A broker that was given up as lost stays in the image, but may no longer connect. */
     struct transport_peer peers[CLUSTER_NODES_MAX];

@@ -130,7 +130,7 @@ start_attempt(struct probe *probe)
         finish_attempt(probe, ETIMEDOUT);
 
     /* After a failure, look the name up again, since the broker may have moved. */
-    resolver_poll(&probe->resolver);
+    resolver_poll(&probe->resolver, TRACE_WARNING);
     if (addresses->count == 0 || probe->failures > 0)
         resolver_refresh(&probe->resolver, loop_now_ms(probe->all->server->options.loop));
 

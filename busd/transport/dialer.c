@@ -39,6 +39,8 @@ struct remote_broker {
     struct tcp_address source;  /* if that is a name: where it has last connected from, or zeros */
     struct tcp_address working; /* the target to use until it fails, or zeros */
     size_t dial_count;          /* selects the next target */
+    bool is_optional;           /* see dialer_set_optional() */
+    bool is_failure_logged;     /* since the last control connection */
     struct redial {
         uint64_t connection; /* 0 while waiting to dial */
         int64_t due_ms;
@@ -58,6 +60,8 @@ struct remote_broker {
 struct dialer {
     struct transport *transport;
     struct remote_broker *brokers;
+    size_t optional_count; /* see dialer_set_optional(); both are protected by transport.lock */
+    int32_t optional[TRANSPORT_PEERS_MAX];
     size_t bootstrap_count;
     struct resolver bootstrap[];
 };
@@ -176,6 +180,28 @@ is_listed(const struct member_list *list, const struct member *member)
     return false;
 }
 
+void
+dialer_set_optional(struct transport *transport, const int32_t *nodes, size_t count)
+{
+    MUST(count <= TRANSPORT_PEERS_MAX);
+    pthread_mutex_lock(&transport->lock);
+    memcpy(transport->dialer->optional, nodes, count * sizeof *nodes);
+    transport->dialer->optional_count = count;
+    transport->members_changed = true;
+    pthread_mutex_unlock(&transport->lock);
+}
+
+static bool
+is_optional(const struct dialer *dialer, int32_t node)
+{
+    bool is_found = false;
+    pthread_mutex_lock(&dialer->transport->lock);
+    for (size_t i = 0; i < dialer->optional_count; i++)
+        is_found |= dialer->optional[i] == node;
+    pthread_mutex_unlock(&dialer->transport->lock);
+    return is_found;
+}
+
 /** Makes dialer->brokers follow the list of members. */
 static void
 update_brokers(struct dialer *dialer)
@@ -211,6 +237,7 @@ update_brokers(struct dialer *dialer)
         memcpy(broker->listed.key, member->key, PEER_KEY_BYTES);
         memcpy(broker->listed.host, member->host, sizeof member->host);
         broker->listed.port = member->port;
+        broker->is_optional = is_optional(dialer, member->node);
     }
 }
 
@@ -459,8 +486,15 @@ log_failure(struct remote_broker *broker)
 {
     char address[PEER_ADDRESS_BYTES];
     peer_format_address(address, broker->address.host, broker->address.port);
-    trace(TRACE_WARNING, "cannot connect to broker %d at %s: %s", broker->listed.node, address,
-        broker->failure.reason);
+
+    if (!broker->is_optional)
+        trace(TRACE_WARNING, "cannot connect to broker %d at %s: %s", broker->listed.node, address,
+            broker->failure.reason);
+    else if (!broker->is_failure_logged)
+        trace(TRACE_INFO,
+            "cannot connect to broker %d at %s, which has no roles and may be absent: %s",
+            broker->listed.node, address, broker->failure.reason);
+    broker->is_failure_logged = true;
 }
 
 const char *
@@ -480,6 +514,8 @@ dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection
     int64_t pause_ms = REDIAL_MS_MIN << min_i64(failures, FAILURES_BEFORE_LOGGING);
     *redial =
         (struct redial){.due_ms = now_ms + min_i64(pause_ms, REDIAL_MS_MAX), .failures = failures};
+    if (connection->was_established && connection->channel == PEER_CONTROL)
+        broker->is_failure_logged = false;
     if (connection->was_established)
         return NULL;
 
@@ -561,10 +597,10 @@ dialer_run(struct dialer *dialer, int64_t now_ms)
 
     update_brokers(dialer);
     for (size_t i = 0; i < dialer->bootstrap_count; i++)
-        resolver_poll(&dialer->bootstrap[i]);
+        resolver_poll(&dialer->bootstrap[i], TRACE_WARNING);
 
     for (struct remote_broker *broker = dialer->brokers; broker; broker = broker->next) {
-        resolver_poll(&broker->address);
+        resolver_poll(&broker->address, broker->is_optional ? TRACE_DEBUG : TRACE_WARNING);
         /* Repeat a failed look-up even while another target works and nothing is dialed, so that
          * the fault ends when the name resolves again. */
         if (broker->address.error)

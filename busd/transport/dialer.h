@@ -23,6 +23,12 @@ int dialer_new(struct transport *transport, const struct transport_options *opti
 /** Frees `dialer`, which may be NULL. Thread: any, once the peer thread has ended. */
 void dialer_free(struct dialer *dialer);
 
+/**
+ * Replaces the ids of the brokers that may come and go, at most TRANSPORT_PEERS_MAX. A failure to
+ * reach one of them is logged once, and not as a warning. Thread: any.
+ */
+void dialer_set_optional(struct transport *transport, const int32_t *nodes, size_t count);
+
 /** Follows the list of members, and dials where that is due. Returns when to run it again. */
 int64_t dialer_run(struct dialer *dialer, int64_t now_ms);
 

@@ -98,7 +98,7 @@ resolver_refresh(struct resolver *resolver, int64_t now_ms)
 }
 
 void
-resolver_poll(struct resolver *resolver)
+resolver_poll(struct resolver *resolver, enum trace_level level)
 {
     const struct name_lookup *lookup = resolver->lookup;
     /* The thread drops its reference when the result is complete. */
@@ -106,7 +106,7 @@ resolver_poll(struct resolver *resolver)
         return;
 
     if (lookup->error && !resolver->error)
-        trace(TRACE_WARNING, "the name %s does not resolve, will retry: %s", resolver->host,
+        trace(level, "the name %s does not resolve, will retry: %s", resolver->host,
             gai_strerror(lookup->error));
 
     /* After a failure, keep the old addresses, which may well still work. */

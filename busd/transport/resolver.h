@@ -7,6 +7,7 @@
 #ifndef TRANSPORT_RESOLVER_H
 #define TRANSPORT_RESOLVER_H
 
+#include "base/trace.h"
 #include "runtime/host.h"
 #include "transport/transport.h"
 
@@ -35,8 +36,8 @@ bool resolver_set(struct resolver *resolver, const char *host, int32_t port);
 /** Starts a look-up, unless the host is numeric, or one is in progress or has just been made. */
 void resolver_refresh(struct resolver *resolver, int64_t now_ms);
 
-/** Takes over the result of the look-up, if that has ended. */
-void resolver_poll(struct resolver *resolver);
+/** Takes over the result of the look-up, if that has ended. Logs a new failure at `level`. */
+void resolver_poll(struct resolver *resolver, enum trace_level level);
 
 /** Abandons the look-up in progress. */
 void resolver_fini(struct resolver *resolver);

@@ -551,6 +551,18 @@ def test_device(page):
         page.wait_for_text("64.0 MiB of memory", "viewer", "2 behind")
 
 
+def test_absent_host_without_roles(page):
+    """The absence of a host without roles causes no warning."""
+    with cluster.Cluster(1, settings=web.LISTENER) as own:
+        laptop = own.add({"node.roles": ""})
+        assert laptop.stop() == 0
+        own.wait_fenced(laptop)
+
+        page.open(web.url(own.node(1)))
+        page.wait_for_text("1 of 2", "absent")
+        assert not [text for text in page.texts(".warn, .bad") if "broker" in text.lower()]
+
+
 def test_no_errors(page):
     """No script has failed or violated the policy."""
     assert not page.errors

@@ -78,6 +78,9 @@ def test_absent():
         device.busctl("produce", "--delay", "500ms", "later", stdin="dock\n")
         assert "dock" in device.busctl("work", "--count", 1, "later", "--", "cat").stdout
 
+        device.busd.wait_for_line(".*cannot connect to broker 2")
+        assert not re.findall("WARNING.*broker 2.*", device.busd.err())
+
 
 @pytest.mark.needs("nft")
 def test_firewall():
@@ -92,6 +95,7 @@ def test_firewall():
 
     assert laptop.run("nft", "delete table ip wall").returncode == 0
     expect_healthy_device(absent=0)
+    assert not re.findall("(?:WARNING|omitted.*cannot connect).*broker 2.*", device.busd.err())
 
 
 def test_keeps_roles():

@@ -10,6 +10,7 @@
 #include "base/list.h"
 #include "protocol/messages.h"
 #include "record/crc32c.h"
+#include "transport/dialer.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -441,6 +442,15 @@ const struct transport_peer *
 transport_self(const struct transport *t)
 {
     return &t->self;
+}
+
+/* The simulated network does not log failed dials. */
+void
+dialer_set_optional(struct transport *t, const int32_t *nodes, size_t count)
+{
+    (void)t;
+    (void)nodes;
+    (void)count;
 }
 
 void
