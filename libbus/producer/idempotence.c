@@ -331,6 +331,10 @@ assign_sequence(struct partition_writer *writer, struct producer_batch *batch)
     batch_seal(batch->bytes, batch->size);
     batch->is_in_doubt = false;
     idempotence_advance(&writer->idempotence, batch->records);
+
+    /* After a long outage, the oldest batch is about to expire. If it did so during a pause, it
+     * would leave a new gap, and so would each of its successors. So send it at once. */
+    batch->retry_ns = 0;
 }
 
 bool
