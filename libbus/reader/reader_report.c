@@ -8,6 +8,15 @@
 
 #include <inttypes.h>
 
+static const char *
+explain_skip(const struct reader_context *context)
+{
+    if (context->settings->consume_mode == SETTING_CONSUME_LATEST)
+        return "with consume.mode=latest, that is normal after a pause or a lost connection";
+    return "raise the topic's retention or, unless the consumer was stopped or disconnected, "
+           "consume faster";
+}
+
 void
 reader_report_reset(struct reader_context *context, struct partition_reader *reader)
 {
@@ -21,8 +30,8 @@ reader_report_reset(struct reader_context *context, struct partition_reader *rea
         counter_add(&context->counters.skipped_records, (uint64_t)(to - from));
         client_log(context->bus, context->may_skip_records ? BUS_LOG_DEBUG : BUS_LOG_WARNING,
             "%s-%d: skipped offsets %" PRId64 " to %" PRId64 ", because the record at the position "
-            "was deleted before it was read: consume faster, or raise the topic's retention",
-            reader->topic, reader->partition, from, to - 1);
+            "was deleted before it was read: %s",
+            reader->topic, reader->partition, from, to - 1, explain_skip(context));
     } else {
         client_log(context->bus, BUS_LOG_WARNING,
             "%s-%d: went back from offset %" PRId64 " to %" PRId64 ", because the log ends before "

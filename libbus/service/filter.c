@@ -186,7 +186,8 @@ has_expired(struct request_filter *filter, const struct bus_record *record,
     if (restart_if_due(&filter->warned_ms, now_ms, WARNING_INTERVAL_MS))
         client_log(bus, BUS_LOG_WARNING,
             "%s-%d: skipping requests from offset %lld that have expired by the leader's clock: "
-            "add servers, or raise the timeout of the requests",
+            "they were delayed by an outage or by busy servers; if the servers are busy, add more, "
+            "or raise the timeout of the requests",
             record->topic, record->partition, (long long)record->offset);
     return true;
 }

@@ -94,7 +94,8 @@ locks_maintain(struct worker_context *context, struct worker_partition *partitio
     remove_lost(context, partition, now_ns,
         partition->must_claim
             ? "its leader is not available"
-            : "the job has exceeded max.job.duration.ms, or the worker or busd was stalled");
+            : "the job has exceeded max.job.duration.ms, busd was unreachable, or the worker or "
+              "busd was stalled");
 
     for (size_t i = 0; i < jobs->count; i++) {
         const struct job *job = &jobs->items[i];

@@ -136,6 +136,7 @@ def test_reports_resets(bus):
     assert one.do("poll -1")[:3] == ["assigned cut 0 2", "reset cut 0 2 7", "read cut 0 7"]
     one.do("commit")
     assert "6 group cut: assigned cut-0\n4 cut-0: skipped offsets 2 to 6" in one.process.err()
+    assert "unless the consumer was stopped" in one.process.err()
     counters = {name: value for name, value in one.counters().items() if value}
     expected = {"records": 3, "bytes": 3, "direct_records": 3, "rebalances": 1, "commits": 1}
     assert counters == {**expected, "offset_resets": 1, "skipped_records": 5}, counters

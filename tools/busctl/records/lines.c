@@ -439,7 +439,8 @@ fail_lost_lock(const struct run *run)
 {
     return err_set(BUS_ERR_REMOTE_ERROR,
         "%s was killed, because the lock on %s-%d at offset %lld was lost before its answer (after "
-        "max.job.duration.ms, or while this process or busd was stalled): %s",
+        "max.job.duration.ms, while busd was unreachable, or while this process or busd was "
+        "stalled): %s",
         run->process.name, run->worker->topic, (int)run->lease_job.partition,
         (long long)run->lease_job.offset, explain_silence(run, run->lease_job.line_start));
 }
