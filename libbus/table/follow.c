@@ -55,6 +55,19 @@ mark_outdated(struct bus_table *table)
         (void)bus_assign(table->consumer, NULL, 0);
     table->reader = NULL;
     table->is_missing = false;
+    table->has_short_waits = false;
+}
+
+/*
+ * Returns the deadline for a response. On a slow link, the usual wait grows to several seconds, so
+ * that a load can succeed. A read that only checks its contents through a forwarded socket must not
+ * block for that long, and its reader goes on fetching even if the check fails.
+ */
+static int64_t
+request_deadline_ns(const struct bus_table *table)
+{
+    return table->has_short_waits ? clock_mono_ns() + READER_BUSD_WAIT_MS * NS_PER_MS
+                                  : reader_deadline_ns(table->bus);
 }
 
 /* Makes reads fail with the error `rc` until a load succeeds. Returns `rc`. */
@@ -343,7 +356,7 @@ request_offset(const struct bus_table *table, int64_t which, enum isolation_leve
 
     /* This end must cover every acknowledged write, which that of a replaced leader does not. */
     query.needs_lease = which == BUS_OFFSET_END && isolation == ISOLATION_LEVEL_UNCOMMITTED;
-    return list_offsets(table->bus, &query, reader_deadline_ns(table->bus), found);
+    return list_offsets(table->bus, &query, request_deadline_ns(table), found);
 }
 
 /* Assigns the partition at its beginning. */
@@ -457,10 +470,9 @@ update_definition(struct bus_table *table)
         return 0;
 
     /* Get the etag first, so that a change during the requests causes another update. */
-    struct metadata_etag etag = local_broker_get_etag(table->bus, reader_deadline_ns(table->bus));
+    struct metadata_etag etag = local_broker_get_etag(table->bus, request_deadline_ns(table));
     struct table_definition found;
-    int rc =
-        table_definition_fetch(table->bus, table->name, reader_deadline_ns(table->bus), &found);
+    int rc = table_definition_fetch(table->bus, table->name, request_deadline_ns(table), &found);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         rc = mark_missing(table, rc);
     if (rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
@@ -509,7 +521,7 @@ compare_with_leader(struct bus_table *table, const struct offset_result *end)
 
     if (reader->epoch >= 0 && end->leader_epoch > reader->epoch)
         rc = reader_find_epoch_end(
-            table->bus, table->name, 0, reader->epoch, reader_deadline_ns(table->bus), &epoch_end);
+            table->bus, table->name, 0, reader->epoch, request_deadline_ns(table), &epoch_end);
     if (rc == 0 && table->definition.loses_old_records)
         rc = request_offset(table, BUS_OFFSET_BEGINNING, ISOLATION_LEVEL_UNCOMMITTED, &start);
     if (rc < 0)
@@ -675,7 +687,7 @@ needs_request(const struct bus_table *table)
 static int
 check_leader(const struct bus_table *table)
 {
-    return router_check_leader(table->bus, table->name, 0, reader_deadline_ns(table->bus));
+    return router_check_leader(table->bus, table->name, 0, request_deadline_ns(table));
 }
 
 /* Makes the requests that a read needs. Fails like catch_up(). */
@@ -717,7 +729,10 @@ table_update(struct bus_table *table)
             return would_block(table);
 
         int64_t start_ns = clock_mono_ns();
+        table->has_short_waits = table->reader && conn_is_forwarded(table->bus->conn);
         int rc = request_update(table);
+        table->has_short_waits = false;
+
         record_result(table, rc, start_ns);
         update_stall(table, is_transient(table, rc) ? rc : 0);
         contents_expire(&table->contents);

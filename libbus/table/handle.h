@@ -53,6 +53,7 @@ struct bus_table {
     int64_t expected_position;  /* of the reader, less its `transaction_offsets` */
     int64_t own_end;            /* reads must show the log up to here */
     bool has_missed_own_end;    /* the last wait for that has failed */
+    bool has_short_waits;       /* see request_deadline_ns() */
     int64_t checked_ns;         /* when the reader was last known to be at the leader's end */
     int64_t retry_ns;           /* reads make no request before this time */
     uint32_t retry_conn_epoch;  /* the connection's epoch when that was set */

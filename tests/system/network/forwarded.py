@@ -3,8 +3,12 @@
 to no other while it may still be running."""
 
 import contextlib
+import signal
 import struct
 import subprocess
+import sys
+import threading
+import time
 
 import cluster
 import group_member
@@ -12,9 +16,13 @@ import harness
 import pytest
 import ssh
 
+sys.path.insert(0, str(harness.SOURCE / "tests/system/table"))
+import table_client  # noqa: E402
+
 pytestmark = ssh.NEEDS
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
+TABLE_CLIENT = harness.BUILD / "tests/system/table/table_client"
 PARTITION_ALL = -2
 SETTINGS = {**harness.SMALL_SEGMENTS, **group_member.SETTINGS}
 
@@ -248,7 +256,8 @@ class Job:
         self.device.busctl("produce", queue, stdin="job\n")
 
         command = "flock", self.lock, "sh", "-c", "echo running; exec sleep infinity"
-        start(laptop, "work", queue, "--", *command).wait_for_line("running")
+        self.worker = start(laptop, "work", queue, "--", *command)
+        self.worker.wait_for_line("running")
 
     def start_successor(self):
         command = "sh", "-c", f"flock -n {self.lock} echo alone || echo twice"
@@ -271,6 +280,36 @@ def test_job_after_hang_up(single, brokers):
             job.start_successor()
         for job in jobs:
             job.expect_one_worker()
+        jobs[1].worker.wait_for_line(".*lost the lock.*(unreachable|not available)")
+
+
+def test_table_on_slow_link(single):
+    """Late responses make a client more patient, but not the reads of a loaded table."""
+    single.busctl("table", "create", "gains")
+    single.busctl("table", "put", "gains", "arm", 1)
+    with connected(single) as laptop:
+        reader = table_client.Client(laptop, TABLE_CLIENT, "gains")
+
+        def is_current():
+            assert reader.get("arm") == "1"
+            return reader.call("connected")
+
+        laptop.ssh.signal(signal.SIGSTOP)
+        harness.until(lambda: not is_current(), "a request without a response")
+        time.sleep(2)  # the delay of the link
+        laptop.ssh.signal(signal.SIGCONT)
+        reader.sync()
+
+        # A request of sync() now waits for many times that delay. A read gives up long before.
+        laptop.ssh.signal(signal.SIGSTOP)
+        resume = threading.Timer(7, laptop.ssh.signal, [signal.SIGCONT])
+        resume.start()
+        harness.until(lambda: not is_current(), "a read that gives up")
+        resume.cancel()
+        laptop.ssh.signal(signal.SIGCONT)
+
+        single.busctl("table", "put", "gains", "arm", 2)
+        harness.until(lambda: reader.get("arm") == "2", "the new value")
 
 
 def test_reboot(bus):
