@@ -8,7 +8,6 @@ import struct
 import subprocess
 import sys
 import threading
-import time
 
 import cluster
 import group_member
@@ -296,8 +295,7 @@ def test_table_on_slow_link(single):
 
         laptop.ssh.signal(signal.SIGSTOP)
         harness.until(lambda: not is_current(), "a request without a response")
-        time.sleep(2)  # the delay of the link
-        laptop.ssh.signal(signal.SIGCONT)
+        threading.Timer(2, laptop.ssh.signal, [signal.SIGCONT]).start()  # the link's delay
         reader.sync()
 
         # A request of sync() now waits for many times that delay. A read gives up long before.
