@@ -100,6 +100,8 @@ measure_data_dir(const struct survey *s, struct space_finding *found)
     /* Little space is normal if data.full.policy deletes the oldest records. */
     found->is_low = !disk.deletes_oldest && (found->is_low || space_is_short(&disk.space));
     found->is_full |= log_manager_is_full(s->api->deps.manager, false);
+    if (found->is_full)
+        disk.space.full_in_ms = -1;
     describe_use(&disk.space, found->figures, sizeof found->figures);
 }
 
