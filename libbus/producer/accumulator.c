@@ -651,13 +651,23 @@ has_flush_backlog(const struct bus_topic *topic)
                                                      memory_order_relaxed) >= UNFLUSHED_BACKLOG;
 }
 
+/*
+ * Returns true if earlier batches wait for a compacted log, as on a full disk. A tombstone in a
+ * batch of its own can be larger than the record that it deletes, and would then free no space.
+ */
+static bool
+has_append_backlog(const struct partition_writer *writer)
+{
+    return writer->unsent > 0 && writer_is_compacted(writer);
+}
+
 bool
 writer_has_backlog(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
     if (writer_is_local_only(writer))
-        return has_flush_backlog(writer->topic);
+        return has_flush_backlog(writer->topic) || has_append_backlog(writer);
 
     /* Only in a cluster does a full set of requests in flight count as a backlog. */
     return writer->ack.batches >= UNCOMMITTED_BACKLOG ||
@@ -671,7 +681,8 @@ delay_batch(struct partition_writer *writer)
     if (writer->linger_deadline_ns != 0)
         return;
 
-    int64_t delay_ms = writer_is_local_only(writer) ? UNFLUSHED_DELAY_MS : DELAY_MS_MAX;
+    bool awaits_flush = writer_is_local_only(writer) && !has_append_backlog(writer);
+    int64_t delay_ms = awaits_flush ? UNFLUSHED_DELAY_MS : DELAY_MS_MAX;
     writer->linger_deadline_ns = clock_mono_ns() + delay_ms * NS_PER_MS;
     sender_wake(writer, writer->linger_deadline_ns);
 }

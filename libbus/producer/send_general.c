@@ -179,6 +179,11 @@ expects_append(const struct partition_writer *writer)
 static bool
 is_append_overdue(const struct partition_writer *writer)
 {
+    /* The disk is still full, although busd accepts tombstones. A wait for each of them would keep
+     * them from sharing batches. */
+    if (writer->is_using_reserve)
+        return true;
+
     /* On a full disk, each batch fails and leaves the queue empty. Measuring from when the log
      * became full keeps each following send from waiting again. */
     int64_t since_ns =
@@ -223,10 +228,15 @@ send_await_append(struct partition_writer *writer)
 static inline void
 send_at_end_of_call(struct partition_writer *writer)
 {
-    if (__builtin_expect(!writer->queue && !writer->topic->producer->batches_for_flush, 1))
+    if (__builtin_expect(!writer->queue && !writer->topic->producer->batches_for_flush, 1)) {
         writer_send(writer);
-    else
+    } else {
+        /* A crash of the process would lose a delayed batch, so first let a brief backlog end. */
+        if (writer->unsent > 0 && writer_has_backlog(writer))
+            await_append(writer);
         writer_send_or_delay(writer);
+    }
+
     if (__builtin_expect(writer->unsent > 0, 0))
         await_append(writer);
 }

@@ -110,6 +110,27 @@ search_log(struct log *log, int64_t end_offset)
 enum compaction_need { NEED_NONE, NEED_SOON, NEED_NOW };
 
 /*
+ * Returns the dirty bytes that justify a compaction of a log that gets no more space. Tombstones
+ * still arrive, and each compaction makes room for more. Even if they free no more than they take,
+ * a large log must not be rewritten for every few of them; apply_pause() decides about those.
+ */
+static int64_t
+dirty_bytes_when_full(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    if (!has_new_tombstone(log))
+        return 0;
+
+    int64_t size = log->end_position;
+    for (size_t i = 0; i + 1 < log->count; i++)
+        size += max_i64(log->segments[i]->end, 0);
+
+    /* The result must be well within the part of the reserve that tombstones may use. */
+    return min_i64(size / 32, disk_reserve_bytes(log->capacity_bytes) / 8);
+}
+
+/*
  * Returns true if enough was appended since the last compaction, or the last request for one.
  * Records that cannot be compacted yet thus cause only one request.
  */
@@ -130,8 +151,9 @@ has_enough_dirty_bytes(const struct log *log)
     /* The allowance is at least a quarter of the log, so this threshold grows with the log, which
      * limits how often a record is rewritten. A log that cannot be written to does not wait for
      * that. */
-    return dirty >=
-           max_i64(prealloc_has_failed(log) ? 0 : prealloc_allowance(log) / 4, DIRTY_BYTES_MIN);
+    int64_t threshold =
+        prealloc_has_failed(log) ? dirty_bytes_when_full(log) : prealloc_allowance(log) / 4;
+    return dirty >= max_i64(threshold, DIRTY_BYTES_MIN);
 }
 
 /* Until its first compaction since it was opened, any clean part of a log may have one. */
@@ -165,15 +187,22 @@ apply_pause(struct log *log, enum shortage_level level)
 }
 
 static enum compaction_need
-check_tombstones(struct log *log, enum shortage_level level, int64_t end_offset)
+find_need(struct log *log, enum shortage_level level, int64_t end_offset)
 {
-    if (!search_log(log, end_offset))
-        return NEED_SOON;
+    /* The state log has small values, and gets tombstones all the time. */
+    bool counts_tombstones = !log->options.is_state_log;
+    bool is_searching = counts_tombstones && !search_log(log, end_offset);
 
     pthread_mutex_lock(&log->mutex);
     bool may_free =
         has_new_tombstone(log) || (level == SHORTAGE_FULL && may_have_expired_tombstone(log));
-    enum compaction_need need = may_free ? apply_pause(log, level) : NEED_NONE;
+    enum compaction_need need = NEED_NONE;
+    if (has_enough_dirty_bytes(log))
+        need = NEED_NOW;
+    else if (is_searching)
+        need = NEED_SOON;
+    else if (counts_tombstones && may_free)
+        need = apply_pause(log, level);
     pthread_mutex_unlock(&log->mutex);
     return need;
 }
@@ -189,18 +218,14 @@ shortage_compact(struct log *log, enum shortage_level level)
     pthread_mutex_lock(&log->mutex);
     bool can_compact = has_cleaner && log->options.cleanup.compact && log_tail(log, &tail) == 0;
     bool is_running = can_compact && compaction_is_requested(log);
-    bool is_dirty = can_compact && has_enough_dirty_bytes(log);
     int64_t end_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
 
-    /* The state log has small values, and gets tombstones all the time. */
     enum compaction_need need = NEED_NONE;
     if (is_running)
         need = NEED_SOON;
-    else if (is_dirty)
-        need = NEED_NOW;
-    else if (can_compact && !log->options.is_state_log)
-        need = check_tombstones(log, level, end_offset);
+    else if (can_compact)
+        need = find_need(log, level, end_offset);
 
     pthread_mutex_lock(&log->mutex);
     if (need == NEED_NONE)

@@ -17,6 +17,8 @@ import small_disk
 from small_disk import allocated
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+sys.path.insert(0, str(harness.SOURCE / "tests/system/table"))
+import table_client  # noqa: E402
 from wire_client import batches, connection, fixture  # noqa: E402
 
 MIB = 1 << 20
@@ -79,7 +81,7 @@ def test_direct_deletions_after_crash():
 
         # The first keys do not exist, so no compaction can end the shortage during them.
         unknown = [f"{i:04000}" for i in range(100)]
-        done = bus.busctl("table", "delete", "t", *unknown, *keys)
+        done = bus.busctl("table", "delete", "-Xbatch.size=128", "t", *unknown, *keys)
         assert done.stderr.count("records are waiting") < 30, "each key waits for the fallback"
         expect_space(bus)
         assert bus.busctl("table", "list", "-f", "%k", "t").stdout == kept
@@ -196,6 +198,23 @@ def test_tombstones_wait_for_compaction(bus):
     assert produce(bus, "t", keys, None, "-Xbatch.size=200000")
 
 
+@pytest.mark.parametrize("client", ["libbus", "busctl"])
+def test_deletions_share_batches(bus, client):
+    """Tombstones fit into the reserve although they would not in a batch each."""
+    bus.busctl("table", "create", "t")
+    bus.busctl("topic", "create", "stream")
+    fill(bus, "stream")
+
+    count = 20_000
+    if client == "libbus":
+        writer = table_client.Client(bus, harness.BUILD / "tests/system/table/table_client", "t")
+        writer.call("delete_many", count)
+        writer.close()
+    else:
+        bus.busctl("table", "delete", "t", *range(count))
+    assert bus.partitions("t")[0]["end_offset"] == count
+
+
 def test_expired_tombstones_go(bus):
     """Tombstones that fill the disk are removed when they expire, without another write."""
     bus.busctl("config", "set", "data.max.bytes=1g")
@@ -222,6 +241,22 @@ def test_trickle_is_not_compacted_each_time(bus):
 
     # A slow host can only make this take longer.
     harness.until(has_compacted_thrice, "compactions")
+    assert time.monotonic() - start >= 1 + 2
+
+
+def test_useless_batches_are_not_compacted_each_time(bus):
+    """The pauses also apply to larger batches of tombstones that are a small part of the log."""
+    bus.busctl("table", "create", "t")
+    fill(bus, "t")
+    bus.busctl("topic", "compact", "t")
+
+    start = time.monotonic()
+    for key in "abc":
+        assert send(bus, "t", [key * 40_000], None)
+        line = f"t-0: compacted up to offset {bus.partitions('t')[0]['end_offset']} "
+        harness.until(lambda: line in bus.busd.err(), "the compaction")
+
+    # A slow host can only make this take longer.
     assert time.monotonic() - start >= 1 + 2
 
 

@@ -84,6 +84,18 @@ fill(char **words)
     return rc < 0 ? rc : bus_table_flush(table, WAIT_MS);
 }
 
+/* COUNT: queues deletions of the keys 0 to COUNT - 1. */
+static int
+delete_many(char **words)
+{
+    int rc = 0;
+    for (int i = 0; rc == 0 && i < number(words[0]); i++) {
+        char key[16];
+        rc = bus_table_delete_async(table, key, (size_t)snprintf(key, sizeof key, "%d", i));
+    }
+    return rc < 0 ? rc : bus_table_flush(table, WAIT_MS);
+}
+
 static int
 open_transactional(void)
 {
@@ -417,6 +429,7 @@ static const struct {
     {"put", put},
     {"delete", delete_key},
     {"fill", fill},
+    {"delete_many", delete_many},
     {"begin", begin},
     {"end", end},
     {"add", add},

@@ -127,16 +127,42 @@ const struct command command_table_put = {
 
 /* ---- delete ---------------------------------------------------------------------------------- */
 
+/* Sends tombstones in shared batches, since one alone can take more space than it frees. */
+static int
+send_tombstones(const struct table_session *session, char **keys)
+{
+    enum { MESSAGES_MAX = 256 };
+    while (*keys) {
+        struct bus_message messages[MESSAGES_MAX];
+        int count = 0;
+        for (; keys[count] && count < MESSAGES_MAX; count++)
+            messages[count] = (struct bus_message){
+                .has_partition = true, .key = keys[count], .key_size = strlen(keys[count])};
+
+        int sent = bus_send_many(session->topic, messages, count);
+        if (sent < 0)
+            return sent;
+        keys += sent;
+    }
+    return bus_flush(session->producer, -1);
+}
+
 static int
 delete_keys(struct table_session *session)
 {
-    if (session->has_condition && session->arguments[1])
+    char **keys = session->arguments;
+    if (!keys[1])
+        return write_key(session, keys[0], NULL, 0);
+    if (session->has_condition)
         return ctl_usage(session->ctl, "--if-value takes only one key");
 
-    int code = CTL_OK;
-    for (char **key = session->arguments; *key && code == CTL_OK; key++)
-        code = write_key(session, *key, NULL, 0);
-    return code;
+    for (char **key = keys; *key; key++)
+        if (!**key)
+            return ctl_fail(session->ctl, "table %s: a key is empty: a key needs at least one byte",
+                session->name);
+
+    int rc = err_prefix(send_tombstones(session, keys), "cannot write to table %s", session->name);
+    return rc < 0 ? ctl_fail_bus(session->ctl, rc, NULL) : CTL_OK;
 }
 
 static int
