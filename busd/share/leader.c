@@ -179,7 +179,11 @@ wake_next_request(struct share_leader *l, const struct share_config *config)
         return;
     }
 
+    /* This absorbs the take page, and may close it, which wakes all requests. */
     share_leader_trim(l, &bounds);
+    if (!l->record_waiters.head)
+        return;
+
     if (share_partition_peek(&l->state, config) <
         share_visible_end(l->table->deps, &l->key, &bounds))
         task_wake(l->record_waiters.head->task);
