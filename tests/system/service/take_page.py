@@ -388,6 +388,19 @@ def test_lock_limit(service):
     server.until(lambda _: len(runs(server)) == 150, "the runs")
 
 
+def test_page_ends_beside_fetch(service):
+    """A page can end just when busd is about to wake a server that fetches."""
+    server = service.serve()
+    service.serve("poll", FETCHING)
+
+    # The periodic check of busd may find the cursor before the request arrives, hence the rounds.
+    for _ in range(3):
+        page = service.page(server)
+        service.call("before")
+        struct.pack_into("Q", page, 0, cursor(page) | CLOSED)
+        service.call("after")
+
+
 def test_partitions(service):
     """A server has a page for each partition."""
     service.create("--memory", "4m", "-p", 3)

@@ -184,7 +184,7 @@ static bool
 claim(uint64_t holder, int64_t offset, int32_t deliveries)
 {
     return share_partition_claim(
-        &p, &config, now_ms, &(struct share_claim){offset, deliveries, holder});
+        &p, &config, now_ms, &(struct share_claim){offset, deliveries, holder, false});
 }
 
 static void
