@@ -370,7 +370,8 @@ check_servers(struct bus_requester *self, int64_t now_ns, int64_t deadline_ns)
         self->missed_ns = now_ns;
         if (!router_pause(until_ns))
             return err_set(BUS_ERR_NO_RESPONDERS,
-                "service %s has no responders: no consumer reads its topic: start a server",
+                "service %s has no responders: no consumer reads its topic: start a server, or "
+                "check that its host is reachable",
                 self->service);
     }
 
