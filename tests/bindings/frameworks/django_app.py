@@ -48,9 +48,9 @@ def hold(name):
 
 
 @task(takes_context=True)
-def fail(context, name):
+def fail(context, name, times=1):
     journal.record(f"{name} {context.attempt}")
-    sys.exit(name)
+    sys.exit(name * times)
 
 
 @task
@@ -72,6 +72,13 @@ def finished(result):
 
 def after(seconds):
     return timezone.now() + datetime.timedelta(seconds=seconds)
+
+
+def enqueue_together(*names):
+    with transaction.atomic():
+        transaction.on_commit(lambda: journal.record(f"commit of {names[-1]}"))
+        for name in names:
+            echo.enqueue(name)
 
 
 def enqueue_in_transaction(name, database, rolls_back):

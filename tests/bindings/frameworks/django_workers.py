@@ -57,9 +57,10 @@ def test_results(site):
 
 
 def test_large_result(site):
-    """With {site}, a task whose result cannot be saved does not run again."""
-    site.send("echo.enqueue('large', 1000000)")
-    site.wait_for("large")
+    """With {site}, a task whose result cannot be saved finishes, and does not run again."""
+    assert site.send("finished(echo.enqueue('huge', 10000000)).status") == "FAILED"
+    text = site.send("finished(echo.enqueue('large', 1000000)).errors[0].traceback")
+    assert "its return value cannot be saved" in text
     harness.until(lambda: not site.bus.json("queue", "jobs", "django.default"), "the acceptance")
     assert site.journal().count("large") == 1
 
@@ -83,6 +84,21 @@ def test_transactions(site):
     assert (sent.count("committed"), sent.count("rolled back")) == (2, 0)
 
 
+def test_large_task(site):
+    """With {site}, a task that is too large raises before the commit."""
+    with pytest.raises(RuntimeError, match="cannot enqueue django_app.echo.*exceed the limit"):
+        site.send("enqueue_together('x' * 2000000, 'oversized')")
+    assert "commit of oversized" not in site.journal()
+
+
+def test_failed_send(site):
+    """With {site}, a send that fails after the commit does not lose the next task."""
+    site.bus.busctl("topic", "alter", "django.default", "-c", "max.message.bytes=100000")
+    site.send("enqueue_together('y' * 200000, 'sibling')")
+    site.wait_for("sibling")
+    assert "y" * 200000 not in site.journal()
+
+
 def test_database_restart(site):
     """With {site}, a worker replaces a broken connection to the database."""
     for _ in range(3):
@@ -93,8 +109,11 @@ def test_failures(site):
     """With {site}, a failed or malformed task is a dead letter, and only a task can be called."""
     error = site.send("finished(fail.enqueue('once')).errors[0].exception_class_path")
     assert error == "builtins.SystemExit"
+    error = site.send("finished(fail.enqueue('long', 500000)).errors[0]")
+    assert "builtins.SystemExit" in error and "[truncated]" in error
+
     site.bus.busctl("produce", "django.default", stdin="text\n{}\n[1]\n")
-    site.wait_for_jobs("django.default", "dead", 4)
+    site.wait_for_jobs("django.default", "dead", 5)
 
     job = json.loads(site.bus.busctl("consume", "-e", "django.default").stdout.splitlines()[0])
     site.bus.busctl("produce", "django.mail", stdin=json.dumps({**job, "task": "journal.record"}))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import logging
 import os
@@ -25,12 +26,36 @@ from ._store import Store, TaskState, store_for
 DEFAULTS = {"CONFIG": {}, "MAX_ATTEMPTS": 1, "PREFIX": "django", "RESULTS": False}
 RESULT_TTL = 3600  # seconds
 
+# A result includes the arguments. With a shortened traceback, it fits a topic's default of 1 MiB.
+MAX_TASK_BYTES = 1_000_000
+TRACEBACK_CHARACTERS = 2000
+
 logger = logging.getLogger("shmbus.django")
 
 
 def _to_datetime(seconds: float | None) -> datetime.datetime | None:
     zone = datetime.timezone.utc if settings.USE_TZ else None
     return None if seconds is None else datetime.datetime.fromtimestamp(seconds, zone)
+
+
+def _describe_error(error: BaseException) -> dict[str, str]:
+    """Returns the fields of a TaskError for the exception that is being handled."""
+    path = f"{type(error).__module__}.{type(error).__qualname__}"
+    return {"exception_class_path": path, "traceback": traceback.format_exc()}
+
+
+def _shorten_result(state: TaskState, reason: Exception) -> TaskState:
+    """Returns a small substitute for a result that the table has rejected."""
+    if state.status == "SUCCESSFUL":  # a reader would take None for the value that was returned
+        text = f"the task has succeeded, but its return value cannot be saved: {reason}"
+        errors = [{**_describe_error(reason), "traceback": text}]
+        return dataclasses.replace(state, status="FAILED", return_value=None, errors=errors)
+
+    errors = [
+        {**each, "traceback": each["traceback"][:TRACEBACK_CHARACTERS] + "\n[truncated]"}
+        for each in state.errors
+    ]
+    return dataclasses.replace(state, errors=errors)
 
 
 def _call_after_commit(function: Callable[[], None]) -> None:
@@ -44,8 +69,10 @@ def _call_after_commit(function: Callable[[], None]) -> None:
         if remaining == 0:
             function()
 
+    # After an exception, Django would drop the remaining callbacks, and so the other tasks of the
+    # transaction. With `robust`, it logs the exception and continues.
     for database in databases:
-        database.on_commit(on_commit)
+        database.on_commit(on_commit, robust=True)
     if not databases:
         function()
 
@@ -83,6 +110,7 @@ class TaskBackend(BaseTaskBackend):
         """Sends a task, and waits until it is on stable storage. Raises shmbus.Error.
 
         Within a transaction, the commit does that, since no worker could see the new rows earlier.
+        A failure is then only logged. A task of more than 1 MB always raises ValueError at once.
         """
         self.validate_task(task)
         state = TaskState(
@@ -96,11 +124,20 @@ class TaskBackend(BaseTaskBackend):
         )
         result = self._to_result(task, state)
 
-        # A missing queue or right should raise while the transaction can still be rolled back.
+        # Check the size, the queue and the rights while the transaction can still be rolled back.
+        if (size := len(state.encode())) > MAX_TASK_BYTES:
+            raise ValueError(
+                f"cannot enqueue {state.task}: its {size} bytes of JSON exceed the limit of "
+                f"{MAX_TASK_BYTES}: store the data elsewhere, and pass its key"
+            )
         self._store.declare(state.queue)
 
         def send() -> None:
-            self._store.send(state)
+            try:
+                self._store.send(state)
+            except shmbus.Error as error:  # Django's log does not say which task has failed
+                logger.error("cannot send the task %s of %s: %s", state.id, state.task, error)
+                raise
             signals.task_enqueued.send(type(self), task_result=result)
 
         _call_after_commit(send)
@@ -158,8 +195,7 @@ class TaskBackend(BaseTaskBackend):
             value = task.call(*context, *result.args, **result.kwargs)
             state.return_value = base.normalize_json(value)
         except BaseException as error:
-            path = f"{type(error).__module__}.{type(error).__qualname__}"
-            state.errors = [{"exception_class_path": path, "traceback": traceback.format_exc()}]
+            state.errors = [_describe_error(error)]
             if job.deliveries() < self.options["MAX_ATTEMPTS"]:
                 state.status = "READY"
                 self._save_result(state)
@@ -181,8 +217,15 @@ class TaskBackend(BaseTaskBackend):
 
     def _save_result(self, state: TaskState) -> None:
         # A task that has done its work must not run again because its result is too large.
+        # Nor may its status remain RUNNING, since a caller may be waiting for it to change.
         try:
-            self._store.save_result(state)
+            try:
+                self._store.save_result(state)
+            except (shmbus.InvalidArgumentError, TypeError, ValueError) as error:
+                logger.error(
+                    "cannot save the full result %s of %s: %s", state.id, state.task, error
+                )
+                self._store.save_result(_shorten_result(state, error))
         except (shmbus.Error, TypeError) as error:
             logger.error("cannot save the result %s of %s: %s", state.id, state.task, error)
 
