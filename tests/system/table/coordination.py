@@ -43,6 +43,7 @@ class Locks:
         flock -n 9 || echo "overlap $1" >&9
         echo "$BUS_LOCK_TOKEN $1" >&9
         setsid tail -f /dev/null &
+        trap 'kill $!; exit' TERM
         wait
     """
 

@@ -18,8 +18,8 @@ SETTINGS = {**harness.SMALL_SEGMENTS, "group.min.session.timeout.ms": 1000, "num
 SCRIPT = """
 exec 9>"$0"; flock -n 9 || { echo overlap >&2; exit 99; }
 setsid tail -f /dev/null &
-trap 'exit 7' TERM
-echo "running $BUS_LOCK_TOKEN $PPID"
+trap 'kill $!; exit 7' TERM
+echo "running $BUS_LOCK_TOKEN $PPID $$"
 wait
 """
 
@@ -31,16 +31,21 @@ def bus():
         yield shared
 
 
-def start(bus, name, ttl="10m", host=None):
+def become_job():
+    os.setsid()
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # ignored if the tests run in the background
+
+
+def start(bus, name, ttl="10m", host=None, script=SCRIPT):
     """With the default ttl, a test fails if a successor has to wait for it."""
     host = host or bus
-    command = BUSCTL, "--socket", host.socket, "lock", "--ttl", ttl, name, "--", "sh", "-c", SCRIPT
+    command = BUSCTL, "--socket", host.socket, "lock", "--ttl", ttl, name, "--", "sh", "-c", script
     env = harness.without_leak_check(host.environment())
-    return host.spawn([*command, bus.directory / name], "lock", env=env, preexec=os.setsid)
+    return host.spawn([*command, bus.directory / name], "lock", env=env, preexec=become_job)
 
 
 def token(process):
-    return int(process.wait_for_line(r"^running (\d+) \d+\n")[1])
+    return int(process.wait_for_line(r"^running (\d+) \d+ \d+\n")[1])
 
 
 def members(bus, name):
@@ -90,9 +95,49 @@ def test_statuses(bus):
 
 def test_success(bus):
     """Descendants end before the release, also after a success."""
-    for _ in range(2):
-        script = 'exec 9>"$0"; flock -n 9 && { setsid tail -f /dev/null >/dev/null 2>&1 & }'
-        bus.busctl("lock", "success", "--", "sh", "-c", script, bus.directory / "success")
+    path = bus.directory / "success"
+    script = 'exec 9>"$0"; flock -n 9 && { setsid tail -f /dev/null >/dev/null 2>&1 & }'
+    done = bus.busctl("lock", "--ttl", "4s", "success", "--", "sh", "-c", script, path)
+    assert "were killed" in done.stderr
+    bus.busctl("lock", "success", "--", "flock", "-n", path, "true")
+
+
+@pytest.mark.parametrize("ending, status", [("exit", 0), ("kill 0", 128 + signal.SIGTERM)])
+def test_slow_descendant(bus, ending, status):
+    """A descendant can finish its work after the command has run {ending}."""
+    script = f"trap '' TERM; (sleep 0.5; echo finished) & trap - TERM; {ending}"
+    command = BUSCTL, "--socket", bus.socket, "lock", "slow", "--", "sh", "-c", script
+    done = bus.run(*command, preexec=os.setsid)
+    assert (done.returncode, done.stdout, done.stderr) == (status, "finished\n", "")
+
+
+@pytest.mark.parametrize("name, ttl", [("SIGKILL", "10m"), ("SIGSTOP", "3s")])
+def test_grace_cut_short(bus, name, ttl):
+    """Descendants that have outlived the command do not overlap after {name} for busctl."""
+    holder, waiter = start_pair(bus, name, ttl=ttl)
+    command = int(holder.out().split()[3])
+    os.kill(command, signal.SIGKILL)
+    harness.until(lambda: not os.path.exists(f"/proc/{command}"), "the end of the command")
+
+    holder.signal(signal.Signals[name])
+    expect_succession(holder, waiter)
+    if name == "SIGSTOP":
+        holder.signal(signal.SIGCONT)
+        assert holder.wait() == 1 and "was lost" in holder.err()
+
+
+def test_interrupt(bus):
+    """A waiter and a holder die of SIGINT, so that a calling shell ends its script."""
+    script = "echo running; exec tail -f /dev/null"
+    holder = start(bus, "interrupt", script=script)
+    holder.wait_for_line("running")
+    waiter = start(bus, "interrupt", script=script)
+    harness.until(lambda: len(members(bus, "interrupt")) == 2, "the waiter")
+
+    for process in waiter, holder:
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.wait() == -signal.SIGINT
+    bus.busctl("lock", "interrupt", "true")
 
 
 @pytest.mark.parametrize("victim", ["busctl", "group", "supervisor"])
@@ -155,6 +200,32 @@ def test_restart(bus):
 
     assert holder.stop() == 7
     expect_succession(holder, waiter)
+
+
+def test_full_disk():
+    """On a full disk, a holder keeps and releases its lock, and its successor waits for space."""
+    with harness.Bus(settings={**SETTINGS, "data.max.bytes": "64m"}) as bus:
+        bus.start()
+        holder, waiter = start_pair(bus, "full", ttl="3s")
+        bus.busctl("topic", "create", "ballast")
+        bus.busctl("produce", "ballast", stdin=("x" * 20_000 + "\n") * 1000)
+        bus.busctl("config", "set", "data.max.bytes=16m")
+        harness.until(lambda: "no disk space" in bus.busctl("health", check=False).stdout, "full")
+
+        # Use up the space that the table has already allocated.
+        put = "table", "put", "-Xdelivery.timeout.ms=500", "locks"
+        for size in 100_000, 1000, 1:
+            puts = (bus.busctl(*put, f"{size}.{i}", "x" * size, check=False) for i in range(200))
+            assert any("data.max.bytes" in done.stderr and done.returncode for done in puts)
+
+        with pytest.raises(TimeoutError):
+            holder.wait(3)
+        assert holder.stop() == 7
+        waiter.until(lambda _: "is full" in waiter.err(), "a warning")
+        assert not waiter.out()
+
+        bus.busctl("config", "set", "data.max.bytes=64m")
+        expect_succession(holder, waiter)
 
 
 @pytest.mark.root

@@ -36,7 +36,8 @@ struct holder {
     const char *name;
     char **command; /* NULL-terminated */
     struct bus_lock *lock;
-    int margin_ms; /* the last part of the lease, which is left for killing the command */
+    int margin_ms;        /* the last part of the lease, which is left for killing the command */
+    bool was_interrupted; /* the command has died of SIGINT */
 };
 
 static const struct opt_def options[] = {
@@ -181,7 +182,14 @@ run_and_release(const struct ctl *ctl, struct holder *holder)
             "busd is reachable, or raise --ttl",
             program, holder->name);
 
+    if (result.kind == COMMAND_OUTLIVED)
+        ctl_note(ctl,
+            "processes that %s had started were killed, because they still ran %d seconds after "
+            "its end: make it wait for them, or start the program with exec",
+            program, DESCENDANT_GRACE_MS / 1000);
+
     int status = result.value;
+    holder->was_interrupted = WIFSIGNALED(status) && WTERMSIG(status) == SIGINT;
     return WIFSIGNALED(status) ? STATUS_SIGNAL_BASE + WTERMSIG(status) : WEXITSTATUS(status);
 }
 
@@ -201,6 +209,17 @@ acquire_and_run(struct ctl *ctl, struct holder *holder)
     return code;
 }
 
+/** After Ctrl-C, a shell ends its script or loop only if its child has died of the signal. */
+static void
+raise_interrupt(void)
+{
+    sigset_t set;
+    sigemptyset(&set);
+    sigaddset(&set, SIGINT);
+    pthread_sigmask(SIG_UNBLOCK, &set, NULL);
+    raise(SIGINT);
+}
+
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
@@ -212,6 +231,9 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = acquire_and_run(ctl, &holder);
     bus_config_free(&holder.config);
+
+    if (holder.was_interrupted)
+        raise_interrupt();
     return code;
 }
 

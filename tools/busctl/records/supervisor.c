@@ -86,13 +86,13 @@ time_left_ms(int64_t deadline_ms)
 
 /*
  * Waits for the command to end. Cancels it if its lease runs out, or if busctl closes `control`.
- * Each message from busctl is a new lease.
+ * Each message from busctl is a new lease, which replaces `*deadline_ms`.
  */
 static struct supervisor_result
-await_command(pid_t command, int signals, int control, int64_t deadline_ms)
+await_command(pid_t command, int signals, int control, int64_t *deadline_ms)
 {
     struct pollfd fds[] = {{signals, POLLIN, 0}, {control, POLLIN, 0}};
-    while (poll(fds, 2, time_left_ms(deadline_ms)) != 0) {
+    while (poll(fds, 2, time_left_ms(*deadline_ms)) != 0) {
         struct signalfd_siginfo info;
         int status;
         while (read(signals, &info, sizeof info) > 0)
@@ -105,9 +105,41 @@ await_command(pid_t command, int signals, int control, int64_t deadline_ms)
         struct update update;
         if (recv(control, &update, sizeof update, 0) != (ssize_t)sizeof update)
             break;
-        deadline_ms = update.deadline_ms;
+        *deadline_ms = update.deadline_ms;
         if (update.signal_number != 0)
             kill(command, (int)update.signal_number);
+    }
+    return (struct supervisor_result){COMMAND_CANCELLED, 0};
+}
+
+/*
+ * Gives the descendants of a command that has ended with `status` some time to finish. They get no
+ * signal, which would cut short a filter that is writing its last output. The lease and `control`
+ * cancel the wait as in await_command().
+ */
+static struct supervisor_result
+await_descendants(int status, int signals, int control, int64_t deadline_ms)
+{
+    int64_t grace_end_ms = clock_mono_ms() + DESCENDANT_GRACE_MS;
+    struct pollfd fds[] = {{signals, POLLIN, 0}, {control, POLLIN, 0}};
+    for (;;) {
+        struct signalfd_siginfo info;
+        while (read(signals, &info, sizeof info) > 0 || waitpid(-1, NULL, WNOHANG) > 0)
+            continue;
+        if (!has_child(P_ALL, 0))
+            return (struct supervisor_result){COMMAND_ENDED, status};
+        if (time_left_ms(grace_end_ms) == 0)
+            return (struct supervisor_result){COMMAND_OUTLIVED, status};
+        if (time_left_ms(deadline_ms) == 0)
+            break;
+
+        int timeout_ms = time_left_ms(min_i64(deadline_ms, grace_end_ms));
+        if (poll(fds, 2, timeout_ms) <= 0 || !fds[1].revents)
+            continue;
+        struct update update;
+        if (recv(control, &update, sizeof update, 0) != (ssize_t)sizeof update)
+            break;
+        deadline_ms = update.deadline_ms;
     }
     return (struct supervisor_result){COMMAND_CANCELLED, 0};
 }
@@ -162,7 +194,9 @@ supervise(const struct supervised_command *command, int control, int64_t deadlin
     if (command->lock_token)
         setpgid(0, 0);
 
-    struct supervisor_result result = await_command(pid, signals, control, deadline_ms);
+    struct supervisor_result result = await_command(pid, signals, control, &deadline_ms);
+    if (command->lock_token && result.kind == COMMAND_ENDED)
+        result = await_descendants(result.value, signals, control, deadline_ms);
     if (command->lock_token)
         end_descendants();
 

@@ -18,6 +18,9 @@
 
 enum { LEASE_UNLIMITED = INT_MAX };
 
+/* For how long the descendants of a command under a lock may outlive it. */
+enum { DESCENDANT_GRACE_MS = 5000 };
+
 struct supervised_command {
     char **argv;       /* NULL-terminated */
     int input, output; /* its standard input and output; borrowed */
@@ -38,7 +41,12 @@ struct supervisor {
 
 /** The only message of a supervisor. */
 struct supervisor_result {
-    enum { COMMAND_ENDED, COMMAND_NOT_STARTED, COMMAND_CANCELLED } kind;
+    enum {
+        COMMAND_ENDED,
+        COMMAND_OUTLIVED, /* only under a lock: it has ended, but descendants had to be killed */
+        COMMAND_NOT_STARTED,
+        COMMAND_CANCELLED,
+    } kind;
     int value; /* the status from waitpid(), or errno */
 };
 
