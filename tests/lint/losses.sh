@@ -12,6 +12,7 @@ replication/leader.c                  leader_run                only unconfirmed
 replication/leader.c                  leader_skip_range         put_loss() reports it
 replication/proposals.c               on_losses_reported        an unclean election reports it
 share/leader.c                        share_leader_report_expiry unread_records_deleted
+share/page.c                          report_corruption         only unanswered requests run again
 storage/log/segments.c                segment_rewrite_unflushed nothing is known to be lost
 storage/manager/reclaim.c             count_deletion            unread_records_deleted
 storage/recovery/loss_segments.c      write_loss_segment        missing_records
