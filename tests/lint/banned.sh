@@ -51,10 +51,10 @@ report "a retired word: use the standard term" \
         sed -E 's/[Tt]hird.party//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
 
 # A test waits for an event, with a deadline. waiting.py and waiting.sh implement that by polling.
-# In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers, and
-# bench_flush.c quiet producers; the clients in bench/compare send on a schedule.
+# In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers, and the
+# clients in bench/compare send on a schedule.
 mapfile -t checked < <(printf '%s\n' "${tests[@]}" |
-    grep -vE '^tests/lib/(waiting\.(py|sh)|faultshim\.c)$|^tests/(lint|bench/compare)/|^tests/bench/bench_(cluster\.py|flush\.c)$')
+    grep -vE '^tests/lib/(waiting\.(py|sh)|faultshim\.c)$|^tests/(lint|bench/compare)/|^tests/bench/bench_cluster\.py$')
 report "a test that sleeps (use wait_until of tests/lib, or wait on the event)" \
     "$(grep -nE '\b(sleep|usleep|nanosleep|clock_nanosleep)[[:space:]]*\(|^[^#]*\bsleep [0-9$]' \
         "${checked[@]}" || true)"

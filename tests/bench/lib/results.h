@@ -1,20 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Helpers shared by the benchmarks: CPU pinning, waiting and statistics.
+ * Helpers shared by the benchmarks: CPU pinning and statistics.
  */
 #ifndef BENCH_LIB_RESULTS_H
 #define BENCH_LIB_RESULTS_H
 
-#include <stdint.h>
-#include <sys/types.h>
-
 /** Pins the calling process to `cpu`. Does nothing if there is no such CPU. */
 void pin_to_cpu(int cpu);
-
-/** Waits until process `pid` is asleep. Exits the program if it does not exist. */
-void wait_until_asleep(pid_t pid);
-
-/** Sorts `count` > 0 times in nanoseconds and prints their p50, p99 and p99.9. */
-void results_report(const char *name, int64_t *ns, int count);
 
 /** Sorts `count` > 0 values and returns their median. */
 double results_median(double *values, int count);
