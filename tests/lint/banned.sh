@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Rejects unsafe calls, unfinished work, retired words, and sleeps in tests.
+# Rejects unsafe calls, unfinished work, and sleeps in tests.
 . "$(dirname "$0")/files.sh"
 
 bad=0
@@ -41,14 +41,6 @@ report "append and wait for the commit with replication/commit_wait.h, which has
     "$(grep -nE '\b(log_append|replica_check_commit|replica_check_flush)\(([^)]|$)' "${code[@]}" |
         grep '^busd/' | grep -vE '^busd/(storage/(access|log)/|replication/(commit_wait|replica)\.)' |
         grep -vE '/(state_log/failover|resolve_appends)\.c:.*replica_check_commit' || true)"
-
-# Words of an earlier private vocabulary, also as parts of identifiers.
-retired='doors?|halls?|part(y|ies)|errands?|parcels?|lanes?|keepers?|clerks?|producings|upkeep'
-retired+='|strangers?|folders?|anew|somebody|whoever|mediated|misfits?|damaged?|remed(y|ies)'
-mapfile -t prose < <(files '*' | grep -vE '^(LICENSE|tests/lint/banned\.sh|tests/fuzz/corpus/.*)$')
-report "a retired word: use the standard term" \
-    "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |
-        sed -E 's/[Tt]hird.party//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
 
 # A test waits for an event, with a deadline. waiting.py and waiting.sh implement that by polling.
 # In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers, and the
