@@ -232,7 +232,7 @@ daemon_run(struct config *config, int64_t start_ns)
         announce_ready(d);
         loop_run(d->loop);
         if (d->failure < 0)
-            rc = err_set((enum bus_err) - d->failure, "%s", d->failure_text);
+            rc = err_restore(d->failure, d->failure_text);
         else
             graceful_stop(&d->broker, d->loop);
     }
@@ -246,7 +246,7 @@ daemon_run(struct config *config, int64_t start_ns)
     trace_flush_repeats(true);
 
     if (rc < 0)
-        return err_set((enum bus_err) - rc, "%s", reason);
+        return err_restore(rc, reason);
     trace(TRACE_INFO, "shutdown complete");
     return 0;
 }

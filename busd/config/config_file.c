@@ -215,7 +215,7 @@ config_read(FILE *stream, const char *path, struct settings *settings)
 
     if (parser.failed_line > 0)
         return err_set(
-            (enum bus_err) - parser.rc, "%s:%d: %s", path, parser.failed_line, parser.reason);
+            (enum bus_err)(-parser.rc), "%s:%d: %s", path, parser.failed_line, parser.reason);
     if (line > 0)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "%s:%d: expected NAME = VALUE or a comment", path, line);

@@ -133,7 +133,7 @@ int
 peer_query_poll(struct peer_query *call)
 {
     if (!call->console)
-        return call->rc < 0 ? err_set((enum bus_err) - call->rc, "%s", call->error) : 0;
+        return err_restore(call->rc, call->error);
 
     if (clock_mono_ms() >= call->deadline_ms)
         return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "broker %d did not respond within %d seconds",
@@ -173,7 +173,7 @@ on_response(struct console *console, const struct transport_event *event)
 
     int rc = err_from_wire(response->error_code);
     if (rc < 0)
-        err_set((enum bus_err) - rc, "%.*s", response->body.len, (const char *)response->body.data);
+        err_set((enum bus_err)(-rc), "%.*s", response->body.len, (const char *)response->body.data);
     else
         buf_put(call->out, response->body.data, (size_t)response->body.len);
     end_call(call, rc);

@@ -396,7 +396,7 @@ view_records_end(const struct async_job *base, struct buf *out)
     if (job->lookup)
         return VIEW_PENDING;
     if (job->rc < 0)
-        return err_set((enum bus_err) - job->rc, "%s", job->error);
+        return err_restore(job->rc, job->error);
     buf_put(out, job->text.data, job->text.length);
     return buf_failed(out) ? err_no_memory() : 0;
 }

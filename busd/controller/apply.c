@@ -315,7 +315,7 @@ int
 apply_item(struct controller *controller, const struct quorum_item *item)
 {
     if (item->type == QUORUM_FAILURE) {
-        int rc = err_set((enum bus_err) - item->rc, "%s", (const char *)item->data);
+        int rc = err_restore(item->rc, (const char *)item->data);
         proposal_complete(controller, item->sequence, rc, NULL);
         return 0;
     }

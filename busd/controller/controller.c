@@ -245,7 +245,7 @@ controller_process(struct controller *controller)
         apply_offer_snapshot(controller);
     if (notices & CONSENSUS_LEASE_RENEWED)
         wait_list_wake(&controller->lease_waiters);
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", reason) : rc;
+    return err_restore(rc, reason);
 }
 
 /**

@@ -335,8 +335,7 @@ end_save(struct image_store *store)
         /* Save the whole image next time only if this attempt had to. On a full disk, the changes
          * alone may fit where the whole image would not. */
         store->is_all_changed |= save->replaces_all;
-        return record_result(
-            store, save->index, err_set((enum bus_err) - save->rc, "%s", save->error_text));
+        return record_result(store, save->index, err_restore(save->rc, save->error_text));
     }
 
     /* Keep what was added while the attempt ran. */

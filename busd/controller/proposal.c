@@ -210,7 +210,7 @@ controller_propose_and_wait(struct controller *controller, const struct metadata
     }
 
     if (outcome.rc < 0)
-        return err_set((enum bus_err) - outcome.rc, "%s", outcome.text);
+        return err_restore(outcome.rc, outcome.text);
     controller_cancel(&outcome.proposal);
     return rc < 0 ? rc : 0;
 }

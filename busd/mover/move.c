@@ -280,7 +280,7 @@ job_move_fetch(
         if (!async_job_is_done(&move->job))
             return JOB_MOVE_PENDING;
         if (move->rc < 0)
-            return err_set((enum bus_err) - move->rc, "%s", move->error);
+            return err_restore(move->rc, move->error);
         if (move->located_count == move->count)
             return 0;
     }

@@ -237,7 +237,7 @@ start_scan(struct mover *m, struct job_scan_request request)
 static int
 scan_error(const struct job_scan *scan)
 {
-    return scan->rc < 0 ? err_set((enum bus_err) - scan->rc, "%s", scan->error) : 0;
+    return err_restore(scan->rc, scan->error);
 }
 
 static int

@@ -208,7 +208,7 @@ check(struct quorum *q, int rc)
     if (is_single) {
         bool has_restarted = restart(q) == 0;
         /* If Raft runs again, the proposals that were not sent yet still get their attempt. */
-        proposals_fail(q, err_set((enum bus_err) - rc, "%s", reason), !has_restarted);
+        proposals_fail(q, err_restore(rc, reason), !has_restarted);
     }
 }
 

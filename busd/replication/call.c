@@ -82,7 +82,7 @@ peer_call_check(const struct peer_call *call, int32_t node)
     if (call->has_response && buf_failed(&call->copy))
         return err_no_memory();
     if (call->has_response && call->rc < 0)
-        return err_set((enum bus_err) - call->rc, "%s", (const char *)call->copy.data);
+        return err_restore(call->rc, (const char *)call->copy.data);
     if (call->has_response)
         return 0;
 

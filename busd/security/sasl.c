@@ -211,7 +211,7 @@ sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int 
         rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "Authentication failed: Invalid username or password");
     else
-        rc = err_set((enum bus_err) - rc, "cannot verify the password");
+        rc = err_set((enum bus_err)(-rc), "cannot verify the password");
 
     if (rc < 0)
         sasl->state = SASL_FAILED;

@@ -481,7 +481,7 @@ start_append(struct dead_letters *letters)
 
     const void *batch;
     size_t bytes;
-    int rc = job->rc < 0 ? err_set((enum bus_err) - job->rc, "%s", job->error)
+    int rc = job->rc < 0 ? err_restore(job->rc, job->error)
                          : builder_finish(&job->builder, &batch, &bytes);
     if (job->rc < 0 || rc < 0)
         return rc;

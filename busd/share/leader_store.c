@@ -103,7 +103,7 @@ share_leader_start_load(struct share_leader *l, const struct share_origin *origi
     /* After a rejection, requests get the same error until the backoff ends. Otherwise they would
      * wait for one failing Load after another, and never see the reason. */
     if (l->refusal && now_ms(l) < l->retry_ms)
-        return err_set((enum bus_err) - l->refusal, "%s", l->refusal_text ? l->refusal_text : "");
+        return err_restore(l->refusal, l->refusal_text ? l->refusal_text : "");
 
     free(l->user);
     if (!(l->user = strdup(origin->user)))

@@ -62,7 +62,7 @@ static int
 save_answer(const struct join_attempt *attempt, const struct peer_join_response *answer)
 {
     if (answer->error_code != 0)
-        return err_set((enum bus_err) - err_from_wire(answer->error_code), "%s",
+        return err_restore(err_from_wire(answer->error_code),
             answer->error_message ? answer->error_message : "refused");
 
     struct transport_peer peers[TRANSPORT_PEERS_MAX];

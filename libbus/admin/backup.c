@@ -599,7 +599,7 @@ ignore_if_deleted(struct bus *bus, const struct uuid *id, int rc)
         exists = memcmp(&body->topics[i].topic_id, id, sizeof *id) == 0;
     conn_response_free(&response);
 
-    return exists ? err_set((enum bus_err) - rc, "%s", text) : 0;
+    return exists ? err_restore(rc, text) : 0;
 }
 
 static int

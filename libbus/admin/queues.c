@@ -278,7 +278,7 @@ apply_defaults(const struct queue *q)
     int rc = send_heartbeat(q, id, SHARE_EPOCH_OPEN);
     err_save(text, sizeof text);
     (void)send_heartbeat(q, id, SHARE_EPOCH_CLOSE); /* otherwise the member expires */
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", text) : 0;
+    return err_restore(rc, text);
 }
 
 /** Returns 1 if the group does not exist, 0 if it is a share group, or an error. */

@@ -99,6 +99,12 @@ err_set(enum bus_err code, const char *format, ...)
     return -(int)code;
 }
 
+int
+err_restore(int rc, const char *text)
+{
+    return rc < 0 ? err_set((enum bus_err)(-rc), "%s", text) : rc;
+}
+
 enum bus_err
 err_from_errno(int errnum)
 {

@@ -42,6 +42,12 @@ const char *err_text(void);
 /** Copies this thread's text to `to`, truncated to `bytes`, so that it survives later failures. */
 void err_save(char *to, size_t bytes);
 
+/**
+ * Raises an error again that was saved earlier, or on another thread: if rc < 0, sets the message
+ * to `text`. Returns rc.
+ */
+int err_restore(int rc, const char *text);
+
 /** Returns the positive error code that corresponds to `errnum`. */
 enum bus_err err_from_errno(int errnum);
 
@@ -74,7 +80,7 @@ saved_error_take(struct saved_error *error)
 {
     int rc = error->rc;
     error->rc = 0;
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", error->text) : 0;
+    return err_restore(rc, error->text);
 }
 
 #endif

@@ -63,7 +63,7 @@ conn_server_error(int16_t wire, const char *text)
     int rc = err_from_wire(wire);
     if (rc == 0)
         return 0;
-    return err_set((enum bus_err) - rc, "%s", text && *text ? text : bus_err_text(rc));
+    return err_restore(rc, text && *text ? text : bus_err_text(rc));
 }
 
 int
@@ -79,9 +79,9 @@ conn_partition_error(int16_t wire, const char *text, const char *topic, int32_t 
     snprintf(name, sizeof name, "topic %s partition %d", topic, partition);
     const char *rest = text && strncmp(text, name, strlen(name)) == 0 ? text + strlen(name) : "";
     if (rest[0] == ':' && rest[1] == ' ')
-        err_set((enum bus_err) - rc, "%s", rest + 2);
+        err_restore(rc, rest + 2);
     else if (rest[0] == ' ')
-        err_set((enum bus_err) - rc, "the partition%s", rest);
+        err_set((enum bus_err)(-rc), "the partition%s", rest);
     return err_prefix(rc, "%s-%d", topic, partition);
 }
 
@@ -304,7 +304,7 @@ conn_task_remove(struct conn *conn, struct conn_task *task)
 static int
 disconnected_error(const struct conn *conn)
 {
-    return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
+    return err_restore(conn->last_error, conn->last_error_text);
 }
 
 /*
@@ -562,7 +562,7 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
             rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "busd did not respond to %s in time",
                 api_find(api_key)->name);
         else if (waiter.rc < 0)
-            rc = err_set((enum bus_err) - waiter.rc, "%s", waiter.text);
+            rc = err_restore(waiter.rc, waiter.text);
         else
             *response = waiter.response;
     }
@@ -578,7 +578,7 @@ in_doubt_error(int rc)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
-    return err_set((enum bus_err) - rc,
+    return err_set((enum bus_err)(-rc),
         "%.400s; the request may have taken effect, so check before retrying", text);
 }
 

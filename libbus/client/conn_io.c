@@ -131,7 +131,7 @@ conn_fail_calls(struct conn *conn)
         if (conn->stopping)
             rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "the bus is being closed");
         else if (call->stream_offset >= conn->sent)
-            rc = err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
+            rc = err_restore(conn->last_error, conn->last_error_text);
         else if (is_tunneled(conn))
             rc = err_set(BUS_ERR_NETWORK_EXCEPTION,
                 "lost the connection to broker %d before it responded to %s", conn->node,
@@ -543,7 +543,7 @@ handle_events(struct conn *conn, short events)
     MUST_HOLD(&conn->read_lock);
 
     if (conn->has_read_failed)
-        return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
+        return err_restore(conn->last_error, conn->last_error_text);
 
     if (events & POLLOUT) {
         pthread_mutex_lock(&conn->lock);

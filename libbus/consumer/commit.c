@@ -407,9 +407,7 @@ bus_commit_offsets(struct bus_consumer *consumer, const struct bus_assignment *o
     rc = commit_list(consumer, filtered.list, filtered.count, CONN_WAIT_RESTART, deadline_ns);
     free(filtered.list);
     /* The other offsets are committed even if those of a deleted topic had to be omitted. */
-    return rc == 0 && filtered.failure < 0
-               ? err_set((enum bus_err) - filtered.failure, "%s", filtered.text)
-               : rc;
+    return rc == 0 && filtered.failure < 0 ? err_restore(filtered.failure, filtered.text) : rc;
 }
 
 /* ---- asynchronous commits -------------------------------------------------------------------- */
@@ -708,7 +706,7 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
         return rc;
 
     if (filtered.count == 0 && filtered.failure < 0)
-        rc = err_set((enum bus_err) - filtered.failure, "%s", filtered.text);
+        rc = err_restore(filtered.failure, filtered.text);
     else
         rc = enqueue_commit(consumer, &filtered, callback, context);
     free(filtered.list);
@@ -752,7 +750,7 @@ complete_first(struct bus_consumer *consumer)
      * neither a response nor a result for the readers. */
     int rc = commit->rc;
     if (rc < 0)
-        err_set((enum bus_err) - rc, "%s", commit->text);
+        err_restore(rc, commit->text);
     else if (commit->response)
         rc = check_response(consumer, commit->commit_req.request.generation_id_or_member_epoch,
             commit->response->message);
@@ -764,7 +762,7 @@ complete_first(struct bus_consumer *consumer)
 
     /* busd has stored what was sent, but the caller must learn that an offset was omitted. */
     if (rc == 0 && commit->filter_error < 0)
-        rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->filter_text);
+        rc = err_restore(commit->filter_error, commit->filter_text);
 
     /* Without a callback, only a close or an unsubscribe can return the failure. It matters only
      * for the last commit, which no other has superseded. */

@@ -56,7 +56,7 @@ rejection_error(struct membership *membership, int rc)
             group, list_topics(membership, topics, sizeof topics));
     default:
         pthread_mutex_lock(&membership->lock);
-        err_set((enum bus_err) - rc, "group %s rejected this member: %s", group,
+        err_set((enum bus_err)(-rc), "group %s rejected this member: %s", group,
             *membership->failure_text ? membership->failure_text : bus_err_text(rc));
         pthread_mutex_unlock(&membership->lock);
         return rc;

@@ -471,7 +471,7 @@ membership_apply_assignment(struct membership *membership, bool *missing)
             saved_error_take(&change.cause), "open the new partitions of group %s",
             membership->settings.group_id);
     if (change.failure < 0)
-        rc = err_set((enum bus_err) - change.failure, "%s", change.text);
+        rc = err_restore(change.failure, change.text);
 
     reader_list_fini(&change.kept);
     reader_list_fini(&change.revoked);

@@ -319,7 +319,7 @@ lease_await(struct lease *lease, int64_t wait_ms, uint64_t *tenure)
 
     int rc = LEASE_UNKNOWN;
     if (lease->failure.rc < 0)
-        rc = err_set((enum bus_err) - lease->failure.rc, "%s", lease->failure.text);
+        rc = err_restore(lease->failure.rc, lease->failure.text);
     else if (is_granted(lease))
         rc = LEASE_GRANTED;
     else if (lease->member.has_joined && lease->end_ms == 0)

@@ -28,7 +28,7 @@ run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
             .partition = batch->writer->partition,
             .offset = -1,
             .timestamp_ms = -1};
-        err_set((enum bus_err) - batch->rc, "%s", producer_batch_error_text(batch));
+        err_restore(batch->rc, producer_batch_error_text(batch));
         producer->delivered(producer->delivered_context, NULL, &failure);
     }
 
@@ -39,7 +39,7 @@ run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
             .timestamp_ms = producer_batch_timestamp(batch, batch->contexts[i].timestamp_ms)};
         /* Set the text for each record, since the previous callback may have replaced it. */
         if (batch->rc < 0)
-            err_set((enum bus_err) - batch->rc, "%s", producer_batch_error_text(batch));
+            err_restore(batch->rc, producer_batch_error_text(batch));
         producer->delivered(producer->delivered_context, batch->contexts[i].opaque, &delivery);
     }
 }

@@ -248,8 +248,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     if (rc == 0)
         rc = parse_response(batch, &result);
     else
-        err_set(
-            (enum bus_err) - rc, "%s", batch->error_text ? batch->error_text : bus_err_text(rc));
+        err_restore(rc, batch->error_text ? batch->error_text : bus_err_text(rc));
     conn_response_free(&batch->response);
 
     if (rc == 0) {

@@ -71,7 +71,7 @@ for_each_writer(struct bus_producer *producer,
         }
     }
 
-    return first == 0 ? 0 : err_set((enum bus_err) - first, "%s", text);
+    return err_restore(first, text);
 }
 
 /*
@@ -329,7 +329,7 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
     }
     producer->first_error = 0; /* usually the same error; report it only once */
     pthread_mutex_unlock(&producer->lock);
-    return rc == 0 ? 0 : err_set((enum bus_err) - rc, "%s", description);
+    return err_restore(rc, description);
 }
 
 static int
@@ -408,5 +408,5 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
 
     producer_deliver(old);
     producer_free(old);
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", description) : 0;
+    return err_restore(rc, description);
 }

@@ -451,7 +451,7 @@ send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus
         pthread_cond_wait(&producer->progress, &producer->lock);
     pthread_mutex_unlock(&producer->lock);
     *delivery = waiter->delivery;
-    return waiter->rc < 0 ? err_set((enum bus_err) - waiter->rc, "%s", waiter->error_text) : 0;
+    return err_restore(waiter->rc, waiter->error_text);
 }
 
 int

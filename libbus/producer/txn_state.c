@@ -141,7 +141,7 @@ producer_txn_reject(const struct producer_txn *txn)
 
     /* Shorten the cause and the id, so that the hint fits. busd's text may have the hint
      * already. */
-    enum bus_err code = (enum bus_err) - txn->error;
+    enum bus_err code = (enum bus_err)(-txn->error);
     int rc =
         err_prefix(err_set(code, "%.320s", txn->error_text), "transactional id %.100s", txn->id);
 

@@ -639,7 +639,7 @@ handle_fetch_error(struct partition_reader *reader, const struct reader_context 
             (long long)reader->position);
         break;
     default:
-        err_set((enum bus_err) - rc, "cannot fetch from broker %d: %s", reader->route.leader,
+        err_set((enum bus_err)(-rc), "cannot fetch from broker %d: %s", reader->route.leader,
             bus_err_text(rc));
     }
     return reader_fail(reader, rc);

@@ -83,8 +83,7 @@ mark_failed(struct bus_table *table, int rc)
 static int
 report_failure(const struct bus_table *table)
 {
-    int rc = table->failure.rc;
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", table->failure.text) : 0;
+    return err_restore(table->failure.rc, table->failure.text);
 }
 
 /*

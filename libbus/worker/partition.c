@@ -176,7 +176,7 @@ worker_partition_save_ack_error(
     worker_save_failure(
         context, err_prefix(rc, "%s-%d: acknowledged records may be delivered again",
                      partition->topic, partition->index));
-    err_set((enum bus_err) - rc, "%s", reason);
+    err_restore(rc, reason);
 }
 
 void

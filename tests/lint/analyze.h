@@ -29,6 +29,7 @@
 #define err_sys(...) RETURNS_NEGATIVE(err_sys(__VA_ARGS__))
 #define err_no_memory() (err_no_memory(), -BUS_ERR_NO_MEMORY)
 #define err_prefix(...) RETURNS_FIRST_ARGUMENT(err_prefix, __VA_ARGS__)
+#define err_restore(...) RETURNS_FIRST_ARGUMENT(err_restore, __VA_ARGS__)
 #define err_hint(...) RETURNS_FIRST_ARGUMENT(err_hint, __VA_ARGS__)
 
 #ifdef ANALYZE_BUSCTL

@@ -312,7 +312,7 @@ produce(struct model *w, const struct message *m)
         stays_known(w, &batch))
         rc = -BUS_ERR_DISK_FULL;
     if (rc < 0) {
-        send_response(w, m, (enum bus_err) - rc, -1);
+        send_response(w, m, (enum bus_err)(-rc), -1);
         return;
     }
 

@@ -55,7 +55,7 @@ skip_old_commands(
     for (size_t i = 0; i < 3 && rc == 0; i++)
         rc = queries[i].error;
     if (rc != 0)
-        return err_set((enum bus_err) - rc, "partition %d: %s", partition, bus_err_text(rc));
+        return err_set((enum bus_err)(-rc), "partition %d: %s", partition, bus_err_text(rc));
 
     /* An expired group continues where it was. If the log has since lost its end, that offset
      * means nothing, and only the cutoff applies. */

@@ -168,7 +168,7 @@ await_comparison(struct api_request *r, const struct bytes *batch,
         return rc < 0 ? rc : DUPLICATE_PENDING;
 
     c->is_collected = true;
-    return c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : c->rc;
+    return err_restore(c->rc, c->error);
 }
 
 /* ---- entry points ---------------------------------------------------------------------------- */

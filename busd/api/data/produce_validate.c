@@ -181,7 +181,7 @@ collect_validation(
     if (rc != 0)
         return rc < 0 ? rc : PRODUCE_VALIDATE_PENDING;
 
-    rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
+    rc = err_restore(c->rc, c->error);
     *found = c->found;
     produce_validate_end(validation);
     return rc;

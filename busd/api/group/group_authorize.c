@@ -558,7 +558,7 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
         offsets_each(r->api->deps.offsets, id, check_position, &(struct topic_check){r, operation});
     if (rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED)
         return coordinator_deny(r, id, operation);
-    return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;
+    return rc == 0 ? BUS_ERR_NONE : (enum bus_err)(-rc);
 }
 
 int16_t

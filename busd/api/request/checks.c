@@ -145,7 +145,7 @@ check_topic_id(const struct api_request *r, const struct topic_image *topic)
         return 0;
 
     /* Replace the message of check_topic_visible(), which would reveal the topic's name. */
-    return err_set((enum bus_err) - rc,
+    return err_set((enum bus_err)(-rc),
         "%s (%s) is not authorized to describe the topic with id %s: denied by the topic setting "
         "access.read or by the ACLs",
         r->session->name, authorize_principal(r->api, r->session), topic_id_text(topic->id.b, id));

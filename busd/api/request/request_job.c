@@ -114,7 +114,7 @@ poll_encoding(struct api_request *r)
         return HANDLED_PARKED;
     }
     if (rc < 0 || job->rc < 0)
-        return rc < 0 ? rc : err_set((enum bus_err) - job->rc, "%s", job->error);
+        return rc < 0 ? rc : err_restore(job->rc, job->error);
 
     r->encoded.frame = job->encoded.frame;
     buf_init(&job->encoded.frame);

@@ -381,7 +381,7 @@ consumer_heartbeat_classic(
     struct consumer_member *member;
     int rc = continue_session(group, time_ms, ref, &member);
     if (rc < 0)
-        return (enum bus_err) - rc;
+        return (enum bus_err)(-rc);
 
     uint64_t version = group->version;
     consumer_check_topics(group, time_ms);
@@ -415,7 +415,7 @@ consumer_leave_classic(
                                          : NULL;
     int rc = member ? 0 : consumer_identify(group, ref->member_id, ref->instance_id, &member);
     if (rc < 0)
-        return (enum bus_err) - rc;
+        return (enum bus_err)(-rc);
 
     consumer_remove(member, time_ms);
     consumer_finish(group);

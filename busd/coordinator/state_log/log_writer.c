@@ -421,7 +421,7 @@ notify_finished(struct state_log_partition *partition)
     struct state_log_job *job;
     while ((job = jobs_pop(&partition->finished))) {
         if (job->rc < 0)
-            err_set((enum bus_err) - job->rc,
+            err_set((enum bus_err)(-job->rc),
                 OFFSETS_TOPIC "-%" PRId32 " rejected the append: it has too few in-sync replicas, "
                               "another leader or a full disk, or the busd log shows an error",
                 partition->index);

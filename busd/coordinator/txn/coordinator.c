@@ -300,7 +300,7 @@ advance_op(struct txn_entry *e, struct txn_op *op)
     if (rc < 0)
         finish_op(op, rc);
     else if (op->rc != TXN_WAIT && state_log_stored_version(e->object) >= op->version)
-        finish_op(op, op->rc < 0 ? err_set((enum bus_err) - op->rc, "%s", op->error) : 0);
+        finish_op(op, err_restore(op->rc, op->error));
     else if (txn_now_ms(deps) < op->expires_ms)
         return;
     else if (op->rc == TXN_WAIT)

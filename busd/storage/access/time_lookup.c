@@ -351,7 +351,7 @@ int
 time_lookup_step(struct time_lookup *lookup, struct log *log, struct timestamp_offset *found)
 {
     if (lookup->rc < 0)
-        return err_set((enum bus_err) - lookup->rc, "%s", lookup->error);
+        return err_restore(lookup->rc, lookup->error);
 
     pthread_mutex_lock(&log->mutex);
     int rc = prepare_step(lookup, log);

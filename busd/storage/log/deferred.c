@@ -115,7 +115,7 @@ log_defer(struct log *log, log_work *run, int64_t argument)
     pthread_mutex_lock(&manager->mutex);
     if (work->state == WORK_FAILED && work->run == run &&
         clock_mono_ms() - work->failed_ms < FAILURE_MS)
-        rc = err_set((enum bus_err) - work->rc, "%s", work->error_text ? work->error_text : "");
+        rc = err_restore(work->rc, work->error_text ? work->error_text : "");
     free(work->error_text);
     *work = (struct deferred_work){
         .state = rc < 0 ? WORK_NONE : WORK_QUEUED, .run = run, .argument = argument};
