@@ -73,6 +73,7 @@ include tests/fuzz/local.mk
 include tests/model/local.mk
 include tests/lint/local.mk
 include tests/packages/local.mk
+include tests/upgrade/local.mk
 endif
 include tests/bindings/local.mk
 include tests/system/client/local.mk

@@ -78,7 +78,7 @@ prove() {
     mkdir "$root/root/shmbus"
     sources | tar -x -C "$root/root/shmbus"
     [ "$script" != from_release.sh ] ||
-        (cd "$top" && cp -r --parents build/release build/newer/*.deb "$root/root/shmbus")
+        (cd "$top" && cp -r --parents build/release build/{newer,previous}/*.deb "$root/root/shmbus")
 
     trap shut_down EXIT
     root=$root unshare --mount bash -euc "$(declare -f boot); boot" >>"$root.log" 2>&1 </dev/null &

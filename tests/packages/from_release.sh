@@ -47,6 +47,8 @@ SECONDS=0
 install_wheel=$(commands docs/how-to/install.md 'pip install ./shmbus')
 follow_readme wheel "$install_wheel"
 
+tests/upgrade/packages.sh ./build/previous "$release"
+
 SECONDS=0
 echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/50yes
 install_packages=$(commands docs/how-to/install.md 'apt-get install ./{')
