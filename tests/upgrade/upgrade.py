@@ -242,9 +242,8 @@ def test_service_of_one_host(old_cluster):
     assert host.partitions("echo")[0]["replicas"] == [host.node]
 
 
-@ssh.NEEDS[0]
-@ssh.NEEDS[1]
-@ssh.NEEDS[2]
+@pytest.mark.root
+@pytest.mark.needs("sshd", found=ssh.SSHD)
 def test_forwarded_socket(old_bus):
     """A client of a forwarded socket fails and says why, and works after the upgrade."""
     old_bus.busctl("topic", "create", "imu")
@@ -252,7 +251,9 @@ def test_forwarded_socket(old_bus):
     with ssh.Laptop(old_bus) as laptop:
         laptop.connect()
         done = laptop.busctl("consume", "-e", "imu", check=False)
-        assert done.returncode != 0 and "forwarded" in done.stderr and "upgrade" in done.stderr, done
+        assert (
+            done.returncode != 0 and "forwarded" in done.stderr and "upgrade" in done.stderr
+        ), done
 
         switch(old_bus, NEW_BUSD)
         assert laptop.busctl("consume", "-e", "imu").stdout == "level\n"

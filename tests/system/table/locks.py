@@ -105,10 +105,17 @@ def test_success(bus):
 @pytest.mark.parametrize("ending, status", [("exit", 0), ("kill 0", 128 + signal.SIGTERM)])
 def test_slow_descendant(bus, ending, status):
     """A descendant can finish its work after the command has run {ending}."""
-    script = f"trap '' TERM; (sleep 0.5; echo finished) & trap - TERM; {ending}"
+    reading, writing = os.pipe()
+    script = f"trap '' TERM; exec 3<&0; head -n 1 <&3 & trap - TERM; echo command $$; {ending}"
     command = BUSCTL, "--socket", bus.socket, "lock", "slow", "--", "sh", "-c", script
-    done = bus.run(*command, preexec=os.setsid)
-    assert (done.returncode, done.stdout, done.stderr) == (status, "finished\n", "")
+    holder = bus.spawn(command, "lock", stdin=reading, preexec=os.setsid)
+    pid = holder.wait_for_line(r"^command (\d+)\n")[1]
+    harness.until(lambda: not os.path.exists(f"/proc/{pid}"), "the end of the command")
+
+    os.write(writing, b"finished\n")
+    assert (holder.wait(), holder.lines()[1:], holder.err()) == (status, ["finished"], "")
+    os.close(reading)
+    os.close(writing)
 
 
 @pytest.mark.parametrize("name, ttl", [("SIGKILL", "10m"), ("SIGSTOP", "3s")])
