@@ -33,6 +33,7 @@ libbase_la_SOURCES = \
 	libbus/base/check.c \
 	libbus/base/check.h \
 	libbus/base/clock.h \
+	libbus/base/cond.h \
 	libbus/base/counter.h \
 	libbus/base/cpu.h \
 	libbus/base/disk.c \

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/lock_check.h"
@@ -149,12 +150,8 @@ run_worker(void *arg)
 static void
 init_locks(struct worker *worker)
 {
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&worker->work, &attributes);
-    pthread_cond_init(&worker->idle, &attributes);
-    pthread_condattr_destroy(&attributes);
+    cond_init_monotonic(&worker->work);
+    cond_init_monotonic(&worker->idle);
     pthread_mutex_init(&worker->mutex, NULL);
 }
 

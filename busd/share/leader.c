@@ -217,8 +217,8 @@ count_workers(struct share_leader *l)
         if (!have_all_returned)
             trace(TRACE_INFO,
                 "share group %s: partition %" PRId32
-                " has waited %d ms for a worker that has not returned",
-                l->key.group, l->key.partition, SHARE_GRACE_MS);
+                " no longer waits for a worker that has not returned",
+                l->key.group, l->key.partition);
         l->grace_end_ms = 0;
         wait_list_wake(&l->store_waiters);
     }

@@ -396,8 +396,7 @@ fail_call(struct share_leader *l, int rc)
 static int
 complete_call(struct share_leader *l)
 {
-    /* The state here is newer than the one in the response, which the pending Store will replace.
-     */
+    /* The state here is newer than that of the response, and the pending Store will store it. */
     if (l->phase == LOADED && l->token == 0) {
         l->token = l->call.response.share_load.token;
         peer_call_end(&l->call);

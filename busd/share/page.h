@@ -33,8 +33,7 @@ void share_pages_close_all(struct share_leaders *leaders);
 
 /* ---- for the leader; each does nothing without a page ---------------------------------------- */
 
-/** Brings the state up to date. Closes a page that is invalid, or that a limit no longer permits.
- */
+/** Brings the state up to date. Closes a page that is invalid, or that a limit now forbids. */
 void share_page_absorb(struct share_leader *l);
 
 /** Ends all taking, brings the state up to date, and frees the page. */

@@ -318,8 +318,7 @@ lacks_controller(struct bus *bus)
     if (local_broker_lease_ms(bus) > clock_mono_ms())
         return false;
 
-    /* Not every client can read the lease, so have busd confirm its end if the user may query it.
-     */
+    /* Not every client can read the lease, so have busd confirm its end where that is allowed. */
     struct bus_cluster *cluster;
     struct bus_cluster_state state;
     if (bus_cluster_fetch(bus, &cluster) < 0)

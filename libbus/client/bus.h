@@ -89,8 +89,7 @@ uint64_t attachment_ref_detach_count(struct bus *bus);
 /** Counts a new attachment of a partition. Returns 0 or -BUS_ERR_NO_MEMORY. Thread: any. */
 int attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
-/** Drops an attachment's count, and detaches in busd after the last one. Thread: any. Blocks: no.
- */
+/** Drops an attachment's count. The last one detaches in busd. Thread: any. Blocks: no. */
 void attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
 #endif

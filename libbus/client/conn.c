@@ -12,6 +12,7 @@
 #include "client/conn.h"
 
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/list.h"
 #include "base/lock_check.h"
 #include "base/math.h"
@@ -88,11 +89,7 @@ conn_partition_error(int16_t wire, const char *text, const char *topic, int32_t 
 static void
 init_sync(struct conn *conn)
 {
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&conn->changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    cond_init_monotonic(&conn->changed);
     pthread_mutex_init(&conn->lock, NULL);
     pthread_mutex_init(&conn->callback_lock, NULL);
     pthread_mutex_init(&conn->tasks_lock, NULL);
@@ -536,11 +533,7 @@ wait_until(struct waiter *waiter, int64_t deadline_ns)
 static void
 waiter_init(struct waiter *waiter)
 {
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&waiter->completed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    cond_init_monotonic(&waiter->completed);
     pthread_mutex_init(&waiter->lock, NULL);
 }
 

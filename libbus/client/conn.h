@@ -65,8 +65,8 @@ int conn_open(const struct settings *settings, struct conn **conn);
  * Creates a connection to broker `node`, through the local busd, and starts the thread, which
  * connects in the background. While the broker is unreachable, calls fail with DAEMON_UNAVAILABLE,
  * and each such call brings the next attempt forward. The local busd closes the connection when the
- * broker is fenced. A `node` of -1 is the local broker,
- * whatever its id. Fails with NO_MEMORY or SYSTEM. Thread: any. Blocks: no.
+ * broker is fenced. A `node` of -1 is the local broker, whatever its id. Fails with NO_MEMORY or
+ * SYSTEM. Thread: any. Blocks: no.
  */
 int conn_open_routed(const struct settings *settings, int32_t node, struct conn **conn);
 

@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/err_class.h"
 #include "base/lock_check.h"
@@ -454,7 +455,6 @@ init_member(struct membership *membership)
 static int
 membership_init(struct membership *membership, struct bus_consumer *consumer)
 {
-    pthread_condattr_t monotonic;
     membership->consumer = consumer;
     membership->settings = consumer->settings;
 
@@ -471,10 +471,7 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
     atomic_init(&membership->lease_ms, INT64_MAX);
 
     pthread_mutex_init(&membership->lock, NULL);
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&membership->changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    cond_init_monotonic(&membership->changed);
 
     membership->coordinator = router_local_node(consumer->bus);
     int rc = init_member(membership);

@@ -6,6 +6,7 @@
 #include "lock/lease.h"
 
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/lock_check.h"
 #include "base/math.h"
@@ -294,11 +295,7 @@ lease_open(struct bus *bus, const char *name, const struct settings *settings, s
     snprintf(
         lease->settings.group_id, sizeof lease->settings.group_id, LOCK_GROUP_PREFIX "%s", name);
 
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&lease->changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    cond_init_monotonic(&lease->changed);
     pthread_mutex_init(&lease->mutex, NULL);
 
     int rc = start_member(lease);

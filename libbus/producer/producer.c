@@ -4,6 +4,7 @@
 #include "producer/producer.h"
 
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "process/checkers.h"
@@ -27,13 +28,9 @@ enum { APPEND_WAIT_MS = 1000 };
 static void
 init_sync(struct bus_producer *producer)
 {
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&producer->progress, &monotonic);
-    pthread_cond_init(&producer->sender.changed, &monotonic);
-    pthread_cond_init(&producer->flush_pool.changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    cond_init_monotonic(&producer->progress);
+    cond_init_monotonic(&producer->sender.changed);
+    cond_init_monotonic(&producer->flush_pool.changed);
     pthread_mutex_init(&producer->lock, NULL);
 }
 

@@ -15,6 +15,7 @@
 #include "reader/latest_feed.h"
 
 #include "base/check.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/lock_check.h"
@@ -504,11 +505,7 @@ latest_feed_new(struct reader_context *context, int32_t node, struct latest_feed
     feed->context = context;
     feed->node = node;
 
-    pthread_condattr_t monotonic;
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&feed->changed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    cond_init_monotonic(&feed->changed);
     pthread_mutex_init(&feed->lock, NULL);
 
     int errnum = thread_start(&feed->thread, THREAD_STACK_SMALL, run_feed, feed);

@@ -17,6 +17,7 @@
 
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/list.h"
 #include "base/lock_check.h"
 #include "base/math.h"
@@ -245,11 +246,7 @@ attach_existing_topics(struct bus_requester *self)
 static void
 init_locks(struct bus_requester *self)
 {
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&self->changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    cond_init_monotonic(&self->changed);
     pthread_mutex_init(&self->lease_lock, NULL);
     pthread_mutex_init(&self->poll_lock, NULL);
     pthread_mutex_init(&self->lock, NULL);

@@ -17,8 +17,7 @@ struct answered_partition {
     bool is_log_end_current;    /* it was read since the last load or update has begun */
     int64_t lost_end; /* requests below this were delivered, but may have lost their receipts */
 
-    /* The receipt that was written first, of those read from the current partition of the replies.
-     */
+    /* The oldest receipt that was read from the current partition of the replies. */
     struct first_receipt {
         int64_t reply_offset, request_offset;
     } first;

@@ -35,8 +35,7 @@ static const struct {
 static inline int
 find_field(const void *key, size_t size)
 {
-    /* With constant sizes, memcmp() is no call. Each request and its reply have a dozen look-ups.
-     */
+    /* With constant sizes, memcmp() is no call. A request and its reply need 12 look-ups. */
 #pragma GCC unroll 8
     for (int field = 0; field < ENVELOPE_FIELDS; field++)
         if (keys[field].size == size && memcmp(keys[field].name, key, keys[field].size) == 0)

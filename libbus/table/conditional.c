@@ -179,8 +179,7 @@ retry_later(struct update *update)
     return UPDATE_AGAIN;
 }
 
-/* Writes the chosen value, if the handle's copy of the key is current. Returns like try_update().
- */
+/* Writes the chosen value if the handle's copy is current. Returns like try_update(). */
 static int
 write_value(struct update *update)
 {

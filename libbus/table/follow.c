@@ -581,6 +581,20 @@ record_result(struct bus_table *table, int rc, int64_t start_ns)
     }
 }
 
+/* Like catch_up(), for a call that waits. Records the result for later reads. */
+static int
+catch_up_and_record(
+    struct bus_table *table, enum isolation_level isolation, int64_t *goal, int64_t slice_ms)
+{
+    int64_t start_ns = clock_mono_ns();
+    int rc = catch_up(table, isolation, goal, slice_ms);
+    record_result(table, rc, start_ns);
+    if (rc == 0)
+        update_stall(table, 0);
+    publish_progress(table);
+    return rc;
+}
+
 enum wakeup_mode { IGNORE_WAKEUP, END_AT_WAKEUP };
 
 /*
@@ -596,13 +610,8 @@ catch_up_with_retries(struct bus_table *table, enum isolation_level isolation, i
         if (mode == END_AT_WAKEUP && table_take_wakeup(table))
             return err_set(BUS_ERR_INTERRUPTED, "a wake-up has ended the wait");
 
-        int64_t start_ns = clock_mono_ns();
-        int64_t slice_ms = min_i64((deadline_ns - start_ns) / NS_PER_MS, SYNC_SLICE_MS);
-        int rc = catch_up(table, isolation, &goal, slice_ms);
-        record_result(table, rc, start_ns);
-        if (rc == 0)
-            update_stall(table, 0);
-        publish_progress(table);
+        int64_t slice_ms = min_i64((deadline_ns - clock_mono_ns()) / NS_PER_MS, SYNC_SLICE_MS);
+        int rc = catch_up_and_record(table, isolation, &goal, slice_ms);
         if (!is_transient(table, rc))
             return rc;
 
@@ -641,12 +650,7 @@ table_sync(struct bus_table *table, int timeout_ms)
 int
 table_sync_step(struct bus_table *table, int64_t *goal)
 {
-    int64_t start_ns = clock_mono_ns();
-    int rc = catch_up(table, ISOLATION_LEVEL_UNCOMMITTED, goal, SYNC_SLICE_MS);
-    record_result(table, rc, start_ns);
-    if (rc == 0)
-        update_stall(table, 0);
-    publish_progress(table);
+    int rc = catch_up_and_record(table, ISOLATION_LEVEL_UNCOMMITTED, goal, SYNC_SLICE_MS);
     if (rc < 0)
         return is_transient(table, rc) ? 0 : rc;
 

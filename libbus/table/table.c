@@ -319,9 +319,8 @@ bus_table_rewind(struct bus_table *table)
 
     contents_rewind(&table->contents);
 
-    int rc = 0;
     table_announce_changes(table);
-    return rc;
+    return 0;
 }
 
 void

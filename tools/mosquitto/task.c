@@ -4,6 +4,7 @@
 #include "mosquitto/task.h"
 
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/lock_check.h"
@@ -17,11 +18,7 @@
 void
 tasks_init(struct tasks *tasks)
 {
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&tasks->changed, &attributes);
-    pthread_condattr_destroy(&attributes);
+    cond_init_monotonic(&tasks->changed);
 
     pthread_mutex_init(&tasks->lock, NULL);
     pthread_mutex_init(&tasks->report.lock, NULL);

@@ -611,8 +611,7 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             partition->step == PARTITION_APPEND
                 ? "timed out waiting for the append lock, space, the transaction coordinator or "
-                  "the "
-                  "comparison with an earlier batch"
+                  "the comparison with an earlier batch"
                 : "the records were appended, but their flush or replication timed out");
     if (rc < 0)
         fail_partition(r, partition, rc);

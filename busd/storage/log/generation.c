@@ -14,6 +14,7 @@
 #include "storage/log/generation.h"
 
 #include "base/check.h"
+#include "base/cond.h"
 #include "base/err.h"
 #include "base/hex.h"
 #include "base/lock_check.h"
@@ -66,12 +67,8 @@ generation_new(uint32_t number)
     generation->number = number;
     generation->memfds = (struct shm_partition_fds){-1, -1};
 
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
     pthread_mutex_init(&generation->flush_mutex, NULL);
-    pthread_cond_init(&generation->flush_done, &attributes);
-    pthread_condattr_destroy(&attributes);
+    cond_init_monotonic(&generation->flush_done);
     return generation;
 }
 

@@ -8,6 +8,7 @@
  */
 #include "base/array.h"
 #include "base/clock.h"
+#include "base/cond.h"
 #include "base/disk.h"
 #include "base/err.h"
 #include "base/math.h"
@@ -336,11 +337,7 @@ write_overdue_chunks(void *context)
 static int
 write_file_live(struct exporter *exporter)
 {
-    pthread_condattr_t attributes;
-    pthread_condattr_init(&attributes);
-    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_cond_init(&exporter->finished, &attributes);
-    pthread_condattr_destroy(&attributes);
+    cond_init_monotonic(&exporter->finished);
     pthread_mutex_init(&exporter->lock, NULL);
 
     pthread_t thread;

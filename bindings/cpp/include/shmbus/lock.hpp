@@ -39,16 +39,14 @@ struct LockState : Resource {
  */
 class Lock {
 public:
-    /** Waits for the lock without a limit, and takes it. Throws the errors of bus_lock_acquire().
-     */
+    /** Waits without a limit, and takes the lock. Throws the errors of bus_lock_acquire(). */
     [[nodiscard]] Lock(const Bus &bus, const std::string &name, const Config &config = {})
     {
         detail::Call call(detail::Context::ready);
         detail::check(acquire(bus, name, forever, config));
     }
 
-    /** Like the constructor, but returns nothing after the timeout. With 0, it takes a free lock.
-     */
+    /** Like the constructor, but returns nothing after the timeout. 0 takes a free lock. */
     [[nodiscard]] static std::optional<Lock> try_acquire(
         const Bus &bus, const std::string &name, Timeout timeout, const Config &config = {})
     {
