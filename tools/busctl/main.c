@@ -5,6 +5,7 @@
 #include "busctl/cli/context.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/stdout.h"
+#include "busctl/records/supervisor.h"
 #include "process/fd.h"
 
 #include <locale.h>
@@ -228,6 +229,7 @@ main(int argc, char **argv)
     signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN);
 
+    supervisor_init(argc, argv);
     struct ctl ctl = {.program = "busctl", .help = print_help};
     if (argc > 0 && argv[0][0])
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];

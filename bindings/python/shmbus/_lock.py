@@ -135,7 +135,7 @@ class Lock:
         interruptible(self._release)
 
     async def release_async(self) -> None:
-        """Like release(), but waits in the asyncio event loop. It completes even if cancelled."""
+        """Like release(), but waits in the asyncio event loop. Once begun, it always completes."""
         await result_of(Worker().submit(self._release), "releasing a lock")
 
     def _not_acquired(self) -> Error:

@@ -2,6 +2,7 @@
 """Tests busctl lock on one broker. coordination.py has the faults of a cluster."""
 
 import os
+import pathlib
 import signal
 import time
 
@@ -158,6 +159,15 @@ def test_killed(bus, victim):
     token(waiter)
     assert victim == "supervisor" or time.monotonic() - killed_at > 0.9, "no time for the cleanup"
     expect_succession(holder, waiter)
+
+
+def test_command_line(bus):
+    """A kill by busctl's command line, as with pkill -f, does not hit the supervisor."""
+    holder = start(bus, "pkill")
+    token(holder)
+    path = pathlib.Path(f"/proc/{holder.out().split()[2]}/cmdline")
+    harness.until(lambda: path.read_text().rstrip("\0") == "job-supervisor", "the new name")
+    assert holder.stop() == 7
 
 
 def test_stopped(bus):

@@ -13,7 +13,9 @@
 #include <poll.h>
 #include <signal.h>
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
@@ -28,7 +30,28 @@ struct update {
     int64_t signal_number; /* for the command, or 0 */
 };
 
+static const char process_name[] = "job-supervisor";
+
+/** The memory from which the kernel reads this process's command line. */
+static struct {
+    char *start;
+    size_t size;
+} command_line;
+
 /* ---- the supervisor's process ---------------------------------------------------------------- */
+
+/*
+ * A forked process has the command line of its parent, so `pkill -9 -f` for busctl would kill the
+ * supervisor too, and leave the descendants running. This destroys the program's arguments.
+ */
+static void
+replace_command_line(void)
+{
+    if (command_line.size == 0)
+        return;
+    memset(command_line.start, 0, command_line.size);
+    snprintf(command_line.start, command_line.size, "%s", process_name);
+}
 
 static _Noreturn void
 exit_with(int control, struct supervisor_result result)
@@ -154,7 +177,7 @@ supervise(const struct supervised_command *command, int control, int64_t deadlin
     sigfillset(&all);
     pthread_sigmask(SIG_BLOCK, &all, &old);
     signal(SIGCHLD, SIG_DFL);
-    prctl(PR_SET_NAME, "job-supervisor");
+    prctl(PR_SET_NAME, process_name);
 
     /* busctl may have been stopped since it has checked its lease. */
     if (time_left_ms(deadline_ms) == 0)
@@ -180,6 +203,8 @@ supervise(const struct supervised_command *command, int control, int64_t deadlin
     /* Either the fork has failed, or this is the child and the command could not be executed. */
     if (pid <= 0)
         exit_with(control, (struct supervisor_result){COMMAND_NOT_STARTED, errno});
+
+    replace_command_line();
 
     /* Neither side would notice that the other has closed a pipe while a copy is open here. */
     if (command->other_ends) {
@@ -208,6 +233,16 @@ supervise(const struct supervised_command *command, int control, int64_t deadlin
 }
 
 /* ---- busctl's side --------------------------------------------------------------------------- */
+
+void
+supervisor_init(int argc, char **argv)
+{
+    if (argc == 0)
+        return;
+    const char *end = strchr(argv[argc - 1], '\0') + 1;
+    command_line.start = argv[0];
+    command_line.size = (size_t)(end - argv[0]);
+}
 
 int64_t
 supervisor_deadline_ms(int lease_ms)

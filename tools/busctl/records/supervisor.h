@@ -50,6 +50,9 @@ struct supervisor_result {
     int value; /* the status from waitpid(), or errno */
 };
 
+/** Records the arguments of main(), which a supervisor overwrites. Call it before parsing them. */
+void supervisor_init(int argc, char **argv);
+
 /** Returns the deadline of a lease that begins now. */
 int64_t supervisor_deadline_ms(int lease_ms);
 
