@@ -192,23 +192,22 @@ def test_conditional_writes(old_bus):
     assert program.evaluate("table.add('visits', 1)") == "1"
 
 
-@pytest.mark.parametrize("upgraded", ["leader", "local broker"])
-def test_conditional_writes_in_cluster(old_cluster, upgraded):
-    """A conditional write fails and writes nothing if only the {upgraded} is upgraded."""
+def test_conditional_writes_in_cluster(old_cluster):
+    """A conditional write fails and writes nothing until the table's leader is upgraded."""
     old_cluster.node(1).busctl("table", "create", "counts", "-r", 1)
     leader = old_cluster.leader("counts")
-    local = old_cluster.others(leader)[0]
-    first, second = (leader, local) if upgraded == "leader" else (local, leader)
-    switch(first, NEW_BUSD)
+    upgraded, old = old_cluster.others(leader)
+    switch(upgraded, NEW_BUSD)
     old_cluster.wait_healthy()
 
-    program = NewProgram(local)
-    program.evaluate("(table := shmbus.Table('counts'))")
-    expect_no_conditional_writes(program)
+    programs = NewProgram(upgraded), NewProgram(old)
+    for program in programs:
+        program.evaluate("(table := shmbus.Table('counts'))")
+        expect_no_conditional_writes(program)
 
-    switch(second, NEW_BUSD)
+    switch(leader, NEW_BUSD)
     old_cluster.wait_healthy()
-    assert program.evaluate("table.add('visits', 1)") == "1"
+    assert [program.evaluate("table.add('visits', 1)") for program in programs] == ["1", "2"]
 
 
 def test_lock(old_bus):
@@ -251,9 +250,7 @@ def test_forwarded_socket(old_bus):
     with ssh.Laptop(old_bus) as laptop:
         laptop.connect()
         done = laptop.busctl("consume", "-e", "imu", check=False)
-        assert (
-            done.returncode != 0 and "forwarded" in done.stderr and "upgrade" in done.stderr
-        ), done
+        harness.expect_failure(done, 1, "a forwarded socket needs busd 0.2.0")
 
         switch(old_bus, NEW_BUSD)
         assert laptop.busctl("consume", "-e", "imu").stdout == "level\n"
