@@ -476,9 +476,11 @@ is_expected_soon(const struct coordinator *c, const struct consumer_member *memb
     if (now_ms(c) - c->started_ms > member->session_timeout_ms || !boot_is_known(&identity->boot))
         return false;
 
-    /* A member whose broker is down or disconnected cannot return, but may still be reading. */
+    /* A member whose broker is down or disconnected cannot return, but may still be reading. The
+     * grace period does not wait for the fencing of a broker without roles, so any such broker may
+     * be disconnected. */
     const struct node_info *node = image_find_node(image, boot_node(&identity->boot));
-    return node && !node->is_fenced;
+    return node && !node->is_fenced && node_has_any_role(node);
 }
 
 /**

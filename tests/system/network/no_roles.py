@@ -9,7 +9,7 @@ import cluster
 import harness
 import pytest
 import web
-from group_member import Member, poll_until
+from group_member import Member, poll_until, subscribed
 
 pytestmark = pytest.mark.root
 
@@ -110,6 +110,30 @@ def test_keeps_roles():
             second.start()
             own.until(lambda: not first.status()["brokers"][1]["fenced"], "the registration")
             assert first.status()["brokers"][1]["roles"] == roles
+
+
+def test_member_through_restart():
+    """A partition has one owner if the device restarts while the laptop is out of reach."""
+
+    def join(host, session_ms):
+        settings = "group.id=owned", f"session.timeout.ms={session_ms}"
+        member = subscribed(host, *settings, topics="owned")
+        poll_until(lambda: member.owned, member)
+        return member
+
+    # The session is longer than the time that a local member has to return after a restart.
+    device.busctl("topic", "create", "owned")
+    member = join(laptop, 12000)
+    device.kill()
+    with brokers.isolated(laptop):
+        device.start()
+        successor = join(device, 45000)
+        member.do("poll 0")
+        assert not member.owned, member.events
+
+    brokers.wait_healthy()
+    successor.end()
+    member.process.kill()
 
 
 def test_declarations():
