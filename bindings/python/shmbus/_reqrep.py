@@ -137,7 +137,10 @@ class Requester(ReopeningClient):
         headers: Headers = None,
         timeout: float | None = 5,
     ) -> Future[Message]:
-        """Like request(), but returns a concurrent.futures.Future, which a thread completes."""
+        """Like request(), but returns a concurrent.futures.Future, which a thread completes.
+
+        An error that prevents the request from being sent, such as NO_RESPONDERS, is raised here.
+        """
         future = new_future()
         self._complete_later(self._start(value, key, headers, timeout), future)
         return future
