@@ -6,6 +6,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import signal
+import sys
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
@@ -22,7 +23,11 @@ async def _serve(backend: TaskBackend, workers: list[shmbus.Queue], concurrency:
         for worker in workers:
             worker.stop()
 
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
+    def on_sigterm() -> None:
+        print("stopping when the running tasks have finished", file=sys.stderr)
+        stop()
+
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, on_sigterm)
     runs = [asyncio.create_task(each.run_async(backend.run_job, concurrency)) for each in workers]
 
     # After a failure, the tasks of the other queues may still finish.
