@@ -487,14 +487,19 @@ class Scheduler:
     """Schedules and cancels jobs on a thread, through whichever broker leads."""
 
     WELL_AHEAD_MS = 500
+    BACKLOG_MAX = 200
 
-    def __init__(self, brokers):
+    def __init__(self, brokers, runs):
         self.brokers, self.random, self.stopped = (
             list(brokers),
             random.Random(SEED),
             threading.Event(),
         )
-        self.expected, self.cancelled = set(), set()
+        self.runs, self.expected, self.cancelled = runs, set(), set()
+
+    def missing(self):
+        """Returns the ids of the acknowledged jobs that have not run yet."""
+        return self.expected - {key for key, _ in self.runs()}
 
     def send(self, records):
         """Returns true if a broker has acknowledged the records. They may be stored either way."""
@@ -510,6 +515,11 @@ class Scheduler:
     def run(self):
         names = itertools.count()
         while not self.stopped.wait(0.05):
+            # On a busy machine the worker is slower than this loop. Its backlog would grow with
+            # each round, until it could not finish within the test's timeout.
+            if len(self.missing()) > self.BACKLOG_MAX:
+                continue
+
             kept = [job_with_id(next(names), self.random.randrange(1500)) for _ in range(2)]
             unwanted = job_with_id(next(names), 1500)
             if not self.send([*kept, unwanted]):
@@ -593,7 +603,8 @@ def test_faults(count):
     cancellation."""
     os.umask(0o077)  # powerloss.py does not preserve the modes of files
     with cluster.Cluster(0, settings={"offsets.topic.num.partitions": 1}) as brokers:
-        run, scheduler = Run(brokers, count), Scheduler(brokers)
+        run = Run(brokers, count)
+        scheduler = Scheduler(brokers, run.runs)
         faults = [
             run.kill_worker,
             lambda: run.kill_leader(LATER),
@@ -618,9 +629,7 @@ def test_faults(count):
                 scheduler.stopped.set()
                 scheduling.result()
 
-        def missing():
-            return scheduler.expected - {key for key, _ in run.runs()}
-
+        missing = scheduler.missing
         harness.until(lambda: not missing(), "all jobs", detail=lambda: str(sorted(missing())))
         wait_scheduled(brokers.node(1), 0)
         states = "waiting", "running", "delayed"
