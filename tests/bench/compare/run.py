@@ -172,7 +172,10 @@ def running_busd_cluster(case, storage, data, path):
     busctl = ["busctl", "--socket", paths[0]]
 
     def has_all_voters():
-        status = json.loads(output(*busctl, "--json", "cluster", "status"))
+        try:
+            status = json.loads(output(*busctl, "--json", "cluster", "status"))
+        except Failure:
+            return False  # the command exits with 1 until each broker is healthy
         return sum(broker["voter"] for broker in status["brokers"]) == HOSTS
 
     with contextlib.ExitStack() as stack:
