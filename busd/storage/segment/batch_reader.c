@@ -279,6 +279,20 @@ next_magic(const struct batch_reader *reader, int64_t position)
 }
 
 /*
+ * Returns the first position, at or after `position`, whose magic byte is not in a file hole. A
+ * direct writer can extend a segment by gigabytes of holes at no cost. Reading them would take
+ * seconds, during which the caller may hold the log's mutex and thus stop the whole broker.
+ */
+static int64_t
+skip_hole(const struct batch_reader *reader, int64_t position)
+{
+    int64_t data = lseek(reader->fd, position + BATCH_AT_MAGIC, SEEK_DATA);
+    if (data < 0)
+        return errno == ENXIO ? reader->end : position;
+    return data - BATCH_AT_MAGIC;
+}
+
+/*
  * Searches from `position` for a valid batch within the offsets. Returns like
  * batch_reader_resync().
  */
@@ -295,8 +309,10 @@ find_valid_batch(
             break;
 
         position = next_magic(reader, position);
-        if (window_available(reader, position) < BATCH_HEADER_BYTES)
+        if (window_available(reader, position) < BATCH_HEADER_BYTES) {
+            position = skip_hole(reader, position);
             continue;
+        }
 
         /* Each candidate costs a CRC over its claimed length, so their total is limited. */
         if (header_is_plausible(reader, position, min_offset, end_offset)) {

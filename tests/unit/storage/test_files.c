@@ -397,6 +397,40 @@ test_reader_resync(void)
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
 
+/* The holes are so large that a search that reads them does not end within the test's timeout. */
+static void
+test_reader_holes(void)
+{
+    const int64_t hole_bytes = INT64_C(1) << 40;
+    const int64_t leading_zeros = 7; /* of a small base offset */
+    char dir[64];
+    int64_t positions[6], from;
+    struct batch_reader reader;
+    struct offset_bounds range = {.min_offset = 0, .end_offset = 10};
+    make_dir(dir);
+    int fd = make_log(dir, positions);
+
+    /* Move the last batch so far that it begins in the end of a hole. Another hole follows it. */
+    size_t bytes = (size_t)(positions[5] - positions[4] - leading_zeros);
+    uint8_t *batch = malloc(bytes);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(batch);
+    CU_ASSERT_EQUAL(pread_exact(fd, batch, bytes, positions[4] + leading_zeros), 0);
+    CU_ASSERT_EQUAL(ftruncate(fd, positions[4]), 0);
+    CU_ASSERT_EQUAL_FATAL(ftruncate(fd, 2 * hole_bytes), 0);
+    CU_ASSERT_EQUAL(pwrite(fd, batch, bytes, hole_bytes), (ssize_t)bytes);
+    free(batch);
+
+    CU_ASSERT_EQUAL_FATAL(batch_reader_init(&reader, fd, positions[4], 2 * hole_bytes), 0);
+    CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
+    CU_ASSERT_EQUAL(reader.batch.base_offset, 8);
+    CU_ASSERT_EQUAL(reader.batch_position, hole_bytes - leading_zeros);
+    CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_END);
+
+    batch_reader_fini(&reader);
+    close(fd);
+    CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
+}
+
 /* Corruption that leaves every header plausible. */
 static void
 test_reader_plausible_corruption(void)
@@ -470,6 +504,7 @@ static const struct unit_case cases[] = {
     {"a file stays open until its last reference is dropped", test_shared_file},
     {"the batch reader returns every batch", test_reader},
     {"the batch reader resynchronizes after corruption", test_reader_resync},
+    {"the batch reader's search skips the holes of a file", test_reader_holes},
     {"the batch reader detects corrupt but plausible headers", test_reader_plausible_corruption},
     {NULL, NULL},
 };
