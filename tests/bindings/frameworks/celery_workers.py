@@ -170,6 +170,10 @@ def test_stop_and_kill(shop, send):
     worker = shop.worker("moved", "-l", "debug", name="stopped")
     shop.wait_for("moved-0 started")
     harness.until(lambda: worker.err().count("] received") == 4, "the prefetch")
+
+    # Until its main process has noticed the start, a stopping Celery forgets the task, and never
+    # acknowledges it.
+    harness.until(lambda: send("inspect('stopped').active()")["stopped@test"], "the active task")
     worker.signal(signal.SIGTERM)
     worker.wait_for_line("Stopping Pool")
     shop.release("moved-0")
