@@ -237,7 +237,10 @@ def test_malformed(shop, send, main_worker):
     send("app.send_task('unknown', ['x' * 2000000], queue='light')")
 
     shop.wait_for_jobs("shop.light", "dead", 8)
-    assert len(shop.bus.busctl("consume", "-e", "shop.light.dead").stdout) > 2000000
+    harness.until(
+        lambda: len(shop.bus.busctl("consume", "-e", "shop.light.dead").stdout) > 2000000,
+        "the large dead letter to be readable",
+    )
     send("get(echo.apply_async(['still working'], queue='light'))")
     assert send("inspect('main').ping()")
 
