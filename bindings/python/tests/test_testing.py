@@ -149,8 +149,10 @@ class BrokerTest(BusTest):
         shmbus.AdminClient().close()
 
     def test_a_forked_child_neither_ends_it_nor_delays_its_end(self):
+        # If SIGINT arrives just before a system call blocks, Python raises KeyboardInterrupt only
+        # after that call has returned. The parent therefore waits in short steps.
         code = """
-            import os, sys
+            import os, select, sys
             with shmbus.testing.Broker() as broker:
                 if os.fork() == 0:
                     sys.exit()
@@ -160,7 +162,8 @@ class BrokerTest(BusTest):
                     sys.stdin.read()
                     sys.exit()
                 print(broker.socket_path, flush=True)
-                sys.stdin.read()
+                while True:
+                    select.select([], [], [], 0.1)
             """
         for number in signal.SIGINT, signal.SIGKILL:
             process, directory = self.spawn(code)
