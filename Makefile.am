@@ -328,9 +328,13 @@ PHONY += list-distfiles soak soak-cluster soak-long
 # Replaces the rule of automake, to end with one line that counts all test cases. The inner make has a
 # line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad or
 # missing.
+#
+# The rule for config.h runs even if nothing has changed, and make postpones what depends on it. The
+# test programs, which take longest, would then start after all the scripts. They are up to date
+# here, so the inner make skips that rule.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@rm -f $(TEST_SUITE_LOG) $(TEST_LOGS) $(TEST_LOGS:.log=.trs)
-	-@$(MAKE) $(AM_MAKEFLAGS) $(TEST_SUITE_LOG)
+	-@$(MAKE) $(AM_MAKEFLAGS) --assume-old=config.h $(TEST_SUITE_LOG)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
