@@ -129,6 +129,32 @@ QUICK_TESTS = \
 check-quick:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(QUICK_TESTS)'
 
+# ---- the tests without direct access ------------------------------------------------------------
+
+# A program with its own user or in a container sends its records through busd. So the tests of each
+# pattern run a second time in that way: NAME.no-direct runs NAME.py with SHMBUS_DIRECT=no.
+NO_DIRECT_TESTS = \
+	bindings/python/tests/test_asyncio.no-direct \
+	bindings/python/tests/test_close.no-direct \
+	bindings/python/tests/test_consumer.no-direct \
+	bindings/python/tests/test_fork.no-direct \
+	bindings/python/tests/test_lock.no-direct \
+	bindings/python/tests/test_producer.no-direct \
+	bindings/python/tests/test_queue.no-direct \
+	bindings/python/tests/test_reqrep.no-direct \
+	bindings/python/tests/test_schedule.no-direct \
+	bindings/python/tests/test_table.no-direct \
+	bindings/python/tests/test_transaction.no-direct
+SLOW_NO_DIRECT_TESTS = \
+	bindings/python/tests/test_exit.no-direct
+TESTS += $(NO_DIRECT_TESTS) $(SLOW_NO_DIRECT_TESTS)
+CLEANFILES += $(NO_DIRECT_TESTS) $(SLOW_NO_DIRECT_TESTS)
+
+.py.no-direct:
+	$(AM_V_GEN)$(MKDIR_P) $(@D) && printf '%s\n' '#!/bin/sh' 'export SHMBUS_DIRECT=no' \
+		'exec "$$PYTHON" "$$top_srcdir/tests/lib/run_pytest.py" "$$top_srcdir/$(@:.no-direct=.py)"' \
+		>$@ && chmod +x $@
+
 # ---- the other tests ----------------------------------------------------------------------------
 
 # `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
@@ -159,7 +185,8 @@ SLOW_TESTS = \
 	tests/system/fault/hostile.py \
 	tests/interop/wire_bad_data.py \
 	tests/system/fault/compaction_faults.py \
-	tests/system/cluster/life_cycle.py
+	tests/system/cluster/life_cycle.py \
+	$(SLOW_NO_DIRECT_TESTS)
 
 # These start first, so that no core is idle at the end. The summary of a run lists the candidates.
 LONG_TESTS = \

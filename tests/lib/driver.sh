@@ -76,7 +76,7 @@ counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file
             skip(test, last_line)
         else if (status != 0 && (status != 1 || !count["FAIL"]))
             result("FAIL", status == 124 ? "timed out" : "exit status " status)
-        else if (test ~ /\.py$|\/unit$/ && (cases == 0 || planned != cases))
+        else if (test ~ /\.py$|\.no-direct$|\/unit$/ && (cases == 0 || planned != cases))
             result("FAIL", "reported " cases " cases, but did not end with the plan 1.." cases)
         else if (cases == 0)
             result("PASS", test)

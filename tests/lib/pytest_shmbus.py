@@ -109,7 +109,8 @@ def pytest_runtest_setup(item):
 
 
 class Selection:
-    """Adds to the selected cases the earlier steps that they depend on."""
+    """Adds to the selected cases the earlier steps that they depend on. In a run without direct
+    access, removes the cases that need it."""
 
     def __init__(self, config):
         if len(config.args) > 1:
@@ -139,6 +140,8 @@ class Selection:
         while steps and steps[-1] not in selected:
             steps.pop()
         selected.update(steps)
+        if not harness.DIRECT:
+            selected = {item for item in selected if not item.get_closest_marker("direct")}
 
         # pytest would also sort the cases by their fixtures, but steps must keep their order.
         items[:] = [item for item in collected if item in selected]

@@ -4,6 +4,7 @@
 import asyncio
 import functools
 
+import pytest
 from support import TIMEOUT, BusTest, shmbus
 
 
@@ -68,6 +69,7 @@ class AsyncioTest(BusTest):
             self.assertFalse(task.done())
         self.assertEqual((await task).partition, 1)
 
+    @pytest.mark.direct
     @in_loop
     async def test_a_full_log_does_not_block_the_loop(self):
         producer, tasks = self.producer(), []

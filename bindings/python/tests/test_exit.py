@@ -6,6 +6,7 @@ import subprocess
 import sys
 import textwrap
 
+import pytest
 from support import TIMEOUT, BusTest
 
 # With this linger.ms, only a flush sends a record.
@@ -173,6 +174,7 @@ class ExitTest(BusTest):
             self.run_code(f"{code}; work(); terminate()", status=7)
         self.assertEqual(self.values(), [b"0", b"0"])
 
+    @pytest.mark.direct
     def test_sigterm_gives_up_on_a_blocked_flush(self):
         """The loan holds the lock of one partition, so the flush does not get to the other one."""
         self.topic = self.create_topic(2)

@@ -27,7 +27,9 @@ class ProducerTest(BusTest):
             self.assertEqual((each.key(), each.value()), ("ké".encode(), b"\0v"))
             self.assertEqual(each.headers(), headers)
 
-        self.assertEqual(producer.path(self.topic, 2).kind, "direct")
+        self.assertEqual(
+            producer.path(self.topic, 2).kind, "direct" if harness.DIRECT else "broker"
+        )
         self.assertEqual((producer.partitions(self.topic), producer.counters()["records"]), (3, 1))
 
     def test_kinds_of_values(self):

@@ -134,7 +134,7 @@ class TableTest(BusTest):
 
     def test_a_large_update_is_complete(self):
         entries = {f"key{n}": bytes(1000) for n in range(3000)}
-        for direct in "require", "never":
+        for direct in ("require" if harness.DIRECT else "auto"), "never":
             table = self.table({"direct": direct, "buffer.memory": "1m", "linger.ms": 5})
             table["key0"] = b""
             table.update(entries)

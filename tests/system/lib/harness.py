@@ -39,6 +39,13 @@ SHIM = BUILD / "tests/lib/.libs/faultshim.so"
 TIMEOUT_S = 60.0
 NOBODY = 65534
 
+# With SHMBUS_DIRECT=no, no client may append directly, not even one of root. All records then pass
+# through busd, as those of a program with its own user or in a container do.
+if os.environ.get("SHMBUS_DIRECT", "yes") not in ("yes", "no"):
+    raise ValueError("SHMBUS_DIRECT must be yes or no")
+DIRECT = os.environ.get("SHMBUS_DIRECT") != "no"
+ACCESS_SETTINGS = {} if DIRECT else {"topic.access.direct": ""}
+
 # Matches the start of a sanitizer report on standard error.
 REPORT = re.compile(
     r"ERROR: (?:Address|Leak)Sanitizer|WARNING: ThreadSanitizer"
@@ -441,7 +448,8 @@ class Bus:
         """Returns busd's command line. A setting whose value is None keeps its default. Unless
         a test says otherwise, all users may connect to the socket."""
         command = [self.daemon, "--data", self.data, "--socket", self.socket]
-        for name, value in {"listeners": "", "socket.mode": "0666", **self.settings}.items():
+        settings = {"listeners": "", "socket.mode": "0666", **ACCESS_SETTINGS, **self.settings}
+        for name, value in settings.items():
             command += ["--set", f"{name}={value}"] if value is not None else []
         return command + list(arguments)
 

@@ -266,6 +266,8 @@ class Reader(contextlib.ExitStack):
                 "TERM": "dumb",
                 "XDG_RUNTIME_DIR": str(self._bus.directory / "run"),
             }
+            if not harness.DIRECT:
+                env["BUSD_TOPIC_ACCESS_DIRECT"] = ""
             terminal = self._terminals[number] = Terminal(self._tree, env)
             self.callback(terminal.close)
             terminal.set_prompt()
