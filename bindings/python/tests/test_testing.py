@@ -216,4 +216,4 @@ class BrokerTest(BusTest):
 
         (work / "test_failure.py").write_text("def test(shmbus_broker): assert False\n")
         done = self.bus.run(sys.executable, "-m", "pytest", work, env=env)
-        self.assertRegex(done.stdout, "(?s)Captured busd log.*ready in.*1 failed, 1 passed in")
+        self.assertRegex(done.stdout, "(?s)Captured busd log.*ready in.*1 failed, 3 passed in")
