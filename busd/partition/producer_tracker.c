@@ -417,14 +417,15 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
     tracker->scheduled_bytes = min_i64(tracker->scheduled_bytes, bounds->growth_bytes);
 
     /* For the state to match, the log must reach as far as the state, and must still have the
-     * newest batch of a snapshot, unless that is deleted. */
+     * newest batch of a snapshot, unless that is deleted. That batch can be past the snapshot's
+     * offset, which a truncation sets back to the start of the log. */
     bool just_loaded = tracker->loaded;
     struct batch_metadata newest = {.base_offset = INT64_MAX};
     int64_t known_offset = tracker->loaded ? tracker->saved_offset : tracker->next_offset;
     bool matches_log = known_offset <= bounds->end_offset;
     if (matches_log && tracker->loaded && producer_state_newest(&tracker->state, &newest) &&
         newest.base_offset >= bounds->start_offset) {
-        int rc = has_batch(log, &newest);
+        int rc = newest.base_offset < bounds->end_offset ? has_batch(log, &newest) : 0;
         if (rc < 0)
             return rc;
         matches_log = rc == 1;
@@ -454,19 +455,16 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
 
 /** Applies new batches. Returns 0 when up to date, TRACKER_CATCHING_UP or a negative error. */
 static int
-catch_up(
-    struct producer_trackers *trackers, struct producer_tracker *tracker, struct cached_log *cached)
+catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker,
+    struct cached_log *cached, const struct log_bounds *bounds)
 {
     struct log *log = cached->log;
-    struct log_bounds bounds;
-    int rc = log_bounds(log, &bounds);
-    if (rc == 0)
-        rc = reconcile_with_log(trackers, tracker, log, &bounds);
+    int rc = reconcile_with_log(trackers, tracker, log, bounds);
     if (rc < 0)
         return rc;
 
-    tracker->durable_offset = tracker_stable_offset(&bounds);
-    if (tracker->next_offset >= bounds.end_offset)
+    tracker->durable_offset = tracker_stable_offset(bounds);
+    if (tracker->next_offset >= bounds->end_offset)
         return 0;
 
     rc = read_chunk(trackers, tracker, log);
@@ -475,7 +473,7 @@ catch_up(
      * CORRUPT_SKIP_MAX only bounds the work of one call: corruption that remains is no error, and
      * the next call goes on skipping. */
     for (int i = 0; rc == -BUS_ERR_CORRUPT_MESSAGE && i < CORRUPT_SKIP_MAX &&
-                    tracker->next_offset < bounds.end_offset;
+                    tracker->next_offset < bounds->end_offset;
          i++) {
         /* If the batch were skipped, its retry would be appended again, and its producer's next
          * batch rejected. So let the producers wait while another replica may supply it. */
@@ -486,12 +484,21 @@ catch_up(
                 log_options(log)->topic, cached->partition, (long long)tracker->next_offset);
 
         tracker->next_offset++;
-        rc = tracker->next_offset < bounds.end_offset ? read_chunk(trackers, tracker, log) : 0;
+        rc = tracker->next_offset < bounds->end_offset ? read_chunk(trackers, tracker, log) : 0;
     }
 
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
-    return tracker->next_offset < bounds.end_offset ? TRACKER_CATCHING_UP : 0;
+    return tracker->next_offset < bounds->end_offset ? TRACKER_CATCHING_UP : 0;
+}
+
+/** Returns true if a log has lost records at either end since it had these bounds. */
+static bool
+has_shrunk(struct log *log, const struct log_bounds *before)
+{
+    struct log_bounds now;
+    return log_bounds(log, &now) < 0 || now.start_offset > before->start_offset ||
+           now.end_offset < before->end_offset;
 }
 
 /** Looks up a log's tracker and brings it up to date. Returns like catch_up(). */
@@ -499,15 +506,21 @@ static int
 get_current_tracker(
     struct producer_trackers *trackers, struct cached_log *log, struct producer_tracker **tracker)
 {
+    struct log_bounds bounds;
     int rc = get_tracker(trackers, log->log, tracker);
+    if (rc == 0)
+        rc = log_bounds(log->log, &bounds);
     if (rc < 0)
         return rc;
     (*tracker)->used_ms = trackers_now_ms(trackers);
-    rc = catch_up(trackers, *tracker, log);
+    rc = catch_up(trackers, *tracker, log, &bounds);
 
     /* A memory topic may recycle a segment while it is being read here. Clients do not retry
-     * OFFSET_OUT_OF_RANGE, so have the caller try again, which continues at the new start. */
-    return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? TRACKER_CATCHING_UP : rc;
+     * OFFSET_OUT_OF_RANGE, so have the caller try again, which continues at the new start. If the
+     * log has not changed, each attempt would fail alike, and a wait would only hide the error. */
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && has_shrunk(log->log, &bounds))
+        return TRACKER_CATCHING_UP;
+    return rc;
 }
 
 int

@@ -323,6 +323,11 @@ plant "take page: outlast the grace period of the next load" busd/share/page.c \
     'now_ms(l) + VALID_MS' 'INT64_MAX' \
     'expiry: '
 
+default_model=memory
+plant "memory topic: read a snapshot's batch past the end" busd/partition/producer_tracker.c \
+    'newest.base_offset < bounds->end_offset ?' 'true ?' \
+    'an idempotent producer is stuck'
+
 default_model=lone-service
 plant "lone service: wait for the coordinator" busd/share/leader_service.c \
     'return is_served && is_local_service(l);' 'return is_served && false;' \

@@ -45,6 +45,7 @@ extern const struct sim_model sim_transaction;
 extern const struct sim_model sim_transaction_bad_host;
 extern const struct sim_model sim_transaction_race;
 extern const struct sim_model sim_counter;
+extern const struct sim_model sim_memory;
 extern const struct sim_model sim_mixed;
 extern const struct sim_model sim_lone_service;
 

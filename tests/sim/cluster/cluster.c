@@ -158,6 +158,11 @@ run_cluster(void)
     while (sim->step < sim->steps && !sim->failed)
         step();
 
+    /* After an earlier power cut, the clients may have filled the logs again before the faults end,
+     * which hides state on the disks that is ahead of them. */
+    for (int32_t node = 1; cluster.has_memory_topics && node <= cluster.size; node++)
+        sim_broker_crash(node, CRASH_POWER_LOSS, random_between(1, 500));
+
     SIM_TRACE("the faults end");
     cluster.is_calm = true;
     const char *problem = "";
@@ -204,4 +209,26 @@ const struct sim_model sim_counter = {
     .steps = 1500,
     .seeds = 3,
     .run = run_counter,
+};
+
+static void
+run_in_memory(void)
+{
+    cluster.has_memory_topics = true;
+    cluster.has_unreplicated_topic = random_chance(30);
+    run_cluster();
+}
+
+static void
+run_memory(struct sim *sim)
+{
+    sim_run_in_child(sim, run_in_memory);
+}
+
+const struct sim_model sim_memory = {
+    .name = "memory",
+    .invariant = "memory topics serve all clients again after a power cut of all hosts",
+    .steps = 1000,
+    .seeds = 5,
+    .run = run_memory,
 };

@@ -206,6 +206,32 @@ reset_connection(int32_t node, int64_t ms)
     sim_network_reset(node, random_node());
 }
 
+/**
+ * Now and then cuts a leader off, and stops it while it has records that are not committed. It then
+ * saves state about records that it truncates on its return. Random faults rarely coincide so.
+ */
+static void
+stop_isolated_leader(void)
+{
+    static int32_t node;
+    static int64_t stop_ms;
+    if (node != 0 && sim_now() >= stop_ms) {
+        SIM_TRACE("fault: graceful stop at node %d, which is cut off", node);
+        sim_broker_terminate(node, 1);
+        node = 0;
+    }
+
+    const struct partition_info *p = sim_partition(sim_topic_name((int)random_below(TOPICS)));
+    if (node != 0 || !p || p->leader <= 0 || random_below(200) != 0)
+        return;
+
+    node = p->leader;
+    stop_ms = sim_now() + cluster.session_ms;
+    for (int32_t other = 1; other <= cluster.size; other++)
+        if (other != node)
+            block_both_ways(node, other, 3 * cluster.session_ms);
+}
+
 /* ---- choosing -------------------------------------------------------------------------------- */
 
 static const struct fault {
@@ -302,6 +328,9 @@ sim_faults_step(void)
             random_chance(controller_percent))
             inject(&faults[random_below(CONTROLLER_FAULTS)], node);
     }
+
+    if (cluster.has_memory_topics && sim_may_strike())
+        stop_isolated_leader();
 
     uint32_t kind = random_below(cluster.keeps_records ? FAULTS - LOSS_FAULTS : FAULTS);
     if (sim_may_strike() && is_used[kind] && random_below(steps_per_fault) == 0)

@@ -30,6 +30,7 @@ struct sim_cluster {
     uint32_t write_percent;      /* the chance that a producer has a new record in a step */
     bool has_retention;          /* the topics delete old records */
     bool has_unreplicated_topic; /* the first one has a single replica, except when it moves */
+    bool has_memory_topics;      /* all topics but __consumer_offsets have storage.type=memory */
     bool is_calm;                /* the faults have ended */
     bool spares_brokers;         /* for now, no new fault stops or disconnects a broker */
     /* The model "bad-host". */

@@ -266,6 +266,33 @@ test_diverged_snapshot(void)
     tear_down();
 }
 
+/**
+ * After a truncation, a snapshot has the offset of the log's start, but keeps the later batches. A
+ * power cut then takes those from the log.
+ */
+static void
+test_snapshot_past_end(void)
+{
+    static const struct batch_metadata lost = {5, 0, 0, 0, 99, -1, false};
+    struct batch_metadata original;
+    struct producer_state state;
+    struct cached_log *log;
+
+    set_up(NULL);
+    trackers_free(&f.broker.trackers);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(producer_state_update(&state, &lost, 0), 0);
+    save_by_hand(&state, 0, 0);
+    producer_state_fini(&state);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
+
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(
+        trackers_check_batch(f.broker.trackers, log, &lost, &original), PRODUCER_STATE_NEW);
+    tear_down();
+}
+
 /** The log past the durable offset is reread, because it may have been lost and rewritten. */
 static void
 test_read_again(void)
@@ -971,6 +998,7 @@ static const struct unit_case cases[] = {
     {"producer state survives a restart", test_restart},
     {"producer state survives the deletion of records", test_records_deleted},
     {"a snapshot that diverges from the log is discarded", test_diverged_snapshot},
+    {"a snapshot with batches past the end of the log is corrected", test_snapshot_past_end},
     {"records past the durable offset are reread", test_read_again},
     {"state is reset if records were deleted unseen", test_gap},
     {"the state of direct producers outlives their records", test_direct_deleted},

@@ -522,6 +522,7 @@ count_failures(struct topic *t, const struct topic_image *image)
 
     t->may_lose |= (corrupt > 0 && failed >= t->lowest_min_isr) ||
                    settings_bool(&image->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE);
+    t->may_lose |= cluster.has_memory_topics && t != &topics[TOPIC_OFFSETS];
     t->may_lose &= !cluster.has_one_bad_host;
     if (t->may_lose)
         SIM_TRACE("%s: %d replicas have failed, and records may be lost", t->name, failed);

@@ -210,6 +210,12 @@ page_flags(const struct writer *w)
 }
 
 static bool
+must_flush(const struct writer *w)
+{
+    return (page_flags(w) & SHM_FLAG_FLUSH_ON_ACK) && !(page_flags(w) & SHM_FLAG_MEMORY);
+}
+
+static bool
 may_append(const struct writer *w)
 {
     return !w->mapping.is_replicated ||
@@ -229,7 +235,7 @@ append(struct writer *w, int topic)
     struct append_batch request = {.bytes = batch->bytes.data,
         .size_bytes = batch->bytes.length,
         .offset_count = 1,
-        .flush = page_flags(w) & SHM_FLAG_FLUSH_ON_ACK};
+        .flush = must_flush(w)};
     struct append_result result;
 
     /* A bit is flipped only during the append, so that a retry sends the intact batch. */
@@ -273,7 +279,7 @@ read_control_page(struct writer *w, int topic)
 
     int64_t committed =
         w->mapping.is_replicated ? atomic_load(&control->replicated_offset) : INT64_MAX;
-    if (page_flags(w) & SHM_FLAG_FLUSH_ON_ACK) {
+    if (must_flush(w)) {
         if (w->done < w->sent && random_chance(50) && !sim_disk_hangs(sim_host(w->node)))
             (void)shm_flush(&w->mapping, batch_at(w, w->sent - 1)->offset + 1, 0);
         if (shm_durable_offset(&w->mapping) < committed)

@@ -292,8 +292,9 @@ check_offset(
     bool is_deposed =
         cluster.has_one_bad_host && sim_partition(OFFSETS_TOPIC)->leader != node &&
         (node == cluster.bad_host || image_find_node(sim_metadata(), node)->is_fenced);
-    SIM_MUST(number <= members[topic].sent &&
-                 (number >= r->required || is_deposed || sim_history_may_lose(TOPIC_OFFSETS)),
+    /* A commit for a memory topic may be deferred; see coordinator/offsets/deferred.h. */
+    bool may_be_lost = sim_history_may_lose(TOPIC_OFFSETS) || cluster.has_memory_topics;
+    SIM_MUST(number <= members[topic].sent && (number >= r->required || is_deposed || may_be_lost),
         "%s: node %d returns offset commit %" PRId64 ", although commit %" PRId64
         " was acknowledged",
         sim_topic_name(topic), r->connection.node, number, r->required);

@@ -88,6 +88,10 @@ create(int32_t via, int t)
         sim_settings_add(&s, "min.cleanable.dirty.ratio", 0);
         sim_settings_add(&s, "delete.retention.ms", cluster.is_mixed ? 300 : 3000);
     }
+    if (cluster.has_memory_topics) {
+        s.changes[s.count++] = (struct setting_change){"storage.type", "memory", SETTING_OP_SET};
+        sim_settings_add(&s, "retention.bytes", 16 << 20);
+    }
     if (plan->min_isr > 0)
         sim_settings_add(&s, "min.insync.replicas", plan->min_isr);
 
