@@ -142,12 +142,20 @@ def test_installs_everything():
     assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers
 
 
+def assert_starts_offline(unit):
+    """Checks that a unit waits only for units that start without a network and a time server."""
+    lines = re.findall(r"(?m)^(?:After|Wants|Requires|Requisite|BindsTo)=(.*)", unit)
+    allowed = {"local-fs.target", "network.target", "modprobe@tls.service", "shmbus.service"}
+    assert lines and set(" ".join(lines).split()) <= allowed, lines
+
+
 def test_unit_and_completion():
     """Install: systemd unit and completions."""
     unit = installed_file("shmbus.service").read_text()
     assert re.search(r"ExecStart=\S*/sbin/busd\b", unit), unit
     for when in "Wants", "After":  # a service without capabilities cannot autoload the module
         assert re.search(rf"^{when}=.*\bmodprobe@tls\.service", unit, re.M), unit
+    assert_starts_offline(unit)
     assert re.search(r"^ExecStart=.* --system\b", unit, re.M), unit
     for line in "Restart=on-failure", "StartLimitIntervalSec=0", "RestartPreventExitStatus=2 78":
         assert line in unit.splitlines(), line
@@ -166,6 +174,7 @@ def test_unit_and_completion():
 def test_forwarder():
     """Install: shmbus-forward, its unit and its manual."""
     unit = installed_file("shmbus-forward@.service").read_text()
+    assert_starts_offline(unit)
     program = root / re.search(r"(?m)^ExecStart=/(\S+)", unit)[1]
     page = installed_file("shmbus-forward.1").read_text()
     for option in re.findall(r" -(-[a-z-]+)", run(program, "--help")):

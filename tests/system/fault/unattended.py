@@ -120,6 +120,20 @@ def test_stale_clock():
         assert has_records(bus) and stored_names(bus) == ["young"] * 2
 
 
+def test_start_before_time_server():
+    """A clock that is ahead until it is synchronized expires nothing early."""
+    with single_host() as (host, bus):
+        use_briefly(bus, "young")
+        assert bus.stop() == 0
+        host.lag = -30 * DAY
+        host.boot(stale=True)
+        assert has_records(bus)
+        host.let_pass(2 * MINUTE)  # busd stops waiting for the time
+        host.wait_for_clock()
+        wait_for_retention(host)
+        assert has_records(bus) and stored_names(bus) == ["young"] * 2
+
+
 def test_daily_power_cuts():
     """Everything expires without a time server, despite daily power cuts."""
     with single_host(stale=True) as (host, bus):
