@@ -270,6 +270,7 @@ void
 api_session_opened(struct api *api, struct session *session)
 {
     session->serial = txn_coordinator_on_connect(&api->deps.txns->coordinator);
+    session->since_ms = clock_source_mono_ms(api->deps.clock);
 }
 
 void

@@ -43,9 +43,22 @@ in_group(const struct access_client *client, const char *name, const struct user
             return true;
 
     uint32_t gid;
-    if (client->gid_count == 0 || !resolver->gid_of(resolver->context, name, &gid))
+    if (client->gid_count == 0 ||
+        !resolver->gid_of(resolver->context, name, client->since_ms, &gid))
         return false;
     return gids_find(client->gids, client->gid_count, gid) != NULL;
+}
+
+static bool
+is_user(const struct access_client *client, const char *name, const struct user_resolver *resolver)
+{
+    if (client->name)
+        return strcmp(name, client->name) == 0;
+
+    /* An anonymous TCP client has no uid, so its connections must not cause lookups. */
+    uint32_t uid;
+    return client->uid != UINT32_MAX &&
+           resolver->uid_of(resolver->context, name, client->since_ms, &uid) && uid == client->uid;
 }
 
 static bool
@@ -53,15 +66,13 @@ item_matches(const char *item, size_t n, const struct access_client *client,
     const struct user_resolver *resolver)
 {
     char name[ACCESS_NAME_BYTES_MAX + 1];
-    uint32_t id;
     enum access_word kind = access_word_parse(item, n, name);
     if (kind == ACCESS_WORD_ANY)
         return true;
     if (kind == ACCESS_WORD_SELF)
         return client->is_self;
     if (kind == ACCESS_WORD_USER)
-        return client->name ? strcmp(name, client->name) == 0
-                            : resolver->uid_of(resolver->context, name, &id) && id == client->uid;
+        return is_user(client, name, resolver);
     if (kind == ACCESS_WORD_GROUP)
         return in_group(client, name, resolver);
     return false;

@@ -28,12 +28,15 @@ struct access_client {
     size_t group_name_count;
     const char *name; /* name authenticated by other means than the uid, or NULL */
     bool is_self;     /* busd's own uid, root, or one of super.users */
+    int64_t since_ms; /* when it connected; see struct user_resolver */
 };
 
 /** Resolves user and group names. busd queries the system; tests use a table. */
 struct user_resolver {
-    bool (*uid_of)(void *context, const char *name, uint32_t *uid); /* false if unknown */
-    bool (*gid_of)(void *context, const char *name, uint32_t *gid);
+    /* These two return false for an unknown name. They may repeat an earlier result, but only one
+     * that was looked up after `since_ms` (CLOCK_MONOTONIC). With 0, any recent result will do. */
+    bool (*uid_of)(void *context, const char *name, int64_t since_ms, uint32_t *uid);
+    bool (*gid_of)(void *context, const char *name, int64_t since_ms, uint32_t *gid);
     /* Stores the name of `uid` in a buffer of size `bytes`. If NULL, no user has a name. */
     bool (*name_of)(void *context, uint32_t uid, char *name, size_t bytes);
     /* Likewise for a group. */

@@ -4,6 +4,7 @@
 #include "security/user_cache.h"
 
 #include "base/clock.h"
+#include "base/math.h"
 
 #include <grp.h>
 #include <limits.h>
@@ -42,44 +43,55 @@ resolve_id(const char *name, bool is_group, uint32_t *id)
     return found_user || found_group;
 }
 
-static bool
-resolve_cached(struct user_cache *cache, const char *name, bool is_group, uint32_t *id)
+/** Returns the entry for a name or, if there is none, the oldest entry. */
+static struct user_cache_entry *
+find_entry(struct user_cache *cache, const char *name, bool is_group, bool *has_name)
 {
-    size_t n = strlen(name), oldest = 0;
+    struct user_cache_entry *oldest = cache->entries;
+    for (size_t i = 0; i < USER_CACHE_ENTRIES; i++) {
+        struct user_cache_entry *entry = &cache->entries[i];
+        *has_name = entry->is_group == is_group && strcmp(entry->name, name) == 0;
+        if (*has_name)
+            return entry;
+        if (entry->resolved_ms < oldest->resolved_ms)
+            oldest = entry;
+    }
+    return oldest;
+}
+
+static bool
+resolve_cached(
+    struct user_cache *cache, const char *name, bool is_group, int64_t since_ms, uint32_t *id)
+{
+    size_t n = strlen(name);
+    *id = UINT32_MAX;
     if (n >= sizeof cache->entries[0].name)
         return false;
 
-    int64_t now = clock_mono_ms();
-    for (size_t i = 0; i < USER_CACHE_ENTRIES; i++) {
-        if (cache->entries[i].expires_ms > now && cache->entries[i].is_group == is_group &&
-            strcmp(cache->entries[i].name, name) == 0) {
-            *id = cache->entries[i].id;
-            return cache->entries[i].found;
-        }
-        if (cache->entries[i].expires_ms < cache->entries[oldest].expires_ms)
-            oldest = i;
+    bool has_name;
+    struct user_cache_entry *entry = find_entry(cache, name, is_group, &has_name);
+    int64_t now_ms = clock_mono_ms();
+    if (!has_name || entry->resolved_ms <= max_i64(since_ms, now_ms - USER_CACHE_TTL_MS)) {
+        *entry = (struct user_cache_entry){
+            .is_group = is_group, .id = UINT32_MAX, .resolved_ms = now_ms};
+        memcpy(entry->name, name, n + 1);
+        entry->found = resolve_id(name, is_group, &entry->id);
     }
 
-    memcpy(cache->entries[oldest].name, name, n + 1);
-    cache->entries[oldest].is_group = is_group;
-    cache->entries[oldest].found = resolve_id(name, is_group, id);
-    cache->entries[oldest].id = *id;
-    cache->entries[oldest].expires_ms = now + USER_CACHE_TTL_MS;
-    return cache->entries[oldest].found;
+    *id = entry->id;
+    return entry->found;
 }
 
 static bool
-uid_of(void *context, const char *name, uint32_t *uid)
+uid_of(void *context, const char *name, int64_t since_ms, uint32_t *uid)
 {
-    *uid = UINT32_MAX;
-    return resolve_cached(context, name, false, uid);
+    return resolve_cached(context, name, false, since_ms, uid);
 }
 
 static bool
-gid_of(void *context, const char *name, uint32_t *gid)
+gid_of(void *context, const char *name, int64_t since_ms, uint32_t *gid)
 {
-    *gid = UINT32_MAX;
-    return resolve_cached(context, name, true, gid);
+    return resolve_cached(context, name, true, since_ms, gid);
 }
 
 /** Looks up the name of a uid. Not cached, because it is called at most once per connection. */
@@ -156,5 +168,5 @@ void
 user_cache_clear(struct user_cache *cache)
 {
     for (size_t i = 0; i < USER_CACHE_ENTRIES; i++)
-        cache->entries[i].expires_ms = 0;
+        cache->entries[i].resolved_ms = 0;
 }

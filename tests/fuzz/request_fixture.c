@@ -112,9 +112,10 @@ static const struct session_ops unix_ops = {
 static const struct session_ops kafka_ops = {.respond = store_response};
 
 static bool
-lookup_none(void *context, const char *name, uint32_t *id)
+lookup_none(void *context, const char *name, int64_t since_ms, uint32_t *id)
 {
     (void)context;
+    (void)since_ms;
     (void)name;
     (void)id;
     return false;

@@ -13,6 +13,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "metadata/origin.h"
+#include "runtime/clock_source.h"
 #include "security/topic_access.h"
 
 #include <stdio.h>
@@ -123,6 +124,7 @@ authorize_credentials(const struct api *api, struct session *session)
         .group_name_count = remote ? (size_t)remote->group_count : 0,
         .name = named ? session->principal + sizeof user_prefix - 1 : NULL,
         .is_self = is_root_or_self(api, session) || is_super_user(api, session),
+        .since_ms = session->since_ms,
     };
 }
 
@@ -132,7 +134,7 @@ find_group(const struct api *api, const struct session *session, const char *gro
 {
     const struct user_resolver *names = api->deps.names;
     uint32_t gid;
-    if (session->group_count == 0 || !names->gid_of(names->context, group, &gid))
+    if (session->group_count == 0 || !names->gid_of(names->context, group, session->since_ms, &gid))
         return NULL;
     return gids_find(session->groups, (size_t)session->group_count, gid);
 }
@@ -231,6 +233,7 @@ void
 authorize_load_groups(const struct api *api, struct session *session)
 {
     const struct user_resolver *names = api->deps.names;
+    session->since_ms = clock_source_mono_ms(api->deps.clock);
     if (names->groups_of)
         session->group_count = names->groups_of(names->context, session->uid, &session->groups);
     gids_sort(session->groups, (size_t)session->group_count);

@@ -77,14 +77,14 @@ resolve_ids(const struct user_resolver *names, struct stored_client *client)
 {
     struct session *session = &client->session;
     uint32_t id;
-    if (!names->uid_of(names->context, session->principal + strlen("User:"), &id))
+    if (!names->uid_of(names->context, session->principal + strlen("User:"), 0, &id))
         return;
 
     session->uid = id;
     session->remote = NULL;
     session->groups = client->gids;
     for (int i = 0; i < client->remote.group_count; i++)
-        if (names->gid_of(names->context, client->remote.groups[i], &id))
+        if (names->gid_of(names->context, client->remote.groups[i], 0, &id))
             session->groups[session->group_count++] = id;
     gids_sort(session->groups, (size_t)session->group_count);
 }

@@ -209,6 +209,7 @@ struct session {
 
     /* Private to the API. */
     uint64_t serial;                    /* later sessions have higher numbers */
+    int64_t since_ms;                   /* when it got its uid and groups; see user_resolver */
     struct api_request *requests;       /* FIFO of requests that have no response yet */
     int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */

@@ -44,7 +44,7 @@ check_not_uid(const struct api_request *r, const char *user)
         user_set_find(logins, user, SCRAM_SHA_512))
         return 0;
 
-    if (!names->name_of || !names->uid_of(names->context, user, &uid) ||
+    if (!names->name_of || !names->uid_of(names->context, user, 0, &uid) ||
         !names->name_of(names->context, uid, name, sizeof name) || strcmp(name, user) == 0)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST,

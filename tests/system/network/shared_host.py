@@ -154,6 +154,35 @@ def test_system_service():
         assert is_admitted(bus.kafka()[0], BERT)
 
 
+@pytest.mark.parametrize("kind, database", [("user", "passwd"), ("group", "group")])
+def test_changed_ids(tmp_path, kind, database):
+    """For a new connection, a {kind} in an access list has its current id."""
+    path = tmp_path / database
+
+    def set_id(number):
+        rest = f"{number}::/:/bin/false" if kind == "user" else ""
+        path.write_text(f"logger:x:{number}:{rest}\n")
+
+    def find_readers():
+        readers = []
+        for number in ANNA, BERT:  # as_user() makes it the uid and the gid
+            with connect(bus.socket, number) as client:
+                if auto_create(client, "t") != TOPIC_DENIED:
+                    readers.append(number)
+        return readers
+
+    path.write_text("")
+    mount = harness.bind_mount(path, f"/etc/{database}")
+    with running_bus({"socket.mode": "0666"}, preexec=mount) as bus:
+        lists = "-c", "access.write=self", "-c", f"access.read={kind}:logger"
+        bus.busctl("topic", "create", "t", *lists)
+        assert find_readers() == []
+        set_id(ANNA)
+        assert find_readers() == [ANNA]
+        set_id(BERT)
+        assert find_readers() == [BERT]
+
+
 # ---- rights over TCP ----------------------------------------------------------------------------
 
 

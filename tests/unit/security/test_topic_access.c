@@ -9,17 +9,19 @@
 #include <string.h>
 
 static bool
-uid_of(void *context, const char *name, uint32_t *uid)
+uid_of(void *context, const char *name, int64_t since_ms, uint32_t *uid)
 {
     (void)context;
+    (void)since_ms;
     *uid = 1000;
     return strcmp(name, "anna") == 0;
 }
 
 static bool
-gid_of(void *context, const char *name, uint32_t *gid)
+gid_of(void *context, const char *name, int64_t since_ms, uint32_t *gid)
 {
     (void)context;
+    (void)since_ms;
     *gid = strcmp(name, "staff") == 0 ? 50 : 60;
     return strcmp(name, "staff") == 0 || strcmp(name, "shmbus-direct") == 0;
 }
