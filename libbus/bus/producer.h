@@ -8,7 +8,7 @@
  *
  * In a cluster, batches are appended in place where the local broker leads the partition, and are
  * sent to the leader otherwise. The producer follows a change of leader until
- * `delivery.timeout.ms` has passed. While earlier batches wait for a leader, a batch stays open for
+ * `delivery.timeout.ms` has passed. While earlier batches wait for a broker, a batch stays open for
  * more records even with linger.ms=0. See "Producing in a cluster" in libbus(3).
  */
 #ifndef BUS_PRODUCER_H

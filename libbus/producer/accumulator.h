@@ -62,9 +62,8 @@ void writer_send(struct partition_writer *writer);
 
 /**
  * Like writer_send(), at the end of a call without linger, but may leave the batch open for more
- * records. That happens if the batch would only wait for earlier ones of a replicated, remote or
- * compacted partition, as in Kafka's producer, or if many delivery reports wait for a flush. The
- * sender then sends the batch. Writer lock held.
+ * records. That happens if the batch would only wait for earlier ones, as in Kafka's producer, or
+ * if many delivery reports wait for a flush. The sender then sends the batch. Writer lock held.
  */
 void writer_send_or_delay(struct partition_writer *writer);
 

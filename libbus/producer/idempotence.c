@@ -197,18 +197,22 @@ idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
 
 /* ---- responses ------------------------------------------------------------------------------- */
 
-/*
- * A partition accepts any sequence number from an unknown producer (KIP-360). If the first two
- * batches were in flight together, the second could be appended alone, and the retry of the first
- * would then be out of order although the second is in the log.
- */
 int64_t
 idempotence_in_flight_max(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
-    return is_idempotent(writer) && !writer->idempotence.id_accepted
-               ? 1
-               : writer->topic->producer->settings.max_in_flight;
+
+    /* A partition accepts any sequence number from an unknown producer (KIP-360). If the first two
+     * batches were in flight together, the second could be appended alone, and the retry of the
+     * first would then be out of order although the second is in the log. */
+    if (is_idempotent(writer) && !writer->idempotence.id_accepted)
+        return 1;
+
+    /* Only busd can check a timestamp. If it rejects one, the other records of that batch are sent
+     * again. Without sequence numbers, the next batch would have overtaken them by then. */
+    if (!is_idempotent(writer) && writer->limits.checks_timestamps)
+        return 1;
+    return writer->topic->producer->settings.max_in_flight;
 }
 
 void

@@ -99,7 +99,6 @@ writer_check_invariants(const struct partition_writer *writer)
     MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
     MUST(writer->unflushed >= 0 && ack->batches >= 0);
     MUST(writer->queue || incomplete == 0);
-    MUST((uint64_t)incomplete <= writer->batches_created);
     MUST(!ack->is_in_doubt || ack->batches > 0);
 
     MUST(writer->mode != WRITE_DIRECT || writer->attachment.mapped);

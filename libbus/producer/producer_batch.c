@@ -9,9 +9,11 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/lock_check.h"
+#include "base/math.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/writer_report.h"
+#include "record/batch_iter.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -117,6 +119,118 @@ drop_bytes(struct producer_batch *batch)
     pthread_mutex_lock(&producer->lock);
     pthread_cond_broadcast(&producer->progress);
     pthread_mutex_unlock(&producer->lock);
+}
+
+/*
+ * Builds a batch of the next `count` records of `records`, which iterates over a batch of the same
+ * writer that has `header`. Sets the fields of `part` that describe its records, without charging
+ * them. Returns 0 or NO_MEMORY.
+ */
+static int
+build_part(struct producer_batch *part, const struct batch_header *header,
+    struct batch_iter *records, uint32_t count)
+{
+    /* The first record is the new base of the timestamps, which can make their deltas longer. */
+    size_t max = BATCH_HEADER_BYTES + (size_t)(records->end - records->at) +
+                 (size_t)count * BUILDER_RECORD_OVERHEAD_MAX;
+    max = min_size(max, INT32_MAX);
+    struct batch_builder builder;
+    int rc = builder_init(&builder, max, max);
+    if (rc < 0)
+        return rc;
+
+    uint32_t sequence =
+        (uint32_t)header->base_sequence + (uint32_t)(records->count - records->remaining);
+    builder_reset(&builder, &part->writer->topic->producer->builder_options);
+    if (header->producer_id >= 0)
+        builder_set_producer(
+            &builder, header->producer_id, header->producer_epoch, (int32_t)(sequence & INT32_MAX));
+
+    for (; part->records < count && rc == 0; part->records++) {
+        struct record record;
+        MUST(batch_iter_next(records, &record) > 0);
+        const struct builder_record copy = {.ts = record.timestamp,
+            .key = record.key,
+            .key_bytes = record.key_bytes,
+            .value = record.value,
+            .value_bytes = record.value_bytes};
+        rc = builder_append_with_headers(
+            &builder, &copy, record.headers, record.headers_bytes, record.header_count);
+        part->has_null_key |= record.key_bytes < 0;
+    }
+
+    const void *bytes;
+    if (rc == 0 && builder_finish(&builder, &bytes, &part->size) == 0 &&
+        (part->bytes = malloc(part->size)))
+        memcpy(part->bytes, bytes, part->size);
+    builder_fini(&builder);
+    return part->bytes ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+static int
+build_halves(
+    const struct producer_batch *batch, struct producer_batch *first, struct producer_batch *second)
+{
+    struct batch_header header;
+    struct batch_iter records;
+    struct buf decompressed;
+    MUST(batch_header_read(batch->bytes, batch->size, &header) == BATCH_OK);
+    buf_init(&decompressed);
+
+    int rc =
+        batch_iter_init(&records, batch->bytes, batch->size, &header, &decompressed, INT32_MAX);
+    if (rc == 0)
+        rc = build_part(first, &header, &records, batch->records / 2);
+    if (rc == 0)
+        rc = build_part(second, &header, &records, batch->records - first->records);
+    buf_fini(&decompressed);
+    return rc;
+}
+
+int
+producer_batch_split(struct producer_batch *batch)
+{
+    MUST_HOLD_BIASED(&batch->writer->lock);
+    MUST(batch->records > 1 && !batch->waiter && is_unsent(batch->state));
+
+    struct partition_writer *writer = batch->writer;
+    size_t context_bytes = batch->records / 2 * sizeof *batch->contexts;
+    struct record_context *contexts = batch->contexts ? malloc(context_bytes) : NULL;
+    struct producer_batch *first = malloc(sizeof *first);
+    struct producer_batch halves[2] = {{.writer = writer}, {.writer = writer}};
+    if (!first || (batch->contexts && !contexts) ||
+        build_halves(batch, &halves[0], &halves[1]) < 0) {
+        free(halves[0].bytes);
+        free(first);
+        free(contexts);
+        return -BUS_ERR_NO_MEMORY;
+    }
+
+    *first = (struct producer_batch){.writer = writer,
+        .state = BATCH_WAITING,
+        .records = halves[0].records,
+        .deadline_ns = batch->deadline_ns,
+        .has_null_key = halves[0].has_null_key,
+        .is_split_off = true,
+        .base_offset = -1,
+        .log_append_time_ms = -1,
+        .contexts = contexts};
+    producer_batch_set_bytes(first, halves[0].bytes, halves[0].size);
+    DL_PREPEND_ELEM(writer->queue, batch, first);
+    writer->unsent++;
+
+    drop_bytes(batch);
+    producer_batch_set_bytes(batch, halves[1].bytes, halves[1].size);
+    batch->records = halves[1].records;
+    batch->has_null_key = halves[1].has_null_key;
+    producer_batch_set_state(batch, BATCH_WAITING);
+
+    if (contexts) {
+        memcpy(contexts, batch->contexts, context_bytes);
+        memmove(
+            batch->contexts, batch->contexts + first->records, batch->records * sizeof *contexts);
+    }
+    return 0;
 }
 
 void
@@ -247,7 +361,7 @@ writer_collect_batches(struct partition_writer *writer)
         if (batch->contexts || batch->reports_failure) {
             queue_reports(&producer->delivery, batch);
         } else {
-            writer->batches_delivered++;
+            writer->batches_delivered += !batch->is_split_off;
             producer_batch_free(batch);
         }
     }

@@ -13,6 +13,8 @@
  *     UNCOMMITTED -> DONE         flushed and replicated
  *     any         -> DONE         failed, expired or discarded
  *
+ * If busd rejects a batch for its contents, the batch is split in two, and both are WAITING.
+ *
  * Batches may become DONE in any order, but leave the queue only at its head, so the results of a
  * partition are reported in the order of the sends. A batch without records stands for a flush; see
  * flush_pool_add_batch().
@@ -76,6 +78,7 @@ struct producer_batch {
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool reports_failure;           /* is empty, and stands for records with `defers_flush` */
     bool is_in_doubt;               /* may already be in the log; only busd knows */
+    bool is_split_off;              /* was the start of the next batch, and is counted with it */
     bool has_response;              /* awaits the sender; set under producer->lock */
     struct conn_response *response; /* owned: the response, until the sender handles it */
     int rc;                         /* result of the request, then of the delivery */
@@ -101,6 +104,13 @@ void producer_batch_charge(struct producer_batch *batch, size_t bytes);
 
 /** Changes the batch's state and updates the writer's counters. Writer lock held. */
 void producer_batch_set_state(struct producer_batch *batch, enum batch_state state);
+
+/**
+ * Moves the first half of the records into a new WAITING batch, which precedes `batch` in the
+ * queue. The records keep their sequence numbers. `batch` must have several records, and not be in
+ * the log. Returns 0, or NO_MEMORY with nothing changed. Writer lock held.
+ */
+int producer_batch_split(struct producer_batch *batch);
 
 /** Records that the batch is in the log and frees its bytes. Writer lock held. */
 void producer_batch_appended(struct producer_batch *batch, const struct append_result *result);

@@ -61,7 +61,6 @@ open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadlin
     int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
     if (rc < 0)
         writer->mode = WRITE_CLOSED;
-    writer->limits.needs_key = false; /* busd validates the keys itself */
     return rc;
 }
 

@@ -16,6 +16,7 @@
 #include "text/later.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 enum {
     MAX_MESSAGE_DEFAULT = 1048588, /* Kafka's default; used until busd reports a value */
@@ -32,10 +33,12 @@ request_deadline_ns(const struct partition_writer *writer)
 
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 
-/** Size limits for batches; 0 if busd did not report one. */
+/** What busd requires of a batch. A field is 0 or false if busd did not report the setting. */
 struct broker_limits {
-    uint32_t max_batch;   /* the topic's max.message.bytes */
-    uint32_t max_request; /* socket.request.max.bytes */
+    uint32_t max_batch;     /* the topic's max.message.bytes */
+    uint32_t max_request;   /* socket.request.max.bytes */
+    bool needs_key;         /* cleanup.policy includes "compact" */
+    bool checks_timestamps; /* message.timestamp.before.max.ms or after.max.ms is set */
 };
 
 /* Creates a builder for batches of up to `max_batch` bytes, or more before compression. */
@@ -82,14 +85,25 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
     return 0;
 }
 
-/* Returns the value of the only setting in `result`, or 0 if it is not a valid limit. */
+/* Returns the size in `value`, or 0 if it is not a valid limit. */
 static uint32_t
-parse_limit(const struct describe_configs_response_result *result)
+parse_size(const char *value)
 {
-    if (result->configs_count != 1 || !result->configs[0].value)
-        return 0;
-    long found = strtol(result->configs[0].value, NULL, 10);
+    long found = strtol(value, NULL, 10);
     return found > 0 && found <= INT32_MAX ? (uint32_t)found : 0;
+}
+
+static void
+parse_setting(const char *name, const char *value, struct broker_limits *limits)
+{
+    if (strcmp(name, "max.message.bytes") == 0)
+        limits->max_batch = parse_size(value);
+    else if (strcmp(name, "socket.request.max.bytes") == 0)
+        limits->max_request = parse_size(value);
+    else if (strcmp(name, "cleanup.policy") == 0)
+        limits->needs_key = strstr(value, "compact") != NULL;
+    else
+        limits->checks_timestamps |= strtoll(value, NULL, 10) != INT64_MAX;
 }
 
 /* Returns 0, or fails as conn_call() does. */
@@ -102,12 +116,14 @@ request_limits(struct bus *bus, const char *topic, unsigned flags, int64_t deadl
     if (later_parent_name(topic, parent))
         topic = parent;
 
-    const char *batch = "max.message.bytes", *request_size = "socket.request.max.bytes";
+    const char *topic_settings[] = {"max.message.bytes", "cleanup.policy",
+        "message.timestamp.before.max.ms", "message.timestamp.after.max.ms"};
+    const char *request_size = "socket.request.max.bytes";
     struct describe_configs_request_resource resources[] = {
         {.resource_type = RESOURCE_TOPIC,
             .resource_name = topic,
-            .configuration_keys = &batch,
-            .configuration_keys_count = 1},
+            .configuration_keys = topic_settings,
+            .configuration_keys_count = sizeof topic_settings / sizeof topic_settings[0]},
         {.resource_type = RESOURCE_BROKER,
             .resource_name = "",
             .configuration_keys = &request_size,
@@ -123,10 +139,12 @@ request_limits(struct bus *bus, const char *topic, unsigned flags, int64_t deadl
         return rc;
 
     const struct describe_configs_response *body = response->message;
-    if (body->results_count > 0)
-        limits->max_batch = parse_limit(&body->results[0]);
-    if (body->results_count > 1)
-        limits->max_request = parse_limit(&body->results[1]);
+    for (int32_t i = 0; i < body->results_count; i++) {
+        const struct describe_configs_response_result *result = &body->results[i];
+        for (int32_t j = 0; j < result->configs_count; j++)
+            if (result->configs[j].value)
+                parse_setting(result->configs[j].name, result->configs[j].value, limits);
+    }
     conn_response_free(&response);
     return 0;
 }
@@ -176,8 +194,11 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
     if (max == 0)
         max = writer->has_builder ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
 
+    writer->limits.needs_key = limits.needs_key;
+    writer->limits.checks_timestamps = limits.checks_timestamps;
+
     int rc = init_builder(writer, max);
-    if (rc == 0 && limits.max_batch > 0) /* a guessed limit could fail a batch of valid records */
+    if (rc == 0 && limits.max_batch > 0) /* busd might reject each batch that grew to a guess */
         writer->limits.max_grown = max_grown_bytes(writer);
     return rc;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A topic's requirements for batches: the maximum size, and whether records need a key. Both can
+ * A topic's requirements for batches: the maximum size, and what each record must satisfy. They can
  * change while the producer runs.
  */
 #ifndef PRODUCER_WRITER_LIMITS_H
@@ -18,6 +18,7 @@ struct writer_limits {
     uint32_t max_grown;        /* to which a waiting batch may grow; 0: it may not */
     uint32_t max_request;      /* busd's socket.request.max.bytes; 0: unknown */
     bool needs_key;            /* the topic is compacted */
+    bool checks_timestamps;    /* via broker: busd may reject a record for its timestamp */
     bool is_stale;             /* via broker: the limits may have changed */
     bool is_max_request_stale; /* refetch max_request before a large batch */
 };

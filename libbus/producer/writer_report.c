@@ -127,10 +127,11 @@ writer_report_delay(struct partition_writer *writer, int rc)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
-    /* A gap in the sequence numbers follows from the failure of an earlier batch, which has its own
-     * report. The writer closes the gap without any loss; see idempotence.c. */
+    /* A gap in the sequence numbers follows from the rejection of an earlier batch, whose failed
+     * records have their own report. The writer closes the gap without any loss; see
+     * idempotence.c. */
     if (rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER &&
-        counter_get(&writer->counters.failed_records) > 0)
+        (counter_get(&writer->counters.failed_records) > 0 || writer->report.has_split_batch))
         return;
     log_problem(writer, &writer->report.logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
 }

@@ -101,7 +101,7 @@ def test_busctl_socket(bus):
 def test_partition_named_once(bus):
     """An error names its partition once."""
     for topic, setting, word in (
-        ("keyed", "cleanup.policy=compact", "requires a key"),
+        ("keyed", "cleanup.policy=compact", "needs a key"),
         ("tiny", "max.message.bytes=0", "max.message.bytes"),
     ):
         bus.busctl("topic", "create", topic, "-p", 1, "-c", setting)
