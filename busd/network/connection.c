@@ -48,7 +48,7 @@ enum {
      * smallest read buffer, so they take little of clients.max.bytes. */
     PRE_AUTH_FRAME_BYTES_MAX = 8192,
     PRE_AUTH_REQUESTS_MAX = 16,
-    KEPT_BYTES_MAX = 2 << 20, /* read buffer that a busy connection keeps between requests */
+    KEPT_BYTES_MAX = 2 << 20, /* read buffer that any busy connection keeps between requests */
     ARRIVAL_BYTES_PER_MS = 4, /* minimum transfer rate; extends timeouts for large frames */
     EVENTS_UNKNOWN = 1 << 16, /* a poll error stops polling, so force an update */
 };
@@ -302,6 +302,8 @@ static void
 handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
+    if (n > c->reader.capacity / 4)
+        c->buffer_needed_ms = c->active_ms;
 
     /* The client has disconnected, so a request that changes nothing is pointless. Thousands of
      * them may be buffered, and handling them would keep the connection for long. */
@@ -341,14 +343,32 @@ charge_reader(struct connection *c)
     return 0;
 }
 
-/** Shrinks the read buffer to `kept` bytes, so that one large request does not pin memory. */
+/**
+ * Returns the size up to which a busy connection keeps its read buffer between requests.
+ *
+ * One large request must not pin memory. But for a stream of them, such as the frames of a camera,
+ * a new buffer would cost a page fault for each page of each request. So a large buffer stays while
+ * requests need it, if the limits leave room for another client's request and a copy of that.
+ */
+static size_t
+busy_buffer_limit(const struct connection *c)
+{
+    size_t capacity = c->reader.capacity;
+    if (capacity <= KEPT_BYTES_MAX)
+        return KEPT_BYTES_MAX;
+
+    bool is_needed = c->active_ms - c->buffer_needed_ms < TIMEOUT_CHECK_MS;
+    bool has_room = resource_limit_allows(&c->limits, RESOURCE_BYTES, 2 * (int64_t)capacity);
+    return is_needed && has_room ? capacity : KEPT_BYTES_MAX;
+}
+
+/** Frees the read buffer if it is empty and larger than `kept` bytes. */
 static void
 trim_read_buffer(struct connection *c, size_t kept)
 {
     size_t before = c->reader.capacity;
     frame_reader_trim(&c->reader, kept);
-    if (kept == 0)
-        c->server->idle_freed_bytes += before - c->reader.capacity;
+    c->server->freed_bytes += before - c->reader.capacity;
     if (charge_reader(c) < 0)
         connection_fail(c, err_text()); /* unreachable: the charge only shrinks */
 }
@@ -412,7 +432,7 @@ handle_frames(struct connection *c)
     time_slice_charge(c, took_ms);
     c->busy = false;
     send_queue_flush(c);
-    trim_read_buffer(c, c->reader.retain_bytes);
+    trim_read_buffer(c, busy_buffer_limit(c));
 }
 
 /** Returns true if the client has closed both directions, not just its sending side. */
@@ -898,7 +918,7 @@ connection_open(struct connection *c)
     }
 
     frame_reader_init(&c->reader, FRAME_BYTES_MAX);
-    c->reader.retain_bytes = KEPT_BYTES_MAX;
+    c->reader.retain_bytes = SIZE_MAX; /* only trim_read_buffer() frees the buffer */
     connection_configure(c);
     link_connection(c);
 
@@ -958,7 +978,10 @@ connection_free(struct connection *c)
     loop_timer_free(&c->unmute);
     if (c->kind->fini)
         c->kind->fini(c);
+    c->server->freed_bytes += c->reader.capacity;
     frame_reader_fini(&c->reader);
+    if (c->server->connection_count == 0)
+        server_return_memory(c->server); /* the timer that otherwise does this has stopped */
     resource_limit_release(&c->limits, RESOURCE_BYTES, c->limits.used[RESOURCE_BYTES]);
 
     /* Fds that the client has not received still count against busd, and only this socket shows

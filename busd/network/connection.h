@@ -115,6 +115,7 @@ struct connection {
     int64_t fd_wait_since_ms;         /* blocked on unreceived fds since then; -1: not blocked */
     int64_t opened_ms;
     int64_t active_ms;        /* time of the last bytes received or sent */
+    int64_t buffer_needed_ms; /* when a request last filled much of the read buffer */
     int64_t frame_since_ms;   /* arrival of an incomplete frame; -1: none */
     int64_t closing_since_ms; /* when the last response was sent; -1: not yet */
     unsigned events;          /* events being polled; enum loop_ready */
@@ -152,9 +153,9 @@ struct server {
     struct loop_timer *timeout_timer;
     struct loop_timer *fd_poll_timer; /* polls connections blocked on unreceived fds */
     int connection_count;
-    size_t idle_freed_bytes; /* read buffers freed since memory was last returned to the system */
-    int spare_fd;            /* closed briefly to reject a client when out of fds */
-    bool quiesced;           /* no new requests are handled */
+    size_t freed_bytes; /* read buffers freed since memory was last returned to the system */
+    int spare_fd;       /* closed briefly to reject a client when out of fds */
+    bool quiesced;      /* no new requests are handled */
     int64_t pre_auth_iteration_ms; /* loop iteration that pre_auth_since_ms refers to */
     int64_t pre_auth_since_ms;     /* when it first served an unauthenticated client */
 };
@@ -183,6 +184,12 @@ struct quota_entity *server_get_entity(
 
 /** Frees a quota entity if it has no connections. */
 void server_release_entity(struct server *server, struct quota_entity *entity);
+
+/**
+ * Returns the pages of freed read buffers to the system, if they are many. free() would keep them
+ * for reuse, or because they lie between objects that are in use.
+ */
+void server_return_memory(struct server *server);
 
 /* ---- connection.c --------------------------------------------------------------------------- */
 

@@ -34,11 +34,11 @@
 #include <unistd.h>
 
 enum {
-    IDLE_FREED_BYTES_MAX = 1 << 20, /* see idle_freed_bytes */
-    USER_FDS_FACTOR = 4,            /* each user gets this multiple of client.max.fds */
-    SERVER_FDS_FACTOR = 16,         /* pipelined_fds_max is this multiple of client.max.fds */
-    LOCAL_RESERVE_DIVISOR = 8,      /* 1/8 of each limit is reserved for local clients */
-    FDS_PER_CONNECTION = 3,         /* its socket, its kick eventfd, and one left for the logs */
+    FREED_BYTES_MAX = 1 << 20, /* see server.freed_bytes */
+    USER_FDS_FACTOR = 4,       /* each user gets this multiple of client.max.fds */
+    SERVER_FDS_FACTOR = 16,    /* pipelined_fds_max is this multiple of client.max.fds */
+    LOCAL_RESERVE_DIVISOR = 8, /* 1/8 of each limit is reserved for local clients */
+    FDS_PER_CONNECTION = 3,    /* its socket, its kick eventfd, and one left for the logs */
     /* Batches in the validator per entity: one running and one queued. This bounds how long one
      * entity can delay the others. */
     ENTITY_VALIDATIONS_MAX = 2,
@@ -209,6 +209,15 @@ on_unread_check(void *context)
     connection_free_unread(context, false);
 }
 
+void
+server_return_memory(struct server *server)
+{
+    if (server->freed_bytes < FREED_BYTES_MAX)
+        return;
+    server->freed_bytes = 0;
+    malloc_trim(0);
+}
+
 static void
 on_timeout_check(void *context)
 {
@@ -219,12 +228,7 @@ on_timeout_check(void *context)
         connection_check_timeouts(c, now);
     }
 
-    /* Idle connections have freed their read buffers. Those lie between objects that are in use, so
-     * free() has kept their pages, and they must be returned to the system explicitly. */
-    if (server->idle_freed_bytes >= IDLE_FREED_BYTES_MAX) {
-        server->idle_freed_bytes = 0;
-        malloc_trim(0);
-    }
+    server_return_memory(server);
 }
 
 /* ---- open, close ---------------------------------------------------------------------------- */

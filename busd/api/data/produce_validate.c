@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Validation of produced batches: inline for most, on the validator thread for large ones.
+ * Validation of produced batches: inline for most, on the validator thread for slow ones.
  */
 #include "api/data/produce_validate.h"
 
@@ -214,6 +214,23 @@ produce_validate_end(struct validation_job **validation)
     *validation = NULL;
 }
 
+/**
+ * Returns true if the header of a batch shows that its validation may block the event loop for
+ * long.
+ *
+ * The size of an uncompressed batch does not count. Keys and values need only the CRC, which takes
+ * less time than the copy that the validator thread would need.
+ */
+static bool
+is_slow_to_validate(const struct bytes *batch, const struct batch_header *header)
+{
+    if (batch_codec(header) == CODEC_NONE)
+        return header->count > PRODUCE_INLINE_RECORDS_MAX;
+
+    /* A large input can be slow to decompress even if it yields little output. */
+    return batch->len > PRODUCE_INLINE_COMPRESSED_BYTES_MAX;
+}
+
 /** Validates the records: inline if they decompress to little, as nearly all batches do. */
 static int
 validate_records(struct api_request *r, const struct topic_image *topic, const struct bytes *batch,
@@ -224,9 +241,7 @@ validate_records(struct api_request *r, const struct topic_image *topic, const s
         return collect_validation(r, validation, found);
 
     struct record_policy policy = policy_of(r, topic);
-    /* A large input can be slow to decompress even if it yields little output. */
-    if (batch->len > (batch_codec(header) == CODEC_NONE ? PRODUCE_INLINE_BYTES_MAX
-                                                        : PRODUCE_INLINE_COMPRESSED_BYTES_MAX))
+    if (is_slow_to_validate(batch, header))
         return start_validation(r, batch, header, &policy, found, validation);
 
     /* The decompressed size is not known in advance. So try inline with a low limit, and repeat the

@@ -13,11 +13,13 @@ struct topic_image;
 struct produce_response_topic_partition;
 
 enum {
-    /* Batches that are or decompress to more go to the validator thread; this much takes a few
+    /* Batches that decompress to more go to the validator thread; this much takes a few
      * milliseconds. */
     PRODUCE_INLINE_BYTES_MAX = 2 << 20,
     /* So do batches that are larger than this while compressed. */
     PRODUCE_INLINE_COMPRESSED_BYTES_MAX = 256 << 10,
+    /* So do uncompressed batches with more records, of which the smallest have 8 bytes or so. */
+    PRODUCE_INLINE_RECORDS_MAX = PRODUCE_INLINE_BYTES_MAX / 8,
     PRODUCE_VALIDATE_PENDING = 1,
 };
 

@@ -69,6 +69,77 @@ def test_decompression(bus, client):
     assert error == TOO_LARGE, error
 
 
+PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+
+
+def page_faults(bus):
+    return int(pathlib.Path(f"/proc/{bus.busd.pid}/stat").read_text().rsplit(")")[1].split()[7])
+
+
+def send_frame(client, frame):
+    assert fixture.produce(client, "frames", frame)["ErrorCode"] == 0
+
+
+def create_for_frames(bus, size):
+    """Creates a topic, and returns a batch with one value of that size."""
+    bus.busctl("topic", "create", "frames", "--memory", 5 * size)
+
+    # The CRC would take seconds in Python, so let libbus build the batch.
+    bus.busctl("produce", "frames", stdin="x" * size)
+    with open(min(bus.memory_partition_dir("frames").glob("*.log")), "rb") as segment:
+        head = segment.read(12)
+        return head + segment.read(int.from_bytes(head[8:], "big"))
+
+
+@pytest.mark.unsanitized("a sanitizer keeps freed memory for a while")
+@with_bus("unix")
+@pytest.mark.parametrize("size", [6 * MIB, 17 * MIB])
+def test_large_frames_reuse_memory(bus, client, size):
+    """A stream of large records does not fault in new memory for each."""
+    frame = create_for_frames(bus, size)
+
+    def reuses_memory():
+        before = page_faults(bus)
+        send_frame(client, frame)
+        return page_faults(bus) - before < size / PAGE_BYTES / 10
+
+    # The first frames fill the topic, and a pause of this test lets busd free its buffer.
+    harness.until(lambda: all(reuses_memory() for _ in range(4)), "four frames without faults")
+
+
+@pytest.mark.unsanitized("a sanitizer keeps freed memory for a while")
+@with_bus("unix")
+@pytest.mark.parametrize("sender", ["is idle", "sends small requests", "has disconnected"])
+def test_large_frames_return_memory(bus, client, sender):
+    """busd returns the memory for large records when their sender {sender}."""
+    frame = create_for_frames(bus, 6 * MIB)
+    before = memory(bus)
+
+    # malloc() returns the first large buffer by itself, but keeps later ones.
+    for _ in range(3):
+        client.close()
+        client.__init__(bus.address)
+        send_frame(client, frame)
+
+    def is_returned():
+        if sender == "sends small requests":
+            client.call("ApiVersions", 0)
+        return memory(bus) - before < 3 * MIB
+
+    if sender == "has disconnected":
+        client.close()
+    harness.until(is_returned, "the return of the memory")
+
+
+@with_bus("unix", **{"clients.max.bytes": 32 * MIB, "client.max.bytes": 16 * MIB})
+def test_large_frames_on_small_host(bus, client):
+    """With the limits of a host with 64 MiB, idle buffers keep out no sender of large records."""
+    frame = create_for_frames(bus, 6 * MIB)
+    with contextlib.ExitStack() as stack:
+        for sender in [stack.enter_context(fixture.connect(bus)) for _ in range(8)]:
+            send_frame(sender, frame)
+
+
 @with_bus("unix")
 def test_headers(client):
     """The number of headers is limited."""

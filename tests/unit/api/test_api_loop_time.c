@@ -2,6 +2,7 @@
  * Requests whose cost the client controls. Each must be rejected, yield to other work, or leave the
  * work to the validator thread.
  */
+#include "api/data/produce_validate.h"
 #include "api/request/request.h"
 #include "base/bytes.h"
 #include "base/err.h"
@@ -196,12 +197,28 @@ test_lookup_past_wrong_headers(void)
     tear_down();
 }
 
+static struct bytes
+empty_records(int count)
+{
+    const struct builder_record record = {.ts = 1, .key_bytes = -1, .value_bytes = -1};
+    builder_reset(&builder, &BUILDER_OPTIONS_PLAIN);
+    for (int i = 0; i < count; i++)
+        CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
+
+    const void *batch;
+    size_t bytes;
+    CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch, &bytes), 0);
+    return (struct bytes){batch, (int32_t)bytes};
+}
+
+/** Large values alone do not send a batch to the validator thread, which would need a copy. */
 static void
 test_large_uncompressed_batch(void)
 {
     static const char *const settings[] = {"max.message.bytes=4m", "segment.bytes=8m", NULL};
     set_up(api_fixture_init_threads, settings);
-    struct produce_request_topic_partition partition = {.records = zeros(1100 << 10, 1, 0)};
+    struct produce_request_topic_partition partition = {
+        .records = empty_records(PRODUCE_INLINE_RECORDS_MAX + 1)};
     struct produce_request_topic topic = {
         .name = "t", .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {
@@ -209,6 +226,14 @@ test_large_uncompressed_batch(void)
 
     const struct produce_response *response = call_via_validator(API_PRODUCE, 9, &request);
     CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code, 0);
+
+    /* The CRC of this batch is wrong, so that its response need not wait for space in the log. */
+    partition.records = zeros(1100 << 10, 1, 0);
+    ((uint8_t *)partition.records.data)[1000] ^= 1;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_PRODUCE, 9, &request), API_RESPONDED);
+    response = await_response(0);
+    CU_ASSERT_EQUAL(
+        response->responses[0].partition_responses[0].error_code, BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
 }
 
@@ -524,7 +549,8 @@ test_unknown_settings_are_limited(void)
 static const struct unit_case cases[] = {
     {"searches a large batch for a time on the validator thread", test_lookup_in_large_batch},
     {"searches past batches with wrong timestamps there", test_lookup_past_wrong_headers},
-    {"validates a large uncompressed batch there", test_large_uncompressed_batch},
+    {"validates an uncompressed batch there only for its many records",
+        test_large_uncompressed_batch},
     {"encodes a large response there", test_large_response},
     {"Fetch reads in time slices", test_fetch_yields},
     {"OffsetFetch yields", test_offset_fetch_yields},
