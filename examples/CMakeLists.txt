@@ -2,7 +2,7 @@
 # Builds the examples in C and C++ against an installed shmbus.
 cmake_minimum_required(VERSION 3.16)
 project(shmbus-examples C CXX)
-find_package(shmbus 0.1 REQUIRED)
+find_package(shmbus REQUIRED)
 
 add_executable(hello-c hello/hello.c)
 target_link_libraries(hello-c PRIVATE shmbus::bus)
