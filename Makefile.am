@@ -139,14 +139,36 @@ NO_DIRECT_TESTS = \
 	bindings/python/tests/test_consumer.no-direct \
 	bindings/python/tests/test_fork.no-direct \
 	bindings/python/tests/test_lock.no-direct \
+	bindings/python/tests/test_polls.no-direct \
 	bindings/python/tests/test_producer.no-direct \
 	bindings/python/tests/test_queue.no-direct \
 	bindings/python/tests/test_reqrep.no-direct \
 	bindings/python/tests/test_schedule.no-direct \
 	bindings/python/tests/test_table.no-direct \
-	bindings/python/tests/test_transaction.no-direct
+	bindings/python/tests/test_transaction.no-direct \
+	tests/system/client/producer_api.no-direct \
+	tests/system/client/reqrep.no-direct
 SLOW_NO_DIRECT_TESTS = \
-	bindings/python/tests/test_exit.no-direct
+	bindings/python/tests/test_exit.no-direct \
+	bindings/python/tests/test_loops.no-direct \
+	bindings/python/tests/test_run.no-direct \
+	tests/bindings/examples.no-direct \
+	tests/bindings/shop.no-direct \
+	tests/bindings/web.no-direct \
+	tests/system/client/latest.no-direct \
+	tests/system/client/queues.no-direct \
+	tests/system/client/services.no-direct \
+	tests/system/client/transactions.no-direct
+if WITH_DAEMON
+SLOW_NO_DIRECT_TESTS += \
+	tests/system/guides/how_to_guides.no-direct \
+	tests/system/guides/shop_tutorial.no-direct \
+	tests/system/guides/tutorials.no-direct \
+	tests/system/table/atomic.no-direct \
+	tests/system/table/commands.no-direct \
+	tests/system/table/locks.no-direct \
+	tests/system/table/rules.no-direct
+endif
 TESTS += $(NO_DIRECT_TESTS) $(SLOW_NO_DIRECT_TESTS)
 CLEANFILES += $(NO_DIRECT_TESTS) $(SLOW_NO_DIRECT_TESTS)
 

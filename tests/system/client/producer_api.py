@@ -23,7 +23,8 @@ def run(bus, scenario):
 
 def runs_quietly(bus, scenario):
     lines = run(bus, scenario)
-    assert not [line for line in lines if "preallocated" not in line], lines
+    expected = "preallocated" if harness.DIRECT else "writing through busd"
+    assert not [line for line in lines if expected not in line], lines
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +44,7 @@ def test_other_zeroed_structs(bus):
     run(bus, "other_defaults")
 
 
+@pytest.mark.direct
 def test_loans(bus):
     """Loans are aligned, take headers and may shrink."""
     runs_quietly(bus, "loans")
@@ -58,6 +60,7 @@ def test_closed_topic(bus):
     run(bus, "close_topics")
 
 
+@pytest.mark.direct
 def test_paths(bus):
     """Paths, their reasons, direct=require and counters."""
     lines = run(bus, "paths")

@@ -165,6 +165,7 @@ def test_wakeups(brokers, where):
     leader.busctl("topic", "delete", *names)
 
 
+@pytest.mark.direct
 def test_missed_wakeup(brokers):
     """A reply arrives even without its wake-up."""
     run("missed_wakeup", brokers.node(1), brokers.node(1))

@@ -494,6 +494,7 @@ def test_retention_is_a_ttl(bus, name):
     assert client.entries() == {"a": "1"}
 
 
+@pytest.mark.direct  # otherwise busd sets the time of each put, with its own clock
 def test_clock_steps_back(bus, name):
     """Keys from before a step back of the clock do not keep later ones from expiring."""
     bus.busctl("table", "create", name, "--ttl", "200ms")
