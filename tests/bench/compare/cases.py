@@ -9,6 +9,7 @@ WRITTEN = "written"  # to a file, which is flushed later
 FLUSHED = "flushed"  # before the acknowledgement
 
 BASELINE = "bare fdatasync"
+VIA_BUSD, MEMORY_VIA_BUSD = "shmbus via busd", "shmbus via busd, memory"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -16,6 +17,7 @@ class Column:
     name: str
     system: str  # as the clients name it
     storage: str
+    is_direct: bool = True  # False: no client of shmbus has direct access
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,6 +41,8 @@ def streams(storage):
     return (
         Column("shmbus", "shmbus", storage),
         Column("shmbus, memory", "shmbus", MEMORY),
+        Column(VIA_BUSD, "shmbus", storage, is_direct=False),
+        Column(MEMORY_VIA_BUSD, "shmbus", MEMORY, is_direct=False),
         Column("ZeroMQ", "zeromq", MEMORY),
         Column("Redis", "redis", WRITTEN),
         Column("NATS", "nats", WRITTEN),
@@ -48,6 +52,7 @@ def streams(storage):
 def stores(storage):
     return (
         Column("shmbus", "shmbus", storage),
+        Column(VIA_BUSD, "shmbus", storage, is_direct=False),
         Column("Redis", "redis", storage),
         Column("NATS", "nats", storage),
     )
@@ -73,7 +78,7 @@ WORKERS = (
 LINES = (Column("shmbus", "node", FLUSHED),)
 CALLS = (
     Column("shmbus", "shmbus", MEMORY),
-    Column("shmbus, socket", "shmbus-socket", MEMORY),
+    Column(VIA_BUSD, "shmbus", MEMORY, is_direct=False),
     Column("ZeroMQ", "zeromq", MEMORY),
     Column("Redis", "redis", MEMORY),
     Column("NATS", "nats", MEMORY),
@@ -85,7 +90,7 @@ CLUSTERS = (
     Column("shmbus, not replicated", "shmbus-unreplicated", MEMORY),
     Column("NATS", "nats", MEMORY),
 )
-TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[1:])
+TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[2:])
 
 CASES = (
     Case("streams", "C", "stream", 1000, STREAM, rate="highest rate"),
@@ -125,3 +130,18 @@ SUBJECTS = {
     "cluster": "Calls in a cluster",
     "tables": "Tables",
 }
+
+# `--only main` measures these: each pattern with and without direct access, in about five minutes.
+MAIN_CASES = (
+    "streams: C, highest rate",
+    "streams: Python, highest rate",
+    "streams: C, delay at 1,000/s",
+    "writes: C, one at a time",
+    "writes: Python, one at a time",
+    "calls: C, one caller",
+    "calls: C, 16 callers",
+    "calls: C, 64 callers",
+    "calls: C, a call each millisecond",
+    "calls: Python, one caller",
+)
+assert set(MAIN_CASES) <= {case.name for case in CASES}

@@ -12,6 +12,7 @@
  *     open KEYS       opening such a table, and reading one value
  *
  * In a cluster, ADDRESS is that of the server's broker, a comma, and that of the callers' broker.
+ * If the environment has BENCH_UID, the client changes from root to that user and group.
  *
  * The workload runs for SECONDS, after a warm-up of a quarter of that. The output is a JSON object
  * with "rate" (a second), and "p50" and "p99" (in microseconds), as far as they apply. The object
@@ -24,6 +25,7 @@
 #include "bench/compare/systems.h"
 
 #include <err.h>
+#include <grp.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdint.h>
@@ -347,13 +349,26 @@ run_workload(const char *name)
     }
 }
 
+/* The program does this itself, because the other user may have no access to the build directory.
+ */
+static void
+change_user(void)
+{
+    const char *text = getenv("BENCH_UID");
+    if (!text)
+        return;
+
+    uid_t id = (uid_t)strtol(text, NULL, 10);
+    require(
+        setgroups(0, NULL) == 0 && setgid(id) == 0 && setuid(id) == 0, "cannot change the user");
+}
+
 int
 main(int argc, char **argv)
 {
     static const char usage[] = "usage: client SYSTEM ADDRESS WORKLOAD NUMBER SECONDS";
     static const struct system *const systems[] = {&dbus_system, &file_system, &nats_system,
-        &redis_system, &shmbus_system, &shmbus_socket_system, &shmbus_unreplicated_system,
-        &zeromq_system};
+        &redis_system, &shmbus_system, &shmbus_unreplicated_system, &zeromq_system};
     require(argc == 6, usage);
 
     for (size_t i = 0; i < sizeof systems / sizeof systems[0]; i++) {
@@ -374,6 +389,7 @@ main(int argc, char **argv)
     require(results != MAP_FAILED, "out of memory");
     atomic_init(&results->start_ns, INT64_MAX);
 
+    change_user();
     run_workload(argv[3]);
     return 0;
 }

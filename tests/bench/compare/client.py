@@ -412,7 +412,13 @@ def main():
         sys.exit(__doc__)
     system, address, workload, number, seconds = sys.argv[1:]
 
-    result = WORKLOADS[workload](SYSTEMS[system](address), int(number), float(seconds))
+    tested = SYSTEMS[system](address)
+    if uid := int(os.environ.get("BENCH_UID", 0)):  # after the imports, which may need root
+        os.setgroups([])
+        os.setgid(uid)
+        os.setuid(uid)
+
+    result = WORKLOADS[workload](tested, int(number), float(seconds))
     print(json.dumps(result))
 
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Generates the tables and the plots of docs/performance.md from docs/performance.json.
+"""Generates the tables and the plots of docs/performance.md, and the table of README.md, from
+docs/performance.json.
 
 run.py does this after it has measured. Run this program after a change to the presentation.
 """
@@ -13,7 +14,7 @@ import statistics
 import textwrap
 
 import plots
-from cases import BASELINE, CASES, SUBJECTS
+from cases import BASELINE, CASES, MEMORY_VIA_BUSD, SUBJECTS, VIA_BUSD
 
 DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 
@@ -40,12 +41,29 @@ TIME_PANELS = (
     ("tables", "C, get"),
 )
 
+# The table of README.md: the text of each row, and its subject and label in docs/performance.md.
+README_COLUMNS = "shmbus", VIA_BUSD, "ZeroMQ", "Redis", "NATS"
+README_ROWS = {
+    "messages a second to another process, from C, without waiting for the disk": (
+        "streams",
+        "C, highest rate",
+    ),
+    "their delay at 1,000 a second, in µs": ("streams", "C, delay at 1,000/s"),
+    "a write from Python that waits for the disk, in µs": ("writes", "Python, one write"),
+    "jobs a second for one Python worker": ("jobs", "Python, one worker"),
+    "a call from C to a server on the same machine, in µs": ("calls", "C, a call, one caller"),
+    "calls a second to one server, from 16 callers": ("calls", "C, 16 callers"),
+    "a get from a table, from C, in µs": ("tables", "C, get"),
+}
+
 
 # ---- figures: a dictionary of "rate", "p50" and "p99", or a text that says why there is none ----
 
 
 def figures_of(case, cell):
     """Returns the medians of the runs. A run that fell behind counts as infinitely slow."""
+    if not cell:
+        return ""  # the column is newer than the results
     if "runs" not in cell:
         return cell.get("unsupported", "failed")
 
@@ -90,13 +108,18 @@ def rows_of(data):
     rows = {}
     for case in CASES:
         if cells := data["results"].get(case.name):
-            columns = {name: figures_of(case, cell) for name, cell in cells.items()}
+            columns = {each.name: figures_of(case, cells.get(each.name)) for each in case.columns}
             for label, show in labels_of(case):
                 rows[case.subject, label] = show, columns
     return rows
 
 
 # ---- the generated parts of the page ----
+
+
+def markdown_table(names, lines):
+    lines = [["", *names], ["---"] * (len(names) + 1), *lines]
+    return "\n".join("|" + "".join(f" {cell} |" if cell else " |" for cell in row) for row in lines)
 
 
 def render_table(rows, subject):
@@ -108,14 +131,29 @@ def render_table(rows, subject):
     widest_first = sorted((columns for _, columns in rows.values()), key=len, reverse=True)
     names = list(dict.fromkeys(name for columns in widest_first for name in columns))
 
-    lines = [["", *names], ["---"] * (len(names) + 1)]
-    for label, (show, columns) in rows.items():
-        lines.append([label, *(show(columns.get(name, "")) for name in names)])
-    return "\n".join("|" + "".join(f" {cell} |" if cell else " |" for cell in row) for row in lines)
+    lines = [
+        [label, *(show(columns.get(name, "")) for name in names)]
+        for label, (show, columns) in rows.items()
+    ]
+    return markdown_table(names, lines)
 
 
-def best_rival(columns, metric):
-    """Returns the other system that beats the defaults of shmbus by the most, or None."""
+def render_readme(rows):
+    lines = []
+    for text, key in README_ROWS.items():
+        show, columns = rows.get(key, (show_rate, {}))
+        cells = {name: re.sub("/s$| µs$", "", show(figures)) for name, figures in columns.items()}
+        if "RQ" in cells:
+            rq, bare = cells["RQ, no fork"], cells["Redis Streams"]
+            cells["Redis"] = f"{rq} with RQ without fork, {bare} bare"
+        if cells.get(VIA_BUSD) == "":
+            cells[VIA_BUSD] = "not measured"
+        lines.append([text, *(cells.get(name, "") for name in README_COLUMNS)])
+    return markdown_table(README_COLUMNS, lines)
+
+
+def best_rival(columns, our_column, metric):
+    """Returns the other system that beats a column of shmbus by the most, or None."""
 
     def cost(figures):
         if figures == BEHIND:
@@ -124,7 +162,7 @@ def best_rival(columns, metric):
             return None
         return 1 / figures[metric] if metric == "rate" else figures[metric]
 
-    ours = cost(columns["shmbus"])
+    ours = cost(columns.get(our_column, ""))
     rivals = [
         (cost(figures), name)
         for name, figures in columns.items()
@@ -135,18 +173,18 @@ def best_rival(columns, metric):
     return None
 
 
-def render_losses(rows):
+def render_losses(rows, our_column):
     lines = []
     for (subject, label), (show, columns) in rows.items():
         metrics = ("rate",) if show is show_rate else ("p50", "p99")
-        rival = next(filter(None, (best_rival(columns, metric) for metric in metrics)), None)
-        if rival:
-            ours, theirs = show(columns["shmbus"]), show(columns[rival])
-            lines.append(f"| {SUBJECTS[subject]}: {label} | {ours} | {rival}: {theirs} |")
+        rivals = (best_rival(columns, our_column, metric) for metric in metrics)
+        if rival := next(filter(None, rivals), None):
+            ours, theirs = show(columns[our_column]), show(columns[rival])
+            lines.append([f"{SUBJECTS[subject]}: {label}", ours, f"{rival}: {theirs}"])
 
     if not lines:
-        return "In this run, there was no such row."
-    return "\n".join(["| | shmbus | the faster system |", "| --- | --- | --- |", *lines])
+        return "No such row has been measured."
+    return markdown_table([our_column, "the faster system"], lines)
 
 
 def render_summary(data):
@@ -160,6 +198,12 @@ def render_summary(data):
         f"figure is the median of {data['rounds']} runs, which are all in "
         "[performance.json](performance.json)."
     )
+    for update in data.get("updates", []):
+        conditions += (
+            f" That file names {len(update['cases'])} cases in which all systems were measured "
+            f"again on {update['date']} at commit {update['commit']}, with {update['cpus']} CPUs "
+            f"({update['processor']})."
+        )
     return (
         "![Bars of the rates of each system; the tables have the figures](rates.svg)\n"
         "![The p50 and the p99 of each system; the tables have the figures](latency.svg)\n\n"
@@ -168,28 +212,40 @@ def render_summary(data):
 
 
 def panels_of(rows, keys):
+    def bars_of(columns):
+        """Omits the columns without results, and one whose name is too long for a plot."""
+        return {name: each for name, each in columns.items() if each and name != MEMORY_VIA_BUSD}
+
     return [
-        (f"{SUBJECTS[subject]}: {label}", rows[subject, label][1])
+        (f"{SUBJECTS[subject]}: {label}", bars_of(rows[subject, label][1]))
         for subject, label in keys
         if (subject, label) in rows
     ]
 
 
-def write(directory):
-    """Reads performance.json in `directory`, and writes the page and its plots there."""
-    data = json.loads((directory / "performance.json").read_text())
-    rows = rows_of(data)
-    parts = {subject: render_table(rows, subject) for subject in SUBJECTS}
-    parts.update(summary=render_summary(data), losses=render_losses(rows))
-
-    page = (DOCS / "performance.md").read_text("utf-8")
+def with_parts(path, parts):
+    """Returns a document in which the generated parts are replaced."""
+    page = path.read_text("utf-8")
     for name, text in parts.items():
         begin, end = f"<!-- Generated by ./quickstart bench: {name} -->", "<!-- End -->"
         before, _, after = re.match(f"(.*{begin})(.*?)({end}.*)", page, re.DOTALL).groups()
         page = f"{before}\n\n{text}\n\n{after}"
+    return page
 
+
+def write(directory):
+    """Reads performance.json in `directory`, and writes the pages and the plots there."""
+    data = json.loads((directory / "performance.json").read_text())
+    rows = rows_of(data)
+    parts = {subject: render_table(rows, subject) for subject in SUBJECTS}
+    parts["summary"] = render_summary(data)
+    parts["losses"] = render_losses(rows, "shmbus")
+    parts["losses via busd"] = render_losses(rows, VIA_BUSD)
+
+    readme = with_parts(DOCS / "../README.md", {"comparison": render_readme(rows)})
     files = {
-        "performance.md": page,
+        "../README.md" if directory == DOCS else "README.md": readme,
+        "performance.md": with_parts(DOCS / "performance.md", parts),
         "rates.svg": plots.draw_rates(panels_of(rows, RATE_PANELS), show_rate),
         "latency.svg": plots.draw_times(panels_of(rows, TIME_PANELS), show_times),
     }

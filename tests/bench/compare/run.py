@@ -3,8 +3,9 @@
 """Measures shmbus beside ZeroMQ, Redis, NATS, D-Bus and RQ. `./quickstart bench` provides those.
 
 A full run writes its results to docs/performance.json, and replaces the plots and the tables of
-docs/performance.md. Any other run writes the same files to BUILD/bench. If a system fails, the
-others are still measured, its cells say "failed", and the exit status is 1.
+docs/performance.md and README.md. Any other run writes the same files to BUILD/bench, unless it has
+--update. If a system fails, the others are still measured, its cells say "failed", and the exit
+status is 1.
 """
 
 import argparse
@@ -27,11 +28,12 @@ sys.path.insert(0, str(TOP / "tests/lib"))
 
 import report
 import waiting
-from cases import CASES, FLUSHED, MEMORY, SUBJECTS, WRITTEN
+from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SUBJECTS, WRITTEN
 
 ROUNDS, SECONDS, SMOKE_SECONDS = 3, 1, 0.1
 TIMEOUT_SECONDS = 60
 HOSTS = 3  # the brokers of a cluster, which all run on this machine
+NOBODY = 65534  # as root, the clients without direct access run as this user
 
 
 class Failure(Exception):
@@ -119,40 +121,46 @@ def delete_memory_topics(busctl):
 
 
 @contextlib.contextmanager
-def running_busd(case, storage, data, path):
+def running_busd(case, column, data, path):
     busctl = ["busctl", "--socket", path]
     busd = ["busd", "--data", data, "--socket", path, "--set", "listeners="]
-    if storage == WRITTEN:
+    if column.storage == WRITTEN:
         busd += ["--set", "log.flush.on.ack=false"]
+    if not column.is_direct:
+        busd += ["--set", "topic.access.direct=", "--set", "socket.mode=0666"]
+        os.chmod(os.path.dirname(path), 0o755)
 
     with server(path, *busd):
         # The clients of the other workloads declare their own queue, service or table.
         if case.workload in ("latency", "stream", "write"):
-            options = ["--memory", "64m"] if storage == MEMORY else []
+            options = ["--memory", "64m"] if column.storage == MEMORY else []
             output(*busctl, "topic", "create", "bench", *options)
+        elif not column.is_direct:
+            # An ordinary user may not create topics. These are the ones that a server would create.
+            output(*busctl, "topic", "create", "bench.replies", "bench", "--memory", "4m")
         try:
             yield path
         finally:
-            if storage == MEMORY:
+            if column.storage == MEMORY:
                 delete_memory_topics(busctl)
 
 
 @contextlib.contextmanager
-def running_redis(case, storage, data, path):
+def running_redis(case, column, data, path):
     # Snapshots and rewrites of the file would fork the server in the middle of a run.
     redis = ["redis-server", "--port", 0, "--unixsocket", path, "--dir", data, "--save", ""]
     redis += ["--auto-aof-rewrite-percentage", 0]
-    redis += ["--appendonly", "no" if storage == MEMORY else "yes"]
-    redis += ["--appendfsync", "always" if storage == FLUSHED else "everysec"]
+    redis += ["--appendonly", "no" if column.storage == MEMORY else "yes"]
+    redis += ["--appendfsync", "always" if column.storage == FLUSHED else "everysec"]
 
     with server(path, *redis):
         yield path
 
 
 @contextlib.contextmanager
-def running_nats(case, storage, data, path):
+def running_nats(case, column, data, path):
     settings = f'store_dir: "{data}"'
-    if storage == FLUSHED:
+    if column.storage == FLUSHED:
         version = version_of("nats-server", "--version")
         if [int(part) for part in version.split(".")] < [2, 10]:
             raise Unsupported("needs 2.10")
@@ -167,7 +175,7 @@ def running_nats(case, storage, data, path):
 
 
 @contextlib.contextmanager
-def running_busd_cluster(case, storage, data, path):
+def running_busd_cluster(case, column, data, path):
     paths, token = [f"{path}-{host}" for host in range(HOSTS)], pathlib.Path(data, "token")
     busctl = ["busctl", "--socket", paths[0]]
 
@@ -198,7 +206,7 @@ def running_busd_cluster(case, storage, data, path):
 
 
 @contextlib.contextmanager
-def running_nats_cluster(case, storage, data, path):
+def running_nats_cluster(case, column, data, path):
     addresses = free_addresses(2 * HOSTS)
     urls = ["nats://%s:%d" % address for address in addresses]
     routes = urls[HOSTS:]
@@ -217,23 +225,22 @@ CLUSTERS = {
     "shmbus-unreplicated": running_busd_cluster,
 }
 SERVERS = {
-    "dbus": lambda case, storage, data, path: contextlib.nullcontext(path),  # see dbus.c
-    "file": lambda case, storage, data, path: contextlib.nullcontext(f"{data}/file"),
+    "dbus": lambda case, column, data, path: contextlib.nullcontext(path),  # see dbus.c
+    "file": lambda case, column, data, path: contextlib.nullcontext(f"{data}/file"),
     "nats": running_nats,
     "node": running_busd,
     "redis": running_redis,
     "rq": running_redis,
     "rq-simple": running_redis,
     "shmbus": running_busd,
-    "shmbus-socket": running_busd,
-    "zeromq": lambda case, storage, data, path: contextlib.nullcontext(path),
+    "zeromq": lambda case, column, data, path: contextlib.nullcontext(path),
 }
 
 
 # ---- measuring ----
 
 
-def run_client(build, case, system, address, seconds):
+def run_client(build, case, column, address, seconds):
     if case.workload == "spin":
         limits = ["--runs", 1, "--seconds", math.ceil(seconds)]
         text = output("busctl", "--socket", address, "--json", "bench", "latency", *limits)
@@ -246,7 +253,9 @@ def run_client(build, case, system, address, seconds):
     client = [build / "tests/bench/compare/client"]
     if case.language != "C":
         client = [sys.executable, "-B", HERE / "client.py"]
-    return json.loads(output(*client, system, address, case.workload, case.number, seconds))
+    if not column.is_direct and os.geteuid() == 0:
+        client = ["env", f"BENCH_UID={NOBODY}", *client]
+    return json.loads(output(*client, column.system, address, case.workload, case.number, seconds))
 
 
 def run_once(build, case, column, seconds):
@@ -255,8 +264,8 @@ def run_once(build, case, column, seconds):
 
     # The data must be on a real disk, which /tmp may not be, but a socket needs a short path.
     with tempfile.TemporaryDirectory(dir=build) as data, tempfile.TemporaryDirectory() as sockets:
-        with servers[column.system](case, column.storage, data, f"{sockets}/socket") as address:
-            result = run_client(build, case, column.system, address, seconds)
+        with servers[column.system](case, column, data, f"{sockets}/socket") as address:
+            result = run_client(build, case, column, address, seconds)
 
     # Otherwise the first flush of the next system would wait for the deletion of these files.
     output("sync", "--file-system", build)
@@ -345,6 +354,7 @@ def conditions(build):
     return {
         "date": datetime.date.today().isoformat(),
         "commit": or_unknown(commit),
+        "is_root": os.geteuid() == 0,
         "processor": setting("/proc/cpuinfo", r"^model name\s*: (.*)", os.uname().machine),
         "cpus": len(os.sched_getaffinity(0)),
         "memory_mib": int(setting("/proc/meminfo", r"^MemTotal:\s*(\d+)", 0)) // 1024,
@@ -357,12 +367,31 @@ def conditions(build):
     }
 
 
+def select_cases(only):
+    if only == "main":
+        return [case for case in CASES if case.name in MAIN_CASES]
+    return [case for case in CASES if only in (None, case.subject)]
+
+
+def updated(data):
+    """Returns the published results, with the cases of `data` replaced. The systems of one case
+    thus still come from one run."""
+    published = json.loads((TOP / "docs/performance.json").read_text())
+    results = data.pop("results")
+    published["results"].update(results)
+    published.setdefault("updates", []).append({**data, "cases": list(results)})
+    return published
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("build", type=pathlib.Path, help="the build directory")
     parser.add_argument("--smoke", action="store_true", help="only check that each case runs")
-    parser.add_argument("--only", choices=SUBJECTS, help="measure one subject")
+    parser.add_argument("--only", choices=[*SUBJECTS, "main"], help="measure only these cases")
+    parser.add_argument("--update", action="store_true", help="publish the cases of --only")
     arguments = parser.parse_args()
+    if arguments.update and (arguments.smoke or not arguments.only):
+        parser.error("--update needs --only, and cannot publish the figures of --smoke")
     build = arguments.build.resolve()
 
     os.environ["PATH"] = f"{build}/busd:{build}/tools/busctl:{os.environ['PATH']}"
@@ -372,10 +401,13 @@ def main():
         sys.exit(f"{build} is not optimized (CFLAGS: {data['cflags']}); remove it, and build again")
 
     rounds, seconds = (1, SMOKE_SECONDS) if arguments.smoke else (ROUNDS, SECONDS)
-    cases = [case for case in CASES if arguments.only in (None, case.subject)]
-    data.update(rounds=rounds, seconds=seconds, results=measure(build, cases, rounds, seconds))
+    results = measure(build, select_cases(arguments.only), rounds, seconds)
+    data.update(rounds=rounds, seconds=seconds, results=results)
+    if arguments.update:
+        data = updated(data)
 
-    directory = build / "bench" if arguments.smoke or arguments.only else TOP / "docs"
+    is_published = arguments.update or not (arguments.smoke or arguments.only)
+    directory = TOP / "docs" if is_published else build / "bench"
     directory.mkdir(exist_ok=True)
     (directory / "performance.json").write_text(json.dumps(data, indent=1) + "\n")
     report.write(directory)
@@ -383,7 +415,7 @@ def main():
 
     errors = [
         f"{case}; {column}: {cell['error']}"
-        for case, cells in data["results"].items()
+        for case, cells in results.items()
         for column, cell in cells.items()
         if "error" in cell
     ]

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * shmbus through libbus, with the default settings of each client, and two variants of a server.
+ * shmbus through libbus, with the default settings of each client, and one variant of a server.
  */
 #include "bench/compare/systems.h"
 
@@ -100,13 +100,6 @@ shmbus_open(const char *path, enum role role)
     case ROLE_TABLE:
         break;
     }
-}
-
-static void
-shmbus_open_socket(const char *path, enum role role)
-{
-    set_for_server("direct", "never");
-    shmbus_open(path, role);
 }
 
 static void
@@ -221,14 +214,6 @@ const struct system shmbus_system = {
     .table_open = shmbus_table_open,
     .table_get = shmbus_table_get,
     .table_close = shmbus_table_close,
-};
-
-/* A server that may not append directly, as in a container, fetches each request from busd. */
-const struct system shmbus_socket_system = {
-    .name = "shmbus-socket",
-    .open = shmbus_open_socket,
-    .call = shmbus_call,
-    .serve = shmbus_serve,
 };
 
 /* In a cluster, this server keeps its service on its own host. */

@@ -63,7 +63,7 @@ struct system {
 };
 
 extern const struct system dbus_system, file_system, nats_system, redis_system, zeromq_system;
-extern const struct system shmbus_system, shmbus_socket_system, shmbus_unreplicated_system;
+extern const struct system shmbus_system, shmbus_unreplicated_system;
 
 /** Unless `is_ok`, prints `reason` and ends the process. */
 void require(bool is_ok, const char *reason);
