@@ -68,8 +68,8 @@ struct bus_message {
  * each partition. If the record failed, bus_error() describes the failure.
  *
  * With acks=all, the report waits until the record is on the disk, so a slow stream causes a flush
- * for each record. A record with `defers_flush` avoids that in an unreplicated log that is written
- * in place: it is reported once it is in the log, and shares a later flush, as all records do
+ * for each record. A record with `defers_flush` avoids that in an unreplicated log on the same
+ * host: it is reported once it is in the log, and shares a later flush, as all records do
  * without a callback. bus_flush() and bus_producer_close() still wait for that flush. If it fails,
  * the callback gets one more report for the partition, with the error and a NULL `opaque`.
  *
@@ -234,7 +234,7 @@ void bus_producer_get_counters(
 /** The alignment of a loan's value, in bytes. */
 #define BUS_LOAN_ALIGNMENT 16
 
-/** A loan: space in the log into which the application writes one value in place. */
+/** A loan: space for one value, in the log itself if possible; see bus_loan_begin(). */
 struct bus_loan {
     void *value;       /* `value_size` writable bytes, uninitialized; see BUS_LOAN_ALIGNMENT */
     size_t value_size; /* may be lowered before the commit */

@@ -210,7 +210,10 @@ class Producer(ReopeningClient):
         *,
         callback: DeliveryCallback | None = None,
     ) -> None:
-        """Queues a record and returns. With linger.ms=0, local consumers can usually read it then.
+        """Queues a record and returns.
+
+        With direct access and linger.ms=0, the record is usually in the log then. Otherwise a crash
+        of the program can lose it, until flush() returns.
 
         Without a `partition`, the key selects it as in Kafka's Java client. `timestamp` defaults to
         the current time. `headers` is a dict, or a list of (name, value).
@@ -390,6 +393,9 @@ class Producer(ReopeningClient):
         Until the loan ends, the partition's other writers wait, and so do other threads that use
         this producer. In this thread, its methods raise WRONG_STATE. busd revokes a loan that keeps
         a writer waiting for longer than its append.lock.timeout.ms (default 100 ms).
+
+        Without direct access, or for a replicated topic, the space is private memory, which the
+        commit sends like any other value.
         """
         if not self._native.has_topic(topic):
             self.partitions(topic)

@@ -286,6 +286,9 @@ struct TopicState : Resource {
  * A loan holds the partition's append lock. So, like std::lock_guard, it cannot be moved and must
  * be destroyed by the thread that created it. Until it ends, that thread's calls on producers
  * throw. busd revokes it after `append.lock.timeout.ms` (100 ms by default).
+ *
+ * Without direct access, or for a replicated topic, the space is private memory, which commit()
+ * sends like any other value. Consumers then find it aligned only with `value.alignment`.
  */
 class Loan {
 public:

@@ -328,6 +328,9 @@ impl Topic {
     /// it ends. busd revokes it after `append.lock.timeout.ms` (100 ms by default). It is aborted
     /// unless `write` commits it, even if `write` panics or forgets it.
     ///
+    /// Without direct access, or for a replicated topic, the space is private memory, which the
+    /// commit sends like any other value.
+    ///
     /// ```
     /// # use shmbus::*;
     /// # let bus = Bus::open(&Config::new())?;
