@@ -316,6 +316,8 @@ libclient_la_SOURCES += \
 	libbus/producer/accumulator.h \
 	libbus/producer/append_outcome.c \
 	libbus/producer/append_outcome.h \
+	libbus/producer/broker_flush.c \
+	libbus/producer/broker_flush.h \
 	libbus/producer/delivery.c \
 	libbus/producer/delivery.h \
 	libbus/producer/flush_pool.c \

@@ -84,8 +84,7 @@ PYTHON_TESTS = \
 	bindings/python/tests/test_table.py \
 	bindings/python/tests/test_testing.py \
 	bindings/python/tests/test_transaction.py \
-	bindings/python/tests/test_types.py \
-	bindings/python/tests/test_via_broker.py
+	bindings/python/tests/test_types.py
 TESTS += $(PYTHON_TESTS)
 EXTRA_DIST += $(PYTHON_TESTS)
 

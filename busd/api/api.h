@@ -27,8 +27,8 @@ int api_dispatch(struct api *api, struct session *session, const uint8_t *frame,
 
 /**
  * Returns true if a request with this API key may be dispatched while earlier requests of its
- * session are outstanding. Only Produce may; as in Kafka, any other request sees the effects of all
- * earlier ones.
+ * session are outstanding. Only Produce and ResolveAppends may, so that their flushes overlap. As
+ * in Kafka, any other request sees the effects of all earlier ones.
  */
 bool api_can_pipeline(int key);
 

@@ -215,7 +215,7 @@ api_dispatch(struct api *api, struct session *session, const uint8_t *frame, siz
 bool
 api_can_pipeline(int key)
 {
-    return key == API_PRODUCE;
+    return key == API_PRODUCE || key == API_RESOLVE_APPENDS;
 }
 
 bool

@@ -14,12 +14,8 @@
 
 #include <string.h>
 
-/*
- * Returns true if the partition has a single replica. A missing struct replica does not prove that:
- * it may not have opened the log yet, or the partition may have gained replicas just now.
- */
-static bool
-is_unreplicated(const struct cached_log *log)
+bool
+replica_is_unreplicated(const struct cached_log *log)
 {
     struct uuid id;
     if (log->replica || (log_options(log->log)->flags & SHM_FLAG_REPLICATED))
@@ -57,7 +53,7 @@ too_few_replicas(const struct replica *replica, enum bus_err code)
 int
 replica_check_leader(const struct cached_log *log)
 {
-    if (is_unreplicated(log))
+    if (replica_is_unreplicated(log))
         return 0;
     if (!is_leading(log))
         return not_leader(log, "does not lead it at the moment");
@@ -106,7 +102,7 @@ replica_is_readable(const struct cached_log *log)
 {
     const struct replica *replica = log->replica;
     if (!replica)
-        return is_unreplicated(log);
+        return replica_is_unreplicated(log);
     const struct partition_info *p = replica_partition(replica);
     return role_is(replica, REPLICA_LEADING) ||
            (role_is(replica, REPLICA_FOLLOWING) && replica->fetcher.was_accepted &&
@@ -232,7 +228,7 @@ replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_o
 {
     struct replica *replica = log->replica;
     bool flushes = log_cache_flushes_on_ack(log);
-    if (is_unreplicated(log))
+    if (replica_is_unreplicated(log))
         return flushes ? replica_check_flush(log, end_offset) : 0;
 
     /* The ISR state outlasts the role, so records that were committed before the leadership ended
@@ -265,7 +261,7 @@ replica_committed_offset(const struct cached_log *log)
     struct log_bounds bounds;
     if (log->replica)
         return log->replica->committed_offset;
-    if (!is_unreplicated(log) || log_bounds(log->log, &bounds) < 0)
+    if (!replica_is_unreplicated(log) || log_bounds(log->log, &bounds) < 0)
         return 0;
     return log_cache_flushes_on_ack(log) ? bounds.durable_offset : bounds.end_offset;
 }
@@ -298,14 +294,15 @@ bool
 replica_is_hw_current(const struct cached_log *log)
 {
     struct log_bounds bounds;
-    return is_unreplicated(log) || (is_leading(log) && log_bounds(log->log, &bounds) == 0 &&
-                                       bounds.visible_offset >= log->replica->epoch_start_offset);
+    return replica_is_unreplicated(log) ||
+           (is_leading(log) && log_bounds(log->log, &bounds) == 0 &&
+               bounds.visible_offset >= log->replica->epoch_start_offset);
 }
 
 bool
 replica_is_epoch_committed(struct cached_log *log)
 {
-    return is_unreplicated(log) || (is_leading(log) && log->replica->is_epoch_committed);
+    return replica_is_unreplicated(log) || (is_leading(log) && log->replica->is_epoch_committed);
 }
 
 bool

@@ -25,6 +25,12 @@ struct node_info;
  */
 int replica_check_leader(const struct cached_log *log);
 
+/**
+ * Returns true if the partition has a single replica. A missing struct replica does not prove that:
+ * it may not have opened the log yet, or the partition may have gained replicas just now.
+ */
+bool replica_is_unreplicated(const struct cached_log *log);
+
 /** Returns true if this broker leads the partition, but is handing it over to another. */
 bool replica_is_handing_over(const struct cached_log *log);
 

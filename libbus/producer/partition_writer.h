@@ -20,6 +20,7 @@
 #define PRODUCER_PARTITION_WRITER_H
 
 #include "process/bias.h"
+#include "producer/broker_flush.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
 #include "producer/replicated_ack.h"
@@ -90,6 +91,7 @@ struct partition_writer {
     struct writer_limits limits;
     struct writer_route route;
     struct replicated_ack ack;
+    struct broker_flush broker_flush;
     struct writer_report report;
     struct writer_flush flush;  /* has its own lock */
     struct writer_work work;    /* under producer->lock */

@@ -223,6 +223,7 @@ send_writer(struct partition_writer *writer, void *context)
     struct flush_call *call = context;
     writer_lock(writer);
     writer_send(writer);
+    broker_flush_request(writer);
 
     /* Unless the callback needs the result, the first writer that needs a flush is left to
      * await_writer(), on the calling thread. A producer of one partition then starts no thread. */

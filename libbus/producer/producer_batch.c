@@ -211,6 +211,7 @@ producer_batch_split(struct producer_batch *batch)
         .records = halves[0].records,
         .deadline_ns = batch->deadline_ns,
         .has_null_key = halves[0].has_null_key,
+        .defers_flush = batch->defers_flush,
         .is_split_off = true,
         .base_offset = -1,
         .log_append_time_ms = -1,

@@ -11,13 +11,15 @@
  *     UNCOMMITTED -> WAITING      a fail-over has removed it from the log
  *     APPENDED    -> DONE         flushed, or acks requires no flush
  *     UNCOMMITTED -> DONE         flushed and replicated
+ *     WAITING     -> CONFIRMING   it is empty, and stands for a flush in busd
+ *     CONFIRMING  -> DONE         busd has confirmed that flush
  *     any         -> DONE         failed, expired or discarded
  *
  * If busd rejects a batch for its contents, the batch is split in two, and both are WAITING.
  *
  * Batches may become DONE in any order, but leave the queue only at its head, so the results of a
  * partition are reported in the order of the sends. A batch without records stands for a flush; see
- * flush_pool_add_batch().
+ * flush_pool_add_batch() and broker_flush_request().
  */
 #ifndef PRODUCER_PRODUCER_BATCH_H
 #define PRODUCER_PRODUCER_BATCH_H
@@ -41,6 +43,7 @@ enum batch_state {
     BATCH_IN_FLIGHT,   /* sent to busd, awaiting the response */
     BATCH_APPENDED,    /* in the log, awaiting a flush */
     BATCH_UNCOMMITTED, /* in a replicated log, from which a fail-over may still remove it */
+    BATCH_CONFIRMING,  /* without records; awaits the flush of earlier ones in busd */
     BATCH_DONE,        /* succeeded or failed; dequeued on reaching the head */
 };
 
@@ -75,6 +78,7 @@ struct producer_batch {
     struct conn *conn;              /* on which it is in flight */
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
+    bool defers_flush;              /* busd may acknowledge it before its flush */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool reports_failure;           /* is empty, and stands for records with `defers_flush` */
     bool is_in_doubt;               /* may already be in the log; only busd knows */

@@ -271,6 +271,7 @@ static void
 finish_writer(struct partition_writer *writer)
 {
     writer_send(writer);
+    broker_flush_request(writer);
     if (!flush_pool_needs_batch(writer))
         return;
     flush_pool_add_batch(writer);

@@ -1,16 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests what a send costs in flushes, page faults and switches of the GIL, and what it still
-guarantees. The fault shim counts, delays or fails the system calls of a child process."""
+guarantees. The fault shim counts, delays or fails the system calls of a child process
+or of busd."""
 
 import itertools
+import operator
 import os
+import re
 import resource
 import signal
 import subprocess
 import textwrap
+import time
 
-from support import PACKAGE_PATH, TIMEOUT, BusTest, harness, in_thread
+import pytest
+from support import PACKAGE_PATH, TIMEOUT, BusTest, harness, in_thread, shmbus, web
 
+HOUR_MS = 3600000
+COMPACTED = {"cleanup.policy": "compact"}
 FRAME_BYTES = 2 << 20
 LARGE = {"max.message.bytes": "32m", "segment.bytes": "128m"}
 COUNT_FLUSHES = "before:fdatasync@.log:1+:delay:0"
@@ -40,6 +47,9 @@ class ChildTest(BusTest):
 
     def fault_count(self):
         return len((self.bus.directory / "faults").read_text().splitlines())
+
+    def durable_count(self):
+        return len(self.bus.busctl("consume", "-e", "--durable", self.topic).stdout.split())
 
 
 class TableFlushTest(ChildTest):
@@ -73,9 +83,6 @@ class FlushTest(ChildTest):
         """
     )
     SIGTERM = "os.kill(os.getpid(), 15); threading.Event().wait()"
-
-    def durable_count(self):
-        return len(self.bus.busctl("consume", "-e", "--durable", self.topic).stdout.split())
 
     def test_a_stream_is_flushed_once_at_its_end(self):
         endings = {
@@ -219,3 +226,213 @@ class GilTest(ChildTest):
         """
         self.assertLess(int(self.run_child(code, "before:pwrite@.log:1+:delay:2").stdout), 10)
         self.assertGreater(self.fault_count(), 100)
+
+
+class ViaBrokerTest(ChildTest):
+    """The clients may not append directly. As on most hosts, busd has no cluster.listener."""
+
+    settings = {
+        "topic.access.direct": "",
+        "flush.interval.ms": HOUR_MS,
+        "http.listener": "127.0.0.1:0",
+    }
+
+    def open_producer(self, settings=None):
+        """Returns a producer whose first record is delivered, so that its window is open."""
+        producer = self.producer({"acks": "all", **(settings or {})})
+        producer.send(self.topic, b"first", key=b"first")
+        return producer
+
+
+class BrokerBatchTest(ViaBrokerTest):
+    COUNT = 1000
+    INVALID = 100, 500, 501, 999
+
+    def produce_all(self, producer, **invalid):
+        """Queues records while busd does not respond, so that most of them share a batch. Those in
+        INVALID get the options `invalid`. Returns the name of the error or the offset of each."""
+        results = []
+
+        def on_delivery(error, message):
+            results.append((message.value(), error.name if error else message.offset()))
+
+        with self.bus.paused():
+            for number in range(self.COUNT):
+                options = {"key": b"k", "headers": {"n": b"%d" % number}}
+                options.update(invalid if number in self.INVALID else {})
+                producer.produce(self.topic, b"%d" % number, on_delivery=on_delivery, **options)
+
+        self.assertEqual(producer.flush(), 0)
+        self.assertEqual([int(value) for value, _ in results], list(range(self.COUNT)))
+        return [result for _, result in results]
+
+    def expect_only_invalid_to_fail(self, results, error):
+        valid = [number for number in range(self.COUNT) if number not in self.INVALID]
+        self.assertEqual([results[number] for number in self.INVALID], [error] * len(self.INVALID))
+        self.assertEqual([results[number] for number in valid], list(range(1, len(valid) + 1)))
+
+        stored = self.read(self.reader(), len(valid) + 1)[1:]
+        self.assertEqual([int(message.value()) for message in stored], valid)
+        self.assertEqual([int(dict(message.headers())["n"]) for message in stored], valid)
+
+    def test_records_that_wait_share_a_batch(self):
+        producer = self.open_producer()
+        self.assertEqual(self.produce_all(producer), list(range(1, self.COUNT + 1)))
+        self.assertLess(producer.counters()["batches"], self.COUNT / 5)
+
+    def test_the_send_of_a_record_without_a_key_fails(self):
+        self.topic = self.create_topic(config=COMPACTED)
+        producer = self.open_producer()
+        with self.raises("INVALID_RECORD", "every record needs a key"):
+            producer.produce(self.topic, b"a")
+
+        self.admin.alter_topic(self.topic, {"cleanup.policy": "delete"})
+        producer.send(self.topic, b"b")
+        self.assertEqual(self.values(), [b"first", b"b"])
+
+    def test_a_record_fails_alone_after_its_topic_has_become_compacted(self):
+        producer = self.open_producer()
+        self.admin.alter_topic(self.topic, COMPACTED)
+        self.expect_only_invalid_to_fail(self.produce_all(producer, key=None), "INVALID_RECORD")
+
+    def test_a_record_fails_alone_for_its_timestamp(self):
+        late_ms = int(time.time() * 1000) + 2 * HOUR_MS
+        for settings in {}, {"acks": 1}, {"compression.type": "zstd"}, {"batch.size": 2000}:
+            for limit, timestamp in ("before", 1), ("after", late_ms):
+                with self.subTest(settings=settings, limit=limit):
+                    config = {f"message.timestamp.{limit}.max.ms": HOUR_MS}
+                    self.topic = self.create_topic(config=config)
+                    results = self.produce_all(self.open_producer(settings), timestamp=timestamp)
+                    self.expect_only_invalid_to_fail(results, "INVALID_TIMESTAMP")
+
+    def test_a_lower_size_limit_fails_no_record_that_fits(self):
+        producer = self.open_producer()
+        self.admin.alter_topic(self.topic, {"max.message.bytes": 1000})
+        with self.warns():
+            self.assertEqual(self.produce_all(producer), list(range(1, self.COUNT + 1)))
+
+
+class BrokerFlushTest(ViaBrokerTest):
+    """Each test has a busd of its own, whose flushes of the topic's log it can count."""
+
+    def setUp(self):
+        super().setUp()
+        self.restart()
+
+    def restart(self, action="delay:0"):
+        """Starts a busd that applies `action` to these flushes, and kills the previous one."""
+        self.bus.kill()
+        (self.bus.directory / "faults").write_text("")
+        self.bus.start(env=self.bus.environment(f"before:fdatasync@/{self.topic}-0/0:1+:{action}"))
+
+    def query_counts(self):
+        """Returns how many queries about a flush busd has answered, and how many with an error."""
+        text = web.get(self.bus, "/metrics").body.decode()
+        return [
+            sum(map(int, re.findall(rf'^shmbus_{name}{{.*"ResolveAppends".*}} (\d+)', text, re.M)))
+            for name in ("request_duration_seconds_count", "request_errors_total")
+        ]
+
+    def stream(self, count=20, settings=None):
+        """Returns a producer that has sent records one by one. Each was visible before the next."""
+        producer = self.producer({"acks": "all", **(settings or {})})
+        reader = self.consumer()
+        reader.assign([self.at(self.admin.watermarks(self.topic, 0)[1])])
+        for _ in range(count):
+            producer.produce(self.topic, b"a")
+            self.read(reader, 1)
+
+        harness.until(lambda: len(producer) == 0, "the reports")
+        return producer
+
+    def test_a_stream_is_flushed_once_at_its_end(self):
+        def close_topic(producer):
+            producer.close_topic(self.topic)
+            producer.flush()
+
+        def poll_flush(producer):
+            harness.until(lambda: producer.flush(0) == 0, "the flush")
+
+        endings = shmbus.Producer.flush, shmbus.Producer.close, close_topic, poll_flush
+        for count, ending in enumerate(endings):
+            with self.subTest(ending.__name__):
+                producer = self.stream()
+                self.assertEqual((self.fault_count(), self.durable_count()), (count, 20 * count))
+                ending(producer)
+                self.assertEqual(self.fault_count(), count + 1)
+                self.assertEqual(self.durable_count(), 20 * count + 20)
+
+    def test_a_flush_covers_records_that_are_not_acknowledged_yet(self):
+        for count, closes_topic in enumerate((False, True), 1):
+            producer = self.stream(1)
+            self.assertEqual(producer.flush(), 0)
+            with self.bus.paused():
+                producer.produce(self.topic, b"b")
+                if closes_topic:
+                    producer.close_topic(self.topic)
+                self.assertGreater(producer.flush(0), 0)
+            self.assertEqual((producer.flush(), self.durable_count()), (0, 2 * count))
+
+    def test_a_send_and_a_callback_wait_for_the_disk(self):
+        producer = self.stream()
+        producer.send(self.topic, b"b")
+        self.assertEqual(self.durable_count(), 21)
+
+        producer.produce(self.topic, b"c", on_delivery=lambda *_: None)
+        self.assertEqual((producer.poll(TIMEOUT), self.durable_count()), (1, 22))
+
+    def test_flush_messages_still_applies(self):
+        self.admin.alter_topic(self.topic, {"flush.messages": 10})
+        self.stream(25)
+        self.assertGreater(self.durable_count(), 25 - 10)
+
+    def test_a_flush_outlasts_a_restart(self):
+        producer = self.stream()
+        self.bus.kill()
+        self.assertGreater(producer.flush(0), 0)
+        self.restart()
+        self.assertEqual((producer.flush(), self.durable_count()), (0, 20))
+
+    def test_a_flush_times_out_without_busd(self):
+        producer = self.stream(1, {"delivery.timeout.ms": 3000})
+        self.bus.kill()
+        self.addCleanup(self.restart)
+        with self.raises("REQUEST_TIMED_OUT", "has not confirmed their flush"):
+            producer.flush()
+
+    def test_a_failed_flush_is_reported(self):
+        self.restart("EIO")
+        producer = self.stream()
+        with self.assertRaisesRegex(shmbus.Error, f"{self.topic}-0.*offline"):
+            producer.close()
+
+    @pytest.mark.root
+    def test_records_that_the_log_has_lost_are_reported(self):
+        """Later records take the same offsets, and must not hide the loss."""
+        producer = self.stream()
+        self.bus.kill()
+        for segment in self.bus.partition_dir(self.topic).glob("*.log"):
+            segment.write_bytes(bytes(segment.stat().st_size))
+        self.bus.remove_shared_memory()
+        self.bus.start(preexec=harness.fake_reboot(self.bus.directory))
+
+        producer.produce_many(self.topic, [b"b"] * 30)
+        with self.raises("OFFSET_OUT_OF_RANGE", "truncated before the records were flushed"):
+            producer.flush()
+        self.assertEqual((producer.flush(), self.durable_count()), (0, 30))
+
+    def test_deleting_the_topic_fails_no_record_that_was_in_it(self):
+        producer = self.stream()
+        self.admin.delete_topic(self.topic)
+        self.assertEqual(producer.flush(), 0)
+
+    def test_a_close_after_the_background_flush_needs_no_busd(self):
+        producer = self.stream()
+        harness.until(lambda: self.query_counts()[0] > 0, "a check for the flush")
+        self.assertEqual(self.fault_count(), 0)
+
+        self.open_producer()  # its record stands for the background flush
+        harness.until(lambda: operator.gt(*self.query_counts()), "a check that finds the flush")
+        self.bus.kill()
+        self.addCleanup(self.restart)
+        producer.close(TIMEOUT)

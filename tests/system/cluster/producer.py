@@ -6,9 +6,11 @@ acknowledged, and is in the log once, in order, at the offset that was reported.
 
 import contextlib
 import itertools
+import os
 import pathlib
 import re
 import signal
+import subprocess
 import sys
 
 import cluster
@@ -145,6 +147,46 @@ def test_direct_required(brokers):
             assert done.returncode == 0, done
         else:
             harness.expect_failure(done, 1, "direct=require", "does not lead the partition")
+
+
+def test_deferred_flush(brokers):
+    """Records via the broker share a later flush only while their partition is unreplicated.
+
+    The first record's flush is then confirmed by a broker that has never acknowledged it."""
+    brokers.node(1).busctl("config", "set", "flush.interval.ms=1h")
+    brokers.node(1).busctl("topic", "create", "moving", "growing", "-p", 1, "-r", 1)
+
+    def has_records(topic, count, *options):
+        done = brokers.leader(topic).busctl("consume", "-e", *options, topic, check=False)
+        return len(done.stdout.split()) == count
+
+    def start_producer(topic):
+        leader = brokers.leader(topic)
+        command = leader.program("busctl"), "--socket", leader.socket, "produce", topic
+        producer = leader.spawn([*command, "-X", "direct=never"], topic, stdin=subprocess.PIPE)
+        os.write(producer.popen.stdin.fileno(), b"a\n")
+        brokers.until(lambda: has_records(topic, 1), "the first record")
+        assert has_records(topic, 0, "--durable")
+        return producer
+
+    moving = start_producer("moving")
+    other = brokers.others(brokers.leader("moving"))[0]
+    topics = [{"Name": "moving", "Partitions": [{"PartitionIndex": 0, "Replicas": [other.node]}]}]
+    with connection.Client(other.socket) as client:
+        client.call("AlterPartitionReassignments", 0, Topics=topics)
+    brokers.wait_isr("moving", [other])
+
+    growing = start_producer("growing")
+    brokers.node(1).busctl("topic", "alter", "growing", "-r", 3)
+    brokers.wait_isr("growing", list(brokers))
+    os.write(growing.popen.stdin.fileno(), b"b\n")
+    brokers.until(lambda: has_records("growing", 2, "--durable"), "a flush for the second record")
+
+    for producer in moving, growing:
+        producer.popen.stdin.close()
+        assert producer.wait() == 0, producer.tail()
+    assert has_records("moving", 1, "--durable")
+    brokers.node(1).busctl("config", "unset", "flush.interval.ms")
 
 
 def test_handover(brokers):

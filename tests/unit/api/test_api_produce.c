@@ -38,6 +38,7 @@ struct produce_args {
     int32_t partition;
     struct bytes records;
     int32_t timeout_ms;
+    bool defers_flush;
 };
 
 static int
@@ -46,7 +47,7 @@ post(const struct produce_args *s)
     struct produce_request_topic_partition partition = {s->partition, s->records};
     struct produce_request_topic topic = {
         .name = s->topic, .partition_data = &partition, .partition_data_count = 1};
-    struct produce_request request = {NULL, s->acks, s->timeout_ms, &topic, 1};
+    struct produce_request request = {NULL, s->acks, s->timeout_ms, &topic, 1, s->defers_flush};
     return api_fixture_send(&f, s->client, API_PRODUCE, s->version, &request);
 }
 
@@ -330,7 +331,7 @@ test_independent_partitions(void)
     struct produce_request_topic topics[] = {
         {.name = "nope", .partition_data = entries, .partition_data_count = 1},
         {.name = "t", .partition_data = entries, .partition_data_count = 3}};
-    struct produce_request request = {NULL, 1, 1000, topics, 2};
+    struct produce_request request = {NULL, 1, 1000, topics, 2, false};
 
     const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 10, &request);
 
@@ -392,6 +393,32 @@ test_acks_all(void)
     s.acks = -1;
     CU_ASSERT_EQUAL(produce(&s)->base_offset, 4);
     CU_ASSERT_EQUAL(durable_end(), 8);
+    tear_down();
+}
+
+static void
+test_deferred_flush(void)
+{
+    set_up(NULL);
+    struct produce_args s = plain(api_fixture_batch(&builder, 4, 1, 0));
+    struct uuid id = api_fixture_topic_id(&f, "t");
+    s.acks = -1;
+    s.defers_flush = true;
+
+    const struct produce_response_topic_partition *p = produce(&s);
+    CU_ASSERT(p->unflushed && uuid_equal(&p->unflushed->topic_id, &id));
+    CU_ASSERT_EQUAL(durable_end(), 0);
+
+    /* A client on another host would outlive a power cut that loses its records. */
+    f.clients[0].session.is_forwarded = true;
+    CU_ASSERT_PTR_NULL(produce(&s)->unflushed);
+    CU_ASSERT_EQUAL(durable_end(), 8);
+    f.clients[0].session.is_forwarded = false;
+
+    static const char *const memory[] = {"storage.type=memory", NULL};
+    api_fixture_create_topic(&f, "m", 1, memory);
+    s.topic = "m";
+    CU_ASSERT_PTR_NULL(produce(&s)->unflushed);
     tear_down();
 }
 
@@ -608,7 +635,7 @@ test_null_records(void)
     struct produce_request_topic_partition entries[2] = {{.index = 0}, {.index = 0}};
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = 2};
-    struct produce_request request = {NULL, 1, 1000, &topic, 1};
+    struct produce_request request = {NULL, 1, 1000, &topic, 1, false};
 
     set_up(NULL);
     entries[0].records = api_fixture_batch(&builder, 1, 1, 0);
@@ -633,7 +660,7 @@ test_time_slices(void)
     struct produce_request_topic_partition entries[MANY];
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = MANY};
-    struct produce_request request = {NULL, 1, 1000, &topic, 1};
+    struct produce_request request = {NULL, 1, 1000, &topic, 1, false};
 
     set_up(NULL);
     struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
@@ -667,6 +694,7 @@ static const struct unit_case cases[] = {
     {"handles each partition independently", test_independent_partitions},
     {"acks=0 has no response, and an error closes the connection", test_acks_0},
     {"acks=all flushes", test_acks_all},
+    {"defers the flush only for a local client of a log on disk", test_deferred_flush},
     {"acks=all does not flush if the topic disables it", test_acks_all_relaxed},
     {"flush.messages flushes regardless of acks", test_flush_messages},
     {"min.insync.replicas is capped at the replicas", test_min_insync},

@@ -730,10 +730,12 @@ test_limit_changes_via_broker(void)
     largest = 1 << 19;
     CU_ASSERT_EQUAL(send_sized(LARGE), 0);
 
-    /* The producer learns of a lower limit only from a rejected batch. */
+    /* The producer learns of a lower limit only from a rejected batch, which it splits. */
     largest = 3000;
-    CU_ASSERT_EQUAL(send_batched(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_batched(1000), 0);
+    CU_ASSERT_EQUAL(send_sized(4000), -BUS_ERR_MESSAGE_TOO_LARGE);
+    largest = 500;
+    CU_ASSERT_EQUAL(send_batched(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
     tear_down();
 }
 
