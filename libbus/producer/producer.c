@@ -223,6 +223,7 @@ send_writer(struct partition_writer *writer, void *context)
     struct flush_call *call = context;
     writer_lock(writer);
     writer_send(writer);
+    sender_expedite(writer);
     broker_flush_request(writer);
 
     /* Unless the callback needs the result, the first writer that needs a flush is left to

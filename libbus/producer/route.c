@@ -123,6 +123,20 @@ route_find(struct partition_writer *writer, struct conn **conn)
     return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
 }
 
+struct conn *
+route_get_confirmed(const struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    const struct writer_route *route = &writer->route;
+    struct bus *bus = bus_of(writer);
+    if (route->is_unconfirmed)
+        return NULL;
+    if (!route_is_cluster(writer))
+        return bus->conn;
+    return route->metadata_index == local_broker_metadata_index(bus) ? route->conn : NULL;
+}
+
 /* Returns true if the writer has batches whose leader can change. */
 static bool
 follows_leader(const struct partition_writer *writer)

@@ -36,6 +36,12 @@ bool route_is_cluster(const struct partition_writer *writer);
 int route_find(struct partition_writer *writer, struct conn **conn);
 
 /**
+ * Returns the connection to the partition's leader if that needs no lookup, and if that leader has
+ * accepted a batch. Otherwise returns NULL. Blocks: no.
+ */
+struct conn *route_get_confirmed(const struct partition_writer *writer);
+
+/**
  * Notices a change of leader while batches are unsent: ends their backoff, and gives up the
  * requests to which the former leader does not respond. Blocks: like route_find().
  */

@@ -14,7 +14,8 @@ struct partition_writer;
 struct writer_work {
     struct partition_writer *prev, *next;
     bool is_listed;
-    int64_t due_ns;                       /* when the sender should process the writer */
+    bool is_polling; /* sender_poll() will handle the responses that arrive now */
+    int64_t due_ns;  /* when the sender should process the writer */
     const _Atomic uint32_t *watched_word; /* see sender_watch(); may be NULL */
     uint32_t watched_value;
 };

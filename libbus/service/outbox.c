@@ -5,6 +5,7 @@
 #include "service/outbox.h"
 
 #include "base/list.h"
+#include "client/conn.h"
 
 #include <stdlib.h>
 
@@ -16,12 +17,13 @@ outbox_init(struct outbox *outbox)
 }
 
 struct queued_reply *
-outbox_add(struct outbox *outbox, const struct receipt *receipt)
+outbox_add(struct outbox *outbox, const struct receipt *receipt, struct conn *conn)
 {
     struct queued_reply *reply = malloc(sizeof *reply);
     if (!reply)
         return NULL;
-    *reply = (struct queued_reply){.outbox = outbox, .receipt = *receipt, .status = REPLY_QUEUED};
+    *reply = (struct queued_reply){
+        .outbox = outbox, .receipt = *receipt, .conn = conn, .status = REPLY_QUEUED};
 
     pthread_mutex_lock(&outbox->lock);
     DL_PREPEND(outbox->replies, reply);
@@ -68,6 +70,15 @@ outbox_get_status(const struct queued_reply *reply)
     enum reply_status status = reply->status;
     pthread_mutex_unlock(&reply->outbox->lock);
     return status;
+}
+
+void
+outbox_expedite(const struct queued_reply *reply)
+{
+    pthread_mutex_lock(&reply->outbox->lock);
+    if (reply->status == REPLY_QUEUED)
+        conn_expedite(reply->conn);
+    pthread_mutex_unlock(&reply->outbox->lock);
 }
 
 void

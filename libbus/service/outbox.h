@@ -14,6 +14,8 @@
 
 #include <pthread.h>
 
+struct conn;
+
 enum reply_status {
     REPLY_QUEUED,
     REPLY_FINAL,     /* it is in its log, or has failed for good */
@@ -29,6 +31,7 @@ struct reply_watcher {
 struct queued_reply {
     struct outbox *outbox;  /* constant */
     struct receipt receipt; /* constant */
+    struct conn *conn;      /* constant; the responder's, and valid in REPLY_QUEUED */
     bool needs_receipt;     /* for the responder: the receipt follows as a record of its own */
 
     /* Protected by the outbox's lock. */
@@ -46,7 +49,8 @@ struct outbox {
 void outbox_init(struct outbox *outbox);
 
 /** Adds a reply before it is sent. Returns it for outbox_complete(), or NULL if out of memory. */
-struct queued_reply *outbox_add(struct outbox *outbox, const struct receipt *receipt);
+struct queued_reply *outbox_add(
+    struct outbox *outbox, const struct receipt *receipt, struct conn *conn);
 
 /** Sets the last status of a reply, and notifies its watcher. The caller must not use it again. */
 void outbox_complete(struct queued_reply *reply, enum reply_status status);
@@ -60,6 +64,9 @@ struct queued_reply *outbox_watch(
 
 /** Returns the status of a watched reply. */
 enum reply_status outbox_get_status(const struct queued_reply *reply);
+
+/** Ends any delay of the report for a watched reply; see conn_expedite(). */
+void outbox_expedite(const struct queued_reply *reply);
 
 /** Reverts outbox_watch(). The watcher is not called afterwards. */
 void outbox_unwatch(struct queued_reply *reply);

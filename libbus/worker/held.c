@@ -106,8 +106,10 @@ held_begin_commit(struct worker_context *context)
 {
     MUST_HOLD(context->lock);
 
-    for (struct held_answer *held = context->held; held; held = held->next)
+    for (struct held_answer *held = context->held; held; held = held->next) {
         held->is_in_commit = true;
+        outbox_expedite(held->reply);
+    }
     return context->held != NULL;
 }
 

@@ -6,6 +6,7 @@ or of busd."""
 import itertools
 import operator
 import os
+import pathlib
 import re
 import resource
 import signal
@@ -436,3 +437,67 @@ class BrokerFlushTest(ViaBrokerTest):
         self.bus.kill()
         self.addCleanup(self.restart)
         producer.close(TIMEOUT)
+
+
+class BrokerCallTest(ViaBrokerTest):
+    def setUp(self):
+        self.topic = self.create_topic() + ".service"
+        command = harness.BUILD / "tools/busctl/busctl", "reply", self.topic
+        self.server = self.bus.spawn(command, "server", env=self.environment())
+        self.addCleanup(self.server.kill)
+        self.server.wait_for_line("serving")
+
+    def requester(self, settings=None):
+        requester = shmbus.Requester(self.topic, self.config(settings))
+        self.addCleanup(requester.close)
+        requester.request(b"first", timeout=TIMEOUT)
+        return requester
+
+    @staticmethod
+    def background_sleeps(pid):
+        """Returns how often the threads of a process other than the first have gone to sleep."""
+        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
+        texts = [(task / "status").read_text() for task in tasks if task.name != str(pid)]
+        return sum(int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", t, re.M)[1]) for t in texts)
+
+    def test_a_call_wakes_no_other_thread_of_its_caller_or_server(self):
+        """Timers wake those threads too, so the limit grows with the time that the calls take."""
+        calls, timers_per_second = 3000, 1500
+        requester, pids = self.requester(), (os.getpid(), self.server.pid)
+
+        start, before = time.monotonic(), [self.background_sleeps(pid) for pid in pids]
+        for _ in range(calls):
+            requester.request(b"a", timeout=TIMEOUT)
+        sleeps = [self.background_sleeps(pid) - count for pid, count in zip(pids, before)]
+        self.assertLess(max(sleeps), calls / 4 + timers_per_second * (time.monotonic() - start))
+
+    def test_a_caller_without_a_timeout_learns_of_a_rejection(self):
+        requester = self.requester()
+        self.admin.alter_topic(self.topic, {"max.message.bytes": 1000})
+        for _ in range(10):
+            requester.request(b"a", timeout=TIMEOUT)
+        with self.raises("MESSAGE_TOO_LARGE", "has not run"):
+            requester.request(bytes(2000), timeout=None)
+
+    def test_the_last_requests_are_accepted_without_another_call(self):
+        requester = self.requester()
+        for _ in range(10):
+            requester.request(b"a", timeout=TIMEOUT)
+
+        def counts():
+            rows = self.bus.json("queue", "list")
+            return [(row["waiting"], row["running"]) for row in rows if row["queue"] == self.topic]
+
+        harness.until(lambda: counts() == [(0, 0)], "the acceptances", detail=counts)
+
+    def test_a_small_buffer_suffices_for_one_call_at_a_time(self):
+        requester = self.requester({"buffer.memory": 65536})
+        for _ in range(200):
+            requester.request(bytes(20000), timeout=TIMEOUT)
+
+    def test_a_close_abandons_no_answered_request(self):
+        with self.warns():
+            for count in range(20):
+                with self.requester() as requester:
+                    for _ in range(count):
+                        requester.request(b"a", timeout=TIMEOUT)
