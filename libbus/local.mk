@@ -76,6 +76,8 @@ libbase_la_SOURCES += \
 	libbus/text/retry_header.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \
+	libbus/text/service_topic.c \
+	libbus/text/service_topic.h \
 	libbus/text/stored_text.c \
 	libbus/text/stored_text.h \
 	libbus/text/topic_name.c \

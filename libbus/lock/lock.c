@@ -96,11 +96,8 @@ ensure_table(struct bus_lock *lock)
     if (rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return rc;
 
-    /* Tokens would repeat after a power cut if the table took weaker defaults from the broker. */
-    static const struct bus_setting durable[] = {
-        {"storage.type", "disk"}, {"flush.on.ack", "true"}};
-    const struct bus_topic_options options = {
-        .settings = durable, .setting_count = sizeof durable / sizeof durable[0]};
+    const struct bus_topic_options options = {.settings = lock_table_settings,
+        .setting_count = sizeof lock_table_settings / sizeof *lock_table_settings};
     rc = bus_table_ensure(lock->bus, LOCK_TABLE, 0, &options);
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,

@@ -123,32 +123,3 @@ receipt_decode(const struct envelope *reply, struct receipt *receipt)
         bytes_get_i32(bytes), bytes_get_i64(bytes + 4), (uint32_t)bytes_get_i32(bytes + 12)};
     return receipt->partition >= 0 && receipt->offset >= 0;
 }
-
-static bool
-has_legal_characters(const char *topic)
-{
-    static const char legal[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
-    return topic[strspn(topic, legal)] == '\0';
-}
-
-int
-service_get_reply_topic(const char *service, char topic[REPLY_TOPIC_BYTES_MAX])
-{
-    int length = snprintf(topic, REPLY_TOPIC_BYTES_MAX, "%s" REPLIES_SUFFIX, service);
-    /* The requests of one service must not be in a reply topic of another. */
-    if (!*service || length >= REPLY_TOPIC_BYTES_MAX || !has_legal_characters(topic) ||
-        strstr(topic, REPLIES_SUFFIX "."))
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "invalid service name '%.60s': expected a topic name of at most %zu characters "
-            "without the component " REPLIES_SUFFIX,
-            service, REPLY_TOPIC_BYTES_MAX - sizeof REPLIES_SUFFIX);
-    return 0;
-}
-
-bool
-service_has_reply_topic(const char *default_topic, const char *topic)
-{
-    size_t length = strlen(default_topic);
-    return strncmp(topic, default_topic, length) == 0 &&
-           (topic[length] == '\0' || (topic[length] == '.' && has_legal_characters(topic)));
-}

@@ -7,11 +7,9 @@
 #ifndef SERVICE_ENVELOPE_H
 #define SERVICE_ENVELOPE_H
 
+#include "text/service_topic.h"
+
 #include <bus/reqrep.h>
-
-#define REPLIES_SUFFIX ".replies"
-
-enum { REPLY_TOPIC_BYTES_MAX = 250 }; /* including the NUL */
 
 enum envelope_field {
     ENVELOPE_CORRELATION_ID,
@@ -63,12 +61,5 @@ void receipt_encode(const struct receipt *receipt, uint8_t bytes[RECEIPT_BYTES])
 
 /** Gets the receipt of a reply. Returns false if the reply has no valid one. */
 bool receipt_decode(const struct envelope *reply, struct receipt *receipt);
-
-/** Checks the name of a service, and gets its default reply topic. Returns 0 or INVALID_ARGUMENT.
- */
-int service_get_reply_topic(const char *service, char topic[REPLY_TOPIC_BYTES_MAX]);
-
-/** Returns true if `topic` is a valid name that is `default_topic`, or that and ".NAME". */
-bool service_has_reply_topic(const char *default_topic, const char *topic);
 
 #endif

@@ -5,8 +5,14 @@
 #ifndef TEXT_LOCK_NAMES_H
 #define TEXT_LOCK_NAMES_H
 
+#include <bus/admin.h>
+
 #define LOCK_GROUP_PREFIX "lock."
 #define LOCK_TABLE "locks"
+
+/* Tokens would repeat after a power cut if the table took weaker defaults from the broker. */
+static const struct bus_setting lock_table_settings[] = {
+    {"storage.type", "disk"}, {"flush.on.ack", "true"}};
 
 enum { LOCK_NAME_BYTES_MAX = 200 }; /* excluding the NUL */
 

@@ -6,26 +6,19 @@
 #include "base/programs.h"
 #include "client/metadata.h"
 #include "client/router.h"
-#include "service/envelope.h"
+#include "text/service_topic.h"
 
 #include <bus/admin.h>
 
-/* A quiet service returns its memory. Replies outlast their requests, as the proof of an answer. */
-#define REQUEST_RETENTION "5m"
-#define REPLY_RETENTION "20m"
-
-enum { SERVICE_REPLICAS = 3 };
-
 static int
-create_topic(struct bus *bus, const char *topic, const char *retention, int16_t replicas)
+create_topic(struct bus *bus, const char *topic, bool is_reply_topic, int16_t replicas)
 {
-    const struct bus_setting settings[] = {{BUS_SETTING_MEMORY, "4m"},
-        {"segment.preallocate.bytes", "256k"}, {"segment.ms", REQUEST_RETENTION},
-        {"retention.ms", retention}};
+    struct bus_setting settings[SERVICE_TOPIC_SETTINGS];
+    service_get_topic_settings(is_reply_topic, settings);
     struct bus_topic_options options = {.partitions = 1,
         .replication_factor = replicas,
         .settings = settings,
-        .setting_count = sizeof settings / sizeof *settings};
+        .setting_count = SERVICE_TOPIC_SETTINGS};
 
     int rc = bus_topic_create(bus, topic, &options);
     if (rc != -BUS_ERR_INVALID_REPLICATION_FACTOR)
@@ -37,14 +30,14 @@ create_topic(struct bus *bus, const char *topic, const char *retention, int16_t 
 }
 
 static int
-create_if_missing(struct bus *bus, const char *topic, const char *retention, int16_t replicas)
+create_if_missing(struct bus *bus, const char *topic, bool is_reply_topic, int16_t replicas)
 {
     struct metadata_topic found;
     /* The user may lack the right to create a topic that exists. */
     int rc = metadata_find(bus, topic, false, bus_request_deadline_ns(bus), &found);
     /* An existing reply topic has the ACLs of its service only once that exists too. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = create_topic(bus, topic, retention, replicas);
+        rc = create_topic(bus, topic, is_reply_topic, replicas);
     return rc >= 0 || rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
 }
 
@@ -66,9 +59,9 @@ service_create_topics(struct bus *bus, const char *service, const struct setting
 
     /* In this order, a requester that finds the service also finds its reply topic. */
     if (rc == 0)
-        rc = create_if_missing(bus, replies, REPLY_RETENTION, replicas);
+        rc = create_if_missing(bus, replies, true, replicas);
     if (rc == 0)
-        rc = create_if_missing(bus, service, REQUEST_RETENTION, replicas);
+        rc = create_if_missing(bus, service, false, replicas);
     if (rc < 0 || settings->service_replicated)
         return rc;
 

@@ -73,6 +73,16 @@ find_in_path(char program[PATH_MAX])
     return false;
 }
 
+int
+sandbox_daemon_find(char program[PATH_MAX])
+{
+    if (find_beside_tool(program) || find_in_path(program))
+        return 0;
+    return err_set(BUS_ERR_SYSTEM,
+        "cannot find " BUSD " beside this program or in PATH: install the Debian package "
+        "shmbus, the bundle, or with pip the wheel shmbus_daemon");
+}
+
 /* ---- preparation ----------------------------------------------------------------------------- */
 
 /**
@@ -104,12 +114,9 @@ sandbox_daemon_prepare(struct sandbox_daemon *daemon, const struct opt_settings 
 {
     struct sandbox_dir dir;
 
-    if (!find_beside_tool(daemon->program) && !find_in_path(daemon->program))
-        return err_set(BUS_ERR_SYSTEM,
-            "cannot find " BUSD " beside this program or in PATH: install the Debian package "
-            "shmbus, the bundle, or with pip the wheel shmbus_daemon");
-
-    int rc = reserve_port(daemon);
+    int rc = sandbox_daemon_find(daemon->program);
+    if (rc == 0)
+        rc = reserve_port(daemon);
     if (rc == 0)
         rc = sandbox_dir_create(&dir);
     if (rc != 0)

@@ -18,6 +18,9 @@ struct sandbox_daemon {
     const struct opt_settings *settings; /* those of the user; borrowed */
 };
 
+/** Stores the path of the busd that belongs to this program. Returns 0 or an error. */
+int sandbox_daemon_find(char program[PATH_MAX]);
+
 /**
  * Finds busd, reserves a port until this process and its forked children end, and creates the
  * directory. Returns 0, after which the caller removes daemon->dir, or an error.

@@ -2,6 +2,7 @@
  * `table create` and `table alter`: create the compacted topic of a table, and change its ttl.
  */
 #include "base/clock.h"
+#include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/table/session.h"
 
@@ -118,16 +119,16 @@ delete_expired(struct bus *bus, const char *name, int64_t ttl_ms)
     return bus_records_delete(bus, name, 0, first_valid < 0 ? end : first_valid, NULL);
 }
 
-static int
-alter_ttl(struct ctl *ctl, const char *name, int64_t ttl_ms)
+int
+table_set_ttl(struct bus *bus, const char *name, int64_t ttl_ms)
 {
     int64_t old_ms = 0;
-    int rc = table_fetch_ttl(ctl->bus, name, &old_ms);
+    int rc = table_fetch_ttl(bus, name, &old_ms);
     if (rc < 0)
-        return ctl_fail_bus(ctl, rc, name);
+        return rc;
     if (rc == 0)
-        return ctl_fail(
-            ctl, "topic %s is not a table, which is compacted and has one partition", name);
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "topic %s is not a table, which is compacted and has one partition", name);
 
     char retention[24];
     snprintf(retention, sizeof retention, "%lld", (long long)ttl_ms);
@@ -137,9 +138,14 @@ alter_ttl(struct ctl *ctl, const char *name, int64_t ttl_ms)
         {"message.timestamp.type", ttl_ms > 0 ? "LogAppendTime" : NULL},
     };
 
-    rc = old_ms > 0 ? delete_expired(ctl->bus, name, old_ms) : 0;
-    if (rc == 0)
-        rc = bus_topic_alter(ctl->bus, name, settings, sizeof settings / sizeof settings[0]);
+    rc = old_ms > 0 ? delete_expired(bus, name, old_ms) : 0;
+    return rc < 0 ? rc : bus_topic_alter(bus, name, settings, sizeof settings / sizeof settings[0]);
+}
+
+static int
+alter_ttl(struct ctl *ctl, const char *name, int64_t ttl_ms)
+{
+    int rc = table_set_ttl(ctl->bus, name, ttl_ms);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, name);
     return ctl_done(ctl, "table", name, "ttl %s", ttl_ms > 0 ? "set" : "removed");

@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The names and the initial settings of a service's topics. Its first server creates them, unless
+ * `busctl apply` has done so. Thread: any.
+ */
+#ifndef TEXT_SERVICE_TOPIC_H
+#define TEXT_SERVICE_TOPIC_H
+
+#include <bus/admin.h>
+
+#define REPLIES_SUFFIX ".replies"
+
+enum {
+    REPLY_TOPIC_BYTES_MAX = 250, /* including the NUL */
+    SERVICE_REPLICAS = 3,        /* if that many brokers hold replicas */
+    SERVICE_TOPIC_SETTINGS = 4,
+};
+
+/** Checks the name of a service, and gets its default reply topic. Returns 0 or INVALID_ARGUMENT.
+ */
+int service_get_reply_topic(const char *service, char topic[REPLY_TOPIC_BYTES_MAX]);
+
+/** Returns true if `topic` is a valid name that is `default_topic`, or that and ".NAME". */
+bool service_has_reply_topic(const char *default_topic, const char *topic);
+
+/** Stores the settings of a new topic for requests, or for replies. The strings are static. */
+void service_get_topic_settings(
+    bool is_reply_topic, struct bus_setting settings[SERVICE_TOPIC_SETTINGS]);
+
+#endif
