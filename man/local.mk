@@ -6,6 +6,7 @@ DAEMON_PAGES = \
 	man/busd.8 \
 	man/busd.conf.5 \
 	man/libbus.3 \
+	man/shmbus-definitions.5 \
 	man/shmbus-format.7 \
 	man/shmbus-kafka.7 \
 	man/shmbus-metrics.7

@@ -209,6 +209,25 @@ libbusctl_a_SOURCES += \
 	tools/busctl/config/settings.h
 
 libbusctl_a_SOURCES += \
+	tools/busctl/apply/apply.c \
+	tools/busctl/apply/boot.c \
+	tools/busctl/apply/boot.h \
+	tools/busctl/apply/correct.c \
+	tools/busctl/apply/correct.h \
+	tools/busctl/apply/definition.c \
+	tools/busctl/apply/definition.h \
+	tools/busctl/apply/ensure.c \
+	tools/busctl/apply/ensure.h \
+	tools/busctl/apply/files.c \
+	tools/busctl/apply/files.h \
+	tools/busctl/apply/parser.c \
+	tools/busctl/apply/parser.h \
+	tools/busctl/apply/run.c \
+	tools/busctl/apply/run.h \
+	tools/busctl/apply/value.c \
+	tools/busctl/apply/value.h
+
+libbusctl_a_SOURCES += \
 	tools/busctl/cluster/backup.c \
 	tools/busctl/cluster/client_list.c \
 	tools/busctl/cluster/cluster_status.c \

@@ -7,6 +7,7 @@ FUZZERS = \
 	tests/fuzz/fuzz_command \
 	tests/fuzz/fuzz_config \
 	tests/fuzz/fuzz_control \
+	tests/fuzz/fuzz_definitions \
 	tests/fuzz/fuzz_http \
 	tests/fuzz/fuzz_index \
 	tests/fuzz/fuzz_mcap \
@@ -30,6 +31,7 @@ EXTRA_DIST += \
 	tests/fuzz/corpus/command \
 	tests/fuzz/corpus/config \
 	tests/fuzz/corpus/control \
+	tests/fuzz/corpus/definitions \
 	tests/fuzz/corpus/http \
 	tests/fuzz/corpus/index \
 	tests/fuzz/corpus/mcap \
@@ -57,6 +59,11 @@ tests_fuzz_fuzz_config_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_config_LDFLAGS = $(FUZZ_LINK_FLAGS)
 tests_fuzz_fuzz_config_LDADD = $(BUSD_LAYERS)
 tests_fuzz_fuzz_config_SOURCES = tests/fuzz/fuzz_config.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_definitions_CPPFLAGS = $(FUZZ_CPPFLAGS) -I$(srcdir)/tools
+tests_fuzz_fuzz_definitions_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_definitions_LDADD = $(LIBBUSCTL) $(LIBBUS_LAYERS)
+tests_fuzz_fuzz_definitions_SOURCES = tests/fuzz/fuzz_definitions.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_mcap_CPPFLAGS = $(FUZZ_CPPFLAGS) -I$(srcdir)/tools
 tests_fuzz_fuzz_mcap_LDFLAGS = $(FUZZ_LINK_FLAGS)

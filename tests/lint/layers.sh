@@ -59,7 +59,7 @@ awk '
             "tools/busctl/bench tools/busctl/sandbox")
         layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction " \
             "tools/busctl/recording tools/busctl/table")
-        layer_of(29, "tools/busctl/topic")
+        layer_of(29, "tools/busctl/topic tools/busctl/apply")
         layer_of(30, "tools/busctl tools/demo tools/forward tools/mosquitto")
 
         # A part and its component may include each other, but two parts may not.

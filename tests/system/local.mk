@@ -2,6 +2,7 @@
 # System tests: a real busd, real clients and injected faults.
 
 SYSTEM_TESTS = \
+	tests/system/cli/apply.py \
 	tests/system/cli/backup.py \
 	tests/system/cli/bad_input.py \
 	tests/system/cli/bench.py \

@@ -150,7 +150,8 @@ print_overview(FILE *to)
         {NULL, "top", "Watch the rates of topics and the lag of consumers"},
         {NULL, "client", NULL},
 
-        {"Administration", "config", NULL},
+        {"Administration", "apply", "Create topics, with their settings and rights, from files"},
+        {NULL, "config", NULL},
         {NULL, "user", NULL},
         {NULL, "acl", NULL},
         {NULL, "cluster", NULL},

@@ -797,6 +797,7 @@ COMMANDS = [
     ["reply"],
     ["work"],
     ["lock"],
+    ["apply"],
     ["log", "dump"],
     ["log", "verify"],
     ["bench", "suite"],

@@ -27,6 +27,7 @@ PAGES = (
     "man1/shmbusctl.1",
     "man3/libbus.3",
     "man5/busd.conf.5",
+    "man5/shmbus-definitions.5",
     "man7/shmbus-format.7",
     "man7/shmbus-kafka.7",
     "man7/shmbus-metrics.7",

@@ -26,6 +26,7 @@ COMMANDS = (
     "topic describe",
     "log dump",
     "log verify",
+    "apply",
     "config list",
     "config explain",
     "config set",

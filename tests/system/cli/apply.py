@@ -1,0 +1,375 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `busctl apply`. tests/bindings/production.py tests the rights under several users, and
+tests/packages/production.sh the system service."""
+
+import fcntl
+import json
+import os
+
+import cluster
+import harness
+from harness import expect_failure
+
+BUSCTL = harness.BUILD / "tools/busctl/busctl"
+LISTS = "access.direct", "access.write", "access.read"
+ALL_KINDS = """
+# Comments may follow anything.
+[topic readings]   ; like this
+partitions = 2
+  retention.ms = 1w# or this
+cleanup.policy = Delete
+min.cleanable.dirty.ratio = .250
+flush.on.ack = TRUE
+writers = user:1
+readers = user:3, group:2 ,user:3
+
+[table robots]
+ttl = 1h
+writers = user:1
+readers = user:2
+
+[queue mail]
+max.message.bytes = 2m
+share.delivery.count.limit = 20
+writers = user:1
+workers = user:2
+
+[service door]
+memory.bytes = 8m
+callers = *
+servers = user:2
+direct = user:3
+
+[topic a-name-without-keys-that-is-longer-than-the-limit-of-other-parsers]
+"""
+
+
+def write(bus, text, name="bus.conf"):
+    path = bus.directory / name
+    path.write_bytes(text.encode())
+    return path
+
+
+def apply(bus, text, *options):
+    return bus.busctl("apply", *options, write(bus, text), check=False)
+
+
+def changes(bus, text, *options):
+    """Applies a valid file, and returns the lines that it prints. A dry run must print the same
+    and change nothing, and a second run must print nothing."""
+    dry, done = apply(bus, text, "--dry-run", *options), apply(bus, text, *options)
+    assert (done.returncode, done.stderr) == (0, ""), done
+    assert (dry.returncode, dry.stdout) == (0, done.stdout), dry
+
+    again = apply(bus, text)
+    assert (again.returncode, again.stdout, again.stderr) == (0, "", ""), again
+    return done.stdout.splitlines()
+
+
+def settings(bus, name, option="-t"):
+    return {each["name"]: each["value"] for each in bus.json("config", "list", option, name)}
+
+
+def lists(bus, topic):
+    return [settings(bus, topic)[name] for name in LISTS]
+
+
+def topics(bus):
+    return [each["topic"] for each in bus.json("topic", "list")]
+
+
+def test_creation(bus):
+    """Each kind is created with its settings, and with the lists that follow from its roles."""
+    bus.start()
+    assert changes(bus, ALL_KINDS) == [
+        "topic readings: created",
+        "table robots: created",
+        "queue mail: created",
+        "topic door.replies: created",
+        "service door: created",
+        "topic a-name-without-keys-that-is-longer-than-the-limit-of-other-parsers: created",
+    ]
+
+    assert lists(bus, "readings") == ["self", "self,user:1", "group:2,self,user:3"]
+    assert lists(bus, "robots") == ["self", "self,user:1", "self,user:1,user:2"]
+    assert lists(bus, "mail") == ["self", "self,user:1,user:2", "self,user:2"]
+    assert lists(bus, "door") == ["self,user:3", "*,self,user:2", "self,user:2"]
+    assert lists(bus, "door.replies") == ["self,user:3", "self,user:2", "*,self,user:2"]
+    assert lists(bus, topics(bus)[0]) == ["self,group:shmbus-direct", "*", "*"]
+
+    assert len(bus.partitions("readings")) == 2
+    assert settings(bus, "robots")["retention.ms"] == "3600000"
+    assert settings(bus, "mail.dead")["max.message.bytes"] == "2097152"
+    assert settings(bus, "door.replies")["segment.bytes"] == "2097152"
+
+    bus.expect_restart()
+    assert changes(bus, ALL_KINDS) == []
+    bus.busctl("health")
+
+
+def test_same_as_programs(bus):
+    """A service and the table of locks get the settings that a program would give them."""
+    bus.settings["log.flush.on.ack"] = "false"
+    bus.start()
+    server = bus.spawn([BUSCTL, "--socket", bus.socket, "reply", "made"], "server")
+    server.wait_for_line("serving")
+    changes(bus, "[service defined]\nservers = *\n[table locks]")
+
+    for suffix in "", ".replies":
+        made, defined = settings(bus, f"made{suffix}"), settings(bus, f"defined{suffix}")
+        differing = {name for name in made if made[name] != defined[name]}
+        assert differing <= {*LISTS, "retention.queues"}, differing
+    assert settings(bus, "locks")["flush.on.ack"] == "true"
+
+
+def test_correction(bus):
+    """What was changed or deleted by hand is corrected, and a removed key changes nothing."""
+    bus.start()
+    changes(bus, ALL_KINDS)
+    bus.busctl("topic", "alter", "readings", "-c", "access.read=*", "-c", "retention.ms=1d")
+    bus.busctl("topic", "alter", "readings", "-c", "flush.on.ack")
+    bus.busctl("table", "alter", "robots", "--ttl", "1m")
+    bus.busctl("config", "set", "-g", "mail", "share.delivery.count.limit=3")
+    bus.busctl("topic", "alter", "mail.dead", "-c", "max.message.bytes=1000")
+    bus.busctl("topic", "alter", "door", "--memory", "4m")
+    bus.busctl("group", "delete", "--yes", "door")
+
+    assert changes(bus, ALL_KINDS) == [
+        "topic readings: access.read set to group:2,self,user:3 (was *)",
+        "topic readings: retention.ms set to 604800000 (was 86400000)",
+        "topic readings: flush.on.ack set to true (was inherited)",
+        "table robots: ttl set to 1h",
+        "topic mail.dead: max.message.bytes set to 2097152 (was 1000)",
+        "queue mail: share.delivery.count.limit set to 20 (was 3)",
+        "service door: memory.bytes set to 8m",
+        "service door: group created",
+    ]
+
+    before = settings(bus, "readings"), topics(bus)
+    assert changes(bus, "[topic readings]") == []
+    assert (settings(bus, "readings"), topics(bus)) == before
+
+    done = apply(bus, "[topic readings]\nwriters = user:1", "--json")
+    result = "access.read set to self (was group:2,self,user:3)"
+    assert json.loads(done.stdout) == {"topic": "readings", "result": result}
+
+
+def test_queue_on_a_topic(bus):
+    """A plain topic becomes a queue, whose workers get its records."""
+    bus.start()
+    bus.busctl("topic", "create", "mail")
+    bus.busctl("produce", "mail", stdin="first\n")
+
+    completed = ["queue mail: completed with its group and dead-letter topic"]
+    assert changes(bus, "[queue mail]") == completed
+    bus.busctl("topic", "delete", "--yes", "mail.dead")
+    assert changes(bus, "[queue mail]") == completed
+    assert bus.busctl("work", "-c", "1", "mail", "--", "cat").stdout.strip() == "first"
+
+
+NEED_FORCE = (
+    ("topic", "", "retention.ms = 7"),
+    ("topic", "retention.ms = unlimited", "retention.ms = 100w"),
+    ("topic", "", "retention.bytes = 1g"),
+    ("topic", "", "cleanup.policy = compact"),
+    ("topic", "cleanup.policy = compact", "cleanup.policy = compact, delete"),
+    ("topic", "memory.bytes = 8m", "memory.bytes = 4m"),
+    ("topic", "memory.bytes = 8m", "retention.ms = 2w"),
+    ("topic", "", "partitions = 2"),
+    ("table", "", "ttl = 100w"),
+    ("table", "ttl = 1h", "ttl = 1m"),
+    ("table", "", "delete.retention.ms = 1s"),
+    ("table", "min.compaction.lag.ms = 1h", "min.compaction.lag.ms = 1m"),
+    ("queue", "", "share.retain.unfinished = false"),
+)
+
+
+def test_force(bus):
+    """A change that can delete records needs --force, and does not block the rights."""
+    bus.start()
+
+    def file(column, roles=""):
+        rows = enumerate(NEED_FORCE)
+        return "".join(f"[{row[0]} t{i}]\n{row[column]}\n{roles}\n" for i, row in rows)
+
+    def state():
+        return [settings(bus, f"t{i}") for i in range(len(NEED_FORCE))]
+
+    changes(bus, file(1))
+    before = state()
+    done = apply(bus, file(2))
+    errors = done.stderr.splitlines()
+    assert (done.returncode, done.stdout, len(errors)) == (1, "", len(NEED_FORCE)), done
+    for i, error in enumerate(errors):
+        assert f"bus.conf:{3 * i + 2}: " in error and "apply --force" in error, error
+    assert state() == before
+
+    assert apply(bus, file(2, "writers = user:1")).returncode == 1
+    assert lists(bus, "t0") == ["self", "self,user:1", "self"]
+    assert len(changes(bus, file(2), "--force")) == len(NEED_FORCE)
+
+    # The opposite direction keeps all records.
+    longer = "[topic t0]\nretention.ms = -1\n[table t9]\nttl = none\n[topic t5]\nmemory.bytes = 8m"
+    assert len(changes(bus, longer)) == 3
+
+
+def test_impossible(bus):
+    """Another kind, storage type or number of replicas is an error even with --force."""
+    bus.start()
+    changes(bus, ALL_KINDS)
+    before = [settings(bus, name) for name in topics(bus)]
+
+    for text, message in (
+        ("[table readings]\nwriters = *", "exists as a plain topic"),
+        ("[service readings]\nservers = *", "exists as a plain topic"),
+        ("[queue robots]\nwriters = *", "exists as a table"),
+        ("[topic mail]\nwriters = *", "exists as a queue"),
+        ("[topic door]\nwriters = *", "exists as a service"),
+        ("[topic readings]\npartitions = 1", "none can be removed"),
+        ("[topic readings]\nmemory.bytes = 4m", "storage.type=disk, which cannot change"),
+        ("[topic readings]\nreplicas = 3", "topic alter readings -r 3"),
+        ("[topic new]\nreplicas = 3", "bus.conf:1: "),
+    ):
+        done = apply(bus, text, "--force")
+        expect_failure(done, 1, message)
+        assert done.stdout == "", done
+    assert [settings(bus, name) for name in topics(bus)] == before
+
+
+BAD_FILES = (
+    "[topic bad]\nnonsense",
+    "[topic bad]\n[topic]",
+    "[topic bad]\n[topic a b]",
+    "[topic bad]\n[topic other",
+    "[topic bad]\nwriters = user:1\0, user:2",
+    "[topic bad]\n# only\r[topic other]\r\r",
+    "\nwriters = *\n[topic bad]",
+)
+BAD_SECTIONS = (
+    ("[topic bad]\nreader = user:1", "has no key 'reader'"),
+    ("[topic bad]\nreaders = anna", "expected user:NAME"),
+    ("[topic bad]\nretention.ms = soon", "expected a number"),
+    ("[topic bad]\nsegment.bytes = 1", "expected a number in 1048576.."),
+    ("[topic bad]\nflush.on.ack = maybe", "true|false"),
+    ("[topic bad]\naccess.read = *", "use writers, readers and direct"),
+    ("[topic bad]\nretention.queues = q", "busd maintains it"),
+    ("[topic bad]\nshare.retry.backoff.ms = 1", "has no key"),
+    ("[topic bad]\nttl = 1s", "has no key"),
+    ("[table bad]\nttl = 10", "expected a duration"),
+    ("[table bad]\nretention.ms = 1s", "its ttl"),
+    ("[queue bad]\ncleanup.policy = compact", "would delete"),
+    ("[topic bad]\nwriters = " + ",".join(f"user:{i}" for i in range(64)), "at most 63"),
+    ("\n[service bad]\ncallers = *", "add servers"),
+    ("\n[stream bad]", "unknown kind"),
+    ("\n[topic bad.dead]", "belongs to another topic"),
+    ("\n[topic __consumer_offsets]", "reserved"),
+    ("\n[topic bad/name]", "bad/name"),
+)
+
+
+def test_errors(bus):
+    """An error names its file and line, and skips only that file or section."""
+    bus.start()
+    directory = bus.directory / "definitions.d"
+    directory.mkdir()
+    (directory / "ignored.conf~").write_text("nonsense")
+    (directory / ".ignored.conf").write_text("nonsense")
+    (directory / "dangling.conf").symlink_to("missing")
+    (directory / "z.conf").write_bytes(b"\xef\xbb\xbf[topic last]\r\nwriters = *\r\n")
+    for i, text in enumerate(BAD_FILES):
+        (directory / f"{i}.conf").write_text(text)
+
+    done = bus.busctl("apply", directory, check=False)
+    places = [f"/{i}.conf:2: " for i in range(len(BAD_FILES))]
+    expect_failure(done, 1, *places, "dangling.conf: cannot open")
+    assert len(done.stderr.splitlines()) == len(BAD_FILES) + 1, done
+
+    for text, message in BAD_SECTIONS:
+        expect_failure(apply(bus, f"{text}\n[topic good]"), 1, "bus.conf:2: ", message)
+    assert topics(bus) == ["good", "last"]
+
+    done = apply(bus, "[topic good]\nwriters = user:1\nwriters = user:2\n[table good]")
+    expect_failure(done, 1, "bus.conf:3: writers is already set", "bus.conf:4: good is already")
+    assert settings(bus, "good")["access.write"] == "*"
+
+
+def test_rejected_setting(bus):
+    """A value that only busd rejects blocks no other setting."""
+    bus.start()
+    changes(bus, "[topic t]\nmax.compaction.lag.ms = 1s")
+    done = apply(bus, "[topic t]\nmin.compaction.lag.ms = 1h\nsegment.ms = 1h")
+    expect_failure(done, 1, "bus.conf:2: cannot set min.compaction.lag.ms")
+    assert settings(bus, "t")["segment.ms"] == "3600000"
+
+
+def test_unknown_user(bus):
+    """An unknown name is a warning, and only when its list is written."""
+    bus.start()
+    text = "[topic t]\nwriters = user:root, user:no-such-user\nreaders = group:no-such-group"
+    done = apply(bus, text)
+    assert done.returncode == 0 and len(done.stderr.splitlines()) == 2, done
+    assert "bus.conf:2: warning: this host has no user no-such-user" in done.stderr, done
+    assert "bus.conf:3: warning: this host has no group no-such-group" in done.stderr, done
+    assert changes(bus, text) == []
+
+
+def test_name_of_a_consumer_group(bus):
+    """A consumer group with the name of a service is reported, and the topics are closed."""
+    bus.start()
+    bus.busctl("topic", "create", "other")
+    bus.busctl("group", "reset", "--execute", "door", "other", "--to", "end")
+    expect_failure(apply(bus, "[service door]\nservers = user:1"), 1, "group delete door")
+    assert settings(bus, "door")["access.read"] == "self,user:1"
+
+
+# ---- --boot --------------------------------------------------------------------------------------
+
+
+def test_boot_socket(bus):
+    """--boot uses the socket that the configuration of busd names."""
+    bus.start()
+    variables = {"BUSD_SOCKET_PATH": str(bus.socket), "BUSD_DATA_DIR": str(bus.data)}
+    env = harness.without_leak_check(bus.environment(extra=variables))
+    done = bus.run(BUSCTL, "apply", "--boot", write(bus, "[topic t]"), env=env)
+    assert (done.returncode, done.stdout) == (0, "topic t: created\n"), done
+
+
+def test_boot_loses_busd(bus):
+    """--boot ends when it loses busd, instead of waiting for a restart that it would block."""
+    bus.start()
+    path = write(bus, "".join(f"[topic {i:0240}]\n" for i in range(300)))
+
+    # The run cannot end by itself, because its output does not fit into the pipe.
+    output, other_end = os.pipe()
+    fcntl.fcntl(output, fcntl.F_SETPIPE_SZ, 4096)
+    command = BUSCTL, "--socket", bus.socket, "apply", "--boot", path
+    run = bus.spawn(command, "apply", preexec=lambda: os.dup2(other_end, 1))
+    os.close(other_end)
+
+    assert os.read(output, 1)
+    bus.kill()
+    assert run.wait() == 1
+    assert "lost the connection to busd, so some definitions" in run.err(), run.tail()
+    os.close(output)
+
+
+def test_cluster():
+    """In a cluster, --boot applies nothing, and a run without a quorum fails before any change."""
+    with cluster.Cluster() as brokers:
+        a, b, c = brokers
+        brokers.wait_healthy()
+        text = "[service door]\nservers = user:1\n[queue mail]\nreplicas = 3"
+
+        done = apply(b, text, "--boot")
+        assert done.returncode == 0 and "other voters" in done.stderr and topics(b) == [], done
+
+        assert len(changes(b, text)) == 3
+        harness.until(lambda: apply(c, text, "--dry-run").stdout == "", "the changes on broker 3")
+        assert changes(c, text) == []
+        assert {each["replicas"] for each in b.json("topic", "list")} == {3}
+
+        b.kill()
+        c.kill()
+        harness.until(lambda: a.status()["controller"] in (None, -1), "the end of the quorum")
+        expect_failure(apply(a, "[topic t]"), 1, "no quorum")
+        assert apply(a, "[topic t]", "--boot").returncode == 0

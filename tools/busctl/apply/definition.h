@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A definition is a validated section: a topic, table, queue or service with its settings, and the
+ * access lists that follow from its roles. Nothing here needs busd. See shmbus-definitions(5).
+ */
+#ifndef BUSCTL_APPLY_DEFINITION_H
+#define BUSCTL_APPLY_DEFINITION_H
+
+#include "busctl/apply/parser.h"
+
+#include <bus/admin.h>
+
+/* The keys that are neither roles nor settings of busd, besides BUS_SETTING_MEMORY. */
+#define KEY_PARTITIONS "partitions"
+#define KEY_REPLICAS "replicas"
+#define KEY_TTL "ttl"
+
+enum definition_kind { KIND_TOPIC, KIND_TABLE, KIND_QUEUE, KIND_SERVICE };
+
+/** The sets of users from which the access lists of a definition's topics are chosen. */
+enum user_set {
+    USERS_SENDING,   /* writers or callers */
+    USERS_RECEIVING, /* readers, workers or servers */
+    USERS_DIRECT,
+    USERS_BOTH, /* the union of the first two */
+    USER_SETS,
+};
+
+enum { ACCESS_LISTS = 3 }; /* access.direct, access.write and access.read */
+
+/** An entry other than a role. */
+struct definition_key {
+    const struct section_entry *entry; /* borrowed */
+    char *value;                       /* owned; see value.h; a ttl is in ms, and 0 for none */
+};
+
+struct definition {
+    const struct section *section; /* borrowed */
+    enum definition_kind kind;
+    char *users[USER_SETS];      /* owned, canonical access lists; all NULL without any role */
+    struct definition_key *keys; /* owned */
+    size_t key_count;
+};
+
+/**
+ * Validates an untrusted section. Returns 0, or an error whose line is stored in *line. Call
+ * definition_fini() even on failure.
+ */
+int definition_init(struct definition *definition, const struct section *section, unsigned *line);
+
+/** Frees what the definition owns. */
+void definition_fini(struct definition *definition);
+
+/** Returns true for a key that is a setting of a queue's group, not of its topic. */
+bool definition_is_group_key(const char *name);
+
+/** Returns the key `name`, or NULL if the section lacks it. */
+const struct definition_key *definition_find(const struct definition *definition, const char *name);
+
+/** Returns the value of a numeric key, or 0 if the section lacks it. */
+int64_t definition_number(const struct definition *definition, const char *name);
+
+/**
+ * Stores the access lists of the definition's topic, or of its reply topic. The values are borrowed
+ * from the definition. Returns ACCESS_LISTS, or 0 if the section has no role.
+ */
+size_t definition_get_access(
+    const struct definition *definition, bool of_replies, struct bus_setting lists[ACCESS_LISTS]);
+
+#endif

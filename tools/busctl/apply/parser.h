@@ -1,0 +1,43 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The syntax of a file of definitions; see shmbus-definitions(5). The parser splits the text into
+ * sections and entries, and leaves their meaning to definition.h.
+ *
+ * busd.conf is read with inih, which does not fit here: it drops a section without entries, and
+ * truncates a header at 49 bytes.
+ */
+#ifndef BUSCTL_APPLY_PARSER_H
+#define BUSCTL_APPLY_PARSER_H
+
+#include <stddef.h>
+
+/** A line "KEY = VALUE". The value may be empty. */
+struct section_entry {
+    const char *key, *value;
+    unsigned line;
+};
+
+/** A line "[KIND NAME]", and the entries after it. */
+struct section {
+    const char *kind, *name;
+    unsigned line;
+    struct section_entry *entries; /* owned */
+    size_t entry_count, entry_capacity;
+};
+
+/** The sections of one file. */
+struct section_list {
+    char *text;            /* owned; all strings of the sections point into it */
+    struct section *items; /* owned */
+    size_t count, capacity;
+};
+
+/**
+ * Parses `size` untrusted bytes. Returns 0, after which the caller calls section_list_fini().
+ * Otherwise returns INVALID_CONFIG or NO_MEMORY, sets *line, and leaves the list empty.
+ */
+int section_list_parse(struct section_list *list, const void *bytes, size_t size, unsigned *line);
+
+/** Frees the list, and leaves it empty. */
+void section_list_fini(struct section_list *list);
+
+#endif
