@@ -44,6 +44,7 @@ SUBSTITUTE = $(SED) \
 	-e 's,[@]BUSCTL[@],'$(TOOL_ALIAS)',g' \
 	-e 's,[@]SHMBUSCTL[@],'$(TOOL_NAME)',g' \
 	-e 's,[@]VERSION[@],$(VERSION),g' \
+	-e 's,[@]bindir[@],$(bindir),g' \
 	-e 's,[@]pkgdatadir[@],$(pkgdatadir),g' \
 	-e 's,[@]sbindir[@],$(sbindir),g' \
 	-e 's,[@]sysconfdir[@],$(sysconfdir),g'

@@ -17,6 +17,7 @@ EXTRA_DIST += \
 	debian/shmbus-mosquitto.install \
 	debian/shmbus-mosquitto.lintian-overrides \
 	debian/shmbus-mosquitto.sysusers \
+	debian/shmbus.dirs \
 	debian/shmbus.docs \
 	debian/shmbus.install \
 	debian/shmbus.lintian-overrides \

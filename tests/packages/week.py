@@ -46,6 +46,7 @@ def install_files(host):
     host.copy(harness.BUILD / "tools/forward/shmbus-forward", forwarder)
 
     names = {"sbindir": "/usr/local/sbin", "BUSD": "busd", "FORWARD": forwarder}
+    names |= {"bindir": "/usr/local/bin", "SHMBUSCTL": "shmbusctl"}
     for source, target in (
         ("busd/shmbus.service.in", "systemd/system/shmbus.service"),
         ("busd/shmbus.sysusers", "sysusers.d/shmbus.conf"),
@@ -130,6 +131,9 @@ class Week:
         host = self.hosts[2]
         *life, removal = (text for text in ONE_BROKER.values() if "host-a#" in text)
         host.run("systemd-sysusers --inline 'u '{anna,bert,carl,prometheus}' -'")
+        host.run("usermod -aG shmbus anna; usermod -aG shmbus bert; usermod -aG shmbus-admin carl")
+        salaries = "[topic salaries]\ndirect = user:bert\nreaders = user:anna\n"
+        host.run("shmbusctl apply /dev/stdin", stdin=salaries)
         run_as_root(host, "".join(life))
 
         # The restored bus has the topic and its rights.
