@@ -250,6 +250,8 @@ libclient_la_SOURCES += \
 	libbus/client/conn_io.c \
 	libbus/client/hold_limit.c \
 	libbus/client/hold_limit.h \
+	libbus/client/hints.c \
+	libbus/client/hints.h \
 	libbus/client/list_offsets.c \
 	libbus/client/list_offsets.h \
 	libbus/client/local_broker.c \

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "client/hints.h"
 
 #include <stdlib.h>
 
@@ -74,10 +75,10 @@ group_error(const char *group, int16_t wire)
         return err_set(
             BUS_ERR_NON_EMPTY_GROUP, "group %s has members: stop them, then try again", group);
     case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
-        return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+        return hint_at_roles(err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
             "not authorized for group %s: denied by an ACL, or by the access.read setting of a "
             "topic that the group consumes",
-            group);
+            group));
     case BUS_ERR_INVALID_GROUP_ID:
         return err_set(BUS_ERR_INVALID_GROUP_ID, "invalid group name '%s'", group);
     default:

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "client/bus.h"
+#include "client/hints.h"
 #include "client/metadata.h"
 #include "client/reserved.h"
 #include "text/memory_topic.h"
@@ -276,7 +277,7 @@ bus_topics_fetch(struct bus *bus, const char *topic, struct bus_topics **topics)
     *topics = NULL;
     int rc = conn_call(bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
         bus_request_deadline_ns(bus), &response);
-    return rc < 0 ? rc : topics_from_response(response, topic, topics);
+    return rc < 0 ? rc : hint_at_definitions(bus, topics_from_response(response, topic, topics));
 }
 
 void

@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/err_class.h"
+#include "client/hints.h"
 #include "process/checkers.h"
 #include "process/fd.h"
 #include "shm/guard.h"
@@ -689,8 +690,8 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
     if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
         return ATTACH_VIA_BROKER;
     if (body->access < (int8_t)attachment->access)
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "no permission to read topic %s",
-            attachment->topic);
+        return hint_at_roles(err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "no permission to read topic %s", attachment->topic));
 
     rc = register_topic(attachment, &body->topic_id, detach_count);
     if (rc != 0)

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "text/later.h"
 
 #include <stdio.h>
@@ -61,7 +62,7 @@ request_metadata(struct bus *bus, const char *name, bool create, int64_t deadlin
     if (body->topics_count != 1)
         rc = metadata_unknown_topic_error(name);
     else if (body->topics[0].error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        rc = metadata_unknown_topic_error(missing);
+        rc = hint_at_definitions(bus, metadata_unknown_topic_error(missing));
     else if (body->topics[0].error_code == BUS_ERR_POLICY_VIOLATION)
         rc = err_set(BUS_ERR_POLICY_VIOLATION,
             "cannot create topic %s: it would exceed busd's partitions.max, or this user's share "

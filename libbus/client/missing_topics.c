@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "client/metadata.h"
 #include "text/topic_pattern.h"
 
@@ -25,12 +26,16 @@ check_name(const struct missing_topics *check, const char *name, bool create)
 
     /* The usual advice is to create the topic. A reader should leave that to the writer, which may
      * need settings that cannot be changed later, such as those of a memory topic. */
-    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        client_warn(check->bus,
-            "the consumer waits for a topic: topic %s does not exist: start the program that "
-            "creates it, or see " BUSCTL " topic list",
+    bool is_missing = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    if (is_missing) {
+        err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+            "topic %s does not exist: start the program that creates it, or see " BUSCTL
+            " topic list",
             name);
-    else if (rc == -BUS_ERR_POLICY_VIOLATION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
+        hint_at_definitions(check->bus, rc);
+    }
+
+    if (is_missing || rc == -BUS_ERR_POLICY_VIOLATION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         client_warn(check->bus, "the consumer waits for a topic: %s", err_text());
 }
 

@@ -9,6 +9,7 @@
 #include "base/err_class.h"
 #include "base/math.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
 #include "process/fork.h"
@@ -263,7 +264,7 @@ request_route(struct bus *bus, const struct target *target, int64_t deadline_ns,
     const struct metadata_response *body = response->message;
     struct cached_topic *topic = NULL;
     if (body->topics_count != 1 || body->topics[0].error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        rc = metadata_unknown_topic_error(name);
+        rc = hint_at_definitions(bus, metadata_unknown_topic_error(name));
     else
         rc = conn_server_error(body->topics[0].error_code, NULL);
     if (rc == 0 && !(topic = cached_topic_new(bus, name, &body->topics[0])))

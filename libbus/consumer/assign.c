@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "base/err_class.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/missing_topics.h"
@@ -335,10 +336,11 @@ explain_missing_topic(const struct bus_consumer *consumer, const char *topic, in
     if (metadata_find(consumer->bus, topic, false, reader_deadline_ns(consumer->bus), &found) != rc)
         return saved_error_take(&error);
 
-    return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+    rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
         "topic %s does not exist: start the program that creates it first, set "
         "allow.missing.topics=true to wait for it, or see " BUSCTL " topic list",
         topic);
+    return hint_at_definitions(consumer->bus, rc);
 }
 
 /* Opens the readers for an entry that is not a selector. `sorted` has all `count` entries. */

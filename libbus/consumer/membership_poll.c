@@ -8,6 +8,7 @@
 #include "base/math.h"
 #include "base/programs.h"
 #include "client/bus.h"
+#include "client/hints.h"
 #include "consumer/autocommit.h"
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
@@ -50,10 +51,10 @@ rejection_error(struct membership *membership, int rc)
             "member a unique id",
             group, settings->group_instance_id);
     case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
-        return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+        return hint_at_roles(err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
             "group %s rejected this member: not authorized to read the group, or one of the topics "
             "that it consumes, such as %s",
-            group, list_topics(membership, topics, sizeof topics));
+            group, list_topics(membership, topics, sizeof topics)));
     default:
         pthread_mutex_lock(&membership->lock);
         err_set((enum bus_err)(-rc), "group %s rejected this member: %s", group,

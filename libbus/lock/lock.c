@@ -8,6 +8,7 @@
 #include "base/backoff.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "client/stall.h"
 #include "lock/lease.h"
 #include "process/fork.h"
@@ -100,9 +101,9 @@ ensure_table(struct bus_lock *lock)
         .setting_count = sizeof lock_table_settings / sizeof *lock_table_settings};
     rc = bus_table_ensure(lock->bus, LOCK_TABLE, 0, &options);
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        return hint_at_roles(err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "the table " LOCK_TABLE " does not exist, and this user may not create it: have an "
-            "administrator run " BUSCTL " table create " LOCK_TABLE);
+            "administrator run " BUSCTL " table create " LOCK_TABLE));
     if (rc < 0)
         return err_prefix(rc, "cannot create the table " LOCK_TABLE);
 

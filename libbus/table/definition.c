@@ -9,6 +9,7 @@
 #include "admin/declare.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "client/metadata.h"
 #include "process/fork.h"
 #include "text/topic_name.h"
@@ -29,8 +30,9 @@ find_topic(struct bus *bus, const char *name, int64_t deadline_ns, struct metada
 {
     int rc = metadata_find(bus, name, false, deadline_ns, found);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "table %s does not exist: create it with " BUSCTL " table create %s", name, name);
+        return hint_at_definitions(bus,
+            err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+                "table %s does not exist: create it with " BUSCTL " table create %s", name, name));
     if (rc < 0)
         return rc;
 

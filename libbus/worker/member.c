@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/err_class.h"
 #include "base/programs.h"
+#include "client/hints.h"
 #include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/router.h"
@@ -181,21 +182,24 @@ send_heartbeat(struct share_member *member)
 static void
 warn_of_missing_topic(const struct share_member *member, const char *topic)
 {
+    const char *queue = member->settings->group_id;
+    bool is_named_alike = strcmp(queue, topic) == 0;
+
     /* `queue create` would put a service on disk. */
-    if (service_is_served(topic)) {
-        client_warn(member->bus,
+    int rc;
+    if (service_is_served(topic))
+        rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "the server waits, because topic %s does not exist: restart the server, which creates "
             "its topics",
             topic);
-        return;
-    }
+    else
+        rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+            "the worker waits, because topic %s does not exist: create the queue with " BUSCTL
+            " queue create %s%s%s, or see " BUSCTL " queue list",
+            topic, queue, is_named_alike ? "" : " --topic ", is_named_alike ? "" : topic);
 
-    const char *queue = member->settings->group_id;
-    bool is_named_alike = strcmp(queue, topic) == 0;
-    client_warn(member->bus,
-        "the worker waits, because topic %s does not exist: create the queue with " BUSCTL
-        " queue create %s%s%s, or see " BUSCTL " queue list",
-        topic, queue, is_named_alike ? "" : " --topic ", is_named_alike ? "" : topic);
+    hint_at_definitions(member->bus, rc);
+    client_warn(member->bus, "%s", err_text());
 }
 
 /*
