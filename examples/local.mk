@@ -22,6 +22,11 @@ EXTRA_DIST += \
 	examples/hello/hello.rs \
 	examples/kafkajs/consumer.c \
 	examples/kafkajs/producer.js \
+	examples/production/door.conf \
+	examples/production/door@.service \
+	examples/production/doord.py \
+	examples/production/panel.py \
+	examples/production/sensor.py \
 	examples/request_reply/client.rs \
 	examples/request_reply/server.rs \
 	examples/shop/README.md \

@@ -9,6 +9,7 @@ BINDING_TESTS = \
 	tests/bindings/frameworks/celery_current.py \
 	tests/bindings/frameworks/celery_workers.py \
 	tests/bindings/frameworks/django_workers.py \
+	tests/bindings/production.py \
 	tests/bindings/rust.py \
 	tests/bindings/shop.py \
 	tests/bindings/web.py

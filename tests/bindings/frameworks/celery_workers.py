@@ -13,7 +13,7 @@ import pytest
 URL = "shmbus.celery.broker://"
 QUEUES = "celery,news:eu,light,all"
 GUIDE = (harness.SOURCE / "docs/how-to/celery.md").read_text()
-GUIDE_COMMANDS = re.findall(r"(?m)^    shmbusctl (.*)", GUIDE)
+DEFINITIONS = re.search(r"(?s)```ini\n(.*?)```", GUIDE)[1]
 
 
 def needs_module(name):
@@ -259,7 +259,7 @@ def test_errors(send):
 
 @pytest.mark.root
 def test_two_users(python):
-    """After the guide's commands, a sender and a worker need no right to create topics."""
+    """With the guide's definitions, a sender and a worker need no right to create topics."""
 
     def as_user(uid):
         def change_user():
@@ -277,15 +277,15 @@ def test_two_users(python):
         with pytest.raises(RuntimeError, match="^OperationalError: .*not authorized"):
             send("echo.delay('early')")
 
-        for command in GUIDE_COMMANDS:
-            bus.busctl(*command.split())
+        definitions = DEFINITIONS.replace(":www-data", ":60001").replace(":celery", ":60002")
+        bus.busctl("apply", "/dev/stdin", stdin=definitions)
         worker = shop.worker("celery", **as_user(60002))
         assert send("get(retry_once.delay())") == 1
         assert send("inspect('other').ping()")
 
         send("echo.apply_async(['tomorrow'], countdown=86400)")
         shop.wait_for_jobs("shop.celery", "scheduled", 1)
-        assert send("purge('celery')") == 1
+        assert shop.sender(**as_user(60002))("purge('celery')") == 1
         assert worker.stop() == 0 and "not as declared" not in worker.err()
         bus.busctl("health")
 
