@@ -10,6 +10,10 @@
 # With --readme, it runs newcomer.sh. SYSTEM is a codename of Debian, or with --readme also one of
 # the imitations "ubuntu" and "no-dpkg".
 #
+#     tests/packages/bare.sh --production DIRECTORY [SYSTEM...]
+#
+# This runs production.sh on the packages in DIRECTORY, without a network and across a reboot.
+#
 # SHMBUS_JOBS, CFLAGS and DEB_BUILD_OPTIONS are passed on. A system that fails is kept.
 set -euo pipefail
 top=$(cd "$(dirname "$0")/../.." && pwd)
@@ -19,8 +23,8 @@ fail() {
     exit 1
 }
 
-# boot: runs the system in $root until it shuts down, in a mount namespace of its own. Debian 13
-# needs cgroup v2, which this machine may not have mounted, and a cgroup to manage.
+# boot [OPTION…]: runs the system in $root until it shuts down, in a mount namespace of its own.
+# Debian 13 needs cgroup v2, which this machine may not have mounted, and a cgroup to manage.
 boot() {
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
     local outer
@@ -29,7 +33,7 @@ boot() {
     (
         echo "$BASHPID" >"$outer/${root##*/}/cgroup.procs"
         exec systemd-nspawn --quiet --directory="$root" --register=no --keep-unit --boot \
-            --link-journal=no --console=read-only --resolv-conf=copy-host
+            --link-journal=no --console=read-only --resolv-conf=copy-host "$@"
     ) &
     echo $! >"$root.pid"
     wait $! || true
@@ -45,6 +49,22 @@ find_init() {
 # inside COMMAND…: runs a command in the container, as root.
 inside() {
     nsenter --target "$init" --all env -i PATH=/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "$@"
+}
+
+# start [OPTION…]: boots the system in the background, with these options of systemd-nspawn.
+start() {
+    root=$root unshare --mount bash -euc "$(declare -f boot); boot \"\$@\"" boot "$@" \
+        >>"$root.log" 2>&1 </dev/null &
+    wait_until find_init 2>/dev/null || fail "the container did not boot; see $root.log"
+}
+
+# run_script ARGUMENT: runs $script in the container.
+run_script() {
+    local settings=() name
+    for name in SHMBUS_JOBS CFLAGS DEB_BUILD_OPTIONS; do
+        [ -z "${!name-}" ] || settings+=("$name=${!name}")
+    done
+    inside "${settings[@]}" "/root/shmbus/tests/packages/$script" "$1" || fail "$1 failed in $root"
 }
 
 shut_down() {
@@ -81,13 +101,18 @@ prove() {
         (cd "$top" && cp -r --parents build/release build/{newer,previous}/*.deb "$root/root/shmbus")
 
     trap shut_down EXIT
-    root=$root unshare --mount bash -euc "$(declare -f boot); boot" >>"$root.log" 2>&1 </dev/null &
-    wait_until find_init 2>/dev/null || fail "the container did not boot; see $root.log"
-    local settings=() name
-    for name in SHMBUS_JOBS CFLAGS DEB_BUILD_OPTIONS; do
-        [ -z "${!name-}" ] || settings+=("$name=${!name}")
-    done
-    inside "${settings[@]}" "/root/shmbus/tests/packages/$script" "$1" || fail "$1 failed in $root"
+    start
+    if [ "$script" = production.sh ]; then
+        install -D -t "$root/srv/packages" "$packages"/{shmbus,libbus0,python3-shmbus}_*.deb
+        run_script download
+        for phase in first-boot second-boot; do
+            shut_down
+            start --private-network
+            run_script "$phase"
+        done
+    else
+        run_script "$1"
+    fi
     shut_down
     rm -rf --one-file-system "$root" "$root.log"
     echo "== $1 passed"
@@ -104,6 +129,7 @@ script=from_source.sh
 case ${1-} in
 --release) script=from_release.sh && shift ;;
 --readme) script=newcomer.sh && shift ;;
+--production) script=production.sh packages=${2:?--production needs a directory} && shift 2 ;;
 esac
 [ $# -gt 0 ] || set -- bookworm trixie
 for system in "$@"; do

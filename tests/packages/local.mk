@@ -41,6 +41,7 @@ EXTRA_DIST += \
 	tests/packages/newcomer.sh \
 	tests/packages/newer.sh \
 	tests/packages/nspawn.py \
+	tests/packages/production.sh \
 	tests/packages/quickstart.py \
 	tests/packages/week.py
 TESTS += tests/packages/image.py tests/packages/quickstart.py tests/packages/week.py
