@@ -150,6 +150,7 @@ NO_DIRECT_TESTS = \
 	tests/system/client/producer_api.no-direct \
 	tests/system/client/reqrep.no-direct
 SLOW_NO_DIRECT_TESTS = \
+	tests/system/service/take_page.no-direct \
 	bindings/python/tests/test_exit.no-direct \
 	bindings/python/tests/test_loops.no-direct \
 	bindings/python/tests/test_run.no-direct \

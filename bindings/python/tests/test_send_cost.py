@@ -307,7 +307,7 @@ class BrokerBatchTest(ViaBrokerTest):
                     self.expect_only_invalid_to_fail(results, "INVALID_TIMESTAMP")
 
     def test_a_lower_size_limit_fails_no_record_that_fits(self):
-        producer = self.open_producer()
+        producer = self.open_producer({"batch.size": 2000})
         self.admin.alter_topic(self.topic, {"max.message.bytes": 1000})
         with self.warns():
             self.assertEqual(self.produce_all(producer), list(range(1, self.COUNT + 1)))
@@ -491,9 +491,20 @@ class BrokerCallTest(ViaBrokerTest):
         harness.until(lambda: counts() == [(0, 0)], "the acceptances", detail=counts)
 
     def test_a_small_buffer_suffices_for_one_call_at_a_time(self):
-        requester = self.requester({"buffer.memory": 65536})
+        """The buffer is full only if the threads that free it get no processor for several calls."""
+        requester, attempts = self.requester({"buffer.memory": 65536}), []
+
+        def call():
+            attempts[-1] += 1
+            try:
+                return requester.request(bytes(25000), timeout=TIMEOUT)
+            except shmbus.Error as error:
+                self.assertEqual(error.name, "QUEUE_FULL")
+
         for _ in range(200):
-            requester.request(bytes(20000), timeout=TIMEOUT)
+            attempts.append(0)
+            harness.until(call, "a reply")
+        self.assertGreater(attempts.count(1), 180)
 
     def test_a_close_abandons_no_answered_request(self):
         with self.warns():

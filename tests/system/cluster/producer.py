@@ -19,7 +19,7 @@ import history
 import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
-from wire_client import connection  # noqa: E402
+from wire_client import batches, connection  # noqa: E402
 
 IN_DOUBT = 100  # batches; a broker remembers five
 BURST = 2000
@@ -179,8 +179,18 @@ def test_deferred_flush(brokers):
     growing = start_producer("growing")
     brokers.node(1).busctl("topic", "alter", "growing", "-r", 3)
     brokers.wait_isr("growing", list(brokers))
-    os.write(growing.popen.stdin.fileno(), b"b\n")
-    brokers.until(lambda: has_records("growing", 2, "--durable"), "a flush for the second record")
+    partitions = [{"Index": 0, "Records": batches.build([(0, None, b"b", [])])}]
+    data = [{"Name": "growing", "PartitionData": partitions}]
+
+    def is_acknowledged():
+        with connection.Client(brokers.leader("growing").socket) as client:
+            options = {"Acks": -1, "TimeoutMs": 60000, "DefersFlush": True}
+            response = client.call("Produce", 11, TopicData=data, **options)
+        result = response["Responses"][0]["PartitionResponses"][0]
+        assert not result.get("Unflushed"), result
+        return result["ErrorCode"] == 0
+
+    brokers.until(is_acknowledged, "a replicated record")
 
     for producer in moving, growing:
         producer.popen.stdin.close()

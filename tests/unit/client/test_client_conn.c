@@ -521,6 +521,40 @@ test_caller_reads(void)
 }
 
 static void
+start_deferred(struct receipt *receipt)
+{
+    struct metadata_request_topic topic = {.name = "t"};
+    struct metadata_request request = {.topics = &topic, .topics_count = 1};
+    int64_t deadline_ns = test_deadline();
+    atomic_store(&receipt->is_done, 0);
+
+    /* The connection's thread may be holding the lock. */
+    while (!conn_try_start(conn, API_METADATA, &request, CONN_DEFERRED, on_receipt, receipt, NULL))
+        CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
+}
+
+static void
+test_deferred_calls(void)
+{
+    struct receipt receipt;
+    int64_t deadline_ns = test_deadline();
+    set_up();
+
+    /* The connection's thread reads the first response, and any that follows a pause. */
+    do {
+        start_deferred(&receipt);
+        while (!atomic_load(&receipt.is_done) && clock_mono_ns() < deadline_ns)
+            conn_poll(conn);
+        CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
+    } while (!pthread_equal(receipt.thread, pthread_self()));
+
+    /* The last call completes without a poll. */
+    start_deferred(&receipt);
+    CU_ASSERT_EQUAL(await_receipt(&receipt), 0);
+    tear_down();
+}
+
+static void
 test_caller_loses_connection(void)
 {
     struct receipt receipt;
@@ -557,6 +591,7 @@ static const struct unit_case cases[] = {
     {"completes pipelined calls in order", test_pipelined},
     {"closing fails the calls in flight", test_close_with_calls},
     {"a caller reads its responses, or leaves them to the thread", test_caller_reads},
+    {"a caller polls for deferred responses, or leaves them to the thread", test_deferred_calls},
     {"reconnects while the caller is the reader", test_caller_loses_connection},
     {NULL, NULL},
 };
