@@ -130,8 +130,7 @@ writer_report_delay(struct partition_writer *writer, int rc)
     /* A gap in the sequence numbers follows from the rejection of an earlier batch, whose failed
      * records have their own report. The writer closes the gap without any loss; see
      * idempotence.c. */
-    if (rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER &&
-        (counter_get(&writer->counters.failed_records) > 0 || writer->report.has_split_batch))
+    if (rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER)
         return;
     log_problem(writer, &writer->report.logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
 }

@@ -36,7 +36,6 @@ struct writer_report {
     int path_reason; /* enum path_reason */
     struct logged_problem logged_delay, logged_failure;
     bool logged_other_exclusive;
-    bool has_split_batch; /* at any time; see writer_report_delay() */
 };
 
 /** Returns the static text of an enum path_reason. */

@@ -4,6 +4,7 @@ guarantees. The fault shim counts, delays or fails the system calls of a child p
 or of busd."""
 
 import itertools
+import logging
 import operator
 import os
 import pathlib
@@ -263,7 +264,10 @@ class BrokerBatchTest(ViaBrokerTest):
                 options.update(invalid if number in self.INVALID else {})
                 producer.produce(self.topic, b"%d" % number, on_delivery=on_delivery, **options)
 
-        self.assertEqual(producer.flush(), 0)
+        with self.assertLogs("shmbus", "WARNING") as logs:
+            self.assertEqual(producer.flush(), 0)
+            logging.getLogger("shmbus").warning("end")
+        self.assertNotIn("records are waiting", str(logs.output))
         self.assertEqual([int(value) for value, _ in results], list(range(self.COUNT)))
         return [result for _, result in results]
 
@@ -309,8 +313,7 @@ class BrokerBatchTest(ViaBrokerTest):
     def test_a_lower_size_limit_fails_no_record_that_fits(self):
         producer = self.open_producer({"batch.size": 2000})
         self.admin.alter_topic(self.topic, {"max.message.bytes": 1000})
-        with self.warns():
-            self.assertEqual(self.produce_all(producer), list(range(1, self.COUNT + 1)))
+        self.assertEqual(self.produce_all(producer), list(range(1, self.COUNT + 1)))
 
 
 class BrokerFlushTest(ViaBrokerTest):
