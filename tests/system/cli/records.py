@@ -216,6 +216,34 @@ def test_pattern_follows_topics():
     assert reader.lines() == expected, reader.tail()
 
 
+def test_added_partitions():
+    """consume reads added partitions once, from their beginning, unless -p selects some."""
+    create("growing", "grown.a")
+    command = [bus.program("busctl"), "--socket", bus.socket, "consume"]
+    every = bus.spawn([*command, "growing", "^grown"], "every")
+    selected = bus.spawn([*command, "-p", "0", "growing"], "selected")
+    expected = []
+
+    def expect(topic, partition):
+        expected.append(f"{len(expected)}")
+        bus.busctl("produce", "-p", partition, topic, stdin=f"{expected[-1]}\n")
+        every.wait_for_line(f"^{expected[-1]}$")
+
+    expect("growing", 0)
+    selected.wait_for_line("^0$")
+    for topic in "growing", "grown.a":
+        bus.busctl("topic", "alter", topic, "-p", 3)
+        expect(topic, 2)
+
+    create("grown.b")  # consume makes a new assignment, which must keep the positions
+    expect("grown.b", 0)
+    for topic, partition in ("growing", 2), ("grown.a", 2), ("growing", 0):
+        expect(topic, partition)
+    selected.wait_for_line("^6$")
+    assert every.lines() == expected and selected.lines() == ["0", "6"]
+    assert every.stop() == selected.stop() == 0
+
+
 def test_named_topic_deleted_with_matching():
     """consume fails if a named topic is deleted together with a matching one."""
     create("both", "pair.a")

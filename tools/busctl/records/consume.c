@@ -365,6 +365,7 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
         return ctl_fail_bus(ctl, rc, NULL);
     bus_consumer_on_reset(consume->consumer, consume_report_reset, ctl);
 
+    consume->topics.reads_new_partitions = !consume->exit_at_end && !consume->partitions;
     code = consume_topics_assign(
         ctl, bus, consume->consumer, &consume->topics, consume->partitions, &consume->spec);
     if (code == CTL_OK)

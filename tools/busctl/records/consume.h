@@ -65,10 +65,11 @@ void consume_ranges_fini(struct consume_ranges *ranges);
 
 /**
  * Assigns the partitions of the `count` topics at `ranges` to `consumer`, at their `offset`.
- * Returns 0 or an error of bus_assign().
+ * With `reads_new_partitions`, the consumer also reads those that are added later, from their
+ * beginning. Returns 0 or an error of bus_assign().
  */
-int consume_ranges_assign(
-    struct bus_consumer *consumer, const struct consume_ranges *ranges, size_t count);
+int consume_ranges_assign(struct bus_consumer *consumer, const struct consume_ranges *ranges,
+    size_t count, bool reads_new_partitions);
 
 /** Records the effective ends of assigned partitions. Returns 0 or an error of bus_end_offset(). */
 int consume_ranges_find_ends(struct bus_consumer *consumer, struct consume_ranges *ranges);
@@ -91,6 +92,7 @@ struct consume_topics {
     regex_t *patterns; /* owned */
     size_t pattern_count;
     bool has_only_patterns;       /* each name stands for a pattern that matches only that name */
+    bool reads_new_partitions;    /* see consume_ranges_assign(); the owner sets it */
     struct consume_ranges *items; /* owned, including their topic names; sorted by those */
     size_t count;
 };

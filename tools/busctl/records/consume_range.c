@@ -355,10 +355,10 @@ consume_ranges_fini(struct consume_ranges *ranges)
 }
 
 int
-consume_ranges_assign(
-    struct bus_consumer *consumer, const struct consume_ranges *ranges, size_t count)
+consume_ranges_assign(struct bus_consumer *consumer, const struct consume_ranges *ranges,
+    size_t count, bool reads_new_partitions)
 {
-    size_t total = 0;
+    size_t total = reads_new_partitions ? count : 0;
     for (size_t i = 0; i < count; i++)
         total += ranges[i].count;
     struct bus_assignment *assignments = calloc(total + 1, sizeof *assignments),
@@ -371,6 +371,12 @@ consume_ranges_assign(
             *next++ = (struct bus_assignment){.topic = ranges[i].topic,
                 .partition = ranges[i].items[j].partition,
                 .offset = ranges[i].items[j].offset};
+
+    /* Such an entry stands for the partitions that have none of their own. */
+    for (size_t i = 0; reads_new_partitions && i < count; i++)
+        *next++ = (struct bus_assignment){.topic = ranges[i].topic,
+            .partition = BUS_PARTITION_ALL,
+            .offset = BUS_OFFSET_BEGINNING};
 
     int rc = bus_assign(consumer, assignments, total);
     free(assignments);

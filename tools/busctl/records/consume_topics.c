@@ -222,7 +222,8 @@ consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *con
     if (code != CTL_OK)
         return code;
 
-    int rc = consume_ranges_assign(consumer, topics->items, topics->count);
+    int rc =
+        consume_ranges_assign(consumer, topics->items, topics->count, topics->reads_new_partitions);
     for (size_t i = 0; i < topics->count && rc == 0; i++)
         rc = consume_ranges_find_ends(consumer, &topics->items[i]);
     if (rc < 0)
@@ -263,6 +264,20 @@ find_unchanged(
     return memcmp(old->id, bus_topics_id(all, choice->index), sizeof old->id) == 0 ? old : NULL;
 }
 
+/**
+ * Returns the number of a topic's partitions that the consumer reads. It has assigned those that
+ * were added meanwhile by itself, and a new assignment must keep their positions too.
+ */
+static size_t
+count_assigned(struct bus_consumer *consumer, const struct consume_ranges *ranges)
+{
+    size_t count = ranges->count;
+    int64_t position;
+    while (bus_position(consumer, ranges->topic, (int32_t)count, &position) == 0)
+        count++;
+    return count;
+}
+
 /** Fills `items` with the topics found, at their current positions or their beginning. */
 static int
 fill_items(struct bus_consumer *consumer, const struct consume_topics *topics,
@@ -275,7 +290,8 @@ fill_items(struct bus_consumer *consumer, const struct consume_topics *topics,
         struct consume_ranges *ranges = &items[i];
         memcpy(ranges->id, old ? old->id : bus_topics_id(found->all, choice->index),
             sizeof ranges->id);
-        ranges->count = old ? old->count : (size_t)bus_topics_partitions(found->all, choice->index);
+        ranges->count = old ? count_assigned(consumer, old)
+                            : (size_t)bus_topics_partitions(found->all, choice->index);
         ranges->items = calloc(ranges->count + 1, sizeof *ranges->items);
         ranges->topic = strdup(choice->name);
         if (!ranges->items || !ranges->topic)
@@ -324,7 +340,7 @@ reassign(
 
     int rc = fill_items(consumer, topics, found, items);
     if (rc == 0)
-        rc = consume_ranges_assign(consumer, items, found->count);
+        rc = consume_ranges_assign(consumer, items, found->count, topics->reads_new_partitions);
     if (rc < 0) {
         free_items(items, found->count);
         /* A temporary error is ignored, and the next update tries again. A lasting error, which
