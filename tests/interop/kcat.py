@@ -205,6 +205,16 @@ def test_groups(broker):
     assert [line for line in again if line[:1].isdigit()] == ["2 101"], again
 
 
+def test_all_topics():
+    """kcat subscribes to all topics in a group."""
+    with kafka_bus.Broker() as broker:
+        for topic in "orders", "payments":
+            produce(broker, topic, [("key", topic)])
+        broker.bus.busctl("consume", "-e", "-G", "earlier", "orders")  # creates the internal topic
+        options = "-X", "auto.offset.reset=earliest", "-e", "-q"
+        assert sorted(kcat(broker, *options, "-G", "all", "^.*").split()) == ["orders", "payments"]
+
+
 def test_idempotent(broker):
     """kcat produces idempotently."""
     pairs = kafka_bus.records(COUNT)

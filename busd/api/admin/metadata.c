@@ -212,6 +212,21 @@ add_named(struct api_request *r, struct metadata_response_topic *out, int32_t in
     return 0;
 }
 
+/**
+ * Returns true if the list of all topics must omit a topic. librdkafka and kafkajs match patterns
+ * against that list, including its internal topics. A subscription to ^mail would get each
+ * scheduled job at once, and again when it is due. One to ^.* would fail on __consumer_offsets.
+ */
+static bool
+is_hidden_from_patterns(struct api_request *r, const struct topic_image *topic)
+{
+    if (!r->session->listener)
+        return false; /* libbus skips internal topics itself */
+    if (later_is_topic(topic->name))
+        return true;
+    return topic_name_is_internal(topic->name) && !request_access(r, topic).read;
+}
+
 static int
 add_all_topics(struct api_request *r, struct metadata_response *out)
 {
@@ -223,12 +238,7 @@ add_all_topics(struct api_request *r, struct metadata_response *out)
     int rc = 0;
     for (size_t i = 0; i < image->topic_count && rc == 0; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
-
-        /* librdkafka and kafkajs match patterns against internal topics too. A subscription to
-         * ^mail would get each scheduled job at once, and again when it is due. */
-        if (r->session->listener && later_is_topic(topic->name))
-            continue;
-        if (request_may_describe(r, topic))
+        if (!is_hidden_from_patterns(r, topic) && request_may_describe(r, topic))
             rc = fill_topic(r, &out->topics[out->topics_count++], topic);
     }
     return rc;

@@ -210,8 +210,10 @@ def test_offsets_topic(s):
     expect_equal(errors(s.call("DeleteRecords", 2, Topics=topics)), {29})
     for action in "write to", "delete records of":  # no ACL would allow these
         s.bus.busd.wait_for_line(f"cannot {action} topic {OFFSETS}: it is internal")
+    assert OFFSETS not in values(s.call("Metadata", 4, Topics=None), "Name")
     s.grant((READ, (2, OFFSETS)))
     assert not errors(s.call("Fetch", 4, ReplicaId=-1, Topics=topics))
+    assert OFFSETS in values(s.call("Metadata", 4, Topics=None), "Name")
     s.bus.busctl("topic", "alter", OFFSETS, "-c", "access.read=self")
     expect_equal(errors(s.call("Fetch", 4, ReplicaId=-1, Topics=topics)), {29})
 
