@@ -95,6 +95,25 @@ partition_key(const uint8_t *topic_id, int32_t partition, uint8_t key[PARTITION_
     memcpy(key + STORAGE_ID_BYTES, &partition, sizeof partition);
 }
 
+unsigned
+partition_hash(const uint8_t *topic_id, int32_t partition)
+{
+    static uint64_t secret;
+    if (secret == 0)
+        secret = hash_bytes(__func__, sizeof __func__);
+
+    /* Brokers choose topic ids at random, so this sum differs for all existing partitions. */
+    uint64_t word;
+    memcpy(&word, topic_id, sizeof word);
+    word += (uint32_t)partition;
+
+    /* A client knows the ids, and could use only partitions that share a bucket. So let each bit of
+     * the result depend on the secret. The constant is 2^64 divided by the golden ratio. */
+    word = (word ^ secret) * UINT64_C(0x9e3779b97f4a7c15);
+    word = (word ^ word >> 32) * UINT64_C(0x9e3779b97f4a7c15);
+    return (unsigned)(word >> 32);
+}
+
 static void
 remove_from_table(struct cached_log *log)
 {
@@ -114,7 +133,8 @@ log_cache_find(struct log_cache *cache, const uint8_t *topic_id, int32_t partiti
     uint8_t key[PARTITION_KEY_BYTES];
     struct cached_log *log;
     partition_key(topic_id, partition, key);
-    HASH_FIND(hh, cache->table, key, sizeof key, log);
+    unsigned hash = partition_hash(topic_id, partition);
+    HASH_FIND_BYHASHVALUE(hh, cache->table, key, sizeof key, hash, log);
     return log;
 }
 
@@ -355,7 +375,8 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
     log->cache = cache;
     log->truncated_to = INT64_MAX;
     partition_key(log->topic_id, partition, log->key);
-    HASH_ADD(hh, cache->table, key, sizeof log->key, log);
+    unsigned hash = partition_hash(log->topic_id, partition);
+    HASH_ADD_BYHASHVALUE(hh, cache->table, key, sizeof log->key, hash, log);
     if (!hash_added(&log->hh)) {
         log_close(&log->log);
         free(log);

@@ -109,6 +109,13 @@ struct log_cache {
 void partition_key(const uint8_t *topic_id, int32_t partition, uint8_t key[PARTITION_KEY_BYTES]);
 
 /**
+ * Returns a hash for the tables that a Fetch searches for each of its partitions, where
+ * hash_bytes() would take a fifth of the time. It is not cryptographic, so such a table may contain
+ * only partitions that exist, and never an id that a client has chosen. Thread: event loop.
+ */
+unsigned partition_hash(const uint8_t *topic_id, int32_t partition);
+
+/**
  * Initializes an empty cache whose borrowed fields the caller has set. Returns 0 or
  * -BUS_ERR_NO_MEMORY.
  */

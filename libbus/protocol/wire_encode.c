@@ -293,6 +293,8 @@ encode_tags(struct encoder *e, const struct schema *schema, const void *in)
     for (uint32_t i = 0; i < schema->field_count; i++)
         count += should_encode_tag(e, &schema->fields[i], in);
     put_varint(e, count);
+    if (count == 0)
+        return;
 
     for (uint32_t i = 0; i < schema->field_count && e->rc == 0; i++)
         if (should_encode_tag(e, &schema->fields[i], in))

@@ -7,7 +7,7 @@ tests_unit_unit_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -I$(srcdir)/tools
 tests_unit_unit_CFLAGS = $(AM_CFLAGS) $(CUNIT_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 tests_unit_unit_LDADD = $(LIBBUSCTL) $(LIBBUSD) $(LIBBUS_LAYERS) $(CUNIT_LIBS)
 tests_unit_unit_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=crc32c,--wrap=crc32c_extend,--wrap=log_read \
-	-Wl,--wrap=consensus_set_view
+	-Wl,--wrap=consensus_set_view,--wrap=request_get_readable_log
 # Optimizing the tests themselves would double the time that it takes to compile them.
 $(tests_unit_unit_OBJECTS): CFLAGS += -O0
 tests_unit_unit_SOURCES = \
@@ -123,6 +123,8 @@ tests_unit_unit_SOURCES += \
 	tests/unit/fixture/cleaner.h \
 	tests/unit/fixture/crc_spy.c \
 	tests/unit/fixture/crc_spy.h \
+	tests/unit/fixture/read_spy.c \
+	tests/unit/fixture/read_spy.h \
 	tests/unit/fixture/follower.c \
 	tests/unit/fixture/follower.h \
 	tests/unit/fixture/group.c \

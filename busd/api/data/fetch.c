@@ -419,6 +419,13 @@ read_isolated(struct api_request *r, struct cached_log *log,
     return rc;
 }
 
+/** Returns true if `offset` is valid, and no record at or after it is visible yet. */
+static bool
+is_caught_up(const struct log_bounds *bounds, int64_t offset)
+{
+    return offset == bounds->visible_offset && offset >= bounds->start_offset;
+}
+
 /** Reads or redirects one authorized partition, and fills in its offsets. Returns 0 or an error. */
 static int
 read_partition(struct api_request *r, const struct topic_image *topic,
@@ -442,12 +449,16 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc == 0 && !out->diverging_epoch)
         out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
     bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
-    if (rc == 0 && !is_redirected)
-        rc = read_isolated(r, log, requested, slice, out);
-
-    /* Take the bounds after the read, so that the high watermark covers the returned records. */
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
+
+    /* Most partitions of a large request have nothing new, and need no read. After a read, take the
+     * bounds again, so that the high watermark covers the returned records. */
+    if (rc == 0 && !is_redirected && !is_caught_up(&bounds, requested->fetch_offset)) {
+        rc = read_isolated(r, log, requested, slice, out);
+        if (rc == 0)
+            rc = log_bounds(log->log, &bounds);
+    }
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
         return check_out_of_range(r, log, requested);
     if (rc < 0)

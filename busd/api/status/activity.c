@@ -43,7 +43,8 @@ struct partition_usage *
 activity_find(const struct activity *activity, const struct usage_key *key)
 {
     struct partition_usage *usage;
-    HASH_FIND(hh, activity->usages, key, sizeof *key, usage);
+    unsigned hash = partition_hash(key->topic_id.b, key->partition);
+    HASH_FIND_BYHASHVALUE(hh, activity->usages, key, sizeof *key, hash, usage);
     return usage;
 }
 
@@ -74,7 +75,8 @@ get_usage(const struct api_request *r, const struct topic_image *topic, int32_t 
 
     usage->key = key;
     usage->position = usage->lag = -1;
-    HASH_ADD(hh, activity->usages, key, sizeof key, usage);
+    unsigned hash = partition_hash(topic->id.b, partition);
+    HASH_ADD_BYHASHVALUE(hh, activity->usages, key, sizeof key, hash, usage);
     if (!hash_added(&usage->hh)) {
         free(usage);
         return NULL;

@@ -13,6 +13,7 @@
 #include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/crc_spy.h"
+#include "unit/fixture/read_spy.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -1023,18 +1024,6 @@ test_direct_append_wakes_only_its_partition(void)
 
 enum { WIDE_PARTITIONS = 20 };
 
-static _Thread_local int log_reads;
-
-/* The linker passes busd's calls of log_read() through the wrapper. */
-__typeof__(log_read) __real_log_read, __wrap_log_read;
-
-int
-__wrap_log_read(struct log *log, const struct log_read_options *options, struct log_slice *slice)
-{
-    log_reads++;
-    return __real_log_read(log, options, slice);
-}
-
 /** Parks a fetch of client 1 on all partitions of "t", of which only the first gets records. */
 static void
 park_wide_fetch(int64_t first_offset)
@@ -1087,12 +1076,13 @@ test_idle_partitions_are_read_once(void)
 {
     set_up_wide();
 
-    log_reads = 0;
+    read_spy = (struct read_spy){0};
     park_wide_fetch(1);
     produce(1);
     const struct fetch_response_topic_partition *entries = await_wide_fetch();
 
-    CU_ASSERT(log_reads > WIDE_PARTITIONS && log_reads < 2 * WIDE_PARTITIONS);
+    CU_ASSERT(read_spy.lookups > WIDE_PARTITIONS && read_spy.lookups < 2 * WIDE_PARTITIONS);
+    CU_ASSERT(read_spy.reads > 0 && read_spy.reads < WIDE_PARTITIONS / 2);
     CU_ASSERT(entries[0].records.len > 0);
     for (int i = 1; i < WIDE_PARTITIONS; i++) {
         CU_ASSERT_EQUAL(entries[i].partition_index, i);

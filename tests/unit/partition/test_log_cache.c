@@ -335,7 +335,20 @@ test_loss_marks_are_limited(void)
     tear_down();
 }
 
+/** A client may use only those partitions whose numbers are equal modulo the number of buckets. */
+static void
+test_hash(void)
+{
+    enum { BUCKETS = 32, PARTITIONS = 256 };
+    static const uint8_t topic_id[STORAGE_ID_BYTES] = {1};
+    uint32_t used = 0; /* a bit for each bucket */
+    for (int32_t i = 0; i < PARTITIONS; i++)
+        used |= 1U << partition_hash(topic_id, i * BUCKETS) % BUCKETS;
+    CU_ASSERT(__builtin_popcount(used) > BUCKETS / 2);
+}
+
 static const struct unit_case cases[] = {
+    {"the choice of partitions does not select their buckets", test_hash},
     {"serves no log until a reboot is saved", test_reboot_needs_epoch},
     {"starts a new epoch if the shm directory has vanished", test_lost_shm_needs_epoch},
     {"serves no log that has lost records until a new epoch is saved", test_loss_needs_epoch},
