@@ -8,6 +8,7 @@
 #include "base/trusted_path.h"
 #include "config/config_file.h"
 #include "storage/segment/files.h"
+#include "storage/segment/owners.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -191,6 +192,13 @@ has_entry(const char *dir, const char *name)
     return lstat(path, &st) == 0;
 }
 
+/* The entries that busd creates in a data directory after "lock" and "format". */
+static const char *const reserved_names[] = {"topics", "meta", "raft", "deleted", "trash", "stray",
+    "reserve", "probe", "clock", "clock.new", "cluster.key", "cluster.key.new", "cluster.members",
+    "cluster.members.new"};
+
+enum { RESERVED_NAMES = sizeof reserved_names / sizeof *reserved_names };
+
 /**
  * Returns the name of an entry that busd would take for its own, or NULL. A crash in the first
  * start leaves "lock", "format.new" and perhaps the socket, so those do not count.
@@ -198,12 +206,9 @@ has_entry(const char *dir, const char *name)
 static const char *
 find_reserved_name(const char *dir)
 {
-    static const char *const names[] = {"topics", "meta", "raft", "deleted", "trash", "stray",
-        "reserve", "probe", "clock", "clock.new", "cluster.key", "cluster.key.new",
-        "cluster.members", "cluster.members.new"};
-    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
-        if (has_entry(dir, names[i]))
-            return names[i];
+    for (size_t i = 0; i < RESERVED_NAMES; i++)
+        if (has_entry(dir, reserved_names[i]))
+            return reserved_names[i];
     return NULL;
 }
 
@@ -233,6 +238,39 @@ check_contents(const char *path)
         path, name);
 }
 
+static int
+check_owner(const char *dir, const char *name, int depth)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    return owners_check(dir, path, depth);
+}
+
+/**
+ * Checks the owners of busd's own entries, but not of others such as lost+found. The partitions can
+ * have too many files for a quick start, so each is checked only if it fails to open.
+ */
+static int
+check_owners(const char *dir)
+{
+    int rc = check_owner(dir, "lock", 0);
+    if (rc == 0)
+        rc = check_owner(dir, "format", 0);
+
+    for (size_t i = 0; rc == 0 && i < RESERVED_NAMES; i++) {
+        const char *name = reserved_names[i];
+        bool has_metadata = strcmp(name, "meta") == 0 || strcmp(name, "raft") == 0;
+        rc = check_owner(dir, name, has_metadata ? 1 : 0);
+    }
+    return rc;
+}
+
+int
+directories_check_partitions(const char *path)
+{
+    return check_owner(path, "topics", 2);
+}
+
 int
 directories_prepare_data(const char *path, enum directories_mode mode)
 {
@@ -253,7 +291,9 @@ directories_prepare_data(const char *path, enum directories_mode mode)
 
     if (access(path, R_OK | W_OK | X_OK) == 0) {
         rc = err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
-        return rc < 0 ? rc : check_contents(path);
+        if (rc == 0)
+            rc = check_contents(path);
+        return rc < 0 ? rc : check_owners(path);
     }
 
     if (errno == EROFS)

@@ -14,10 +14,16 @@ enum directories_mode {
 /**
  * Creates the data directory with mode 0700, and its parents, and checks that it is writable
  * and that no other user controls it or its entries. Rejects a backup, and a directory whose files
- * busd would mistake for its own. Returns 0, or PERMISSION, INVALID_ARGUMENT or SYSTEM with a hint
- * in the message. Blocks on disk I/O.
+ * busd would mistake for its own, or cannot use because of their owner. Returns 0, or PERMISSION,
+ * INVALID_ARGUMENT or SYSTEM with a hint in the message. Blocks on disk I/O.
  */
 int directories_prepare_data(const char *path, enum directories_mode mode);
+
+/**
+ * Checks the owners of the files of all partitions in a data directory, which the function above
+ * omits. Returns like owners_check(). Blocks: in proportion to the number of files.
+ */
+int directories_check_partitions(const char *path);
 
 /**
  * Creates the directory that will contain the socket `path`. No other user may be able to replace

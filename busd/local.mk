@@ -109,6 +109,8 @@ libbusd_a_SOURCES += \
 	busd/storage/segment/files.h \
 	busd/storage/segment/index.c \
 	busd/storage/segment/index.h \
+	busd/storage/segment/owners.c \
+	busd/storage/segment/owners.h \
 	busd/storage/segment/range_set.c \
 	busd/storage/segment/range_set.h \
 	busd/storage/segment/space.c \

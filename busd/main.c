@@ -114,6 +114,8 @@ check_config(const struct config *config)
     fflush(stdout);
 
     rc = config_check(config, config->flags.system ? DIRECTORIES_CHECK_SERVICE : DIRECTORIES_CHECK);
+    if (rc == 0)
+        rc = directories_check_partitions(data);
     if (rc < 0)
         return report_failure(CONFIG_CHECK, rc);
 

@@ -543,7 +543,7 @@ request_error_code(const struct api_request *r, int rc)
     if (code)
         trace(TRACE_DEBUG, "%s request from %s: %s", r->info->name, r->session->name,
             bus_err_name(code));
-    if (code == BUS_ERR_KAFKA_STORAGE_ERROR || code == BUS_ERR_SYSTEM)
+    if (code == BUS_ERR_KAFKA_STORAGE_ERROR || code == BUS_ERR_SYSTEM || code == BUS_ERR_PERMISSION)
         trace_server_error(r);
 
     if (r->session->listener_kind == API_LISTENER_UNIX)

@@ -13,6 +13,7 @@
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/segment/batch_reader.h"
+#include "storage/segment/owners.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -134,7 +135,7 @@ open_segment_file(struct log *log, const struct segment *segment, struct log_seg
     else if (errno == ENOENT && segment->next_offset < 0)
         rc = log_mark_corrupt(log, "a segment file was deleted");
     else
-        rc = err_sys(errno, "cannot open %s", path);
+        rc = owners_explain(err_sys(errno, "cannot open %s", path), log->manager->data_dir, path);
 
     free(path);
     return rc;

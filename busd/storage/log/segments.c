@@ -22,6 +22,7 @@
 #include "shm/pin.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
+#include "storage/segment/owners.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -177,7 +178,7 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
         char *path = segment_path(log, segment);
         if (!path)
             return err_no_memory();
-        int rc = log_file_open(path, &segment->file);
+        int rc = owners_explain(log_file_open(path, &segment->file), log->manager->data_dir, path);
         free(path);
         if (rc < 0)
             return rc;

@@ -20,6 +20,7 @@
 #include "storage/log/transactions_internal.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
+#include "storage/segment/owners.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -222,6 +223,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
             &manager->reclaim.needed_bytes, PREALLOC_STEP_BYTES_FULL, memory_order_relaxed);
 
     if (rc < 0) {
+        owners_explain(rc, manager->data_dir, new_log->dir);
         err_prefix(rc, "%s", new_log->name);
         log_free(new_log);
         return rc;

@@ -8,6 +8,7 @@ import shutil
 import socket
 
 import harness
+import kafka_wire as wire
 import pytest
 
 OTHER = harness.NOBODY - 1
@@ -79,6 +80,50 @@ def test_refused(what):
             done = bus.run(*bus.command(*arguments), seconds=20)
             harness.expect_failure(done, code, str(bad), "choose another path")
         assert os.listdir(bad) == ["file"]
+
+
+@pytest.mark.root
+def test_files_of_root():
+    """If root owns a file of busd, the error and --check-config name the owner and the remedy."""
+    records = ("x" * 400_000 + "\n") * 7  # for three segments
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
+        os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
+        env = harness.without_leak_check(bus.environment())
+
+        def run_busd(*arguments):
+            return bus.run(*bus.command(*arguments), env=env, preexec=harness.drop_root)
+
+        def start():
+            bus.launch(env=env, preexec=harness.drop_root).wait_for_line("ready")
+
+        start()
+        bus.busctl("topic", "create", "t", "-c", "segment.bytes=1m")
+        bus.busctl("produce", "t", stdin=records)
+        harness.until((bus.data / "clock").exists, "the clock to be saved")
+        assert bus.stop() == 0
+        paths = sorted(bus.data.rglob("*"))
+        (bus.data / "lost+found").mkdir(0o700)
+
+        partition = bus.partition_dir("t")
+        for path in filter(pathlib.Path.exists, paths):  # a start deletes some
+            os.chown(path, 0, 0)
+            words = f"{path} is owned by user root", f"chown -R nobody {bus.data}"
+            harness.expect_failure(run_busd("--check-config"), 1, *words)
+            if path.parent in (bus.data, bus.data / "meta", bus.data / "raft"):
+                harness.expect_failure(run_busd(), 1, *words)
+            elif path == partition or path.match("0*.log") or path.name == "partition.metadata":
+                start()
+                with wire.Client(bus.socket) as client:  # a Fetch response has no message
+                    client.fetch("t", int(path.stem) if path.suffix == ".log" else 0)
+                bus.busd.wait_for_line(f"Fetch.*{re.escape(words[0])}")
+                done = bus.busctl("consume", "-e", "t", check=False)
+                assert all(word in done.stderr for word in words), done.stderr
+                assert bus.stop() == 0
+            os.chown(path, harness.NOBODY, harness.NOBODY)
+
+        assert run_busd("--check-config").returncode == 0
+        start()
+        assert bus.busctl("consume", "-e", "t").stdout == records
 
 
 @pytest.fixture(scope="module")

@@ -102,6 +102,13 @@ def make_mistakes(bus):
     yield bus.run(*bus.command())
     bus.directory.chmod(0o755)
 
+    service = bus.directory / "service"
+    service.mkdir()
+    os.chown(service, harness.NOBODY, harness.NOBODY)
+    (service / "lock").touch(0o600)
+    env = harness.without_leak_check(bus.environment())
+    yield bus.run(*bus.command("--data", service), env=env, preexec=harness.drop_root)
+
     for options in ["--system", "--config", bus.directory / "empty"], ["--set", "socket.mode=0600"]:
         bus.start(*options)
         yield as_other_user("status")
