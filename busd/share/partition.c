@@ -19,7 +19,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ALONE_AFTER_FAILURES = 2, ALONE_AFTER_DEATHS = 2 };
+enum { ALONE_AFTER_FAILURES = 2, ALONE_AFTER_DEATHS_MIN = 2, ALONE_AFTER_DEATHS_MAX = 5 };
 
 /* Holds the records of a lost session until they are claimed. */
 static const uint64_t absent_holder = UINT64_MAX;
@@ -246,6 +246,18 @@ take_available(struct share_partition *p, const struct share_range *taken)
     find_available(p, i);
 }
 
+/**
+ * Returns after how many deaths of its holders a record runs alone. That stops all other jobs of a
+ * worker, so the few deaths that deployments cause must not suffice. But the jobs beside one that
+ * kills its workers lose as many deliveries, and should keep three quarters of theirs.
+ */
+static int64_t
+alone_after_deaths(const struct share_config *config)
+{
+    int64_t quarter = config->deliveries_max / 4;
+    return min_i64(max_i64(quarter, ALONE_AFTER_DEATHS_MIN), ALONE_AFTER_DEATHS_MAX);
+}
+
 /** Acquires from the available range, or the new records, at `offset`; at most up to `end`. */
 static void
 acquire_range(struct share_partition *p, const struct share_config *config,
@@ -274,7 +286,7 @@ acquire_range(struct share_partition *p, const struct share_config *config,
         if (a->record_count > 0)
             return;
         count = 1;
-        a->runs_alone = deaths >= (is_last ? 1 : ALONE_AFTER_DEATHS);
+        a->runs_alone = deaths >= (is_last ? 1 : alone_after_deaths(config));
     }
 
     const struct share_range taken = {.first = offset,
@@ -461,7 +473,7 @@ static void
 abandon(struct share_partition *p, const struct share_config *config, struct share_range *range,
     int64_t now_ms)
 {
-    if (range->deaths < ALONE_AFTER_DEATHS)
+    if (range->deaths < ALONE_AFTER_DEATHS_MAX)
         range->deaths++;
     release(p, config, range, now_ms, 0);
 }

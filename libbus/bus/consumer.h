@@ -535,8 +535,8 @@ int32_t bus_consumer_member(struct bus_consumer *consumer, char *member_id, size
  * since it would run the jobs of that topic's own queue again. Use a consumer for each queue.
  *
  * Unless the group has other settings, a record that fails is retried for about two hours, and is
- * then kept in the topic GROUP.dead. A record whose workers have died twice is returned only when
- * the worker has answered all others, and no other is returned until it is answered.
+ * then kept in the topic GROUP.dead. A record whose workers keep dying runs alone, with a warning:
+ * it is returned only when the worker has answered all others, and no other until it is answered.
  *
  * Records are read in place if the local broker leads their partition. A new group starts according
  * to `auto.offset.reset`, unless it has `share.auto.offset.reset`. A worker waits while a topic

@@ -53,6 +53,22 @@ worker_partition_set_epoch(
     partition->leader_epoch = leader_epoch;
 }
 
+/* A busy worker releases such a job and gets it again many times, which needs only one warning. */
+static void
+log_running_alone(const struct worker_context *context, struct worker_partition *partition,
+    const struct unread_range *range)
+{
+    if (range->end == partition->logged_alone_end)
+        return;
+    partition->logged_alone_end = range->end;
+
+    client_log(context->readers->bus, BUS_LOG_WARNING,
+        "%s-%d: the job at offset %lld runs alone, because earlier workers have died or hung with "
+        "it: this worker starts no other job of the queue meanwhile: check whether the job crashes "
+        "its workers, or whether they need more time to stop",
+        partition->topic, partition->index, (long long)range->first);
+}
+
 int
 worker_partition_add_unread(struct worker_context *context, struct worker_partition *partition,
     const struct share_fetch_response_topic_partition *acquired, int64_t now_ns)
@@ -91,6 +107,8 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
 
     if (acquired->location)
         context->local_node = partition->leader;
+    if (unread.runs_alone)
+        log_running_alone(context, partition, &unread.ranges[0]);
     context->may_run_alone |= unread.runs_alone;
     worker_partition_set_epoch(context, partition, unread.leader_epoch);
 

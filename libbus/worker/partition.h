@@ -49,6 +49,7 @@ struct worker_partition {
     enum { COMMIT_DONE, COMMIT_REQUESTED, COMMIT_SENT } commit;
     struct backoff backoff; /* delays its next listing */
     struct stall request_stall, read_stall;
+    int64_t logged_alone_end; /* after the last offset that was logged as running alone, or 0 */
 
     struct worker_page *page; /* owned; see page.h; NULL if the worker fetches all records */
     struct unread unread;

@@ -216,8 +216,8 @@ on_error(void *context, int rc)
 /* ---- polling --------------------------------------------------------------------------------- */
 
 /*
- * The leader marks a job whose workers have died twice. It must run alone, so that another crash
- * does not count against other jobs. While such a job waits or runs, this releases all other unread
+ * The leader marks a job whose workers keep dying. It must run alone, so that another crash does
+ * not count against other jobs. While such a job waits or runs, this releases all other unread
  * records to other workers, and ends the long polls.
  *
  * Returns true if the application must get no record now: the job is running, or it waits until the

@@ -589,22 +589,43 @@ def test_defaults(bus):
     assert settings["share.isolation.level"] == "read_committed", settings
 
 
-def test_runs_alone(bus):
-    """A job whose holders have died runs alone."""
+def kill_holders(queue, count):
+    for _ in range(count):
+        doomed = queue.worker()
+        doomed.take()
+        doomed.process.kill()
+
+
+def test_few_deaths(bus):
+    """With the default limit, a job runs beside others after four deaths of its holders."""
     with Queue(bus) as queue:
+        queue.send("a")
+        kill_holders(queue, 4)
+        worker = queue.worker()
+        assert summary(worker.take()) == [("a", 5)]
+        queue.send("b")
+        assert summary(worker.take()) == [("b", 1)]
+        assert "runs alone" not in worker.process.err()
+
+
+@pytest.mark.parametrize("limit, deaths", [(20, 5), (5, 2), (2, 1)])
+def test_runs_alone(bus, limit, deaths):
+    """With a limit of {limit}, a job runs alone after {deaths} deaths, and that is logged once."""
+    with Queue(bus, f"share.delivery.count.limit={limit}") as queue:
         queue.send("ab")
         worker = queue.worker()
         running = worker.take()
-        for _ in range(2):
-            doomed = queue.worker()
-            doomed.take()
-            doomed.process.kill()
+        kill_holders(queue, deaths)
         harness.until(lambda: bus.json("queue", "describe", queue.name)[0]["running"] == 1, "b")
         queue.send("c")
         assert worker.call("poll", 10, 200) == []
         worker.start("later", running[0].id)
-        assert summary(alone := worker.call("watch", 10)) == [("b", 3)]
+        assert summary(alone := worker.call("watch", 10)) == [("b", deaths + 1)]
         assert worker.call("poll", 10, 200) == []
+        if deaths + 1 < limit:
+            worker.ack(alone, RELEASE)
+            alone = worker.take()
+        assert worker.process.err().count("offset 1 runs alone") == 1
         worker.ack(alone)
         assert summary(worker.take()) == [("c", 1)]
 
