@@ -27,7 +27,7 @@ class _JobRunner(Runner):
     def finish(self, job: Job, result: object, error: BaseException | None) -> None:
         if error is not None:
             logger.error("%r has failed in delivery %d", job, job.deliveries(), exc_info=error)
-            job.__exit__(type(error), error)
+        job.__exit__(None if error is None else type(error), error)
 
     async def finish_async(self, job: Job, result: object, error: BaseException | None) -> None:
         self.finish(job, result, error)
@@ -142,7 +142,8 @@ class Queue:
         """Like run(), but in the caller's event loop, and without handling SIGTERM.
 
         A plain function always runs on other threads. To let the running jobs finish, call stop()
-        and await this coroutine. Cancelling it cancels their tasks, and retries those jobs.
+        and await this coroutine. Cancelling it, as Ctrl-C does, cancels `async` handlers, and
+        retries their jobs. It waits for plain functions, whose jobs are answered as usual.
         """
         await self._runner.run_async(handler, concurrency)
 

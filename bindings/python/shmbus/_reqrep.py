@@ -367,6 +367,10 @@ class _RequestRunner(Runner):
         return job.message
 
     def finish(self, job: Job, result: Data, error: BaseException | None) -> None:
+        self._reply(job, result, error)
+        job.__exit__(None)
+
+    def _reply(self, job: Job, result: Data, error: BaseException | None) -> None:
         if error is None:
             try:
                 self._responder.reply(job.message, result)

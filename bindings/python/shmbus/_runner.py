@@ -62,7 +62,7 @@ class Runner(abc.ABC):
 
     @abc.abstractmethod
     def finish(self, job: Job, result: Any, error: BaseException | None) -> None:
-        """Acts on the handler's result or exception. A job without an answer is then accepted."""
+        """Acts on the handler's result or exception, and answers the job unless the handler has."""
 
     @abc.abstractmethod
     async def finish_async(self, job: Job, result: Any, error: BaseException | None) -> None:
@@ -318,13 +318,15 @@ class Runner(abc.ABC):
         import asyncio
 
         _current_runner.set(self)
-        call, argument = self._watchdog.watch(job), self.argument(job)
+        call = self._watchdog.watch(job)
         with job, call:
             try:
                 if is_async:
-                    result = handler(argument)
+                    result = handler(self.argument(job))
                 else:
-                    result = await call_on_thread(call.run_here, handler, argument, is_daemon=True)
+                    result = await call_on_thread(self._run_plain, handler, call, is_daemon=True)
+                    if result is None:
+                        return
                 if isinstance(result, Awaitable):
                     call.enter_task()
                     result = await result
@@ -349,6 +351,27 @@ class Runner(abc.ABC):
                     await self.finish_async(job, None, error)
             else:
                 await self.finish_async(job, result, None)
+
+    def _run_plain(self, handler: Handler, call: Call) -> Awaitable[Any] | None:
+        """Calls a plain function, and finishes its job. Returns an awaitable result instead.
+
+        This runs on a thread, which a cancellation does not interrupt. If the task finished the
+        job, a cancellation, as by Ctrl-C, would discard the result, and the job would run again.
+        """
+        result, failure = None, None
+        try:
+            result = call.run_here(handler, self.argument(call.job))
+            if isinstance(result, Awaitable):
+                return result
+            _check_has_run(result)
+        except BaseException as error:
+            if self._exits.ends_program(error):
+                raise
+            failure = error
+
+        if not call.is_cancelled:  # otherwise it has hung, and the run has ended without it
+            self.finish(call.job, result, failure)
+        return None
 
 
 def _check_has_run(result: object) -> None:

@@ -279,6 +279,41 @@ class RunTest(BusTest):
         asyncio.run(work())
         self.assert_next_job(b"a", 2)
 
+    def cancel_during_handler(self, worker, function):
+        """Cancels a run as Ctrl-C does. Its plain handler then returns function(argument)."""
+
+        async def work():
+            def handle(argument):
+                loop.call_soon_threadsafe(running.cancel)
+                harness.until(lambda: worker._runner.consumer.stopped, "the cancellation")
+                return function(argument)
+
+            loop = asyncio.get_running_loop()
+            running = asyncio.create_task(worker.run_async(handle))
+            await asyncio.wait([running], timeout=TIMEOUT)
+            self.assertTrue(running.cancelled())
+
+        asyncio.run(work())
+
+    def test_cancelling_accepts_the_job_of_a_function_that_returns(self):
+        self.fill(b"a")
+        self.cancel_during_handler(self.queue(), lambda _: None)
+        self.fill(b"b")
+        self.assert_next_job(b"b", 1)
+
+    def test_cancelling_retries_the_job_of_a_function_that_fails(self):
+        self.fill(b"a")
+        with self.assertLogs("shmbus", "ERROR"):
+            self.cancel_during_handler(self.queue(), lambda _: 1 / 0)
+        self.assert_next_job(b"a", 2)
+
+    def test_cancelling_sends_the_reply_of_a_function_that_returns(self):
+        name, config = f"{self.topic}-service", self.config()
+        with shmbus.Server(name, config) as server, shmbus.Requester(name, config) as client:
+            running = in_thread(self.cancel_during_handler, server, shmbus.Message.value)
+            self.assertEqual(client.request(b"a", timeout=TIMEOUT).value(), b"a")
+            running.result(TIMEOUT)
+
     def test_sigterm_lets_the_jobs_finish(self):
         code = """
             import os, signal, threading

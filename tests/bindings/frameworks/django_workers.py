@@ -21,8 +21,11 @@ class Site(application.Application):
         self.send = self.sender(variables=self.variables)
 
     def worker(self, *arguments):
+        def allow_sigint():  # which is ignored if the tests run in the background
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+
         arguments = "-c", MANAGE, "shmbus_worker", *arguments
-        return self.spawn("worker", *arguments, variables=self.variables)
+        return self.spawn("worker", *arguments, variables=self.variables, preexec=allow_sigint)
 
 
 @pytest.fixture(scope="module")
@@ -139,3 +142,25 @@ def test_retries_and_signals(site):
     worker.signal(signal.SIGTERM)
     site.release("held")
     assert worker.wait() == 0 and "held" in site.journal()
+
+
+def test_ctrl_c(sites):
+    """Ctrl-C lets the running task finish for good, and a second one kills the worker."""
+    site = sites[APIS[0]]
+
+    def interrupt(name):
+        site.send(f"hold.enqueue({name!r})")
+        worker = site.worker("--backend", "retrying")
+        site.wait_for(f"{name} started")
+        worker.signal(signal.SIGINT)
+        worker.wait_for_line("stopping when")
+        return worker
+
+    worker = interrupt("finished")
+    site.release("finished")
+    assert worker.wait() == 0 and "Traceback" not in worker.err()
+
+    worker = interrupt("killed")
+    worker.signal(signal.SIGINT)
+    assert worker.wait() == -signal.SIGINT
+    assert site.journal().count("finished started") == 1

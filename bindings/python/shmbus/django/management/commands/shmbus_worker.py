@@ -17,7 +17,7 @@ from shmbus.django._api import task_backends
 
 
 async def _serve(backend: TaskBackend, workers: list[shmbus.Queue], concurrency: int) -> None:
-    """Runs tasks until SIGTERM, or until one of the workers fails."""
+    """Runs tasks until SIGTERM or SIGINT, or until one of the workers fails."""
 
     def stop() -> None:
         for worker in workers:
@@ -27,7 +27,16 @@ async def _serve(backend: TaskBackend, workers: list[shmbus.Queue], concurrency:
         print("stopping when the running tasks have finished", file=sys.stderr)
         stop()
 
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, on_sigterm)
+    def on_sigint() -> None:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        print("stopping when the running tasks have finished; Ctrl-C kills them", file=sys.stderr)
+        stop()
+
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(signal.SIGTERM, on_sigterm)
+    if signal.getsignal(signal.SIGINT) != signal.SIG_IGN:  # as in a background job of a script
+        loop.add_signal_handler(signal.SIGINT, on_sigint)
+
     runs = [asyncio.create_task(each.run_async(backend.run_job, concurrency)) for each in workers]
 
     # After a failure, the tasks of the other queues may still finish.
@@ -39,7 +48,7 @@ async def _serve(backend: TaskBackend, workers: list[shmbus.Queue], concurrency:
 
 
 class Command(BaseCommand):
-    help = "Runs the tasks of a shmbus backend. At SIGTERM, finishes the running ones and exits."
+    help = "Runs the tasks of a shmbus backend. SIGTERM or Ctrl-C lets the running ones finish."
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         parser.add_argument("queues", nargs="*", help="default: all QUEUES of the backend")
