@@ -73,6 +73,12 @@ def purge(queue):
         return connection.default_channel.queue_purge(queue)
 
 
+def bind(exchange, *queues):
+    with app.connection() as connection:
+        for name in queues:
+            Queue(name, Exchange(exchange, type="topic"), "#")(connection).declare()
+
+
 def send_to(url, queue="celery", **options):
     return Celery(broker=url, set_as_current=False).send_task(echo.name, queue=queue, **options).id
 

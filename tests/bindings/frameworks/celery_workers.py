@@ -3,6 +3,7 @@
 
 import os
 import re
+import resource
 import signal
 
 import application
@@ -151,6 +152,42 @@ def test_deleted_queue(shop, send):
         send_many(send, "echo", "deleted", 1)
         shop.wait_for_jobs("shop.deleted", "waiting", 1)
         shop.bus.busctl("queue", "delete", "--yes", "shop.deleted")
+
+
+@pytest.mark.parametrize("delay", [0, 3600])
+def test_retired_queue(shop, send, delay):
+    """The binding of a deleted queue neither creates it again nor disturbs a send ({delay} s)."""
+    old, new = f"old{delay}", f"new{delay}"
+    task = f"echo.apply_async(['retired'], exchange={old!r}, routing_key='a', countdown={delay}).id"
+    state = "scheduled" if delay else "waiting"
+    send(f"bind({old!r}, {old!r}, {new!r})")
+    send(task)
+    shop.wait_for_jobs(f"shop.{old}", state, 1)
+
+    # One sender has used the queue, and the other has not.
+    shop.bus.busctl("queue", "delete", "--yes", f"shop.{old}")
+    other = shop.sender()
+    for sender in send, send, other:
+        sender(task)
+    shop.wait_for_jobs(f"shop.{new}", state, 4)
+
+    shop.bus.busctl("queue", "delete", "--yes", f"shop.{new}")
+    other(task)
+    assert other.process.err().count("no queue stores the tasks") == 1
+    assert not re.search(f"{old}|{new}", shop.bus.busctl("topic", "list").stdout)
+
+
+def test_too_many_queues(shop):
+    """A worker that lacks descriptors for its queues exits with the reason."""
+
+    def limit_files():
+        resource.setrlimit(resource.RLIMIT_NOFILE, (100, 100))
+
+    queues = [f"many{number}" for number in range(10)]
+    worker = shop.worker(",".join(queues), preexec=limit_files)
+    worker.wait()
+    assert re.search("Unrecoverable error: ChannelError.*ulimit -n", worker.err())
+    shop.bus.busctl("queue", "delete", "--yes", *(f"shop.{name}" for name in queues))
 
 
 def test_url(shop, send):

@@ -29,6 +29,9 @@ TRANSIENT_DELIVERY_MODE = 1
 # What kombu and Celery raise when a field of a message is missing, or has the wrong type.
 MALFORMED = AttributeError, LookupError, RecursionError, TypeError, ValueError
 
+# The process lacks descriptors or threads. After reconnecting, it would need as many again.
+EXHAUSTED_CODES = shmbus.ErrorCode.LIMIT_REACHED, shmbus.ErrorCode.SYSTEM
+
 logger = logging.getLogger("shmbus.celery")
 
 
@@ -38,8 +41,10 @@ def translating_errors() -> Iterator[None]:
     permanent = shmbus.AlreadyExistsError, shmbus.AuthorizationError, shmbus.InvalidArgumentError
     try:
         yield
-    except permanent as error:
-        raise ChannelError(str(error)) from error
+    except shmbus.Error as error:
+        if isinstance(error, permanent) or error.code in EXHAUSTED_CODES:
+            raise ChannelError(str(error)) from error
+        raise
 
 
 @functools.cache
@@ -182,27 +187,54 @@ class Channel(virtual.Channel):
         if "task" in headers and not exchange:
             self._new_queue(routing_key)
 
-        queues = self._route(exchange, routing_key, is_task)
-        for queue in queues:
-            self._new_queue(queue)
-            self._bus.send_durable(queue, value, headers)
+        is_sent = self._send_durable(self._route(exchange, routing_key, is_task), value, headers)
 
         # No sender knows the transient queues. A monitor with a durable queue must not take the
         # events away from them, but a task is not copied to a topic that has other readers.
-        if not queues or (exchange and not is_task):
+        if not is_sent or (exchange and not is_task):
             self._bus.send_transient(exchange, routing_key, value)
 
     def _route(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
         """Returns the durable queues that get a message."""
-        if exchange:
-            queues = self._bus.route(exchange, routing_key)
-            if is_task and not queues:  # another host may just have added the binding
-                queues = self._bus.route(exchange, routing_key, sync=True)
+        if not exchange:  # the routing key is then the name of a queue
+            return self._existing({routing_key})
+
+        queues = self._existing(self._bus.route(exchange, routing_key))
+        if queues or not is_task:
             return queues
 
-        # Without an exchange, the routing key is the name of a queue.
-        is_durable = routing_key in self._declared or self._bus.has_durable(routing_key)
-        return {routing_key} if is_durable else set()
+        # Another host may just have added the binding.
+        bound = self._bus.route(exchange, routing_key, sync=True)
+        queues = self._existing(bound)
+        if bound and not queues:
+            _warn_once(
+                f"no queue stores the tasks of the exchange {exchange} that were routed to "
+                f"{', '.join(sorted(bound))}, which was deleted: change their route, or start a "
+                "worker for that queue"
+            )
+        return queues
+
+    def _existing(self, queues: set[str]) -> set[str]:
+        """Omits the deleted queues. Their bindings remain, but must not create them again."""
+        return {each for each in queues if each in self._declared or self._bus.has_durable(each)}
+
+    def _send_durable(self, queues: set[str], value: str, headers: dict[str, Any]) -> bool:
+        """Sends a message to those queues that still exist. Returns whether any has got it."""
+        is_sent, deletion = False, None
+        for queue in queues:
+            self._new_queue(queue)
+            try:
+                self._bus.send_durable(queue, value, headers)
+                is_sent = True
+            except shmbus.NotFoundError as error:
+                self._declared.discard(queue)
+                deletion = error
+
+        # After an error, Celery declares the queue that the task names again, and repeats the send.
+        # That would run the task twice if another queue had it.
+        if deletion and not is_sent and "task" in headers:
+            raise deletion
+        return is_sent
 
     # ---- receiving ------------------------------------------------------------------------------
 
@@ -224,6 +256,7 @@ class Channel(virtual.Channel):
                 return message
         return None
 
+    @translating_errors()
     def descriptors(self) -> set[int]:
         """Returns the descriptors to wait for, once deliver() has returned False."""
         subscriptions = list(self._subscriptions.values()) if self._room(1) else []
