@@ -120,6 +120,7 @@ inherit(struct consumer_member *member, struct consumer_member *old, int64_t tim
         consumer_mark_stale(group, time_ms);
 
     member->epoch = old->epoch;
+    member->is_in_entry = old->is_in_entry;
     member->revoke_by_ms = old->revoke_by_ms;
     member->owned = old->owned;
     member->target = old->target;

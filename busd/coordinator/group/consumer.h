@@ -109,6 +109,7 @@ struct consumer_member {
     struct consumer_partition *owned, *target; /* lists, in no particular order */
     bool has_confirmed; /* its last report lists exactly its present assignment */
     bool is_restored;   /* it was loaded, and has sent no heartbeat since */
+    bool is_in_entry;   /* a write of the group has included it; see lock_member.h */
     struct session_timer session;
     int64_t revoke_by_ms;           /* INT64_MAX unless the group waits for a revocation */
     uint64_t changed_in;            /* the version of the group in which it last changed */
@@ -134,6 +135,7 @@ struct consumer_group {
     uint64_t topics_version; /* of the metadata, when that hash was last compared */
     /* Each change of what is stored raises `version`. */
     uint64_t version, touched_version, stored_version;
+    bool has_removed_from_entry; /* a member with `is_in_entry`, since the last write began */
 };
 
 /** Returns the member with this id (borrowed), or NULL. */

@@ -208,6 +208,7 @@ consumer_encode(
 
     for (struct consumer_member *m = group->first; m; m = m->next) {
         m->index = value->members_count++;
+        m->is_in_entry = true;
         value->members[m->index] = encode_member(m);
     }
 
@@ -336,6 +337,7 @@ restore_member(struct consumer_group *group, const struct consumer_group_value *
     member->has_left = from->has_left;
     member->leaves_on_disconnect = from->leave_on_disconnect;
     member->is_restored = true;
+    member->is_in_entry = true;
     return 0;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The removal of a lock's holder; see lock_member.h.
+ * How a lock's holder differs from other members; see lock_member.h.
  */
 #include "coordinator/group/lock_member.h"
 
@@ -12,18 +12,53 @@
  * The successor waits this long for that. */
 enum { CLEANUP_MS = 1000 };
 
+static bool
+is_lock_group(const char *id)
+{
+    return strncmp(id, LOCK_GROUP_PREFIX, strlen(LOCK_GROUP_PREFIX)) == 0;
+}
+
+static bool
+is_lock_member(const struct consumer_member *member)
+{
+    if (member->identity.instance_id || member->identity.classic_protocol)
+        return false;
+    return is_lock_group(member->group->base->id) &&
+           consumer_interest_has(&member->subscription->interest, LOCK_TABLE);
+}
+
+bool
+lock_member_keeps_epoch(const struct consumer_member *member)
+{
+    return member->owned && is_lock_member(member) && !consumer_awaits_partition(member);
+}
+
+bool
+lock_group_needs_no_write(const struct consumer_group *group)
+{
+    /* After a restart, a waiter that has left could be granted the lock, and delay the others. */
+    if (!is_lock_group(group->base->id) || group->has_removed_from_entry)
+        return false;
+
+    bool has_holder = false;
+    for (const struct consumer_member *m = group->first; m; m = m->next) {
+        if (!is_lock_member(m) || (m->owned && m->changed_in > group->stored_version))
+            return false;
+        has_holder |= m->owned != NULL;
+    }
+    return has_holder;
+}
+
 struct consumer_member *
 lock_member_find(struct groups *groups, const struct group_member_ref *ref)
 {
-    if (strncmp(ref->group_id, LOCK_GROUP_PREFIX, strlen(LOCK_GROUP_PREFIX)) != 0)
+    if (!is_lock_group(ref->group_id))
         return NULL;
 
     const struct group *group = groups_find(groups, ref->group_id);
     struct consumer_member *member =
         group && group->consumer ? consumer_find(group->consumer, ref->member_id) : NULL;
-    if (!member || member->identity.instance_id || member->identity.classic_protocol)
-        return NULL;
-    return consumer_interest_has(&member->subscription->interest, LOCK_TABLE) ? member : NULL;
+    return member && is_lock_member(member) ? member : NULL;
 }
 
 enum bus_err

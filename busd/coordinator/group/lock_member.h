@@ -12,6 +12,20 @@ enum removal_cause {
     REMOVAL_DISCONNECTED, /* the client has closed its connection, probably by dying */
 };
 
+/**
+ * Returns true if the member holds a lock, and so does not follow the epoch of its group. Each
+ * attempt of another process raises that epoch. A response with a new one waits until that is
+ * stored, so the holder's lease would run out on a slow disk.
+ */
+bool lock_member_keeps_epoch(const struct consumer_member *member);
+
+/**
+ * Returns true if the group is a lock whose holder is stored, and only its waiters have changed.
+ * They own nothing, and join again if the next coordinator does not know them. A write for each
+ * attempt could endanger the holder: in a cluster, a flush that takes too long causes a fail-over.
+ */
+bool lock_group_needs_no_write(const struct consumer_group *group);
+
 /** Returns the member of `ref` if it holds or awaits a lock, and otherwise NULL. */
 struct consumer_member *lock_member_find(struct groups *groups, const struct group_member_ref *ref);
 

@@ -16,12 +16,13 @@
  *
  * Invariants:
  * - A partition is granted only while it has no owner, so no two members read it.
- * - No response has an epoch or an assignment that is not stored.
+ * - No response has an epoch or an assignment that is not stored, except to a lock's waiter.
  * - A member's epoch is never above the group's.
  */
 #include "base/list.h"
 #include "base/math.h"
 #include "coordinator/group/consumer_internal.h"
+#include "coordinator/group/lock_member.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -288,7 +289,8 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
 
     /* Only a member with nothing to revoke gets the group's epoch, and new partitions. */
     if (!must_revoke(member)) {
-        set_epoch(waiter, member->group->epoch);
+        if (!lock_member_keeps_epoch(member))
+            set_epoch(waiter, member->group->epoch);
         grant_free_partitions(member);
         return released;
     }
@@ -375,13 +377,30 @@ consumer_serve(struct consumer_waiter *waiter, int64_t time_ms)
         consumer_serve_all(group, time_ms);
 }
 
+/** Counts the group's changes as stored, and answers the heartbeats that have waited for that. */
+static void
+skip_write(struct consumer_group *group)
+{
+    group->stored_version = group->version;
+    for (struct consumer_waiter *waiter = group->waiters, *next; waiter; waiter = next) {
+        next = waiter->next;
+        if (waiter->stage == CONSUMER_STORING)
+            consumer_answer(waiter, BUS_ERR_NONE);
+    }
+    check_stable(group);
+}
+
 void
 consumer_finish(struct consumer_group *group)
 {
     /* Waiting for the target lets one write carry a join and the revocations that follow. */
     if (group->assign_ms == INT64_MAX && group->touched_version != group->version) {
         group->touched_version = group->version;
-        group->groups->ops.touch_entry(group->entry);
+        if (lock_group_needs_no_write(group))
+            skip_write(group);
+        else
+            group->groups->ops.touch_entry(group->entry);
+        group->has_removed_from_entry = false;
     }
     groups_arm(group->groups, group->base);
 }
@@ -389,7 +408,8 @@ consumer_finish(struct consumer_group *group)
 void
 consumer_stored(struct consumer_group *group, int64_t now_ms, uint64_t version)
 {
-    group->stored_version = version;
+    if (version > group->stored_version) /* skip_write() may have overtaken this write */
+        group->stored_version = version;
     consumer_serve_all(group, groups_time(group->groups, now_ms));
     check_stable(group);
     consumer_finish(group);
@@ -432,6 +452,7 @@ void
 consumer_remove(struct consumer_member *member, int64_t time_ms)
 {
     struct consumer_group *group = member->group;
+    group->has_removed_from_entry |= member->is_in_entry;
     consumer_drop(member, BUS_ERR_UNKNOWN_MEMBER_ID);
     consumer_mark_stale(group, time_ms);
 }
@@ -457,6 +478,14 @@ assign(struct consumer_group *group, int64_t time_ms)
     consumer_serve_all(group, time_ms);
 }
 
+static bool
+awaits_epoch(const struct consumer_member *member)
+{
+    /* A classic member joins only if its own partitions move, so it may keep an old epoch. */
+    return member->epoch != member->group->epoch && !member->identity.classic_protocol &&
+           !lock_member_keeps_epoch(member);
+}
+
 const struct consumer_member *
 consumer_find_blocker(const struct consumer_group *group)
 {
@@ -464,9 +493,7 @@ consumer_find_blocker(const struct consumer_group *group)
     for (const struct consumer_member *m = group->first; m; m = m->next) {
         if (must_revoke(m))
             return m;
-        /* A classic member joins only if its own partitions move, so it may keep an old epoch. */
-        if (consumer_awaits_partition(m) || must_confirm(m) ||
-            (m->epoch != group->epoch && !m->identity.classic_protocol))
+        if (consumer_awaits_partition(m) || must_confirm(m) || awaits_epoch(m))
             unfinished = m;
     }
     return unfinished;
