@@ -36,10 +36,11 @@ struct bus_lock;
  * The caller needs the rights to read the group "lock.NAME", and to read and write the table
  * "locks", which is created if it is missing. The wait continues through restarts of busd.
  *
- * Fails with TIMED_OUT, INVALID_ARGUMENT (the name), INVALID_SESSION_TIMEOUT, INVALID_CONFIG (the
- * topic "locks" is not a table), GROUP_AUTHORIZATION_FAILED, COORDINATOR_NOT_AVAILABLE, or as
- * bus_table_ensure() and bus_send() do. Thread: any. Blocks: up to `timeout_ms` (-1: no limit)
- * while another handle has the lock. The requests that take a free lock have at least
+ * Fails with TIMED_OUT only if the lock has another holder. Also fails with INVALID_ARGUMENT (the
+ * name), INVALID_SESSION_TIMEOUT, INVALID_CONFIG (the topic "locks" is not a table),
+ * GROUP_AUTHORIZATION_FAILED, COORDINATOR_NOT_AVAILABLE, REQUEST_TIMED_OUT, LIMIT_REACHED (open
+ * files), or as bus_table_ensure() and bus_send() do. Thread: any. Blocks: up to `timeout_ms` (-1:
+ * no limit) while another handle has the lock. The requests that take a free lock have at least
  * `request.timeout.ms`, so a timeout of 0 makes one attempt.
  */
 int bus_lock_acquire(struct bus *bus, const char *name, const struct bus_config *config,

@@ -9,6 +9,7 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 
 /* Applies the result of an attempt. Returns true if a message is due. */
 static bool
@@ -39,10 +40,10 @@ stall_record(struct stall *stall, struct bus *bus, int rc, const char *format, .
     vsnprintf(attempt, sizeof attempt, format, args);
     va_end(args);
 
+    static const char hint[] = ": see " BUSCTL " health";
     if (rc >= 0)
         client_log(bus, BUS_LOG_INFO, "can %s again", attempt);
     else
-        client_log(bus, BUS_LOG_WARNING,
-            "cannot %s, still retrying after %d s: %s: see " BUSCTL " health", attempt,
-            STALL_LOG_MS / 1000, err_text());
+        client_log(bus, BUS_LOG_WARNING, "cannot %s, still retrying after %d s: %s%s", attempt,
+            STALL_LOG_MS / 1000, err_text(), strstr(err_text(), hint) ? "" : hint);
 }

@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "base/programs.h"
 #include "client/router.h"
 #include "group/member.h"
 #include "process/thread.h"
@@ -40,8 +41,9 @@ struct lease {
     pthread_mutex_t mutex; /* for the following fields; never call conn_*() with it */
     pthread_cond_t changed;
     struct member member;
-    struct saved_error failure; /* why the coordinator has rejected the member for good */
-    bool is_coordinator_known;  /* the last heartbeat has succeeded */
+    struct saved_error failure;    /* why the coordinator has rejected the member for good */
+    struct saved_error last_error; /* of the last heartbeat; none if that has succeeded */
+    bool is_waiting;               /* the last heartbeat has succeeded, but without the partition */
     bool is_stopping;
     uint64_t tenure;      /* the number of the current or last one */
     int64_t end_ms;       /* of the tenure, by boot_ms(); 0: there is none */
@@ -86,7 +88,7 @@ check_tenure(struct lease *lease)
     int64_t left_ms = lease->end_ms - boot_ms();
     if (left_ms <= 0)
         end_tenure(lease, "no renewal was confirmed within its ttl, because busd was unreachable "
-                          "or this process was suspended");
+                          "or did not respond, or this process was suspended");
     return max_i64(left_ms, 0);
 }
 
@@ -129,13 +131,32 @@ update_tenure(struct lease *lease)
 /* ---- heartbeats ------------------------------------------------------------------------------ */
 
 static void
+set_last_error(struct lease *lease, int rc)
+{
+    lease->last_error.rc = 0;
+    saved_error_set(&lease->last_error, rc);
+}
+
+static int
+no_response_error(void)
+{
+    return err_set(BUS_ERR_REQUEST_TIMED_OUT, "it has not responded in time, as on a slow disk");
+}
+
+static void
 on_response(void *context, int rc, struct conn_response *response)
 {
     struct lease *lease = context;
     const struct consumer_group_heartbeat_response *body = rc == 0 ? response->message : NULL;
 
     pthread_mutex_lock(&lease->mutex);
-    lease->is_coordinator_known = body && body->error_code == BUS_ERR_NONE;
+    if (body)
+        rc = conn_server_error(body->error_code, body->error_message);
+    /* A join fails like this if its session has expired before the coordinator could store it. */
+    if (rc == -BUS_ERR_UNKNOWN_MEMBER_ID && lease->member.epoch == 0)
+        rc = no_response_error();
+    set_last_error(lease, rc);
+
     if (body) {
         member_on_response(&lease->member, boot_ms(), body);
         if (lease->member.failure < 0)
@@ -145,6 +166,7 @@ on_response(void *context, int rc, struct conn_response *response)
     } else {
         member_on_disconnect(&lease->member, boot_ms());
     }
+    lease->is_waiting = rc == 0 && lease->member.epoch > 0 && !find_lock_partition(&lease->member);
     pthread_cond_broadcast(&lease->changed);
     pthread_mutex_unlock(&lease->mutex);
 
@@ -195,7 +217,7 @@ send_heartbeat(struct lease *lease)
     struct arena arena;
     arena_init(&arena, HEARTBEAT_BYTES_MAX);
     int rc = member_build_heartbeat(&lease->member, &arena, &request);
-    bool must_connect = !lease->is_coordinator_known || !lease->conn;
+    bool must_connect = lease->last_error.rc < 0 || !lease->conn;
     pthread_mutex_unlock(&lease->mutex);
 
     /* With this tag, a restarted busd would shorten the session to less than the lease. A busd that
@@ -234,6 +256,8 @@ run_heartbeats(void *argument)
             pthread_mutex_unlock(&lease->mutex);
             disconnect(lease);
             pthread_mutex_lock(&lease->mutex);
+            set_last_error(lease, no_response_error());
+            lease->is_waiting = false;
         } else if (step == MEMBER_WAIT) {
             await_change(lease, clock_mono_ms() + min_i64(until_ms - now_ms, INT32_MAX));
         }
@@ -290,6 +314,7 @@ lease_open(struct bus *bus, const char *name, const struct settings *settings, s
 
     lease->bus = bus;
     lease->coordinator = router_local_node(bus);
+    set_last_error(lease, no_response_error());
     lease->settings = *settings;
     lease->settings.reconnect_backoff_ms = lease->settings.reconnect_backoff_max_ms = RETRY_MS;
     snprintf(
@@ -306,6 +331,19 @@ lease_open(struct bus *bus, const char *name, const struct settings *settings, s
     return rc;
 }
 
+/* Returns the error for a heartbeat that has failed, and that the thread will repeat. */
+static int
+coordinator_error(const struct saved_error *cause)
+{
+    /* A limit of this process says nothing about the coordinator, and health does not know it. */
+    int rc = err_restore(cause->rc, cause->text);
+    if (rc == -BUS_ERR_LIMIT_REACHED)
+        return rc;
+
+    return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
+        "the coordinator of its group is not available: %s: see " BUSCTL " health", cause->text);
+}
+
 int
 lease_await(struct lease *lease, int64_t wait_ms, uint64_t *tenure)
 {
@@ -314,26 +352,19 @@ lease_await(struct lease *lease, int64_t wait_ms, uint64_t *tenure)
     while (!is_granted(lease) && lease->failure.rc == 0 && await_change(lease, until_ms))
         continue;
 
-    int rc = LEASE_UNKNOWN;
+    int rc = LEASE_PENDING;
     if (lease->failure.rc < 0)
         rc = err_restore(lease->failure.rc, lease->failure.text);
     else if (is_granted(lease))
         rc = LEASE_GRANTED;
-    else if (lease->member.has_joined && lease->end_ms == 0)
+    else if (lease->is_waiting)
         rc = LEASE_WAITING;
+    else if (lease->last_error.rc < 0)
+        rc = coordinator_error(&lease->last_error);
 
     *tenure = lease->tenure;
     pthread_mutex_unlock(&lease->mutex);
     return rc;
-}
-
-bool
-lease_has_coordinator(struct lease *lease)
-{
-    pthread_mutex_lock(&lease->mutex);
-    bool is_known = lease->is_coordinator_known;
-    pthread_mutex_unlock(&lease->mutex);
-    return is_known;
 }
 
 bool

@@ -16,8 +16,8 @@
 struct lease;
 
 enum lease_state {
-    LEASE_UNKNOWN, /* the coordinator has yet to respond */
-    LEASE_WAITING, /* it has responded, but the member has no tenure */
+    LEASE_PENDING, /* the member has the partition, but must renew it before it can begin work */
+    LEASE_WAITING, /* the coordinator's last response says that another member has the partition */
     LEASE_GRANTED, /* the member has a tenure with enough time left to begin work */
 };
 
@@ -30,12 +30,11 @@ int lease_open(
 
 /**
  * Waits up to `wait_ms` for LEASE_GRANTED, and gets the number of that tenure. Returns an enum
- * lease_state, or the error with which the coordinator has rejected the member for good.
+ * lease_state, or the error with which the coordinator has rejected the member for good. Until the
+ * first response, and after a failed heartbeat, fails with COORDINATOR_NOT_AVAILABLE or
+ * LIMIT_REACHED, and names the cause.
  */
 int lease_await(struct lease *lease, int64_t wait_ms, uint64_t *tenure);
-
-/** Returns true if the last heartbeat has succeeded. Blocks: no. */
-bool lease_has_coordinator(struct lease *lease);
 
 /** Gives a tenure to the application. Returns false if it is no longer granted. Blocks: no. */
 bool lease_claim(struct lease *lease, uint64_t tenure);

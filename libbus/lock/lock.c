@@ -175,7 +175,10 @@ fetch_token(struct bus_lock *lock, uint64_t tenure)
 
 /* ---- acquiring ------------------------------------------------------------------------------- */
 
-/* Takes the next step of the acquisition. Returns 0 or an error, which may be transient. */
+/*
+ * Takes the next step of the acquisition. Returns LEASE_WAITING if the lock has another holder, and
+ * otherwise 0 or an error, which may be transient.
+ */
 static int
 advance(struct bus_lock *lock)
 {
@@ -187,16 +190,33 @@ advance(struct bus_lock *lock)
     int state = lease_await(lease_of(lock), STEP_MS, &tenure);
     if (state == LEASE_GRANTED)
         return fetch_token(lock, tenure);
-    if (state == LEASE_WAITING && clock_mono_ms() >= lock->wait_until_ms)
+    if (state == -BUS_ERR_INVALID_SESSION_TIMEOUT)
+        return err_prefix(state, "invalid ttl");
+    return state == LEASE_PENDING ? 0 : state;
+}
+
+/* Returns 0 if the acquisition continues after a step with this result, and otherwise its error. */
+static int
+check_step(const struct bus_lock *lock, int rc)
+{
+    int64_t now_ms = clock_mono_ms();
+    if (rc == LEASE_WAITING && now_ms < lock->wait_until_ms)
+        return 0;
+    if (rc == LEASE_WAITING)
         return err_set(BUS_ERR_TIMED_OUT,
             "it has another holder: see " BUSCTL " group describe " LOCK_GROUP_PREFIX "%s",
             lock->name);
-    if (state == -BUS_ERR_INVALID_SESSION_TIMEOUT)
-        return err_prefix(state, "invalid ttl");
-    if (state >= 0 && !lease_has_coordinator(lease_of(lock)))
-        return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
-            "the coordinator of its group does not respond: see " BUSCTL " health");
-    return state < 0 ? state : 0;
+
+    /* Waiting frees no descriptor: the program's other locks keep theirs. */
+    bool may_succeed = rc == 0 || (bus_err_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED);
+    if (may_succeed && now_ms < lock->retry_until_ms)
+        return 0;
+
+    /* Callers take TIMED_OUT as proof of another holder, and often ignore it. */
+    if (rc == 0)
+        return err_set(
+            BUS_ERR_REQUEST_TIMED_OUT, "busd has not granted it in time: see " BUSCTL " health");
+    return rc == -BUS_ERR_TIMED_OUT ? -BUS_ERR_REQUEST_TIMED_OUT : rc;
 }
 
 int
@@ -211,16 +231,10 @@ bus_lock_wait(struct bus_lock *lock)
     if (lock->token >= 0)
         return 1;
 
-    int64_t until_ms = rc == -BUS_ERR_TIMED_OUT ? lock->wait_until_ms : lock->retry_until_ms;
-    bool may_retry = clock_mono_ms() < until_ms;
-    if (rc < 0 && may_retry && bus_err_retriable(rc)) {
+    int error = check_step(lock, rc);
+    if (rc < 0 && error == 0)
         backoff_sleep(max_i64(step_end_ns - clock_mono_ns(), 0), INT64_MAX);
-        return 0;
-    }
-
-    if (rc == 0 && !may_retry)
-        rc = err_set(BUS_ERR_TIMED_OUT, "busd has not granted it in time: see " BUSCTL " health");
-    return err_prefix(rc, "cannot acquire lock %s", lock->name);
+    return err_prefix(error, "cannot acquire lock %s", lock->name);
 }
 
 int

@@ -24,7 +24,7 @@ from ._client import (
     to_seconds,
     to_timeout_ms,
 )
-from ._errors import Error, TimedOutError
+from ._errors import Error
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -39,6 +39,16 @@ class LockLost(Error):
 
     __module__ = "shmbus"
     _codes = (ErrorCode.FENCED_MEMBER_EPOCH,)
+
+
+@contextlib.contextmanager
+def _suppress_conflict() -> Iterator[None]:
+    """Suppresses the error for a lock that has another holder, but not a timeout of busd."""
+    try:
+        yield
+    except Error as error:
+        if error.code != ErrorCode.TIMED_OUT:
+            raise
 
 
 class Lock:
@@ -116,9 +126,10 @@ class Lock:
         return self._token
 
     def acquire(self, timeout: float | None = None) -> bool:
-        """Waits for the lock, and takes it. Returns False after the timeout.
+        """Waits for the lock, and takes it. Returns False if it still has another holder.
 
-        The timeout limits the wait for another holder, so 0 takes a lock that is free.
+        The timeout limits the wait for that holder, so 0 takes a lock that is free. Any other
+        failure raises an error, also if busd does not respond.
         """
         worker = Worker(is_daemon=True)
         with self._attempt(worker, timeout) as result:
@@ -169,9 +180,7 @@ class Lock:
             if abandoned.is_set() or time.monotonic() >= deadline:
                 return False
 
-        # Without a timeout, a caller such as `with` does not expect False.
-        timeouts = () if deadline == math.inf else (TimedOutError,)
-        with contextlib.ExitStack() as on_failure, contextlib.suppress(*timeouts):
+        with contextlib.ExitStack() as on_failure, _suppress_conflict():
             on_failure.callback(self._turn.release)
             timeout_ms = to_timeout_ms(max(deadline - time.monotonic(), 0))
             handle = _native.Lock(self._connection, self._name, timeout_ms)

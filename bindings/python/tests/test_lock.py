@@ -108,3 +108,27 @@ class LockTest(BusTest):
             assert other.acquire(60)
         """
         self.run_program(*self.script(code))
+
+    def test_limit_on_open_files(self):
+        """A lock opens its descriptors in several steps. The error of each names the limit."""
+        code = """
+            import os, resource
+            _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+            for spare in range(3, 12):
+                if os.fork() == 0:
+                    limit = len(os.listdir("/proc/self/fd")) + spare
+                    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+                    try:
+                        for number in range(limit):
+                            shmbus.Lock(f"{topic}.{spare}.{number}").acquire(30)
+                    except shmbus.Error as error:
+                        print(error.name, "ulimit -n" in str(error), flush=True)
+                    os._exit(0)
+                os.wait()
+        """
+        self.assertEqual(self.run_program(*self.script(code)).stdout, "LIMIT_REACHED True\n" * 9)
+
+    def test_silent_busd_is_no_holder(self):
+        lock = shmbus.Lock(self.topic, self.config({"request.timeout.ms": 300}))
+        with self.bus.paused(), self.raises("REQUEST_TIMED_OUT", "cannot acquire"):
+            lock.acquire(0)

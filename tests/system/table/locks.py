@@ -74,6 +74,11 @@ def test_guide(bus):
         how_to.follow(bus, sections[title], bus.environment())
 
 
+def test_cron_guide(bus):
+    """The guide's script for cron runs its job once, although the runs do not overlap."""
+    how_to.follow(bus, how_to.sections(how_to.read("locks"))["Jobs of cron"], bus.environment())
+
+
 def test_statuses(bus):
     """The command has the standard input, and its status is passed on."""
 
@@ -90,6 +95,9 @@ def test_statuses(bus):
     holder = start(bus, "status")
     token(holder)
     expect_failure(run("true"), 1, "another holder")
+    expect_failure(run("--conflict-exit-code", 75, "true"), 75, "another holder")
+    assert run("--conflict-exit-code", 0, "false").returncode == 0
+    expect_failure(run("--conflict-exit-code", 256, "true"), 2, "255")
     assert f"pid={holder.pid}" in bus.busctl("table", "get", "locks", "status").stdout
     assert holder.stop() == 7
 
@@ -217,6 +225,65 @@ def test_restart(bus):
 
     assert holder.stop() == 7
     expect_succession(holder, waiter)
+
+
+def test_attempt_on_slow_disk():
+    """While no flush ends, an attempt is rejected, and the holder keeps its lock."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        slow = bus.directory / "slow"
+        bus.start(env=bus.environment(fault="before:fdatasync:1+:hold", when=slow))
+        holder = start(bus, "slow", ttl="3s")
+        token(holder)
+
+        slow.touch()
+        attempt = bus.busctl("lock", "--wait", 0, "slow", "true", check=False)
+        expect_failure(attempt, 1, "another holder")
+        waiter = start(bus, "slow")
+        harness.until(lambda: len(members(bus, "slow")) == 2, "the waiter")
+        waiter.kill()
+        with pytest.raises(TimeoutError):
+            holder.wait(4)
+
+        assert bus.json("group", "describe", "lock.slow")[0]["state"] == "Stable"
+        slow.unlink()
+        assert holder.stop() == 7
+
+
+def test_former_waiter(bus):
+    """A waiter that was stored with a holder, and has left, does not return after a restart."""
+    first, *others = *start_pair(bus, "former"), start(bus, "former")
+    harness.until(lambda: len(members(bus, "former")) == 3, "the second waiter")
+    assert first.stop() == 7
+    harness.until(lambda: any(each.out() for each in others), "the successor")
+    waiter, holder = sorted(others, key=lambda each: each.out())
+
+    def count_writes():
+        return sum(row["end_offset"] for row in bus.partitions("__consumer_offsets"))
+
+    before = count_writes()
+    waiter.kill()
+    harness.until(lambda: len(members(bus, "former")) == 1, "the removal")
+    harness.until(lambda: count_writes() > before, "a write of the group")
+    assert bus.stop() == 0
+    bus.start()
+    assert len(members(bus, "former")) == 1 and holder.stop() == 7
+
+
+def test_no_conflict_without_busd():
+    """A wait that ends without busd reports that, and not the holder that it has last seen."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        token(start(bus, "down"))
+        options = "--wait", "3s", "-Xrequest.timeout.ms=3000", "--conflict-exit-code", "0"
+        waiter = bus.spawn(
+            [BUSCTL, "--socket", bus.socket, "lock", *options, "down", "true"], "lock"
+        )
+        harness.until(lambda: len(members(bus, "down")) == 2, "the waiter")
+
+        bus.kill()
+        assert waiter.wait() == 1
+        assert "cannot acquire" in (error := waiter.err().splitlines()[-1]), error
+        assert "busd is not listening" in error
 
 
 def test_full_disk():

@@ -18,7 +18,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { OPT_TTL = OPT_LONG, OPT_WAIT };
+enum { OPT_TTL = OPT_LONG, OPT_WAIT, OPT_CONFLICT_EXIT_CODE };
 
 enum {
     TTL_MS_MAX = 1800000, /* as for session.timeout.ms */
@@ -33,6 +33,7 @@ enum { STATUS_NOT_EXECUTABLE = 126, STATUS_NOT_FOUND = 127, STATUS_SIGNAL_BASE =
 struct holder {
     struct bus_config *config; /* owned */
     int64_t wait_ms;           /* -1: no limit */
+    int64_t conflict_status;   /* the exit status if the lock has another holder */
     const char *name;
     char **command; /* NULL-terminated */
     struct bus_lock *lock;
@@ -45,6 +46,8 @@ static const struct opt_def options[] = {
         OPT_NOTHING},
     {OPT_WAIT, "wait", "DURATION", "fail if the lock is not free by then; default: no limit",
         OPT_NOTHING},
+    {OPT_CONFLICT_EXIT_CODE, "conflict-exit-code", "NUMBER",
+        "the exit status if the lock is not free in time; default: 1", OPT_NOTHING},
     {'X', "set", "NAME=VALUE", "set a client setting; may be repeated", OPT_CLIENT_SETTING},
     {0},
 };
@@ -77,6 +80,8 @@ parse(struct opts *opts, struct holder *holder)
             code = parse_ttl(opts, holder->config);
         else if (key == OPT_WAIT)
             code = opts_duration(opts, "--wait", 0, INT32_MAX, &holder->wait_ms);
+        else if (key == OPT_CONFLICT_EXIT_CODE)
+            code = opts_number(opts, "--conflict-exit-code", 0, 255, &holder->conflict_status);
         else
             code = opts_config_pair(opts, holder->config);
     }
@@ -179,7 +184,7 @@ run_and_release(const struct ctl *ctl, struct holder *holder)
     if (result.kind == COMMAND_CANCELLED)
         return ctl_fail(ctl,
             "%s was killed: lock %s was lost, because it could not be renewed in time: check that "
-            "busd is reachable, or raise --ttl",
+            "busd is reachable and responds, or raise --ttl",
             program, holder->name);
 
     if (result.kind == COMMAND_OUTLIVED)
@@ -205,6 +210,8 @@ acquire_and_run(struct ctl *ctl, struct holder *holder)
 
     int rc = bus_lock_acquire(bus, holder->name, NULL, (int)holder->wait_ms, &holder->lock);
     code = rc < 0 ? ctl_fail(ctl, "%s", bus_error()) : run_and_release(ctl, holder);
+    if (rc == -BUS_ERR_TIMED_OUT)
+        code = (int)holder->conflict_status;
     bus_close(&bus);
     return code;
 }
@@ -223,7 +230,8 @@ raise_interrupt(void)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct holder holder = {.config = bus_config_new(), .wait_ms = -1};
+    struct holder holder = {
+        .config = bus_config_new(), .wait_ms = -1, .conflict_status = CTL_FAILED};
     if (!holder.config)
         return ctl_no_memory(ctl);
 
