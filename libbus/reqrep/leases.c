@@ -10,11 +10,14 @@
 #include "reader/partition_reader.h"
 #include "reqrep/replies.h"
 
+#include <stdlib.h>
+
 enum {
     RENEW_MS_MIN = 2,
     RENEW_MS_MAX = 100,
     IDLE_MS = 1000,
-    TAKE_MS = 500, /* from the acquisition of a request until its server has read it */
+    CLOCK_STEP_MS = 20, /* a smaller change of the wall clock is taken for drift */
+    TAKE_MS = 500,      /* from the acquisition of a request until its server has read it */
 };
 
 static int
@@ -153,6 +156,12 @@ follow_end(struct bus_requester *self, struct request_partition *partition)
     partition->next_offset = max_i64(partition->next_offset, offset);
 }
 
+static int64_t
+read_clock_offset_ms(void)
+{
+    return clock_wall_ms() - clock_mono_ms();
+}
+
 /*
  * Renews the lease on one partition of the requests. Returns true if the log has deleted records
  * since the last renewal.
@@ -166,6 +175,8 @@ renew_requests(struct bus_requester *self, int32_t index)
     struct leader_status before = partition->status, status = before;
     pthread_mutex_unlock(&self->lock);
 
+    /* This is read first, so that a step during the call is noticed like a later one. */
+    int64_t own_offset_ms = read_clock_offset_ms();
     int rc = renew_lease(self, self->service, index, offset, &status);
 
     pthread_mutex_lock(&self->lock);
@@ -179,8 +190,10 @@ renew_requests(struct bus_requester *self, int32_t index)
     if (rc == 0)
         follow_end(self, partition);
     /* Deadlines are measured by the clock of the leader of partition 0. */
-    if (index == 0)
-        self->clock_offset_ms = clock_wall_ms() + status.skew_ms - clock_mono_ms();
+    if (index == 0) {
+        self->own_clock_offset_ms = own_offset_ms;
+        self->clock_offset_ms = own_offset_ms + status.skew_ms;
+    }
 
     /* The log has deleted requests in spite of the lease, which must have lapsed. Fail only those
      * that were already deleted at the previous renewal, so that a reply on its way has had time to
@@ -246,6 +259,22 @@ leases_acquire(struct bus_requester *self)
     self->used_ns = clock_mono_ns();
     pthread_cond_signal(&self->changed);
     pthread_mutex_unlock(&self->lock);
+    pthread_mutex_unlock(&self->lease_lock);
+}
+
+bool
+leases_clock_has_stepped(const struct bus_requester *self)
+{
+    MUST_HOLD(&self->lock);
+
+    return llabs(read_clock_offset_ms() - self->own_clock_offset_ms) > CLOCK_STEP_MS;
+}
+
+void
+leases_measure_clock(struct bus_requester *self)
+{
+    pthread_mutex_lock(&self->lease_lock);
+    renew_requests(self, 0);
     pthread_mutex_unlock(&self->lease_lock);
 }
 

@@ -19,6 +19,16 @@ int leases_start(struct bus_requester *self);
 /** Acquires the leases, and reads the leader's clock. Blocks: like service_call_leader(). */
 void leases_acquire(struct bus_requester *self);
 
+/**
+ * Returns true if this host's wall clock has been set since the leader's was read. The leader's may
+ * have moved with it or not, so a new deadline could be in its past. Unlike the other functions,
+ * this needs `lock` held. Blocks: no.
+ */
+bool leases_clock_has_stepped(const struct bus_requester *self);
+
+/** Reads the leader's clock again, after leases_acquire(). Blocks: like service_call_leader(). */
+void leases_measure_clock(struct bus_requester *self);
+
 /** Ends the leases and the thread, if it runs. Blocks: like service_call_leader(). */
 void leases_stop(struct bus_requester *self);
 

@@ -85,6 +85,7 @@ struct bus_requester {
     int32_t partition_count;              /* constant once there have been leases */
     int64_t reply_offset;                 /* the next one to read; RETAIN_FROM_END if unknown */
     int64_t clock_offset_ms;              /* from the monotonic clock to the leader's wall clock */
+    int64_t own_clock_offset_ms;          /* to this host's wall clock, when that was measured */
     int64_t used_ns;                      /* when a request was last known to be in flight */
     size_t finished_bytes;                /* of requests and replies, since the last renewal */
     int64_t result_ns; /* when the descriptor becomes readable at the latest; 0 without one */

@@ -5,6 +5,7 @@ group rebalances."""
 import json
 import shutil
 import struct
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -179,6 +180,30 @@ def test_one_wrong_clock(brokers):
 
     set_clock(wrong.directory / "clock", 8)
     brokers.until(lambda: not any(map(clock_warning, brokers)), "the warning to end")
+
+
+@pytest.mark.parametrize("whose, days", [("every", 1), ("only the caller's", -1)])
+def test_call_after_step(whose, days):
+    """A call that follows a step of {whose} clock at once gets its reply."""
+    with harness.Bus() as bus:
+        clock = bus.directory / "clock"
+        set_clock(clock, 0)
+        shifted = {"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}
+        env = bus.environment(extra=shifted if whose == "every" else None)
+        bus.start(env=env)
+
+        busctl = bus.program("busctl"), "--socket", bus.socket
+        bus.spawn([*busctl, "reply", "echo"], "reply", env=env).wait_for_line("serving")
+        command = [*busctl, "request", "-t", f"{harness.TIMEOUT_S / 2:.0f}s", "echo"]
+        env = bus.environment(extra=shifted)
+        caller = bus.spawn(command, "request", env=env, stdin=subprocess.PIPE)
+
+        # A requester reads the leader's clock every 100 ms, so a single step could go unnoticed.
+        for step in range(10):
+            set_clock(clock, step * days)
+            caller.popen.stdin.write(b"call %d\n" % step)
+            caller.popen.stdin.flush()
+            caller.wait_for_line(f"^call {step}\n")
 
 
 def test_nothing_expires():
