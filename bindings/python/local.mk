@@ -17,6 +17,7 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_producer.py \
 	bindings/python/shmbus/_queue.py \
 	bindings/python/shmbus/_reopen.py \
+	bindings/python/shmbus/_reply_future.py \
 	bindings/python/shmbus/_reqrep.py \
 	bindings/python/shmbus/_runner.py \
 	bindings/python/shmbus/_schedule.py \

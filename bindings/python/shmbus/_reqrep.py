@@ -53,6 +53,7 @@ class Requester(ReopeningClient):
         settings = copy_config(config, "Requester(service, ", "pass a request to request()")
 
         self._worker = Worker(lingers=True)  # completes the futures
+        self._callback_worker = Worker(lingers=True)  # runs the program's callbacks of those
         self._starter = Worker(lingers=True)  # sends the requests of coroutines
         super().__init__("requester", {"check.crcs": "true", **settings})
 
@@ -140,8 +141,12 @@ class Requester(ReopeningClient):
         """Like request(), but returns a concurrent.futures.Future, which a thread completes.
 
         An error that prevents the request from being sent, such as NO_RESPONDERS, is raised here.
+        The callbacks of add_done_callback() run on another thread, one at a time. They may make
+        further requests, and wait for their futures.
         """
-        future = new_future()
+        from ._reply_future import ReplyFuture
+
+        future = ReplyFuture(self._callback_worker)
         self._complete_later(self._start(value, key, headers, timeout), future)
         return future
 

@@ -66,13 +66,22 @@ end_use(struct endpoint *self, PyThreadState *thread)
 
 /* ---- requesters ------------------------------------------------------------------------------ */
 
-/* Waits until no other thread uses the requester. Fails if a signal handler raises an exception. */
+/*
+ * Waits until no other thread uses the requester. Fails if a signal handler raises an exception, or
+ * at `until_ms`, which is the deadline of a request or INT64_MAX.
+ */
 static bool
-await_turn(struct endpoint *self)
+await_turn(struct endpoint *self, int64_t until_ms)
 {
     while (check_not_inherited(self->forks)) {
         if (self->users == 0)
             return true;
+
+        /* A poll ends at once when it is woken, but the start of a request may wait for busd. */
+        if (self->poll_end_ms == 0 && now_ms() > until_ms)
+            return error_raise(BUS_ERR_TIMED_OUT,
+                "a request has timed out while that of another thread was waiting for busd: check "
+                "that busd is running and responds: the request has not run");
 
         bus_requester_wakeup(self->requester);
         self->waiters++;
@@ -85,9 +94,9 @@ await_turn(struct endpoint *self)
 }
 
 static bool
-await_open_requester(struct endpoint *self)
+await_open_requester(struct endpoint *self, int64_t until_ms)
 {
-    return await_turn(self) &&
+    return await_turn(self, until_ms) &&
            (self->requester || error_raise(BUS_ERR_WRONG_STATE, "the requester is closed"));
 }
 
@@ -119,8 +128,17 @@ start_request(
 {
     int64_t id = try_start(self, *message, timeout_ms);
     if (id == 0 && may_wait) {
-        if (!await_open_requester(self))
+        int64_t until_ms = timeout_ms < 0 ? INT64_MAX : now_ms() + timeout_ms;
+        bool must_wait = self->users > 0;
+        if (!await_open_requester(self, until_ms))
             return NULL;
+
+        /* The wait for other threads is a part of the timeout. */
+        if (must_wait && timeout_ms >= 0) {
+            int64_t remaining_ms = until_ms - now_ms();
+            timeout_ms = remaining_ms > 0 ? (int)remaining_ms : 0;
+        }
+
         PyThreadState *thread = begin_use(self);
         id = bus_request_start(self->requester, message, timeout_ms);
         end_use(self, thread);
@@ -171,7 +189,7 @@ requester_poll(struct endpoint *self, PyObject *args)
      * take each turn before they noticed, so it gives them some time first. */
     for (int i = 0; i < 10 && self->waiters > 0; i++)
         yield_briefly();
-    if (!await_open_requester(self))
+    if (!await_open_requester(self, INT64_MAX))
         return NULL;
 
     struct bus_request_result result;
@@ -199,7 +217,7 @@ static PyObject *
 requester_cancel(struct endpoint *self, PyObject *args)
 {
     long long id;
-    if (!PyArg_ParseTuple(args, "L", &id) || !await_turn(self))
+    if (!PyArg_ParseTuple(args, "L", &id) || !await_turn(self, INT64_MAX))
         return NULL;
     if (self->requester)
         bus_request_cancel(self->requester, id);
@@ -220,7 +238,7 @@ static PyObject *
 requester_close(struct endpoint *self, PyObject *Py_UNUSED(args))
 {
     /* In a forked child, `users` may count a thread of the parent, which will never finish. */
-    if (self->forks == fork_count && !await_turn(self))
+    if (self->forks == fork_count && !await_turn(self, INT64_MAX))
         return NULL;
     close_requester(self);
     return new_reference(Py_None);

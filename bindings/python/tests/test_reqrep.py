@@ -2,10 +2,12 @@
 """Tests request/reply: servers, futures, threads, asyncio and closing."""
 
 import asyncio
+import concurrent.futures
 import functools
+import threading
 from unittest import mock
 
-from support import TIMEOUT, BusTest, in_thread, shmbus
+from support import TIMEOUT, BusTest, harness, in_thread, shmbus
 
 
 class RequestTest(BusTest):
@@ -79,6 +81,42 @@ class RequestTest(BusTest):
                 self.assertEqual(reply.value(), request.value())
 
         self.assertLess(sleep.call_count, 3 * count)
+
+    def test_a_timeout_includes_the_wait_for_another_thread(self):
+        self.topic += ".service"
+        requester = self.requester()
+
+        def is_overdue():
+            try:
+                requester.request(timeout=0.01)
+            except shmbus.TimedOutError as error:
+                return "another thread" in str(error) and "has not run" in str(error)
+
+        # The first request waits for busd, and keeps the requester to itself meanwhile.
+        with self.bus.paused():
+            first = in_thread(lambda: requester.request(timeout=None))
+            harness.until(is_overdue, "a request that gives up")
+            self.assertFalse(first.done())
+        self.assertIsInstance(first.exception(TIMEOUT), shmbus.NoRespondersError)
+
+    def test_a_callback_may_wait_for_another_future(self):
+        is_added, chained = threading.Event(), concurrent.futures.Future()
+        requester = self.serve(lambda request: is_added.wait(TIMEOUT) and request.value())
+
+        def chain(first):
+            second = requester.submit(first.result().value() + b"b", timeout=TIMEOUT)
+            concurrent.futures.wait([second], TIMEOUT)
+            chained.set_result(second.done() and second.result().value())
+
+        first = requester.submit("a", timeout=TIMEOUT)
+        first.add_done_callback(lambda _: 1 / 0)
+        first.add_done_callback(chain)
+        with self.assertLogs("concurrent.futures", "ERROR"):
+            is_added.set()
+            self.assertEqual(chained.result(2 * TIMEOUT), b"ab")
+
+        first.add_done_callback((called := []).append)
+        self.assertEqual(called, [first])
 
     def test_replies_in_any_order(self):
         responder, consumer, requester = self.responder(), self.reader(), self.requester()
