@@ -66,6 +66,7 @@ libbase_la_SOURCES = \
 libbase_la_SOURCES += \
 	libbus/text/base64.c \
 	libbus/text/base64.h \
+	libbus/text/connection_log.h \
 	libbus/text/dead_letter_topic.h \
 	libbus/text/later.c \
 	libbus/text/later.h \

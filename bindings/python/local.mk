@@ -62,6 +62,7 @@ EXTRA_DIST += \
 	examples/workers/worker.py
 
 PYTHON_TESTS = \
+	bindings/python/tests/forwarded/test_other_bus.py \
 	bindings/python/tests/test_admin.py \
 	bindings/python/tests/test_asyncio.py \
 	bindings/python/tests/test_close.py \

@@ -114,6 +114,14 @@ void bus_close(struct bus **bus);
 /** Returns true if the handle is currently connected to busd. Thread: any. Blocks: no. */
 bool bus_connected(const struct bus *bus);
 
+/**
+ * Returns a number that identifies the bus to which the handle is connected, or was last. It
+ * changes only if a forwarded socket leads to another bus after a reconnect. libbus then fails the
+ * work that it has accepted for the previous bus; a program with a queue of its own can do
+ * likewise. The number has no meaning in another process. Thread: any. Blocks: no.
+ */
+uint64_t bus_identity(const struct bus *bus);
+
 /** How records travel between this process and a partition. */
 enum bus_path {
     BUS_PATH_UNKNOWN = 0, /* the partition is not attached */

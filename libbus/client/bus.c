@@ -14,6 +14,7 @@
 #include "process/fd.h"
 #include "process/fork.h"
 #include "shm/broker_page.h"
+#include "text/connection_log.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -169,7 +170,7 @@ connect_to_daemon(struct bus *bus)
             has_path = has_resolved = true;
         }
 
-        int rc = conn_open(settings, &bus->conn);
+        int rc = conn_open(NULL, settings, &bus->conn);
         if (rc == -BUS_ERR_NETWORK_EXCEPTION)
             rc = -BUS_ERR_DAEMON_UNAVAILABLE;
 
@@ -187,10 +188,18 @@ static void
 log_connection(void *context, bool is_connected)
 {
     struct bus *bus = context;
-    if (is_connected)
-        client_log(bus, BUS_LOG_INFO, "reconnected to busd at %s", bus->settings.socket_path);
-    else
+    const char *path = bus->settings.socket_path;
+    if (!is_connected) {
+        bus->lost_bus_id = conn_bus_id(bus->conn);
         client_log(bus, BUS_LOG_WARNING, "%s", err_text());
+    } else if (bus->lost_bus_id == conn_bus_id(bus->conn)) {
+        client_log(bus, BUS_LOG_INFO, CONNECTION_BACK_TEXT " at %s", path);
+    } else {
+        client_log(bus, BUS_LOG_WARNING,
+            CONNECTION_BACK_TEXT " at %s, which is now another bus: what was meant for the "
+                                 "previous one fails",
+            path);
+    }
 }
 
 int
@@ -225,6 +234,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
     pthread_mutex_init(&created->broker_page_lock, NULL);
     pthread_mutex_init(&created->log_lock, NULL);
     positions_init(&created->positions, created->conn);
+    created->lost_bus_id = conn_bus_id(created->conn);
     conn_observe(created->conn, log_connection, created);
     *bus = created;
     return 0;
@@ -234,8 +244,9 @@ static void
 free_connection(struct bus *old)
 {
     router_free(&old->router);
-    conn_close(&old->conn);
     metadata_watch_free(atomic_load_explicit(&old->metadata_watch, memory_order_relaxed));
+    struct conn *conn = old->conn; /* its thread may use the field until it has stopped */
+    conn_close(&conn);
     fd_close(old->start_dir);
     positions_fini(&old->positions);
 
@@ -357,6 +368,12 @@ bool
 bus_connected(const struct bus *bus)
 {
     return !fork_is_inherited(bus->fork_depth) && conn_is_connected(bus->conn);
+}
+
+uint64_t
+bus_identity(const struct bus *bus)
+{
+    return conn_bus_id(bus->conn);
 }
 
 int64_t

@@ -32,6 +32,7 @@ struct bus {
     struct settings settings;
     int start_dir;         /* descriptor that settings.socket_path refers to, or -1 */
     struct conn *conn;     /* to the local broker */
+    uint64_t lost_bus_id;  /* conn_bus_id() at the last disconnect; for the connection's thread */
     struct router *router; /* owned; see client/router.h */
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */

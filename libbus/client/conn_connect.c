@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "process/fd.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
@@ -27,6 +28,7 @@
 enum {
     HANDSHAKE_BYTES_MAX = 1 << 20,
     HANDSHAKE_VERSION = 3,    /* an ApiVersions version that every busd supports */
+    METADATA_VERSION = 2,     /* the first that has the cluster id */
     BACKLOG_RETRY_MS_MIN = 2, /* between attempts while busd's listen backlog is full */
     BACKLOG_RETRY_MS_MAX = 100,
 };
@@ -307,11 +309,10 @@ choose_versions(const struct api_versions_response *response, struct negotiated_
  * bytes, which would point into the frame that is freed here.
  */
 static int
-exchange(int fd, const struct handshake *handshake, int16_t api_key, const void *request,
-    void *response, struct arena *arena)
+exchange(int fd, const struct handshake *handshake, int16_t api_key, int16_t version,
+    const void *request, void *response, struct arena *arena)
 {
     const struct api_info *api = api_find(api_key);
-    int16_t version = api_key == API_API_VERSIONS ? HANDSHAKE_VERSION : 0;
     struct request_header header = {
         .api_key = api_key, .api_version = version, .client_id = handshake->client_id};
 
@@ -361,7 +362,8 @@ negotiate_versions(int fd, struct handshake *handshake, struct api_versions_resp
     if (getsockname(fd, (struct sockaddr *)&address, &bytes) == 0 && address.sun_path[1] != '\0')
         request.socket_name = address.sun_path + 1;
 
-    int rc = exchange(fd, handshake, API_API_VERSIONS, &request, response, arena);
+    int rc =
+        exchange(fd, handshake, API_API_VERSIONS, HANDSHAKE_VERSION, &request, response, arena);
     if (rc < 0)
         return rc;
     if (response->error_code != 0)
@@ -379,7 +381,7 @@ route(int fd, struct handshake *handshake, struct arena *arena)
 {
     struct route_request request = {.node_id = handshake->node};
     struct route_response response;
-    int rc = exchange(fd, handshake, API_ROUTE, &request, &response, arena);
+    int rc = exchange(fd, handshake, API_ROUTE, 0, &request, &response, arena);
     if (rc == 0 && response.error_code != 0)
         return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "%s",
             response.error_message ? response.error_message : "busd cannot reach the broker");
@@ -388,6 +390,24 @@ route(int fd, struct handshake *handshake, struct arena *arena)
     if (rc == 0)
         rc = negotiate_versions(fd, handshake, &versions, arena);
     return err_prefix(rc, "broker %d", handshake->node);
+}
+
+/*
+ * Finds out which bus this is. A local socket counts as one bus for ever: if its busd returns with
+ * an empty data directory, that still serves the same host, and is meant to get the records.
+ */
+static int
+identify_bus(int fd, struct handshake *handshake, struct arena *arena)
+{
+    struct metadata_request no_topics = {0};
+    struct metadata_response response = {0};
+    int rc = 0;
+    if (handshake->is_forwarded)
+        rc = exchange(fd, handshake, API_METADATA, METADATA_VERSION, &no_topics, &response, arena);
+
+    const char *cluster_id = rc == 0 && response.cluster_id ? response.cluster_id : "";
+    handshake->bus_id = hash_bytes(cluster_id, strlen(cluster_id)) | 1; /* never CONN_ANY_BUS */
+    return rc;
 }
 
 int
@@ -404,6 +424,8 @@ conn_handshake(int fd, struct handshake *handshake)
         if (response.is_cluster && handshake->node >= 0 && handshake->node != response.node_id)
             rc = route(fd, handshake, &arena);
     }
+    if (rc == 0)
+        rc = identify_bus(fd, handshake, &arena);
     arena_fini(&arena);
     return rc;
 }

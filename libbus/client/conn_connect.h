@@ -32,11 +32,13 @@ struct handshake {
     int32_t local_node;
     bool is_cluster;
     bool is_forwarded;
+    uint64_t bus_id; /* see conn_bus_id() */
 };
 
 /**
  * Performs the ApiVersions exchange on a new connection, and routes it if `node` is another broker.
- * Returns 0 or an error, such as BROKER_NOT_AVAILABLE. Blocks: until the deadline.
+ * Through a forwarded socket, it then requests the cluster id. Returns 0 or an error, such as
+ * BROKER_NOT_AVAILABLE. Blocks: until the deadline.
  */
 int conn_handshake(int fd, struct handshake *handshake);
 

@@ -38,7 +38,7 @@ start_watch(struct bus *bus)
 
     pthread_mutex_lock(&bus->broker_page_lock);
     struct metadata_watch *watch = started_watch(bus);
-    int rc = watch ? 0 : metadata_watch_new(&bus->settings, &watch);
+    int rc = watch ? 0 : metadata_watch_new(bus->conn, &bus->settings, &watch);
     /* Release: pairs with started_watch(). */
     atomic_store_explicit(&bus->metadata_watch, watch, memory_order_release);
     pthread_mutex_unlock(&bus->broker_page_lock);
@@ -120,9 +120,10 @@ local_broker_attach(struct bus *bus, int64_t deadline_ns)
 int64_t
 local_broker_metadata_index(const struct bus *bus)
 {
+    /* Two buses may be at the same index, but the routes of one are of no use for the other. */
     const struct metadata_watch *watch = started_watch(bus);
     if (watch && conn_is_forwarded(bus->conn))
-        return metadata_watch_index(watch);
+        return metadata_watch_index(watch) ^ (int64_t)(conn_bus_id(bus->conn) >> 1);
 
     const struct shm_broker_page *page = mapped_page(bus);
     /* Acquire: pairs with busd's store. */

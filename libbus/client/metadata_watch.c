@@ -45,7 +45,8 @@ send_request(void *context)
 }
 
 int
-metadata_watch_new(const struct settings *settings, struct metadata_watch **watch)
+metadata_watch_new(
+    const struct conn *primary, const struct settings *settings, struct metadata_watch **watch)
 {
     struct metadata_watch *created = calloc(1, sizeof *created);
     if (!created)
@@ -53,7 +54,7 @@ metadata_watch_new(const struct settings *settings, struct metadata_watch **watc
     created->task = (struct conn_task){.run = send_request, .context = created};
     atomic_init(&created->index, INT64_MAX);
 
-    int rc = conn_open_routed(settings, -1, &created->conn);
+    int rc = conn_open_routed(primary, settings, -1, &created->conn);
     if (rc < 0) {
         free(created);
         return rc;

@@ -6,12 +6,13 @@
 #ifndef CLIENT_METADATA_WATCH_H
 #define CLIENT_METADATA_WATCH_H
 
-#include "client/settings.h"
+#include "client/conn.h"
 
 struct metadata_watch;
 
 /** Starts a watch. Fails with NO_MEMORY or SYSTEM. Thread: any. Blocks: no. */
-int metadata_watch_new(const struct settings *settings, struct metadata_watch **watch);
+int metadata_watch_new(
+    const struct conn *primary, const struct settings *settings, struct metadata_watch **watch);
 
 /** Stops and frees a watch, which may be NULL. Thread: any. Blocks: until its thread has ended. */
 void metadata_watch_free(struct metadata_watch *watch);

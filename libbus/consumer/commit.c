@@ -52,6 +52,7 @@ struct commit {
     struct commit_request commit_req;
     struct conn *conn; /* borrowed: on which `call` was started; NULL if there is no call */
     uint64_t call;
+    uint64_t bus_id;           /* of the only bus that may get it; see conn_bus_id() */
     int64_t deadline_ns;       /* it is not sent again after this time */
     bool is_final;             /* the result will not change */
     bus_commit_callback *done; /* may be NULL */
@@ -100,7 +101,8 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
 /*
  * Says which log each offset belongs to. The leader epoch lets the next consumer detect truncation
  * (KIP-320). The topic id lets the coordinator reject the offset if the topic was recreated, which
- * can happen at any time before the request arrives. Fails like rewind_check_intact().
+ * can happen at any time before the request arrives. Fails like rewind_check_intact() or
+ * conn_check_bus().
  */
 static int
 identify_logs(struct bus_consumer *consumer, const struct offset_commit_request *request,
@@ -120,7 +122,9 @@ identify_logs(struct bus_consumer *consumer, const struct offset_commit_request 
             &request->topics[0].partitions[found - sorted];
         entry->committed_leader_epoch = reader_leader_epoch(reader, found->offset);
         entry->topic_id = reader->topic_id;
-        int rc = rewind_check_intact(consumer, consumer->readers[i], found->offset);
+        int rc = conn_check_bus(consumer->bus->conn, reader->bus_id);
+        if (rc == 0)
+            rc = rewind_check_intact(consumer, consumer->readers[i], found->offset);
         if (rc < 0)
             return rc;
     }
@@ -338,7 +342,10 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
 static bool
 should_commit(const struct partition_reader *reader, enum commit_scope scope)
 {
-    if (reader->lacks_position || reader_is_deleted(reader))
+    /* The position in a previous bus is not omitted, so that its commit fails. */
+    bool has_left_bus =
+        reader->has_topic_id && reader->bus_id != conn_bus_id(reader->attachment.bus->conn);
+    if (reader->lacks_position || (reader_is_deleted(reader) && !has_left_bus))
         return false;
     if (scope == COMMIT_UNSENT && reader_handled_end(reader) == reader->sent)
         return false;
@@ -463,6 +470,7 @@ commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, 
 
     commit->consumer = consumer;
     commit->count = count;
+    commit->bus_id = conn_bus_id(consumer->bus->conn);
     commit->deadline_ns = consumer_deadline_ns(consumer);
     return commit;
 }
@@ -480,7 +488,8 @@ static int
 send_commit(struct commit *commit, struct conn *conn)
 {
     const struct offset_commit_request *request = &commit->commit_req.request;
-    int rc = conn_start(conn, API_OFFSET_COMMIT, request, on_response, commit, &commit->call);
+    int rc = conn_start_for(
+        conn, commit->bus_id, API_OFFSET_COMMIT, request, on_response, commit, &commit->call);
     if (rc == 0)
         commit->conn = conn;
     return err_prefix(rc, "group %s", request->group_id);

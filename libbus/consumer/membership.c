@@ -104,7 +104,8 @@ connect_to_coordinator(struct membership *membership)
     struct bus *bus = membership->consumer->bus;
     /* A single broker is always the coordinator, and its connection reconnects by itself. */
     if (!router_is_cluster(bus))
-        return membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
+        return membership->conn ? 0
+                                : conn_open(bus->conn, &membership->settings, &membership->conn);
     if (membership->conn && membership->is_coordinator_known)
         return 0;
 
@@ -121,7 +122,9 @@ connect_to_coordinator(struct membership *membership)
     if (node != membership->coordinator)
         close_connection(membership);
     membership->coordinator = node;
-    rc = membership->conn ? 0 : conn_open_routed(&membership->settings, node, &membership->conn);
+    rc = membership->conn
+             ? 0
+             : conn_open_routed(bus->conn, &membership->settings, node, &membership->conn);
     return rc < 0 ? rc : conn_await_attempt(membership->conn, reader_deadline_ns(bus));
 }
 
@@ -475,7 +478,7 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
 
     membership->coordinator = router_local_node(consumer->bus);
     int rc = init_member(membership);
-    return rc < 0 ? rc : conn_open(&membership->settings, &membership->conn);
+    return rc < 0 ? rc : conn_open(consumer->bus->conn, &membership->settings, &membership->conn);
 }
 
 int

@@ -39,6 +39,7 @@ struct bus_lock {
     int64_t token;                 /* -1 until the lock is acquired */
 
     /* Used only during the acquisition. */
+    uint64_t bus_id;        /* the conn_bus_id() at its start */
     int64_t wait_until_ms;  /* for another holder */
     int64_t retry_until_ms; /* for busd */
     int64_t check_table_ms; /* when to check the table again */
@@ -183,8 +184,8 @@ static int
 advance(struct bus_lock *lock)
 {
     uint64_t tenure;
-    int rc = prepare_lease(lock);
-    if (rc < 0)
+    int rc = conn_check_bus(lock->bus->conn, lock->bus_id);
+    if (rc < 0 || (rc = prepare_lease(lock)) < 0)
         return rc;
 
     int state = lease_await(lease_of(lock), STEP_MS, &tenure);
@@ -254,6 +255,7 @@ bus_lock_begin(struct bus *bus, const char *name, const struct bus_config *confi
         return err_no_memory();
     lock->fork_depth = fork_depth;
     lock->bus = bus;
+    lock->bus_id = conn_bus_id(bus->conn);
     lock->token = -1;
     snprintf(lock->name, sizeof lock->name, "%s", name);
     lock->wait_until_ms = timeout_ms < 0 ? INT64_MAX : clock_mono_ms() + timeout_ms;

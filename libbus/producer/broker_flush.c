@@ -33,7 +33,7 @@ broker_flush_add(struct partition_writer *writer, const struct unflushed_range *
 
     struct broker_flush *flush = &writer->broker_flush;
     struct unflushed_range *last = flush->ranges ? flush->ranges->prev : NULL;
-    if (last && last->leader_epoch == range->leader_epoch &&
+    if (last && last->bus_id == range->bus_id && last->leader_epoch == range->leader_epoch &&
         uuid_equal(&last->topic_id, &range->topic_id)) {
         last->end_offset = max_i64(last->end_offset, range->end_offset);
         return 0;
@@ -203,9 +203,12 @@ send_query(struct partition_writer *writer, const struct producer_batch *batch)
 
     /* The partition may have moved to another broker since the append. */
     struct conn *conn;
-    int rc = route_find(writer, &conn);
+    int rc = conn_check_bus(writer->topic->producer->bus->conn, range->bus_id);
     if (rc == 0)
-        rc = conn_start(conn, API_RESOLVE_APPENDS, &request, on_response, writer, &flush->call);
+        rc = route_find(writer, &conn);
+    if (rc == 0)
+        rc = conn_start_for(
+            conn, range->bus_id, API_RESOLVE_APPENDS, &request, on_response, writer, &flush->call);
     if (rc == 0)
         flush->conn = conn;
     return rc;

@@ -36,6 +36,7 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
     }
 
     batch->writer = writer;
+    batch->bus_id = writer->bus_id;
     batch->state = state;
     batch->base_offset = -1;
     batch->log_append_time_ms = -1;

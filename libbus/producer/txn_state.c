@@ -58,6 +58,9 @@ producer_txn_join(struct partition_writer *writer)
 
     pthread_mutex_lock(&producer->lock);
     int rc = txn->phase == TXN_PHASE_OPEN && txn->error == 0 ? 0 : producer_txn_reject(txn);
+    if (rc == 0)
+        rc = conn_check_bus(producer->bus->conn, producer->idempotence.bus_id);
+
     /* The writer's first batch in a transaction starts that epoch's sequence numbers. */
     if (rc == 0 && !producer_txn_has_writer(writer)) {
         own->id_accepted &= own->producer_id == producer->idempotence.producer_id;

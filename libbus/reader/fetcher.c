@@ -259,7 +259,8 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
 
     int rc = 0;
     if (!leader->conn) {
-        rc = conn_open_routed(&run->context->bus->settings, leader->node, &leader->conn);
+        const struct bus *bus = run->context->bus;
+        rc = conn_open_routed(bus->conn, &bus->settings, leader->node, &leader->conn);
         back_off(run, leader, now_ns); /* it connects in the background */
     } else if (now_ns >= leader->backoff.due_ns && (rc = send_request(run, leader, now_ns)) < 0) {
         back_off(run, leader, now_ns);

@@ -244,8 +244,9 @@ send_request(struct latest_feed *feed, struct fetch_request *request)
     feed->is_complete = false;
 
     pthread_mutex_unlock(&feed->lock);
+    const struct bus *bus = feed->context->bus;
     if (rc == 0 && !feed->conn)
-        rc = conn_open_routed(&feed->context->bus->settings, feed->node, &feed->conn);
+        rc = conn_open_routed(bus->conn, &bus->settings, feed->node, &feed->conn);
     if (rc == 0)
         rc = conn_start(feed->conn, API_FETCH, request, on_response, feed, NULL);
     arena_fini(&arena);

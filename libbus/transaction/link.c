@@ -49,7 +49,7 @@ connect_to_coordinator(struct coordinator_link *link, const char *key)
     link->node = node;
 
     if (!link->conn) /* unlike conn_open(), this does not wait for a busd that is stopped */
-        rc = conn_open_routed(&link->bus->settings, node, &link->conn);
+        rc = conn_open_routed(link->bus->conn, &link->bus->settings, node, &link->conn);
     return rc < 0 ? rc : conn_await_attempt(link->conn, deadline_ns);
 }
 
@@ -79,7 +79,8 @@ link_start(struct coordinator_link *link, const char *key, const struct routed_c
     atomic_store_explicit(&link->is_done, 0, memory_order_relaxed);
 
     conn_set_reader(link->conn, CONN_READER_CALLER);
-    rc = conn_start(link->conn, call->api_key, call->request, on_response, link, &link->call);
+    rc = conn_start_for(
+        link->conn, link->bus_id, call->api_key, call->request, on_response, link, &link->call);
     link->attempts += rc == 0;
     return rc;
 }

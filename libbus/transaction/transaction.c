@@ -13,6 +13,7 @@
  *     COMMITTING -> READY       the coordinator has stored the commit
  *     COMMITTING -> PREPARING   the coordinator has rejected it, and an abort must follow
  *     OPEN, PREPARING -> ABORTING -> READY
+ *     READY, OPEN, PREPARING, ABORTING -> NEW   the socket leads to another bus; see check_bus()
  *
  * Any other permanent error of InitProducerId or EndTxn leads to FATAL. A failed batch leaves the
  * phase unchanged and sets txn.error, which rules out a commit.
@@ -87,8 +88,36 @@ fail_call(struct bus_producer *producer, int rc)
     if (rc == -BUS_ERR_TIMED_OUT)
         return err_set(BUS_ERR_TIMED_OUT, "transactional id %.100s: %.320s: %s", producer->txn.id,
             err_text(), hints[producer->txn.phase]);
+    if (rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID && producer->txn.phase == TXN_PHASE_NEW)
+        return rc;
     set_state(producer, TXN_PHASE_FATAL, rc);
     return reject_call(producer);
+}
+
+/*
+ * Fails if the producer's id is from another bus than the one to which the socket now leads. An
+ * open transaction can then only be aborted, and the next one begins with an id from the new bus.
+ */
+static int
+check_bus(const struct bus_producer *producer)
+{
+    return conn_check_bus(producer->bus->conn, producer->idempotence.bus_id);
+}
+
+/* Forgets the producer's id, and directs all further requests to the current bus. */
+static void
+follow_bus(struct bus_producer *producer)
+{
+    struct transaction *calls = producer->txn.calls;
+    uint64_t bus_id = conn_bus_id(producer->bus->conn);
+    link_close(&calls->link);
+    link_close(&calls->input.link);
+    calls->link.bus_id = calls->input.link.bus_id = bus_id;
+
+    pthread_mutex_lock(&producer->lock);
+    producer->idempotence.bus_id = bus_id;
+    pthread_mutex_unlock(&producer->lock);
+    set_state(producer, TXN_PHASE_NEW, 0);
 }
 
 static uint64_t
@@ -133,6 +162,7 @@ static void
 report_id(struct bus_producer *producer)
 {
     struct positions *positions = &producer->bus->positions;
+    positions_remove_name(positions, &producer->txn.calls->name); /* if this is a second bus */
     producer->txn.calls->name.text = producer->txn.id;
     positions_add_name(positions, &producer->txn.calls->name);
     positions_start(positions);
@@ -142,6 +172,9 @@ report_id(struct bus_producer *producer)
 static int
 init_producer_id(struct bus_producer *producer, int64_t deadline_ns)
 {
+    bool is_idle = producer->txn.phase == TXN_PHASE_NEW || producer->txn.phase == TXN_PHASE_READY;
+    if (is_idle && producer->idempotence.bus_id != conn_bus_id(producer->bus->conn))
+        follow_bus(producer);
     if (producer->txn.phase != TXN_PHASE_NEW)
         return producer->txn.phase == TXN_PHASE_FATAL ? reject_call(producer) : 0;
 
@@ -293,6 +326,8 @@ prepare(struct bus_producer *producer, struct bus_consumer *consumer, int64_t de
     if (rc == 0 && consumer && get_failure(producer) == 0)
         rc = txn_input_await(&producer->txn.calls->input, consumer, deadline_ns);
 
+    if (check_bus(producer) < 0) /* this explains any other error */
+        rc = -BUS_ERR_INCONSISTENT_CLUSTER_ID;
     if (rc == -BUS_ERR_TIMED_OUT)
         return fail_call(producer, rc);
     if (rc < 0)
@@ -324,7 +359,12 @@ commit(struct bus_producer *producer, struct bus_consumer *consumer, int64_t dea
      * no EndTxn. */
     if (calls->input.is_stored || count_batches(producer) != calls->batches)
         rc = end_txn(producer, true, deadline_ns);
-    if (rc == -BUS_ERR_TRANSACTION_ABORTABLE) {
+
+    /* The previous bus may have got the commit, unless no attempt was sent. */
+    bool has_lost_bus = rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID;
+    if (has_lost_bus && calls->link.attempts > 0)
+        err_prefix(rc, "the commit may have taken effect");
+    if (rc == -BUS_ERR_TRANSACTION_ABORTABLE || has_lost_bus) {
         set_state(producer, TXN_PHASE_PREPARING, rc);
         return reject_call(producer);
     }
@@ -362,6 +402,12 @@ abort_open(struct bus_producer *producer, int64_t deadline_ns)
 
     if (rc == 0)
         rc = end_txn(producer, false, deadline_ns);
+
+    /* The previous bus aborts the transaction after transaction.timeout.ms. */
+    if (rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID) {
+        follow_bus(producer);
+        return 0;
+    }
     if (rc < 0)
         return fail_call(producer, rc);
     set_state(producer, TXN_PHASE_READY, 0);

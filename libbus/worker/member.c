@@ -108,7 +108,9 @@ connect_to_coordinator(struct share_member *member)
     if (node != member->coordinator)
         conn_close(&member->conn);
     member->coordinator = node;
-    rc = member->conn ? 0 : conn_open_routed(&member->bus->settings, node, &member->conn);
+    rc = member->conn
+             ? 0
+             : conn_open_routed(member->bus->conn, &member->bus->settings, node, &member->conn);
     return rc < 0 ? rc : conn_await_attempt(member->conn, call_deadline_ns(member));
 }
 

@@ -1020,6 +1020,7 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     created->context.readers = readers;
     created->context.poll_word = poll_word;
     created->context.local_node = -1;
+    created->context.bus_id = conn_bus_id(readers->bus->conn);
     /* A record of an earlier subscription must not match a job of this one. No job takes less than
      * a nanosecond, so ids that start at the clock are above all earlier ones. */
     created->context.last_job_id = (uint64_t)clock_mono_ns();

@@ -17,6 +17,7 @@ from ._client import (
     OFFSET_INVALID,
     PARTITION_ANY,
     ErrorCode,
+    bus_check,
     Path,
     TopicPartition,
     check_callback,
@@ -567,9 +568,11 @@ class Producer(ReopeningClient):
 
     def _defer(self, delivery: LoopResult[Delivery], *record: Any) -> None:
         """Has the thread call produce(), which can wait for busd, for a lock or for space."""
+        check_bus = bus_check(self._connection)
 
         def produce() -> None:
             try:
+                check_bus()
                 self.produce(*record)
             except BaseException as error:
                 delivery.set(error)

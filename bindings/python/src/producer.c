@@ -435,8 +435,13 @@ message_cost(const struct bus_message *message)
 static struct bus_topic *
 enter_with_space(struct producer *self, PyObject *name)
 {
+    uint64_t identity = connection_get_bus(self->connection);
     for (int64_t until_ms = 0;;) {
         struct bus_topic *topic = producer_enter_topic(self, name);
+        if (topic && !connection_check_bus(self->connection, identity)) {
+            producer_leave(self);
+            return NULL;
+        }
         if (!topic || has_space(self))
             return topic;
         producer_leave(self);

@@ -42,7 +42,7 @@ set_up(void)
 {
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
     struct settings settings = settings_for(fake.path);
-    CU_ASSERT_EQUAL_FATAL(conn_open(&settings, &conn), 0);
+    CU_ASSERT_EQUAL_FATAL(conn_open(NULL, &settings, &conn), 0);
 }
 
 static void
@@ -94,13 +94,13 @@ static void
 test_no_listener(void)
 {
     struct settings settings = settings_for("/tmp/shmbus-nobody/bus.sock");
-    CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
+    CU_ASSERT_EQUAL(conn_open(NULL, &settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "/tmp/shmbus-nobody/bus.sock"));
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "BUS_SOCKET or socket.path"));
 
     /* This path exists, but is not a socket. */
     settings = settings_for("/dev/null");
-    CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
+    CU_ASSERT_EQUAL(conn_open(NULL, &settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
 }
 
 static void

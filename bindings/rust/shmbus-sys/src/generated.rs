@@ -833,6 +833,7 @@ extern "C" {
     pub fn bus_open(config: *const bus_config, bus: *mut *mut bus) -> c_int;
     pub fn bus_close(bus: *mut *mut bus);
     pub fn bus_connected(bus: *const bus) -> bool;
+    pub fn bus_identity(bus: *const bus) -> u64;
     pub fn bus_on_log(bus: *mut bus, callback: bus_log_callback, context: *mut c_void);
     pub fn bus_record_get_header(record: *const bus_record, index: i32, header: *mut bus_record_header) -> c_int;
     pub fn bus_record_next_header(copy: *mut bus_record, header: *mut bus_record_header) -> c_int;
