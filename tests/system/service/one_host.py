@@ -83,7 +83,8 @@ class Service:
         advance()
         caller.kill()
         started = runs()
-        assert started == sorted(started) and caller.err() == "", caller.tail()
+        errors = [line for line in caller.err().splitlines() if " to busd at " not in line]
+        assert started == sorted(started) and not errors, caller.tail()
 
 
 @pytest.fixture(scope="module")

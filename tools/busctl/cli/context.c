@@ -5,6 +5,7 @@
 
 #include "busctl/cli/command.h"
 #include "busctl/output/stdout.h"
+#include "text/connection_log.h"
 #include "text/other_layout.h"
 #include "text/units.h"
 
@@ -54,10 +55,22 @@ ctl_note(const struct ctl *ctl, const char *format, ...)
     fputc('\n', stderr);
 }
 
+static bool
+starts_with(const char *text, const char *prefix)
+{
+    return strncmp(text, prefix, strlen(prefix)) == 0;
+}
+
+static bool
+concerns_connection(const char *message)
+{
+    return starts_with(message, CONNECTION_LOST_TEXT) || starts_with(message, CONNECTION_BACK_TEXT);
+}
+
 void
 ctl_print_warning(void *ctl, enum bus_log_level level, const char *message)
 {
-    if (level <= BUS_LOG_WARNING)
+    if (level <= BUS_LOG_WARNING || concerns_connection(message))
         ctl_note(ctl, "%s", message);
 }
 
@@ -216,15 +229,18 @@ ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 }
 
 /*
- * Prints the first warning that busd has another layout of the shared memory. Other log messages
- * are ignored, because the commands report those events in their own words. Thread: any, so stdout
- * is not flushed.
+ * Prints the loss and the return of the connection, so that a command which waits for busd does not
+ * look idle. Also prints the first warning that busd has another layout of the shared memory. Other
+ * log messages are ignored, because the commands report those events in their own words. Thread:
+ * any, so stdout is not flushed.
  */
 static void
-warn_of_other_layout(void *context, enum bus_log_level level, const char *message)
+print_log(void *ctl, enum bus_log_level level, const char *message)
 {
     static atomic_flag has_warned = ATOMIC_FLAG_INIT;
-    (void)context;
+    if (concerns_connection(message))
+        ctl_note(ctl, "%s", message);
+
     /* Relaxed: the flag publishes nothing. */
     if (level <= BUS_LOG_WARNING && strstr(message, OTHER_LAYOUT_TEXT) &&
         !atomic_flag_test_and_set_explicit(&has_warned, memory_order_relaxed))
@@ -237,7 +253,7 @@ ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **
     int rc = ctl_open_bus(ctl, config, bus);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, ctl->socket);
-    bus_on_log(*bus, warn_of_other_layout, NULL);
+    bus_on_log(*bus, print_log, (void *)(uintptr_t)ctl);
     return CTL_OK;
 }
 

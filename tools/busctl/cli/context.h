@@ -37,7 +37,10 @@ int ctl_fail(const struct ctl *ctl, const char *format, ...) __attribute__((form
 /** Like ctl_fail(), for an invalid command line; adds a pointer to --help. Returns CTL_USAGE. */
 int ctl_usage(const struct ctl *ctl, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** A callback for bus_on_log() that prints warnings. Its context is a `struct ctl`. Thread: any. */
+/**
+ * A callback for bus_on_log() that prints warnings, and the return of the connection. Its context
+ * is a `struct ctl`. Thread: any.
+ */
 void ctl_print_warning(void *ctl, enum bus_log_level level, const char *message);
 
 /** Prints a notice on stderr in the format of ctl_fail(). */

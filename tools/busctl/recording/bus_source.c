@@ -555,10 +555,10 @@ begin_round(struct bus_source *source)
         rc = schedule_grown_partitions(source);
 
     /* The next round retries after a temporary error, but the last round has no successor. An
-     * outage gets only one notice. */
+     * error gets only one notice, and the loss of the connection has its own. */
     if (rc < 0 && (source->round == LAST_ROUND || !bus_err_retriable(rc)))
         return rc;
-    if (rc < 0 && !source->is_disconnected)
+    if (rc < 0 && !source->is_disconnected && bus_connected(source->bus))
         source_note(&source->base, "%s: trying again", bus_error());
     source->is_disconnected = rc < 0;
     return SOURCE_IDLE;

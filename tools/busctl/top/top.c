@@ -156,6 +156,8 @@ connect_with_short_timeout(struct ctl *ctl, struct bus **bus)
     bus_config_set(config, "request.timeout.ms", REQUEST_TIMEOUT_TEXT);
     bus_config_set(config, "reconnect.backoff.max.ms", RECONNECT_MAX_TEXT);
     int code = ctl_connect_with(ctl, config, bus);
+    if (code == CTL_OK) /* a message would garble the screen, which shows an outage itself */
+        bus_on_log(*bus, NULL, NULL);
     bus_config_free(&config);
     return code;
 }
