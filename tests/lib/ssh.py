@@ -31,9 +31,9 @@ MOUNTS = 'mount --bind "$0" /etc/passwd; mount -t tmpfs run /run; mkdir -m 755 /
 
 
 class Laptop(harness.Bus):
-    def __init__(self, device):
+    def __init__(self, device, **sshd_options):
         super().__init__()
-        self.device = device
+        self.device, self.sshd_options = device, sshd_options
         self.network, self.device_network = cluster.Network(), cluster.Network()
         self.ssh = None
 
@@ -67,6 +67,7 @@ class Laptop(harness.Bus):
 
     def _start_sshd(self, key):
         options = {"HostKey": key, "AuthorizedKeysFile": f"{key}.pub", "StrictModes": "no"}
+        options.update(self.sshd_options)
 
         # Since OpenSSH 9.8, sshd consists of several programs.
         for part in "session", "auth":

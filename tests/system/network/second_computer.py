@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Follows docs/how-to/second-computer.md, with each host in its own network namespace."""
 
+import contextlib
+import ctypes
 import os
+import pathlib
 import re
 import shutil
+import socket
 import subprocess
 import sys
 
@@ -16,6 +20,7 @@ pytestmark = ssh.NEEDS
 
 SECTIONS = how_to.sections(how_to.read("second-computer"))
 HAS_PYTHON_BINDING = os.environ.get("HAVE_PYTHON_BINDING", "yes") == "yes"
+SYS_PIDFD_GETFD = 438
 
 
 def environment(host):
@@ -46,12 +51,13 @@ def run_line(host, line, shown):
         how_to.check_output(host.run(*shell, line, env=env), shown)
 
 
-def follow(laptop, title):
+def follow(laptop, title, alive_interval=5):
     robot, text = laptop.device, SECTIONS[title]
     for old, new in (
         ("$ ssh ", f"$ ssh -F {laptop.ssh_config} "),
         (" python3 ", f" {sys.executable} "),
         ("/run/shmbus/bus.sock", str(robot.socket)),
+        ("ServerAliveInterval=5", f"ServerAliveInterval={alive_interval}"),
         ("~/robot-bus", str(laptop.data)),
         ("robot:9192", f"{ssh.DEVICE_ADDRESS}:9192"),
         ("laptop:9192", f"{ssh.LAPTOP_ADDRESS}:9192"),
@@ -124,6 +130,48 @@ def test_joystick_goes_on(bus):
         assert stored() == sorted(set(stored()))
         assert {*stored(), *dropped()} == set(sent)
         assert "waiting: out-of-order" not in joystick.err()
+
+
+def programs(network):
+    """Returns the names of the processes in a network namespace."""
+    names = []
+    for process in pathlib.Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended
+            if os.path.samestat((process / "ns/net").stat(), os.fstat(network.fd)):
+                names.append((process / "comm").read_text().strip())
+    return names
+
+
+def sends_without_delay(laptop, network):
+    """Returns whether the only TCP connection in a network namespace has TCP_NODELAY."""
+    with network.entered():
+        listed = laptop.run("ss", "--tcp", "--processes", "state", "established").stdout
+    pid, fd = map(int, re.search(r"pid=(\d+),fd=(\d+)", listed).groups())
+
+    with open(os.pidfd_open(pid)) as process:
+        copy = ctypes.CDLL(None).syscall(SYS_PIDFD_GETFD, process.fileno(), fd, 0)
+    with socket.socket(fileno=copy) as connection:
+        return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+
+def test_ssh_command(bus):
+    """The ssh command delays no small packets, ends when the robot is silent, and leaves nothing
+    running there."""
+    bus.start()
+    with ssh.Laptop(bus, ClientAliveInterval=2) as laptop:
+        follow(laptop, "ssh", alive_interval=2)
+        for network in laptop.network, laptop.device_network:
+            harness.until(lambda: sends_without_delay(laptop, network), "TCP_NODELAY")
+        harness.until(lambda: "sleep" in programs(laptop.device_network), "the session")
+        assert "ssh" in programs(laptop.network)
+
+        laptop.leave_network()
+        harness.until(lambda: "ssh" not in programs(laptop.network), "the end of ssh")
+        listener = ["unshare", "sshd"]
+        harness.until(
+            lambda: sorted(programs(laptop.device_network)) == sorted(listener),
+            "the end of the session",
+        )
 
 
 def test_host_without_roles(bus):
