@@ -45,6 +45,10 @@ class TestPage:
 
     def test_plot_and_button(self, bus, port):
         """The page plots a sensor that starts later, calls its service, and shows when it ends."""
+
+        def steps(page):
+            return page.evaluate("plot.getAttribute('d') ?? ''")
+
         with browser.Browser() as page:
             page.open(f"http://127.0.0.1:{port}/")
             page.click("button[value=on]")
@@ -52,13 +56,17 @@ class TestPage:
 
             device = start(bus, "device")
             wait_for_service(port)
-            page.until(lambda: page.evaluate("plot.points.length") > 5, "a plot")
+            page.until(lambda: steps(page).count("L") > 5, "a plot")
             page.click("button[value=on]")
             page.wait_for_text("The heater is on.")
             page.until(lambda: re.search(r"Temperature: [3-6]\d", page.text()), "the heat")
 
             device.kill()
             page.wait_for_text("no data")
+
+            # The line has a gap where the sensor has stopped.
+            start(bus, "device")
+            page.until(lambda: re.search("L.*M.*L", steps(page)), "a second line")
 
 
 def test_other_sites(bus, port):
