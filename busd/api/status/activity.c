@@ -28,6 +28,8 @@ enum {
     FETCH_TOPIC_IDS_FROM_VERSION = 13,
     /* Readers go on while busd is down. By default, they reconnect and report within 3 s. */
     READERS_KNOWN_AFTER_MS = 4000,
+    /* An idle forwarded reader repeats its AttachBroker after 30 s; see attach_broker.c. */
+    FORWARDED_SILENCE_MS = 45000,
 };
 
 static void
@@ -170,6 +172,7 @@ activity_note_request(const struct api_request *r)
     }
 
     struct activity *activity = session->activity;
+    activity->heard_ms = request_now_ms(r);
     set_name(&activity->client_id, r->header.client_id);
 
     switch (r->header.api_key) {
@@ -318,6 +321,32 @@ may_read(const struct activity *activity, const struct topic_image *topic)
     return HASH_COUNT(activity->usages) >= SESSION_USAGES_MAX;
 }
 
+/** Returns true if two sessions belong to the same forwarded process. */
+static bool
+is_same_forwarded_client(const struct session *a, const struct session *b)
+{
+    int32_t a_node = a->remote ? a->remote->node : -1, b_node = b->remote ? b->remote->node : -1;
+    return a_node == b_node && a->pid == b->pid && a->forwarded_pid == b->forwarded_pid;
+}
+
+/**
+ * Returns true if a forwarded client has probably left the network, after which sshd may keep its
+ * connections open for many minutes. A live client can be silent on some of its connections, so a
+ * request on any of them counts.
+ */
+static bool
+has_vanished(const struct api_request *r, const struct activity *client)
+{
+    int64_t since_ms = request_now_ms(r) - FORWARDED_SILENCE_MS;
+    if (!client->session->is_forwarded || client->heard_ms > since_ms)
+        return false;
+
+    for (const struct activity *a = r->api->activities; a; a = a->next)
+        if (a->heard_ms > since_ms && is_same_forwarded_client(a->session, client->session))
+            return false;
+    return true;
+}
+
 int
 handle_find_readers(struct api_request *r)
 {
@@ -329,12 +358,12 @@ handle_find_readers(struct api_request *r)
     if (rc < 0)
         return HANDLED_DONE;
 
-    /* The answer is no only if that is certain. A reader may be unknown because the table is full,
-     * or because busd has only just started. */
+    /* A reader may be unknown because the table is full, or because busd has only just started.
+     * The answer must then be yes. */
     out->may_have_readers = r->api->usage_count >= USAGES_MAX ||
                             request_now_ms(r) - r->api->started_ms < READERS_KNOWN_AFTER_MS;
     for (const struct activity *a = r->api->activities; a && !out->may_have_readers; a = a->next)
-        out->may_have_readers = may_read(a, topic);
+        out->may_have_readers = may_read(a, topic) && !has_vanished(r, a);
 
     /* The client does not query a broker behind a firewall, whose programs may still be reading. */
     const struct metadata_image *image = request_cluster(r);

@@ -48,6 +48,7 @@ struct activity {
     int references;
     char *client_id, *group;        /* owned, and possibly shortened; NULL if unknown */
     int64_t since_ms, fetched_ms;   /* monotonic: the first request, and the last Fetch */
+    int64_t heard_ms;               /* monotonic: the last request */
     struct partition_usage *usages; /* owned; hash table */
     struct held_memory held;        /* the worst of the last report; zeroed if none */
     struct buf names;               /* see api/status/renewal.h */

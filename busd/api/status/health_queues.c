@@ -3,6 +3,7 @@
  */
 #include "api/status/health_survey.h"
 #include "metadata/group_settings.h"
+#include "metadata/origin.h"
 #include "mover/movers.h"
 #include "partition/log_cache.h"
 #include "partition/loss_marks.h"
@@ -21,6 +22,10 @@ add_problem(void *context, const struct share_key *key, enum share_problem probl
     struct survey *s = found->survey;
     const struct topic_image *topic = image_find_topic_by_id(s->image, &key->topic_id);
     if (!topic || !viewer_sees_topic(&s->viewer, topic))
+        return;
+
+    /* The caller of a request that no server has taken gets an error, so that is no silent loss. */
+    if (problem == SHARE_PROBLEM_EXPIRED && origin_is_service(s->image, topic))
         return;
 
     bool is_named = viewer_sees_group(&s->viewer, key->group, false);

@@ -208,6 +208,22 @@ def test_long_request(bus):
     assert fast.stop() == 0, fast.tail()
 
 
+def test_expired_request(bus):
+    """A request that retention deletes after its timeout is no loss for health."""
+    server = serve(bus, "expiring")
+    bus.busctl(*PATIENT, "expiring", "a")
+    assert server.stop() == 0, server.tail()
+
+    bus.busctl("produce", "expiring", stdin=("x" * 300000 + "\n") * 20)
+    assert bus.partitions("expiring")[0]["start_offset"] > 1
+    assert "expiring" not in bus.problem("unread_records_deleted")
+
+    server = serve(bus, "expiring")
+    bus.busctl(*PATIENT, "expiring", "b")
+    assert "expiring" not in bus.problem("unread_records_deleted")
+    assert server.stop() == 0, server.tail()
+
+
 def test_abandoned(bus):
     """A deleted request ends even without a timeout."""
     run("abandoned", bus, bus)

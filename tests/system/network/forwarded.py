@@ -10,6 +10,7 @@ import sys
 import threading
 
 import cluster
+import gateway
 import group_member
 import harness
 import pytest
@@ -197,6 +198,96 @@ def test_rights(bus):
         assert laptop.busctl("consume", "-e", "public").stdout == "news\n"
         done = laptop.busctl("consume", "-e", "secret", check=False)
         harness.expect_failure(done, 1, "not authorized")
+
+
+def test_other_account(single, bus):
+    """A producer goes on with another bus, on which it has another account."""
+    bus.start()
+    bus.directory.chmod(0o755)
+    for device in single, bus:
+        device.busctl("topic", "create", "wheels", "-c", "flush.on.ack=false")
+
+    with connected(single) as laptop:
+        producer = start(laptop, "produce", "wheels", stdin=subprocess.PIPE)
+        write_line(producer, "first")
+        # This response follows the producer's acknowledgement through ssh.
+        assert laptop.busctl("consume", "-c", 1, "wheels").stdout == "first\n"
+
+        laptop.disconnect()
+        laptop.device = bus
+        laptop.connect("guest")
+        producer.wait_for_line(".*now another bus")
+        write_line(producer, "second")
+        producer.popen.stdin.close()
+        assert producer.wait() == 0, producer.tail()
+        assert bus.busctl("consume", "-e", "wheels").stdout == "second\n"
+
+
+def test_commands_report_outage(bus):
+    """Each command that follows or waits reports the loss of busd, and its return."""
+    bus.start()
+    bus.busctl("topic", "create", "stream")
+    bus.busctl("queue", "create", "jobs")
+    bus.busctl("produce", "jobs", stdin="ready\n")
+    bus.busctl("table", "create", "params")
+    bus.busctl("table", "put", "params", "state", "ready")
+
+    with connected(bus) as laptop:
+        commands = []
+
+        def run(*arguments, until=None):
+            commands.append(start(laptop, *arguments, stdin=subprocess.PIPE))
+            write_line(commands[-1], "ready")
+            if until:
+                commands[-1].wait_for_line(until)
+
+        recording = laptop.directory / "stream.mcap"
+        run("export", "--follow", "--output", recording, "stream")
+        harness.until(recording.exists, "the recording")
+        run("produce", "stream")
+        run("consume", "stream", until="ready")
+        run("consume", "-G", "viewers", "stream", until="ready")
+        run("cluster", "log", "--follow", until="params")
+        run("table", "watch", "params", until="ready")
+        run("work", "--print", "jobs", until="ready")
+        run("reply", "echo", until="serving")
+        wait_for_reply(laptop, "echo")
+        run("request", "-t", "1m", "echo", until="ready")
+        run("lock", "--ttl", "10m", "arm", "--", "cat", until="ready")
+
+        laptop.disconnect()
+        for command in commands:
+            command.wait_for_line(".*: lost the connection to busd at")
+        laptop.connect()
+        for command in commands:
+            command.wait_for_line(".*: reconnected to busd at")
+
+
+def test_vanished_server(bus):
+    """A forwarded server that is silent for 45 s no longer counts. One that is only idle does."""
+    host = gateway.Host(bus)
+    host.boot()
+
+    def has_server(service):
+        done = bus.busctl("request", "-t", "1ms", service, "ping", check=False)
+        return "no responders" not in done.stderr
+
+    with connected(bus) as laptop, connected(bus) as vanishing:
+        start(vanishing, "reply", "planner")
+        wait_for_reply(bus, "planner")
+
+        # A consumer outside a share group sends nothing on the connection that names its topic.
+        bus.busctl("topic", "create", "idle", "idle.replies")
+        start(laptop, "consume", "idle")
+        host.let_pass(10)  # busd no longer expects readers to return after its start
+        harness.until(lambda: has_server("idle"), "the reader")
+
+        vanishing.leave_network()
+        host.let_pass(20)
+        assert has_server("planner")
+        host.let_pass(30)
+        harness.until(lambda: not has_server("planner"), "the end of the server")
+        harness.until(lambda: has_server("idle"), "a request of the reader")
 
 
 @pytest.mark.parametrize("days", [-1, 1])
