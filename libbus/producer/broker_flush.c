@@ -18,6 +18,8 @@
  */
 enum { CHECK_MS = 1000 };
 
+enum { PAUSE_US_MIN = 50 }; /* between the queries of a flush */
+
 bool
 broker_flush_may_defer(const struct partition_writer *writer)
 {
@@ -62,6 +64,7 @@ add_batch(struct partition_writer *writer)
         return NULL;
     }
 
+    batch->flush_started_ns = clock_mono_ns();
     batch->reports_failure = writer->topic->producer->delivered != NULL;
     producer_batch_set_state(batch, BATCH_CONFIRMING);
     return batch;
@@ -154,6 +157,18 @@ parse_response(const struct partition_writer *writer, const struct conn_response
     return rc;
 }
 
+/*
+ * busd responds in order, so a query that waited there for the flush would hold up the responses
+ * for all other records. The writer repeats it instead. The pauses grow, so that they prolong a
+ * flush by about an eighth on any disk.
+ */
+static int64_t
+pause_ns(const struct producer_batch *batch, int64_t now_ns)
+{
+    int64_t max_ns = writer_settings(batch->writer)->retry_backoff_ms * NS_PER_MS;
+    return PAUSE_US_MIN * 1000 + min_i64((now_ns - batch->flush_started_ns) / 8, max_ns);
+}
+
 /* Applies the result of a query about the oldest range, or of the attempt to send one. */
 static void
 apply_result(struct partition_writer *writer, int rc, int64_t now_ns)
@@ -170,7 +185,7 @@ apply_result(struct partition_writer *writer, int rc, int64_t now_ns)
     /* busd never repeats a flush that has failed, so a storage error is final. */
     if (rc < 0 && bus_err_retriable(rc) && rc != -BUS_ERR_KAFKA_STORAGE_ERROR) {
         if (batch)
-            batch->retry_ns = now_ns + writer_settings(writer)->retry_backoff_ms * NS_PER_MS;
+            batch->retry_ns = now_ns + pause_ns(batch, now_ns);
         return;
     }
 
@@ -178,27 +193,49 @@ apply_result(struct partition_writer *writer, int rc, int64_t now_ns)
     if (rc < 0 || is_deleted || flush->ranges->end_offset == flush->queried_end)
         remove_oldest_range(flush);
 
-    if (rc < 0 && !batch)
-        batch = add_batch(writer);
-    if (batch && (rc < 0 || flush->completes_batch))
+    /* A failure is reported once, even if no flush is waiting. */
+    if (rc < 0 && (batch || (batch = add_batch(writer))))
         producer_batch_complete(batch, rc);
+
+    for (int i = 0; rc == 0 && i < flush->covered_batches; i++)
+        producer_batch_complete(find_due_batch(writer), 0);
+    flush->covered_batches = 0;
 }
 
-/* Queries the leader about the oldest range. For a `batch`, the leader flushes the log first. */
+/*
+ * Chooses the end of the records that the next queries are about. It then stays until they succeed,
+ * or a steady stream of records would always be ahead of the flush.
+ */
+static void
+choose_target(struct partition_writer *writer)
+{
+    struct broker_flush *flush = &writer->broker_flush;
+    flush->queried_end = flush->ranges->end_offset;
+    if (flush->ranges->next)
+        return;
+
+    /* One flush serves all calls of bus_flush() whose records have been acknowledged by now. */
+    for (const struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
+        if (batch->state != BATCH_CONFIRMING && batch->state != BATCH_DONE)
+            break;
+        flush->covered_batches += batch->state == BATCH_CONFIRMING;
+    }
+}
+
+/* Queries the leader about the oldest range. For a `batch`, that starts a flush of the log. */
 static int
 send_query(struct partition_writer *writer, const struct producer_batch *batch)
 {
     struct broker_flush *flush = &writer->broker_flush;
     const struct unflushed_range *range = flush->ranges;
-    flush->queried_end = range->end_offset;
-    flush->completes_batch = batch && !range->next;
+    if (flush->covered_batches == 0)
+        choose_target(writer);
 
     const struct resolve_appends_request request = {.topic_id = range->topic_id,
         .partition = writer->partition,
         .leader_epoch = range->leader_epoch,
-        .end_offset = range->end_offset,
-        .base_offset = range->end_offset,
-        .max_wait_ms = batch ? (int32_t)writer_settings(writer)->request_timeout_ms : 0,
+        .end_offset = flush->queried_end,
+        .base_offset = flush->queried_end,
         .defers_flush = !batch};
 
     /* The partition may have moved to another broker since the append. */
@@ -270,6 +307,7 @@ broker_flush_clear(struct partition_writer *writer)
         flush->conn = NULL;
     }
 
+    flush->covered_batches = 0;
     while (flush->ranges)
         remove_oldest_range(flush);
 }

@@ -39,11 +39,11 @@ struct broker_flush {
     struct unflushed_range *ranges; /* owned; the oldest first, and usually only one */
     int64_t query_ns;               /* when the next query is due */
 
-    /* The query about the oldest range. */
+    /* The query about the oldest range, which is repeated until the flush has ended. */
     struct conn *conn; /* on which it is in flight, or NULL */
     uint64_t call;
     int64_t queried_end;
-    bool completes_batch; /* it covers all that the batch at the head of the queue waits for */
+    int covered_batches; /* the first batches in BATCH_CONFIRMING that its success completes */
 
     /* Under producer->lock. */
     bool has_response;

@@ -76,6 +76,7 @@ struct producer_batch {
     int64_t deadline_ns;            /* delivery.timeout.ms */
     int64_t retry_ns;               /* earliest time of the next attempt */
     uint64_t bus_id;                /* of the only bus that may get it; see conn_bus_id() */
+    int64_t flush_started_ns;       /* in BATCH_CONFIRMING */
     struct conn *conn;              /* on which it is in flight */
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */

@@ -33,12 +33,13 @@ request_deadline_ns(const struct partition_writer *writer)
 
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 
-/** What busd requires of a batch. A field is 0 or false if busd did not report the setting. */
+/** What busd requires of a batch. A setting that busd did not report has no limit here. */
 struct broker_limits {
-    uint32_t max_batch;     /* the topic's max.message.bytes */
-    uint32_t max_request;   /* socket.request.max.bytes */
-    bool needs_key;         /* cleanup.policy includes "compact" */
-    bool checks_timestamps; /* message.timestamp.before.max.ms or after.max.ms is set */
+    uint32_t max_batch;    /* the topic's max.message.bytes, or 0 */
+    uint32_t max_request;  /* socket.request.max.bytes, or 0 */
+    bool needs_key;        /* cleanup.policy includes "compact" */
+    int64_t before_max_ms; /* message.timestamp.before.max.ms, or INT64_MAX */
+    int64_t after_max_ms;  /* message.timestamp.after.max.ms, or INT64_MAX */
 };
 
 /* Creates a builder for batches of up to `max_batch` bytes, or more before compression. */
@@ -102,8 +103,10 @@ parse_setting(const char *name, const char *value, struct broker_limits *limits)
         limits->max_request = parse_size(value);
     else if (strcmp(name, "cleanup.policy") == 0)
         limits->needs_key = strstr(value, "compact") != NULL;
-    else
-        limits->checks_timestamps |= strtoll(value, NULL, 10) != INT64_MAX;
+    else if (strcmp(name, "message.timestamp.before.max.ms") == 0)
+        limits->before_max_ms = strtoll(value, NULL, 10);
+    else if (strcmp(name, "message.timestamp.after.max.ms") == 0)
+        limits->after_max_ms = strtoll(value, NULL, 10);
 }
 
 /* Returns 0, or fails as conn_call() does. */
@@ -132,7 +135,7 @@ request_limits(struct bus *bus, const char *topic, unsigned flags, int64_t deadl
     struct describe_configs_request request = {.resources = resources, .resources_count = 2};
 
     struct conn_response *response;
-    *limits = (struct broker_limits){0};
+    *limits = (struct broker_limits){.before_max_ms = INT64_MAX, .after_max_ms = INT64_MAX};
     int rc = conn_call(
         bus->conn, API_DESCRIBE_CONFIGS, &request, flags | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
@@ -195,7 +198,10 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
         max = writer->has_builder ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
 
     writer->limits.needs_key = limits.needs_key;
-    writer->limits.checks_timestamps = limits.checks_timestamps;
+    writer->limits.timestamp_before_max_ms = limits.before_max_ms;
+    writer->limits.timestamp_after_max_ms = limits.after_max_ms;
+    writer->limits.checks_timestamps =
+        limits.before_max_ms < INT64_MAX || limits.after_max_ms < INT64_MAX;
 
     int rc = init_builder(writer, max);
     if (rc == 0 && limits.max_batch > 0) /* busd might reject each batch that grew to a guess */
@@ -221,6 +227,16 @@ writer_is_compacted(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
     return writer_control_flags(writer) & SHM_FLAG_COMPACTED;
+}
+
+bool
+writer_expects_rejection(const struct partition_writer *writer, int64_t timestamp_ms)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    int64_t ahead_ms = max_i64(timestamp_ms, 0) - clock_wall_coarse_ms();
+    return ahead_ms > writer->limits.timestamp_after_max_ms ||
+           -ahead_ms > writer->limits.timestamp_before_max_ms;
 }
 
 int

@@ -14,9 +14,11 @@ enum { REQUEST_OVERHEAD_BYTES = 1024 }; /* allowance for the rest of a Produce r
 
 /** Protected by the writer lock. */
 struct writer_limits {
-    uint32_t max_batch;        /* max.message.bytes when the builder was created */
-    uint32_t max_grown;        /* to which a waiting batch may grow; 0: it may not */
-    uint32_t max_request;      /* busd's socket.request.max.bytes; 0: unknown */
+    uint32_t max_batch;   /* max.message.bytes when the builder was created */
+    uint32_t max_grown;   /* to which a waiting batch may grow; 0: it may not */
+    uint32_t max_request; /* busd's socket.request.max.bytes; 0: unknown */
+    /* Via broker: how far a timestamp may be from busd's clock, if `checks_timestamps`. */
+    int64_t timestamp_before_max_ms, timestamp_after_max_ms;
     bool needs_key;            /* the topic is compacted */
     bool checks_timestamps;    /* via broker: busd may reject a record for its timestamp */
     bool is_stale;             /* via broker: the limits may have changed */
@@ -63,6 +65,12 @@ void writer_invalidate_limits(struct partition_writer *writer);
  * when the batch was started. Writer lock held, direct mode.
  */
 bool writer_is_compacted(const struct partition_writer *writer);
+
+/**
+ * Returns true if busd will probably reject a record with this timestamp. That is not certain,
+ * because its clock may differ. Writer lock held.
+ */
+bool writer_expects_rejection(const struct partition_writer *writer, int64_t timestamp_ms);
 
 /** Sets and returns the INVALID_RECORD error for a record without a key. */
 int writer_reject_null_key(const struct partition_writer *writer);

@@ -31,6 +31,7 @@ struct report {
     struct report *next;
     long long token;        /* identifies the callback; 0 for send() */
     _Atomic int references; /* for send(): the caller, which may be interrupted, and libbus */
+    sem_t is_ready;         /* for send(): posted when the following fields are set */
     struct bus_delivery delivery;
     char *error_text; /* owned; may be NULL */
 };
@@ -53,15 +54,17 @@ static _Thread_local struct report *expected_report;
 static void
 report_free(struct report *report)
 {
-    if (report)
-        free(report->error_text);
+    if (!report)
+        return;
+    sem_destroy(&report->is_ready);
+    free(report->error_text);
     free(report);
 }
 
 static void
 report_release(struct report *report)
 {
-    /* Acq_rel: pairs with the other owner's call, and with the load in await_report(). */
+    /* Acq_rel: pairs with the other owner's call. */
     if (atomic_fetch_sub_explicit(&report->references, 1, memory_order_acq_rel) == 1)
         report_free(report);
 }
@@ -109,12 +112,14 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     if (report != &no_report) {
         report->delivery = *delivery;
         report->error_text = delivery->error < 0 ? strdup(bus_error()) : NULL;
-        if (report == expected_report)
+        if (report == expected_report) {
             expected_report = NULL;
-        else if (report->token != 0)
+        } else if (report->token != 0) {
             queue_report(self, report);
-        else
+        } else {
+            sem_post(&report->is_ready);
             report_release(report);
+        }
     } else if (delivery->error < 0) {
         keep_first_error(self, delivery->error);
     }
@@ -550,20 +555,22 @@ queue_messages(struct producer *self, PyObject *name, const struct bus_message *
     return accepted;
 }
 
-/* Flushes until libbus has reported the record of a send(), and returns the report. */
+/* Waits until libbus has reported the record of a send(), and returns the report. */
 static PyObject *
 await_report(struct producer *self, struct report *report)
 {
-    /* Acquire: pairs with report_release() in on_delivery(). */
-    while (atomic_load_explicit(&report->references, memory_order_acquire) > 1) {
-        bool is_done;
-        if (self->state == PRODUCER_CLOSED && self->forks == fork_count)
-            yield_briefly(); /* another thread's close is about to report the record */
-        else if (!flush_slice(self, SEND_SLICE_MS, &is_done))
+    if (sem_trywait(&report->is_ready) == 0)
+        return report_to_tuple(report);
+
+    /* Only a flush sends a batch that lingers. It also puts the records of all other topics on the
+     * disk, so it is avoided otherwise. A close by another thread does the same. */
+    bool is_done;
+    if (self->lingers && self->state != PRODUCER_CLOSED && !flush_slice(self, 0, &is_done))
+        return NULL;
+
+    while (!semaphore_wait(&report->is_ready, WAIT_SLICE_MS))
+        if (PyErr_CheckSignals() < 0 || !check_not_inherited(self->forks))
             return NULL;
-        if (PyErr_CheckSignals() < 0)
-            return NULL;
-    }
     return report_to_tuple(report);
 }
 
@@ -590,6 +597,7 @@ parse_send(PyObject *args, struct send_call *call)
         if (!call->report)
             return PyErr_NoMemory();
         *call->report = (struct report){.token = call->token, .references = 2};
+        sem_init(&call->report->is_ready, 0, 0);
     }
 
     call->outgoing.message.opaque = call->report ? call->report : &no_report;
@@ -895,6 +903,8 @@ open_handle(struct producer *self, const struct connection *connection)
 {
     char doubled[32];
     self->max_block_ms = strtoll(bus_config_get(connection->config, "max.block.ms"), NULL, 10);
+    self->lingers = strtoll(bus_config_get(connection->config, "linger.ms"), NULL, 10) > 0 ||
+                    *bus_config_get(connection->config, "transactional.id") != '\0';
     self->buffer_bytes = strtoull(bus_config_get(connection->config, "buffer.memory"), NULL, 10);
     snprintf(doubled, sizeof doubled, "%" PRIu64, self->buffer_bytes * 2);
     bus_config_set(connection->config, "buffer.memory", doubled); /* fails above the maximum */

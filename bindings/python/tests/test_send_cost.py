@@ -19,6 +19,7 @@ import pytest
 from support import PACKAGE_PATH, TIMEOUT, BusTest, harness, in_thread, shmbus, web
 
 HOUR_MS = 3600000
+BEFORE_MAX = "message.timestamp.before.max.ms"
 COMPACTED = {"cleanup.policy": "compact"}
 FRAME_BYTES = 2 << 20
 LARGE = {"max.message.bytes": "32m", "segment.bytes": "128m"}
@@ -302,13 +303,37 @@ class BrokerBatchTest(ViaBrokerTest):
 
     def test_a_record_fails_alone_for_its_timestamp(self):
         late_ms = int(time.time() * 1000) + 2 * HOUR_MS
-        for settings in {}, {"acks": 1}, {"compression.type": "zstd"}, {"batch.size": 2000}:
+        for settings in {}, {"acks": 1}:
             for limit, timestamp in ("before", 1), ("after", late_ms):
                 with self.subTest(settings=settings, limit=limit):
                     config = {f"message.timestamp.{limit}.max.ms": HOUR_MS}
                     self.topic = self.create_topic(config=config)
                     results = self.produce_all(self.open_producer(settings), timestamp=timestamp)
                     self.expect_only_invalid_to_fail(results, "INVALID_TIMESTAMP")
+
+    def test_a_record_fails_alone_after_a_limit_for_timestamps_has_fallen(self):
+        old_ms = int(time.time() * 1000) - 2 * HOUR_MS
+        for settings in {}, {"acks": 1}, {"compression.type": "zstd"}:
+            with self.subTest(settings):
+                self.topic = self.create_topic(config={BEFORE_MAX: 3 * HOUR_MS})
+                producer = self.open_producer({"batch.size": 2000, **settings})
+                self.admin.alter_topic(self.topic, {BEFORE_MAX: HOUR_MS})
+                results = self.produce_all(producer, timestamp=old_ms)
+                self.expect_only_invalid_to_fail(results, "INVALID_TIMESTAMP")
+
+    def test_a_record_fails_alone_if_busd_restarts_before_it_responds(self):
+        self.topic = self.create_topic(config={BEFORE_MAX: HOUR_MS})
+        producer = self.open_producer({"linger.ms": HOUR_MS // 100})
+        with self.bus.paused():
+            for timestamp in None, 1, None:
+                producer.produce(self.topic, b"%r" % timestamp, timestamp=timestamp)
+            self.assertGreater(producer.flush(0.1), 0)
+            self.bus.kill()
+            self.bus.start()
+
+        with self.assertRaisesRegex(shmbus.Error, "the timestamp is older"):
+            producer.flush()
+        self.assertEqual(self.values(), [b"first", b"None", b"None"])
 
     def test_a_lower_size_limit_fails_no_record_that_fits(self):
         producer = self.open_producer({"batch.size": 2000})
@@ -323,11 +348,12 @@ class BrokerFlushTest(ViaBrokerTest):
         super().setUp()
         self.restart()
 
-    def restart(self, action="delay:0"):
+    def restart(self, action="delay:0", when=None):
         """Starts a busd that applies `action` to these flushes, and kills the previous one."""
         self.bus.kill()
         (self.bus.directory / "faults").write_text("")
-        self.bus.start(env=self.bus.environment(f"before:fdatasync@/{self.topic}-0/0:1+:{action}"))
+        fault = f"before:fdatasync@/{self.topic}-0/0:1+:{action}"
+        self.bus.start(env=self.bus.environment(fault, when=when))
 
     def query_counts(self):
         """Returns how many queries about a flush busd has answered, and how many with an error."""
@@ -384,6 +410,27 @@ class BrokerFlushTest(ViaBrokerTest):
 
         producer.produce(self.topic, b"c", on_delivery=lambda *_: None)
         self.assertEqual((producer.poll(TIMEOUT), self.durable_count()), (1, 22))
+
+    def test_a_send_to_another_topic_flushes_nothing_else(self):
+        producer = self.stream()
+        producer.send(self.create_topic(), b"b")
+        self.assertEqual(self.fault_count(), 0)
+
+    def test_records_pass_a_flush_that_hangs_and_share_the_next(self):
+        hangs = self.bus.directory / "hangs"
+        hangs.touch()
+        self.restart("hold", when=hangs)
+        producer, reader = self.stream(1), self.reader()
+        self.addCleanup(hangs.unlink, missing_ok=True)
+        self.read(reader, 1)
+
+        for _ in range(20):
+            self.assertGreater(producer.flush(0), 0)
+            producer.produce(self.topic, b"b")
+            self.read(reader, 1)
+
+        hangs.unlink()
+        self.assertEqual((producer.flush(), self.durable_count()), (0, 21))
 
     def test_flush_messages_still_applies(self):
         self.admin.alter_topic(self.topic, {"flush.messages": 10})

@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ResolveAppends: tells a direct writer which of its batches of one leader epoch are committed; see
  * producer/append_outcome.h in libbus. A response must stay true through every later clean
- * election, because the writer sends the other batches again.
+ * election, because the writer sends the other batches again. A writer whose Produce requests were
+ * acknowledged before their flush confirms that flush in the same way; see producer/broker_flush.h.
  *
- * A direct writer's request is not parked, since that would hold up its other partitions. It
- * repeats the request instead. A writer whose Produce requests were acknowledged before their flush
- * waits for that flush here, as it would have waited in Produce; see producer/broker_flush.h in
- * libbus.
+ * The request is never parked, since that would hold up the client's other partitions. The client
+ * repeats it instead.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -16,20 +15,11 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
-#include "replication/commit_wait.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
 #include "storage/log/replica.h"
 
-enum {
-    CHECK_BYTES_MAX = 1 << 20, /* of the log, read for one request */
-    COMMIT_POLL_MS = 100,      /* fallback in case a notification is missed */
-};
-
-struct resolution {
-    int64_t expires_ms;        /* of the wait for the commit */
-    struct commit_wait commit; /* has begun if the request was parked */
-};
+enum { CHECK_BYTES_MAX = 1 << 20 }; /* of the log, read for one request */
 
 static int
 not_committed_error(void)
@@ -171,22 +161,6 @@ check_batches(struct api_request *r, const struct cached_log *log)
     return 0;
 }
 
-/** Returns true if the request must be parked until its records are committed. */
-static bool
-awaits_commit(struct api_request *r, struct cached_log *log, const struct log_bounds *bounds)
-{
-    const struct resolve_appends_request *request = r->message;
-    struct resolution *resolution = r->state;
-    commit_wait_end(&resolution->commit);
-    if (request_now_ms(r) >= resolution->expires_ms ||
-        request->leader_epoch != bounds->leader_epoch || request->end_offset > bounds->end_offset)
-        return false;
-
-    commit_wait_begin(&resolution->commit, log, request->end_offset);
-    return commit_wait_check(&resolution->commit) == REPLICA_PENDING;
-}
-
-/** Returns 0, REPLICA_PENDING if the request must be parked, or an error. */
 static int
 resolve(struct api_request *r)
 {
@@ -211,55 +185,22 @@ resolve(struct api_request *r)
     if (request->leader_epoch > bounds.leader_epoch)
         return err_set(BUS_ERR_UNKNOWN_LEADER_EPOCH, "leader epoch %d is newer than this broker's",
             request->leader_epoch);
-    if (awaits_commit(r, log, &bounds))
-        return REPLICA_PENDING;
-
     rc = request->leader_epoch == bounds.leader_epoch ? resolve_current_epoch(r, log, &bounds)
                                                       : resolve_ended_epoch(r, log);
     return rc < 0 ? rc : check_batches(r, log);
 }
 
-static int
-continue_resolution(struct api_request *r)
+int
+handle_resolve_appends(struct api_request *r)
 {
     struct resolve_appends_response *out = r->response;
-    const struct resolution *resolution = r->state;
+    out->checked_offset = -1;
+    r->can_pipeline = true;
+
     int rc = resolve(r);
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
     }
-    if (rc != REPLICA_PENDING)
-        return HANDLED_DONE;
-
-    /* The client's next requests may start the flushes of its other partitions. */
-    r->can_pipeline = true;
-    r->wake = continue_resolution;
-    r->deadline_ms = min_i64(request_now_ms(r) + COMMIT_POLL_MS, resolution->expires_ms);
-    return HANDLED_PARKED;
-}
-
-static void
-end_resolution(struct api_request *r)
-{
-    struct resolution *resolution = r->state;
-    commit_wait_end(&resolution->commit);
-}
-
-int
-handle_resolve_appends(struct api_request *r)
-{
-    const struct resolve_appends_request *request = r->message;
-    struct resolve_appends_response *out = r->response;
-    out->checked_offset = -1;
-
-    struct resolution *resolution = r->state = arena_alloc(&r->arena, sizeof *resolution);
-    if (!resolution)
-        return -BUS_ERR_NO_MEMORY;
-    r->end = end_resolution;
-
-    int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);
-    resolution->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, limit_ms);
-    resolution->commit.task = &r->task;
-    return continue_resolution(r);
+    return HANDLED_DONE;
 }
