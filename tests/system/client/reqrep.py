@@ -209,16 +209,16 @@ def test_long_request(bus):
 
 
 def test_expired_request(bus):
-    """A request that retention deletes after its timeout is no loss for health."""
+    """Requests that retention deletes before a server has taken them are no loss for health."""
     server = serve(bus, "expiring")
     bus.busctl(*PATIENT, "expiring", "a")
-    assert server.stop() == 0, server.tail()
 
-    bus.busctl("produce", "expiring", stdin=("x" * 300000 + "\n") * 20)
-    assert bus.partitions("expiring")[0]["start_offset"] > 1
-    assert "expiring" not in bus.problem("unread_records_deleted")
+    server.signal(signal.SIGSTOP)
+    server.wait_stopped()
+    bus.busctl("produce", "expiring", stdin=("x" * 300000 + "\n") * 40)
+    server.signal(signal.SIGCONT)
+    bus.busd.wait_for_line("share group expiring: .* deleted before")
 
-    server = serve(bus, "expiring")
     bus.busctl(*PATIENT, "expiring", "b")
     assert "expiring" not in bus.problem("unread_records_deleted")
     assert server.stop() == 0, server.tail()
