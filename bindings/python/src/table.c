@@ -312,6 +312,7 @@ struct read {
     Py_ssize_t key_size;
     PyObject *changes, *pair; /* READ_WATCH: a list, and the empty tuple for its next item */
     int timeout_ms;           /* READ_SYNC */
+    bool has_expired;         /* READ_SYNC: while it waited for other threads */
 
     struct bus_entry entry;
     size_t count;
@@ -350,14 +351,37 @@ await_turn(struct table *self)
     self->first_ticket++;
 }
 
+/*
+ * Like await_turn(), for a sync, whose timeout includes the wait. Returns false if that has used it
+ * up: libbus needs time even with a timeout of 0, which would delay each further thread.
+ */
+static bool
+await_turn_of_sync(struct table *self, struct read *read)
+{
+    bool must_wait = self->is_reading || self->first_ticket != self->next_ticket;
+    int64_t start_ms = now_ms();
+    await_turn(self);
+    if (!must_wait || read->timeout_ms < 0)
+        return true;
+
+    int64_t left_ms = read->timeout_ms - (now_ms() - start_ms);
+    read->timeout_ms = left_ms > 0 ? (int)left_ms : 0;
+    return left_ms > 0;
+}
+
 /* Makes a read. Its entry is valid until this thread runs Python code or releases the GIL. */
 static int
 read_in_turn(struct table *self, struct read *read)
 {
-    if (read->may_wait)
+    if (read->function == READ_SYNC)
+        read->has_expired = !await_turn_of_sync(self, read);
+    else if (read->may_wait)
         await_turn(self);
     else if (self->is_reading)
         return -BUS_ERR_WOULD_BLOCK;
+
+    if (read->has_expired)
+        return -BUS_ERR_TIMED_OUT;
 
     if (read->function == READ_WATCH && self->fd < 0) {
         int rc = bus_table_fd(self->handle);
@@ -432,6 +456,8 @@ result_new(struct read *read, int rc)
 {
     if (rc == -BUS_ERR_WOULD_BLOCK && !read->may_wait)
         return new_reference(Py_NotImplemented);
+    if (read->has_expired)
+        return error_raise(rc, "the sync timed out while other threads were waiting for busd");
     if (rc < 0)
         return none_or_error(rc);
 

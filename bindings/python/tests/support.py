@@ -21,7 +21,6 @@ sys.path[:0] = [PACKAGE_PATH, str(SOURCE / "tests/system/lib"), str(SOURCE / "te
 
 import harness
 import shmbus
-import web
 
 TIMEOUT = harness.TIMEOUT_S
 SETTINGS = harness.SMALL_SEGMENTS

@@ -16,7 +16,9 @@ import textwrap
 import time
 
 import pytest
-from support import PACKAGE_PATH, TIMEOUT, BusTest, harness, in_thread, shmbus, web
+from support import PACKAGE_PATH, TIMEOUT, BusTest, harness, in_thread, shmbus
+
+import web  # support.py has set the path
 
 HOUR_MS = 3600000
 BEFORE_MAX = "message.timestamp.before.max.ms"
@@ -541,7 +543,7 @@ class BrokerCallTest(ViaBrokerTest):
         harness.until(lambda: counts() == [(0, 0)], "the acceptances", detail=counts)
 
     def test_a_small_buffer_suffices_for_one_call_at_a_time(self):
-        """The buffer is full only if the threads that free it get no processor for several calls."""
+        """The buffer fills only if the threads that free it cannot run for several calls."""
         requester, attempts = self.requester({"buffer.memory": 65536}), []
 
         def call():

@@ -35,6 +35,17 @@ class TableTest(BusTest):
         self.addCleanup(process.kill)
         return process
 
+    def test_the_timeout_of_a_sync_includes_the_wait_for_other_threads(self):
+        table = self.table()
+
+        def is_overdue():
+            syncs = [in_thread(table.sync, 0.01) for _ in range(4)]
+            return any("other threads" in str(each.exception(TIMEOUT)) for each in syncs)
+
+        with self.bus.paused():
+            harness.until(is_overdue, "a sync that gives up")
+        table.sync(TIMEOUT)
+
     def test_a_table_is_a_mapping(self):
         table = self.table()
         self.assertFalse(table)

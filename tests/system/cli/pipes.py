@@ -216,3 +216,17 @@ def test_truncated_segment(bus):
 def test_truncated_segment_in_group(bus):
     """A member of a group does not print a truncated segment as zeros."""
     truncated_while_blocked(bus, "part", 200001, "-G", "part")
+
+
+def test_failure_without_further_input(bus):
+    """produce exits when a record fails, although its input stays open and silent."""
+    bus.busctl("topic", "create", "fails", "-c", "access.direct=")
+    command = BUSCTL, "--socket", bus.socket, "produce", "-X", "delivery.timeout.ms=2000", "fails"
+    producer = bus.spawn(command, "produce", stdin=subprocess.PIPE)
+    os.write(producer.popen.stdin.fileno(), b"a\n")
+    harness.until(lambda: bus.partitions("fails")[0]["end_offset"] == 1, "the first record")
+
+    with bus.paused():
+        os.write(producer.popen.stdin.fileno(), b"b\n")
+        assert producer.wait() == 1, producer.tail()
+    assert "delivery.timeout.ms" in producer.err(), producer.tail()

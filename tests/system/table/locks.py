@@ -96,7 +96,8 @@ def test_statuses(bus):
     token(holder)
     expect_failure(run("true"), 1, "another holder")
     expect_failure(run("--conflict-exit-code", 75, "true"), 75, "another holder")
-    assert run("--conflict-exit-code", 0, "false").returncode == 0
+    skipped = run("--conflict-exit-code", 0, "false")
+    assert (skipped.returncode, skipped.stderr) == (0, "")
     expect_failure(run("--conflict-exit-code", 256, "true"), 2, "255")
     assert f"pid={holder.pid}" in bus.busctl("table", "get", "locks", "status").stdout
     assert holder.stop() == 7

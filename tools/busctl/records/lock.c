@@ -209,9 +209,16 @@ acquire_and_run(struct ctl *ctl, struct holder *holder)
     bus_on_log(bus, ctl_print_warning, ctl);
 
     int rc = bus_lock_acquire(bus, holder->name, NULL, (int)holder->wait_ms, &holder->lock);
-    code = rc < 0 ? ctl_fail(ctl, "%s", bus_error()) : run_and_release(ctl, holder);
-    if (rc == -BUS_ERR_TIMED_OUT)
+    if (rc >= 0)
+        code = run_and_release(ctl, holder);
+
+    /* With the status 0, another holder is no failure, and cron would mail any message. */
+    bool is_conflict = rc == -BUS_ERR_TIMED_OUT;
+    if (rc < 0 && !(is_conflict && holder->conflict_status == 0))
+        code = ctl_fail(ctl, "%s", bus_error());
+    if (is_conflict)
         code = (int)holder->conflict_status;
+
     bus_close(&bus);
     return code;
 }

@@ -6,10 +6,12 @@
 #include "busctl/records/input.h"
 #include "busctl/records/produce.h"
 
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 
 enum { MESSAGES_MAX = 1000 }; /* per call of bus_send_many() */
+enum { DELIVERY_POLL_MS = 100 };
 
 /** The state of sending or checking one file. */
 struct run {
@@ -170,12 +172,29 @@ send_and_fail(struct ctl *ctl, struct produce *produce, struct run *run)
     return code == CTL_OK ? fail_record(ctl, produce, run, run->number) : code;
 }
 
+/**
+ * Waits for input while records are undelivered. A slow input would otherwise hide their failure
+ * until its next record, which the command would then read and drop.
+ */
+static void
+await_input_or_deliveries(const struct produce *produce, int fd)
+{
+    struct pollfd input = {.fd = fd, .events = POLLIN};
+    while (delivery_count_get(&produce->deliveries) < produce->records &&
+           !delivery_count_failed(&produce->deliveries) && !interrupted() &&
+           poll(&input, 1, DELIVERY_POLL_MS) == 0)
+        continue;
+}
+
 /** Sends the records that point into the buffer, then refills the buffer. */
 static int
 send_and_fill(struct ctl *ctl, struct produce *produce, struct run *run)
 {
     int code = send_collected(ctl, produce, run);
-    if (code == CTL_OK && !delivery_count_failed(&produce->deliveries) &&
+    if (code == CTL_OK)
+        await_input_or_deliveries(produce, run->input.fd);
+
+    if (code == CTL_OK && !delivery_count_failed(&produce->deliveries) && !interrupted() &&
         input_fill(&run->input) < 0)
         code = fail_record(ctl, produce, run, run->number + 1);
     return code;
