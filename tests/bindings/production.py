@@ -14,10 +14,11 @@ import toolchain
 
 PYTHON = "/usr/bin/python3"  # any user can run this one
 EXAMPLE = harness.SOURCE / "examples/production"
-NAMES = "shmbus", "sensor", "doord", "panel", "stranger", "trusted"
+NAMES = "shmbus", "sensor", "doord", "panel", "stranger", "trusted", "admin"
 UIDS = {name: 61001 + i for i, name in enumerate(NAMES)}
 GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012}
-STRANGERS = "stranger", "trusted"  # the second is a member of shmbus-direct
+MEMBERS = {"trusted": "shmbus-direct", "admin": "shmbus-admin"}  # the others are in shmbus
+STRANGERS = "stranger", "trusted"
 
 OTHER_KINDS = """
 [topic open]
@@ -65,7 +66,7 @@ class Host:
         def enter():
             for name in "passwd", "group":
                 harness.bind_mount(self.home / name, f"/etc/{name}")()
-            os.setgroups([GROUPS["shmbus-direct" if user == "trusted" else "shmbus"]])
+            os.setgroups([GROUPS[MEMBERS.get(user, "shmbus")]])
             os.setgid(UIDS[user])
             os.setuid(UIDS[user])
 
@@ -214,6 +215,54 @@ with shmbus.Table("robots") as robots:
     harness.expect_failure(host.busctl("panel", "table put robots arm busy"), 1, "not authorized")
     harness.expect_failure(host.busctl("sensor", "work -c 1 mail -- true"), 1, "not authorized")
     host.expect_quiet("shmbus", host.tool, "backup", host.bus.directory / "backup")
+
+
+def test_administrator(host):
+    """A member of shmbus-admin applies a queue and a service, but cannot read their records."""
+    path = host.home / "print.ini"
+    path.write_text(
+        "[queue print]\nshare.delivery.count.limit = 3\nworkers = user:panel\n"
+        "[service bell]\nservers = user:doord\n"
+    )
+    path.chmod(0o644)
+    assert host.expect_quiet("admin", host.tool, "apply", path).count("created") == 3
+    for user in "admin", "shmbus":
+        assert host.expect_quiet(user, host.tool, "apply", path) == ""
+
+    host.expect_quiet("panel", host.tool, "produce", "print")
+    for line in "consume -e print", "consume -e print.dead", "work -c 1 print -- true":
+        harness.expect_failure(host.busctl("admin", line), 1, "not authorized")
+
+    # The retry needs the rights of a worker, and must not advise deleting a good letter.
+    reject = "import shmbus\nwith shmbus.Queue('print') as q: next(iter(q)).reject('no paper')"
+    host.expect_quiet("panel", PYTHON, "-c", reject)
+    host.expect_quiet("panel", host.tool, "consume", "-c", "1", "print.dead")
+    for readers in "self", "self,user:admin":
+        host.busctl("admin", f"topic alter print.dead -c access.read={readers}")
+        done = host.busctl("admin", "queue retry print")
+        harness.expect_failure(done, 1, "not authorized", "topic print")
+        assert "delete-records" not in done.stderr, done
+
+    path.write_text("[queue print]\nworkers = user:panel, group:shmbus-admin\n")
+    host.expect_quiet("admin", host.tool, "apply", path)
+    assert "1 job sent back" in host.expect_quiet("admin", host.tool, "queue", "retry", "print")
+
+
+def test_declarations(host):
+    """Each listed user can declare what it uses, and busd logs no denial."""
+    logged = len(host.bus.busd.err())
+    text = """import contextlib, shmbus
+with shmbus.AdminClient() as admin:
+    admin.ensure_queue("mail")
+    admin.ensure_queue("mail", config={"share.delivery.count.limit": 20})
+    with contextlib.suppress(shmbus.AuthorizationError):
+        admin.group_offsets("mail")  # as a sender of Celery does
+    admin.ensure_table("robots")
+    admin.create_topic("readings", exist_ok=True)
+"""
+    for user in "sensor", "panel":
+        host.expect_quiet(user, PYTHON, "-c", text)
+    assert "denied" not in host.bus.busd.err()[logged:]
 
 
 def test_old_grant(host):

@@ -98,7 +98,8 @@ prepare_group(struct api_request *r, struct metadata_record *record)
 
 /**
  * Adds the group to the topic's retention.queues, which keeps unfinished jobs beyond the retention.
- * That can fill the disk, so it is done only for a writer, which could do so anyway.
+ * That can fill the disk, so it is done only for a writer or an administrator, which could do so
+ * anyway.
  */
 static int
 prepare_topic(
@@ -107,8 +108,9 @@ prepare_topic(
     const struct share_group_heartbeat_request *request = r->message;
     bool can_be_listed = !strpbrk(request->group_id, ", \t\r\n");
     if (!topic || !can_be_listed || topic_name_is_internal(topic->name) ||
-        settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, request->group_id) ||
-        !request_access(r, topic).via_broker)
+        settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, request->group_id))
+        return PROPOSAL_NONE;
+    if (!request_is_admin(r) && !request_access(r, topic).via_broker)
         return PROPOSAL_NONE;
 
     struct setting_change *change = arena_alloc(&r->arena, sizeof *change);

@@ -4,6 +4,7 @@
  */
 #include "api/group/group_authorize.h"
 #include "api/group/queue_defaults.h"
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
@@ -91,7 +92,11 @@ static int
 find_topic(const struct api_request *r, const char *name, const struct topic_image **topic)
 {
     *topic = request_find_topic(r, name);
-    return *topic ? check_topic_read(r, *topic) : request_missing_topic(r, name);
+    if (!*topic)
+        return request_missing_topic(r, name);
+
+    /* An administrator creates the group of a queue or service whose records it may not read. */
+    return request_is_admin(r) ? 0 : check_topic_read(r, *topic);
 }
 
 /* ---- AlterShareGroupOffsets ------------------------------------------------------------------ */

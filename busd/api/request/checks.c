@@ -278,6 +278,10 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 bool
 request_may_see_offsets(const struct api_request *r, const struct topic_image *topic)
 {
+    /* An administrator manages the groups of all topics, also of those that it may not read. */
+    if (request_is_admin(r))
+        return true;
+
     /* The offsets of an internal topic reveal no group, and tools list those of all topics. */
     bool settings_allow = topic_name_is_internal(topic->name) ? settings_allow_describe(r, topic)
                                                               : access_from_settings(r, topic).read;

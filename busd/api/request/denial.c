@@ -10,6 +10,7 @@
 #include "base/programs.h"
 #include "base/trace.h"
 #include "metadata/image.h"
+#include "security/topic_access.h"
 #include "text/later.h"
 
 #include <ctype.h>
@@ -136,6 +137,23 @@ log_action(const struct api_request *r, const struct acl_action *action)
 
 /* ---- denials --------------------------------------------------------------------------------- */
 
+/**
+ * Returns true if a client that may send jobs to a queue describes its group, and no ACL decides
+ * that. A sender does so whenever it declares the queue, and expects the denial.
+ */
+static bool
+is_declaration_of_sender(const struct api_request *r, const struct acl_action *action)
+{
+    if (action->resource != ACL_GROUP || action->operation != ACL_DESCRIBE)
+        return false;
+
+    const struct topic_image *jobs = image_find_topic(request_cluster(r), action->name);
+    return jobs && settings_list_has(&jobs->settings, TOPIC_RETENTION_QUEUES, action->name) &&
+           authorize_topic(r->api, r->session, jobs).via_broker &&
+           authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_GROUP, action->name) ==
+               ACL_NO_MATCH;
+}
+
 int
 deny_operation(const struct api_request *r, enum acl_operation operation,
     enum acl_resource resource, const char *name, const char *format, ...)
@@ -152,7 +170,11 @@ deny_operation(const struct api_request *r, enum acl_operation operation,
         name = parent;
 
     struct acl_action action = authorize_action(r->api, r->session, operation, resource, name);
-    log_action(r, &action);
+    if (is_declaration_of_sender(r, &action))
+        trace(TRACE_DEBUG, "group %s is hidden from %.80s, which may only send its jobs", name,
+            r->session->name);
+    else
+        log_action(r, &action);
     return err_set(resources[resource].error, "%s", message);
 }
 

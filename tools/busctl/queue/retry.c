@@ -475,13 +475,17 @@ retry_letters(struct retry *r, const struct bus_record *records, int count)
     for (int i = 0; i < count && records[i].offset < end && code == CTL_OK && !interrupted(); i++) {
         if (records[i].offset < start)
             continue;
-        if (retry_letter(r, &records[i]) == 0)
+
+        /* A letter that this user may not send is a good one, and must not be deleted. */
+        rc = retry_letter(r, &records[i]);
+        const char *hint = rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED
+                               ? "run the command as root or as the user of busd"
+                               : "to skip it, use 'topic delete-records'";
+        if (rc == 0)
             start = records[i].offset + 1;
         else
-            code = ctl_fail(r->ctl,
-                "cannot send back offset %" PRId64 " of %s-%d: %s (to skip it, use 'topic "
-                "delete-records')",
-                records[i].offset, topic, partition, bus_error());
+            code = ctl_fail(r->ctl, "cannot send back offset %" PRId64 " of %s-%d: %s (%s)",
+                records[i].offset, topic, partition, bus_error(), hint);
     }
 
     if (bus_records_delete(r->ctl->bus, topic, partition, start, NULL) < 0)
