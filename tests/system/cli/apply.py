@@ -29,7 +29,7 @@ writers = user:1
 readers = user:2
 
 [queue mail]
-max.message.bytes = 2m
+max.message.bytes = 2M
 share.delivery.count.limit = 20
 writers = user:1
 workers = user:2
@@ -154,6 +154,16 @@ def test_correction(bus):
     assert json.loads(done.stdout) == {"topic": "readings", "result": result}
 
 
+def test_deleted_reply_topic(bus):
+    """A service gets its reply topic back, but a queue does not become a service."""
+    bus.start()
+    changes(bus, ALL_KINDS)
+    bus.busctl("topic", "delete", "--yes", "door.replies")
+    assert changes(bus, ALL_KINDS) == ["topic door.replies: created"]
+    assert lists(bus, "door.replies") == ["self,user:3", "self,user:2", "*,self,user:2"]
+    expect_failure(apply(bus, "[service mail]\nservers = *"), 1, "exists as a queue")
+
+
 def test_queue_on_a_topic(bus):
     """A plain topic becomes a queue, whose workers get its records."""
     bus.start()
@@ -249,6 +259,8 @@ BAD_SECTIONS = (
     ("[topic bad]\nreader = user:1", "has no key 'reader'"),
     ("[topic bad]\nreaders = anna", "expected user:NAME"),
     ("[topic bad]\nretention.ms = soon", "expected a number"),
+    ("[topic bad]\nretention.ms = 1M", "minutes, not months"),
+    ("[table bad]\nttl = 12M1d", "minutes, not months"),
     ("[topic bad]\nsegment.bytes = 1", "expected a number in 1048576.."),
     ("[topic bad]\nflush.on.ack = maybe", "true|false"),
     ("[topic bad]\naccess.read = *", "use writers, readers and direct"),
@@ -275,22 +287,37 @@ def test_errors(bus):
     (directory / "ignored.conf~").write_text("nonsense")
     (directory / ".ignored.conf").write_text("nonsense")
     (directory / "dangling.conf").symlink_to("missing")
+    (directory / "masked.conf").symlink_to("/dev/null")
+    os.mkfifo(directory / "pipe.conf")
     (directory / "z.conf").write_bytes(b"\xef\xbb\xbf[topic last]\r\nwriters = *\r\n")
     for i, text in enumerate(BAD_FILES):
         (directory / f"{i}.conf").write_text(text)
 
     done = bus.busctl("apply", directory, check=False)
     places = [f"/{i}.conf:2: " for i in range(len(BAD_FILES))]
-    expect_failure(done, 1, *places, "dangling.conf: cannot open")
-    assert len(done.stderr.splitlines()) == len(BAD_FILES) + 1, done
+    expect_failure(done, 1, *places, "dangling.conf: cannot open", "pipe.conf: not a regular file")
+    assert len(done.stderr.splitlines()) == len(BAD_FILES) + 2, done
 
     for text, message in BAD_SECTIONS:
         expect_failure(apply(bus, f"{text}\n[topic good]"), 1, "bus.conf:2: ", message)
     assert topics(bus) == ["good", "last"]
 
-    done = apply(bus, "[topic good]\nwriters = user:1\nwriters = user:2\n[table good]")
-    expect_failure(done, 1, "bus.conf:3: writers is already set", "bus.conf:4: good is already")
+    done = apply(bus, "[topic good]\nwriters = user:1\nwriters = user:2")
+    expect_failure(done, 1, "bus.conf:3: writers is already set")
     assert settings(bus, "good")["access.write"] == "*"
+
+
+def test_same_name(bus):
+    """Of two sections with one name, neither is applied."""
+    bus.start()
+    changes(bus, "[topic audit]\nreaders = user:1")
+    write(bus, "\n[topic audit]\nreaders = user:2", "10-new.conf")
+
+    done = bus.busctl(
+        "apply", bus.directory / "10-new.conf", bus.directory / "bus.conf", check=False
+    )
+    expect_failure(done, 1, "10-new.conf:2: audit is also defined at ", "bus.conf:1: audit is also")
+    assert done.stdout == "" and lists(bus, "audit") == ["self", "self", "self,user:1"]
 
 
 def test_rejected_setting(bus):
@@ -303,7 +330,7 @@ def test_rejected_setting(bus):
 
 
 def test_unknown_user(bus):
-    """An unknown name is a warning, and only when its list is written."""
+    """An unknown name is a warning, when its list is written and in each dry run."""
     bus.start()
     text = "[topic t]\nwriters = user:root, user:no-such-user\nreaders = group:no-such-group"
     done = apply(bus, text)
@@ -311,6 +338,7 @@ def test_unknown_user(bus):
     assert "bus.conf:2: warning: this host has no user no-such-user" in done.stderr, done
     assert "bus.conf:3: warning: this host has no group no-such-group" in done.stderr, done
     assert changes(bus, text) == []
+    assert apply(bus, text, "--dry-run").stderr == done.stderr
 
 
 def test_name_of_a_consumer_group(bus):

@@ -71,20 +71,23 @@ load_files(struct apply_run *run, struct definition_files *files)
     return sections;
 }
 
-/** Fails if an earlier section has the same name, because the two would undo each other. */
+/**
+ * Fails if another section has the same name. Neither is applied, or a new file whose name sorts
+ * first would take over the rights.
+ */
 static int
 check_unique(const struct definition_files *files, const struct section *section)
 {
-    for (const struct definition_file *file = files->items;; file++) {
+    for (const struct definition_file *file = files->items; file < files->items + files->count;
+         file++) {
         for (size_t i = 0; i < file->sections.count; i++) {
             const struct section *other = &file->sections.items[i];
-            if (other == section)
-                return 0;
-            if (strcmp(other->name, section->name) == 0)
-                return err_set(BUS_ERR_INVALID_CONFIG, "%.249s is already defined at %s:%u",
+            if (other != section && strcmp(other->name, section->name) == 0)
+                return err_set(BUS_ERR_INVALID_CONFIG, "%.249s is also defined at %s:%u",
                     section->name, file->path, other->line);
         }
     }
+    return 0;
 }
 
 static void

@@ -197,7 +197,7 @@ describe_key(enum definition_kind kind, const char *key, struct setting *setting
 static int
 normalize_entry(enum definition_kind kind, const struct section_entry *entry, char *value)
 {
-    struct setting setting;
+    struct setting setting = {.unit = "ms"}; /* that of the ttl */
     int rc;
     if (kind == KIND_TABLE && strcmp(entry->key, KEY_TTL) == 0)
         rc = normalize_ttl(entry->value, value);
@@ -205,6 +205,11 @@ normalize_entry(enum definition_kind kind, const struct section_entry *entry, ch
         return rc;
     else
         rc = value_normalize(&setting, entry->value, value);
+
+    /* Suffixes ignore case, so a retention of 12M, meant as months, would be twelve minutes. */
+    if (rc == 0 && strcmp(setting.unit, "ms") == 0 && strchr(entry->value, 'M'))
+        rc = err_set(BUS_ERR_INVALID_CONFIG,
+            "M would mean minutes, not months: write m for minutes, ms, or d for days");
 
     bool has_jobs = kind == KIND_QUEUE || kind == KIND_SERVICE;
     if (rc == 0 && has_jobs && strcmp(entry->key, "cleanup.policy") == 0 &&

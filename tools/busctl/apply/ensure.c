@@ -36,13 +36,13 @@ is_queue(const struct found_topic *topic)
  * topic may become a queue, and a table is also a topic.
  */
 static int
-check_kind(enum definition_kind kind, const struct found_topic *topic, bool has_reply_topic)
+check_kind(enum definition_kind kind, const struct found_topic *topic, bool is_service)
 {
     bool is_compacted = strstr(found_value(topic->settings, "cleanup.policy"), "compact") != NULL;
     const char *found = "a plain topic";
     bool fits = kind == KIND_TOPIC || kind == KIND_QUEUE;
 
-    if (has_reply_topic) {
+    if (is_service) {
         found = "a service";
         fits = kind == KIND_SERVICE;
     } else if (is_queue(topic)) {
@@ -298,10 +298,20 @@ ensure_all(
 {
     enum definition_kind kind = run->definition->kind;
 
+    /* A service whose reply topic was deleted still has its share group. A plain topic has no such
+     * group, and a queue is listed in its topic. */
+    bool is_service = replies->settings != NULL;
+    if (!is_service && kind == KIND_SERVICE && topic->settings && !is_queue(topic)) {
+        int found = find_share_group(run->ctl->bus, topic->name);
+        if (found < 0 && found != -BUS_ERR_GROUP_ID_NOT_FOUND)
+            return found;
+        is_service = found == 1;
+    }
+
     /* A reply topic that is left over would turn the new topic into a service. */
     int rc = 0;
     if (topic->settings)
-        rc = check_kind(kind, topic, replies->settings != NULL);
+        rc = check_kind(kind, topic, is_service);
     else if (replies->settings && kind != KIND_SERVICE)
         rc = err_set(BUS_ERR_INVALID_CONFIG,
             "topic %s exists, which would make %s a service: delete it, or choose another name",
@@ -351,6 +361,6 @@ ensure_definition(struct apply_run *run)
         rc = fetch_and_ensure(run);
     apply_report_error(run, run->definition->section->line, rc);
 
-    if (run->has_set_rights)
+    if (run->has_set_rights || run->is_dry)
         apply_warn_of_unknown_names(run);
 }

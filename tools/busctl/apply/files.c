@@ -29,7 +29,8 @@ append_file(struct definition_files *files, const char *dir, const char *name)
         asprintf(&path, "%s%s%s", dir, slash, name) < 0)
         return err_no_memory();
 
-    files->items[files->count++] = (struct definition_file){.path = path};
+    files->items[files->count++] =
+        (struct definition_file){.path = path, .is_from_dir = *dir != '\0'};
     return 0;
 }
 
@@ -113,6 +114,12 @@ int
 definition_file_load(struct definition_file *file, unsigned *line)
 {
     *line = 0;
+
+    /* Opening a pipe waits for its writer, so only an argument may name one. */
+    struct stat status;
+    if (file->is_from_dir && stat(file->path, &status) == 0 && S_ISFIFO(status.st_mode))
+        return err_set(BUS_ERR_INVALID_CONFIG, "not a regular file, but a pipe: remove it");
+
     char *buffer = malloc(FILE_BYTES_MAX + 1);
     if (!buffer)
         return err_no_memory();

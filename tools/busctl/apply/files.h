@@ -6,8 +6,11 @@
 
 #include "busctl/apply/parser.h"
 
+#include <stdbool.h>
+
 struct definition_file {
     char *path;                   /* owned */
+    bool is_from_dir;             /* not named by an argument */
     struct section_list sections; /* empty until the file has been parsed */
 };
 
