@@ -149,11 +149,17 @@ def test_direct_required(brokers):
             harness.expect_failure(done, 1, "direct=require", "does not lead the partition")
 
 
-def test_deferred_flush(brokers):
+@pytest.fixture
+def without_background_flush():
+    with cluster.Cluster(3, settings={"flush.interval.ms": 3600000}) as own:
+        yield own
+
+
+def test_deferred_flush(without_background_flush):
     """Records via the broker share a later flush only while their partition is unreplicated.
 
     The first record's flush is then confirmed by a broker that has never acknowledged it."""
-    brokers.node(1).busctl("config", "set", "flush.interval.ms=1h")
+    brokers = without_background_flush
     brokers.node(1).busctl("topic", "create", "moving", "growing", "-p", 1, "-r", 1)
 
     def has_records(topic, count, *options):
@@ -195,8 +201,7 @@ def test_deferred_flush(brokers):
     for producer in moving, growing:
         producer.popen.stdin.close()
         assert producer.wait() == 0, producer.tail()
-    assert has_records("moving", 1, "--durable")
-    brokers.node(1).busctl("config", "unset", "flush.interval.ms")
+    brokers.until(lambda: has_records("moving", 1, "--durable"), "the flushed record")
 
 
 def test_handover(brokers):
