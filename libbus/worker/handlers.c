@@ -50,7 +50,8 @@ handlers_watch(struct handlers *handlers, const struct worker_context *context,
     MUST_HOLD(context->lock);
 
     uint64_t slot = record->reserved[RECORD_PARTITION_SLOT];
-    if (slot >= context->count || bus_record_deliveries(record) == 0)
+    uint32_t deliveries = record->private_bits; /* 0 unless the consumer is a worker */
+    if (slot >= context->count || deliveries == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot watch the handler: the record is not a job of this worker");
 
