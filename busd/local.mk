@@ -468,7 +468,7 @@ libbusd_a_SOURCES += \
 	busd/coordinator/offsets/expiration.h \
 	busd/coordinator/offsets/node.c \
 	busd/coordinator/offsets/node.h \
-	busd/coordinator/offsets/links.h \
+	busd/coordinator/offsets/link_lookup.h \
 	busd/coordinator/offsets/offsets.c \
 	busd/coordinator/offsets/offsets.h \
 	busd/coordinator/offsets/offsets_internal.h \

@@ -158,7 +158,7 @@ noinst_LTLIBRARIES += libprotocol.la
 libprotocol_la_SOURCES = \
 	libbus/protocol/apis.c \
 	libbus/protocol/apis.h \
-	libbus/protocol/append_if.h \
+	libbus/protocol/conditional_append.h \
 	libbus/protocol/arena.c \
 	libbus/protocol/arena.h \
 	libbus/protocol/assignment.h \

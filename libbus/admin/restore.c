@@ -54,7 +54,7 @@ corrupt(const struct restore *restore, const char *name, const char *problem)
  * returns 0, so that the restore continues. Otherwise returns `rc`.
  */
 static int
-report(const struct restore *restore, enum bus_backup_problem problem, int rc)
+report_backup_problem(const struct restore *restore, enum bus_backup_problem problem, int rc)
 {
     if (rc != -BUS_ERR_CORRUPT_MESSAGE || !restore->options->on_problem)
         return rc;
@@ -205,13 +205,13 @@ load_manifest(struct restore *restore)
     if (is_missing(restore, copy))
         return rc;
     if (rc < 0)
-        return report(restore, BUS_BACKUP_CORRUPT, rc) < 0
+        return report_backup_problem(restore, BUS_BACKUP_CORRUPT, rc) < 0
                    ? rc
                    : read_manifest(restore, copy, &restore->manifest);
 
     /* The manifest is intact. Read its copy only to report any corruption there. */
     struct buf text = {.limit = TEXT_BYTES_MAX};
-    rc = report(restore, BUS_BACKUP_CORRUPT, read_manifest(restore, copy, &text));
+    rc = report_backup_problem(restore, BUS_BACKUP_CORRUPT, read_manifest(restore, copy, &text));
     buf_fini(&text);
     return rc;
 }
@@ -292,7 +292,7 @@ restore_file(struct restore *restore, char *line)
     /* This line names no file. It says what the backup had to omit, which is passed on to the
      * user. */
     if (strncmp(line, BACKUP_OMITTED, strlen(BACKUP_OMITTED)) == 0)
-        return report(restore, BUS_BACKUP_OMITTED,
+        return report_backup_problem(restore, BUS_BACKUP_OMITTED,
             err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", line + strlen(BACKUP_OMITTED)));
 
     /* begin_data_dir() has used this line already. */
@@ -318,7 +318,7 @@ restore_file(struct restore *restore, char *line)
     if (rc < 0 && source.text)
         buf_clear(source.text);
 
-    return backup_file_close(&file, report(restore, BUS_BACKUP_CORRUPT, rc));
+    return backup_file_close(&file, report_backup_problem(restore, BUS_BACKUP_CORRUPT, rc));
 }
 
 static void

@@ -13,7 +13,7 @@
 
 /*
  * A message is first composed in a separate buffer, because an argument may be the previous
- * message. The extra byte lets store() see whether the limit falls inside a character.
+ * message. The extra byte lets store_error_text() see whether the limit falls inside a character.
  */
 enum { DRAFT_BYTES = ERR_TEXT_BYTES_MAX + 1 };
 
@@ -77,7 +77,7 @@ err_text(void)
 
 /* Sets the message to `text`. If that is too long, truncates it between two UTF-8 characters. */
 static void
-store(const char *text)
+store_error_text(const char *text)
 {
     size_t length = strnlen(text, sizeof thread_message - 1);
     while (length > 0 && ((unsigned char)text[length] & 0xc0) == 0x80)
@@ -95,7 +95,7 @@ err_set(enum bus_err code, const char *format, ...)
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    store(text);
+    store_error_text(text);
     return -(int)code;
 }
 
@@ -190,7 +190,7 @@ store_joined(const char *head, const char *tail)
         if (!has_part(head, tail))
             used += snprintf(
                 text + used, sizeof text - (size_t)used, ": %.*s", (int)part_length(tail), tail);
-    store(text);
+    store_error_text(text);
 }
 
 int

@@ -93,7 +93,7 @@ cancel_error(const void *response)
 }
 
 static int
-request_cancel(const struct job_queue *queue, const struct job_ref *ref)
+send_cancellation(const struct job_queue *queue, const struct job_ref *ref)
 {
     /* The request is not repeated after a lost connection. The second one could find the job
      * finished, and the caller would conclude that it has run. */
@@ -121,7 +121,7 @@ cancel_in_queue(const struct job_queue *queue, const struct job_ref *ref)
     int64_t deadline_ns = bus_request_deadline_ns(queue->bus);
     int rc;
     do
-        rc = request_cancel(queue, ref);
+        rc = send_cancellation(queue, ref);
     while (rc == -BUS_ERR_CONCURRENT_TRANSACTIONS &&
            backoff_sleep(TRANSACTION_POLL_MS * NS_PER_MS, deadline_ns));
     return rc;

@@ -35,7 +35,7 @@ enum {
 
 /* Remembers the topic's id on the first call, and later fails if it has changed. */
 static int
-check_topic_id(struct partition_reader *reader, const struct uuid *topic_id)
+check_same_topic(struct partition_reader *reader, const struct uuid *topic_id)
 {
     if (!reader->has_topic_id) {
         reader->topic_id = *topic_id;
@@ -107,7 +107,7 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
 
     /* The route on a single broker has no topic id to compare. There, Fetch rejects an old id. */
     if (rc == 0 && router_is_routed(bus, reader->topic))
-        rc = check_topic_id(reader, &route.topic_id);
+        rc = check_same_topic(reader, &route.topic_id);
     if (rc < 0)
         return rc;
 
@@ -142,7 +142,7 @@ reader_detect_deletions(struct partition_reader *const *readers, size_t count, i
         int rc = router_find_leader(
             reader->attachment.bus, reader->topic, reader->partition, false, deadline_ns, &route);
         if (rc == 0 && router_is_routed(reader->attachment.bus, reader->topic))
-            rc = check_topic_id(reader, &route.topic_id);
+            rc = check_same_topic(reader, &route.topic_id);
         reader_update_deletion(reader, rc);
     }
 }
@@ -272,7 +272,7 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
     int rc = attachment_attach(attachment, flags, deadline_ns);
     /* This libbus cannot map the logs of a busd with another layout, but it can fetch from them. */
     bool has_other_layout = rc == -BUS_ERR_LAYOUT_VERSION;
-    if (has_other_layout && (rc = check_topic_id(reader, &attachment->topic_id)) < 0)
+    if (has_other_layout && (rc = check_same_topic(reader, &attachment->topic_id)) < 0)
         return rc;
     if (has_other_layout || should_fetch(reader, rc)) {
         reader_start_fetching(reader);
@@ -284,7 +284,7 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
         return rc;
 
     /* An attachment that was mapped before has compared the ids itself. */
-    if (!was_mapped && (rc = check_topic_id(reader, &attachment->topic_id)) < 0) {
+    if (!was_mapped && (rc = check_same_topic(reader, &attachment->topic_id)) < 0) {
         detach(reader);
         return rc;
     }

@@ -109,7 +109,7 @@ start_iteration(struct batch_iter *it, const uint8_t *p, size_t bytes, const str
 }
 
 static int
-verify(const void *p, size_t bytes, const struct batch_header *h, struct buf *scratch,
+verify_whole_batch(const void *p, size_t bytes, const struct batch_header *h, struct buf *scratch,
     size_t decompressed_max, unsigned flags, int64_t *max_seen)
 {
     if (!(flags & BATCH_VERIFY_SKIP_CRC) && !batch_crc_ok(p, bytes))
@@ -128,7 +128,7 @@ int
 batch_verify(const void *p, size_t bytes, const struct batch_header *h, struct buf *scratch,
     size_t decompressed_max, unsigned flags)
 {
-    return verify(p, bytes, h, scratch, decompressed_max, flags, NULL);
+    return verify_whole_batch(p, bytes, h, scratch, decompressed_max, flags, NULL);
 }
 
 int
@@ -136,6 +136,6 @@ batch_verify_produced(const void *p, size_t bytes, const struct batch_header *h,
     struct buf *scratch, size_t decompressed_max, unsigned flags, int64_t *max_timestamp)
 {
     *max_timestamp = INT64_MIN;
-    return verify(
+    return verify_whole_batch(
         p, bytes, h, scratch, decompressed_max, BATCH_VERIFY_PRODUCE | flags, max_timestamp);
 }

@@ -33,7 +33,7 @@ fields_bytes(int32_t key_bytes, size_t value_bytes)
     return 3 + varint_size_i32(key_bytes) + key_size(key_bytes) + length_size(value_bytes);
 }
 
-/* Returns the largest value of the record's length field. See plan() for the extra byte. */
+/* Returns the largest value of the record's length field. See plan_layout() for the extra byte. */
 static size_t
 length_max(const struct builder_record *r)
 {
@@ -84,7 +84,8 @@ stretch(size_t *bytes, size_t bytes_max, size_t *padding)
 
 /* Plans a record whose value starts at byte `value_at`. Returns false if that is too far. */
 static bool
-plan(const struct batch_single *single, size_t value_at, size_t value_bytes, struct layout *layout)
+plan_layout(
+    const struct batch_single *single, size_t value_at, size_t value_bytes, struct layout *layout)
 {
     *layout = (struct layout){.length = 1,
         .timestamp_delta = 1,
@@ -135,7 +136,7 @@ batch_single_end(struct batch_single *single, size_t value_bytes)
     uint8_t *record = single->batch + BATCH_HEADER_BYTES, *value = single->value;
     struct layout layout;
     /* If the varints cannot absorb all the padding, the value must move towards the start. */
-    while (!plan(single, (size_t)(value - record), value_bytes, &layout))
+    while (!plan_layout(single, (size_t)(value - record), value_bytes, &layout))
         value--;
 
     /* In this order, no move overwrites the source of a later one. */

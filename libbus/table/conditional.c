@@ -14,7 +14,7 @@
 #include "base/err_class.h"
 #include "client/router.h"
 #include "consumer/consumer.h"
-#include "protocol/append_if.h"
+#include "protocol/conditional_append.h"
 #include "table/follow.h"
 
 #include <errno.h>

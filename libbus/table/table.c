@@ -9,6 +9,7 @@
 #include "table/follow.h"
 #include "text/topic_name.h"
 
+#include <bus/table.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

@@ -9,7 +9,7 @@
  * A conflict waits for the commit too. Otherwise a fail-over could remove the conflicting record,
  * and a delayed earlier attempt could then succeed. See "compare-and-set" in docs/design/libbus.md.
  */
-#include "protocol/append_if.h"
+#include "protocol/conditional_append.h"
 
 #include "api/data/key_scan.h"
 #include "api/data/produce_validate.h"

@@ -5,7 +5,7 @@
 #include "api/data/key_scan.h"
 
 #include "base/err.h"
-#include "protocol/append_if.h"
+#include "protocol/conditional_append.h"
 #include "record/batch_iter.h"
 #include "record/codec.h"
 #include "shm/append.h"

@@ -9,7 +9,7 @@
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "coordinator/group/summary.h"
-#include "coordinator/offsets/links.h"
+#include "coordinator/offsets/link_lookup.h"
 #include "coordinator/offsets/offsets.h"
 #include "partition/log_cache.h"
 #include "partition/loss_marks.h"

@@ -25,7 +25,7 @@ enum {
 };
 
 static int64_t
-setting(const struct api *api, enum broker_setting id)
+broker_setting_value(const struct api *api, enum broker_setting id)
 {
     return settings_int(&api->deps.controller->image.settings, id);
 }
@@ -37,8 +37,8 @@ setting(const struct api *api, enum broker_setting id)
 static void
 schedule_within(struct api *api, int64_t delay_ms)
 {
-    int64_t lifetime_ms = min_i64(setting(api, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS),
-        setting(api, BROKER_OFFSETS_RETENTION_MINUTES) * 60000);
+    int64_t lifetime_ms = min_i64(broker_setting_value(api, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS),
+        broker_setting_value(api, BROKER_OFFSETS_RETENTION_MINUTES) * 60000);
     delay_ms = min_i64(delay_ms, max_i64(lifetime_ms / RENEWALS_PER_LIFETIME, INTERVAL_MS_MIN));
     api->renewal_ms = min_i64(api->renewal_ms, clock_source_mono_ms(api->deps.clock) + delay_ms);
     task_set_deadline(&api->renewal_task, api->renewal_ms);
@@ -90,8 +90,8 @@ renewal_serve(struct api *api, struct bytes names)
         if (*at == 'g')
             offsets_renew(api->deps.offsets, at + 1);
         else if (*at == 't')
-            state_log_renew(
-                api->deps.state_log, &key, setting(api, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS));
+            state_log_renew(api->deps.state_log, &key,
+                broker_setting_value(api, BROKER_TRANSACTIONAL_ID_EXPIRATION_MS));
     }
 }
 

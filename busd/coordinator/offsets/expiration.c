@@ -7,7 +7,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
-#include "coordinator/offsets/links.h"
+#include "coordinator/offsets/link_lookup.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
 #include "coordinator/state_log/unusable.h"

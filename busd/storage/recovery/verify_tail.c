@@ -371,7 +371,7 @@ verify_batch(struct scan *scan, struct segment *segment, struct batch_reader *re
 
 /* Verifies a segment from scan->position up to its end or an invalid batch that ends the log. */
 static int
-verify_segment(struct scan *scan, struct segment *segment)
+verify_tail_segment(struct scan *scan, struct segment *segment)
 {
     struct log_file *file;
     struct batch_reader reader;
@@ -442,7 +442,7 @@ verify_segments(struct scan *scan)
     for (;;) {
         MUST(scan->at < log->count);
         struct segment *segment = log->segments[scan->at];
-        int rc = verify_segment(scan, segment);
+        int rc = verify_tail_segment(scan, segment);
         if (rc < 0)
             return rc;
 

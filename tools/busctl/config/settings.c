@@ -10,13 +10,13 @@
 #include <stdio.h>
 #include <string.h>
 
-enum type { BOOL, STRING, INT, LONG, DOUBLE, LIST, ENUM };
+enum value_type { BOOL, STRING, INT, LONG, DOUBLE, LIST, ENUM };
 
 static const char *const type_names[] = {"bool", "string", "int", "long", "double", "list", "enum"};
 
 struct setting_def {
     const char *name;
-    enum type type;
+    enum value_type type;
     const char *default_value;
     double min, max;
     const char *unit;

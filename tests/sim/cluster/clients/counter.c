@@ -8,7 +8,7 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "metadata/image.h"
-#include "protocol/append_if.h"
+#include "protocol/conditional_append.h"
 #include "record/batch_iter.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The constants of AppendIf.
  */
-#ifndef PROTOCOL_APPEND_IF_H
-#define PROTOCOL_APPEND_IF_H
+#ifndef PROTOCOL_CONDITIONAL_APPEND_H
+#define PROTOCOL_CONDITIONAL_APPEND_H
 
 /** The header in which a record has the WriteId of its request. */
 #define APPEND_IF_HEADER "bus_write"

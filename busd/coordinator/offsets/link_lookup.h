@@ -3,8 +3,8 @@
  *
  * Thread: event loop.
  */
-#ifndef COORDINATOR_OFFSETS_LINKS_H
-#define COORDINATOR_OFFSETS_LINKS_H
+#ifndef COORDINATOR_OFFSETS_LINK_LOOKUP_H
+#define COORDINATOR_OFFSETS_LINK_LOOKUP_H
 
 #include "coordinator/offsets/offsets.h"
 #include "text/link_status.h"
