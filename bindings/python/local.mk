@@ -118,6 +118,7 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/producer.c \
 	bindings/python/src/producer.h \
 	bindings/python/src/reqrep.c \
+	bindings/python/src/support.c \
 	bindings/python/src/table.c \
 	bindings/python/src/transaction.c \
 	bindings/python/src/unhandled.c \

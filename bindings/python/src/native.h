@@ -50,7 +50,7 @@ extern PyAPI_FUNC(void) PyBuffer_Release(struct py_buffer *view);
 extern PyAPI_FUNC(int) PyBuffer_FillInfo(struct py_buffer *view, PyObject *exporter, void *bytes,
     Py_ssize_t size, int readonly, int flags);
 
-/* ---- module.c -------------------------------------------------------------------------------- */
+/* ---- support.c ------------------------------------------------------------------------------- */
 
 /** The longest wait between two checks for signals, such as Ctrl-C. */
 enum { WAIT_SLICE_MS = 100 };
@@ -90,6 +90,10 @@ bool list_append_new(PyObject *list, PyObject *item);
 
 /** Decodes text, replacing invalid UTF-8. Returns None for NULL. */
 PyObject *text_new(const char *text);
+
+/** Imports the classes of the errors, and adds Error to the module. Call it before any other use.
+ */
+bool errors_import(PyObject *module);
 
 /** Returns a shmbus.Error for a code of either sign. */
 PyObject *error_new(int code, const char *text);
