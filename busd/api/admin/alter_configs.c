@@ -195,13 +195,24 @@ name_of(struct api_request *r, int8_t type, const char *name)
     return arena_format(&r->arena, "%d:%s", type, name);
 }
 
-/** Returns an empty duplicate detector for `count` resources, or NULL if out of memory. */
-static struct duplicates *
-start_duplicate_check(struct api_request *r, int32_t count)
+/**
+ * Runs `iter` over the resources of a request, with a detector of duplicates as its context.
+ * `key_at` returns name_of() for the resource at an index.
+ */
+static int
+alter_resources(struct api_request *r, struct proposal_iter iter,
+    const char *(*key_at)(struct api_request *r, int32_t index))
 {
     struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);
-    return duplicates && duplicates_init(duplicates, &r->arena, (size_t)count) == 0 ? duplicates
-                                                                                    : NULL;
+    if (!duplicates || duplicates_init(duplicates, &r->arena, (size_t)iter.count) != 0)
+        return -BUS_ERR_NO_MEMORY;
+
+    for (int32_t i = 0; i < iter.count; i++)
+        duplicates_add(duplicates, key_at(r, i));
+    duplicates_sort(duplicates);
+
+    iter.context = duplicates;
+    return proposal_iter_run(r, &iter);
 }
 
 static int
@@ -383,6 +394,14 @@ finish_increments(struct api_request *r, int32_t index, int rc, const struct met
     return 0;
 }
 
+static const char *
+increment_key_at(struct api_request *r, int32_t index)
+{
+    const struct incremental_alter_configs_request *request = r->message;
+    return name_of(
+        r, request->resources[index].resource_type, request->resources[index].resource_name);
+}
+
 int
 handle_incremental_alter_configs(struct api_request *r)
 {
@@ -391,22 +410,14 @@ handle_incremental_alter_configs(struct api_request *r)
         .is_declared = is_group_declared};
     const struct incremental_alter_configs_request *request = r->message;
     struct incremental_alter_configs_response *out = r->response;
-    struct duplicates *duplicates = start_duplicate_check(r, request->resources_count);
     out->responses = wire_array(&incremental_alter_configs_response_response_schema, &r->arena,
         (size_t)request->resources_count);
-    if (!out->responses || !duplicates)
+    if (!out->responses)
         return -BUS_ERR_NO_MEMORY;
 
-    for (int32_t i = 0; i < request->resources_count; i++)
-        duplicates_add(duplicates,
-            name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    duplicates_sort(duplicates);
-
-    const struct proposal_iter iter = {.ops = &ops,
-        .count = request->resources_count,
-        .validate_only = request->validate_only,
-        .context = duplicates};
-    return proposal_iter_run(r, &iter);
+    const struct proposal_iter iter = {
+        .ops = &ops, .count = request->resources_count, .validate_only = request->validate_only};
+    return alter_resources(r, iter, increment_key_at);
 }
 
 /* ---- AlterConfigs --------------------------------------------------------------------------- */
@@ -495,6 +506,14 @@ finish_replacement(struct api_request *r, int32_t index, int rc, const struct me
     return 0;
 }
 
+static const char *
+replacement_key_at(struct api_request *r, int32_t index)
+{
+    const struct alter_configs_request *request = r->message;
+    return name_of(
+        r, request->resources[index].resource_type, request->resources[index].resource_name);
+}
+
 int
 handle_alter_configs(struct api_request *r)
 {
@@ -502,20 +521,12 @@ handle_alter_configs(struct api_request *r)
         .prepare = prepare_replacement, .finish = finish_replacement};
     const struct alter_configs_request *request = r->message;
     struct alter_configs_response *out = r->response;
-    struct duplicates *duplicates = start_duplicate_check(r, request->resources_count);
     out->responses = wire_array(
         &alter_configs_response_response_schema, &r->arena, (size_t)request->resources_count);
-    if (!out->responses || !duplicates)
+    if (!out->responses)
         return -BUS_ERR_NO_MEMORY;
 
-    for (int32_t i = 0; i < request->resources_count; i++)
-        duplicates_add(duplicates,
-            name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    duplicates_sort(duplicates);
-
-    const struct proposal_iter iter = {.ops = &ops,
-        .count = request->resources_count,
-        .validate_only = request->validate_only,
-        .context = duplicates};
-    return proposal_iter_run(r, &iter);
+    const struct proposal_iter iter = {
+        .ops = &ops, .count = request->resources_count, .validate_only = request->validate_only};
+    return alter_resources(r, iter, replacement_key_at);
 }
