@@ -11,7 +11,7 @@ for path in $(MAKEFLAGS='' make -s --no-print-directory -C "$top_builddir" list-
 done
 
 # automake adds its own inputs under other paths, and a tarball needs no .gitignore.
-implicit='^(Makefile\.am|configure\.ac|libbus(-uninstalled)?\.pc\.in)$|/local\.mk$|(^|/)\.gitignore$'
+implicit='^(Makefile\.am|configure\.ac|libbus(-uninstalled)?\.pc\.in)$|\.mk$|(^|/)\.gitignore$'
 while IFS= read -r file; do
     path=$file
     while [ -z "${distributed[$path]:-}" ] && [[ $path == */* ]]; do
