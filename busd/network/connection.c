@@ -587,10 +587,12 @@ trace_truncated_request(struct connection *c)
 static bool
 is_closed_by_client(const struct connection *c)
 {
-    if (c->session.is_forwarded)
+    bool is_confirmed = c->end.origin_read_eof && !c->session.is_forwarded;
+    if (session_outlives_connection(&c->session) && !is_confirmed)
         return false;
+
     return c->end.half_closed && c->state == CONNECTION_OPEN &&
-           frame_reader_buffered(&c->reader) == 0 && (!c->session.remote || c->end.origin_read_eof);
+           frame_reader_buffered(&c->reader) == 0;
 }
 
 void

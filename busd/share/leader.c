@@ -201,9 +201,9 @@ count_workers(struct share_leader *l)
 {
     int32_t workers = 0, missing = l->awaited_workers;
     uint32_t sum = 0, missing_sum = l->awaited_sum;
-    bool has_forwarded = false;
+    bool has_slow_worker = false;
     for (const struct share_handle *h = l->handles; h; h = h->next) {
-        has_forwarded |= h->is_forwarded;
+        has_slow_worker |= h->has_slow_link;
         workers += h->may_claim;
         sum += h->may_claim ? h->member_crc : 0;
         missing -= h->has_returned;
@@ -228,7 +228,7 @@ count_workers(struct share_leader *l)
     if (l->grace_end_ms != 0) {
         workers += (int32_t)max_i64(missing, 1);
         sum += missing_sum;
-        has_forwarded |= l->state.has_forwarded_worker;
+        has_slow_worker |= l->state.has_forwarded_worker;
     }
 
     /* During a stop or a handover, an idle worker drops the partition here, but returns to the
@@ -237,8 +237,8 @@ count_workers(struct share_leader *l)
         return;
 
     l->state.has_changed |= workers != l->state.workers || sum != l->state.worker_sum ||
-                            has_forwarded != l->state.has_forwarded_worker;
-    l->state.has_forwarded_worker = has_forwarded;
+                            has_slow_worker != l->state.has_forwarded_worker;
+    l->state.has_forwarded_worker = has_slow_worker;
     l->state.workers = workers;
     l->state.worker_sum = sum;
 }
@@ -565,7 +565,7 @@ share_await_claims(struct share_handle *handle)
     if (handle->take_row != 0)
         share_page_close(l);
 
-    int64_t grace_ms = handle->is_forwarded ? SHARE_FORWARDED_GRACE_MS : SHARE_GRACE_MS;
+    int64_t grace_ms = handle->has_slow_link ? SHARE_FORWARDED_GRACE_MS : SHARE_GRACE_MS;
     share_partition_await_claims(&l->state, handle->holder, now_ms(l) + grace_ms);
     task_wake(&l->task);
 }

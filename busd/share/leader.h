@@ -42,11 +42,11 @@ struct share_handle {
     uint64_t losses, reported_losses; /* times that an unload has dropped some of those */
     struct share_holder worker;
     uint32_t member_crc;
-    uint8_t take_row;  /* in the current take page, or 0 */
-    bool may_claim;    /* see struct share_origin */
-    bool is_server;    /* likewise */
-    bool is_forwarded; /* see struct share_origin */
-    bool has_returned; /* it is a worker of the previous load, and has no further claims */
+    uint8_t take_row;   /* in the current take page, or 0 */
+    bool may_claim;     /* see struct share_origin */
+    bool is_server;     /* likewise */
+    bool has_slow_link; /* see struct share_origin */
+    bool has_returned;  /* it is a worker of the previous load, and has no further claims */
 };
 
 /** Frees all share-partitions without storing them. All handles must be closed. */
@@ -122,7 +122,7 @@ struct share_origin {
     bool may_claim;         /* the next load is to wait for this worker's claims */
     const char *member_id;  /* must be valid until the handle is closed */
     bool is_server;         /* the worker skips the requests that have been answered */
-    bool is_forwarded;      /* its claims are awaited for SHARE_FORWARDED_GRACE_MS */
+    bool has_slow_link;     /* its claims are awaited for SHARE_FORWARDED_GRACE_MS */
 };
 
 /**

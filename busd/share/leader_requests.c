@@ -37,7 +37,7 @@ share_prepare(
 
     handle->member_id = origin->member_id;
     handle->may_claim = origin->may_claim;
-    handle->is_forwarded = origin->is_forwarded;
+    handle->has_slow_link = origin->has_slow_link;
     l->is_leaving &= l->table->is_stopping; /* any handover has ended */
 
     /* The group may have been reset or deleted since the load, which only a fenced Store reveals. A

@@ -95,7 +95,7 @@ router_is_cluster(const struct bus *bus)
 bool
 router_uses_network(const struct bus *bus)
 {
-    return router_is_cluster(bus) || conn_is_forwarded(bus->conn);
+    return router_is_cluster(bus) || conn_has_slow_link(bus->conn);
 }
 
 int32_t
@@ -404,7 +404,7 @@ int64_t
 router_local_wait_ns(const struct bus *bus, int64_t usual_ms)
 {
     enum { FORWARDED_WAIT_MS_MIN = 1000 };
-    if (!conn_is_forwarded(bus->conn))
+    if (!conn_has_slow_link(bus->conn))
         return usual_ms * NS_PER_MS;
     return router_wait_ms(bus, max_i64(usual_ms, FORWARDED_WAIT_MS_MIN)) * NS_PER_MS;
 }

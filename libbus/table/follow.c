@@ -732,7 +732,7 @@ table_update(struct bus_table *table)
             return would_block(table);
 
         int64_t start_ns = clock_mono_ns();
-        table->has_short_waits = table->reader && conn_is_forwarded(table->bus->conn);
+        table->has_short_waits = table->reader && conn_has_slow_link(table->bus->conn);
         int rc = request_update(table);
         table->has_short_waits = false;
 

@@ -468,7 +468,7 @@ confirm_answers(struct session *session)
 static int64_t
 lock_duration_ms(const struct session *session, const struct share_fetch_response *response)
 {
-    if (conn_is_forwarded(session->context->readers->bus->conn))
+    if (conn_has_slow_link(session->context->readers->bus->conn))
         return min_i64(response->acquisition_lock_timeout_ms, SHARE_FORWARDED_LOCK_MS);
     return response->acquisition_lock_timeout_ms;
 }

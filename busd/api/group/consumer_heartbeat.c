@@ -269,10 +269,10 @@ read_request(struct api_request *r, struct heartbeat *h)
                    (request->subscribed_topic_names_count >= 0 || request->subscribed_topic_regex),
         .may_wait = uses_private_tags(r) && request->wait_ms > 0,
         .replaces = uses_private_tags(r) && request->replaces,
-        /* The tag also shortens the member's session after a restart of busd. A forwarded member
-         * may still be reading then, and need longer to return. */
-        .leaves_on_disconnect =
-            uses_private_tags(r) && request->leave_on_disconnect && !r->session->is_forwarded,
+        /* The tag also shortens the member's session after a restart of busd. A member on a slow
+         * link may still be reading then, and need longer to return. */
+        .leaves_on_disconnect = uses_private_tags(r) && request->leave_on_disconnect &&
+                                !session_has_slow_link(r->session),
     };
 
     /* In version 0, the coordinator chooses the id of a new member. */

@@ -9,6 +9,7 @@
 #include "base/buf.h"
 #include "base/trace.h"
 #include "config/endpoint.h"
+#include "protocol/apis.h"
 #include "protocol/wire.h"
 #include "quota/fair_quota.h"
 #include "security/topic_access.h"
@@ -202,8 +203,8 @@ struct session {
     bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
     struct socket_owner owner;
     /* The peer is a program such as sshd, which forwards the Unix socket. `uid`, `groups` and `pid`
-     * are then that program's. The client gets no descriptors, and can outlive both its connection
-     * and this host's boot. */
+     * are then that program's. The client may run on any host, so it gets no descriptors. For its
+     * timing, see session_outlives_connection() and session_has_slow_link(). */
     bool is_forwarded;
     int32_t forwarded_pid; /* as that client states it; for display only */
 
@@ -243,6 +244,34 @@ struct session {
     struct offsets_watch *offsets_watch;    /* owned; see api/txn/offsets_watch.h; may be NULL */
     struct listener_choice listener_choice; /* cached by placement_locate() */
 };
+
+/** Returns true if the client itself is connected to the Unix socket of this broker. */
+static inline bool
+session_is_local(const struct session *session)
+{
+    return session->listener_kind == API_LISTENER_UNIX && !session->remote &&
+           !session->is_forwarded;
+}
+
+/**
+ * Returns true if the client of a Unix socket may go on running after its connection has ended. A
+ * tunnel or a program such as ssh is then between the client and busd, and can fail by itself.
+ */
+static inline bool
+session_outlives_connection(const struct session *session)
+{
+    return session->remote || session->is_forwarded;
+}
+
+/**
+ * Returns true if the client may need many seconds to notice the end of its session and to return,
+ * so that busd must wait longer for it. libbus has the same rule in conn_has_slow_link().
+ */
+static inline bool
+session_has_slow_link(const struct session *session)
+{
+    return session->is_forwarded;
+}
 
 /** Results of api_dispatch(). */
 enum api_status {

@@ -161,9 +161,9 @@ close_lost_session(struct api *api, struct share_session *s)
 void
 share_sessions_end(struct api *api, struct session *owner)
 {
-    bool has_tunnel_failed = (owner->remote || owner->is_forwarded) && !owner->is_closed_by_client;
+    bool may_be_running = session_outlives_connection(owner) && !owner->is_closed_by_client;
     while (owner->share_sessions)
-        if (has_tunnel_failed)
+        if (may_be_running)
             close_lost_session(api, owner->share_sessions);
         else
             share_session_close(api, owner->share_sessions);
