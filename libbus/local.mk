@@ -319,17 +319,25 @@ libclient_la_SOURCES += \
 	libbus/jobs/unstable.h \
 	libbus/producer/accumulator.c \
 	libbus/producer/accumulator.h \
-	libbus/producer/append_outcome.c \
-	libbus/producer/append_outcome.h \
 	libbus/producer/broker_flush.c \
 	libbus/producer/broker_flush.h \
 	libbus/producer/delivery.c \
 	libbus/producer/delivery.h \
-	libbus/producer/flush_pool.c \
-	libbus/producer/flush_pool.h \
+	libbus/producer/direct/append_outcome.c \
+	libbus/producer/direct/append_outcome.h \
+	libbus/producer/direct/flush_pool.c \
+	libbus/producer/direct/flush_pool.h \
+	libbus/producer/direct/loan.c \
+	libbus/producer/direct/replicated_ack.c \
+	libbus/producer/direct/replicated_ack.h \
+	libbus/producer/direct/writer_append.c \
+	libbus/producer/direct/writer_append.h \
+	libbus/producer/direct/writer_attach.c \
+	libbus/producer/direct/writer_attach.h \
+	libbus/producer/direct/writer_flush.c \
+	libbus/producer/direct/writer_flush.h \
 	libbus/producer/idempotence.c \
 	libbus/producer/idempotence.h \
-	libbus/producer/loan.c \
 	libbus/producer/partition_writer.c \
 	libbus/producer/partition_writer.h \
 	libbus/producer/produce_request.c \
@@ -340,8 +348,6 @@ libclient_la_SOURCES += \
 	libbus/producer/producer_batch.h \
 	libbus/producer/producer_topic.c \
 	libbus/producer/producer_topic.h \
-	libbus/producer/replicated_ack.c \
-	libbus/producer/replicated_ack.h \
 	libbus/producer/route.c \
 	libbus/producer/route.h \
 	libbus/producer/send.c \
@@ -355,12 +361,6 @@ libclient_la_SOURCES += \
 	libbus/producer/topic_metadata.h \
 	libbus/producer/txn_state.c \
 	libbus/producer/txn_state.h \
-	libbus/producer/writer_append.c \
-	libbus/producer/writer_append.h \
-	libbus/producer/writer_attach.c \
-	libbus/producer/writer_attach.h \
-	libbus/producer/writer_flush.c \
-	libbus/producer/writer_flush.h \
 	libbus/producer/writer_limits.c \
 	libbus/producer/writer_limits.h \
 	libbus/producer/writer_report.c \

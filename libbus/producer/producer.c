@@ -11,12 +11,12 @@
 #include "process/fork.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
+#include "producer/direct/writer_flush.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer_batch.h"
 #include "producer/producer_topic.h"
 #include "producer/sender.h"
-#include "producer/writer_flush.h"
 #include "record/codec.h"
 
 #include <errno.h>

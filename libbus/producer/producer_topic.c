@@ -12,6 +12,7 @@
 #include "process/fork.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
+#include "producer/direct/writer_attach.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -20,7 +21,6 @@
 #include "producer/sender.h"
 #include "producer/sender_wake.h"
 #include "producer/topic_metadata.h"
-#include "producer/writer_attach.h"
 #include "producer/writer_report.h"
 #include "text/later.h"
 

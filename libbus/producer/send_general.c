@@ -11,11 +11,11 @@
 #include "process/fork.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
+#include "producer/direct/writer_attach.h"
+#include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/topic_metadata.h"
-#include "producer/writer_attach.h"
-#include "producer/writer_flush.h"
 #include "record/murmur2.h"
 
 #include <time.h>

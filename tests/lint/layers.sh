@@ -24,7 +24,7 @@ awk '
         layer_of(4, "libbus/reader")
         layer_of(4.5, "libbus/admin libbus/service")
         layer_of(5, "libbus/worker")
-        layer_of(6, "libbus/producer libbus/consumer")
+        layer_of(6, "libbus/producer libbus/producer/direct libbus/consumer")
         layer_of(7, "libbus/reqrep libbus/schedule libbus/table libbus/transaction")
         layer_of(8, "libbus/jobs libbus/lock")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
@@ -64,6 +64,7 @@ awk '
 
         # A part and its component may include each other, but two parts may not.
         part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
+        part_of["libbus/producer/direct"] = "libbus/producer"
         part_of["busd/share/jobs"] = "busd/share"
 
         # The files that may include each header of a library.
@@ -90,7 +91,7 @@ awk '
         allowed["storage/log/preallocate_private.h"] = "/(preallocate(_trim)?|zero_fill)\\.c"
 
         # State machines, which the simulator runs, and the headers that would give them I/O.
-        pure = "^(libbus/group/|libbus/producer/append_outcome|" \
+        pure = "^(libbus/group/|libbus/producer/direct/append_outcome|" \
             "busd/(metadata|quota)/|busd/partition/producer_state|busd/share/partition|" \
             "busd/mover/window|" \
             "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
@@ -137,7 +138,7 @@ awk '
             next
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
-        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|service|worker|producer|consumer|admin|reqrep|schedule|table|lock|transaction)$/)
+        else if (own ~ /^busd/ && other ~ /^libbus/ && other !~ /^libbus\/(bus|base|process|text|record|protocol|shm)$/)
             report("busd must not use the client library: " header)
         else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
             report("a tool may use only <bus/...>, base, process, record, shm and text: " header)

@@ -20,7 +20,7 @@ tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/group/member.c \
 	libbus/group/subscribed_topics.c \
-	libbus/producer/append_outcome.c \
+	libbus/producer/direct/append_outcome.c \
 	tests/sim/cluster/bad_host/bad_host.c \
 	tests/sim/cluster/bad_host/clocks.c \
 	tests/sim/cluster/bad_host/corruption.c \

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ResolveAppends: tells a direct writer which of its batches of one leader epoch are committed; see
- * producer/append_outcome.h in libbus. A response must stay true through every later clean
+ * producer/direct/append_outcome.h in libbus. A response must stay true through every later clean
  * election, because the writer sends the other batches again. A writer whose Produce requests were
  * acknowledged before their flush confirms that flush in the same way; see producer/broker_flush.h.
  *

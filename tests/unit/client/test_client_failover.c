@@ -4,7 +4,7 @@
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
-#include "producer/append_outcome.h"
+#include "producer/direct/append_outcome.h"
 #include "producer/partition_writer.h"
 #include "record/batch_header.h"
 #include "shm/append.h"

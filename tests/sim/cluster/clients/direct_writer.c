@@ -5,7 +5,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
-#include "producer/append_outcome.h"
+#include "producer/direct/append_outcome.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/broker_page.h"

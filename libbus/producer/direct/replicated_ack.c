@@ -9,7 +9,7 @@
  *
  * All uncommitted batches of a writer are from one epoch, and precede its unsent batches.
  */
-#include "producer/replicated_ack.h"
+#include "producer/direct/replicated_ack.h"
 
 #include "base/check.h"
 #include "base/clock.h"
@@ -17,13 +17,13 @@
 #include "base/err_class.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
-#include "producer/append_outcome.h"
+#include "producer/direct/append_outcome.h"
+#include "producer/direct/writer_attach.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
 #include "producer/route.h"
 #include "producer/sender_wake.h"
-#include "producer/writer_attach.h"
 #include "shm/flush.h"
 
 enum {

@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Direct appends to a writer's mapped log; see writer_append.h.
  */
-#include "producer/writer_append.h"
+#include "producer/direct/writer_append.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "process/checkers.h"
+#include "producer/direct/replicated_ack.h"
+#include "producer/direct/writer_attach.h"
+#include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
-#include "producer/replicated_ack.h"
 #include "producer/route.h"
 #include "producer/topic_metadata.h"
-#include "producer/writer_attach.h"
-#include "producer/writer_flush.h"
 #include "producer/writer_limits.h"
 
 enum { LOCK_WAIT_MS = 20 }; /* for the append lock, before the stall is reported */

@@ -2,8 +2,8 @@
  * The threads that flush a producer's queued batches, so that no partition waits for the flush of
  * another one. They start when they are needed, and stay until the producer is closed.
  */
-#ifndef PRODUCER_FLUSH_POOL_H
-#define PRODUCER_FLUSH_POOL_H
+#ifndef PRODUCER_DIRECT_FLUSH_POOL_H
+#define PRODUCER_DIRECT_FLUSH_POOL_H
 
 #include <pthread.h>
 #include <stdbool.h>

@@ -2,8 +2,8 @@
  * Flushing a writer's direct appends to stable storage. Flushes use a second mapping of the
  * partition, because they run concurrently with appends.
  */
-#ifndef PRODUCER_WRITER_FLUSH_H
-#define PRODUCER_WRITER_FLUSH_H
+#ifndef PRODUCER_DIRECT_WRITER_FLUSH_H
+#define PRODUCER_DIRECT_WRITER_FLUSH_H
 
 #include "client/attachment.h"
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Flushes through a writer's second mapping, or on a new leader; see writer_flush.h.
  */
-#include "producer/writer_flush.h"
+#include "producer/direct/writer_flush.h"
 
 #include "base/backoff.h"
 #include "base/clock.h"

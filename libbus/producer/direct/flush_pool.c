@@ -1,20 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Flushes the queued batches of several partitions in parallel; see flush_pool.h.
  */
-#include "producer/flush_pool.h"
+#include "producer/direct/flush_pool.h"
 
 #include "base/clock.h"
 #include "base/list.h"
 #include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
+#include "producer/direct/replicated_ack.h"
+#include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
 #include "producer/producer_topic.h"
-#include "producer/replicated_ack.h"
 #include "producer/sender_wake.h"
-#include "producer/writer_flush.h"
 #include "shm/flush.h"
 
 enum { FLUSH_SLICE_MS = 1000 }; /* longest time that one writer may occupy a thread */

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Chooses a writer's mode: direct, with the partition attached, or via the broker.
  */
-#ifndef PRODUCER_WRITER_ATTACH_H
-#define PRODUCER_WRITER_ATTACH_H
+#ifndef PRODUCER_DIRECT_WRITER_ATTACH_H
+#define PRODUCER_DIRECT_WRITER_ATTACH_H
 
 #include "producer/partition_writer.h"
 

@@ -2,8 +2,8 @@
  * The rule that decides what became of a batch that a direct writer appended to a replicated log,
  * from the leader's response to ResolveAppends. It does no I/O.
  */
-#ifndef PRODUCER_APPEND_OUTCOME_H
-#define PRODUCER_APPEND_OUTCOME_H
+#ifndef PRODUCER_DIRECT_APPEND_OUTCOME_H
+#define PRODUCER_DIRECT_APPEND_OUTCOME_H
 
 #include <stdint.h>
 

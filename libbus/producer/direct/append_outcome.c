@@ -2,7 +2,7 @@
  * The outcome of a batch in doubt. An epoch and an offset name one record on every replica, and a
  * replica that has a record also has, or had, all earlier ones of the same leader.
  */
-#include "producer/append_outcome.h"
+#include "producer/direct/append_outcome.h"
 
 /* Returns the outcome of a batch whose offsets are committed. */
 static enum append_outcome

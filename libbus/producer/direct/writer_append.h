@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Appends a finished batch to the mapped log, and keeps the writer's segments mapped.
  */
-#ifndef PRODUCER_WRITER_APPEND_H
-#define PRODUCER_WRITER_APPEND_H
+#ifndef PRODUCER_DIRECT_WRITER_APPEND_H
+#define PRODUCER_DIRECT_WRITER_APPEND_H
 
 #include "producer/partition_writer.h"
 

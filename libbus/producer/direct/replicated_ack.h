@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * acks=all for direct appends to a replicated partition. The functions require the writer lock.
  */
-#ifndef PRODUCER_REPLICATED_ACK_H
-#define PRODUCER_REPLICATED_ACK_H
+#ifndef PRODUCER_DIRECT_REPLICATED_ACK_H
+#define PRODUCER_DIRECT_REPLICATED_ACK_H
 
 #include "client/conn.h"
 

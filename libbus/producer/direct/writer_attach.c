@@ -1,20 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Attaching a writer, and its fallback to sending via the broker; see writer_attach.h.
  */
-#include "producer/writer_attach.h"
+#include "producer/direct/writer_attach.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "client/local_broker.h"
+#include "producer/direct/replicated_ack.h"
+#include "producer/direct/writer_flush.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
-#include "producer/replicated_ack.h"
 #include "producer/route.h"
 #include "producer/sender_wake.h"
 #include "producer/topic_metadata.h"
-#include "producer/writer_flush.h"
 #include "producer/writer_limits.h"
 #include "producer/writer_report.h"
 #include "protocol/via_broker.h"
