@@ -433,11 +433,7 @@ libclient_la_SOURCES += \
 
 libclient_la_SOURCES += \
 	libbus/admin/acls.c \
-	libbus/admin/backup.c \
-	libbus/admin/backup_file.c \
-	libbus/admin/backup_file.h \
-	libbus/admin/backup_filter.c \
-	libbus/admin/backup_filter.h \
+	libbus/admin/balance.c \
 	libbus/admin/clients.c \
 	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
@@ -455,13 +451,19 @@ libclient_la_SOURCES += \
 	libbus/admin/invite.c \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \
-	libbus/admin/balance.c \
 	libbus/admin/queues.c \
 	libbus/admin/queues.h \
-	libbus/admin/restore.c \
 	libbus/admin/topics.c \
 	libbus/admin/transactions.c \
 	libbus/admin/users.c
+
+libclient_la_SOURCES += \
+	libbus/backup/backup.c \
+	libbus/backup/backup_file.c \
+	libbus/backup/backup_file.h \
+	libbus/backup/backup_filter.c \
+	libbus/backup/backup_filter.h \
+	libbus/backup/restore.c
 
 libclient_la_SOURCES += \
 	libbus/service/answered.c \

@@ -23,7 +23,7 @@ awk '
         layer_of(3, "libbus/client")
         layer_of(4, "libbus/reader")
         layer_of(4.5, "libbus/admin libbus/service")
-        layer_of(5, "libbus/worker")
+        layer_of(5, "libbus/worker libbus/backup")
         layer_of(6, "libbus/producer libbus/producer/direct libbus/consumer")
         layer_of(7, "libbus/reqrep libbus/schedule libbus/table libbus/transaction")
         layer_of(8, "libbus/jobs libbus/lock")

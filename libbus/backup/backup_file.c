@@ -2,7 +2,7 @@
  * Creates the directories and files of a backup, and those of a restored data directory, and
  * removes them again after a failure.
  */
-#include "admin/backup_file.h"
+#include "backup/backup_file.h"
 
 #include "base/disk.h"
 #include "base/err.h"

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a backup keeps of the fetched batches. Internal to admin/.
+ * What a backup keeps of the fetched batches. Internal to libbus/backup.
  *
  * It keeps what a read_committed consumer gets, and no transaction: committed batches become plain
  * ones, and aborted batches lose their records. So the meaning of a copied batch does not depend on
  * a marker, which could be beyond the end of the copy, or be compacted before the copy reaches it.
  */
-#ifndef ADMIN_BACKUP_FILTER_H
-#define ADMIN_BACKUP_FILTER_H
+#ifndef BACKUP_BACKUP_FILTER_H
+#define BACKUP_BACKUP_FILTER_H
 
 #include "base/buf.h"
 #include "protocol/messages.h"

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The files of a backup, which shmbus-format(7) describes, and the directory that a backup or a
- * restore writes. Internal to admin/.
+ * restore writes. Internal to libbus/backup.
  *
  * Every write goes through a struct backup_target. That checks the free space first, and records
  * each file and directory that it creates, so that a failed copy removes exactly those.
  */
-#ifndef ADMIN_BACKUP_FILE_H
-#define ADMIN_BACKUP_FILE_H
+#ifndef BACKUP_BACKUP_FILE_H
+#define BACKUP_BACKUP_FILE_H
 
 #include "base/buf.h"
 

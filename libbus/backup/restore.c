@@ -6,7 +6,7 @@
  * restore that was killed is never taken for a complete one. After any other failure, it removes
  * its files; see backup_file.h and docs/design/administration.md.
  */
-#include "admin/backup_file.h"
+#include "backup/backup_file.h"
 #include "base/buf.h"
 #include "base/bytes.h"
 #include "base/disk.h"

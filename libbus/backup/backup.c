@@ -21,8 +21,8 @@
  * The manifest is built in memory and written last, so only a complete backup has one.
  * See docs/design/administration.md.
  */
-#include "admin/backup_file.h"
-#include "admin/backup_filter.h"
+#include "backup/backup_file.h"
+#include "backup/backup_filter.h"
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"

@@ -2,7 +2,7 @@
  * Removes deleted and aborted records, the state of transactions and the members of groups,
  * from fetched batches.
  */
-#include "admin/backup_filter.h"
+#include "backup/backup_filter.h"
 
 #include "base/bytes.h"
 #include "base/err.h"
