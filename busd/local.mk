@@ -228,16 +228,12 @@ libbusd_a_SOURCES += \
 	busd/storage/log/deferred.h \
 	busd/storage/log/directory.c \
 	busd/storage/log/directory.h \
-	busd/storage/log/epoch_table.c \
 	busd/storage/log/flush.c \
 	busd/storage/log/flush.h \
 	busd/storage/log/generation.c \
 	busd/storage/log/generation.h \
 	busd/storage/log/generation_roll.c \
 	busd/storage/log/generation_roll.h \
-	busd/storage/log/leader_epochs.c \
-	busd/storage/log/leader_epochs.h \
-	busd/storage/log/leader_epochs_private.h \
 	busd/storage/log/log.c \
 	busd/storage/log/log.h \
 	busd/storage/log/log_internal.h \
@@ -251,13 +247,19 @@ libbusd_a_SOURCES += \
 	busd/storage/log/producer_scan.c \
 	busd/storage/log/producer_scan.h \
 	busd/storage/log/producer_scan_internal.h \
-	busd/storage/log/replica.c \
-	busd/storage/log/replica.h \
+	busd/storage/log/replica/epoch_table.c \
+	busd/storage/log/replica/leader_epochs.c \
+	busd/storage/log/replica/leader_epochs.h \
+	busd/storage/log/replica/leader_epochs_private.h \
+	busd/storage/log/replica/replica.c \
+	busd/storage/log/replica/replica.h \
+	busd/storage/log/replica/truncate.c \
+	busd/storage/log/replica/truncate.h \
 	busd/storage/log/reserve.h \
-	busd/storage/log/segment_swap.c \
-	busd/storage/log/segment_swap.h \
 	busd/storage/log/retention_lease.c \
 	busd/storage/log/retention_lease.h \
+	busd/storage/log/segment_swap.c \
+	busd/storage/log/segment_swap.h \
 	busd/storage/log/segments.c \
 	busd/storage/log/segments.h \
 	busd/storage/log/tail.c \
@@ -266,9 +268,7 @@ libbusd_a_SOURCES += \
 	busd/storage/log/transactions.h \
 	busd/storage/log/transactions_internal.h \
 	busd/storage/log/trash.c \
-	busd/storage/log/trash.h \
-	busd/storage/log/truncate.c \
-	busd/storage/log/truncate.h
+	busd/storage/log/trash.h
 
 libbusd_a_SOURCES += \
 	busd/metadata/apply.c \

@@ -30,7 +30,7 @@
 #include "runtime/loop.h"
 #include "runtime/worker.h"
 #include "shm/control.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>

@@ -29,7 +29,7 @@
 #include "replication/divergence.h"
 #include "replication/replica_state.h"
 #include "replication/roles.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/transactions.h"
 #include "transport/transport.h"
 

@@ -40,7 +40,7 @@
 #include "replication/stream.h"
 #include "replication/throttle.h"
 #include "runtime/clock_source.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/recovery/lost_markers.h"
 #include "transport/transport.h"
 

@@ -15,7 +15,7 @@
 #include "metadata/comparison.h"
 #include "replication/component.h"
 #include "replication/replica_state.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 
 #include <stdlib.h>
 

@@ -9,7 +9,7 @@
 #include "replication/replica_state.h"
 #include "replication/roles.h"
 #include "replication/scrub/scrub.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/transactions.h"
 
 #include <string.h>

@@ -26,7 +26,7 @@
 #include "replication/throttle.h"
 #include "runtime/worker.h"
 #include "shm/broker_page.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "transport/transport.h"
 
 #include <stdlib.h>

@@ -35,7 +35,7 @@
 #include "replication/proposals.h"
 #include "replication/replica_state.h"
 #include "replication/scrub/scrub.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 #include "base/math.h"
 #include "share/partition.h"
 #include "storage/log/log.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 
 void
 share_epochs_update(struct share_partition *p, struct log *log)

@@ -30,7 +30,7 @@ awk '
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
         layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/storage/txn busd/raft")
-        layer_of(8, "busd/security busd/storage/log")
+        layer_of(8, "busd/security busd/storage/log busd/storage/log/replica")
         layer_of(8.5, "busd/storage/access")
         layer_of(9, "busd/metadata busd/storage/recovery")
         layer_of(10, "busd/storage/manager busd/controller")
@@ -65,6 +65,7 @@ awk '
         # A part and its component may include each other, but two parts may not.
         part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
         part_of["libbus/producer/direct"] = "libbus/producer"
+        part_of["busd/storage/log/replica"] = "busd/storage/log"
         part_of["busd/share/jobs"] = "busd/share"
 
         # The files that may include each header of a library.
@@ -87,7 +88,7 @@ awk '
 
         # The files that own a part of struct log.
         allowed["storage/log/compaction_private.h"] = "/(segment_swap|compaction|shortage)\\.c"
-        allowed["storage/log/leader_epochs_private.h"] = "/(epoch_table|leader_epochs)\\.c"
+        allowed["storage/log/replica/leader_epochs_private.h"] = "/(epoch_table|leader_epochs)\\.c"
         allowed["storage/log/preallocate_private.h"] = "/(preallocate(_trim)?|zero_fill)\\.c"
 
         # State machines, which the simulator runs, and the headers that would give them I/O.

@@ -161,7 +161,7 @@ plant "comparison: keep a log that lacks old segments" busd/replication/roles.c 
 plant "comparison: keep a winner that is faulty" busd/metadata/election.c \
     'leads && p->isr_count == 1 &&' 'false &&' \
     'more than 15 s' no-jumbo-frames
-plant "comparison: trust the file of leader epochs" busd/storage/log/leader_epochs.c \
+plant "comparison: trust the file of leader epochs" busd/storage/log/replica/leader_epochs.c \
     'found == EOF ||' 'true ||' \
     '(log matching|durability): ' bit-flip-in-other-file
 plant "complete a move without enough in-sync replicas" busd/metadata/reassignment.c \
@@ -188,7 +188,7 @@ plant "report unflushed records as durable" busd/replication/follower.c \
 plant "keep a loss from the controller" busd/replication/roles.c \
     'replica->loss = LOSS_FOUND;' 'replica->loss = LOSS_APPLIED;' \
     '(log matching|durability|visibility): '
-plant "truncate one record too many" busd/storage/log/truncate.c \
+plant "truncate one record too many" busd/storage/log/replica/truncate.c \
     'rc = find_truncation(log, offset, &truncation);' 'rc = find_truncation(log, offset - (offset > 0), &truncation);' \
     'durability: '
 plant "serve a group before replaying its log" busd/coordinator/state_log/failover.c \

@@ -37,7 +37,7 @@
 #include "replication/read_wait.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/transactions.h"
 #include "storage/segment/files.h"
 

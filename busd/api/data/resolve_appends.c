@@ -17,7 +17,7 @@
 #include "record/batch_header.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 
 enum { CHECK_BYTES_MAX = 1 << 20 }; /* of the log, read for one request */
 

@@ -29,7 +29,7 @@
 #include "runtime/clock_source.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/transactions.h"
 
 #include <inttypes.h>

@@ -8,7 +8,7 @@
 #include "base/lock_check.h"
 #include "base/trace.h"
 #include "protocol/messages.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/segment/stored_file.h"

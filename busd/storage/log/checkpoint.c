@@ -17,9 +17,9 @@
 #include "protocol/messages.h"
 #include "storage/log/age.h"
 #include "storage/log/directory.h"
-#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/leader_epochs.h"
+#include "storage/log/replica/replica.h"
 #include "storage/segment/stored_file.h"
 
 #include <inttypes.h>

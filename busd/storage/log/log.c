@@ -12,10 +12,10 @@
 #include "shm/lock.h"
 #include "shm/wait.h"
 #include "storage/log/generation.h"
-#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/missing.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/replica/leader_epochs.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 

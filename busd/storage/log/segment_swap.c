@@ -38,7 +38,7 @@
 #include "storage/log/compaction_private.h"
 #include "storage/log/deferred.h"
 #include "storage/log/log_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/trash.h"
 #include "storage/segment/batch_reader.h"

@@ -4,7 +4,7 @@
  */
 #include "base/check.h"
 #include "storage/log/checkpoint.h"
-#include "storage/log/leader_epochs.h"
+#include "storage/log/replica/leader_epochs.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"

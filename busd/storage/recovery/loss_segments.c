@@ -19,7 +19,7 @@
 #include "record/transactions.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/missing.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"

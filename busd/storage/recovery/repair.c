@@ -15,7 +15,7 @@
 #include "storage/log/deferred.h"
 #include "storage/log/flush.h"
 #include "storage/log/log_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/log/transactions_internal.h"

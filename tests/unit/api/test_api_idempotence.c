@@ -12,7 +12,7 @@
 #include "record/batch_header.h"
 #include "record/codec.h"
 #include "shm/append.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/storage.h"

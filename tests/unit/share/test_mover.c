@@ -4,7 +4,7 @@
  */
 #include "mover/mover.h"
 #include "partition/log_cache.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "unit/fixture/api.h"
 
 #include <stdio.h>

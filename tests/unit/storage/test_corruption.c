@@ -10,7 +10,7 @@
 #include "shm/partition.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/follower.h"
 #include "unit/fixture/storage.h"

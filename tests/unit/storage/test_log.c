@@ -11,7 +11,7 @@
 #include "shm/wait.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"

@@ -5,7 +5,7 @@
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/producer_scan_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 #include "storage/recovery/repair.h"
 #include "unit/fixture/cleaner.h"

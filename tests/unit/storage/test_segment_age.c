@@ -2,7 +2,7 @@
  * Tests of segment ages for retention and compaction, and of when retention first runs.
  */
 #include "storage/log/log_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"

@@ -5,7 +5,7 @@
 #include "base/bytes.h"
 #include "record/batch.h"
 #include "storage/log/preallocate.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/reserve.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"

@@ -16,7 +16,7 @@
 #include "sim/cluster/checks/metadata.h"
 #include "storage/log/generation.h"
 #include "storage/log/log_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 
 #include <inttypes.h>

@@ -8,7 +8,7 @@
 #include "controller/controller_internal.h"
 #include "sim/cluster/machine/host.h"
 #include "storage/log/generation_roll.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 #include "storage/manager/manager.h"
 #include "storage/recovery/recovery.h"
 

@@ -9,10 +9,10 @@
  * that recovery repeats. The checkpoint of the next shm generation completes it.
  * See docs/design/replication.md.
  */
-#include "storage/log/truncate.h"
+#include "storage/log/replica/truncate.h"
 
 #include "base/lock_check.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 
 #include "base/check.h"
 #include "base/err.h"
@@ -20,11 +20,11 @@
 #include "storage/log/checkpoint.h"
 #include "storage/log/generation.h"
 #include "storage/log/generation_roll.h"
-#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
 #include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
+#include "storage/log/replica/leader_epochs.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The leader epochs of a log. Private to epoch_table.c and leader_epochs.c.
  */
-#ifndef STORAGE_LOG_LEADER_EPOCHS_PRIVATE_H
-#define STORAGE_LOG_LEADER_EPOCHS_PRIVATE_H
+#ifndef STORAGE_LOG_REPLICA_LEADER_EPOCHS_PRIVATE_H
+#define STORAGE_LOG_REPLICA_LEADER_EPOCHS_PRIVATE_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -5,8 +5,8 @@
  * Thread: one at a time for the functions that change the role or the records (the event loop in
  * busd). Flushes, reads and maintenance may run concurrently.
  */
-#ifndef STORAGE_LOG_REPLICA_H
-#define STORAGE_LOG_REPLICA_H
+#ifndef STORAGE_LOG_REPLICA_REPLICA_H
+#define STORAGE_LOG_REPLICA_REPLICA_H
 
 #include "storage/cleaner/state.h"
 #include "storage/log/log.h"

@@ -2,8 +2,8 @@
  * Truncates the files of a log.
  * Private to busd/storage; log_internal.h describes the locks.
  */
-#ifndef STORAGE_LOG_TRUNCATE_H
-#define STORAGE_LOG_TRUNCATE_H
+#ifndef STORAGE_LOG_REPLICA_TRUNCATE_H
+#define STORAGE_LOG_REPLICA_TRUNCATE_H
 
 #include "storage/log/log_internal.h"
 

@@ -8,10 +8,10 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/lock_check.h"
-#include "storage/log/leader_epochs.h"
-#include "storage/log/leader_epochs_private.h"
 #include "storage/log/log_internal.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/leader_epochs.h"
+#include "storage/log/replica/leader_epochs_private.h"
+#include "storage/log/replica/replica.h"
 
 #include <stdlib.h>
 

@@ -12,7 +12,7 @@
  * An append to a follower first checks all batches. It then repeats choose_step(), which names what
  * the next batch still needs, until all are written. See docs/design/replication.md.
  */
-#include "storage/log/replica.h"
+#include "storage/log/replica/replica.h"
 
 #include "base/check.h"
 #include "base/clock.h"
@@ -25,9 +25,9 @@
 #include "shm/wait.h"
 #include "storage/log/deferred.h"
 #include "storage/log/generation_roll.h"
-#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/preallocate.h"
+#include "storage/log/replica/leader_epochs.h"
 #include "storage/log/reserve.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"

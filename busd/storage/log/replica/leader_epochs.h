@@ -2,8 +2,8 @@
  * The table of the start offsets of leader epochs.
  * Private to busd/storage; log_internal.h describes the locks.
  */
-#ifndef STORAGE_LOG_LEADER_EPOCHS_H
-#define STORAGE_LOG_LEADER_EPOCHS_H
+#ifndef STORAGE_LOG_REPLICA_LEADER_EPOCHS_H
+#define STORAGE_LOG_REPLICA_LEADER_EPOCHS_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -14,7 +14,7 @@
  * a log can therefore find the missing epochs in the batches after the checkpoint. Without a file,
  * it rebuilds all epochs from the segments. See docs/design/replication.md.
  */
-#include "storage/log/leader_epochs.h"
+#include "storage/log/replica/leader_epochs.h"
 
 #include "base/buf.h"
 #include "base/bytes.h"
@@ -24,10 +24,10 @@
 #include "base/trace.h"
 #include "record/crc32c.h"
 #include "storage/log/checkpoint.h"
-#include "storage/log/leader_epochs_private.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
-#include "storage/log/replica.h"
+#include "storage/log/replica/leader_epochs_private.h"
+#include "storage/log/replica/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/segment/batch_reader.h"
