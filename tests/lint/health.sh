@@ -19,9 +19,9 @@ stalled_partitions|tests/system/cluster/status.py|"stalled_partitions"|expect_no
 clock_skew|tests/system/fault/clock.py|clock_warning(b)|not any(map(clock_warning
 unread_records_expiring|tests/system/forward/errors.py|wait_problem(check)|(check, present=False)
 held_records|bindings/python/tests/test_memory.py|([4 << 20], True)|([0], False)
-broker_slow|tests/unit/api/test_api_health.c|TRUE(is_reported_slow|FALSE(is_reported_slow
-stalled_groups|tests/unit/api/test_api_group_health.c|report(0, expected)|report(0, NULL)
-old_transactions|tests/unit/api/test_api_txn_health.c|report(0, expected)|report(0, NULL)
+broker_slow|tests/unit/api/status/test_api_health.c|TRUE(is_reported_slow|FALSE(is_reported_slow
+stalled_groups|tests/unit/api/status/test_api_group_health.c|report(0, expected)|report(0, NULL)
+old_transactions|tests/unit/api/status/test_api_txn_health.c|report(0, expected)|report(0, NULL)
 coordinator_stalled|tests/unit/coordinator/test_state_log.c|(is_reported_unw|!is_reported_unw
 '
 mapfile -t tests < <(files 'tests/*.py')

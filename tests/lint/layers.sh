@@ -6,6 +6,7 @@
 . "$(dirname "$0")/files.sh"
 
 directory_files_max=26
+directory_c_files_max=22
 bad=0
 mapfile -t sources < <(files 'libbus/*.[ch]' 'busd/*.[ch]' 'tools/*.[ch]')
 [ "${#sources[@]}" -gt 0 ] || { echo "no sources found" && exit 1; }
@@ -162,9 +163,14 @@ if ! cycles=$(tsort <<<"$edges" 2>&1 >/dev/null) || [ -n "$cycles" ]; then
     bad=1
 fi
 
+# limit_files MAX PATTERN…: fails if a directory has more than MAX files that match.
+limit_files() {
+    files "${@:2}" | sed 's|/[^/]*$||' | sort | uniq -c | awk -v max="$1" -v kinds="${*:2}" '
+        $1 > max { printf "%s has %d files (%s), the limit is %d\n", $2, $1, kinds, max; bad = 1 }
+        END { exit bad }'
+}
+
 # Headers do not count, so that each module can have its own.
-files '*.c' '*.cpp' '*.rs' '*.py' '*.sh' | sed 's|/[^/]*$||' | sort | uniq -c |
-    awk -v max="$directory_files_max" '
-        $1 > max { printf "%s has %d source files, the limit is %d\n", $2, $1, max; bad = 1 }
-        END { exit bad }' || bad=1
+limit_files "$directory_files_max" '*.c' '*.cpp' '*.rs' '*.py' '*.sh' || bad=1
+limit_files "$directory_c_files_max" '*.c' || bad=1
 exit "$bad"

@@ -20,29 +20,29 @@ tests_unit_unit_SOURCES = \
 	tests/unit/unit.h
 
 tests_unit_unit_SOURCES += \
-	tests/unit/api/test_api_attach.c \
-	tests/unit/api/test_api_cluster.c \
-	tests/unit/api/test_api_compact.c \
-	tests/unit/api/test_api_configs.c \
-	tests/unit/api/test_api_consumer_groups.c \
-	tests/unit/api/test_api_fetch.c \
-	tests/unit/api/test_api_group_health.c \
-	tests/unit/api/test_api_health.c \
-	tests/unit/api/test_api_txn_health.c \
-	tests/unit/api/test_api_groups.c \
-	tests/unit/api/test_api_hidden.c \
+	tests/unit/api/admin/test_api_cluster.c \
+	tests/unit/api/admin/test_api_compact.c \
+	tests/unit/api/admin/test_api_configs.c \
+	tests/unit/api/admin/test_api_topics.c \
+	tests/unit/api/data/test_api_attach.c \
+	tests/unit/api/data/test_api_fetch.c \
+	tests/unit/api/data/test_api_idempotence.c \
+	tests/unit/api/data/test_api_list_offsets.c \
+	tests/unit/api/data/test_api_produce.c \
+	tests/unit/api/group/test_api_consumer_groups.c \
+	tests/unit/api/group/test_api_groups.c \
+	tests/unit/api/group/test_api_offset_commit.c \
+	tests/unit/api/security/test_api_hidden.c \
+	tests/unit/api/security/test_api_sasl.c \
+	tests/unit/api/security/test_api_security.c \
+	tests/unit/api/security/test_api_users.c \
+	tests/unit/api/status/test_api_group_health.c \
+	tests/unit/api/status/test_api_health.c \
+	tests/unit/api/status/test_api_txn_health.c \
 	tests/unit/api/test_api_hostile.c \
-	tests/unit/api/test_api_idempotence.c \
-	tests/unit/api/test_api_list_offsets.c \
 	tests/unit/api/test_api_loop_time.c \
-	tests/unit/api/test_api_offset_commit.c \
 	tests/unit/api/test_api_partition_iter.c \
 	tests/unit/api/test_api_pipelining.c \
-	tests/unit/api/test_api_produce.c \
-	tests/unit/api/test_api_sasl.c \
-	tests/unit/api/test_api_security.c \
-	tests/unit/api/test_api_topics.c \
-	tests/unit/api/test_api_users.c \
 	tests/unit/api/test_api_versions.c \
 	tests/unit/api/test_throttle.c
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests what an operator sees of transactions: `busctl transaction`, ACLs, health and backups.
-tests/unit/api/test_api_txn_health.c tests the health check that takes over a minute."""
+tests/unit/api/status/test_api_txn_health.c tests the health check that takes over a minute."""
 
 import contextlib
 import signal
