@@ -1,8 +1,8 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Checks the layers of ARCHITECTURE.md. A file may include headers of its own directory and of
-# directories with a lower layer number. Each library is confined to a few files, state machines do
-# no I/O, headers form no cycle, and no directory has too many files.
+# directories with a lower number in layers.awk. Each library is confined to a few files, state
+# machines do no I/O, headers form no cycle, and no directory has too many files.
 . "$(dirname "$0")/files.sh"
 
 directory_files_max=26
@@ -11,64 +11,8 @@ bad=0
 mapfile -t sources < <(files 'libbus/*.[ch]' 'busd/*.[ch]' 'tools/*.[ch]')
 [ "${#sources[@]}" -gt 0 ] || { echo "no sources found" && exit 1; }
 
-awk '
-    function layer_of(number, directories,    names, i) {
-        for (i = split(directories, names, " "); i > 0; i--)
-            layer[names[i]] = number
-    }
+awk "$(<tests/lint/layers.awk)"'
     BEGIN {
-        layer_of(-1, "libbus/bus")
-        layer_of(0, "libbus/base")
-        layer_of(1, "libbus/record libbus/protocol libbus/process libbus/text")
-        layer_of(2, "libbus/shm libbus/group")
-        layer_of(3, "libbus/client")
-        layer_of(4, "libbus/reader")
-        layer_of(4.5, "libbus/admin libbus/service")
-        layer_of(5, "libbus/worker libbus/backup")
-        layer_of(6, "libbus/producer libbus/producer/direct libbus/consumer")
-        layer_of(7, "libbus/reqrep libbus/schedule libbus/table libbus/transaction")
-        layer_of(8, "libbus/jobs libbus/lock")
-        layer_of(5, "busd/runtime busd/metastore busd/metrics")
-        layer_of(6, "busd/config busd/storage/segment busd/transport")
-        layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/storage/txn busd/raft")
-        layer_of(8, "busd/security busd/storage/log busd/storage/log/replica")
-        layer_of(8.5, "busd/storage/access")
-        layer_of(9, "busd/metadata busd/storage/recovery")
-        layer_of(10, "busd/storage/manager busd/controller")
-        layer_of(11, "busd/partition")
-        layer_of(12, "busd/replication busd/replication/mirror busd/replication/scrub")
-        layer_of(12.5, "busd/replication/moves")
-        layer_of(13, "busd/coordinator/state_log busd/mover")
-        layer_of(14, "busd/coordinator/offsets")
-        layer_of(15, "busd/coordinator/group busd/coordinator/txn")
-        layer_of(16, "busd/share busd/share/jobs")
-        layer_of(17, "busd/api/request")
-        layer_of(18, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
-            "busd/api/share busd/api/cluster")
-        layer_of(18.5, "busd/api/txn")
-        layer_of(18.7, "busd/api/status")
-        layer_of(19, "busd/api")
-        layer_of(20, "busd/network/socket")
-        layer_of(21, "busd/network")
-        layer_of(22, "busd/http")
-        layer_of(23, "busd/console")
-        layer_of(24, "busd")
-        layer_of(25, "tools/busctl/output tools/busctl/mcap")
-        layer_of(26, "tools/busctl/cli")
-        layer_of(27, "tools/busctl/group tools/busctl/records " \
-            "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
-            "tools/busctl/bench tools/busctl/sandbox")
-        layer_of(28, "tools/busctl/top tools/busctl/queue tools/busctl/transaction " \
-            "tools/busctl/recording tools/busctl/table")
-        layer_of(29, "tools/busctl/topic tools/busctl/apply")
-        layer_of(30, "tools/busctl tools/demo tools/forward tools/mosquitto")
-
-        # A part and its component may include each other, but two parts may not.
-        part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
-        part_of["libbus/producer/direct"] = "libbus/producer"
-        part_of["busd/storage/log/replica"] = "busd/storage/log"
-        part_of["busd/share/jobs"] = "busd/share"
-
         # The files that may include each header of a library.
         allowed["lmdb.h"] = "^busd/metastore/"
         allowed["uv.h"] = "^busd/runtime/"
@@ -106,7 +50,6 @@ awk '
             "metastore/|shm/|storage/(segment|log|access|recovery|manager)/)"
     }
     function report(why) { printf "%s:%d: %s\n", FILENAME, FNR, why; bad = 1 }
-    function directory_of(path) { return sub(/\/[^\/]*$/, "", path) ? path : "" }
     FNR == 1 {
         own = directory_of(FILENAME)
         if (!(own in layer))
@@ -136,9 +79,7 @@ awk '
             next # busctl prints the tables of settings
         else if (FILENAME == "tools/forward/store.c" && header ~ /^protocol\/(messages|stored)\.h$/)
             next # the forwarder stores its positions with the generated codec
-        else if (part_of[own] == other || part_of[other] == own)
-            next
-        else if (layer[other] >= layer[own])
+        else if (!may_use(own, other))
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
         else if (own ~ /^busd/ && other ~ /^libbus/ && other !~ /^libbus\/(bus|base|process|text|record|protocol|shm)$/)
             report("busd must not use the client library: " header)

@@ -4,6 +4,7 @@
 LINTS = \
 	tests/lint/banned.sh \
 	tests/lint/bindings.sh \
+	tests/lint/calls.sh \
 	tests/lint/debian.sh \
 	tests/lint/dist.sh \
 	tests/lint/docs.sh \
@@ -41,4 +42,4 @@ analyze: $(BUILT_SOURCES)
 PHONY += analyze check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h tests/lint/analyze.sh \
-	tests/lint/files.sh
+	tests/lint/files.sh tests/lint/layers.awk
