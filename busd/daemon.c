@@ -3,7 +3,7 @@
  *
  * The table `components` at the end of this file gives the order. daemon_run() starts each entry,
  * runs the event loop until a signal or a failure stops it, and then stops the entries in reverse.
- * If a start fails, only the entries before it are stopped. ARCHITECTURE.md lists the threads.
+ * If a start fails, only the entries before it are stopped. See also docs/design/threads.md.
  */
 #include "daemon.h"
 
