@@ -2,11 +2,12 @@
 # SPDX-License-Identifier: Apache-2.0
 # Makes an instrumented build in a subdirectory of the build directory, and runs tests there.
 #
-#     sanitizers.sh asan | asan-slow | tsan    ASAN_TESTS, ASAN_SLOW_TESTS or TSAN_TESTS of suites.mk
+#     sanitizers.sh asan | asan-slow | tsan    ASAN_TESTS, ASAN_SLOW_TESTS or TSAN_TESTS
 #     sanitizers.sh asan-all | tsan-all        all tests, except those in tests/lib/unsanitized
 #     sanitizers.sh fuzz                       libFuzzer drives the fuzz targets
 #     sanitizers.sh coverage                   the tests of asan-all, and a report of what they ran
 #
+# The lists are in tests/suites.mk.
 # AddressSanitizer comes with UBSan, and uses clang, so that a second compiler sees the code.
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)

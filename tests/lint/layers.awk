@@ -5,7 +5,9 @@ function directory_of(path) { return sub(/\/[^\/]*$/, "", path) ? path : "" }
 
 # Returns true if code in the directory `own` may use code in the directory `other`.
 function may_use(own, other) {
-    return other == own || part_of[own] == other || part_of[other] == own || layer[other] < layer[own]
+    if (other == own || part_of[own] == other || part_of[other] == own)
+        return 1
+    return layer[other] < layer[own]
 }
 
 function layer_of(number, directories,    names, i) {

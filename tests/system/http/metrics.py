@@ -473,8 +473,8 @@ def test_fail_over():
 def test_hides_closed_topics():
     """A closed topic is hidden in every route and command.
 
-    Another user tries every route and every reading command. tests/unit/api/security/test_api_hidden.c
-    does the same with the requests."""
+    Another user tries every route and every reading command.
+    tests/unit/api/security/test_api_hidden.c does the same with the requests."""
     with harness.Bus(settings=web.LISTENER) as bus:
         bus.start()
         closed = "-c", "access.read=self", "-c", "access.write=self"
