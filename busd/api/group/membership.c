@@ -592,6 +592,19 @@ handle_heartbeat(struct api_request *r)
 
 /* ---- LeaveGroup ----------------------------------------------------------------------------- */
 
+/** Removes a member from its group. The holder of a lock first gets the time to stop. */
+static enum bus_err
+leave_or_expire(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref,
+    enum removal_cause cause)
+{
+    struct consumer_member *holder = lock_member_find(groups, ref);
+    if (!holder || !holder->owned)
+        return group_leave(groups, now_ms, ref);
+
+    lock_member_expire(holder, now_ms, cause);
+    return BUS_ERR_NONE;
+}
+
 /** Removes one member. Removing it by its instance id alone is an operation on the whole group. */
 static enum bus_err
 leave_group(struct api_request *r, const char *member_id, const char *instance_id)
@@ -603,7 +616,7 @@ leave_group(struct api_request *r, const char *member_id, const char *instance_i
                              : coordinator_check_member(r, &ref);
     if (error)
         return error;
-    return group_leave_or_expire(all_groups(r), request_now_ms(r), &ref, REMOVAL_REQUESTED);
+    return leave_or_expire(all_groups(r), request_now_ms(r), &ref, REMOVAL_REQUESTED);
 }
 
 /**
@@ -704,7 +717,7 @@ membership_end_session(struct api *api, struct session *session)
         int64_t now_ms = clock_source_mono_ms(api->deps.clock);
         if (share_group
                 ? share_group_leave(share_group, ref.member_id) == 0
-                : group_leave_or_expire(groups, now_ms, &ref, REMOVAL_DISCONNECTED) == BUS_ERR_NONE)
+                : leave_or_expire(groups, now_ms, &ref, REMOVAL_DISCONNECTED) == BUS_ERR_NONE)
             trace_failure(session->account,
                 "group %s: removed a member whose process has ended (%s)", member->group_id,
                 session->name);

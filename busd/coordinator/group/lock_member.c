@@ -61,14 +61,9 @@ lock_member_find(struct groups *groups, const struct group_member_ref *ref)
     return member && is_lock_member(member) ? member : NULL;
 }
 
-enum bus_err
-group_leave_or_expire(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref,
-    enum removal_cause cause)
+void
+lock_member_expire(struct consumer_member *holder, int64_t now_ms, enum removal_cause cause)
 {
-    struct consumer_member *holder = lock_member_find(groups, ref);
-    if (!holder || !holder->owned)
-        return group_leave(groups, now_ms, ref);
-
     /* Like a static member that has left, the holder stays until its session ends, and its
      * heartbeats are rejected. That state is stored, so it outlasts a restart. */
     holder->has_left = true;
@@ -79,5 +74,4 @@ group_leave_or_expire(struct groups *groups, int64_t now_ms, const struct group_
     if (cause == REMOVAL_DISCONNECTED)
         consumer_shorten_session(holder, now_ms, CLEANUP_MS);
     consumer_finish(holder->group);
-    return BUS_ERR_NONE;
 }

@@ -30,10 +30,9 @@ bool lock_group_needs_no_write(const struct consumer_group *group);
 struct consumer_member *lock_member_find(struct groups *groups, const struct group_member_ref *ref);
 
 /**
- * Like group_leave(), except for the holder of a lock. That one gets no more renewals, but keeps
- * its partition until it releases the lock, or has had the time to stop.
+ * Takes the place of group_leave() for the holder of a lock. The holder gets no more renewals, but
+ * keeps its partition until it releases the lock, or has had the time to stop.
  */
-enum bus_err group_leave_or_expire(struct groups *groups, int64_t now_ms,
-    const struct group_member_ref *ref, enum removal_cause cause);
+void lock_member_expire(struct consumer_member *holder, int64_t now_ms, enum removal_cause cause);
 
 #endif
