@@ -208,6 +208,7 @@ producer_batch_split(struct producer_batch *batch)
     }
 
     *first = (struct producer_batch){.writer = writer,
+        .bus_id = batch->bus_id,
         .state = BATCH_WAITING,
         .records = halves[0].records,
         .deadline_ns = batch->deadline_ns,

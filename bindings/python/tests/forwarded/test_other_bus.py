@@ -28,6 +28,7 @@ class Relay:
         listener.bind(str(path))
         listener.listen()
         self.listener, self.ends, self.copiers = listener, [], []
+        self.passes = lambda data: True  # a test may hold bytes back
         self.acceptor = threading.Thread(target=self._accept, args=(listener, bus), daemon=True)
         self.acceptor.start()
 
@@ -44,7 +45,8 @@ class Relay:
     def _copy(self, source, sink):
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
-                sink.sendall(data)
+                if self.passes(data):
+                    sink.sendall(data)
         self._shut_down(sink)
 
     @staticmethod
@@ -165,6 +167,32 @@ class RestoredBusTest(unittest.TestCase):
                 self.assertEqual(set(stored(self.second, "drive")), {"new"})
                 self.relay.close()
                 self.forward(self.first)
+
+    def test_split_batch(self):
+        """The first bus rejects a batch for one record, and does not get its halves."""
+        settings = {"linger.ms": 600000, "delivery.timeout.ms": 900000}
+        producer, errors = self.opened(shmbus.Producer(self.config(settings))), []
+        producer.send("drive", "hello")
+        for value, key in ("left", "key"), ("right", None):
+            producer.produce("drive", value, key, on_delivery=lambda e, _: errors.append(e))
+        self.first.busctl("topic", "alter", "drive", "-c", "cleanup.policy=compact")
+
+        copies, is_split = [], threading.Event()
+
+        def passes(data):
+            copies.append(data.count(b"left"))
+            if sum(copies) > 1:
+                is_split.set()
+            return not is_split.is_set()
+
+        self.relay.passes = passes
+        producer.flush(0)
+        self.assertTrue(is_split.wait(TIMEOUT))
+        self.switch(producer)
+        with contextlib.suppress(shmbus.Error):
+            producer.flush(TIMEOUT)
+        self.assertEqual([error is None for error in errors], [False, False])
+        self.assertEqual(stored(self.second, "drive"), [])
 
     def test_same_bus(self):
         producer, errors = self.queue_records()
@@ -321,6 +349,18 @@ class RestoredBusTest(unittest.TestCase):
 
         with holder:
             self.assertTrue(holder.held)
+
+    def test_only_first_connection_breaks(self):
+        """The other connections of a client still reach the first bus, and must leave it."""
+        queue = self.opened(shmbus.Queue("jobs", self.config()))
+        queue.poll(TIMEOUT).accept()
+        queue.commit(TIMEOUT)
+
+        first_connection = self.relay.ends[0]
+        self.forward(self.second)
+        first_connection.shutdown(socket.SHUT_RDWR)
+        with queue.poll(TIMEOUT) as job:
+            self.assertEqual(job.value(), b"job")
 
     def test_both_forwarded(self):
         """A client stays with the first bus while that is connected, also with new connections."""
