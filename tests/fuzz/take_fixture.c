@@ -13,7 +13,7 @@
 
 #include <stdio.h>
 
-enum { WAIT_MS = 5, ROUNDS_MAX = 1000, ARENA_BYTES = 1 << 20 };
+enum { WAIT_MS = 5, ROUNDS_MAX = 1000, ARENA_BYTES = 1 << 20, RESOURCE_GROUP = 32 };
 
 static struct fuzz_fixture fixture;
 static struct fuzz_session *const client = &fixture.sessions[0];
@@ -102,8 +102,20 @@ take_fixture_create(const char *service)
     MUST(response->error_code == 0);
 }
 
-int64_t
-take_fixture_call(const char *service)
+void
+take_fixture_configure(const char *service, const char *name, const char *value)
+{
+    struct incremental_alter_configs_request_resource_config config = {name, 0, value};
+    struct incremental_alter_configs_request_resource group = {RESOURCE_GROUP, service, &config, 1};
+    const struct incremental_alter_configs_response *response =
+        send_request(API_INCREMENTAL_ALTER_CONFIGS, 1,
+            &(struct incremental_alter_configs_request){.resources = &group, .resources_count = 1});
+    MUST(response->responses->error_code == 0);
+}
+
+/* Appends a batch of `count` requests. A transaction has the name of the service as its id. */
+static int64_t
+produce(const char *service, const struct builder_options *options, int count)
 {
     const struct builder_record record = {
         .ts = fixture.wall_ms, .key_bytes = -1, .value_bytes = -1};
@@ -111,18 +123,58 @@ take_fixture_call(const char *service)
     const void *batch;
     size_t size;
     MUST(builder_init(&builder, 256, 256) == 0);
-    MUST(builder_append(&builder, &record) == 0 && builder_finish(&builder, &batch, &size) == 0);
+    builder_reset(&builder, options);
+    for (int i = 0; i < count; i++)
+        MUST(builder_append(&builder, &record) == 0);
+    MUST(builder_finish(&builder, &batch, &size) == 0);
 
     struct produce_request_topic_partition partition = {.records = {batch, (int32_t)size}};
     struct produce_request_topic topic = {
         .name = service, .partition_data = &partition, .partition_data_count = 1};
+    bool is_transactional = options->attributes & BATCH_ATTR_TRANSACTIONAL;
     const struct produce_response *response = send_request(API_PRODUCE, 9,
-        &(struct produce_request){
-            .acks = 1, .timeout_ms = 500, .topic_data = &topic, .topic_data_count = 1});
+        &(struct produce_request){.transactional_id = is_transactional ? service : NULL,
+            .acks = is_transactional ? -1 : 1,
+            .timeout_ms = 500,
+            .topic_data = &topic,
+            .topic_data_count = 1});
     builder_fini(&builder);
 
     MUST(response->responses->partition_responses->error_code == 0);
     return response->responses->partition_responses->base_offset;
+}
+
+int64_t
+take_fixture_call(const char *service)
+{
+    return produce(service, &BUILDER_OPTIONS_PLAIN, 1);
+}
+
+void
+take_fixture_abort(const char *service, int count)
+{
+    const struct init_producer_id_response *init = send_request(API_INIT_PRODUCER_ID, 4,
+        &(struct init_producer_id_request){.transactional_id = service,
+            .transaction_timeout_ms = 60000,
+            .producer_id = -1,
+            .producer_epoch = -1});
+    MUST(init->error_code == 0);
+    const struct builder_options options = {.attributes = BATCH_ATTR_TRANSACTIONAL,
+        .producer_id = init->producer_id,
+        .producer_epoch = init->producer_epoch};
+
+    struct add_partitions_to_txn_request_topic topic = {service, &(int32_t){0}, 1};
+    const struct add_partitions_to_txn_response *added = send_request(API_ADD_PARTITIONS_TO_TXN, 3,
+        &(struct add_partitions_to_txn_request){
+            service, options.producer_id, options.producer_epoch, &topic, 1});
+    MUST(added->topics->partitions->error_code == 0);
+    produce(service, &options, count);
+
+    const struct end_txn_response *ended = send_request(API_END_TXN, 3,
+        &(struct end_txn_request){.transactional_id = service,
+            .producer_id = options.producer_id,
+            .producer_epoch = options.producer_epoch});
+    MUST(ended->error_code == 0);
 }
 
 /* Sends `ack` or, if that is NULL, fetches. */

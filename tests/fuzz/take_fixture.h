@@ -29,6 +29,12 @@ void take_fixture_create(const char *service);
 /** Appends a request, and returns its offset. */
 int64_t take_fixture_call(const char *service);
 
+/** Appends one batch of `count` requests in a transaction, and aborts that. */
+void take_fixture_abort(const char *service, int count);
+
+/** Changes a setting of the service's group. */
+void take_fixture_configure(const char *service, const char *name, const char *value);
+
 /** Advances the clock, runs busd, and checks the invariants of its share-partitions. */
 void take_fixture_advance(int64_t ms);
 

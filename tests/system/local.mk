@@ -228,6 +228,16 @@ tests_system_service_service_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_service_service_client_LDADD = libbus.la
 tests_system_service_service_client_SOURCES = tests/system/service/service_client.c
 
+check_PROGRAMS += tests/system/service/take_closing
+TESTS += tests/system/service/take_closing
+tests_system_service_take_closing_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_system_service_take_closing_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=take_page_free_seat
+tests_system_service_take_closing_LDADD = $(BUSD_LAYERS)
+tests_system_service_take_closing_SOURCES = \
+	tests/fuzz/request_fixture.c \
+	tests/fuzz/take_fixture.c \
+	tests/system/service/take_closing.c
+
 check_PROGRAMS += tests/system/service/take_steps
 TESTS += tests/system/service/take_steps
 tests_system_service_take_steps_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests

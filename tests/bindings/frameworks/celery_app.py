@@ -2,6 +2,7 @@
 """The application of celery_workers.py: its tasks, and what the test calls in a sender."""
 
 import os
+from unittest import mock
 
 import journal
 from celery import Celery, chord
@@ -110,3 +111,63 @@ def wakes_event_loop():
         connection.register_with_event_loop(hub)
         hub.call_soon(int)
         return bool(hub.poller.poll(0))
+
+
+def receive_around_fork(name):
+    """Returns the two messages that an event loop gets before and after a child has closed its
+    connection. The first is unanswered meanwhile."""
+    hub, messages = Hub(), []
+    loop, queue = hub.create_loop(), Queue(name, routing_key=name)
+
+    def send_and_receive(body):
+        # Once the loop is idle, only the descriptor of the queue can wake it.
+        while hub.poller.poll(0):
+            next(loop)
+
+        count = len(messages)
+        with app.producer_or_acquire() as producer:
+            producer.publish(body, name)
+        while len(messages) == count and hub.poller.poll(50):
+            next(loop)
+
+    with app.connection() as connection:
+        connection.register_with_event_loop(hub)
+        connection.Consumer([queue], on_message=messages.append).consume()
+        hub.call_soon(int)
+        send_and_receive("before")
+
+        if (child := os.fork()) == 0:
+            try:
+                # The binding rejects an answer for the parent's job, which causes a warning.
+                with mock.patch("shmbus.celery._channel.logger") as logger:
+                    connection.close()
+                os._exit(len(logger.mock_calls))
+            finally:
+                os._exit(1)
+        assert os.waitpid(child, 0)[1] == 0
+
+        send_and_receive("after")
+        return [message.decode() for message in messages]
+
+
+class LaggingTable:
+    """The keys of a table on a host that gets the changes of other hosts only with sync()."""
+
+    def __init__(self, table):
+        self.table, self.keys = table, list(table)
+
+    def __iter__(self):
+        return iter(self.keys)
+
+    def sync(self):
+        self.table.sync()
+        self.keys = list(self.table)
+
+
+def send_after_remote_binding(exchange, queue):
+    with app.connection() as connection:
+        bus = connection.default_channel._bus
+        lagging = LaggingTable(bus._bindings)
+        bind(exchange, queue)
+        with mock.patch.object(bus, "_bindings", lagging):
+            connection.Producer().publish("", "key", exchange=exchange, headers={"task": echo.name})

@@ -99,6 +99,19 @@ def test_wake(send):
     assert send("wakes_event_loop()")
 
 
+def test_forked_child(send):
+    """A child that closes an inherited connection leaves the jobs and queues to its parent."""
+    assert send("receive_around_fork('forked')") == ["before", "after"]
+    assert send("purge('forked')") == 2
+
+
+def test_new_binding(shop, send):
+    """A task follows a binding that another host has just added."""
+    send("send_after_remote_binding('remote', 'new')")
+    assert len(shop.jobs("shop.new", "waiting")) == 1
+    assert send("purge('new')") == 1
+
+
 def test_routing(shop, send, main_worker):
     """A task of several MB is written once, and only to the queue that its routing key selects."""
     route = "exchange='news', routing_key='eu.fr'"

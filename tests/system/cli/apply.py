@@ -3,11 +3,13 @@
 tests/packages/production.sh the system service."""
 
 import fcntl
+import itertools
 import json
 import os
 
 import cluster
 import harness
+import pytest
 from harness import expect_failure
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
@@ -244,6 +246,40 @@ def test_impossible(bus):
         expect_failure(done, 1, message)
         assert done.stdout == "", done
     assert [settings(bus, name) for name in topics(bus)] == before
+
+
+def test_leftover_reply_topic(bus):
+    """No topic is created beside a reply topic, which would make it a service."""
+    bus.start()
+    bus.busctl("topic", "create", "door.replies")
+    expect_failure(apply(bus, "[topic door]\nwriters = *"), 1, "would make door a service")
+    assert "door" not in topics(bus)
+
+
+@pytest.mark.parametrize("kind", ["topic", "table", "queue"])
+def test_created_meanwhile(bus, kind):
+    """A {kind} that a program creates at any point of the run still gets its rights."""
+    bus.start()
+    held, faults = bus.directory / "held", bus.directory / "faults"
+    for request in itertools.count(1):
+        name = f"raced{request}"
+        path = write(bus, f"[{kind} {name}]\nwriters = user:1\n")
+        held.touch()
+        faults.write_text("")
+        env = bus.environment(fault=f"before:send:{request}:hold", when=held)
+        run = bus.spawn([BUSCTL, "--socket", bus.socket, "apply", path], "apply", env=env)
+        harness.until(lambda: faults.read_text() or not run.alive(), f"request {request}")
+
+        is_too_late = name in topics(bus)
+        if not is_too_late:
+            done = bus.busctl(kind, "create", name, check=False)
+            assert done.returncode == 0 or "exists" in done.stderr, done
+        held.unlink()
+        assert run.wait() == 0, run.tail()
+        assert settings(bus, name)["access.write"] == "self,user:1", run.tail()
+        if is_too_late:
+            assert request > 1
+            return
 
 
 BAD_FILES = (

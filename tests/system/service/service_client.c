@@ -15,6 +15,7 @@
  *     hold    on its first delivery, the handler waits for SIGUSR1
  *     keep    the request is never answered, but the server continues
  *     die     the server exits
+ *     renew   while busd is stopped, the server accepts it with a renewal in flight
  */
 #include "lib/client_check.h"
 
@@ -31,6 +32,7 @@
 #include <unistd.h>
 
 enum { WAIT_MS = 120000, IN_FLIGHT = 4, BATCH = 100, CALLS_PER_LINE = 100, CALLS_MAX = 1 << 28 };
+enum { SEND_MS = 200 }; /* for a commit that only has to send its request */
 
 static struct ledger {
     _Atomic int64_t repeats;
@@ -63,6 +65,18 @@ has_value(const struct bus_record *request, const char *text)
 }
 
 static void
+accept_beside_renewal(const struct bus_record *request)
+{
+    CHECK_EQUAL(bus_ack(consumer, request, BUS_RENEW), 0);
+    CHECK_EQUAL(bus_commit_sync(consumer, SEND_MS), -BUS_ERR_TIMED_OUT);
+    CHECK_EQUAL(bus_ack(consumer, request, BUS_ACCEPT), 0);
+    puts("accepted");
+
+    CHECK_EQUAL(bus_commit_sync(consumer, WAIT_MS), 0);
+    puts("committed");
+}
+
+static void
 handle(const struct bus_record *request, int polled)
 {
     struct numbered_request numbered = {.zero = 1};
@@ -77,6 +91,10 @@ handle(const struct bus_record *request, int polled)
 
     if (has_value(request, "keep"))
         return;
+    if (has_value(request, "renew")) {
+        accept_beside_renewal(request);
+        return;
+    }
     if (has_value(request, "die"))
         _exit(EXIT_FAILURE);
     if (has_value(request, "hold") && bus_record_deliveries(request) == 1)

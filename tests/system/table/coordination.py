@@ -248,6 +248,34 @@ FAULTS = [
 ]
 
 
+def test_reconnect_is_no_death():
+    """A holder that closes its connection to a stalled busd keeps the lock for its ttl."""
+
+    def sockets(process):
+        targets = set()
+        for path in glob.glob(f"/proc/{process.pid}/fd/*"):
+            with contextlib.suppress(FileNotFoundError):
+                targets.add(os.readlink(path))
+        return {target for target in targets if target.startswith("socket:")}
+
+    with harness.Bus() as bus:
+        bus.start()
+        lock = BUSCTL, "--socket", bus.socket, "lock", "--ttl", "50s", "stall", "--"
+        script = "tail -f /dev/null & trap 'kill $!; exit 7' TERM; echo running; wait"
+        env = harness.without_leak_check(bus.environment())
+        holder = bus.spawn([*lock, "sh", "-c", script], "lock", env=env)
+        holder.wait_for_line("running")
+
+        # A heartbeat times out after 10 s and a tenth of the ttl.
+        before = sockets(holder)
+        with bus.paused():
+            harness.until(lambda: before - sockets(holder), "the end of a connection")
+
+        attempt = bus.busctl("lock", "--wait", "2s", "stall", "true", check=False)
+        harness.expect_failure(attempt, 1, "another holder")
+        assert holder.stop() == 7, holder.tail()
+
+
 def test_faults():
     """The workloads keep their promises, and make progress, under each kind of fault."""
     if not harness.has_mount_namespaces():

@@ -250,6 +250,33 @@ def test_attempt_on_slow_disk():
         assert holder.stop() == 7
 
 
+def test_token_of_earlier_tenure():
+    """A put that is acknowledged only after the lock was lost and granted again is no token."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        slow = bus.directory / "slow"
+        bus.start(env=bus.environment(fault="before:fdatasync@/locks-0/0:1+:hold", when=slow))
+        bus.busctl("lock", "late", "true")
+
+        def end_offset():
+            return bus.partitions("locks")[0]["end_offset"]
+
+        def has_holder():
+            return any(member["assignment"] for member in members(bus, "late"))
+
+        slow.touch()
+        holder = start(bus, "late", ttl="3s")
+        harness.until(lambda: end_offset() > 1, "the put")
+        holder.signal(signal.SIGSTOP)
+        harness.until(lambda: not members(bus, "late"), "the end of the session")
+
+        # Another holder could now get this offset as its token.
+        rival_token = end_offset()
+        holder.signal(signal.SIGCONT)
+        harness.until(has_holder, "the second tenure")
+        slow.unlink()
+        assert token(holder) >= rival_token
+
+
 def test_former_waiter(bus):
     """A waiter that was stored with a holder, and has left, does not return after a restart."""
     first, *others = *start_pair(bus, "former"), start(bus, "former")

@@ -7,9 +7,11 @@
 #include "record/batch_iter.h"
 #include "record/codec.h"
 #include "storage/cleaner/job.h"
+#include "storage/log/compaction_private.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"
+#include "storage/manager/shortage.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 
@@ -952,6 +954,46 @@ test_closed_while_it_runs(void)
     cleaner_fixture_fini(&fixture);
 }
 
+/* Deletes a key on a full disk, and returns true if that causes a compaction, which it runs. */
+static bool
+delete_on_full_disk(struct cleaner_fixture *fixture, int32_t key)
+{
+    int64_t runs = cleaner_fixture_status(fixture).runs;
+    cleaner_fixture_append_key(fixture, key, -1);
+
+    /* The search for tombstones has a time budget, so it may need several calls. */
+    struct log *log = fixture->storage.log;
+    cleaner_fixture_enable(fixture, true);
+    for (int i = 0; i < 100; i++)
+        shortage_compact(log, SHORTAGE_FULL);
+
+    cleaner_fixture_run(fixture);
+    return cleaner_fixture_status(fixture).runs > runs;
+}
+
+static void
+test_pause_on_full_disk(void)
+{
+    enum { MINUTE_MS = 60 * 1000, MIB_BYTES = 1 << 20 };
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 1);
+    fixture.cleanup.dirty_ratio = 1;
+    cleaner_fixture_open(&fixture);
+    struct log *log = fixture.storage.log;
+    struct shortage_state *state = &log->cleaner->shortage;
+    CU_ASSERT_TRUE(delete_on_full_disk(&fixture, 0));
+
+    /* A trickle of tombstones has made the pause long, and the last one has freed nothing. */
+    state->pause_ms = 10 * MINUTE_MS;
+    CU_ASSERT_FALSE(delete_on_full_disk(&fixture, 1));
+
+    /* After a compaction that has freed much, writers do not wait for the end of that pause. */
+    state->freed_bytes = 1024 * MIB_BYTES;
+    CU_ASSERT_TRUE(delete_on_full_disk(&fixture, 2));
+    CU_ASSERT(state->pause_ms < MINUTE_MS);
+    cleaner_fixture_fini(&fixture);
+}
+
 void
 register_cleaner(void)
 {
@@ -973,6 +1015,7 @@ register_cleaner(void)
         {"an impossible request fails with a reason", test_impossible_request},
         {"a pending request fails if the topic is no longer compacted",
             test_request_after_policy_change},
+        {"on a full disk, only a useless compaction delays the next", test_pause_on_full_disk},
         {"offset gaps remain readable after a policy change", test_policy_changes},
         {"a policy change cancels the running job", test_policy_change_during_run},
         {"a run continues when segments are deleted", test_removed_meanwhile},

@@ -8,6 +8,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/state_log/state_log_internal.h"
+#include "text/lock_names.h"
 #include "unit/fixture/api.h"
 
 #include <stdio.h>
@@ -723,6 +724,34 @@ test_restart(void)
     api_fixture_fini(&f);
 }
 
+/* The join of a lock's waiter counts as stored at once, even while an earlier write is in flight.
+ */
+static void
+test_late_write_of_lock(void)
+{
+    static const char group_id[] = LOCK_GROUP_PREFIX "g";
+    static const char *topics[] = {LOCK_TABLE};
+    set_up();
+    api_fixture_create_topic(&f, LOCK_TABLE, 1, NULL);
+
+    struct consumer_group_heartbeat_request holder = joining(0), waiter = joining(1);
+    holder.group_id = waiter.group_id = group_id;
+    holder.subscribed_topic_names = waiter.subscribed_topic_names = topics;
+    CU_ASSERT_EQUAL_FATAL(beat(0, holder), 0);
+    struct consumer_group *group =
+        groups_find(coordinator_groups(f.broker.coordinator), group_id)->consumer;
+    uint64_t written_version = group->stored_version;
+
+    CU_ASSERT_EQUAL_FATAL(beat(1, waiter), 0);
+    consumer_stored(group, f.mono_ms, written_version);
+
+    /* No further write follows, so a heartbeat that waited for one would never be answered. */
+    CU_ASSERT_EQUAL_FATAL(group->stored_version, group->version);
+    waiter.member_epoch = members[1].epoch;
+    CU_ASSERT_EQUAL(beat(1, waiter), 0);
+    api_fixture_fini(&f);
+}
+
 /* A restore uses these numbers as indexes. */
 static void
 test_invalid_stored_group(void)
@@ -1006,6 +1035,8 @@ static const struct unit_case cases[] = {
         test_settings_need_topics},
     {"a static member takes the partitions of its predecessor", test_static},
     {"a restart moves nothing, and keeps the epoch of an empty group", test_restart},
+    {"a write that ends after a waiter has joined a lock does not stall it",
+        test_late_write_of_lock},
     {"rejects a stored group with an unknown owner or subscription", test_invalid_stored_group},
     {"offsets expire only after the last member has left", test_expiration},
     {"deletes an empty group", test_delete},
