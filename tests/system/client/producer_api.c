@@ -283,6 +283,13 @@ close_topics_with(const char *const *pairs, bool has_callback)
          ms++)
         CHECK(ms < WAIT_MS && poll(NULL, 0, 1) == 0);
     CHECK_EQUAL(bus_partition_state_fetch(bus, "replies", 0, &after), 0);
+
+    /* A writer via the broker has no descriptors whose release would show the end of its flush. */
+    bool is_via_broker = counters_of(producer).broker_records > 0;
+    for (int ms = 0; is_via_broker && after.durable_offset < after.end_offset; ms++) {
+        CHECK(ms < WAIT_MS && poll(NULL, 0, 1) == 0);
+        CHECK_EQUAL(bus_partition_state_fetch(bus, "replies", 0, &after), 0);
+    }
     CHECK(after.end_offset == before.end_offset + RECORDS &&
           after.durable_offset == after.end_offset);
     CHECK(counters_of(producer).records == RECORDS && counters_of(producer).buffered_bytes == 0);
