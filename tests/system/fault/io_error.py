@@ -178,8 +178,10 @@ def test_unrecorded_failure(setting):
         stack.callback(bus.busd.kill)
         bus.busctl("topic", "create", "bad", "-p", "1")
         assert bus.worker("produce", "bad", 1, 1).wait() == 0
-        assert bus.worker("produce", "bad", 2, 1, "acks=1", "worker.size=100000").wait() == 0
+
+        # The kernel may write the record back at any time, so the image must be full before it.
         host.fill()
+        assert bus.worker("produce", "bad", 2, 1, "acks=1", "worker.size=100000").wait() == 0
         with open(bus.data / f"topics/bad-0/{0:020}.log", "rb") as file:
             with contextlib.suppress(OSError):
                 os.fdatasync(file)
