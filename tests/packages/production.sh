@@ -188,7 +188,7 @@ second_boot() {
     systemctl reload shmbus
 
     echo "== a file that cannot be read to its end delays the start only until the time limit"
-    mkfifo "$definitions/endless.conf"
+    ln -s /dev/ptmx "$definitions/endless.conf" # a new terminal, to which no process writes
     systemctl restart shmbus
     [[ $(journal shmbus) == *'reached the time limit'* ]]
     [ "$(systemctl show -P NRestarts shmbus)" = 0 ]
