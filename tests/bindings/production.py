@@ -17,7 +17,8 @@ EXAMPLE = harness.SOURCE / "examples/production"
 NAMES = "shmbus", "sensor", "doord", "panel", "stranger", "trusted", "admin"
 UIDS = {name: 61001 + i for i, name in enumerate(NAMES)}
 GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012}
-MEMBERS = {"trusted": "shmbus-direct", "admin": "shmbus-admin"}  # the others are in shmbus
+# The other users are in the group shmbus.
+MEMBERS = {"trusted": ["shmbus-direct"], "admin": ["shmbus-admin", "shmbus-direct"]}
 STRANGERS = "stranger", "trusted"
 
 OTHER_KINDS = """
@@ -66,7 +67,7 @@ class Host:
         def enter():
             for name in "passwd", "group":
                 harness.bind_mount(self.home / name, f"/etc/{name}")()
-            os.setgroups([GROUPS[MEMBERS.get(user, "shmbus")]])
+            os.setgroups([GROUPS[name] for name in MEMBERS.get(user, ["shmbus"])])
             os.setgid(UIDS[user])
             os.setuid(UIDS[user])
 
@@ -218,7 +219,8 @@ with shmbus.Table("robots") as robots:
 
 
 def test_administrator(host):
-    """A member of shmbus-admin applies a queue and a service, but cannot read their records."""
+    """A member of shmbus-admin applies a queue and a service, but cannot read their records, even
+    if it is in shmbus-direct too."""
     path = host.home / "print.ini"
     path.write_text(
         "[queue print]\nshare.delivery.count.limit = 3\nworkers = user:panel\n"

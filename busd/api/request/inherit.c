@@ -72,7 +72,12 @@ inherit_settings(const struct metadata_image *image, const struct topic_image *t
     if (!origin_next(&iter, &origin) || origin.kind != ORIGIN_PARENT || !origin.topic)
         return access;
 
+    /* Direct access includes reading and writing. The default of access.direct would thus open the
+     * dead letters of a closed queue to an administrator, whom inherit_access() does not limit. */
     struct topic_access parent = topic_access_get(&origin.topic->settings, client, resolver);
+    if (!settings_is_set(&topic->settings, TOPIC_ACCESS_DIRECT))
+        access.direct &= parent.direct;
+
     if (!settings_is_set(&topic->settings, TOPIC_ACCESS_READ))
         access.read = access.direct || parent.read;
     if (!settings_is_set(&topic->settings, TOPIC_ACCESS_WRITE))

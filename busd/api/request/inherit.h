@@ -20,7 +20,10 @@ struct topic_image;
 /** Like acl_authorize(), but a topic without ACLs has those of its parent or its service. */
 enum acl_result inherit_acls(const struct metadata_image *image, const struct acl_action *action);
 
-/** Like topic_access_get(), but a list of readers or writers that is not set is the parent's. */
+/**
+ * Like topic_access_get(), but a list of readers or writers that is not set is the parent's. Unless
+ * access.direct is set, direct access also needs that right on the parent.
+ */
 struct topic_access inherit_settings(const struct metadata_image *image,
     const struct topic_image *topic, const struct access_client *client,
     const struct user_resolver *resolver);
