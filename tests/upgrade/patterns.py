@@ -18,6 +18,7 @@ import shmbus
 NAME = sys.argv[1]
 INTERVAL_S = 0.05
 TIMEOUT_S = 60
+BURST_ITEMS = 4
 
 writing_has_ended = threading.Event()
 
@@ -41,6 +42,17 @@ def send():
         for item in items():
             producer.send("stream", item)
             report("send", item)
+
+
+def produce():
+    with shmbus.Producer() as producer:
+        remaining = items()
+        while burst := list(itertools.islice(remaining, BURST_ITEMS)):
+            for item in burst:
+                producer.produce("events", item)
+            assert producer.flush(TIMEOUT_S) == 0
+            for item in burst:
+                report("produce", item)
 
 
 def enqueue():
@@ -136,6 +148,7 @@ def main():
 
     with shmbus.AdminClient() as admin:
         admin.create_topic("stream", partitions=3, exist_ok=True)
+        admin.create_topic("events", partitions=1, exist_ok=True)
         admin.create_topic("ledger", partitions=1, exist_ok=True)
         admin.ensure_queue("jobs")
         admin.ensure_queue("timers")
@@ -143,12 +156,13 @@ def main():
 
     start(shmbus.Server("echo").run, answer)
     start(read_alone, "read", "stream")
+    start(read_alone, "follow", "events")
     start(read_alone, "audit", "ledger")
     start(read_in_group)
     start(work, "work", "jobs")
     start(work, "due", "timers")
     start(watch)
-    writers = [start(role) for role in (send, enqueue, schedule, commit, call, put)]
+    writers = [start(role) for role in (send, produce, enqueue, schedule, commit, call, put)]
 
     sys.stdin.readline()
     writing_has_ended.set()

@@ -23,6 +23,7 @@ PROGRESS_ITEMS = 10
 Reader = collections.namedtuple("Reader", "writer is_shared may_repeat")
 READERS = {
     "read": Reader("send", is_shared=False, may_repeat=False),
+    "follow": Reader("produce", is_shared=False, may_repeat=False),
     "audit": Reader("commit", is_shared=False, may_repeat=False),
     "watch": Reader("put", is_shared=False, may_repeat=True),
     "member": Reader("send", is_shared=True, may_repeat=True),
@@ -34,15 +35,16 @@ WRITERS = sorted({reader.writer for reader in READERS.values()})
 
 
 class Program:
-    """One copy of patterns.py."""
+    """One copy of patterns.py. The options are those of subprocess.Popen."""
 
-    def __init__(self, name, directory, env):
+    def __init__(self, name, directory, **options):
         self.name = name
         self.output, self.log = directory / f"{name}.out", directory / f"{name}.err"
         with open(self.output, "wb") as output, open(self.log, "wb") as log:
-            command = [sys.executable, HERE / "patterns.py", name]
+            # Another user may be unable to read the source tree.
+            command = [sys.executable, "-c", (HERE / "patterns.py").read_text(), name]
             self.process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=output, stderr=log, env=env, bufsize=0
+                command, stdin=subprocess.PIPE, stdout=output, stderr=log, bufsize=0, **options
             )
 
     def finished(self):
@@ -71,9 +73,9 @@ class Traffic:
             program.process.kill()
             program.process.wait()
 
-    def start(self, name, env=None):
+    def start(self, name, **options):
         """Starts a program, waits until it works, and returns the version of its libbus."""
-        self.programs.append(Program(name, self.directory, env))
+        self.programs.append(Program(name, self.directory, **options))
         self.expect_progress()
         return self.programs[-1].finished()["libbus"][0]
 

@@ -4,6 +4,8 @@
 
 import collections
 import os
+import pwd
+import shutil
 import sys
 
 import cluster
@@ -11,6 +13,8 @@ import harness
 import pytest
 import ssh
 import traffic
+
+pytestmark = pytest.mark.root
 
 PREVIOUS = harness.BUILD / "previous"
 OLD_ROOT = PREVIOUS / "root/usr"
@@ -27,9 +31,13 @@ CLIENTS = {
     "new": Client(harness.BUILD / "bindings/python", NEW_LIBRARY),
 }
 
+# Ordinary users that every Debian has. None may create a topic, or has direct access.
+SERVER, CALLER, STRANGER = "daemon", "www-data", "nobody"
+DENIED = "TOPIC_AUTHORIZATION_FAILED"
+
 # Each line of input is a statement. A failure is printed with its code.
 INTERPRETER = """
-import shmbus, sys
+import shmbus, sys, threading
 for line in sys.stdin:
     try:
         print("result", eval(line), flush=True)
@@ -39,14 +47,33 @@ for line in sys.stdin:
 
 
 def environment(bus, kind):
-    client = CLIENTS[kind]
+    """Returns the environment for a client. Its files are copied to where every user can read."""
+    client, copy = CLIENTS[kind], bus.directory / f"{kind}-client"
+    if not copy.exists():
+        shutil.copytree(client.module / "shmbus", copy / "shmbus")
+        shutil.copy(client.library / "libbus.so.0", copy)
+        bus.run("chmod", "-R", "a+rX", copy).check_returncode()
+        bus.directory.chmod(0o755)
+
     variables = {
         "BUS_SOCKET": bus.socket,
         "LD_BIND_NOW": 1,
-        "LD_LIBRARY_PATH": client.library,
-        "PYTHONPATH": client.module,
+        "LD_LIBRARY_PATH": copy,
+        "PYTHONPATH": copy,
     }
     return bus.environment(extra={name: str(value) for name, value in variables.items()})
+
+
+def becoming(user):
+    """Returns a preexec_fn that gives the child this user, and no other group than its own."""
+    account = pwd.getpwnam(user)
+
+    def change_user():
+        os.setgroups([])
+        os.setgid(account.pw_gid)
+        os.setuid(account.pw_uid)
+
+    return change_user
 
 
 def switch(bus, program):
@@ -62,13 +89,14 @@ def old_busctl(bus, *arguments, stdin=None):
     return done.stdout
 
 
-class NewProgram:
-    """A running Python program of this release, which evaluates what it is given."""
+class Interpreter:
+    """A running Python program, which evaluates what it is given."""
 
-    def __init__(self, bus):
+    def __init__(self, bus, kind, user="root"):
         reading, self.input = os.pipe()
         command = [sys.executable, "-c", INTERPRETER]
-        self.process = bus.spawn(command, "python", env=environment(bus, "new"), stdin=reading)
+        options = {"env": environment(bus, kind), "preexec": becoming(user), "stdin": reading}
+        self.process = bus.spawn(command, "python", **options)
         os.close(reading)
 
     def evaluate(self, expression):
@@ -95,24 +123,67 @@ def old_cluster(monkeypatch):
 # ---- under traffic ----
 
 
-def test_one_broker(old_bus):
-    """Programs of both releases share a broker through its upgrade, and on the way back."""
+def start_program(programs, bus, kind, user):
+    """Starts a copy of patterns.py, and returns the version of its libbus."""
+    return programs.start(kind, env=environment(bus, kind), preexec_fn=becoming(user))
+
+
+def prepare_for(bus, user):
+    """Creates what patterns.py needs and an ordinary user may not, as the old guides describe."""
+    if user == "root":
+        return
+
+    old_busctl(bus, "topic", "create", "stream", "-p", 3)
+    for topic in "events", "ledger":
+        old_busctl(bus, "topic", "create", topic, "-p", 1)
+    for queue in "jobs", "timers":
+        old_busctl(bus, "queue", "create", queue)
+    old_busctl(bus, "table", "create", "state")
+    old_busctl(bus, "acl", "add", user, "-t", "echo*", "-g", "echo", "-o", "all", "--keep-defaults")
+
+
+def upgrade_and_go_back(bus, programs):
+    for daemon in NEW_BUSD, OLD_BUSD, NEW_BUSD:
+        switch(bus, daemon)
+        programs.expect_progress()
+    programs.finish()
+    bus.busctl("health")
+
+
+@pytest.mark.parametrize("user", ["root", STRANGER])
+def test_one_broker(old_bus, user):
+    """Programs of both releases, as {user}, share a broker through its upgrade and back."""
+    prepare_for(old_bus, user)
     with traffic.Traffic(old_bus.directory) as programs:
-        versions = {kind: programs.start(kind, environment(old_bus, kind)) for kind in CLIENTS}
+        versions = {kind: start_program(programs, old_bus, kind, user) for kind in CLIENTS}
         assert versions["old"] != versions["relinked"] == versions["new"]
 
-        for program in NEW_BUSD, OLD_BUSD, NEW_BUSD:
-            switch(old_bus, program)
-            programs.expect_progress()
-        programs.finish()
-        old_bus.busctl("health")
+        upgrade_and_go_back(old_bus, programs)
 
 
-def test_rolling_upgrade(old_cluster):
-    """Three brokers are upgraded in turn, go back, and are upgraded for good."""
+@pytest.mark.parametrize("kind", ["old", "new"])
+def test_lone_ordinary_program(old_bus, kind):
+    """An ordinary user's program of the {kind} release works with the busd of each release.
+
+    Programs share their jobs and requests, so a second one would hide a stalled worker or server.
+    """
+    prepare_for(old_bus, STRANGER)
+    with traffic.Traffic(old_bus.directory) as programs:
+        start_program(programs, old_bus, kind, STRANGER)
+        upgrade_and_go_back(old_bus, programs)
+
+        uses = [use for client in old_bus.json("client", "list") for use in client["topics"]]
+        assert {use["path"] for use in uses if use["access"] == "write"} == {"busd"}
+
+
+@pytest.mark.parametrize("user", ["root", STRANGER])
+def test_rolling_upgrade(old_cluster, user):
+    """Three brokers are upgraded in turn, go back, and are upgraded for good, under programs of
+    {user}."""
+    prepare_for(old_cluster.node(1), user)
     with traffic.Traffic(old_cluster.node(1).directory) as programs:
         for broker, kind in zip(old_cluster, CLIENTS):
-            programs.start(kind, environment(broker, kind))
+            start_program(programs, broker, kind, user)
 
         # In each direction, another host's program is the first to meet the other busd.
         for program, nodes in (NEW_BUSD, [1, 2, 3]), (OLD_BUSD, [3, 1, 2]), (NEW_BUSD, [2, 3, 1]):
@@ -172,47 +243,70 @@ def test_backup(old_bus, release):
         assert restored.busctl("consume", "-e", "orders").stdout == "before\n"
 
 
-# ---- new features with the old busd ----
+# ---- services and their rights ----
 
 
-def expect_no_conditional_writes(program):
-    for write in "add('visits', 1)", "compare_and_set('mode', None, b'busy')":
-        result = program.evaluate(f"table.{write}")
-        assert result.startswith("UNSUPPORTED_VERSION ") and "upgrade" in result, result
-    assert program.evaluate("table.sync() or table.copy()") == "{}"
+def test_old_grant_is_closed(old_bus):
+    """The steps in NEWS.md close a service with the old grant, also for the old busd, while the
+    listed programs of the old release keep running."""
+    grant = "-t", "shout*", "-g", "shout"
+    old_busctl(old_bus, "acl", "add", SERVER, *grant, "-o", "all", "--keep-defaults")
 
+    server = Interpreter(old_bus, "old", SERVER)
+    server.evaluate("(server := shmbus.Server('shout'))")
+    server.evaluate(
+        "threading.Thread(target=server.run, args=[lambda r: r.value().upper()]).start()"
+    )
+    caller, stranger = (Interpreter(old_bus, "old", user) for user in (CALLER, STRANGER))
+    for program in caller, stranger:
+        program.evaluate("(shout := shmbus.Requester('shout'))")
+        program.evaluate("(producer := shmbus.Producer())")
 
-def test_conditional_writes(old_bus):
-    """A conditional write fails and writes nothing, and works after the upgrade."""
-    program = NewProgram(old_bus)
-    program.evaluate("(table := shmbus.Table('counts'))")
-    expect_no_conditional_writes(program)
+    call, forge = "shout.request('hi', timeout=60).value()", "producer.send('shout.replies', 'no')"
+    assert caller.evaluate(call) == stranger.evaluate(call) == "b'HI'"
+    assert not stranger.evaluate(forge).startswith(DENIED)
 
     switch(old_bus, NEW_BUSD)
-    assert program.evaluate("table.add('visits', 1)") == "1"
+    definition = old_bus.directory / "shout.conf"
+    definition.write_text(f"[service shout]\nservers = user:{SERVER}\ncallers = user:{CALLER}\n")
+    old_bus.busctl("apply", definition)
+    old_bus.busctl("acl", "remove", SERVER, "-t", "shout*", "--yes")
+    old_bus.busctl("acl", "remove", SERVER, "-g", "shout", "--yes")
+
+    def expect_closed():
+        assert caller.evaluate(call) == "b'HI'"
+        assert stranger.evaluate(call).startswith(DENIED)
+        assert stranger.evaluate(forge).startswith(DENIED)
+
+    expect_closed()
+    switch(old_bus, OLD_BUSD)
+    expect_closed()
 
 
-def test_conditional_writes_in_cluster(old_cluster):
-    """A conditional write fails and writes nothing until the table's leader is upgraded."""
-    old_cluster.node(1).busctl("table", "create", "counts", "-r", 1)
-    leader = old_cluster.leader("counts")
-    upgraded, old = old_cluster.others(leader)
-    switch(upgraded, NEW_BUSD)
-    old_cluster.wait_healthy()
+# ---- new programs with the old busd ----
 
-    programs = NewProgram(upgraded), NewProgram(old)
-    for program in programs:
-        program.evaluate("(table := shmbus.Table('counts'))")
-        expect_no_conditional_writes(program)
 
-    switch(leader, NEW_BUSD)
-    old_cluster.wait_healthy()
-    assert [program.evaluate("table.add('visits', 1)") for program in programs] == ["1", "2"]
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_deferred_flush(bus, end):
+    """The old busd confirms records whose flush the new one had deferred before its {end}."""
+    bus.start()
+    bus.busctl("topic", "create", "imu")
+    program = Interpreter(bus, "new", STRANGER)
+    program.evaluate("(producer := shmbus.Producer())")
+    program.evaluate("producer.produce('imu', 'deferred')")
+    assert bus.busctl("consume", "-c", 1, "imu").stdout == "deferred\n"
+
+    getattr(bus, end)()
+    bus.daemon = OLD_BUSD
+    bus.start()
+    program.evaluate("producer.produce('imu', 'later')")
+    assert program.evaluate("producer.flush(60)") == "0"
+    assert bus.busctl("consume", "-e", "imu").stdout == "deferred\nlater\n"
 
 
 def test_lock(old_bus):
     """A lock has one holder, also through the upgrade, and its tokens rise."""
-    first, second = NewProgram(old_bus), NewProgram(old_bus)
+    first, second = Interpreter(old_bus, "old"), Interpreter(old_bus, "new")
     for program in first, second:
         program.evaluate("(lock := shmbus.Lock('planner', ttl=60))")
     assert first.evaluate("lock.acquire()") == "True"
@@ -228,29 +322,21 @@ def test_lock(old_bus):
     assert int(second.evaluate("lock.token")) > token
 
 
-def test_service_of_one_host(old_cluster):
-    """With service.replicated=false, a service stays on its host, and answers an old caller."""
-    host, other, _ = old_cluster
-    command = "reply", "-X", "service.replicated=false", "echo", "--", "cat"
-    host.spawn([host.program("busctl"), "--socket", host.socket, *command], "reply")
-
-    def is_answered():
-        return other.run(OLD_BUSCTL, "--socket", other.socket, "request", "echo", "ping").stdout
-
-    assert harness.until(is_answered, "a reply") == "ping\n"
-    assert host.partitions("echo")[0]["replicas"] == [host.node]
-
-
-@pytest.mark.root
 @pytest.mark.needs("sshd", found=ssh.SSHD)
 def test_forwarded_socket(old_bus):
-    """A client of a forwarded socket fails and says why, and works after the upgrade."""
+    """A producer on a forwarded socket does not take an upgraded busd for another bus."""
     old_bus.busctl("topic", "create", "imu")
-    old_bus.busctl("produce", "imu", stdin="level\n")
     with ssh.Laptop(old_bus) as laptop:
         laptop.connect()
-        done = laptop.busctl("consume", "-e", "imu", check=False)
-        harness.expect_failure(done, 1, "a forwarded socket needs busd 0.2.0")
+        program = Interpreter(laptop, "new")
+        program.evaluate("(producer := shmbus.Producer())")
+        program.evaluate("producer.send('imu', 'first')")
 
-        switch(old_bus, NEW_BUSD)
-        assert laptop.busctl("consume", "-e", "imu").stdout == "level\n"
+        for daemon, value in (NEW_BUSD, "upgraded"), (OLD_BUSD, "back"):
+            assert old_bus.stop() == 0
+            program.evaluate(f"producer.produce('imu', '{value}')")
+            old_bus.daemon = daemon
+            old_bus.start()
+            assert program.evaluate("producer.flush(60)") == "0"
+
+        assert laptop.busctl("consume", "-e", "imu").stdout == "first\nupgraded\nback\n"
