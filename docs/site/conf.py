@@ -50,7 +50,8 @@ KEYWORDS = {
     "docs/how-to/services": "services, rpc, request/reply",
     "docs/how-to/kafka-clients": "kafka, node.js, nodejs, javascript, typescript, go, golang, java",
     "docs/how-to/one-broker": "console, web interface, dashboard, prometheus, backup, restore",
-    "docs/how-to/containers": "docker, podman, compose",
+    "docs/how-to/containers": "containers, docker, podman, compose",
+    "docs/how-to/production": "production, deploy, definitions, permissions, systemd",
     "docs/concepts/patterns": "pubsub, pub/sub, publish/subscribe",
 }
 
