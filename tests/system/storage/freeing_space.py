@@ -181,13 +181,20 @@ def test_useless_tombstones_are_bounded(bus):
     fill(bus, "stream", "k" * 1000, None)
 
     keys = fill(bus, "t", "k" * 1000, None, 2 * RESERVE)
-    assert RESERVE // 8 < 1000 * len(keys) and allocated(bus.data) < LIMIT - RESERVE * 5 // 8
+    bound = LIMIT - RESERVE * 5 // 8
+    assert RESERVE // 8 < 1000 * len(keys) and allocated(bus.data) < bound
     bus.busctl("work", "-c", "1", "jobs", "--", "false", check=False)
     harness.until(lambda: bus.partitions("jobs.dead")[0]["end_offset"] == 1, "the dead letter")
 
     assert bus.stop() == 0
     bus.start()
-    assert not send(bus, "t", ["k" * 550_000], None)
+
+    # The other logs may have returned preallocated space since the last rejection, so more
+    # tombstones can fit. They must stay within the same bound, once a compaction has ended. One
+    # of them is nearly as large as the tombstones' share of the reserve, which is 640 KiB.
+    while send(bus, "t", [key := str(len(keys)).zfill(630_000)], None):
+        keys.append(key)
+        harness.until(lambda: allocated(bus.data) < bound, "the use to be within the bound")
     assert bus.busctl("consume", "-e", "-f", ".", "t").stdout == "." * len(keys)
 
 
