@@ -19,6 +19,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/lock_check.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "metrics/metrics.h"
 #include "process/bias.h"
@@ -413,8 +414,11 @@ adopt_role(struct log *log, bool *must_end)
     /* The page is more recent than the checkpoint. */
     if (high_watermark > log->high_watermark)
         log->high_watermark = high_watermark;
-    if (replicated > log->replicated_offset)
-        log->replicated_offset = replicated;
+
+    /* The checkpoint has no replicated offset, so the log has assumed its start offset. But
+     * retention does not wait for the followers to flush. A writer that still waits on this page
+     * would take a deleted batch for committed, so keep the page's value even if it is lower. */
+    log->replicated_offset = max_i64(replicated, 0);
 
     int rc = check_first_segment(log);
     log_clamp_watermarks(log);

@@ -405,6 +405,35 @@ test_writers_survive_a_restart_in_their_epoch(void)
     follower_fixture_fini(&f);
 }
 
+/* Records are deleted up to the high watermark, whether or not the followers have flushed them. */
+static void
+test_restart_commits_no_deleted_records(void)
+{
+    /* In the next epoch, the restart ends the page, but a writer can still read it. */
+    for (int32_t epoch = 2; epoch <= 3; epoch++) {
+        struct shm_partition mapping;
+        int writers;
+        int64_t start_offset;
+        follower_fixture_init(&f);
+        follower_fixture_fill(&f, 1);
+        follower_fixture_set_role(&f, LOG_ROLE_LEADER, 2);
+        storage_client_open(&f.storage, &mapping, &writers);
+
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+        log_set_watermarks(f.storage.log, 3, 2);
+        CU_ASSERT_EQUAL(log_delete_records(f.storage.log, 3, &start_offset), 0);
+
+        f.storage.options.leader_epoch = epoch;
+        follower_fixture_reopen(&f, FOLLOWER_RESTART);
+        CU_ASSERT_EQUAL(bounds().start_offset, 3);
+        CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_offset), 2);
+
+        shm_partition_fini(&mapping);
+        close(writers);
+        follower_fixture_fini(&f);
+    }
+}
+
 static void
 test_high_watermark_survives(void)
 {
@@ -716,6 +745,8 @@ static const struct unit_case cases[] = {
     {"a stopped writer cannot append after a change of role", test_stopped_writer},
     {"direct writers survive a restart only in their epoch",
         test_writers_survive_a_restart_in_their_epoch},
+    {"a restart does not show deleted records as replicated",
+        test_restart_commits_no_deleted_records},
     {"a restart does not lower the high watermark", test_high_watermark_survives},
     {"a log that becomes replicated keeps its records visible", test_first_replica_added},
     {"retention and compaction stay below the high watermark",
