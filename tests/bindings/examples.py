@@ -38,6 +38,7 @@ def test_all_are_covered():
     tested |= {"shop"}  # by shop.py
     tested |= {"any_language"}  # by tests/system/group/line_workers.py
     tested |= {"camera"}  # by tests/system/guides/tutorials.py
+    tested |= {"production"}  # by tests/packages/production.sh
     present = {path.name for path in EXAMPLES.iterdir() if path.is_dir()} - {"build", "target"}
     assert present == tested, present ^ tested
 
