@@ -7,6 +7,7 @@
  *     loop    a server with an event loop
  *     batch   a server that polls for many requests
  *     call    a caller that keeps a few numbered requests in flight, and fails if one does
+ *     overtake   the same caller, but it gets any distance ahead of an unanswered request
  *     commit, abort   sends one record, named after the role, in a transaction
  *
  * The caller marks each reply in the file LEDGER, where the servers count the requests that start
@@ -33,6 +34,11 @@
 
 enum { WAIT_MS = 120000, IN_FLIGHT = 4, BATCH = 100, CALLS_PER_LINE = 100, CALLS_MAX = 1 << 28 };
 enum { SEND_MS = 200 }; /* for a commit that only has to send its request */
+
+/* Later requests may overwrite a running one, which then cannot go to another server
+ * (docs/reference/delivery.md). So a caller that expects each reply stays this close to its oldest
+ * unanswered request. A topic of 4 MiB keeps more than twice as many. */
+enum { LEAD_MAX = 4000 };
 
 static struct ledger {
     _Atomic int64_t repeats;
@@ -144,13 +150,14 @@ serve(const char *role, const char *service, struct bus_config *config)
 }
 
 static void
-call(const char *service, const struct bus_config *config)
+call(const char *service, const struct bus_config *config, int64_t lead_max)
 {
     struct bus_requester *requester;
+    int64_t oldest = 1; /* the first request without a reply */
     CHECK_EQUAL(bus_requester_open(bus, service, config, &requester), 0);
 
     for (int64_t started = 0, finished = 0; !is_stopping || finished < started;) {
-        if (!is_stopping && started - finished < IN_FLIGHT) {
+        if (!is_stopping && started - finished < IN_FLIGHT && started - oldest < lead_max) {
             const struct numbered_request numbered = {.number = ++started};
             const struct bus_message request = {.value = &numbered, .value_size = sizeof numbered};
             CHECK(started < CALLS_MAX);
@@ -164,6 +171,8 @@ call(const char *service, const struct bus_config *config)
         CHECK_EQUAL(bus_request_poll(requester, &result, -1), 1);
         CHECK_EQUAL(result.error, 0);
         ledger->has_reply[result.id] = true;
+        while (oldest <= started && ledger->has_reply[oldest])
+            oldest++;
         if (++finished % CALLS_PER_LINE == 0)
             puts("calls");
     }
@@ -216,7 +225,9 @@ main(int argc, char **argv)
     CHECK_EQUAL(bus_open(config, &bus), 0);
 
     if (strcmp(role, "call") == 0)
-        call(service, config);
+        call(service, config, LEAD_MAX);
+    else if (strcmp(role, "overtake") == 0)
+        call(service, config, CALLS_MAX);
     else if (strcmp(role, "commit") == 0 || strcmp(role, "abort") == 0)
         send_in_transaction(role, service, config);
     else
