@@ -476,6 +476,14 @@ observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
     sim_broker_leave();
 }
 
+void
+sim_history_note_flush(int topic, int32_t node)
+{
+    const struct topic_image *image = image_find_topic(sim_metadata(), topics[topic].name);
+    if (image)
+        observe_replica(&topics[topic], image, node);
+}
+
 /* ---- what the faults may cost ---------------------------------------------------------------- */
 
 /** Returns true after a reboot of which the controller does not know yet. */

@@ -49,6 +49,12 @@ void sim_history_init(void);
 /** Reads what has changed in the logs of the running brokers, and checks it. */
 void sim_history_step(void);
 
+/**
+ * Reads one replica at once, after a client has flushed it. By the next step, a crash may have set
+ * its durable offset back to the checkpoint, and the flush would remain unknown.
+ */
+void sim_history_note_flush(int topic, int32_t node);
+
 /** Checks and records that a batch was acknowledged at `offset` with acks=all. */
 void sim_history_add_ack(int topic, int64_t offset, const struct buf *batch);
 

@@ -280,8 +280,10 @@ read_control_page(struct writer *w, int topic)
     int64_t committed =
         w->mapping.is_replicated ? atomic_load(&control->replicated_offset) : INT64_MAX;
     if (must_flush(w)) {
-        if (w->done < w->sent && random_chance(50) && !sim_disk_hangs(sim_host(w->node)))
+        if (w->done < w->sent && random_chance(50) && !sim_disk_hangs(sim_host(w->node))) {
             (void)shm_flush(&w->mapping, batch_at(w, w->sent - 1)->offset + 1, 0);
+            sim_history_note_flush(topic, w->node);
+        }
         if (shm_durable_offset(&w->mapping) < committed)
             committed = shm_durable_offset(&w->mapping);
     }
