@@ -418,6 +418,26 @@ def test_reboot(bus):
         job.expect_one_worker()
 
 
+def test_other_broker(brokers):
+    """A producer continues when the socket comes to lead to another broker of its cluster."""
+    brokers.node(1).busctl("topic", "create", "roaming", "-r", 3)
+    leader = brokers.leader("roaming")
+
+    with connected(leader) as laptop:
+        producer = start(laptop, "produce", "roaming", stdin=subprocess.PIPE)
+        reader = start(leader, "consume", "roaming")
+        # The route is looked up again until the producer's watch has the metadata index.
+        for line in "first", "second", "third":
+            write_line(producer, line)
+            reader.wait_for_line(line)
+
+        laptop.disconnect()
+        laptop.device = brokers.others(leader)[0]
+        laptop.connect()
+        write_line(producer, "after")
+        reader.wait_for_line("after")
+
+
 def test_fail_over(brokers):
     """A producer and a consumer follow a new leader."""
     brokers.node(1).busctl("topic", "create", "moving", "-r", 3)
