@@ -83,7 +83,11 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
 static int
 open_writer(struct partition_writer *writer)
 {
+    /* While busd is down, a partition's first record waits in memory like those of the others. */
     const struct bus_producer *producer = writer->topic->producer;
+    if (!bus_connected(producer->bus) && writer_open_without_busd(writer))
+        return 0;
+
     int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
     int64_t block_ns = producer->settings.max_block_ms * NS_PER_MS;
     if (block_ns == 0)

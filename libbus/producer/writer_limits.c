@@ -9,6 +9,7 @@
 #include "base/math.h"
 #include "client/router.h"
 #include "producer/direct/writer_attach.h"
+#include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "record/batch_header.h"
@@ -182,6 +183,47 @@ max_grown_bytes(const struct partition_writer *writer)
     return (uint32_t)min_i64(bytes, writer->limits.max_batch);
 }
 
+static void
+share_limits(const struct partition_writer *writer)
+{
+    struct bus_topic *topic = writer->topic;
+    pthread_mutex_lock(&topic->producer->lock);
+    topic->shared_limits = (struct shared_limits){.bus_id = conn_bus_id(topic->producer->bus->conn),
+        .path_reason = writer->report.path_reason,
+        .limits = writer->limits};
+    pthread_mutex_unlock(&topic->producer->lock);
+}
+
+bool
+writer_open_without_busd(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    struct shared_limits shared = writer->topic->shared_limits;
+    pthread_mutex_unlock(&producer->lock);
+
+    /* A builder may have records for the previous bus, or the limits of a mapped log. */
+    if (shared.bus_id != conn_bus_id(producer->bus->conn) || writer->has_builder ||
+        atomic_load_explicit(&producer->closing, memory_order_relaxed))
+        return false;
+    if (idempotence_acquire_id(writer, 0, request_deadline_ns(writer)) < 0)
+        return false;
+
+    writer->limits = shared.limits;
+    writer->limits.is_stale = writer->limits.is_max_request_stale = true;
+    if (init_builder(writer, shared.limits.max_batch) < 0)
+        return false;
+
+    /* In a cluster, the local broker may lead this partition, unlike the other one. With an
+     * unconfirmed route, its first response leads to an attempt at direct mode. */
+    writer->mode = WRITE_VIA_BROKER;
+    writer->route.is_unconfirmed = true;
+    writer_set_path(writer, shared.path_reason);
+    return true;
+}
+
 int
 writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
@@ -206,6 +248,8 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
     int rc = init_builder(writer, max);
     if (rc == 0 && limits.max_batch > 0) /* busd might reject each batch that grew to a guess */
         writer->limits.max_grown = max_grown_bytes(writer);
+    if (rc == 0 && !writer->limits.is_stale)
+        share_limits(writer);
     return rc;
 }
 

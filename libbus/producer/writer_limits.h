@@ -25,6 +25,20 @@ struct writer_limits {
     bool is_max_request_stale; /* refetch max_request before a large batch */
 };
 
+/** What a via-broker writer has last learnt about its topic, for writer_open_without_busd(). */
+struct shared_limits {
+    uint64_t bus_id; /* see conn_bus_id(); CONN_ANY_BUS: nothing is known */
+    int path_reason;
+    struct writer_limits limits;
+};
+
+/**
+ * Opens a closed writer in via-broker mode, with the limits that another writer of the topic has
+ * fetched. Returns false if there are none, or if it needs busd for something else. Writer lock
+ * held. Blocks: no, if busd is disconnected.
+ */
+bool writer_open_without_busd(struct partition_writer *writer);
+
 /**
  * Fetches the limits of a via-broker writer from busd, keeping the old ones if busd does not
  * respond. Returns 0 or NO_MEMORY. Builder empty, writer lock held. Blocks: until `deadline_ns`.
