@@ -199,6 +199,7 @@ stop_listeners(struct daemon *d)
             poll(NULL, 0, 1);
     } while (server_busy(d->server) && clock_mono_ms() < deadline_ms);
 
+    server_send_stop_notices(d->server);
     close_listeners(d);
 }
 

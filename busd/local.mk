@@ -663,6 +663,8 @@ libbusd_a_SOURCES += \
 	busd/api/data/attach_broker.c \
 	busd/api/data/duplicate.c \
 	busd/api/data/duplicate.h \
+	busd/api/data/early_acks.c \
+	busd/api/data/early_acks.h \
 	busd/api/data/fetch.c \
 	busd/api/data/isolation.c \
 	busd/api/data/isolation.h \

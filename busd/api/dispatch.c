@@ -6,6 +6,7 @@
  * docs/design/requests.md.
  */
 #include "api/api.h"
+#include "api/data/early_acks.h"
 #include "api/data/rejected_batches.h"
 #include "api/group/membership.h"
 #include "api/request/attachments.h"
@@ -288,6 +289,7 @@ api_session_closed(struct api *api, struct session *session)
     attach_end_all(session);
     mirrors_detach_all(api->deps.replication, session);
     rejected_batches_clear(session);
+    early_acks_clear(session);
     sasl_end(session);
     activity_end(api, session);
     throttle_release_session(api, session);

@@ -10,6 +10,8 @@
  */
 #include "network/server.h"
 
+#include "api/data/early_acks.h"
+#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -356,6 +358,26 @@ server_busy(const struct server *server)
         if (c->first || c->pipelined > 0 || (c->tunnel && tunnel_is_busy(c->tunnel)))
             return true;
     return false;
+}
+
+void
+server_send_stop_notices(struct server *server)
+{
+    for (struct connection *c = server->connections; c; c = c->next) {
+        if (c->state == CONNECTION_BROKEN || !early_acks_flush(server->options.api, &c->session))
+            continue;
+
+        uint8_t correlation_id[4];
+        bytes_put_i32(correlation_id, STOP_NOTICE_CORRELATION_ID);
+        struct encoded_response notice = {0};
+        size_t start = frame_begin(&notice.frame);
+        buf_put(&notice.frame, correlation_id, sizeof correlation_id);
+
+        /* A client that misses the notice queries the next busd, as after a crash. */
+        if (frame_end(&notice.frame, start, 0) < 0 || send_queue_push(c, &notice) < 0)
+            encoded_response_fini(&notice);
+        send_queue_flush(c);
+    }
 }
 
 void

@@ -44,6 +44,13 @@ void server_quiesce(struct server *server);
 /** Returns true if any response is waiting to be sent, or is waiting only for a flush. */
 bool server_busy(const struct server *server);
 
+/**
+ * Flushes the records that were acknowledged before their flush, and notifies their producers; see
+ * api/data/early_acks.h. The event loop must not run again before server_close(), because the
+ * notice covers no later append. Blocks: for disk I/O.
+ */
+void server_send_stop_notices(struct server *server);
+
 /** Closes all connections and frees the server. `*server` may be NULL. */
 void server_close(struct server **server);
 

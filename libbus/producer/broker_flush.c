@@ -37,7 +37,11 @@ broker_flush_add(struct partition_writer *writer, const struct unflushed_range *
     struct unflushed_range *last = flush->ranges ? flush->ranges->prev : NULL;
     if (last && last->bus_id == range->bus_id && last->leader_epoch == range->leader_epoch &&
         uuid_equal(&last->topic_id, &range->topic_id)) {
-        last->end_offset = max_i64(last->end_offset, range->end_offset);
+        if (range->end_offset > last->end_offset) {
+            last->end_offset = range->end_offset;
+            last->conn = range->conn;
+            last->conn_epoch = range->conn_epoch;
+        }
         return 0;
     }
 
@@ -104,6 +108,18 @@ remove_oldest_range(struct broker_flush *flush)
     struct unflushed_range *range = flush->ranges;
     DL_DELETE(flush->ranges, range);
     free(range);
+}
+
+/* Forgets the records whose flush busd has confirmed with its stop notice. */
+static void
+apply_stop_notice(struct broker_flush *flush)
+{
+    /* A query in flight is about the oldest range. It ends with the connection. */
+    while (!flush->conn && flush->ranges &&
+           flush->ranges->conn_epoch == conn_flushed_epoch(flush->ranges->conn)) {
+        remove_oldest_range(flush);
+        flush->covered_batches = 0;
+    }
 }
 
 /* Runs on the thread that reads the connection. */
@@ -262,6 +278,7 @@ broker_flush_advance(struct partition_writer *writer, int64_t now_ns)
         apply_result(writer, parse_response(writer, response), now_ns);
         conn_response_free(&response);
     }
+    apply_stop_notice(flush);
 
     struct producer_batch *batch;
     while ((batch = find_due_batch(writer)) && !flush->ranges)

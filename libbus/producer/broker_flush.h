@@ -4,7 +4,7 @@
  * A batch for whose flush no caller or report waits is sent with DefersFlush. If its log is
  * unreplicated, busd acknowledges it at once, and leaves it to the background flush. The writer
  * then remembers where such records end, until a response to ResolveAppends confirms that they are
- * on the disk.
+ * on the disk. A busd that stops confirms that with its stop notice instead; see protocol/frame.h.
  *
  * bus_flush() queues an empty batch in BATCH_CONFIRMING. Once all earlier batches are complete,
  * the sender has busd flush the log, and completes that batch with the result.
@@ -32,6 +32,8 @@ struct unflushed_range {
     struct uuid topic_id;
     int32_t leader_epoch;
     int64_t end_offset;
+    const struct conn *conn; /* on which the last of them was acknowledged */
+    uint32_t conn_epoch;
     struct unflushed_range *prev, *next;
 };
 

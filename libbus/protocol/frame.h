@@ -18,6 +18,13 @@ enum {
     FRAME_PREFIX_BYTES = 4,
 };
 
+/**
+ * The stop notice is a frame that consists of this correlation id, and answers no request. It is
+ * the last frame of a busd that stops, and states that all records which it has acknowledged on the
+ * connection are on the disk. Only a client that has sent WantsStopNotice gets it.
+ */
+enum { STOP_NOTICE_CORRELATION_ID = -1 };
+
 /** Starts a frame by reserving its size prefix. Returns the start position for frame_end(). */
 size_t frame_begin(struct buf *out);
 

@@ -7,6 +7,7 @@
  * The request is never parked, since that would hold up the client's other partitions. The client
  * repeats it instead.
  */
+#include "api/data/early_acks.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/buf.h"
@@ -193,6 +194,7 @@ resolve(struct api_request *r)
 int
 handle_resolve_appends(struct api_request *r)
 {
+    const struct resolve_appends_request *request = r->message;
     struct resolve_appends_response *out = r->response;
     out->checked_offset = -1;
     r->can_pipeline = true;
@@ -202,5 +204,11 @@ handle_resolve_appends(struct api_request *r)
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
     }
+
+    const struct early_ack_key key = {request->topic_id, request->partition, request->leader_epoch};
+    if (rc == 0)
+        early_acks_remove(r->session, &key, out->end_offset);
+    else if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+        early_acks_remove(r->session, &key, INT64_MAX);
     return HANDLED_DONE;
 }

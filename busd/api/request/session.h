@@ -28,6 +28,7 @@ struct api_sasl;
 struct clock_source;
 struct controller;
 struct coordinator;
+struct early_ack;
 struct group_pending_id;
 struct log_cache;
 struct movers;
@@ -227,6 +228,8 @@ struct session {
     struct client_quota *client_quota;         /* usage of its user; NULL if no quota has applied */
 
     struct rejected_batch *rejected_batches; /* hash table; see api/data/rejected_batches.h */
+    struct early_ack *early_acks;            /* hash table; see api/data/early_acks.h */
+    bool wants_stop_notice;                  /* it has ever had an entry there */
 
     /* The last result of request_has_closed_topic(). */
     struct closed_topics {

@@ -278,7 +278,7 @@ test_later_partitions_stay_empty(void)
     struct produce_request_topic_partition entry = {1, api_fixture_batch(&builder, 20, 1, 0)};
     struct produce_request_topic to = {
         .name = "t", .partition_data = &entry, .partition_data_count = 1};
-    struct produce_request put = {NULL, 1, 1000, &to, 1, false};
+    struct produce_request put = {NULL, 1, 1000, &to, 1, false, false};
     api_fixture_call(&f, 0, API_PRODUCE, 9, &put);
 
     struct fetch_request_topic_partition entries[] = {{.partition = 0,
@@ -841,7 +841,7 @@ test_flusher_responses(void)
         struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
         struct produce_request_topic to = {
             .name = "t", .partition_data = &entry, .partition_data_count = 1};
-        struct produce_request put = {NULL, -1, 30000, &to, 1, false};
+        struct produce_request put = {NULL, -1, 30000, &to, 1, false, false};
 
         /* Block the flusher, so that no request can complete before it is parked. */
         pthread_mutex_lock(&mutex);
@@ -878,7 +878,7 @@ test_deletion_wakes_waiters(void)
     struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
     struct produce_request_topic to = {
         .name = "t", .partition_data = &entry, .partition_data_count = 1};
-    struct produce_request put = {NULL, -1, 30000, &to, 1, false};
+    struct produce_request put = {NULL, -1, 30000, &to, 1, false, false};
     /* The flush for this request may still be running at the deletion. */
     api_fixture_send(&f, 1, API_PRODUCE, 9, &put);
 
@@ -997,7 +997,7 @@ test_produce_wakes_only_its_partition(void)
             0, api_fixture_batch(&builder, 1, 1, 0)};
         struct produce_request_topic topic = {
             .name = "t", .partition_data = &partition, .partition_data_count = 1};
-        struct produce_request request = {NULL, -1, 30000, &topic, 1, false};
+        struct produce_request request = {NULL, -1, 30000, &topic, 1, false, false};
 
         struct fetch_args a = from(i);
         a.wait_ms = 5000;
