@@ -99,6 +99,8 @@ libbase_la_SOURCES += \
 	libbus/process/fork.h \
 	libbus/process/mapping.c \
 	libbus/process/mapping.h \
+	libbus/process/print.c \
+	libbus/process/print.h \
 	libbus/process/thread.c \
 	libbus/process/thread.h
 if WITH_TSAN
@@ -257,6 +259,8 @@ libclient_la_SOURCES += \
 	libbus/client/list_offsets.h \
 	libbus/client/local_broker.c \
 	libbus/client/local_broker.h \
+	libbus/client/log.c \
+	libbus/client/log.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
 	libbus/client/metadata_watch.c \

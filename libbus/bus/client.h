@@ -145,11 +145,11 @@ enum bus_log_level {
 typedef void bus_log_callback(void *context, enum bus_log_level level, const char *message);
 
 /**
- * Sets the log callback of the connection and of its producers and consumers; NULL removes it.
- * Without one, messages are discarded. But until this function is first called, warnings about
- * probable mistakes in the program go to standard error: a topic that is awaited but does not
- * exist, one that is not as declared, or unanswered jobs. On return, the previous callback is no
- * longer running. Thread: any. Blocks: while the previous callback runs.
+ * Sets the log callback of the connection and of its producers and consumers. With NULL, messages
+ * are discarded. Until this function is first called, errors and warnings go to standard error,
+ * unless writing there would block. In either case, similar errors and warnings are limited by
+ * time, and a later message says how many were omitted; see libbus(3). On return, the previous
+ * callback is no longer running. Thread: any. Blocks: while the previous callback runs.
  */
 void bus_on_log(struct bus *bus, bus_log_callback *callback, void *context);
 

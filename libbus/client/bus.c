@@ -14,12 +14,9 @@
 #include "process/fd.h"
 #include "process/fork.h"
 #include "shm/broker_page.h"
-#include "text/connection_log.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -183,25 +180,6 @@ connect_to_daemon(struct bus *bus)
     }
 }
 
-/* Logs the loss and the return of the connection. Runs on the connection's thread. */
-static void
-log_connection(void *context, bool is_connected)
-{
-    struct bus *bus = context;
-    const char *path = bus->settings.socket_path;
-    if (!is_connected) {
-        bus->lost_bus_id = conn_bus_id(bus->conn);
-        client_log(bus, BUS_LOG_WARNING, "%s", err_text());
-    } else if (bus->lost_bus_id == conn_bus_id(bus->conn)) {
-        client_log(bus, BUS_LOG_INFO, CONNECTION_BACK_TEXT " at %s", path);
-    } else {
-        client_log(bus, BUS_LOG_WARNING,
-            CONNECTION_BACK_TEXT " at %s, which is now another bus: what was meant for the "
-                                 "previous one fails",
-            path);
-    }
-}
-
 int
 bus_open(const struct bus_config *config, struct bus **bus)
 {
@@ -232,10 +210,8 @@ bus_open(const struct bus_config *config, struct bus **bus)
 
     pthread_mutex_init(&created->attachment_refs_lock, NULL);
     pthread_mutex_init(&created->broker_page_lock, NULL);
-    pthread_mutex_init(&created->log_lock, NULL);
     positions_init(&created->positions, created->conn);
-    created->lost_bus_id = conn_bus_id(created->conn);
-    conn_observe(created->conn, log_connection, created);
+    client_log_init(created);
     *bus = created;
     return 0;
 }
@@ -259,7 +235,7 @@ free_connection(struct bus *old)
     pthread_mutex_destroy(&old->attachment_refs_lock);
     shm_broker_page_unmap(atomic_load_explicit(&old->broker_page, memory_order_relaxed));
     pthread_mutex_destroy(&old->broker_page_lock);
-    pthread_mutex_destroy(&old->log_lock);
+    client_log_fini(old);
     bus_config_free(&old->config);
     free(old);
 }
@@ -275,6 +251,8 @@ client_ref(struct bus *bus)
 void
 client_unref(struct bus *bus)
 {
+    client_log_flush(bus);
+
     tsan_release(&bus->references);
     /* Acq_rel: pairs with itself, so that every use precedes the free. */
     if (atomic_fetch_sub_explicit(&bus->references, 1, memory_order_acq_rel) > 1)
@@ -290,7 +268,7 @@ bus_close(struct bus **bus)
     *bus = NULL;
     if (!old || fork_is_inherited(old->fork_depth))
         return;
-    bus_on_log(old, NULL, NULL); /* the application has no other way left to remove it */
+    client_log_remove_callback(old); /* the application has no other way left to remove it */
     client_unref(old);
 }
 
@@ -300,68 +278,6 @@ client_get_settings(
 {
     *settings = bus->settings;
     return settings_override(settings, bus->config, config);
-}
-
-void
-bus_on_log(struct bus *bus, bus_log_callback *callback, void *context)
-{
-    if (fork_is_inherited(bus->fork_depth))
-        return;
-    pthread_mutex_lock(&bus->log_lock);
-    bus->log = callback;
-    bus->log_context = context;
-    bus->has_chosen_log = true;
-    pthread_mutex_unlock(&bus->log_lock);
-}
-
-void
-client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
-{
-    pthread_mutex_lock(&bus->log_lock);
-    if (bus->log) {
-        char message[2 * ERR_TEXT_BYTES_MAX];
-        va_list args;
-        va_start(args, format);
-        vsnprintf(message, sizeof message, format, args);
-        va_end(args);
-        bus->log(bus->log_context, level, message);
-    }
-    pthread_mutex_unlock(&bus->log_lock);
-}
-
-/*
- * Standard error may be a pipe whose reader has exited. SIGPIPE would then kill a program that
- * never writes there itself, so this blocks the signal, and discards the one that it has caused.
- */
-static void
-print_warning(const char *message)
-{
-    sigset_t sigpipe, old_mask;
-    sigemptyset(&sigpipe);
-    sigaddset(&sigpipe, SIGPIPE);
-    pthread_sigmask(SIG_BLOCK, &sigpipe, &old_mask);
-
-    if (dprintf(STDERR_FILENO, "shmbus: %s\n", message) < 0 && errno == EPIPE)
-        (void)sigtimedwait(&sigpipe, NULL, &(struct timespec){0});
-
-    pthread_sigmask(SIG_SETMASK, &old_mask, NULL);
-}
-
-void
-client_warn(struct bus *bus, const char *format, ...)
-{
-    char message[2 * ERR_TEXT_BYTES_MAX];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(message, sizeof message, format, args);
-    va_end(args);
-
-    pthread_mutex_lock(&bus->log_lock);
-    if (bus->log)
-        bus->log(bus->log_context, BUS_LOG_WARNING, message);
-    else if (!bus->has_chosen_log)
-        print_warning(message);
-    pthread_mutex_unlock(&bus->log_lock);
 }
 
 bool

@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "client/conn.h"
+#include "client/log.h"
 #include "client/positions.h"
 #include "client/settings.h"
 
@@ -52,10 +53,7 @@ struct bus {
     _Atomic bool has_other_clock;
     _Atomic(struct metadata_watch *) metadata_watch; /* owned; only with a forwarded socket */
 
-    pthread_mutex_t log_lock; /* held while the callback runs; no other lock is taken under it */
-    bus_log_callback *log;
-    void *log_context;
-    bool has_chosen_log; /* the application has set or removed the callback */
+    struct client_log log;
 };
 
 /** Keeps the connection open until client_unref(), and returns it. Thread: any. Blocks: no. */
@@ -67,19 +65,6 @@ void client_unref(struct bus *bus);
 /** Gets the settings of a new handle. Fails like settings_override(). Thread: any. Blocks: no. */
 int client_get_settings(
     const struct bus *bus, const struct bus_config *config, struct settings *settings);
-
-/**
- * Passes a message to the application's log callback, if any. Preserves this thread's error text,
- * which may be an argument. Thread: any, with any lock held. Blocks: while the callback runs.
- */
-void client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
-
-/**
- * Logs a warning like client_log(), about what is probably a mistake in the program, such as a
- * misspelt topic. If the application has never called bus_on_log(), it goes to standard error.
- */
-void client_warn(struct bus *bus, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /** Returns the CLOCK_MONOTONIC deadline for a request that starts now. */
 int64_t bus_request_deadline_ns(const struct bus *bus);

@@ -64,7 +64,7 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         /* If every poll commits, the last commit is often still in flight, and its offsets must not
          * be sent again. If this commit fails, the next one supersedes it. */
         enum commit_scope scope = each_poll ? COMMIT_UNSENT : autocommit_scope(consumer);
-        commit_log_failure(consumer, commit_positions_async(consumer, scope, NULL, NULL));
+        commit_log_async_failure(consumer, commit_positions_async(consumer, scope, NULL, NULL));
     }
 
     if (consumer_commit_ns(consumer) < *until_ns)

@@ -276,8 +276,10 @@ static void
 record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 {
     counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
-    if (rc == 0)
+    if (rc == 0) {
         consumer->commits.logged_failure = false;
+        stall_record(&consumer->commits.stall, consumer->bus, 0, "commit offsets");
+    }
 
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
@@ -297,6 +299,15 @@ commit_log_failure(struct bus_consumer *consumer, int rc)
         return;
     consumer->commits.logged_failure = true;
     client_log(consumer->bus, BUS_LOG_WARNING, "cannot commit offsets: %s", err_text());
+}
+
+void
+commit_log_async_failure(struct bus_consumer *consumer, int rc)
+{
+    if (err_is_in(rc, ERRS_TRANSIENT))
+        stall_record(&consumer->commits.stall, consumer->bus, rc, "commit offsets");
+    else
+        commit_log_failure(consumer, rc);
 }
 
 /* ---- synchronous commits --------------------------------------------------------------------- */
@@ -781,7 +792,7 @@ complete_first(struct bus_consumer *consumer)
     if (commit->done)
         run_callback(commit, rc);
     else
-        commit_log_failure(consumer, rc);
+        commit_log_async_failure(consumer, rc);
     commit_free(commit);
 }
 

@@ -51,6 +51,12 @@ int commit_positions_async(struct bus_consumer *consumer, enum commit_scope scop
 void commit_log_failure(struct bus_consumer *consumer, int rc);
 
 /**
+ * Like commit_log_failure(), for a commit that a later one can supersede. The errors of a restart
+ * or a fail-over are logged only if they last.
+ */
+void commit_log_async_failure(struct bus_consumer *consumer, int rc);
+
+/**
  * Sends the commits that wait for a coordinator, and runs the callbacks of completed ones. Returns
  * true if any commit completed. Thread: owner. Blocks: up to half a second, to find a coordinator.
  * In bus_try_poll(), it sends nothing and does not block.

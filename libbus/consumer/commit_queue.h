@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/stall.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -21,6 +22,7 @@ struct commit_queue {
     struct conn *conn;   /* in a cluster: to the coordinator; borrowed; NULL: must be looked up */
     int64_t retry_ns;    /* when to try the unsent commits; 0: there are none */
     bool logged_failure; /* since the last successful commit */
+    struct stall stall;
     struct saved_error last_error; /* see commit_queue_drain() */
 };
 

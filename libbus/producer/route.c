@@ -28,7 +28,6 @@ enum {
     WAITING_POLL_MS = 5,    /* between checks of the metadata index, while a batch awaits a retry */
     IN_FLIGHT_POLL_MS = 50, /* the same, while it awaits a response */
     DEPOSED_WAIT_MS = 100,  /* for the responses of a former leader */
-    WARN_AFTER_MS = 1000,
     PAUSE_MIN_MS = 2,
 };
 
@@ -212,12 +211,11 @@ route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
     route->is_unconfirmed = true;
     if (route->failing_since_ns == 0)
         route->failing_since_ns = now_ns;
+    writer_report_delay(writer, rc);
 
-    /* A handover, or the start of a new partition, takes milliseconds and is no fault. So the
-     * warning comes only later, and the pause starts short and grows with the outage. */
+    /* A handover, or the start of a new partition, takes milliseconds. So the pause starts short,
+     * and grows with the outage. */
     int64_t outage_ms = (now_ns - route->failing_since_ns) / NS_PER_MS;
-    if (outage_ms >= WARN_AFTER_MS)
-        writer_report_delay(writer, rc);
     return min_i64(PAUSE_MIN_MS + outage_ms / 4, backoff_ms);
 }
 

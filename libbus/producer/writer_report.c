@@ -3,6 +3,7 @@
  */
 #include "producer/writer_report.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "process/fork.h"
 #include "producer/partition_writer.h"
@@ -103,16 +104,10 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
     return mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER : BUS_PATH_UNKNOWN;
 }
 
-/* Logs this thread's error, unless it was logged last and no batch has been written since. */
+/* Logs this thread's error as the cause of `what`. */
 static void
-log_problem(struct partition_writer *writer, struct logged_problem *last, int rc,
-    enum bus_log_level level, const char *what)
+log_problem(const struct partition_writer *writer, enum bus_log_level level, const char *what)
 {
-    uint64_t batches = counter_get(&writer->counters.batches);
-    if (last->rc == rc && last->batches == batches)
-        return;
-    *last = (struct logged_problem){.rc = rc, .batches = batches};
-
     /* Many error texts start with the partition's name already. Do not print it twice. */
     char name[ERR_TEXT_BYTES_MAX];
     snprintf(name, sizeof name, "%s-%d: ", writer->topic->name, writer->partition);
@@ -132,7 +127,18 @@ writer_report_delay(struct partition_writer *writer, int rc)
      * idempotence.c. */
     if (rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER)
         return;
-    log_problem(writer, &writer->report.logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
+
+    struct writer_delay *delay = &writer->report.delay;
+    uint64_t batches = counter_get(&writer->counters.batches);
+    int64_t now_ms = clock_mono_ms();
+    if (delay->since_ms == 0 || delay->batches != batches)
+        *delay = (struct writer_delay){.since_ms = now_ms, .batches = batches};
+
+    /* A burst, a restart of busd or a change of the leader delays records too, and is no fault. */
+    if (now_ms - delay->since_ms < LOG_OUTAGE_MS || delay->logged_rc == rc)
+        return;
+    delay->logged_rc = rc;
+    log_problem(writer, BUS_LOG_WARNING, "records are waiting");
 }
 
 void
@@ -147,8 +153,7 @@ writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 
     /* bus_schedule() creates a deleted later topic again and repeats the job, or else fails. */
     bool is_repeated = writer->topic->is_later && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    log_problem(writer, &writer->report.logged_failure, rc,
-        is_repeated ? BUS_LOG_DEBUG : BUS_LOG_ERROR, "records have failed");
+    log_problem(writer, is_repeated ? BUS_LOG_DEBUG : BUS_LOG_ERROR, "records have failed");
 }
 
 void

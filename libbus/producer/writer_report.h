@@ -25,16 +25,17 @@ struct writer_counters {
     _Atomic uint64_t direct_records, broker_records, bytes, batches, failed_records, retries;
 };
 
-/* The last problem of one kind that a writer has logged. */
-struct logged_problem {
-    int rc;
+/* The time in which a writer has had errors, and has written no batch. */
+struct writer_delay {
+    int64_t since_ms; /* 0: there has been none */
     uint64_t batches; /* counters.batches at that time */
+    int logged_rc;    /* or 0 */
 };
 
 /** What a writer has logged. */
 struct writer_report {
     int path_reason; /* enum path_reason */
-    struct logged_problem logged_delay, logged_failure;
+    struct writer_delay delay;
     bool logged_other_exclusive;
 };
 
@@ -44,10 +45,10 @@ const char *path_reason_text(int reason);
 /** Records an enum path_reason, and logs it if it has changed. */
 void writer_set_path(struct partition_writer *writer, int reason);
 
-/** Logs that records are delayed by the error `rc`, unless that continues an earlier message. */
+/** Records that the error `rc` delays records. Logs it once if the delay lasts LOG_OUTAGE_MS. */
 void writer_report_delay(struct partition_writer *writer, int rc);
 
-/** Counts records that have failed with `rc`, logs that like a delay, and fails a transaction. */
+/** Counts records that have failed with `rc`, logs that, and fails a transaction. */
 void writer_report_failure(struct partition_writer *writer, uint32_t records, int rc);
 
 /** Adds a writer's counters to `sum`. Thread: any; needs no lock. */

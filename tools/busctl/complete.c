@@ -52,7 +52,8 @@ connect_with_short_timeout(const struct completion *completion)
     bus_config_set(config, "request.timeout.ms", TIMEOUT_MS_TEXT);
     bus_config_set(config, "socket.connection.setup.timeout.ms", TIMEOUT_MS_TEXT);
 
-    bus_open(config, &bus);
+    if (bus_open(config, &bus) == 0)
+        bus_on_log(bus, NULL, NULL); /* a message would disturb the command line */
     bus_config_free(&config);
     return bus;
 }

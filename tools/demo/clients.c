@@ -47,6 +47,8 @@ demo_connect(const char *socket, struct bus **bus)
     int rc = bus_config_set(config, "socket.path", socket);
     if (rc == 0)
         rc = bus_open(config, bus);
+    if (rc == 0)
+        bus_on_log(*bus, NULL, NULL); /* the demonstrations kill brokers on purpose */
     bus_config_free(&config);
     return rc;
 }

@@ -134,6 +134,7 @@ start_client(const struct client *client, const char *socket, const struct stanz
             _exit(1);
     if (bus_open(config, &bus) < 0)
         _exit(1);
+    bus_on_log(bus, NULL, NULL); /* the terminal belongs to the user's shell */
 
     if (client->rate > 0)
         produce(client, bus, config, stanzas);

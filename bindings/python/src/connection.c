@@ -14,9 +14,13 @@ on_log(void *context, enum bus_log_level level, const char *message)
     pthread_mutex_lock(&self->log_lock);
     /* Relaxed, here and below: the lock orders the entries. */
     int count = atomic_load_explicit(&self->log_count, memory_order_relaxed);
-    if (count < LOG_MESSAGES_MAX && (self->log[count].text = strdup(message))) {
+    bool is_warning = level <= BUS_LOG_WARNING;
+    int max_count = is_warning ? LOG_MESSAGES_MAX : LOG_DETAILS_MAX;
+    if (count < max_count && (self->log[count].text = strdup(message))) {
         self->log[count].level = (int)level;
         atomic_store_explicit(&self->log_count, count + 1, memory_order_relaxed);
+    } else if (is_warning) {
+        self->log_dropped++;
     }
     pthread_mutex_unlock(&self->log_lock);
 }
@@ -40,7 +44,18 @@ connection_next_log(struct connection *self, PyObject *Py_UNUSED(args))
     char *text = self->log[0].text;
     memmove(self->log, self->log + 1, sizeof self->log - sizeof *self->log);
     atomic_fetch_sub_explicit(&self->log_count, 1, memory_order_relaxed);
+    int64_t dropped = self->log_dropped;
+    self->log_dropped = 0;
     pthread_mutex_unlock(&self->log_lock);
+
+    if (dropped > 0) {
+        char warning[128];
+        snprintf(warning, sizeof warning,
+            "%lld more errors and warnings were omitted, because the program made no call "
+            "meanwhile",
+            (long long)dropped);
+        connection_warn(self, warning);
+    }
 
     PyObject *entry = Py_BuildValue("iN", level, text_new(text));
     free(text);

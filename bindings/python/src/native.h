@@ -135,7 +135,10 @@ void exit_reset_in_child(void);
 
 /* ---- connection.c ---------------------------------------------------------------------------- */
 
-enum { LOG_MESSAGES_MAX = 64 };
+enum {
+    LOG_MESSAGES_MAX = 128,
+    LOG_DETAILS_MAX = 64, /* the remaining entries are kept for errors and warnings */
+};
 
 /** A connection. It is closed when the last reference goes, so no call can overlap with that. */
 struct connection {
@@ -145,6 +148,7 @@ struct connection {
     struct bus *bus;
     pthread_mutex_t log_lock; /* for the following fields */
     _Atomic int log_count;
+    int64_t log_dropped; /* errors and warnings for which the queue was full */
     struct {
         int level;
         char *text; /* owned */

@@ -16,11 +16,13 @@ def environment(bus):
     return {**bus.environment(), "BUS_SOCKET": str(bus.socket), "MALLOC_PERTURB_": "165"}
 
 
-def run(scenario):
+def run(scenario, warning=None):
+    """Runs a scenario, which may print only lines that contain `warning`."""
     with harness.Bus() as bus:
         bus.start()
         done = bus.run(PROGRAM, scenario, "t", env=environment(bus), seconds=5 * harness.TIMEOUT_S)
-        assert done.returncode == 0 and not done.stderr, done
+        assert done.returncode == 0, done
+        assert all(warning and warning in line for line in done.stderr.splitlines()), done
 
 
 def test_closing_order():
@@ -45,7 +47,7 @@ def test_snapshots():
 
 def test_wakeup_ends_poll():
     """A wake-up ends the next poll of a busy consumer."""
-    run("wakeups")
+    run("wakeups", warning="closes without an answer")
 
 
 def test_wakeup_ends_request():

@@ -15,6 +15,8 @@ def run(scenario, writer, reader):
     if scenario == "missing_topic":  # the program has no log callback
         (warning,) = done.stderr.splitlines()
         assert warning.startswith("shmbus: ") and f"{topic} does not exist" in warning, done
+    elif scenario in ("last_offset", "fast_writer"):  # their records are deleted
+        assert all("skipped offsets" in line for line in done.stderr.splitlines()), done
     else:
         assert not done.stderr, done
 

@@ -50,13 +50,24 @@ def topics(broker):
     return {row["topic"] for row in broker.json("topic", "list")}
 
 
+# Parts of the lines that libbus prints about the problem that a scenario causes.
+WARNINGS = {
+    "failures": ["skipping requests"],
+    "rejected": ["max.message.bytes"],
+    "deleted_reply": ["skipped offsets"],
+    "deleted_last_reply": ["skipped offsets"],
+}
+
+
 def run(scenario, server, client):
     service = f"{scenario}-{client.node}"
     before = topics(server)
     done = client.run(PROGRAM, scenario, service, server.socket, client.socket)
     assert done.returncode == 0, done
     # Some scenarios end a server that has not accepted its requests, as a crash would.
-    assert all("closes without an answer" in line for line in done.stderr.splitlines()), done
+    warnings = "closes without an answer", *WARNINGS.get(scenario, [])
+    for line in done.stderr.splitlines():
+        assert any(warning in line for warning in warnings), (line, done)
     created = topics(server) - before - {f"{service}.replies.anna", "__consumer_offsets"}
     assert created == {service, f"{service}.replies"}, created
     server.busctl("topic", "delete", *created)

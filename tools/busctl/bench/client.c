@@ -49,6 +49,8 @@ bench_client_connect(struct bench_client *client, const char *socket)
     int rc = socket ? bus_config_set(config, "socket.path", socket) : 0;
     if (rc == 0)
         rc = bus_open(config, &client->bus);
+    if (rc == 0)
+        bus_on_log(client->bus, NULL, NULL); /* the benchmarks report their own failures */
     bus_config_free(&config);
     return rc;
 }

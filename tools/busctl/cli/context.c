@@ -67,9 +67,18 @@ concerns_connection(const char *message)
     return starts_with(message, CONNECTION_LOST_TEXT) || starts_with(message, CONNECTION_BACK_TEXT);
 }
 
+/* libbus logs a lost connection at once, and again as a warning if the outage lasts. */
+static bool
+is_repetition(enum bus_log_level level, const char *message)
+{
+    return level == BUS_LOG_WARNING && starts_with(message, CONNECTION_LOST_TEXT);
+}
+
 void
 ctl_print_warning(void *ctl, enum bus_log_level level, const char *message)
 {
+    if (is_repetition(level, message))
+        return;
     if (level <= BUS_LOG_WARNING || concerns_connection(message))
         ctl_note(ctl, "%s", message);
 }
@@ -225,7 +234,11 @@ ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
     if (rc == 0 && strcmp(bus_config_get(config, "daemon.wait.ms"), "0") == 0)
         rc = bus_config_set(config, "daemon.wait.ms", STARTUP_GRACE_MS);
 
-    return rc < 0 ? rc : bus_open(config, bus);
+    if (rc == 0)
+        rc = bus_open(config, bus);
+    if (rc == 0)
+        bus_on_log(*bus, NULL, NULL); /* each command reports its own failures */
+    return rc;
 }
 
 /*
@@ -238,7 +251,7 @@ static void
 print_log(void *ctl, enum bus_log_level level, const char *message)
 {
     static atomic_flag has_warned = ATOMIC_FLAG_INIT;
-    if (concerns_connection(message))
+    if (concerns_connection(message) && !is_repetition(level, message))
         ctl_note(ctl, "%s", message);
 
     /* Relaxed: the flag publishes nothing. */

@@ -135,7 +135,8 @@ public:
         detail::check(bus_open(detail::to_c(config).raw, &state_->raw));
 
         state_->on_log = std::move(on_log);
-        bus_on_log(state_->raw, detail::BusState::log, state_.get());
+        if (state_->on_log) // otherwise libbus prints, which it can do without blocking
+            bus_on_log(state_->raw, detail::BusState::log, state_.get());
     }
 
     Bus(Bus &&) noexcept = default;            ///< Takes over a handle.

@@ -223,7 +223,8 @@ impl Bus {
     /// Fails with [`ErrorCode::DAEMON_UNAVAILABLE`] if busd is not running, and with
     /// [`ErrorCode::UNSUPPORTED_VERSION`] if the loaded libbus is older than this crate.
     pub fn open(config: &Config) -> Result<Self> {
-        Self::open_with_log(config, log_to_stderr)
+        // libbus prints its own messages, which it can do without blocking.
+        Self::connect(config, Arc::new(Box::new(log_to_stderr)))
     }
 
     /// Connects like [`open`](Self::open), but passes all log messages to `on_log`. It runs on
@@ -232,7 +233,12 @@ impl Bus {
         config: &Config,
         on_log: impl Fn(LogLevel, &str) + Send + Sync + 'static,
     ) -> Result<Self> {
-        Self::connect(config, Arc::new(Box::new(on_log)))
+        let bus = Self::connect(config, Arc::new(Box::new(on_log)))?;
+        let context = Arc::as_ptr(&bus.0.on_log) as *mut c_void;
+
+        // SAFETY: The callback is dropped after the connection is closed.
+        unsafe { sys::bus_on_log(bus.0.raw, Some(log), context) };
+        Ok(bus)
     }
 
     fn connect(config: &Config, on_log: Arc<LogCallback>) -> Result<Self> {
@@ -250,9 +256,6 @@ impl Bus {
         let mut raw = null_mut();
         // SAFETY: The configuration is copied during the call.
         check(unsafe { sys::bus_open(config.to_c()?.raw, &mut raw) })?;
-
-        // SAFETY: The callback is dropped after the connection is closed.
-        unsafe { sys::bus_on_log(raw, Some(log), Arc::as_ptr(&on_log) as *mut c_void) };
         Ok(Self(Arc::new(Resource::new(Connection { raw, on_log }))))
     }
 
