@@ -13,6 +13,8 @@ CLIENT_TESTS = \
 	tests/system/client/queues.py \
 	tests/system/client/realtime.py \
 	tests/system/client/reqrep.py \
+	tests/system/client/scripted/log_messages.py \
+	tests/system/client/scripted/stopped_busd.py \
 	tests/system/client/services.py \
 	tests/system/client/streams.py \
 	tests/system/client/transactions.py
@@ -54,6 +56,11 @@ tests_system_client_reqrep_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_reqrep_LDADD = libbus.la
 tests_system_client_reqrep_SOURCES = tests/system/client/reqrep.c tests/system/client/reqrep.h \
 	tests/system/client/reqrep_replies.c
+
+check_PROGRAMS += tests/system/client/scripted/program
+tests_system_client_scripted_program_LDADD = libbus.la
+tests_system_client_scripted_program_SOURCES = tests/system/client/scripted/program.c
+EXTRA_DIST += tests/system/client/scripted/scripted_client.py
 
 check_PROGRAMS += tests/system/client/streams
 tests_system_client_streams_LDADD = libbus.la
