@@ -114,6 +114,21 @@ void bus_close(struct bus **bus);
 /** Returns true if the handle is currently connected to busd. Thread: any. Blocks: no. */
 bool bus_connected(const struct bus *bus);
 
+/** The range of the results of bus_grace_ms(). */
+#define BUS_GRACE_MS_MAX 10000
+#define BUS_GRACE_MS_MIN 250
+
+/**
+ * Returns a timeout for a call that ends a handle where the program has chosen none, as in a
+ * destructor. It is BUS_GRACE_MS_MAX while the handle is connected, and counts down from the loss
+ * of the connection, so that the waits of several handles for an absent busd do not add up. It
+ * stops at BUS_GRACE_MS_MIN, which leaves time for work that needs no busd.
+ *
+ * To wait for a busd that is only slow, repeat a flush that has timed out while the result is
+ * above BUS_GRACE_MS_MIN. Thread: any. Blocks: no.
+ */
+int bus_grace_ms(const struct bus *bus);
+
 /**
  * Returns a number that identifies the bus to which the handle is connected, or was last. It
  * changes only if a forwarded socket leads to another bus after a reconnect. libbus then fails the

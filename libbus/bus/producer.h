@@ -330,15 +330,16 @@ int bus_unschedule(struct bus_producer *producer, const char *topic, const char 
  * Fences all earlier producers with the same `transactional.id`, and ends their transaction. The
  * first bus_transaction_begin() does that too. Before bus_committed() finds the offsets for
  * bus_assign(), it avoids an abort because an earlier producer has changed them since. Later calls
- * do nothing. Fails with INVALID_CONFIG, INVALID_TRANSACTION_TIMEOUT or
- * TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Thread: see above. Blocks: up to the timeout.
+ * only finish an abort that has timed out. Fails with INVALID_CONFIG, INVALID_TRANSACTION_TIMEOUT
+ * or TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Thread: see above. Blocks: up to the timeout.
  */
 int bus_transaction_init(struct bus_producer *producer, int timeout_ms);
 
 /**
  * Begins a transaction, which includes the records that any thread sends until its commit or abort.
  * Fails like bus_transaction_init(), or with INVALID_TXN_STATE if the last one has not ended.
- * Thread: see above. Blocks: the first time, up to `max.block.ms`.
+ * Thread: see above. Blocks: the first time, and to finish an abort that has timed out, up to
+ * `max.block.ms`.
  */
 int bus_transaction_begin(struct bus_producer *producer);
 

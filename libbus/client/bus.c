@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/metadata_watch.h"
 #include "client/router.h"
 #include "config.h"
@@ -284,6 +285,14 @@ bool
 bus_connected(const struct bus *bus)
 {
     return !fork_is_inherited(bus->fork_depth) && conn_is_connected(bus->conn);
+}
+
+int
+bus_grace_ms(const struct bus *bus)
+{
+    int64_t since_ms = atomic_load_explicit(&bus->disconnected_ms, memory_order_relaxed);
+    int64_t absent_ms = since_ms > 0 ? clock_mono_ms() - since_ms : 0;
+    return (int)max_i64(BUS_GRACE_MS_MAX - absent_ms, BUS_GRACE_MS_MIN);
 }
 
 uint64_t

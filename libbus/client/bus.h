@@ -35,6 +35,8 @@ struct bus {
     struct conn *conn;     /* to the local broker */
     uint64_t lost_bus_id;  /* conn_bus_id() at the last disconnect; for the connection's thread */
     struct router *router; /* owned; see client/router.h */
+    /* When the connection was lost (CLOCK_MONOTONIC), or 0. Relaxed: it publishes nothing. */
+    _Atomic int64_t disconnected_ms;
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */
     uint64_t detach_count;      /* of the DetachPartition requests; under the same lock */

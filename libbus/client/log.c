@@ -228,10 +228,12 @@ observe_connection(void *context, enum conn_event event)
     switch (event) {
     case CONN_EVENT_LOST:
         bus->lost_bus_id = conn_bus_id(bus->conn);
+        atomic_store_explicit(&bus->disconnected_ms, clock_mono_ms(), memory_order_relaxed);
         set_outage(bus, err_text());
         client_log(bus, BUS_LOG_INFO, "%s", err_text());
         break;
     case CONN_EVENT_CONNECTED:
+        atomic_store_explicit(&bus->disconnected_ms, 0, memory_order_relaxed);
         on_connected(bus);
         break;
     case CONN_EVENT_ALARM:

@@ -472,13 +472,24 @@ leave_call(struct bus_producer *producer, int rc)
     return rc;
 }
 
+/*
+ * Prepares the producer for a new transaction. A destructor whose abort has timed out cannot repeat
+ * it, and the producer would stay unusable after the return of busd. So this finishes that abort.
+ */
+static int
+make_ready(struct bus_producer *producer, int64_t deadline_ns)
+{
+    int rc = producer->txn.phase == TXN_PHASE_ABORTING ? abort_open(producer, deadline_ns) : 0;
+    return rc < 0 ? rc : init_producer_id(producer, deadline_ns);
+}
+
 int
 bus_transaction_init(struct bus_producer *producer, int timeout_ms)
 {
     int rc = enter_call(producer, NULL);
     if (rc < 0)
         return rc;
-    return leave_call(producer, init_producer_id(producer, poll_deadline_ns(timeout_ms)));
+    return leave_call(producer, make_ready(producer, poll_deadline_ns(timeout_ms)));
 }
 
 int
@@ -488,7 +499,7 @@ bus_transaction_begin(struct bus_producer *producer)
     if (rc < 0)
         return rc;
 
-    rc = init_producer_id(producer, poll_deadline_ns((int)producer->settings.max_block_ms));
+    rc = make_ready(producer, poll_deadline_ns((int)producer->settings.max_block_ms));
     if (rc == 0 && producer->txn.phase != TXN_PHASE_READY)
         rc = reject_call(producer);
 

@@ -278,7 +278,13 @@ def test_unknown_result(bus):
             client.fails("commit 10", "TIMED_OUT", "retry the commit, or abort")
             client.fails("abort 10", "TIMED_OUT", "retry the abort")
         client.run("abort", "begin", "queue B", "commit")
-        pipe.expect("AB")
+
+        # The next transaction finishes an abort, which a destructor cannot repeat.
+        client.run("begin", "send x")
+        with bus.paused():
+            client.fails("abort 10", "TIMED_OUT", "retry the abort")
+        client.run("begin", "queue C", "commit")
+        pipe.expect("ABC")
 
 
 def test_restart(bus):

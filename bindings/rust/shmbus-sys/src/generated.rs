@@ -24,6 +24,8 @@ pub const BUS_OFFSET_MAX_TIMESTAMP: i64 = -3;
 pub const BUS_OFFSET_LAST: i64 = -4;
 pub const BUS_VERSION: &[u8] = b"0.3.0\0";
 pub const BUS_VERSION_NUMBER: c_int = 300;
+pub const BUS_GRACE_MS_MAX: c_int = 10000;
+pub const BUS_GRACE_MS_MIN: c_int = 250;
 pub const BUS_PATH_UNKNOWN: bus_path = 0;
 pub const BUS_PATH_DIRECT: bus_path = 1;
 pub const BUS_PATH_BROKER: bus_path = 2;
@@ -833,6 +835,7 @@ extern "C" {
     pub fn bus_open(config: *const bus_config, bus: *mut *mut bus) -> c_int;
     pub fn bus_close(bus: *mut *mut bus);
     pub fn bus_connected(bus: *const bus) -> bool;
+    pub fn bus_grace_ms(bus: *const bus) -> c_int;
     pub fn bus_identity(bus: *const bus) -> u64;
     pub fn bus_on_log(bus: *mut bus, callback: bus_log_callback, context: *mut c_void);
     pub fn bus_record_get_header(record: *const bus_record, index: i32, header: *mut bus_record_header) -> c_int;
