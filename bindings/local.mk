@@ -46,6 +46,7 @@ EXTRA_DIST += $(CXX_TEMPLATES) \
 	bindings/cpp/README.md \
 	bindings/cpp/tests/binding_test.cpp \
 	bindings/cpp/tests/lock_test.hpp \
+	bindings/cpp/tests/progress_test.hpp \
 	bindings/cpp/tests/schedule_test.hpp \
 	bindings/cpp/tests/table_test.hpp \
 	bindings/cpp/tests/type_checks.hpp

@@ -374,15 +374,26 @@ TEST_F(Binding, MessagesKeepTheirTemporaries)
     }
 }
 
-TEST_F(Binding, MisalignedValuesThrow)
+TEST_F(Binding, MisalignedValuesAreCopied)
 {
-    Pose pose{.x = 2};
-    Message messages[] = {{.value = Bytes::of(pose)}, {.value = Bytes::of(pose)}};
+    Message messages[] = {{.value = Bytes::of(Pose{.x = 1})}, {.value = Bytes::of(Pose{.x = 3})}};
     CHECK(topic.send_many(messages) == 2);
 
     Consumer plain = reader(), aligning = reader({{"value.alignment", "16"}});
     Records records = plain.poll(patience);
-    FAILS(INVALID_ARGUMENT, records[0].value_as<Pose>().x + records[1].value_as<Pose>().x);
+    std::vector<HeldRecord> held{plain.hold(records[0]), plain.hold(records[1])};
+    const Pose *poses[] = {&records[0].value_as<Pose>(), &records[1].value_as<Pose>()};
+    CHECK(poses[0]->x == 1 && poses[1]->x == 3 && poses[1] == &records[1].value_as<Pose>());
+    auto is_in_place = [&](std::size_t i) {
+        return static_cast<const void *>(poses[i]) == records[i].value().data();
+    };
+    CHECK(!is_in_place(0) || !is_in_place(1));
+
+    // The copy for a held record outlasts the poll.
+    poses[0] = &held[0]->value_as<Pose>();
+    poses[1] = &held[1]->value_as<Pose>();
+    plain.close();
+    CHECK(poses[0]->x == 1 && poses[1]->x == 3);
 
     records = aligning.poll(patience);
     CHECK(records[0].value_as<Pose>().x + records[1].value_as<Pose>().x == 4);
@@ -617,67 +628,6 @@ leave_at_b(const Records &records, const std::function<void()> &action)
     for (auto &record : records)
         if (is_b(record))
             return action();
-}
-
-// A way to use the result of a poll with three records.
-struct Idiom {
-    const char *name;
-    int next_polled, committed_at_close;
-    void (*use)(Consumer &, Records);
-};
-
-using C = Consumer &;
-const Idiom idioms[] = {
-    {"unread", 0, 0, [](C, Records r) { CHECK(r.size() == 3); }},
-    {"unread-commit", 3, 3, [](C c, Records) { c.commit(); }},
-    {"complete", 3, 3, [](C, Records r) { CHECK(std::ranges::count_if(r, is_b) == 1); }},
-    {"return", 1, 1, [](C, Records r) { leave_at_b(r, [] {}); }},
-    {"throw", 1, 1, [](C, Records r) { leave_at_b(r, throw_ours); }},
-    {"commit", 2, 2, [](C c, Records r) { leave_at_b(r, [&] { c.commit(); }); }},
-    {"commit-async", 2, 2, [](C c, Records r) { leave_at_b(r, [&] { c.commit_async(); }); }},
-    {"position", 1, 1,
-        [](C c, Records r) { leave_at_b(r, [&] { CHECK(c.position("Idioms", 0) == 2); }); }},
-    {"find", 1, 1, [](C, Records r) { CHECK(std::ranges::find_if(r, is_b) != r.end()); }},
-    {"counted", 2, 2, [](C, Records r) { std::ranges::for_each_n(r.begin(), 2, is_b); }},
-    {"nested", 1, 1, [](C, Records r) { leave_at_b(r, [&] { std::ranges::for_each(r, is_b); }); }},
-    {"second-pass", 1, 1,
-        [](C, Records r) {
-            std::ranges::for_each(r, is_b);
-            leave_at_b(r, throw_ours);
-        }},
-    {"post-increment", 3, 3,
-        [](C, Records r) {
-            for (auto it = r.begin(); it != r.end();)
-                is_b(*it++);
-        }},
-    {"first", 1, 0, [](C, Records r) { is_b(r[0]); }},
-    {"indexes", 3, 2, [](C, Records r) { CHECK(!is_b(r[0]) && is_b(r[1]) && !is_b(r[2])); }},
-    {"indexes-throw", 1, 1,
-        [](C, Records r) {
-            if (is_b(r[0]) || is_b(r[1]))
-                throw_ours();
-        }},
-};
-
-TEST_F(Binding, Idioms)
-{
-    send_three();
-    for (const Idiom &idiom : idioms) {
-        SCOPED_TRACE(idiom.name);
-        auto run = [&](const std::string &group) {
-            Consumer consumer = reader({{"group.id", group}, {"enable.auto.commit", "true"}});
-            fails_with(BUS_ERR_INVALID_FORMAT, [&] { idiom.use(consumer, consumer.poll()); });
-            return consumer;
-        };
-
-        Consumer continuing = run(name);
-        Records next = continuing.poll(idiom.next_polled < 3 ? patience : 0s);
-        CHECK((next ? next[0].offset() : 3) == idiom.next_polled);
-
-        run(idiom.name);
-        auto committed = Consumer(bus, {{"group.id", idiom.name}}).committed(name, 0);
-        CHECK(committed.value_or(0) == idiom.committed_at_close);
-    }
 }
 
 TEST_F(Binding, ACommitNeedsAChoiceOfWhoCommits)
@@ -1187,6 +1137,7 @@ TEST_F(Binding, Administration)
 }
 
 #include "lock_test.hpp"
+#include "progress_test.hpp"
 #include "table_test.hpp"
 
 } // namespace

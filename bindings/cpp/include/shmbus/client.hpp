@@ -94,6 +94,35 @@ struct BusState : Resource {
         bus_close(&raw);
     }
 
+    // Returns the timeout for a destructor's call that has a limit of its own while busd is there.
+    Timeout implicit_timeout() const noexcept
+    {
+        return bus_connected(raw) ? forever : std::chrono::milliseconds(bus_grace_ms(raw));
+    }
+
+    // Calls `flush(handle, timeout_ms)` for a destructor, which waits for a slow busd but only
+    // briefly for an absent one. Returns false if it has given up.
+    template <class Handle>
+    bool drain(int (*flush)(Handle *, int), Handle *handle) const noexcept
+    {
+        while (flush(handle, bus_grace_ms(raw)) == -BUS_ERR_TIMED_OUT)
+            if (bus_grace_ms(raw) == BUS_GRACE_MS_MIN)
+                return false;
+        return true;
+    }
+
+    // Logs that drain() has given up, with this thread's error, which names a partition.
+    void log_undrained() noexcept
+    {
+        char message[1024];
+        std::snprintf(message, sizeof message,
+            "%s: they may be lost, because their handle was destroyed while busd was unreachable",
+            bus_error());
+
+        Call call(Context::locked); // destroys the handles that the callback releases
+        log(this, BUS_LOG_ERROR, message);
+    }
+
     static void log(void *context, bus_log_level level, const char *message) noexcept
     {
         auto &self = *static_cast<BusState *>(context);

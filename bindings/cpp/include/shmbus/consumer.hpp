@@ -173,7 +173,9 @@ struct ConsumerState : Resource {
     ~ConsumerState() override
     {
         Call call;
-        close(forever);
+        progress.leave_scope();
+        if (raw)
+            close(bus->implicit_timeout());
     }
 
     void begin_records(std::size_t polled) noexcept
@@ -237,7 +239,7 @@ struct ConsumerState : Resource {
 
     int close(Timeout timeout) noexcept
     {
-        end_records(progress.handled());
+        end_records(progress.handled_at_close());
         waker->disconnect();
         return bus_consumer_close(&raw, timeout.milliseconds());
     }
@@ -467,7 +469,8 @@ private:
  * by the enclosing call, and no record is lost.
  *
  * The destructor is like close(), but only logs errors, and ignores exceptions of callbacks.
- * Neither commits a record that the program has not handled; see Records.
+ * Neither commits a record that the program has not handled, and after an exception neither commits
+ * any record of the last poll; see Records.
  */
 class Consumer {
 public:
@@ -554,7 +557,7 @@ public:
 
         // A renewed job still needs an answer. A held record is not part of the last poll's array,
         // and has another generation counter.
-        if (type != BUS_RENEW && record.record_.generation == &self->generation.value())
+        if (type != BUS_RENEW && self->generation.owns(record.record_))
             self->keep_job(record.record_.raw);
     }
 
@@ -587,7 +590,7 @@ public:
     void unsubscribe()
     {
         detail::ConsumerCall self(state_);
-        self->end_records(self->progress.handled());
+        self->end_records(self->progress.handled_at_close());
         self->is_worker = false;
 
         int rc = bus_unsubscribe(self->raw);
@@ -636,7 +639,7 @@ public:
     {
         detail::ConsumerCall self(state_);
         const bus_record *polled = record.record_.operator->();
-        if (record.record_.generation != &self->generation.value())
+        if (!self->generation.owns(record.record_))
             detail::fail(
                 BUS_ERR_INVALID_ARGUMENT, "the record is not from this consumer's last poll");
 
@@ -844,8 +847,7 @@ private:
         self->rethrow();
         detail::check(rc);
 
-        const std::uint64_t &generation = self->generation.value();
-        return {{self->records, &generation, generation}, self->progress};
+        return {self->generation.pointer_to(self->records), self->progress};
     }
 
     detail::ConsumerCall call() const

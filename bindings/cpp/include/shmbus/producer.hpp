@@ -205,7 +205,14 @@ struct ProducerState : Resource {
         // Topics may have sent records since the Producer was destroyed. Only after close() has the
         // program chosen how long to wait.
         bool was_closed = closed.exchange(true, std::memory_order_relaxed);
-        bus_producer_close(&raw, was_closed ? 0 : -1);
+        int timeout_ms = 0;
+        if (raw && !was_closed) {
+            if (bus->drain(bus_flush, raw))
+                timeout_ms = bus_grace_ms(bus->raw); // to abort an open transaction
+            else
+                bus->log_undrained();
+        }
+        bus_producer_close(&raw, timeout_ms);
     }
 };
 
@@ -247,8 +254,8 @@ struct ProducerOwner : Resource {
 
         // The second flush is for the records that the callback sends during the first.
         Call call;
-        bus_flush(state->raw, -1);
-        bus_flush(state->raw, -1);
+        if (state->bus->drain(bus_flush, state->raw))
+            state->bus->drain(bus_flush, state->raw);
 
         state.reset();
         reports->muted.store(false, std::memory_order_relaxed); // for the remaining topics
@@ -288,7 +295,7 @@ struct TopicState : Resource {
  * throw. busd revokes it after `append.lock.timeout.ms` (100 ms by default).
  *
  * Without direct access, or for a replicated topic, the space is private memory, which commit()
- * sends like any other value. Consumers then find it aligned only with `value.alignment`.
+ * sends like any other value.
  */
 class Loan {
 public:
@@ -544,7 +551,8 @@ private:
 
 /**
  * A producer. Its const functions are thread-safe. The destructor is like `flush(forever)`, but
- * ignores errors; call close() or flush() to learn whether all records were delivered.
+ * only logs errors, and gives up once busd has been unreachable for 10 s. Call close() or flush()
+ * to learn whether all records were delivered.
  *
  * Without close(), the producer and its callbacks live until the last Topic is destroyed too, which
  * flushes again. So a producer whose callback owns one of its topics is freed only by close().

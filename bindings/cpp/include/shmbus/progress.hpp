@@ -51,6 +51,8 @@ public:
         is_size_fixed_ = false;
         is_in_body_ = false;
         has_thrown_ = false;
+        is_marked_handled_ = false;
+        outer_exceptions_ = std::uncaught_exceptions();
     }
 
     std::size_t size() const noexcept
@@ -113,28 +115,41 @@ public:
     void finish() noexcept
     {
         step_ = 2 * fix_size();
+        has_thrown_ = false;
+    }
+
+    // The program declares all records handled, whatever follows.
+    void mark_handled() noexcept
+    {
+        finish();
+        is_marked_handled_ = true;
     }
 
     // The program takes a record by its index.
     void index(std::size_t index) noexcept
     {
-        if (indexed_ == 0)
-            outer_exceptions_ = std::uncaught_exceptions();
-
         // Only the sequence 0, 1, 2... shows that the program has finished the earlier records.
         if (index == indexed_ && index == handled_by_index_ + 1)
             handled_by_index_ = index;
         indexed_.raise_to(index + 1);
     }
 
-    // The result goes out of scope.
+    // The result or its consumer goes out of scope.
     void leave_scope() noexcept
     {
-        if (indexed_ > 0 && std::uncaught_exceptions() > outer_exceptions_)
+        if (!is_marked_handled_ && std::uncaught_exceptions() > outer_exceptions_)
             has_thrown_ = true;
     }
 
-    // Returns the number of records that the program has certainly finished.
+    // A copy of the result goes out of scope. The program may catch the exception of a function to
+    // which it has passed the copy, and go on with its loop, which then shows the progress.
+    void leave_scope_of_copy() noexcept
+    {
+        if (step_ == 0)
+            leave_scope();
+    }
+
+    // Returns the number of records from which the program has moved on.
     std::size_t handled() const noexcept
     {
         if (step_ > 0)
@@ -154,7 +169,17 @@ public:
     // has no other way to request the next record than that poll.
     std::size_t handled_at_poll() const noexcept
     {
+        // An exception after a complete loop is from work on the whole result, such as its write.
+        if (has_thrown_ && step_ == 2 * size_)
+            return 0;
         return step_ > 0 || has_thrown_ ? handled() : reached();
+    }
+
+    // Returns the number of records that the close commits. A loop may only have collected its
+    // records for work that an exception has then prevented, so none of them is certain.
+    std::size_t handled_at_close() const noexcept
+    {
+        return has_thrown_ ? 0 : handled();
     }
 
     // Returns the number of records that a commit by the program covers.
@@ -173,10 +198,11 @@ private:
     Relaxed<std::size_t> step_;    // 2i + 1 at record i, 2i + 2 after it; 0 without an iteration
     Relaxed<std::size_t> indexed_; // one more than the highest index so far
     Relaxed<std::size_t> handled_by_index_;
-    Relaxed<int> outer_exceptions_; // in flight at the first index
+    Relaxed<int> outer_exceptions_; // in flight at the poll
     Relaxed<bool> is_size_fixed_;
     Relaxed<bool> is_in_body_;
-    Relaxed<bool> has_thrown_; // an exception has left the scope of an indexed result
+    Relaxed<bool> has_thrown_; // an exception has left the scope of the result or its consumer
+    Relaxed<bool> is_marked_handled_;
 };
 
 } // namespace shmbus::detail

@@ -143,7 +143,7 @@ struct QueueState : Resource {
     ~QueueState() override
     {
         try {
-            close(forever);
+            close(worker->bus->implicit_timeout());
         } catch (const Error &) { // libbus logs the answers that may be lost
         }
     }

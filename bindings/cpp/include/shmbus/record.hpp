@@ -8,6 +8,7 @@
 
 #include <cstring>
 #include <iterator>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <new>
@@ -18,6 +19,66 @@ namespace shmbus {
 namespace detail {
 
 struct JobState;
+
+// Aligned copies of the values that Record::value_as() cannot return in place.
+class AlignedCopies {
+public:
+    // Returns the copy of `value`, which it makes at the first call. Thread-safe.
+    const void *get(const std::byte *value, std::size_t size, std::size_t alignment)
+    {
+        std::lock_guard lock(mutex_);
+        std::vector<std::byte> &space = copies_[{value, alignment}];
+        bool is_new = space.empty();
+        space.resize(size + alignment - 1);
+
+        void *copy = space.data();
+        std::size_t capacity = space.size();
+        std::align(alignment, size, copy, capacity);
+        return is_new ? std::memcpy(copy, value, size) : copy;
+    }
+
+    // Frees the copies. No thread may be using their records.
+    void clear() noexcept
+    {
+        if (!copies_.empty()) [[unlikely]]
+            copies_.clear();
+    }
+
+private:
+    std::mutex mutex_;
+    std::map<std::pair<const std::byte *, std::size_t>, std::vector<std::byte>> copies_;
+};
+
+// What the records of one poll, or the copies of one HeldRecord, have in common.
+struct RecordScope {
+    std::uint64_t generation = 0;
+    AlignedCopies copies;
+};
+
+[[noreturn, gnu::cold, gnu::noinline]] inline void
+fail_stale()
+{
+    throw StaleRecord();
+}
+
+// A pointer into the records of one poll.
+struct RecordPointer {
+    const bus_record *raw = nullptr;
+    RecordScope *scope = nullptr;
+    std::uint64_t expected = 0;
+
+    bool is_valid() const noexcept
+    {
+        return scope->generation == expected;
+    }
+
+    const bus_record *operator->() const
+    {
+        if (!is_valid()) [[unlikely]]
+            fail_stale();
+        return raw;
+    }
+};
 
 // Counts the calls that invalidate a consumer's records. The counters are reused but never freed or
 // reset, so a record can check its own without a reference count, even if the consumer is gone.
@@ -38,48 +99,30 @@ public:
 
     void advance() noexcept
     {
-        cell_->value++;
+        cell_->scope.generation++;
+        cell_->scope.copies.clear();
     }
 
-    const std::uint64_t &value() const noexcept
+    // Returns a pointer that is valid until the next advance().
+    RecordPointer pointer_to(const bus_record *raw) const noexcept
     {
-        return cell_->value;
+        return {raw, &cell_->scope, cell_->scope.generation};
+    }
+
+    bool owns(const RecordPointer &record) const noexcept
+    {
+        return record.scope == &cell_->scope;
     }
 
 private:
     struct alignas(64) Cell { // consumers on different threads must not share a cache line
-        std::uint64_t value = 0;
+        RecordScope scope;
         Cell *next = nullptr;
     };
 
     static inline std::mutex mutex_;
     static inline Cell *unused_ = nullptr;
     Cell *cell_;
-};
-
-[[noreturn, gnu::cold, gnu::noinline]] inline void
-fail_stale()
-{
-    throw StaleRecord();
-}
-
-// A pointer into the records of one poll.
-struct RecordPointer {
-    const bus_record *raw = nullptr;
-    const std::uint64_t *generation = nullptr;
-    std::uint64_t expected = 0;
-
-    bool is_valid() const noexcept
-    {
-        return *generation == expected;
-    }
-
-    const bus_record *operator->() const
-    {
-        if (!is_valid()) [[unlikely]]
-            fail_stale();
-        return raw;
-    }
 };
 
 } // namespace detail
@@ -153,17 +196,17 @@ public:
     }
 
     /**
-     * Returns the value in place as a `T`. Throws BUS_ERR_INVALID_ARGUMENT unless it has the size
-     * and the alignment of `T`. The consumer setting `value.alignment=16` guarantees the latter.
+     * Returns the value as a `T`: in place if it is aligned for that type, and otherwise as a copy
+     * that is valid as long as the record. Throws BUS_ERR_INVALID_ARGUMENT for another size.
      */
     template <Plain T>
     const T &value_as() const
     {
         const std::byte *data = value_of_size(sizeof(T));
+        const void *aligned = data;
         if (reinterpret_cast<std::uintptr_t>(data) % alignof(T) != 0)
-            detail::fail(BUS_ERR_INVALID_ARGUMENT,
-                "the value is not aligned for this type: set value.alignment=16 on the consumer");
-        return *std::launder(reinterpret_cast<const T *>(data));
+            aligned = record_.scope->copies.get(data, sizeof(T), alignof(T));
+        return *std::launder(static_cast<const T *>(aligned));
     }
 
     /** Returns a copy of the value as a `T`. Throws BUS_ERR_INVALID_ARGUMENT for another size. */
@@ -281,8 +324,6 @@ private:
     };
 
     struct State {
-        static constexpr std::uint64_t generation = 0; // never advances
-
         explicit State(const bus_record &polled) : topic(polled.topic), raw(polled)
         {
             raw.topic = topic.c_str(); // a hold does not keep the name
@@ -312,7 +353,8 @@ private:
         bus_record raw;
         std::unique_ptr<Block[]> copy; // has the bytes, unless `hold` keeps them
         detail::Owned<bus_hold, bus_hold_release> hold;
-        Record record{{&raw, &generation, generation}};
+        detail::RecordScope scope; // its generation never advances
+        Record record{{&raw, &scope, scope.generation}};
     };
 
     explicit HeldRecord(const bus_record &polled) : state_(std::make_shared<State>(polled))
@@ -349,6 +391,10 @@ private:
  * Without an iteration, the records up to the highest index that was used are handled at the next
  * poll or commit, but not if an exception destroys this object before that poll. A result that is
  * not read at all is returned again, unless the program commits it.
+ *
+ * A loop may only collect its records for later work. So if an exception destroys this object or
+ * the consumer, a close commits none of them. If the loop was complete, the next poll also returns
+ * them all again. Records that the program has committed or marked as handled are exempt.
  */
 class Records {
 public:
@@ -365,7 +411,7 @@ public:
         const Record operator*() const noexcept
         {
             bool is_current = first_.is_valid() && progress_->enter_body(index_);
-            return Record({first_.raw + index_, first_.generation, first_.expected},
+            return Record({first_.raw + index_, first_.scope, first_.expected},
                 is_current ? progress_ : nullptr);
         }
 
@@ -423,13 +469,26 @@ public:
         std::size_t index_ = past_end;
     };
 
-    Records() = default;                           ///< Creates an empty range.
-    Records(const Records &) = default;            ///< Refers to the same result.
-    Records &operator=(const Records &) = default; ///< Refers to the same result.
+    /** Creates an empty range. */
+    Records() = default;
+
+    /** Refers to the same result. */
+    Records(const Records &other) noexcept
+        : first_(other.first_), progress_(other.progress_), size_(other.size_), is_copy_(true)
+    {
+    }
+
+    /** Refers to the same result. */
+    Records &operator=(const Records &) = default;
 
     ~Records()
     {
-        if (is_valid())
+        if (!is_valid())
+            return;
+
+        if (is_copy_)
+            progress_->leave_scope_of_copy();
+        else
             progress_->leave_scope();
     }
 
@@ -471,14 +530,14 @@ public:
 
         if (is_valid())
             progress_->index(index);
-        return Record({first_.raw + index, first_.generation, first_.expected});
+        return Record({first_.raw + index, first_.scope, first_.expected});
     }
 
     /** Counts all records as handled, for example to skip those that a search has not reached. */
     void mark_handled() const noexcept
     {
         if (is_valid())
-            progress_->finish();
+            progress_->mark_handled();
     }
 
 private:
@@ -497,6 +556,7 @@ private:
     detail::RecordPointer first_;
     detail::Progress *progress_ = nullptr; // dangles unless is_valid()
     std::size_t size_ = 0;                 // as polled
+    bool is_copy_ = false;
 };
 
 } // namespace shmbus

@@ -32,7 +32,7 @@ struct RequesterState : Resource {
 
     RecordPointer reply() const noexcept
     {
-        return {&result.reply, &generation.value(), generation.value()};
+        return generation.pointer_to(&result.reply);
     }
 };
 
@@ -70,7 +70,8 @@ struct ResponderState : Resource {
     ~ResponderState() override
     {
         Call call;
-        bus_responder_close(&raw, responder_close_timeout.milliseconds());
+        if (raw)
+            bus_responder_close(&raw, bus_grace_ms(bus->raw));
     }
 };
 

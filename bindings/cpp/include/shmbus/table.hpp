@@ -33,7 +33,9 @@ struct TableState : Resource {
     {
         Call call;
         waker->disconnect();
-        bus_table_close(&raw, -1);
+        if (raw && !bus->drain(bus_table_flush, raw))
+            bus->log_undrained();
+        bus_table_close(&raw, 0);
     }
 };
 
@@ -84,7 +86,8 @@ value_of(const bus_entry &entry)
  *
  * A read shows the writes of this object, and after sync() those of all programs. The const
  * functions, which include put() and erase(), are thread-safe. One thread at a time may call the
- * others; a concurrent call throws. The destructor is like `close(forever)`, but ignores errors.
+ * others; a concurrent call throws. The destructor is like `close(forever)`, but only logs errors,
+ * and gives up once busd has been unreachable for 10 s.
  */
 class Table {
 public:

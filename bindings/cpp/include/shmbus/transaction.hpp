@@ -49,8 +49,10 @@ struct TransactionState : Resource {
     {
         try {
             if (producer)
-                end(false, forever);
-        } catch (const std::exception &) { // the producer's next transaction then cannot begin
+                end(false, std::chrono::milliseconds(bus_grace_ms(producer->bus->raw)));
+        } catch (const std::exception &) {
+            // After a timeout, the next transaction finishes the abort, or else busd does. After
+            // any other error, the next transaction cannot begin, and reports the cause.
         }
     }
 };
@@ -60,7 +62,8 @@ struct TransactionState : Resource {
 
 /**
  * A transaction of a producer with a `transactional.id`. It includes the records that any thread
- * sends until it ends. The destructor is like `abort()` unless it has ended, but ignores errors.
+ * sends until it ends. The destructor is like `abort()` unless it has ended, but ignores errors,
+ * and waits at most 10 s. If busd has not responded by then, the transaction still never commits.
  */
 class Transaction {
 public:
