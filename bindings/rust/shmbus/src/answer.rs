@@ -2,13 +2,14 @@
 //! The calls on a worker's jobs, which `Consumer` and `Job` share.
 
 use crate::client::timeout_ms;
-use crate::context::permit_call;
+use crate::context::{is_unwinding, permit_call, CaughtPanic};
 use crate::error::{c_string, check_unit};
 use crate::{sys, Ack, Bus, Record, Result};
+use std::error::Error;
 use std::os::raw::c_int;
+use std::process;
 use std::ptr::null;
 use std::time::Duration;
-use std::{process, thread};
 
 /// A consumer that its user keeps open, and whose subscription does not change during a call. The
 /// calls keep its records valid.
@@ -69,7 +70,7 @@ impl Answers {
 
     /// Releases a job that the program can no longer answer, unless its lock has ended.
     pub fn retry_dropped(self, job: &Record, bus: &Bus) {
-        let reason = if thread::panicking() {
+        let reason = if is_unwinding() {
             "the worker panicked"
         } else {
             "the worker dropped the job without an answer"
@@ -84,7 +85,19 @@ impl Answers {
     }
 }
 
-/// The scope of a handler, which may also end by a panic.
+/// Calls the handler of a job or a request, and turns its panic into an error. If the panic ended
+/// the worker, the job would go to the next one, and one bad job would end each worker in turn.
+pub(crate) fn run_handler(
+    handler: impl FnOnce() -> Result<(), Box<dyn Error>>,
+) -> Result<(), Box<dyn Error>> {
+    let (mut result, mut panic) = (Ok(()), CaughtPanic::default());
+    if panic.run(|| result = handler()) {
+        return result;
+    }
+    Err(format!("the handler panicked: {}", panic.text()).into())
+}
+
+/// The scope of a handler.
 pub(crate) struct Watch<'a> {
     answers: Answers,
     job: &'a Record,

@@ -264,6 +264,43 @@ impl Bus {
         run_log_callback(&self.0.on_log, LogLevel::Warning, message);
     }
 
+    /// Returns how long a destructor may still wait for busd.
+    pub(crate) fn grace_ms(&self) -> c_int {
+        // SAFETY: The connection is open.
+        unsafe { sys::bus_grace_ms(self.0.raw) }
+    }
+
+    /// Returns the timeout for a destructor's call that has a limit of its own while busd is there.
+    pub(crate) fn implicit_timeout(&self) -> Option<Duration> {
+        // SAFETY: The connection is open.
+        let is_connected = unsafe { sys::bus_connected(self.0.raw) };
+        (!is_connected).then(|| Duration::from_millis(self.grace_ms() as u64))
+    }
+
+    /// Calls `flush(timeout_ms)` for a destructor, which waits for a slow busd but only briefly for
+    /// an absent one. Fails only if it has given up.
+    pub(crate) fn drain(&self, flush: impl Fn(c_int) -> c_int) -> Result<()> {
+        loop {
+            match check(flush(self.grace_ms())) {
+                Err(error) if error.code() == ErrorCode::TIMED_OUT => {
+                    if self.grace_ms() == sys::BUS_GRACE_MS_MIN {
+                        return Err(error);
+                    }
+                }
+                _ => return Ok(()), // libbus has logged any other failure
+            }
+        }
+    }
+
+    /// Logs the error of [`drain`](Self::drain).
+    pub(crate) fn log_undrained(&self, error: &Error) {
+        let message = format!(
+            "{}: they may be lost, because their handle was dropped while busd was unreachable",
+            error.message()
+        );
+        run_log_callback(&self.0.on_log, LogLevel::Error, &message);
+    }
+
     /// Returns true if the handle is currently connected to busd.
     pub fn is_connected(&self) -> Result<bool> {
         permit_call()?;

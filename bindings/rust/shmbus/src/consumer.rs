@@ -383,7 +383,8 @@ impl State {
 
 impl Drop for State {
     fn drop(&mut self) {
-        drop(self.close(None));
+        self.end_records(Progress::handled_at_drop);
+        drop(self.close(self.bus.implicit_timeout()));
     }
 }
 
@@ -401,6 +402,10 @@ impl Drop for State {
 ///
 /// Dropping it is like [`close`](Self::close), but only logs errors, and ignores panics of
 /// callbacks. Neither commits a record that the program has not handled; see [`Records`].
+///
+/// A drop may follow an error, so it does not commit the records of the last poll either. A loop
+/// that a [`stop`](Self::stop) ends repeats nothing all the same: it finishes with an empty poll,
+/// or with [`is_stopped`](Self::is_stopped). After any other normal end, call `close`.
 pub struct Consumer(Resource<State>);
 
 debug_as_name!(Consumer, Rebalance);
@@ -609,9 +614,14 @@ impl Consumer {
         self.0.progress.stopper.stop();
     }
 
-    /// Returns true after a stop.
+    /// Returns true after a stop. Outside a loop over records, that result also confirms that the
+    /// handled records are finished, so that a drop commits them.
     pub fn is_stopped(&self) -> bool {
-        self.0.progress.stopper.is_stopped()
+        let is_stopped = self.0.progress.stopper.is_stopped();
+        if is_stopped {
+            self.0.progress.confirm();
+        }
+        is_stopped
     }
 
     /// Returns a handle with which another thread or a signal handler can stop the consumer.

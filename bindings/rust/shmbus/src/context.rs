@@ -77,6 +77,15 @@ impl CaughtPanic {
         self.0.is_some()
     }
 
+    /// Returns the message of the panic. Only that of `panic_any` may have none.
+    pub fn text(&self) -> &str {
+        let text = self.0.as_ref().and_then(|payload| match payload.downcast_ref::<String>() {
+            Some(formatted) => Some(formatted.as_str()),
+            None => payload.downcast_ref::<&str>().copied(),
+        });
+        text.unwrap_or("no message")
+    }
+
     pub fn resume(mut self) {
         if let Some(payload) = self.0.take() {
             std::panic::resume_unwind(payload);
@@ -93,6 +102,13 @@ impl Drop for CaughtPanic {
             }
         }
     }
+}
+
+thread_local!(static DROPS_FOR_PANIC: Cell<bool> = const { Cell::new(false) });
+
+/// Like `thread::panicking`, but also true on the thread to which a `Resource` has moved its drop.
+pub(crate) fn is_unwinding() -> bool {
+    thread::panicking() || DROPS_FOR_PANIC.with(Cell::get)
 }
 
 /// A value whose destructor calls libbus. A destructor cannot fail, so in a callback or during a
@@ -130,7 +146,11 @@ impl<T: Send> Drop for Resource<T> {
         let is_restricted = CURRENT.with(Cell::get) != Context::Ready;
         if is_restricted || thread::panicking() {
             let value = ManuallyDrop::new(value); // leaked if the thread cannot start
-            let closing = thread::Builder::new().spawn(|| drop(ManuallyDrop::into_inner(value)));
+            let is_for_panic = is_unwinding();
+            let closing = thread::Builder::new().spawn(move || {
+                DROPS_FOR_PANIC.with(|flag| flag.set(is_for_panic));
+                drop(ManuallyDrop::into_inner(value));
+            });
 
             // The close may wait for this thread's callback or loan, so a join would deadlock.
             if !is_restricted {

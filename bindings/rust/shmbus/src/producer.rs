@@ -68,7 +68,15 @@ struct Shared {
     is_closed: AtomicBool, // relaxed: `raw` stays valid either way
     reports: Arc<Mutex<Reports>>,
     partitioner: Option<Arc<Partitioner>>, // an Arc, because libbus holds a pointer to it
-    _bus: Bus,
+    bus: Bus,
+}
+
+impl Shared {
+    /// Flushes for a destructor, which `Resource` runs outside of callbacks.
+    fn drain(&self) -> Result<()> {
+        // SAFETY: The producer is open.
+        self.bus.drain(|timeout| unsafe { sys::bus_flush(self.raw, timeout) })
+    }
 }
 
 // SAFETY: Any thread may use a producer, also concurrently. Only `drop` needs exclusive access.
@@ -80,7 +88,14 @@ impl Drop for Shared {
     fn drop(&mut self) {
         // Topics may have sent records since the `Producer` was dropped. Only with `close` has the
         // program chosen how long to wait.
-        let timeout = if *self.is_closed.get_mut() { 0 } else { -1 };
+        let mut timeout = 0;
+        if !*self.is_closed.get_mut() {
+            match self.drain() {
+                Ok(()) => timeout = self.bus.grace_ms(), // to abort an open transaction
+                Err(error) => self.bus.log_undrained(&error),
+            }
+        }
+
         // SAFETY: No topic or loan is left, and `Resource` runs this outside of callbacks.
         unsafe { sys::bus_producer_close(&mut self.raw, timeout) };
     }
@@ -116,19 +131,17 @@ impl Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         if let Some(shared) = &self.0 {
-            // SAFETY: The producer is open, and `Resource` runs this outside of callbacks.
-            unsafe {
-                sys::bus_flush(shared.raw, -1);
-                sys::bus_flush(shared.raw, -1); // for what the callback has sent during the first
-            }
+            // The second flush is for the records that the callback sends during the first.
+            drop(shared.drain().and_then(|()| shared.drain()));
         }
     }
 }
 
 /// A producer. Threads may share it.
 ///
-/// Dropping it is like `flush(None)`, but ignores errors. Call [`close`](Self::close) or
-/// [`flush`](Self::flush) to learn whether all records were delivered.
+/// Dropping it is like `flush(None)`, but only logs errors, and gives up once busd has been
+/// unreachable for 10 s. Call [`close`](Self::close) or [`flush`](Self::flush) to learn whether all
+/// records were delivered.
 ///
 /// Without `close`, the producer and its callbacks live until the last [`Topic`] is dropped too,
 /// which flushes again. So a producer whose callback owns one of its topics is freed only by
@@ -177,7 +190,7 @@ impl Producer {
             is_closed: AtomicBool::new(false),
             reports,
             partitioner: None,
-            _bus: bus.clone(),
+            bus: bus.clone(),
         };
         Ok(Self(Resource::new(Owner(Some(Arc::new(Resource::new(shared)))))))
     }
@@ -212,6 +225,11 @@ impl Producer {
         Context::Ready.permit()?;
         let Owner(shared) = &*self.0;
         Ok(shared.as_ref().expect("closing consumes the producer"))
+    }
+
+    /// Returns how long the abort of a failed transaction may wait for busd.
+    pub(crate) fn grace(&self) -> Result<Duration> {
+        Ok(Duration::from_millis(self.shared()?.bus.grace_ms() as u64))
     }
 
     pub(crate) fn raw(&self) -> Result<*mut sys::bus_producer> {

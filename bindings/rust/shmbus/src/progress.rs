@@ -15,6 +15,7 @@ pub(crate) struct Progress {
     step: AtomicUsize,    // 2i + 1 at record i, 2i + 2 after it; 0 without an iteration
     indexed: AtomicUsize, // one more than the highest index so far
     handled_by_index: AtomicUsize,
+    confirmed: AtomicUsize, // see `confirm`
     is_len_fixed: AtomicBool,
     is_in_loop: AtomicBool,
 }
@@ -27,6 +28,7 @@ impl Progress {
             step: 0.into(),
             indexed: 0.into(),
             handled_by_index: 0.into(),
+            confirmed: 0.into(),
             is_len_fixed: false.into(),
             is_in_loop: false.into(),
         }
@@ -39,6 +41,7 @@ impl Progress {
         self.step = 0.into();
         self.indexed = 0.into();
         self.handled_by_index = 0.into();
+        self.confirmed = 0.into();
         self.is_len_fixed = false.into();
         self.is_in_loop = false.into();
     }
@@ -113,7 +116,27 @@ impl Progress {
         len
     }
 
-    /// Returns the number of records that the program has certainly finished.
+    /// The program shows that its work on the handled records has succeeded. Within a loop, that
+    /// work may still be to come.
+    pub fn confirm(&self) {
+        if !self.is_in_loop.load(Relaxed) {
+            self.confirmed.store(self.handled(), Relaxed);
+        }
+    }
+
+    /// The program declares all records handled, whatever follows.
+    pub fn mark_handled(&self) {
+        self.finish();
+        self.confirmed.store(self.len(), Relaxed);
+    }
+
+    /// Returns the number of records that a drop commits. A loop may only have collected its
+    /// records for work that has then failed, and a drop cannot distinguish `?` from a return.
+    pub fn handled_at_drop(&self) -> usize {
+        self.confirmed.load(Relaxed).min(self.handled())
+    }
+
+    /// Returns the number of records from which the program has moved on.
     pub fn handled(&self) -> usize {
         match self.step.load(Relaxed) {
             0 => self.handled_by_index.load(Relaxed),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Job queues.
 
-use crate::answer::Answers;
+use crate::answer::{run_handler, Answers};
 use crate::context::{debug_as_name, permit_call, Resource};
 use crate::{Ack, Bus, Config, Consumer, ErrorCode, HeldRecord, Record, Result, Stopper, Waker};
 use std::os::unix::io::BorrowedFd;
@@ -80,7 +80,7 @@ impl QueueState {
 
 impl Drop for QueueState {
     fn drop(&mut self) {
-        drop(self.close(None));
+        drop(self.close(self.worker.bus.implicit_timeout()));
     }
 }
 
@@ -209,12 +209,12 @@ pub struct Job(Resource<JobState>);
 impl Job {
     /// Calls `handler`, and answers the job from its result. `Ok` accepts the job. An error is
     /// logged, and retries the job after the group's backoff, with the error's text as the reason.
-    /// Fails only if the answer does.
+    /// A panic counts as an error with the panic's text. Fails only if the answer does.
     pub fn handle(
         self,
         handler: impl FnOnce(&Self) -> Result<(), Box<dyn std::error::Error>>,
     ) -> Result<()> {
-        let error = match handler(&self) {
+        let error = match run_handler(|| handler(&self)) {
             Ok(()) => return self.accept(),
             Err(error) => error,
         };

@@ -237,6 +237,9 @@ impl fmt::Debug for HeldRecord {
 /// Without an iteration, the records up to the highest index that was used are handled at the next
 /// poll or commit. A result that is not read at all is returned again, unless the program commits
 /// it.
+///
+/// A consumer that is dropped does not commit these records, because the work on them may have
+/// failed after the loop; see [`Consumer`].
 #[derive(Clone, Copy, Debug)]
 #[must_use = "records that are not read are returned again"]
 pub struct Records<'c> {
@@ -301,7 +304,7 @@ impl<'c> Records<'c> {
 
     /// Counts all records as handled, for example to skip those that a search has not reached.
     pub fn mark_handled(&self) {
-        self.consumer.progress().finish();
+        self.consumer.progress().mark_handled();
     }
 
     /// Returns the consumer, for the calls that keep the records valid, such as a commit.

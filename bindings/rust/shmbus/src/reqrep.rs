@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Request/reply; see that section of `libbus(3)`.
 
-use crate::answer::{hang_action_of_this_thread, Answers};
+use crate::answer::{hang_action_of_this_thread, run_handler, Answers};
 use crate::client::{timeout_ms, Owned};
 use crate::context::{debug_as_name, Context, Resource};
 use crate::error::{c_string, check, check_unit};
@@ -11,9 +11,6 @@ use std::os::raw::c_int;
 use std::os::unix::io::BorrowedFd;
 use std::ptr::null_mut;
 use std::time::Duration;
-
-/// How long a responder that is dropped waits for its queued replies.
-const DROP_TIMEOUT_MS: c_int = 10_000;
 
 struct RequesterState {
     handle: Owned<sys::bus_requester>,
@@ -130,7 +127,7 @@ impl Requester {
 
 struct ResponderState {
     raw: *mut sys::bus_responder,
-    _bus: Bus,
+    bus: Bus,
 }
 
 // SAFETY: Any thread may use a responder, also concurrently. Only `drop` needs exclusive access.
@@ -141,7 +138,7 @@ unsafe impl Sync for ResponderState {}
 impl Drop for ResponderState {
     fn drop(&mut self) {
         // SAFETY: `Resource` runs this outside of callbacks and loans.
-        unsafe { sys::bus_responder_close(&mut self.raw, DROP_TIMEOUT_MS) };
+        unsafe { sys::bus_responder_close(&mut self.raw, self.bus.grace_ms()) };
     }
 }
 
@@ -160,7 +157,7 @@ impl Responder {
             sys::bus_responder_open(bus.as_raw(), service.as_ptr(), config.raw, &mut raw)
         })?;
 
-        Ok(Self(Resource::new(ResponderState { raw, _bus: bus.clone() })))
+        Ok(Self(Resource::new(ResponderState { raw, bus: bus.clone() })))
     }
 
     /// Queues a reply. Fails with `INVALID_RECORD` if the record is not a request.
@@ -205,8 +202,9 @@ impl Server {
         Ok(Self { responder, consumer })
     }
 
-    /// Replies to each request with the value or the error that `handler` returns. Skips expired
-    /// requests. Returns after a stop, or when a poll fails.
+    /// Replies to each request with the value or the error that `handler` returns. A panic counts
+    /// as an error with the panic's text, and the server continues. Skips expired requests. Returns
+    /// after a stop, or when a poll fails.
     ///
     /// A handler hangs if it has not returned five seconds after it has both exceeded
     /// `max.job.duration.ms` and lost its lock. That is logged. On the main thread, the process
@@ -224,8 +222,8 @@ impl Server {
             };
 
             let _watch = answers.watch(request, action)?;
-            let reply = |value| self.responder.reply(request, &Message::new().value(&value));
-            if let Err(error) = handler(request).and_then(|value: T| Ok(reply(value)?)) {
+            let reply = |value: T| self.responder.reply(request, &Message::new().value(&value));
+            if let Err(error) = run_handler(|| Ok(reply(handler(request)?)?)) {
                 // A malformed request must not end the server.
                 drop(self.responder.reply_error(request, error));
             }

@@ -17,7 +17,7 @@ type Delete = unsafe extern "C" fn(*mut sys::bus_table, *const c_void, usize) ->
 struct TableState {
     raw: *mut sys::bus_table,
     stopper: Stopper,
-    _bus: Bus,
+    bus: Bus,
 }
 
 // SAFETY: Any thread may use a table. The calls that allow only one at a time take `&mut Table`.
@@ -36,7 +36,16 @@ impl TableState {
 
 impl Drop for TableState {
     fn drop(&mut self) {
-        self.close(-1);
+        if self.raw.is_null() {
+            return;
+        }
+
+        // SAFETY: The table is open, and `Resource` runs this outside of callbacks.
+        let flush = |timeout| unsafe { sys::bus_table_flush(self.raw, timeout) };
+        if let Err(error) = self.bus.drain(flush) {
+            self.bus.log_undrained(&error);
+        }
+        self.close(0);
     }
 }
 
@@ -54,7 +63,8 @@ unsafe fn parts<'a>(entry: &sys::bus_entry) -> (&'a [u8], Option<&'a [u8]>) {
 ///
 /// The handle holds a copy of all entries, so a read is local. It shows the writes of this handle,
 /// and after [`sync`](Self::sync) those of all programs. While busd is down, it returns the old
-/// contents. Dropping the table is like [`close`](Self::close) without a limit, but ignores errors.
+/// contents. Dropping the table is like [`close`](Self::close) without a limit, but only logs
+/// errors, and gives up once busd has been unreachable for 10 s.
 ///
 /// A read first applies the new records, and so needs `&mut self`. Its result borrows the table:
 ///
@@ -83,7 +93,7 @@ impl Table {
         check(unsafe { sys::bus_table_open(bus.as_raw(), name.as_ptr(), config.raw, &mut raw) })?;
 
         let stopper = Stopper(Waker::of_table(raw));
-        Ok(Self(Resource::new(TableState { raw, stopper, _bus: bus.clone() })))
+        Ok(Self(Resource::new(TableState { raw, stopper, bus: bus.clone() })))
     }
 
     fn raw(&self) -> Result<*mut sys::bus_table> {

@@ -4,7 +4,7 @@
 use crate::client::timeout_ms;
 use crate::consumer::Assignments;
 use crate::error::check_unit;
-use crate::{sys, Consumer, Error, Producer, Result, TopicPartition};
+use crate::{sys, Consumer, Error, ErrorCode, Producer, Result, TopicPartition};
 use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
 use std::ptr::null_mut;
 use std::thread;
@@ -15,6 +15,9 @@ use std::time::Duration;
 impl Producer {
     /// Calls `send` in a transaction, and commits it without a time limit. Aborts if `send` fails
     /// or panics, or if the commit fails. After `TRANSACTION_ABORTABLE`, a repetition may succeed.
+    ///
+    /// The abort waits at most 10 s. If busd has not responded by then, the transaction still never
+    /// commits.
     pub fn transaction<T, E: From<Error>>(
         &self,
         send: impl FnOnce() -> Result<T, E>,
@@ -47,8 +50,12 @@ impl Producer {
             }
         }
 
-        // The abort runs before a panic resumes. If it fails, its error replaces the original one.
-        let aborted = self.abort_transaction(consumer, None);
+        // The abort runs before a panic resumes. After a timeout, the next transaction finishes it,
+        // or else busd does. Any other error replaces the original one.
+        let aborted = match self.abort_transaction(consumer, self.grace()?) {
+            Err(error) if error.code() == ErrorCode::TIMED_OUT => Ok(()),
+            other => other,
+        };
         let result = result.unwrap_or_else(|payload| resume_unwind(payload));
         aborted?;
         result

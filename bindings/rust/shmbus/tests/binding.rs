@@ -812,10 +812,75 @@ fn idioms() -> Result<()> {
         let next = run(f.name)?.poll(timeout)?.first().map_or(3, Record::offset);
         assert_eq!(next, next_polled, "{name}");
 
-        drop(run(name)?);
+        run(name)?.close(PATIENCE)?;
         assert_eq!(open(name)?.committed(f.name, 0)?.unwrap_or(0), committed, "{name}");
     }
     Ok(())
+}
+
+#[test]
+fn a_drop_commits_only_confirmed_records() -> Result<()> {
+    let f = Fixture::with_three("drop")?;
+    let run = |group: &str, finish: fn(&mut Consumer)| -> Result<i64> {
+        let config = Config::new().set("group.id", group);
+        let mut consumer = Consumer::new(&f.bus, &config)?;
+        consumer.assign(&[f.name])?;
+        assert_eq!(consumer.poll(PATIENCE)?.iter().count(), 3);
+        finish(&mut consumer);
+
+        drop(consumer);
+        Ok(Consumer::new(&f.bus, &config)?.committed(f.name, 0)?.unwrap_or(0))
+    };
+
+    // The write of the collected records may fail, also after a stop.
+    assert_eq!(run("drop-failed", |_| ())?, 0);
+    assert_eq!(run("drop-stopped", |c| c.stop())?, 0);
+
+    assert_eq!(run("drop-polled", |c| assert!(c.poll(Duration::ZERO).unwrap().is_empty()))?, 3);
+    let stop_and_check = |c: &mut Consumer| {
+        c.stop();
+        assert!(c.is_stopped());
+    };
+    assert_eq!(run("drop-checked", stop_and_check)?, 3);
+    Ok(())
+}
+
+#[test]
+fn a_panic_fails_only_its_job() -> Result<()> {
+    let f = Fixture::with_three("panicking_job")?;
+    let admin = f.bus.admin();
+    admin.ensure_queue(f.name, &TopicOptions::new().set("share.retry.backoff.ms", 0))?;
+    let mut queue = Queue::new(&f.bus, f.name, &Config::new())?;
+    let reason = || admin.jobs(f.name, Some(JobState::Running), 1).map(|j| j[0].reason.clone());
+
+    queue.poll(PATIENCE)?.unwrap().handle(|job| panic!("offset {}", job.offset()))?;
+    let job = queue.poll(PATIENCE)?.unwrap();
+    assert_eq!(reason()?, "the handler panicked: offset 0");
+
+    panics::<()>(move || {
+        let _job = job;
+        panic!("ours")
+    });
+    let job = queue.poll(PATIENCE)?.unwrap();
+    assert_eq!(reason()?, "the worker panicked");
+    job.accept()
+}
+
+#[test]
+fn a_panic_fails_only_its_request() -> Result<()> {
+    let f = Fixture::new("panicking_request")?;
+    let mut server = Server::new(&f.bus, f.name, &Config::new())?;
+    let stopper = server.stopper();
+    let thread = thread::spawn(move || server.run(|r| Ok(r.value().expect("no value").to_vec())));
+
+    let mut requester = Requester::new(&f.bus, f.name, &Config::new())?;
+    let error = requester.request(&Message::new(), PATIENCE).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::REMOTE_ERROR);
+    assert_eq!(error.message(), "the handler panicked: no value");
+    assert_eq!(requester.request(&Message::new().value("a"), PATIENCE)?.value().unwrap(), b"a");
+
+    stopper.stop();
+    thread.join().unwrap()
 }
 
 #[test]
