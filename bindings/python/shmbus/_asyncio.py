@@ -16,7 +16,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar
 
-from ._client import logger, slice_ms
+from ._client import Wait, deadline_of, logger, slice_ms
 from ._native import fork_count
 from ._reopen import ProcessLock
 
@@ -180,6 +180,11 @@ class Worker:
             concurrent.futures.wait([last], wait_ms / 1000)
         return last.done()
 
+    def join_within(self, wait: Wait) -> None:
+        """Like join(), for as long as `wait` lasts."""
+        while (wait_ms := wait.slice_ms()) and not self.join(deadline_of(wait_ms / 1000)):
+            pass
+
     async def wait(self, deadline: float) -> bool:
         """Like join(), but waits in the asyncio event loop."""
         import asyncio
@@ -191,6 +196,11 @@ class Worker:
         with contextlib.suppress(Exception):  # a failure is for the task that made the call
             await asyncio.wait_for(asyncio.wrap_future(last), timeout)
         return last.done()
+
+    async def wait_within(self, wait: Wait) -> None:
+        """Like wait(), for as long as `wait` lasts."""
+        while (wait_ms := wait.slice_ms()) and not await self.wait(deadline_of(wait_ms / 1000)):
+            pass
 
     def _reset(self) -> None:
         self._lock = threading.Lock()

@@ -36,6 +36,7 @@ TIMESTAMP_NOT_AVAILABLE = 0
 TIMESTAMP_CREATE_TIME = 1
 
 WAIT_SLICE_MS = 100  # Python runs signal handlers only between two calls of libbus
+GRACE_MS_MIN = 250  # BUS_GRACE_MS_MIN
 LOG_LEVELS = {3: logging.ERROR, 4: logging.WARNING, 6: logging.INFO, 7: logging.DEBUG}
 
 logger = logging.getLogger("shmbus")
@@ -213,6 +214,40 @@ def slice_ms(deadline: float) -> int:
     """Returns how long the next call of libbus may wait, which is 0 after the deadline."""
     left_ms = (deadline - time.monotonic()) * 1000
     return WAIT_SLICE_MS if left_ms >= WAIT_SLICE_MS else max(0, math.ceil(left_ms))
+
+
+def implicit_timeout(connection: _native.Connection | None) -> float | None:
+    """Returns the timeout for an implicit close, which is None while busd is there."""
+    if connection is None or connection.is_connected():
+        return None
+    return connection.grace_ms() / 1000
+
+
+class Wait:
+    """A wait in slices, which ends early if the program no longer asks for it and busd is absent.
+
+    That is the case after an exception or a cancellation. A busd that is only slow still gets the
+    whole timeout, since the records would otherwise be lost.
+    """
+
+    def __init__(self, timeout: float | None) -> None:
+        self._deadline = deadline_of(timeout)
+        self._earliest_end = deadline_of(GRACE_MS_MIN / 1000)
+        self._connection: _native.Connection | None = None
+
+    def make_implicit(self, connection: _native.Connection | None) -> None:
+        """Ends the wait when bus_grace_ms(3) has run out. Another thread may be waiting."""
+        self._connection = connection
+
+    def expire(self) -> None:
+        """Ends the wait now."""
+        self._deadline = 0
+
+    def slice_ms(self) -> int:
+        """Returns how long the next call of libbus may wait, which is 0 after the end."""
+        if self._connection and self._connection.grace_ms() == GRACE_MS_MIN:
+            return slice_ms(min(self._deadline, self._earliest_end))
+        return slice_ms(self._deadline)
 
 
 def interruptible(function: Callable[..., T], *arguments: Any) -> T:

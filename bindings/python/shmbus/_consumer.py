@@ -7,9 +7,21 @@ import contextlib
 import contextvars
 import itertools
 import math
+import sys
 import threading
 import time
-from typing import Any, AsyncIterator, Callable, Iterable, Iterator, Mapping, Optional, TypeVar
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Optional,
+    TypeVar,
+)
 
 from . import _native
 from ._asyncio import Worker, result_of, wait_readable
@@ -29,9 +41,11 @@ from ._client import (
     copy_config,
     deadline_of,
     forward_logs,
+    implicit_timeout,
     interruptible,
     is_connected,
     keeping_exception,
+    logger,
     slice_ms,
     to_partition,
     to_path,
@@ -41,6 +55,9 @@ from ._client import (
 from ._errors import NotFoundError, QueueFullError
 from ._native import Error, Message
 from ._reopen import RELEASE_TIMEOUT, Client
+
+if TYPE_CHECKING:
+    import asyncio
 
 T = TypeVar("T")
 RebalanceCallback = Callable[["Consumer", list[TopicPartition]], object]
@@ -57,6 +74,28 @@ _loop_ids = itertools.count(1)
 def _is_selector(connection: _native.Connection, name: str) -> bool:
     """Returns whether a name in an assignment stands for whatever topics match it."""
     return name.startswith("^") or connection.setting("allow.missing.topics") == "true"
+
+
+def _current_task() -> asyncio.Task[Any] | None:
+    import asyncio
+
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # no event loop is running
+        return None
+
+
+def _has_failed(task: asyncio.Task[Any]) -> bool:
+    """Returns whether a task has ended with an exception, or was told to cancel its work."""
+    # The count also covers a task that has caught its cancellation. It is new in Python 3.11.
+    if task.cancelled() or getattr(task, "cancelling", int)() > 0:
+        return True
+
+    # Reading the exception keeps asyncio from logging it, if the program never awaits the task.
+    error = task.exception() if task.done() else None
+    if error:
+        logger.warning("a task has failed, so its last poll counts as unhandled", exc_info=error)
+    return error is not None
 
 
 class Consumer(Client):
@@ -82,10 +121,10 @@ class Consumer(Client):
     committed, and the next loop or poll returns it again.
 
     The consumer cannot see what a program does with the result of poll() or consume(). Those
-    messages count as handled at the next poll and at close(), unless an exception ends the `with`
-    statement. To be safe, set `enable.auto.commit` to false, and call commit() after handling them.
-    The same holds for messages that are passed to other threads or tasks; a Queue suits that
-    better.
+    messages count as handled at the next poll and at close(), unless the consumer is closed during
+    an exception, or the task that awaited them was cancelled or has failed. To be safe, set
+    `enable.auto.commit` to false, and call commit() after handling them. The same holds for
+    messages that are passed to other threads or tasks; a Queue suits that better.
 
     Calls from several threads take turns; a thread that waits for records lets the others in.
     Callbacks run on the thread that polls, unsubscribes or closes, and their exceptions propagate
@@ -113,6 +152,7 @@ class Consumer(Client):
         self._next_yield = 0.0
         self._worker = Worker(lingers=True)
         self._poll_error: BaseException | None = None  # of the worker, for the next coroutine
+        self._reader: asyncio.Task[Any] | None = None  # has the messages of the last poll_async()
         self._register(settings)
 
     def _close_for_test_broker(self) -> None:
@@ -126,12 +166,13 @@ class Consumer(Client):
         if kind is not None:
             self._native.abandon(NO_LOOP)
         with keeping_exception(kind):
-            self.close()
+            self.close(implicit_timeout(self._connection) if kind else None)
 
     async def __aenter__(self) -> Consumer:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._abandon_if_unfinished()
         await self._call_on_worker("closing a consumer", self.__exit__, kind)
 
     @property
@@ -164,6 +205,7 @@ class Consumer(Client):
         nothing if the consumer is closed. Raises like commit() if the last commit has failed; the
         consumer is closed even then. A `with` statement that an exception ends logs that instead.
         """
+        self._abandon_if_unfinished()
         try:
             self._native.close(self._on_event, to_timeout_ms(timeout))
         finally:
@@ -174,9 +216,10 @@ class Consumer(Client):
                     wake()
                 forward_logs(connection)
 
-    async def close_async(self, timeout: float | None = None) -> None:
-        """Like close(), but on another thread, which also runs the callbacks."""
-        await self._call_on_worker("closing a consumer", self.close, timeout)
+    def close_async(self, timeout: float | None = None) -> Coroutine[Any, Any, None]:
+        """Like close(), but on another thread, which also runs the callbacks. Await the result."""
+        self._abandon_if_unfinished()  # here, because wait_for() may await it in another task
+        return self._call_on_worker("closing a consumer", self.close, timeout)
 
     # ---- reading --------------------------------------------------------------------------------
 
@@ -194,6 +237,9 @@ class Consumer(Client):
         Returns as soon as there are any. They are from one partition, so ask again even if there
         are fewer than requested.
         """
+        if self._reader:
+            self._abandon_if_reader_failed()
+
         # deadline_of() and slice_ms() would cost as much as a poll that finds a message.
         deadline, wait_ms = math.inf, WAIT_SLICE_MS
         if timeout is not None and timeout >= 0:
@@ -243,18 +289,39 @@ class Consumer(Client):
         """
         return self._native.fileno()
 
-    async def poll_async(self, timeout: float | None = None) -> Message | None:
-        """Like poll(), but waits in the asyncio event loop. Cancelling it loses no message."""
-        messages = await self._poll_async(1, deadline_of(timeout), NO_LOOP)
+    # These two are not `async def`, because they must know the task that calls them. wait_for() may
+    # await their coroutine in a task of its own, which succeeds whatever becomes of the messages.
+
+    def poll_async(self, timeout: float | None = None) -> Coroutine[Any, Any, Message | None]:
+        """Like poll(), but is awaited in the asyncio event loop. Cancelling it loses no message."""
+        return self._poll_for(_current_task(), timeout)
+
+    def consume_async(
+        self, num_messages: int = 1, timeout: float | None = None
+    ) -> Coroutine[Any, Any, list[Message]]:
+        """Like consume(), but is awaited like poll_async(). Cancelling it loses no message."""
+        return self._consume_for(_current_task(), num_messages, timeout)
+
+    async def _poll_for(
+        self, reader: asyncio.Task[Any] | None, timeout: float | None
+    ) -> Message | None:
+        messages = await self._consume_for(reader, 1, timeout)
         return messages[0] if messages else None
 
-    async def consume_async(
-        self, num_messages: int = 1, timeout: float | None = None
+    async def _consume_for(
+        self, reader: asyncio.Task[Any] | None, count: int, timeout: float | None
     ) -> list[Message]:
-        """Like consume(), but waits in the asyncio event loop. Cancelling it loses no message."""
-        return await self._poll_async(num_messages, deadline_of(timeout), NO_LOOP)
+        if self._reader is reader:  # by polling again, the task has finished its messages
+            self._reader = None
+
+        messages = await self._poll_async(count, deadline_of(timeout), NO_LOOP)
+        if messages:
+            self._reader = reader
+        return messages
 
     async def _poll_async(self, count: int, deadline: float, loop_id: int) -> list[Message]:
+        if self._reader:
+            self._abandon_if_reader_failed()
         self._native.finish(loop_id)  # at once, because the task may be cancelled in any wait
 
         # With a backlog, no poll has to wait, so other tasks would never run without this.
@@ -583,6 +650,23 @@ class Consumer(Client):
         if connection is None:
             raise closed_error("consumer")
         return connection
+
+    def _abandon_if_reader_failed(self) -> None:
+        """Has the last poll's messages repeated if the task that got them has not succeeded."""
+        reader, self._reader = self._reader, None
+        if reader and _has_failed(reader):
+            self._native.abandon(NO_LOOP)
+
+    def _abandon_if_unfinished(self) -> None:
+        """Keeps a close from committing messages whose handling may have failed or still runs."""
+        # An exception is visible here if the program closes in `finally` or in `except`.
+        is_unfinished = sys.exc_info()[0] is not None
+        if (reader := self._reader) and not reader.done():
+            is_unfinished |= _current_task() not in (None, reader)
+
+        self._abandon_if_reader_failed()
+        if is_unfinished:
+            self._native.abandon(NO_LOOP)
 
     def _request(self, function: Callable[..., T], *arguments: Any) -> T:
         # A callback's thread owns the consumer, so another thread would wait for it for ever.

@@ -20,6 +20,7 @@ from ._client import (
     bus_check,
     Path,
     TopicPartition,
+    Wait,
     check_callback,
     copy_config,
     deadline_of,
@@ -38,6 +39,7 @@ from ._schedule import later_topic, make_id
 
 if TYPE_CHECKING:
     import asyncio
+    from concurrent.futures import Future
     from datetime import datetime, timedelta
 
     from _typeshed import ReadableBuffer
@@ -81,11 +83,10 @@ def header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
     return tuple((name, value) for name, value in pairs)
 
 
-def _repeat(timeout: float | None, function: Callable[..., None], *arguments: Any) -> None:
+def _repeat(wait: Wait, function: Callable[..., None], *arguments: Any) -> None:
     """Makes a call of a transaction in slices, between which signal handlers can run."""
-    deadline = deadline_of(timeout)
     while True:
-        wait_ms = slice_ms(deadline)
+        wait_ms = wait.slice_ms()
         try:
             return function(*arguments, wait_ms)
         except Error as error:
@@ -159,10 +160,13 @@ class Producer(ReopeningClient):
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        """Closes the producer. After Ctrl-C, waits only a second for its records."""
+        """Closes the producer. After Ctrl-C, waits only a second for its records.
+
+        After any other exception, gives up once busd has been unreachable for 10 seconds.
+        """
         if kind is None or not issubclass(kind, KeyboardInterrupt):
             with keeping_exception(kind):
-                self.close()
+                self._close(self._wait_after(kind), self._begin_close)
             return
 
         try:
@@ -175,7 +179,13 @@ class Producer(ReopeningClient):
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         with keeping_exception(kind):
-            await self.close_async()
+            await self._close_async(self._wait_after(kind))
+
+    def _wait_after(self, kind: type[BaseException] | None) -> Wait:
+        wait = Wait(None)
+        if kind is not None:
+            wait.make_implicit(self._connection)
+        return wait
 
     def __len__(self) -> int:
         """Returns the number of records whose outcome is not known yet.
@@ -459,28 +469,27 @@ class Producer(ReopeningClient):
         Records that are still pending after the timeout fail with TIMED_OUT. Raises like flush();
         the producer is closed in any case. An open transaction is aborted.
         """
-        self._close(timeout, self._begin_close)
+        self._close(Wait(timeout), self._begin_close)
 
     def _begin_close(self) -> bool:
         return self._mark_closed() and self._native.begin_close()
 
     def _release(self) -> None:
-        self._close(RELEASE_TIMEOUT, self._native.begin_close)
+        self._close(Wait(RELEASE_TIMEOUT), self._native.begin_close)
 
     def _close_for_test_broker(self) -> None:
         self.close(RELEASE_TIMEOUT)
 
-    def _close(self, timeout: float | None, begin: Callable[[], bool]) -> None:
-        deadline = deadline_of(timeout)
+    def _close(self, wait: Wait, begin: Callable[[], bool]) -> None:
         try:
-            self._worker.join(deadline)
+            self._worker.join_within(wait)
         except BaseException:
-            deadline = 0  # after Ctrl-C, close without another wait
+            wait.expire()  # after Ctrl-C, close without another wait
             raise
         finally:
             # Of several calls, only the first closes the producer and reports the result.
             if is_closing := begin():
-                self._finish_close(deadline)
+                self._finish_close(wait)
 
         if is_closing:
             self._report_close()
@@ -619,12 +628,37 @@ class Producer(ReopeningClient):
         return 0 if is_queued and is_done else max(len(self), 1)
 
     async def close_async(self, timeout: float | None = None) -> None:
-        """Like close(), but waits in the asyncio event loop. Cancelling it loses no record."""
-        deadline = deadline_of(timeout)
-        await self._worker.wait(deadline)
+        """Like close(), but waits in the asyncio event loop.
+
+        Cancelling it loses no record, unless busd is unreachable for 10 seconds; that is logged.
+        """
+        await self._close_async(Wait(timeout))
+
+    async def _close_async(self, wait: Wait) -> None:
+        def close_without_task() -> None:
+            self._worker.join_within(wait)
+            if self._begin_close():
+                self._finish_close(wait)
+
+        try:
+            await self._worker.wait_within(wait)
+        except BaseException:
+            # The sends that the worker has yet to queue would keep a cancelled program from ending.
+            wait.make_implicit(self._connection)
+            Worker().post(close_without_task)
+            raise
+
         if self._begin_close():
-            await result_of(self._worker.submit(self._finish_close, deadline), "closing a producer")
+            closed = self._worker.submit(self._finish_close, wait)
+            await self._await_call(closed, wait, "closing a producer")
             self._report_close()
+
+    async def _await_call(self, call: Future[None], wait: Wait, what: str) -> None:
+        """Awaits a call of the worker, whose thread would keep a cancelled program from ending."""
+        try:
+            await result_of(call, what)
+        finally:
+            wait.make_implicit(self._connection)
 
     def transaction(
         self, consumer: Consumer | None = None, timeout: float | None = None
@@ -634,10 +668,11 @@ class Producer(ReopeningClient):
         The statement commits its records atomically with the positions of `consumer`, which needs a
         group.id, isolation.level=read_committed and enable.auto.commit=false. After an exception,
         also one of the commit, it aborts, rewinds the consumer, and lets the exception propagate.
-        If that is TRANSACTION_ABORTABLE, continue to consume. `timeout` limits the commit.
+        If that is TRANSACTION_ABORTABLE, continue to consume. `timeout` limits the commit. The
+        abort waits at most 10 seconds; even without a response, the transaction never commits.
 
         TIMED_OUT rewinds nothing: repeat the statement if its block has not run, and
-        otherwise the commit or abort. If the producer must be closed, close the consumer too.
+        otherwise the commit. If the producer must be closed, close the consumer too.
         """
         return Transaction(self, consumer, timeout)
 
@@ -646,8 +681,11 @@ class Producer(ReopeningClient):
 
         Call it before Consumer.assign(): if they commit later, the first transaction is aborted.
         """
+        self._init_transactions(Wait(timeout))
+
+    def _init_transactions(self, wait: Wait) -> None:
         self._ensure_open()
-        _repeat(timeout, self._native.init_transactions)
+        _repeat(wait, self._native.init_transactions)
 
     def begin_transaction(self, consumer: Consumer | None = None) -> None:
         """Begins a transaction, which also commits or rewinds the positions of `consumer`.
@@ -687,7 +725,7 @@ class Producer(ReopeningClient):
         such as PRODUCER_FENCED, says whether to abort or to close the producer.
         """
         self._worker.join(deadline_of(None))
-        self._end_transaction(True, timeout)
+        self._end_transaction(True, Wait(timeout))
         self._run_callbacks(0)
 
     def abort_transaction(self, timeout: float | None = None) -> None:
@@ -697,7 +735,7 @@ class Producer(ReopeningClient):
         repeat the call. After any other error, close the producer.
         """
         self._worker.join(deadline_of(None))
-        self._end_transaction(False, timeout)
+        self._end_transaction(False, Wait(timeout))
         self._run_callbacks(0)
 
     def partitions(self, topic: str) -> int:
@@ -767,7 +805,7 @@ class Producer(ReopeningClient):
             )
         return chosen
 
-    def _end_transaction(self, commits: bool, timeout: float | None) -> None:
+    def _end_transaction(self, commits: bool, wait: Wait) -> None:
         self._ensure_open()
 
         # A closed consumer needs no rewind, and must not prevent the abort. A commit must not omit
@@ -779,15 +817,15 @@ class Producer(ReopeningClient):
             offsets = tuple((*where, offset) for where, offset in self._offsets.items())
 
         try:
-            _repeat(timeout, self._native.end_transaction, commits, consumer, offsets)
+            _repeat(wait, self._native.end_transaction, commits, consumer, offsets)
         finally:
             self._native.take_error()  # the result of the transaction includes its records
 
         self._input = self._offsets = None
 
-    def _finish_close(self, deadline: float) -> None:
+    def _finish_close(self, wait: Wait) -> None:
         try:
-            while not self._native.flush(wait_ms := slice_ms(deadline)) and wait_ms:
+            while not self._native.flush(wait_ms := wait.slice_ms()) and wait_ms:
                 pass
         finally:
             self._native.finish_close()
@@ -845,37 +883,51 @@ class Transaction:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._producer._worker.join(deadline_of(None))
-        self._end(kind)
+        self._end(kind, Wait(self._timeout))
         self._producer.poll()
 
     async def __aenter__(self) -> None:
         producer = self._producer
-        ready = producer._worker.submit(producer.init_transactions, producer._max_block)
-        await result_of(ready, "beginning a transaction")
+        wait = Wait(producer._max_block)
+        ready = producer._worker.submit(producer._init_transactions, wait)
+        await producer._await_call(ready, wait, "beginning a transaction")
         self.__enter__()
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        ended = self._producer._worker.submit(self._end, kind)
+        wait = Wait(self._timeout)
+        ended = self._producer._worker.submit(self._end, kind, wait)
         if self._consumer:  # its polls then wait in the event loop
             ended = self._consumer._worker.submit(ended.result)
-        await result_of(ended, "a transaction")
+        await self._producer._await_call(ended, wait, "a transaction")
         self._producer.poll()
 
-    def _end(self, kind: type[BaseException] | None) -> None:
-        end = self._producer._end_transaction
+    def _end(self, kind: type[BaseException] | None, commit_wait: Wait) -> None:
         if kind is None:
             try:
-                end(True, self._timeout)
+                self._producer._end_transaction(True, commit_wait)
             except Error as error:
                 # After a timeout, the commit may still take effect, so the program must repeat it.
                 if error.code != ErrorCode.TIMED_OUT:
-                    end(False, self._timeout)
+                    self._abort()
                 raise
         elif issubclass(kind, Exception):
-            end(False, self._timeout)
+            self._abort()
         else:  # after Ctrl-C or a cancellation, neither wait long nor replace the exception
             with contextlib.suppress(Error):
-                end(False, 1.0)
+                self._producer._end_transaction(False, Wait(1.0))
+
+    def _abort(self) -> None:
+        connection = self._producer._connection
+        timeout = connection.grace_ms() / 1000 if connection else 0
+        if self._timeout is not None and self._timeout >= 0:
+            timeout = min(timeout, self._timeout)
+
+        try:
+            self._producer._end_transaction(False, Wait(timeout))
+        except Error as error:
+            # After a timeout, the next transaction finishes the abort, or else busd does.
+            if error.code != ErrorCode.TIMED_OUT:
+                raise
 
 
 class Loan:

@@ -6,8 +6,16 @@ from __future__ import annotations
 import functools
 from typing import Any, AsyncIterator, Callable, Iterator, Mapping
 
-from ._client import ErrorCode, check_name, closed_error, copy_config, keeping_exception, logger
-from ._consumer import Consumer
+from ._client import (
+    ErrorCode,
+    check_name,
+    closed_error,
+    copy_config,
+    deadline_of,
+    keeping_exception,
+    logger,
+)
+from ._consumer import NO_LOOP, Consumer
 from ._job import Job, UnansweredJobs
 from ._native import Error, Message
 from ._runner import Runner, call_on_thread
@@ -33,7 +41,7 @@ class _JobRunner(Runner):
         self.finish(job, result, error)
 
     def close_clients(self, timeout: float | None) -> None:
-        self.consumer.close(timeout)
+        self.consumer.close(self.step_timeout(timeout))
 
 
 class Queue:
@@ -75,6 +83,7 @@ class Queue:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._runner.ends_implicitly = kind is not None
         with keeping_exception(kind):
             self.close()
 
@@ -82,24 +91,17 @@ class Queue:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._runner.ends_implicitly = kind is not None
         with keeping_exception(kind):
             await self.close_async()
 
     def __iter__(self) -> Iterator[Job]:
         return (self._new_job(message) for message in self._consumer)
 
-    async def __aiter__(self) -> AsyncIterator[Job]:
-        # The consumer's own iterator polls twice before it waits, which for a worker is not cheap.
+    def __aiter__(self) -> AsyncIterator[Job]:
         if self._consumer.closed:
             raise closed_error("queue")
-
-        try:
-            while messages := await self._consumer.consume_async():
-                yield self._new_job(messages.pop())
-        except Error as error:
-            # close() ends the loop without an error.
-            if not (self._consumer.closed and error.code == ErrorCode.WRONG_STATE):
-                raise
+        return _AsyncLoop(self)
 
     @property
     def connected(self) -> bool:
@@ -189,8 +191,8 @@ class Queue:
         if timeout == 0:
             await self._consumer._request_waiting_job()
 
-        message = await self._consumer.poll_async(timeout)
-        return self._new_job(message) if message else None
+        messages = await self._consumer._poll_async(1, deadline_of(timeout), NO_LOOP)
+        return self._new_job(messages.pop()) if messages else None
 
     def commit(self, timeout: float | None = None) -> None:
         """Waits until the answers so far are on stable storage. Raises if one may be lost."""
@@ -210,3 +212,30 @@ class Queue:
 
     def _new_job(self, message: Message) -> Job:
         return Job(self._consumer._native, message, self._unanswered)
+
+
+class _AsyncLoop:
+    """The iterator of `async for`.
+
+    An asynchronous generator would end for good when a wait is cancelled, as by wait_for(). The
+    consumer's own iterator polls twice before it waits, which for a worker is not cheap.
+    """
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+
+    async def aclose(self) -> None:
+        """Does nothing, and exists for contextlib.aclosing()."""
+
+    def __aiter__(self) -> _AsyncLoop:
+        return self
+
+    async def __anext__(self) -> Job:
+        try:
+            if job := await self._queue.poll_async():
+                return job
+        except Error as error:
+            # close() ends the loop without an error.
+            if not (self._queue._consumer.closed and error.code == ErrorCode.WRONG_STATE):
+                raise
+        raise StopAsyncIteration

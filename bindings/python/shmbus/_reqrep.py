@@ -18,6 +18,7 @@ from ._client import (
     copy_config,
     deadline_of,
     forward_logs,
+    implicit_timeout,
     interruptible,
     is_connected,
     keeping_exception,
@@ -335,8 +336,9 @@ class Responder(Client):
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        timeout = implicit_timeout(self._connection) if kind else None
         with keeping_exception(kind):
-            self.close()
+            self.close(timeout or CLOSE_TIMEOUT)
 
     def close(self, timeout: float | None = CLOSE_TIMEOUT) -> None:
         """Delivers the queued replies, and closes the responder.
@@ -405,9 +407,13 @@ class _RequestRunner(Runner):
 
     def close_clients(self, timeout: float | None) -> None:
         try:
-            self._responder.close(CLOSE_TIMEOUT if timeout is None else timeout)
+            self._responder.close(self.step_timeout(timeout))
         finally:
-            self.consumer.close(CLOSE_TIMEOUT if timeout is None else timeout)
+            self.consumer.close(self.step_timeout(timeout))
+
+    def step_timeout(self, timeout: float | None) -> float:
+        timeout = super().step_timeout(timeout)
+        return CLOSE_TIMEOUT if timeout is None else timeout
 
 
 class Server:
@@ -424,6 +430,7 @@ class Server:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._runner.ends_implicitly = kind is not None
         with keeping_exception(kind):
             self.close()
 
@@ -431,6 +438,7 @@ class Server:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._runner.ends_implicitly = kind is not None
         with keeping_exception(kind):
             await self.close_async()
 

@@ -12,6 +12,7 @@ import abc
 import contextlib
 import contextvars
 import functools
+import math
 import os
 import signal
 import threading
@@ -21,8 +22,15 @@ from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
 from . import _native
 from ._asyncio import Worker
-from ._client import WAIT_SLICE_MS, closed_error, deadline_of, keeping_exception, slice_ms
-from ._consumer import Consumer
+from ._client import (
+    WAIT_SLICE_MS,
+    closed_error,
+    deadline_of,
+    implicit_timeout,
+    keeping_exception,
+    slice_ms,
+)
+from ._consumer import NO_LOOP, Consumer
 from ._exits import ExitFilter
 from ._job import Job
 from ._watchdog import GRACE, Call, Watchdog
@@ -55,6 +63,7 @@ class Runner(abc.ABC):
         self._thread: int | None = None  # of run(), or of the event loop
         self._has_ended = threading.Event()
         self._close_timeout: float | None = None
+        self.ends_implicitly = False  # by an exception or the end of a run, and not by close()
 
     @abc.abstractmethod
     def argument(self, job: Job) -> object:
@@ -71,6 +80,12 @@ class Runner(abc.ABC):
     @abc.abstractmethod
     def close_clients(self, timeout: float | None) -> None:
         """Closes the consumer, and whatever else the subclass has."""
+
+    def step_timeout(self, timeout: float | None) -> float | None:
+        """Returns the timeout for the next step of close_clients(), given that of the program."""
+        if timeout is None and self.ends_implicitly:
+            return implicit_timeout(self.consumer._connection)
+        return timeout
 
     def close(self, timeout: float | None) -> None:
         """Closes the clients or, during a run, has the run do so after its handlers."""
@@ -108,6 +123,7 @@ class Runner(abc.ABC):
 
     def _end(self, kind: type[BaseException] | None) -> None:
         self._watchdog.stop()
+        self.ends_implicitly = True
         try:
             with keeping_exception(kind):
                 self.close_clients(self._close_timeout)
@@ -311,7 +327,7 @@ class Runner(abc.ABC):
     async def _poll_async(self, count: int) -> list[Job]:
         if self.consumer.stopped:
             return []
-        messages = await self.consumer.consume_async(count)
+        messages = await self.consumer._poll_async(count, math.inf, NO_LOOP)
         return [Job(self.consumer._native, each) for each in messages]
 
     async def _run_job_async(self, handler: Handler, is_async: bool, job: Job) -> None:

@@ -29,6 +29,7 @@ from . import _native
 from ._asyncio import Worker, new_future, result_of, wait_readable
 from ._client import (
     ErrorCode,
+    Wait,
     bus_check,
     check_name,
     copy_config,
@@ -174,8 +175,11 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
     async def __aenter__(self) -> Table:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close_async()
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        wait = Wait(None)
+        if kind is not None:
+            wait.make_implicit(self._connection)
+        await self._close_async(wait)
 
     @property
     def connected(self) -> bool:
@@ -208,7 +212,20 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
     async def close_async(self) -> None:
         """Like close(), but first waits in the asyncio event loop for the writes of tasks."""
-        await result_of(self._writer.submit(self.close), "closing a table")
+        await self._close_async(Wait(None))
+
+    async def _close_async(self, wait: Wait) -> None:
+        # The close follows the waiting writes. If those wait for an absent busd after an exception
+        # or a cancellation, a close on another thread ends them, so that the program can end.
+        def close_after_wait() -> None:
+            self._writer.join_within(wait)
+            self.close()
+
+        self._writer.post(self.close)
+        try:
+            await result_of(Worker().submit(close_after_wait), "closing a table")
+        finally:
+            wait.make_implicit(self._connection)
 
     # ---- reading --------------------------------------------------------------------------------
 

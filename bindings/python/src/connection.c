@@ -68,6 +68,18 @@ connection_is_connected(struct connection *self, PyObject *Py_UNUSED(args))
     return PyBool_FromLong(bus_connected(self->bus));
 }
 
+int
+connection_get_grace_ms(PyObject *connection)
+{
+    return connection ? bus_grace_ms(((struct connection *)connection)->bus) : BUS_GRACE_MS_MIN;
+}
+
+static PyObject *
+connection_grace_ms(struct connection *self, PyObject *Py_UNUSED(args))
+{
+    return PyLong_FromLong(bus_grace_ms(self->bus));
+}
+
 uint64_t
 connection_get_bus(PyObject *connection)
 {
@@ -171,6 +183,7 @@ connection_dealloc(struct connection *self)
 
 static PyMethodDef methods[] = {
     METHOD("is_connected", connection_is_connected, METH_NOARGS, NULL),
+    METHOD("grace_ms", connection_grace_ms, METH_NOARGS, NULL),
     METHOD("identity", connection_identity, METH_NOARGS, NULL),
     METHOD("check_identity", connection_check_identity, METH_VARARGS, NULL),
     METHOD("next_log", connection_next_log, METH_NOARGS, NULL),

@@ -618,8 +618,9 @@ consumer_dealloc(struct consumer *self)
 
     if (self->handle && self->forks == fork_count) {
         rewind_unclosed(self);
+        const struct bus *bus = ((struct connection *)self->connection)->bus;
         PyThreadState *thread = PyEval_SaveThread();
-        (void)bus_consumer_close(&self->handle, -1);
+        (void)bus_consumer_close(&self->handle, bus_connected(bus) ? -1 : bus_grace_ms(bus));
         PyEval_RestoreThread(thread);
     }
 

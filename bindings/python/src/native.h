@@ -162,6 +162,9 @@ void connection_warn(struct connection *self, const char *message);
     "the socket now leads to another bus, which does not get what was meant for the previous "     \
     "one: forward each bus to its own socket"
 
+/** Returns the bus_grace_ms() of a connection, or its minimum for NULL. */
+int connection_get_grace_ms(PyObject *connection);
+
 /** Returns the bus_identity() of a connection, or 0 for NULL. Take it before a call has to wait. */
 uint64_t connection_get_bus(PyObject *connection);
 

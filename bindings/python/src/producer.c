@@ -958,8 +958,9 @@ producer_dealloc(struct producer *self)
             yield_briefly();
 
         if (self->handle) {
+            int timeout_ms = connection_get_grace_ms(self->connection);
             PyThreadState *thread = PyEval_SaveThread();
-            bus_flush(self->handle, UNCLOSED_TIMEOUT_MS);
+            bus_flush(self->handle, timeout_ms);
             PyEval_RestoreThread(thread);
         }
 

@@ -374,7 +374,7 @@ responder_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
 static void
 responder_dealloc(struct endpoint *self)
 {
-    close_responder(self, UNCLOSED_TIMEOUT_MS);
+    close_responder(self, connection_get_grace_ms(self->connection));
     Py_DECREF(self->connection);
     object_free(self);
 }

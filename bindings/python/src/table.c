@@ -241,6 +241,11 @@ await_update(struct table *self, struct update *update)
         PyEval_RestoreThread(thread);
         if (PyErr_CheckSignals() < 0 || !check_not_inherited(self->forks))
             return NULL;
+
+        /* The thread that writes for a cancelled task must not keep the process from ending. */
+        if (self->is_closed && connection_get_grace_ms(self->connection) == BUS_GRACE_MS_MIN)
+            return error_new(-BUS_ERR_TIMED_OUT,
+                "the table was closed while busd was unreachable: the write may be lost");
     }
 
     struct failure failure = update->rejected.error ? update->rejected : update->undelivered;

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests what closing reports when the last commit or answer fails."""
+"""Tests what closing commits, and what it reports when the last commit or answer fails."""
+
+import asyncio
 
 from support import TIMEOUT, BusTest, shmbus
 
@@ -61,3 +63,86 @@ class CloseTest(BusTest):
             self.bus.start()
             self.fill(b"c")
             queue.poll(TIMEOUT).accept()
+
+
+class UnfinishedTest(BusTest):
+    """The close after a poll whose message the program may not have finished."""
+
+    def setUp(self):
+        super().setUp()
+        self.fill(b"a", b"b")
+
+    def next_value(self):
+        return self.member().poll(TIMEOUT).value()
+
+    def close_after(self, handle, *, cancels=False):
+        """Has a task poll and handle one message, and closes when it has ended or begun to wait."""
+
+        async def read(consumer, has_polled):
+            await asyncio.wait_for(consumer.poll_async(), TIMEOUT)
+            has_polled.set()
+            await handle()
+
+        async def main():
+            async with self.member() as consumer:
+                has_polled = asyncio.Event()
+                task = asyncio.create_task(read(consumer, has_polled))
+                await has_polled.wait()
+                if cancels:
+                    task.cancel()
+                    await asyncio.wait([task])
+
+        asyncio.run(main())
+
+    def test_a_task_that_has_finished_repeats_nothing(self):
+        async def succeed():
+            pass
+
+        self.close_after(succeed)
+        self.assertEqual(self.next_value(), b"b")
+
+    def test_a_task_that_closes_repeats_nothing(self):
+        async def main():
+            consumer = self.member()
+            await consumer.poll_async(TIMEOUT)
+            await asyncio.wait_for(consumer.close_async(), TIMEOUT)
+
+        asyncio.run(main())
+        self.assertEqual(self.next_value(), b"b")
+
+    def test_a_cancelled_task(self):
+        self.close_after(lambda: asyncio.Event().wait(), cancels=True)
+        self.assertEqual(self.next_value(), b"a")
+
+    def test_a_task_that_still_runs(self):
+        self.close_after(lambda: asyncio.Event().wait())
+        self.assertEqual(self.next_value(), b"a")
+
+    def test_a_failed_task(self):
+        async def fail():
+            raise KeyError
+
+        with self.warns("(?s)a task has failed.*KeyError"):
+            self.close_after(fail)
+        self.assertEqual(self.next_value(), b"a")
+
+    def test_the_successor_of_a_cancelled_task_gets_its_message(self):
+        async def read(consumer):
+            await consumer.consume_async(2)
+            raise asyncio.CancelledError
+
+        async def main():
+            consumer = self.member()
+            await asyncio.wait([asyncio.create_task(read(consumer))])
+            return (await consumer.poll_async(TIMEOUT)).value()
+
+        self.assertEqual(asyncio.run(main()), b"a")
+
+    def test_a_close_in_a_finally_clause(self):
+        consumer = self.member()
+        with self.assertRaises(KeyError):
+            try:
+                raise KeyError(consumer.poll(TIMEOUT))
+            finally:
+                consumer.close()
+        self.assertEqual(self.next_value(), b"a")

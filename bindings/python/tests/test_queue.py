@@ -72,6 +72,17 @@ class QueueTest(BusTest):
 
         asyncio.run(work(self.queue()))
 
+    def test_a_timeout_does_not_end_an_asynchronous_iterator(self):
+        async def work(jobs):
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(jobs.__anext__(), 0.01)
+
+            self.fill(b"late")
+            with await asyncio.wait_for(jobs.__anext__(), TIMEOUT) as job:
+                return job.value()
+
+        self.assertEqual(asyncio.run(work(self.queue().__aiter__())), b"late")
+
     def test_other_threads_answer_while_the_queue_waits(self):
         self.fill(b"a", b"b")
         queue = self.queue(zero_copy=True)
