@@ -4,6 +4,7 @@
 BINDING_TESTS = \
 	tests/bindings/cpp.py \
 	tests/bindings/dashboard.py \
+	tests/bindings/ends.py \
 	tests/bindings/examples.py \
 	tests/bindings/exchange.py \
 	tests/bindings/frameworks/celery_current.py \
