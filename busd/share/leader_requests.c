@@ -212,6 +212,11 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = handle_corruption(l, &scan.config, log, options.offset, slice->next_offset);
 
+    /* A worker may delay acceptances to share a flush. Near a limit, that would stop the queue. */
+    acquisition->is_near_limit =
+        2 * l->state.counts[SHARE_ACQUIRED] >= scan.config.acquired_max ||
+        2 * share_partition_unfinished(&l->state) >= scan.config.unfinished_max;
+
     share_leader_charge_state(l);
     bool has_acquired = acquisition->record_count > record_count;
     if (has_acquired)

@@ -125,7 +125,8 @@ struct share_acquisition {
     enum share_acquire_mode mode;
 
     int64_t record_count;
-    bool runs_alone; /* holders of its only record have died, so no other should run beside it */
+    bool runs_alone;    /* holders of its only record have died, so no other should run beside it */
+    bool is_near_limit; /* the last partition has used half of a limit of its group */
     struct share_delivery *items; /* the caller frees them, and may reset `item_count` */
     size_t item_count, item_capacity;
 };
