@@ -267,6 +267,8 @@ libclient_la_SOURCES += \
 	libbus/client/metadata_watch.h \
 	libbus/client/missing_topics.c \
 	libbus/client/missing_topics.h \
+	libbus/client/outputs.c \
+	libbus/client/outputs.h \
 	libbus/client/positions.c \
 	libbus/client/positions.h \
 	libbus/client/reserved.h \
@@ -340,6 +342,11 @@ libclient_la_SOURCES += \
 	libbus/producer/direct/writer_attach.h \
 	libbus/producer/direct/writer_flush.c \
 	libbus/producer/direct/writer_flush.h \
+	libbus/producer/exit.c \
+	libbus/producer/exit.h \
+	libbus/producer/flush.c \
+	libbus/producer/flush_failures.c \
+	libbus/producer/flush_failures.h \
 	libbus/producer/idempotence.c \
 	libbus/producer/idempotence.h \
 	libbus/producer/partition_writer.c \
@@ -352,6 +359,8 @@ libclient_la_SOURCES += \
 	libbus/producer/producer_batch.h \
 	libbus/producer/producer_topic.c \
 	libbus/producer/producer_topic.h \
+	libbus/producer/round.c \
+	libbus/producer/round.h \
 	libbus/producer/route.c \
 	libbus/producer/route.h \
 	libbus/producer/send.c \

@@ -39,9 +39,15 @@ lock_check_failed(const char *name, const char *function, const char *file, int 
     abort();
 }
 
+#ifdef __GLIBC__
+#define MUTEX_HAS_OWNER true
+#else
+#define MUTEX_HAS_OWNER false /* musl stores none */
+#endif
+
 /**
- * Returns true if the calling thread holds the mutex. It is only for assertions: musl stores no
- * owner, so without glibc it returns true if any thread holds the mutex. Thread: any. Blocks: no.
+ * Returns true if the calling thread holds the mutex. Without MUTEX_HAS_OWNER, it returns true if
+ * any thread does, which suffices only for assertions. Thread: any. Blocks: no.
  */
 static inline bool
 mutex_is_held(const pthread_mutex_t *mutex)

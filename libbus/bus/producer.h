@@ -59,9 +59,17 @@ struct bus_message {
     size_t value_size;
     const struct bus_header *headers;
     size_t header_count;
-    void *opaque; /* passed to the delivery callback */
-    uint64_t reserved[2];
+    void *opaque;   /* passed to the delivery callback */
+    uint64_t flags; /* 0 or BUS_MESSAGE_SENDER_WAITS */
+    uint64_t reserved[1];
 };
+
+/**
+ * For a language binding that builds its blocking send from bus_send_async(): the sender waits for
+ * the delivery report before it continues. As with bus_send(), the record then delays neither the
+ * commits and jobs of other threads nor the exit.
+ */
+#define BUS_MESSAGE_SENDER_WAITS 1
 
 /**
  * Called once for each record that bus_send_async() or bus_send_many() accepted, in order within
@@ -97,9 +105,29 @@ struct bus_producer;
  */
 struct bus_topic;
 
-/** Opens a producer. `config` may be NULL and is copied. Thread: any. Blocks: no. */
+/**
+ * Opens a producer. `config` may be NULL and is copied.
+ *
+ * With acks=all, the commits, the acceptances of jobs and the lock releases of this process wait
+ * until the producer's earlier records are safe, if they use the same socket. If the producer is
+ * still open at exit(), it is flushed for up to 10 seconds, without callbacks. See "Output before
+ * progress" and "The end of a program" in libbus(3). Thread: any. Blocks: no.
+ */
 int bus_producer_open(
     struct bus *bus, const struct bus_config *config, struct bus_producer **producer);
+
+/** What does not wait for a producer; see bus_producer_exempt(). */
+enum bus_exemption {
+    BUS_EXEMPT_FROM_PROGRESS = 1, /* commits, acceptances and lock releases */
+    BUS_EXEMPT_FROM_EXIT = 2,
+};
+
+/**
+ * Stops the rest of the process from waiting for the producer's records, in the ways that the mask
+ * `exemptions` of enum bus_exemption names. It is for a library or a language binding that flushes
+ * the producer itself. Call it before the first send. Thread: owner. Blocks: no.
+ */
+void bus_producer_exempt(struct bus_producer *producer, unsigned exemptions);
 
 /**
  * Flushes for at most `timeout_ms`, then closes the producer. Records that are still undelivered
@@ -209,10 +237,25 @@ int bus_send(
 
 /**
  * Appends all pending batches and waits until every record sent before this call has been
- * acknowledged according to `acks` or has failed. Returns 0, -BUS_ERR_TIMED_OUT, or the first
- * delivery error since the previous flush. Thread: any. Blocks: up to the timeout.
+ * acknowledged according to `acks` or has failed. It does not wait for later records.
+ *
+ * Returns 0, -BUS_ERR_TIMED_OUT, or a delivery error. It returns such an error if no flush has
+ * returned it yet, and also if any record of the producer has failed since this thread's first send
+ * after its last flush. So 0 means that the records of this thread are safe, even if threads share
+ * the producer. After an error, some of them may be safe too. Thread: any. Blocks: up to the
+ * timeout.
  */
 int bus_flush(struct bus_producer *producer, int timeout_ms);
+
+/**
+ * Waits like bus_flush(), for a caller that must wait in steps, as a language binding does to run
+ * signal handlers. Set *flush to 0 before the first call. Further calls with the same variable wait
+ * only for the records that were sent before the first one. There is nothing to free.
+ *
+ * Returns 0 or -BUS_ERR_TIMED_OUT. It leaves the failures of records to the delivery callback and
+ * to bus_flush(). Thread: any. Blocks: up to the timeout.
+ */
+int bus_flush_step(struct bus_producer *producer, uint64_t *flush, int timeout_ms);
 
 /** What a producer has done since it was opened. A record counts once its outcome is known. */
 struct bus_producer_counters {

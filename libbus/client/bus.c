@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "client/metadata_watch.h"
+#include "client/outputs.h"
 #include "client/router.h"
 #include "config.h"
 #include "process/checkers.h"
@@ -201,7 +202,10 @@ bus_open(const struct bus_config *config, struct bus **bus)
     int rc = created->config ? router_new(&created->router) : -BUS_ERR_NO_MEMORY;
     if (rc == 0)
         rc = connect_to_daemon(created);
+    if (rc == 0)
+        rc = outputs_open(created->settings.socket_path, &created->outputs);
     if (rc < 0) {
+        conn_close(&created->conn);
         router_free(&created->router);
         fd_close(created->start_dir);
         bus_config_free(&created->config);
@@ -226,6 +230,7 @@ free_connection(struct bus *old)
     conn_close(&conn);
     fd_close(old->start_dir);
     positions_fini(&old->positions);
+    outputs_close(&old->outputs);
 
     while (old->attachment_refs) {
         struct attachment_ref *ref = old->attachment_refs;

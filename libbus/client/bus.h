@@ -24,6 +24,7 @@ struct attachment_ref {
 };
 
 struct metadata_watch;
+struct outputs;
 struct shm_broker_page;
 
 struct bus {
@@ -41,6 +42,7 @@ struct bus {
     struct attachment_ref *attachment_refs; /* hash table */
     uint64_t detach_count;      /* of the DetachPartition requests; under the same lock */
     struct positions positions; /* of the readers of all consumers */
+    struct outputs *outputs;    /* a reference; see client/outputs.h */
     /* The eventfd of the connection, which all direct writers share. Under the same lock. */
     int kick_fd; /* valid while it has users, and keeps its number meanwhile */
     int kick_users;

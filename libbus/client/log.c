@@ -24,15 +24,29 @@ enum {
     COUNT_BYTES_MAX = 48,
 };
 
+static bool
+is_exiting(const struct client_log *log)
+{
+    /* Relaxed: pairs with client_log_begin_exit(), and publishes no data. */
+    return atomic_load_explicit(&log->is_exiting, memory_order_relaxed);
+}
+
+static bool
+is_silent(const struct client_log *log)
+{
+    /* Relaxed: pairs with set_callback(), and publishes no data. */
+    return atomic_load_explicit(&log->is_silent, memory_order_relaxed);
+}
+
 /* Returns false if standard error cannot take the message at present. */
 static bool
 emit(struct client_log *log, enum bus_log_level level, const char *message)
 {
     MUST_HOLD(&log->lock);
 
-    if (log->callback)
+    if (log->callback && !is_exiting(log))
         log->callback(log->context, level, message);
-    else if (!log->is_chosen && level <= BUS_LOG_WARNING)
+    else if (!is_silent(log) && level <= BUS_LOG_WARNING)
         return print_without_blocking(message);
     return true;
 }
@@ -105,9 +119,13 @@ emit_held(struct client_log *log, struct log_kind *kind, int64_t now_ms)
     kind->until_ms = now_ms + LOG_INTERVAL_MS;
     if (!emit(log, kind->level, message))
         return;
-    free(kind->text);
-    kind->text = NULL;
+
+    /* The exit may have interrupted malloc(). */
     kind->held = 0;
+    if (!is_exiting(log)) {
+        free(kind->text);
+        kind->text = NULL;
+    }
 }
 
 /* Makes the connection's thread call on_alarm() when the next message is due. */
@@ -261,6 +279,17 @@ client_log_fini(struct bus *bus)
     pthread_mutex_destroy(&bus->log.lock);
 }
 
+static void
+set_callback(struct client_log *log, bus_log_callback *callback, void *context)
+{
+    MUST_HOLD(&log->lock);
+
+    log->callback = callback;
+    log->context = context;
+    /* Relaxed: pairs with is_silent(). */
+    atomic_store_explicit(&log->is_silent, !callback, memory_order_relaxed);
+}
+
 void
 bus_on_log(struct bus *bus, bus_log_callback *callback, void *context)
 {
@@ -270,9 +299,7 @@ bus_on_log(struct bus *bus, bus_log_callback *callback, void *context)
     /* The messages that are held back belong to the previous receiver. */
     client_log_flush(bus);
     pthread_mutex_lock(&bus->log.lock);
-    bus->log.callback = callback;
-    bus->log.context = context;
-    bus->log.is_chosen = true;
+    set_callback(&bus->log, callback, context);
     pthread_mutex_unlock(&bus->log.lock);
 }
 
@@ -281,6 +308,39 @@ client_log_remove_callback(struct bus *bus)
 {
     client_log_flush(bus);
     pthread_mutex_lock(&bus->log.lock);
-    bus->log.callback = NULL;
+    if (bus->log.callback)
+        set_callback(&bus->log, NULL, NULL);
+    pthread_mutex_unlock(&bus->log.lock);
+}
+
+/* ---- the exit of the process ----------------------------------------------------------------- */
+
+void
+client_log_begin_exit(struct bus *bus)
+{
+    /* Relaxed: pairs with is_exiting(). */
+    atomic_store_explicit(&bus->log.is_exiting, true, memory_order_relaxed);
+}
+
+void
+client_log_at_exit(struct bus *bus, const char *format, ...)
+{
+    char text[MESSAGE_BYTES_MAX];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+
+    if (!is_silent(&bus->log))
+        (void)print_without_blocking(text);
+}
+
+void
+client_log_end_exit(struct bus *bus)
+{
+    if (pthread_mutex_trylock(&bus->log.lock) != 0)
+        return;
+    for (int i = 0; i < LOG_KINDS_MAX; i++)
+        emit_held(&bus->log, &bus->log.kinds[i], clock_mono_ms());
     pthread_mutex_unlock(&bus->log.lock);
 }

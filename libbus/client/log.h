@@ -40,7 +40,9 @@ struct client_log {
     pthread_mutex_t lock; /* for all fields, and held while the callback runs */
     bus_log_callback *callback;
     void *context;
-    bool is_chosen; /* the application has set or removed the callback */
+    _Atomic bool
+        is_silent; /* the application has removed the callback; may be read without the lock */
+    _Atomic bool is_exiting; /* see client_log_begin_exit(); needs no lock */
 
     char *outage_text; /* owned; the warning that is due at `outage_ms`, or NULL */
     int64_t outage_ms;
@@ -68,6 +70,19 @@ void client_log(struct bus *bus, enum bus_log_level level, const char *format, .
  * blocking are as for client_log().
  */
 void client_log_flush(struct bus *bus);
+
+/**
+ * Sends all later messages to standard error instead of the callback, whose context may be gone
+ * when the process exits. Like the next two functions, it may be called in a signal handler.
+ */
+void client_log_begin_exit(struct bus *bus);
+
+/** Prints an error unless the log is silenced. It bypasses the limit, and so needs no lock. */
+void client_log_at_exit(struct bus *bus, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/** Like client_log_flush(), but frees nothing, and does nothing if the log is in use. */
+void client_log_end_exit(struct bus *bus);
 
 /** Removes the callback, but unlike bus_on_log() keeps standard error if there was none. */
 void client_log_remove_callback(struct bus *bus);

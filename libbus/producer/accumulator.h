@@ -61,6 +61,13 @@ int writer_add_similar(struct partition_writer *writer, const struct bus_message
 void writer_send(struct partition_writer *writer);
 
 /**
+ * Like writer_send(), and queues an empty batch for any flush that the records so far still need.
+ * They are safe or have failed once the queue, as it is now, is complete. If `unflushed` is then
+ * above 0, the caller must have the log flushed; see flush_pool.h. Writer lock held.
+ */
+void writer_queue_flush(struct partition_writer *writer);
+
+/**
  * Like writer_send(), at the end of a call without linger, but may leave the batch open for more
  * records. That happens if the batch would only wait for earlier ones, as in Kafka's producer, or
  * if many delivery reports wait for a flush. The sender then sends the batch. Writer lock held.

@@ -142,6 +142,21 @@ producer_deliver(struct bus_producer *producer)
         err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }
 
+void
+delivery_set_paused(struct delivery_queue *queue, bool is_paused)
+{
+    /* Relaxed: producer->lock orders it before the work that the sender gets next. */
+    atomic_store_explicit(&queue->is_paused, is_paused, memory_order_relaxed);
+}
+
+void
+producer_deliver_in_background(struct bus_producer *producer)
+{
+    /* Relaxed: see delivery_set_paused(). */
+    if (!atomic_load_explicit(&producer->delivery.is_paused, memory_order_relaxed))
+        producer_deliver(producer);
+}
+
 int
 producer_await_buffer(struct bus_producer *producer)
 {

@@ -19,6 +19,7 @@ struct delivery_queue {
     struct producer_batch *completed; /* awaiting the callback; under producer->lock */
     _Atomic unsigned flags;           /* enum delivery_flag */
     _Atomic uintptr_t thread;         /* bias_thread_id() of the thread with the claim, or 0 */
+    _Atomic bool is_paused;           /* see delivery_set_paused() */
 };
 
 /**
@@ -40,6 +41,15 @@ bool delivery_is_in_callback(const struct bus_producer *producer);
 
 /** Runs the callbacks of completed batches, unless another thread is doing so. No lock held. */
 void producer_deliver(struct bus_producer *producer);
+
+/**
+ * Stops or resumes the callbacks on the sender thread. The exit stops them, because their context
+ * may be gone. A flush shows that the program still uses the producer, and needs them. Thread: any.
+ */
+void delivery_set_paused(struct delivery_queue *queue, bool is_paused);
+
+/** Like producer_deliver(), for the sender thread. Does nothing while the callbacks are paused. */
+void producer_deliver_in_background(struct bus_producer *producer);
 
 /**
  * Waits for free space in buffer.memory. Returns 0 or QUEUE_FULL. No lock held. Blocks: up to

@@ -34,6 +34,7 @@ writer_new(struct bus_topic *topic, int32_t partition)
     writer->limits.is_max_request_stale = true;
     writer->route.metadata_index = -1;
     writer->tick.tv_nsec = WINDOW_CLOSED;
+    atomic_init(&writer->round.lent_flush_end, NOT_LENT);
 
     biased_mutex_init(&writer->lock);
     pthread_mutex_init(&writer->flush.lock, NULL);

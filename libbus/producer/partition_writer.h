@@ -48,6 +48,7 @@ struct partition_writer {
     struct batch_template header;
     struct shm_window window;
     const uint8_t *last_end; /* where the short path stopped writing; only for prefetching */
+    uintptr_t last_thread;   /* that has called flush_track_send(); 0: the next send must */
     struct bus_topic *topic;
     int32_t partition;
     int32_t topic_partitions; /* as of `tick` */
@@ -74,6 +75,7 @@ struct partition_writer {
     bool has_builder;   /* `builder` is initialized */
     bool has_null_key;  /* a record in `builder` has no key */
     bool is_awaited;    /* the report of a record in `builder` must wait for the flush */
+    bool is_unchecked;  /* of a record in `builder`; see struct producer_batch */
     bool was_oversized; /* a batch has exceeded batch.size since writer_release_memory() */
     struct batch_builder builder;
     struct record_context *contexts; /* for the records in `builder` */
@@ -97,6 +99,7 @@ struct partition_writer {
     struct writer_flush flush;  /* has its own lock */
     struct writer_work work;    /* under producer->lock */
     struct flush_job flush_job; /* under producer->lock */
+    struct writer_round round;  /* under producer->lock */
 };
 
 /** Returns the settings of the writer's producer. */
@@ -132,6 +135,23 @@ static inline void
 writer_unlock(struct partition_writer *writer)
 {
     biased_mutex_unlock(&writer->lock);
+}
+
+/** Calls flush_track_send() if that is necessary, and returns like it. Writer lock held. */
+static inline int
+writer_track_send(struct partition_writer *writer)
+{
+    if (__builtin_expect(writer->last_thread == bias_thread_id(), 1))
+        return 0;
+    return flush_track_send(writer);
+}
+
+/** Returns true if only a flush would show the program that this message has failed. */
+static inline bool
+message_is_unchecked(const struct bus_producer *producer, const struct bus_message *message)
+{
+    bool has_report = producer->delivered && (message->opaque || !producer->callback_needs_opaque);
+    return !(message->flags & BUS_MESSAGE_SENDER_WAITS) && (!has_report || message->defers_flush);
 }
 
 /** Moves the sticky partition on after a batch, so that records without a key go elsewhere. */

@@ -16,6 +16,7 @@
 #include "record/batch_iter.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -40,6 +41,9 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
     batch->state = state;
     batch->base_offset = -1;
     batch->log_append_time_ms = -1;
+    /* Relaxed: see start_flush() in flush.c. */
+    batch->flush_count =
+        atomic_load_explicit(&writer->topic->producer->flushes.count, memory_order_relaxed);
 
     int64_t now_ns = producer_coarse_ns();
     if (writer->unsent == 0)
@@ -212,7 +216,9 @@ producer_batch_split(struct producer_batch *batch)
         .state = BATCH_WAITING,
         .records = halves[0].records,
         .deadline_ns = batch->deadline_ns,
+        .flush_count = batch->flush_count,
         .has_null_key = halves[0].has_null_key,
+        .is_unchecked = batch->is_unchecked,
         .defers_flush = batch->defers_flush,
         .is_split_off = true,
         .base_offset = -1,
@@ -255,6 +261,9 @@ producer_batch_complete(struct producer_batch *batch, int rc)
     batch->rc = rc;
     if (rc < 0) {
         writer_report_failure(batch->writer, batch->records, rc);
+        /* A batch without records stands for the flush of earlier ones. */
+        if (batch->is_unchecked || batch->records == 0)
+            producer_count_loss(batch->writer->topic->producer, rc);
         free(batch->error_text);
         batch->error_text = strdup(err_text());
         batch->base_offset = -1;
@@ -279,22 +288,33 @@ producer_batch_error_text(const struct producer_batch *batch)
     return batch->error_text ? batch->error_text : bus_err_text(batch->rc);
 }
 
-/* Keeps the first error since the last flush. producer->lock held. */
+/* Counts a failure for the flushes, and keeps the first error that none has returned. */
 static void
 keep_error(struct bus_producer *producer, int rc, const char *text)
 {
     MUST_HOLD(&producer->lock);
 
-    if (rc == 0 || producer->first_error != 0)
+    struct producer_flushes *flushes = &producer->flushes;
+    flushes->failures++;
+    if (flushes->is_error_new)
         return;
-    producer->first_error = rc;
-    memset(producer->first_error_text, 0, sizeof producer->first_error_text);
-    memcpy(producer->first_error_text, text, strnlen(text, sizeof producer->first_error_text - 1));
+
+    flushes->is_error_new = true;
+    flushes->error.rc = rc;
+    snprintf(flushes->error.text, sizeof flushes->error.text, "%s", text);
+}
+
+void
+producer_count_loss(struct bus_producer *producer, int rc)
+{
+    if (producer->round.delays_progress)
+        outputs_count_loss(producer->bus->outputs, rc);
 }
 
 void
 producer_record_error(struct bus_producer *producer, int rc)
 {
+    producer_count_loss(producer, rc);
     pthread_mutex_lock(&producer->lock);
     keep_error(producer, rc, err_text());
     pthread_mutex_unlock(&producer->lock);
@@ -357,8 +377,14 @@ writer_collect_batches(struct partition_writer *writer)
         /* An error goes either to the waiting thread or to the next bus_flush(). */
         if (batch->waiter)
             notify_waiter(batch);
-        else
-            keep_error(producer, batch->rc, batch->rc < 0 ? producer_batch_error_text(batch) : "");
+        else if (batch->rc < 0)
+            keep_error(producer, batch->rc, producer_batch_error_text(batch));
+
+        if (batch == writer->round.last_batch) {
+            writer->round.last_batch = NULL;
+            if (--producer->round.awaited_writers == 0)
+                sender_signal(producer);
+        }
 
         /* A batch with reports counts as delivered only after its callbacks have run. */
         if (batch->contexts || batch->reports_failure) {

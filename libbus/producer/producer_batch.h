@@ -76,11 +76,13 @@ struct producer_batch {
     int64_t deadline_ns;            /* delivery.timeout.ms */
     int64_t retry_ns;               /* earliest time of the next attempt */
     uint64_t bus_id;                /* of the only bus that may get it; see conn_bus_id() */
+    uint64_t flush_count;           /* of the flushes that had begun at its creation */
     int64_t flush_started_ns;       /* in BATCH_CONFIRMING */
     struct conn *conn;              /* on which it is in flight */
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
     bool defers_flush;              /* busd may acknowledge it before its flush */
+    bool is_unchecked;              /* neither a sender nor a callback would see a record fail */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool reports_failure;           /* is empty, and stands for records with `defers_flush` */
     bool is_in_doubt;               /* may already be in the log; only busd knows */
@@ -139,7 +141,10 @@ void producer_batch_free(struct producer_batch *batch);
 /** Moves completed batches from the head of the queue to delivery. Writer lock held. */
 void writer_collect_batches(struct partition_writer *writer);
 
-/** Records an error that belongs to no queued batch, for the next bus_flush() to return. */
+/** Records a failure of records that are in no queued batch, for bus_flush() and as a loss. */
 void producer_record_error(struct bus_producer *producer, int rc);
+
+/** Has the work for which unchecked records were produced run again; see client/outputs.h. */
+void producer_count_loss(struct bus_producer *producer, int rc);
 
 #endif

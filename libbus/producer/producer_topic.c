@@ -236,6 +236,8 @@ unlink_topic(struct bus_topic *topic)
         MUST(!writer->queue);
         if (writer->work.is_listed)
             DL_DELETE2(producer->sender.writers, writer, work.prev, work.next);
+        if (writer->round.is_dirty)
+            DL_DELETE2(producer->round.dirty, writer, round.prev, round.next);
         idempotence_retire(writer);
         writer_sum_counters(writer, &producer->released);
     }
@@ -266,15 +268,49 @@ topic_unpin(struct bus_topic *topic)
         topic_free(topic);
 }
 
+/* Pins and returns the topic after `topic`, or the first one after NULL. Unpins `topic`. */
+static struct bus_topic *
+pin_next_topic(struct bus_producer *producer, struct bus_topic *topic)
+{
+    pthread_mutex_lock(&producer->lock);
+    struct bus_topic *next = topic ? topic->next : producer->topics;
+    if (next)
+        next->pins++;
+    pthread_mutex_unlock(&producer->lock);
+
+    if (topic)
+        topic_unpin(topic);
+    return next;
+}
+
+int
+producer_visit_writers(struct bus_producer *producer,
+    int (*visit)(struct partition_writer *writer, void *context), void *context)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    int first = 0;
+    for (struct bus_topic *topic = NULL; (topic = pin_next_topic(producer, topic));) {
+        int32_t end = topic_writers_end(topic);
+        for (int32_t i = 0; i < end; i++) {
+            struct partition_writer *writer = topic_writer(topic, i);
+            int rc = writer ? visit(writer, context) : 0;
+            if (rc < 0 && first == 0) {
+                first = rc;
+                memcpy(text, err_text(), sizeof text);
+            }
+        }
+    }
+
+    return err_restore(first, text);
+}
+
 /* Hands the writer's remaining work to the sender. */
 static void
 finish_writer(struct partition_writer *writer)
 {
-    writer_send(writer);
-    broker_flush_request(writer);
-    if (!flush_pool_needs_batch(writer))
+    writer_queue_flush(writer);
+    if (writer->unflushed == 0)
         return;
-    flush_pool_add_batch(writer);
     sender_wake(writer, 0);
     (void)sender_start(writer->topic->producer); /* topic_unpin() tries again */
 }

@@ -20,4 +20,11 @@ void topic_keep_open(struct bus_topic *topic);
  */
 void topic_unpin(struct bus_topic *topic);
 
+/**
+ * Calls `visit` for every writer, with its topic pinned, even if some calls fail. Returns the first
+ * error. No lock held.
+ */
+int producer_visit_writers(struct bus_producer *producer,
+    int (*visit)(struct partition_writer *writer, void *context), void *context);
+
 #endif

@@ -154,6 +154,8 @@ queue_in_doubt(struct partition_writer *writer, const struct bus_message *messag
         &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
 
     int rc = sender_start(writer->topic->producer);
+    if (rc == 0 && !waiter)
+        rc = writer_track_send(writer);
     if (rc < 0)
         return rc;
 
@@ -178,6 +180,7 @@ queue_in_doubt(struct partition_writer *writer, const struct bus_message *messag
     producer_batch_set_bytes(batch, bytes, plain.size);
     batch->records = 1;
     batch->has_null_key = !message->key;
+    batch->is_unchecked = !waiter && message_is_unchecked(writer->topic->producer, message);
     batch->timestamp_ms = writer->header.ts;
     batch->waiter = waiter;
 
@@ -296,6 +299,10 @@ window_accepts(struct partition_writer *writer, const struct bus_message *messag
     /* If the caller or the callback waits for a flush of this record, the general path writes it
      * with pwrite() and arranges that flush. */
     if (is_awaited && UNLIKELY(window->is_flushed))
+        return false;
+
+    /* A record that needs no flush is safe at once, so nothing has to wait for it later. */
+    if (window->is_flushed && UNLIKELY(writer_track_send(writer) < 0))
         return false;
 
     if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)))
@@ -452,10 +459,9 @@ static inline int
 choose_partition(struct bus_topic *topic, const struct bus_message *message, bool is_async)
 {
     const struct bus_producer *producer = topic->producer;
-    static_assert(sizeof message->reserved == 2 * sizeof(uint64_t), "all words are checked");
+    static_assert(sizeof message->reserved == sizeof(uint64_t), "all words are checked");
     /* Both cases are errors, which send_choose_partition() reports. */
-    if (UNLIKELY(fork_is_inherited(producer->fork_depth) ||
-                 (message->reserved[0] | message->reserved[1]) != 0))
+    if (UNLIKELY(fork_is_inherited(producer->fork_depth) || send_unknown_bits(message) != 0))
         return send_choose_partition(topic, message);
 
     /* Relaxed, both: they publish no other data. */

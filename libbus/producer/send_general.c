@@ -47,7 +47,7 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
 {
     if (fork_is_inherited(topic->producer->fork_depth))
         return fork_error();
-    int rc = CHECK_RESERVED(message);
+    int rc = check_reserved(&(uint64_t){send_unknown_bits(message)}, 1);
     if (rc < 0)
         return rc;
 
@@ -513,7 +513,9 @@ send_general(struct bus_topic *topic, int32_t partition, const struct bus_messag
     writer_send(writer); /* preserve the order of earlier records */
     slow.done = false;
     waiter = &slow;
-    rc = writer_add_record(writer, message, timestamp_ms);
+    struct bus_message awaited = *message;
+    awaited.flags |= BUS_MESSAGE_SENDER_WAITS;
+    rc = writer_add_record(writer, &awaited, timestamp_ms);
     if (rc == 0)
         rc = writer_send_with_waiter(writer, waiter, &result);
     bool flush = rc == 0 && writer_must_flush(writer);

@@ -6,6 +6,13 @@
 
 #include "producer/partition_writer.h"
 
+/** Returns 0 unless the message uses a flag or a field of a later version. */
+static inline uint64_t
+send_unknown_bits(const struct bus_message *message)
+{
+    return (message->flags & ~(uint64_t)BUS_MESSAGE_SENDER_WAITS) | message->reserved[0];
+}
+
 /**
  * Returns the partition for a message, or a negative error. Every send calls it before taking a
  * lock, so it also rejects a handle that a forked child inherited. Thread: any. Blocks: only to

@@ -6,6 +6,7 @@
 #include "base/backoff.h"
 #include "consumer/consumer.h"
 #include "process/fork.h"
+#include "producer/producer.h"
 #include "table/follow.h"
 #include "text/topic_name.h"
 
@@ -38,8 +39,10 @@ open_clients(struct bus_table *table, struct bus *bus, const struct bus_config *
         rc = bus_consumer_open(bus, own, &table->consumer);
     if (rc == 0)
         rc = bus_producer_open(bus, own, &table->producer);
-    if (rc == 0)
+    if (rc == 0) {
         bus_producer_on_delivery(table->producer, table_on_delivery, table);
+        table->producer->callback_needs_opaque = true;
+    }
 
     bus_config_free(&own);
     return rc;

@@ -38,7 +38,7 @@ table_on_delivery(void *context, void *opaque, const struct bus_delivery *delive
     if (delivery->error == 0)
         record_own_write(table, delivery);
 
-    if (opaque && table->on_delivery)
+    if (opaque)
         table->on_delivery(table->delivery_context, opaque, delivery);
 }
 
@@ -100,7 +100,8 @@ write_message(struct bus_table *table, const struct bus_message *from, enum writ
         .key_size = from->key_size,
         .value = from->value,
         .value_size = from->value_size,
-        .opaque = from->opaque};
+        .opaque = table->on_delivery ? from->opaque : NULL,
+        .flags = from->flags};
     struct bus_topic *topic;
     rc = open_topic(table, message.no_wait, &topic);
     if (rc == 0 && mode == WAIT_FOR_ACK)

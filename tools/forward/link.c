@@ -79,6 +79,10 @@ link_open_producer(
         rc = bus_producer_open(link->bus, config, producer);
     bus_config_free(&config);
 
+    /* A link flushes before it stores its position, and repeats what it has not flushed. */
+    if (rc == 0)
+        bus_producer_exempt(*producer, BUS_EXEMPT_FROM_PROGRESS | BUS_EXEMPT_FROM_EXIT);
+
     if (rc == 0 && link->is_exactly_once && (rc = bus_transaction_init(*producer, timeout_ms)) < 0)
         bus_producer_close(producer, 0);
     return rc;

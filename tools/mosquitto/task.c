@@ -197,6 +197,11 @@ task_open_producer(struct task *task, struct bus_producer **producer)
     int rc = make_config(settings, &config);
     if (rc == 0)
         rc = bus_producer_open(task->bus, config, producer);
+
+    /* The links are independent. A topic that cannot be written must not stop the commits of the
+     * others, nor delay the end of Mosquitto after the plug-in's own wait. */
+    if (rc == 0)
+        bus_producer_exempt(*producer, BUS_EXEMPT_FROM_PROGRESS | BUS_EXEMPT_FROM_EXIT);
     bus_config_free(&config);
     return rc;
 }

@@ -152,3 +152,4 @@ class ErrorCode(enum.IntEnum):
     INTERRUPTED = 1022
     WOULD_BLOCK = 1023
     IN_DOUBT = 1024
+    OUTPUT_LOST = 1025

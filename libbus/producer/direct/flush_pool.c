@@ -52,6 +52,13 @@ complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t n
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
         if (batch->state != BATCH_APPENDED || batch->base_offset + batch->records > end)
             continue;
+
+        /* The result of a flush is reported only once. The offset would also be meaningless in a
+         * recreated log. */
+        if (batch->records == 0 && batch->base_offset == writer->flush_end &&
+            rc != -BUS_ERR_TIMED_OUT)
+            writer->flush_end = 0;
+
         if (rc != -BUS_ERR_TIMED_OUT)
             producer_batch_complete(batch, rc);
         else if (batch->deadline_ns <= now_ns)
@@ -60,9 +67,9 @@ complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t n
 }
 
 void
-flush_pool_run(struct partition_writer *writer)
+flush_pool_run(struct partition_writer *writer, int64_t deadline_ns)
 {
-    int64_t until_ns = clock_mono_ns() + FLUSH_SLICE_MS * NS_PER_MS;
+    int64_t until_ns = min_i64(clock_mono_ns() + FLUSH_SLICE_MS * NS_PER_MS, deadline_ns);
     writer_lock(writer);
     struct flush_target target = find_flush_target(writer);
     int64_t uncommitted_end = replicated_ack_flush_target(writer);
@@ -114,22 +121,27 @@ flush_pool_end(const struct partition_writer *writer)
     return max_i64(writer->flush_end, writer->deferred_end);
 }
 
+/* Returns true if the records below `end` still need their flush. */
 static bool
-is_durable(const struct partition_writer *writer, int64_t end)
+lacks_flush(const struct partition_writer *writer, int64_t end)
 {
-    return writer->attachment.mapped && shm_durable_offset(&writer->attachment.mapping) >= end;
-}
-
-bool
-flush_pool_owes_report(const struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    if (writer->deferred_end == 0 || is_durable(writer, writer->deferred_end))
-        return false;
+    const struct attachment *attachment = &writer->attachment;
+    if (end == 0 || !attachment->mapped)
+        return end > 0;
 
     /* Deleting the topic would have removed the records even after their flush. */
-    return !writer->attachment.mapped || !attachment_is_deleted(&writer->attachment);
+    return shm_durable_offset(&attachment->mapping) < end && !attachment_is_deleted(attachment);
+}
+
+/*
+ * Returns true if records with `defers_flush` were reported and are not flushed yet, so that the
+ * callback must learn of a failed flush.
+ */
+static bool
+owes_report(const struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    return lacks_flush(writer, writer->deferred_end);
 }
 
 bool
@@ -137,10 +149,13 @@ flush_pool_needs_batch(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
+    /* A batch with records would cause the flush of the earlier ones too, but its failure may go
+     * only to a bus_send() that waits for it. So only an empty batch can stand for them. */
     int64_t end = writer->flush_end;
-    /* An appended batch that reaches `end` already causes the flush of all earlier records. */
-    return flush_pool_owes_report(writer) ||
-           (end > find_flush_target(writer).end && !is_durable(writer, end));
+    const struct producer_batch *last = writer->queue ? writer->queue->prev : NULL;
+    bool is_queued =
+        last && last->records == 0 && last->state == BATCH_APPENDED && last->base_offset == end;
+    return owes_report(writer) || (!is_queued && lacks_flush(writer, end));
 }
 
 void
@@ -148,17 +163,22 @@ flush_pool_add_batch(struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
+    if (!flush_pool_needs_batch(writer)) {
+        /* The offset would be meaningless in a recreated log. */
+        if (!lacks_flush(writer, flush_pool_end(writer)))
+            writer->flush_end = writer->deferred_end = 0;
+        return;
+    }
+
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (!batch) {
         producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
         return;
     }
 
-    batch->reports_failure = flush_pool_owes_report(writer);
+    batch->reports_failure = owes_report(writer);
     producer_batch_appended(batch,
         &(struct append_result){.base_offset = flush_pool_end(writer), .log_append_time_ms = -1});
-
-    /* Do not clear flush_end: a concurrent bus_flush() may have counted only earlier batches. */
     writer->deferred_end = 0;
 }
 
@@ -187,7 +207,7 @@ run_next_job(struct bus_producer *producer)
 
     if (!pool->is_stopping) {
         pthread_mutex_unlock(&producer->lock);
-        flush_pool_run(writer);
+        flush_pool_run(writer, NEVER_NS);
         pthread_mutex_lock(&producer->lock);
     }
 
@@ -258,6 +278,16 @@ flush_pool_submit(struct partition_writer *writer)
     if (writer->flush_job.state == FLUSH_JOB_RUNNING)
         writer->flush_job.state = FLUSH_JOB_REPEATS;
     bool has_job = writer->flush_job.state != FLUSH_JOB_NONE || add_job(producer, writer);
+    pthread_mutex_unlock(&producer->lock);
+    return has_job;
+}
+
+bool
+flush_pool_has_job(const struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    bool has_job = writer->flush_job.state != FLUSH_JOB_NONE;
     pthread_mutex_unlock(&producer->lock);
     return has_job;
 }

@@ -43,24 +43,22 @@ struct flush_job {
  */
 bool flush_pool_submit(struct partition_writer *writer);
 
+/** Returns true if a thread of the pool flushes the writer, or is going to. Writer lock held. */
+bool flush_pool_has_job(const struct partition_writer *writer);
+
 /**
  * Flushes the writer's appended and uncommitted batches, and completes those that need nothing
- * else. The sender calls their callbacks. No lock held. Blocks: for the disk.
+ * else. The sender calls their callbacks. No lock held. Blocks: for the disk; waits for another
+ * thread's flush for a time slice, but not beyond `deadline_ns`.
  */
-void flush_pool_run(struct partition_writer *writer);
+void flush_pool_run(struct partition_writer *writer, int64_t deadline_ns);
 
 /**
- * Queues an empty batch for the records that await the flush in bus_flush(), since no batch stands
- * for them without a callback or with `defers_flush`. Writer lock held; the caller then has the
- * batch flushed.
+ * Queues an empty batch for the records that still await their flush, if there are any, since no
+ * batch stands for them without a callback or with `defers_flush`. Writer lock held; the caller
+ * then has the batch flushed.
  */
 void flush_pool_add_batch(struct partition_writer *writer);
-
-/**
- * Returns true if records with `defers_flush` were reported and are not flushed yet, so that the
- * callback must learn of a failed flush. Writer lock held.
- */
-bool flush_pool_owes_report(const struct partition_writer *writer);
 
 /** Returns true if flush_pool_add_batch() has work to do. Writer lock held. */
 bool flush_pool_needs_batch(const struct partition_writer *writer);

@@ -218,6 +218,8 @@ begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_reco
         rc = allocate_loan(state);
         if (rc < 0 || !state->direct)
             writer_unlock(state->writer);
+        else
+            round_begin_loan(state->writer);
     }
     if (rc < 0) {
         free(state);
@@ -291,6 +293,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         writer_report_failure(writer, 1, rc);
     }
     bool flush = rc == 0 && writer_must_flush(writer);
+    round_end_loan(writer);
     writer_unlock(writer);
 
     *delivery = (struct bus_delivery){.partition = writer->partition,
@@ -414,6 +417,7 @@ bus_loan_abort(struct bus_loan *loan)
 
     if (state->direct) {
         shm_loan_abort(&state->writer->attachment.mapping, &state->reservation);
+        round_end_loan(state->writer);
         writer_unlock(state->writer);
     } else {
         free(state->bytes);

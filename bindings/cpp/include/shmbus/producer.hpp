@@ -649,8 +649,9 @@ public:
     }
 
     /**
-     * Waits until all earlier records are acknowledged or have failed. Throws BUS_ERR_TIMED_OUT,
-     * the first delivery error since the previous flush, or an exception of the DeliveryCallback.
+     * Waits until all earlier records are acknowledged or have failed. Throws BUS_ERR_TIMED_OUT, a
+     * delivery error, or an exception of the DeliveryCallback. If threads share the producer, the
+     * error may be another thread's, but a success means that this thread's records are safe.
      */
     void flush(Timeout timeout = forever) const
     {

@@ -51,8 +51,11 @@ pub const BUS_JOB_DELAYED: bus_job_state = 2;
 pub const BUS_JOB_WAITING: bus_job_state = 4;
 pub const BUS_JOB_SCHEDULED: bus_job_state = 8;
 pub const BUS_JOB_DEAD: bus_job_state = 16;
+pub const BUS_MESSAGE_SENDER_WAITS: c_int = 1;
 pub const BUS_LOAN_ALIGNMENT: c_int = 16;
 pub const BUS_JOB_ID_BYTES: c_int = 256;
+pub const BUS_EXEMPT_FROM_PROGRESS: bus_exemption = 1;
+pub const BUS_EXEMPT_FROM_EXIT: bus_exemption = 2;
 pub const BUS_ACL_CLUSTER_NAME: &[u8] = b"kafka-cluster\0";
 pub const BUS_ACL_KEEP_DEFAULTS: &[u8] = b"Users:keep-defaults\0";
 pub const BUS_SCRAM_SHA_256: bus_mechanism = 1;
@@ -226,6 +229,7 @@ pub const BUS_ERR_UNUSABLE_STATE: bus_err = 1021;
 pub const BUS_ERR_INTERRUPTED: bus_err = 1022;
 pub const BUS_ERR_WOULD_BLOCK: bus_err = 1023;
 pub const BUS_ERR_IN_DOUBT: bus_err = 1024;
+pub const BUS_ERR_OUTPUT_LOST: bus_err = 1025;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
@@ -243,6 +247,7 @@ pub type bus_err = c_int;
 pub type bus_job_state = c_int;
 pub type bus_delivery_callback = Option<unsafe extern "C" fn(context: *mut c_void, opaque: *mut c_void, delivery: *const bus_delivery)>;
 pub type bus_partitioner = Option<unsafe extern "C" fn(context: *mut c_void, topic: *const c_char, partitions: i32, key: *const c_void, key_size: usize) -> i32>;
+pub type bus_exemption = c_int;
 pub type bus_mechanism = c_int;
 pub type bus_acl_resource = c_int;
 pub type bus_acl_pattern = c_int;
@@ -638,7 +643,8 @@ pub struct bus_message {
     pub headers: *const bus_header,
     pub header_count: usize,
     pub opaque: *mut c_void,
-    pub reserved: [u64; 2],
+    pub flags: u64,
+    pub reserved: [u64; 1],
 }
 zero_default!(bus_message);
 
@@ -914,6 +920,7 @@ extern "C" {
     pub fn bus_lock_token(lock: *const bus_lock) -> i64;
     pub fn bus_lock_release(lock: *mut *mut bus_lock, timeout_ms: c_int) -> c_int;
     pub fn bus_producer_open(bus: *mut bus, config: *const bus_config, producer: *mut *mut bus_producer) -> c_int;
+    pub fn bus_producer_exempt(producer: *mut bus_producer, exemptions: c_uint);
     pub fn bus_producer_close(producer: *mut *mut bus_producer, timeout_ms: c_int) -> c_int;
     pub fn bus_producer_on_delivery(producer: *mut bus_producer, callback: bus_delivery_callback, context: *mut c_void);
     pub fn bus_producer_set_partitioner(producer: *mut bus_producer, partitioner: bus_partitioner, context: *mut c_void);
@@ -925,6 +932,7 @@ extern "C" {
     pub fn bus_send_many(topic: *mut bus_topic, messages: *const bus_message, count: c_int) -> c_int;
     pub fn bus_send(topic: *mut bus_topic, message: *const bus_message, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_flush(producer: *mut bus_producer, timeout_ms: c_int) -> c_int;
+    pub fn bus_flush_step(producer: *mut bus_producer, flush: *mut u64, timeout_ms: c_int) -> c_int;
     pub fn bus_producer_get_counters(producer: *mut bus_producer, counters: *mut bus_producer_counters);
     pub fn bus_loan_begin(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
     pub fn bus_loan_commit(loan: *mut bus_loan, delivery: *mut bus_delivery) -> c_int;

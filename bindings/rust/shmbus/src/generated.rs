@@ -292,4 +292,6 @@ impl ErrorCode {
     pub const WOULD_BLOCK: Self = Self(sys::BUS_ERR_WOULD_BLOCK);
     /// `the write may or may not have taken effect`
     pub const IN_DOUBT: Self = Self(sys::BUS_ERR_IN_DOUBT);
+    /// `records that the process has produced for this work have failed`
+    pub const OUTPUT_LOST: Self = Self(sys::BUS_ERR_OUTPUT_LOST);
 }

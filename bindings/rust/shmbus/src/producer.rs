@@ -248,7 +248,8 @@ impl Producer {
     }
 
     /// Waits until all earlier records are acknowledged or have failed. `None` is no time limit.
-    /// Fails with [`ErrorCode::TIMED_OUT`] or the first delivery error since the previous flush.
+    /// Fails with [`ErrorCode::TIMED_OUT`] or a delivery error. If threads share the producer, that
+    /// may be another thread's, but a success means that this thread's records are safe.
     pub fn flush(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
         let timeout = timeout_ms(timeout.into());
         let shared = self.shared()?;
