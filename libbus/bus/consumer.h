@@ -458,13 +458,18 @@ int bus_unsubscribe(struct bus_consumer *consumer);
  * Fails with INVALID_CONFIG unless `enable.auto.commit` was set for the consumer or its connection.
  * Set it to false if only the program's commits may count; with true, automatic commits continue.
  *
+ * Like every commit, it first waits until the earlier records of this process with acks=all are
+ * safe; see bus_producer_open(). If some have failed since the consumer's uncommitted records were
+ * polled, it fails with OUTPUT_LOST, and the next poll returns to the last commit.
+ *
  * Fails with REBALANCE_IN_PROGRESS (the member's epoch was stale: poll, then commit again); with
  * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); with TIMED_OUT (the commit may
  * still take effect); with DAEMON_UNAVAILABLE; or with another error from busd.
  *
  * For a worker, it instead waits until all acknowledgements are on stable storage, so that accepted
  * records are never delivered again. It fails if any since the last call has failed or may be lost:
- * with INVALID_RECORD_STATE if a lock had ended, or with the error that ended the session.
+ * with INVALID_RECORD_STATE if a lock had ended, with OUTPUT_LOST if an accepted job is retried, or
+ * with the error that ended the session.
  *
  * Thread: owner. Blocks: up to `timeout_ms` or, if that is -1, `request.timeout.ms`.
  */
@@ -496,6 +501,7 @@ typedef void bus_commit_callback(void *context, struct bus_consumer *consumer, i
  * with the result. A failed commit is not retried, because the next commit supersedes it.
  * In a cluster, however, a commit that does not reach the coordinator is sent again by later polls,
  * in order and for up to `request.timeout.ms`. The first commit also waits for the next poll.
+ * A commit that must wait for earlier records is sent by a later poll, commit or close.
  *
  * Fails with QUEUE_FULL if 1000 commits are in flight, DAEMON_UNAVAILABLE, or any error of
  * bus_commit_offsets(); the callback is not called in these cases. Thread: owner. Blocks: no.
@@ -578,6 +584,10 @@ enum bus_ack_type {
  * Acknowledges a record of a worker. `record` may be a copy, and its bytes need not be valid any
  * more. The acknowledgement is sent with the next poll or within 10 ms, and is stored soon after;
  * bus_commit_sync() waits for that.
+ *
+ * An acceptance is sent only when the earlier records of this process with acks=all are safe, which
+ * can take 100 ms longer than their flush; see bus_producer_open(). If some have failed while the
+ * job ran, it is retried instead.
  *
  * Fails with INVALID_RECORD_STATE if the record's lock has ended or it was accepted, released or
  * rejected before; with WRONG_STATE if the consumer is not a worker; or with INVALID_ARGUMENT.

@@ -80,9 +80,16 @@ int64_t bus_lock_token(const struct bus_lock *lock);
  * busd cannot be reached in time, the lock becomes free after its ttl, which is not an error. In a
  * forked child, the call only clears the pointer.
  *
- * Returns 0, or fails with FENCED_MEMBER_EPOCH if the lock was lost; bus_error() then says why.
- * Thread: owner, and no other call may be in progress. Blocks: up to `timeout_ms` or the ttl,
- * whichever is shorter, after an attempt to reach busd that is in progress.
+ * The call first waits until the earlier records of this process with acks=all are safe, so that
+ * the next holder finds them; see bus_producer_open(). It fails with TIMED_OUT if they are not safe
+ * in time, and with OUTPUT_LOST if some have failed while the lock was held. The lock is given up
+ * in any case.
+ *
+ * Returns 0, or fails in those ways, or with FENCED_MEMBER_EPOCH if the lock was lost; bus_error()
+ * then says why. Thread: owner, and no other call may be in progress. Blocks: up to `timeout_ms` or
+ * the ttl, whichever is shorter, after an attempt to reach busd that is in progress. With -1, it
+ * waits up to the ttl for the records, but for an absent busd at most bus_grace_ms(), and then up
+ * to 2 s for the release itself.
  */
 int bus_lock_release(struct bus_lock **lock, int timeout_ms);
 

@@ -8,8 +8,9 @@
  *        |              |                  |
  *        +--------------+------------------+   it, or an earlier one, has missed the coordinator
  *
- * Only in a cluster can a commit be unsent. Commits become final and complete in call order. See
- * "consumers in a cluster" in docs/design/libbus.md.
+ * A commit is unsent while the earlier records of the process are not safe, and in a cluster while
+ * the coordinator is unknown. Commits become final and complete in call order. See "consumers in a
+ * cluster" and "output before progress" in docs/design/libbus.md.
  */
 #include "consumer/commit.h"
 
@@ -18,6 +19,7 @@
 #include "base/err.h"
 #include "base/err_class.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "client/bus.h"
 #include "client/router.h"
 #include "consumer/commit_filter.h"
@@ -53,6 +55,8 @@ struct commit {
     struct conn *conn; /* borrowed: on which `call` was started; NULL if there is no call */
     uint64_t call;
     uint64_t bus_id;           /* of the only bus that may get it; see conn_bus_id() */
+    uint64_t mark;             /* it is unsent until this is reached; 0: none */
+    uint64_t losses;           /* it fails if outputs_losses() differs from this */
     int64_t deadline_ns;       /* it is not sent again after this time */
     bool is_final;             /* the result will not change */
     bus_commit_callback *done; /* may be NULL */
@@ -69,6 +73,83 @@ struct commit {
 };
 
 static void await_queue(struct bus_consumer *consumer, int64_t deadline_ns);
+
+/* ---- output before progress ------------------------------------------------------------------ */
+
+static void
+wake_consumer(void *context)
+{
+    struct bus_consumer *consumer = context;
+    wait_word_wake(&consumer->group_word);
+}
+
+void
+commit_queue_init(struct bus_consumer *consumer)
+{
+    consumer->commits = (struct commit_queue){.outputs = consumer->bus->outputs,
+        .watcher = {.notify = wake_consumer, .context = consumer},
+        .losses = outputs_losses(consumer->bus->outputs)};
+}
+
+void
+commit_queue_fini(struct bus_consumer *consumer)
+{
+    outputs_unwatch(consumer->commits.outputs, &consumer->commits.watcher);
+}
+
+/* The progress of a server is its reply, which has left before the commit. */
+static bool
+waits_for_outputs(const struct bus_consumer *consumer)
+{
+    return !consumer->filters;
+}
+
+/* Forgets the losses so far if the consumer has no uncommitted record that they could concern. */
+static void
+skip_unrelated_losses(struct bus_consumer *consumer)
+{
+    uint64_t losses = outputs_losses(consumer->commits.outputs);
+    if (losses == consumer->commits.losses)
+        return;
+
+    for (size_t i = 0; i < consumer->count; i++)
+        if (rewind_has_records(consumer, consumer->readers[i]))
+            return;
+    consumer->commits.losses = losses;
+    consumer->commits.must_rewind = false;
+}
+
+/* Fails a commit, whose mark is reached, if records have been lost since the count was `losses`. */
+static int
+check_losses(struct bus_consumer *consumer, uint64_t losses)
+{
+    struct commit_queue *commits = &consumer->commits;
+    if (!waits_for_outputs(consumer) || losses == outputs_losses(commits->outputs))
+        return 0;
+
+    /* A commit from before the last rewind needs no second one. The notification makes a consumer
+     * without a group's other work take the full path of the poll. */
+    if (losses == commits->losses) {
+        commits->must_rewind = true;
+        wake_consumer(consumer);
+    }
+    return err_set(BUS_ERR_OUTPUT_LOST,
+        "group %s: records that this process has produced have failed, so the consumer returns to "
+        "its last commit: poll, and handle the records again",
+        consumer->settings.group_id);
+}
+
+/*
+ * Only a commit that has failed shows that the program relies on commits. The wait for it also
+ * keeps a member from repeating its records in a tight loop while the disk is full.
+ */
+void
+commit_repeat_lost_work(struct bus_consumer *consumer)
+{
+    if (consumer->commits.must_rewind)
+        rewind_readers(consumer);
+    skip_unrelated_losses(consumer);
+}
 
 /* ---- the request ----------------------------------------------------------------------------- */
 
@@ -310,6 +391,25 @@ commit_log_async_failure(struct bus_consumer *consumer, int rc)
         commit_log_failure(consumer, rc);
 }
 
+/*
+ * Makes the readers return no further than to a commit that has succeeded while a later one is in
+ * flight. A program that commits after each record always has a later one.
+ */
+static void
+record_overtaken_commit(const struct commit *commit)
+{
+    struct bus_consumer *consumer = commit->consumer;
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct partition_reader *reader = consumer->readers[i];
+        struct bus_assignment key = {.topic = reader->topic, .partition = reader->partition};
+        const struct bus_assignment *found =
+            bsearch(&key, commit->offsets, commit->count, sizeof key, compare_assignments);
+        bool is_overtaken = found && reader->sent >= 0 && reader->commit_seq > commit->seq;
+        if (is_overtaken && found->offset <= reader->position)
+            reader->rewind_offset = max_i64(reader->rewind_offset, found->offset);
+    }
+}
+
 /* ---- synchronous commits --------------------------------------------------------------------- */
 
 /* Sorts `list`, commits it, and waits for the result. `flags` are those of conn_call(). */
@@ -322,15 +422,26 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     if (count == 0)
         return 0;
 
-    /* An asynchronous commit that has missed the coordinator is sent again. It would then overwrite
-     * the newer offsets of this one, so let the queue finish first. */
-    if (router_is_cluster(consumer->bus))
+    const char *group = consumer->settings.group_id;
+    skip_unrelated_losses(consumer);
+    int rc =
+        waits_for_outputs(consumer) ? outputs_await(consumer->commits.outputs, deadline_ns) : 0;
+
+    /* An asynchronous commit that is unsent, or has missed the coordinator, would later overwrite
+     * the newer offsets of this one. So let the queue finish first. */
+    if (router_is_cluster(consumer->bus) || consumer->commits.retry_ns != 0)
         await_queue(consumer, deadline_ns);
 
-    const char *group = consumer->settings.group_id;
+    rc = rc < 0 ? err_prefix(outputs_timeout_error(), "group %s", group)
+                : check_losses(consumer, consumer->commits.losses);
+    if (rc < 0) {
+        counter_add(&consumer->counters.failed_commits, 1);
+        return rc;
+    }
+
     struct routed_call call = {
         API_OFFSET_COMMIT, &commit_req.request, flags | CONN_RETRY, response_error};
-    int rc = commit_request_init(&commit_req, consumer, list, count);
+    rc = commit_request_init(&commit_req, consumer, list, count);
     uint64_t seq = record_sent(consumer, list, count);
 
     if (rc == 0)
@@ -555,30 +666,66 @@ check_results(struct commit_queue *commits)
     }
 
     commits->conn = NULL;
+    commits->mark = 0;
     commits->retry_ns = clock_mono_ns() + settings_retry_ns(&first->consumer->settings);
     return first;
 }
 
-/* Sends the unsent commits in order, after finding the coordinator if necessary. */
+/* Makes the unsent commits due when the first one's mark is reached, or at its deadline. */
+static void
+await_mark(struct commit_queue *commits, const struct commit *first)
+{
+    commits->mark = first->mark;
+    commits->retry_ns = first->deadline_ns;
+}
+
+static int
+find_coordinator(struct bus_consumer *consumer)
+{
+    struct commit_queue *commits = &consumer->commits;
+    if (!router_is_cluster(consumer->bus))
+        commits->conn = consumer->bus->conn;
+    if (commits->conn)
+        return 0;
+
+    const char *group = consumer->settings.group_id;
+    int32_t node;
+    int rc =
+        router_find_coordinator(consumer->bus, group, reader_deadline_ns(consumer->bus), &node);
+    if (rc == 0)
+        rc = router_conn(consumer->bus, node, &commits->conn);
+    return err_prefix(rc, "group %s", group);
+}
+
+/* Sends the unsent commits in order, up to the first whose mark is not reached. */
 static void
 send_unsent(struct bus_consumer *consumer)
 {
     struct commit_queue *commits = &consumer->commits;
-    const char *group = consumer->settings.group_id;
-    int32_t node;
-    int rc = 0;
-    if (!commits->conn) {
-        rc =
-            router_find_coordinator(consumer->bus, group, reader_deadline_ns(consumer->bus), &node);
-        rc = err_prefix(
-            rc < 0 ? rc : router_conn(consumer->bus, node, &commits->conn), "group %s", group);
-    }
+    commits->retry_ns = 0;
+    commits->mark = 0;
 
     /* After one failure, `rc` stays negative, so that no later commit overtakes the failed one. */
-    commits->retry_ns = 0;
+    int rc = find_coordinator(consumer);
     for (struct commit *commit = commits->first; commit; commit = commit->next) {
         if (commit->conn || has_response(commit))
             continue;
+
+        if (rc == 0 && !outputs_reached(commits->outputs, commit->mark)) {
+            if (clock_mono_ns() < commit->deadline_ns) {
+                await_mark(commits, commit);
+                return;
+            }
+            on_response(commit, outputs_timeout_error(), NULL);
+            continue;
+        }
+
+        /* A later commit may have been made after the rewind, and need not fail with this one. */
+        if (rc == 0 && check_losses(consumer, commit->losses) < 0) {
+            on_response(commit, -BUS_ERR_OUTPUT_LOST, NULL);
+            continue;
+        }
+
         if (rc == 0)
             rc = send_commit(commit, commits->conn);
         if (rc < 0 && will_retry(commit, rc))
@@ -610,6 +757,8 @@ await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
     struct wait_set set;
     wait_init(&set);
     wait_add_word(&set, &consumer->group_word);
+    if (consumer->commits.retry_ns != 0)
+        outputs_expedite(consumer->commits.outputs);
 
     for (;;) {
         wait_begin(&set);
@@ -634,26 +783,59 @@ await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
     consumer->commits.retry_ns = 0;
 }
 
-/* Builds the request and sends it. In a cluster, it may leave the sending to the next poll. */
+/* Returns true if a commit can be sent without a lookup of the coordinator, which would block. */
+static bool
+knows_coordinator(const struct bus_consumer *consumer)
+{
+    return !router_is_cluster(consumer->bus) || consumer->commits.conn;
+}
+
+/* Sends a new commit before which none is unsent, or leaves that to a later poll. */
+static int
+send_or_postpone(struct commit *commit)
+{
+    struct bus_consumer *consumer = commit->consumer;
+    struct commit_queue *commits = &consumer->commits;
+    if (commit->mark != 0) {
+        await_mark(commits, commit);
+        return 0;
+    }
+
+    /* A failure here would be returned, but a program may check only its callback. */
+    bool has_losses = check_losses(consumer, commit->losses) < 0;
+    if (!has_losses && !router_is_cluster(consumer->bus))
+        return send_commit(commit, consumer->bus->conn);
+
+    /* In a cluster, the coordinator may be unknown or unreachable, and a lookup would block. */
+    if (has_losses || !commits->conn || send_commit(commit, commits->conn) < 0) {
+        commits->retry_ns = clock_mono_ns();
+        wake_consumer(consumer);
+    }
+    return 0;
+}
+
+/* Builds the request, and sends it if possible. */
 static int
 start_commit(struct commit *commit)
 {
     struct bus_consumer *consumer = commit->consumer;
     struct commit_queue *commits = &consumer->commits;
+    if (commit_queue_is_due(commits) && knows_coordinator(consumer))
+        send_unsent(consumer);
+
+    skip_unrelated_losses(consumer);
+    commit->losses = commits->losses;
     int rc = commit_request_init(&commit->commit_req, consumer, commit->offsets, commit->count);
     commit->seq = record_sent(consumer, commit->offsets, commit->count);
 
-    /* In a cluster, the commit stays unsent if earlier ones are, which keeps their order. It also
-     * does if the coordinator is unknown or unreachable, because a lookup would block. The
-     * notification then makes a poll send it. */
-    if (rc == 0 && !router_is_cluster(consumer->bus)) {
-        rc = send_commit(commit, consumer->bus->conn);
-    } else if (rc == 0 && commits->retry_ns == 0 &&
-               (!commits->conn || send_commit(commit, commits->conn) < 0)) {
-        commits->retry_ns = clock_mono_ns();
-        wait_word_wake(&consumer->group_word);
-    }
+    if (rc == 0 && waits_for_outputs(consumer))
+        commit->mark = outputs_mark(commits->outputs, &commits->watcher);
+    if (commit->mark != 0 && commits->count >= OUTPUTS_BACKLOG)
+        outputs_expedite(commits->outputs);
 
+    /* The commit stays unsent if earlier ones are, which keeps their order. */
+    if (rc == 0 && commits->retry_ns == 0)
+        rc = send_or_postpone(commit);
     if (rc < 0)
         record_result(consumer, commit->seq, rc);
     return rc;
@@ -777,6 +959,8 @@ complete_first(struct bus_consumer *consumer)
 
     if (rc < 0)
         delay_autocommit(consumer);
+    else
+        record_overtaken_commit(commit);
     if (commit->count > 0)
         record_result(consumer, commit->seq, rc);
 

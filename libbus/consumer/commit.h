@@ -6,6 +6,9 @@
  *
  * In a cluster, a commit that does not reach the coordinator is sent again, together with all later
  * ones, so that the latest commit is applied last. A synchronous commit waits for the queue.
+ *
+ * A commit is sent only when the earlier records of the process are safe; see client/outputs.h. If
+ * some have failed, it fails, and the next poll returns to the last commit.
  */
 #ifndef CONSUMER_COMMIT_H
 #define CONSUMER_COMMIT_H
@@ -21,6 +24,15 @@ enum commit_scope {
     COMMIT_MOVED,   /* those that differ from the committed offset */
     COMMIT_CURRENT, /* also unchanged ones, if busd is up and the topic is known to be the same */
 };
+
+/** Initializes the queue of a new consumer. */
+void commit_queue_init(struct bus_consumer *consumer);
+
+/** Ends the use of a queue that is drained. */
+void commit_queue_fini(struct bus_consumer *consumer);
+
+/** Returns to the last commit if a later one has failed with OUTPUT_LOST. Thread: in a poll. */
+void commit_repeat_lost_work(struct bus_consumer *consumer);
 
 /** Returns 0 if the consumer can have committed offsets, or INVALID_GROUP_ID or WRONG_STATE. */
 int commit_check_group(const struct bus_consumer *consumer);

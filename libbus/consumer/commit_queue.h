@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/outputs.h"
 #include "client/stall.h"
 
 #include <stdbool.h>
@@ -14,7 +15,7 @@
 struct commit;
 struct conn;
 
-/** Empty when zeroed. Only the owner's thread modifies it. */
+/** Only the owner's thread modifies it. */
 struct commit_queue {
     struct commit *first; /* owned; in call order */
     int count;
@@ -24,16 +25,27 @@ struct commit_queue {
     bool logged_failure; /* since the last successful commit */
     struct stall stall;
     struct saved_error last_error; /* see commit_queue_drain() */
+
+    /* Output before progress; see client/outputs.h. */
+    struct outputs *outputs; /* borrowed */
+    struct outputs_watcher watcher;
+    uint64_t mark;    /* once it is reached, the unsent commits are due before `retry_ns`; or 0 */
+    uint64_t losses;  /* the outputs_losses() that concern no uncommitted record */
+    bool must_rewind; /* a commit has failed because of a later loss */
 };
 
-/** Returns true if it is time to send the commits that wait for a coordinator. */
+/** Returns true if it is time to send the commits that wait for a coordinator or for a mark. */
 static inline bool
 commit_queue_is_due(const struct commit_queue *commits)
 {
-    return commits->retry_ns != 0 && clock_mono_ns() >= commits->retry_ns;
+    if (commits->retry_ns == 0)
+        return false;
+    if (commits->mark != 0 && outputs_reached(commits->outputs, commits->mark))
+        return true;
+    return clock_mono_ns() >= commits->retry_ns;
 }
 
-/** Lowers `until_ns` to when a poll must send the commits that wait for a coordinator. */
+/** Lowers `until_ns` to when a poll must send the unsent commits, or fail them. */
 static inline void
 commit_queue_lower_to_retry(const struct commit_queue *commits, int64_t *until_ns)
 {

@@ -101,6 +101,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
         new_consumer->settings.spin_us = 0;
     new_consumer->wait.spin_ns = new_consumer->settings.spin_us * 1000;
 
+    commit_queue_init(new_consumer);
     autocommit_init(new_consumer, config);
     new_consumer->watcher.event_fd = -1;
     atomic_init(&new_consumer->watcher.result_ns, INT64_MAX);
@@ -150,6 +151,7 @@ bus_consumer_close(struct bus_consumer **consumer, int timeout_ms)
         saved_error_set(&error, autocommit_final(old, old->readers, old->count, deadline_ns));
     membership_stop(&old->membership, deadline_ns);
     saved_error_set(&error, commit_queue_drain(old, deadline_ns));
+    commit_queue_fini(old);
     *consumer = NULL;
 
     positions_remove_name(&old->bus->positions, &old->group_name);
@@ -421,6 +423,7 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 
     /* Repeat after a callback, which may have run long enough to lose the membership. */
     do {
+        commit_repeat_lost_work(consumer);
         if (consumer->membership)
             rc = membership_poll(consumer->membership, until_ns);
         else

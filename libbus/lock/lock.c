@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "client/hints.h"
+#include "client/outputs.h"
 #include "client/stall.h"
 #include "lock/lease.h"
 #include "process/fork.h"
@@ -27,7 +28,7 @@ enum {
     DEFAULT_TTL_MS = 10000,
     STEP_MS = 100,       /* the usual wait of bus_lock_wait() */
     NEW_TABLE_MS = 1000, /* for the coordinator to learn of a table that was just created */
-    ABANDON_MS = 2000,   /* for leaving the group after a failure */
+    LEAVE_MS = 2000,     /* for leaving the group, unless the program has chosen a timeout */
 };
 
 struct bus_lock {
@@ -37,6 +38,7 @@ struct bus_lock {
     struct settings settings;
     _Atomic(struct lease *) lease; /* NULL until the table has been checked */
     int64_t token;                 /* -1 until the lock is acquired */
+    uint64_t losses;               /* outputs_losses() at the acquisition */
 
     /* Used only during the acquisition. */
     uint64_t bus_id;        /* the conn_bus_id() at its start */
@@ -83,8 +85,10 @@ open_producer(struct bus_lock *lock, const struct bus_config *config)
 
     if (rc == 0)
         rc = bus_producer_open(lock->bus, own, &lock->producer);
-    if (rc == 0)
+    if (rc == 0) {
+        bus_producer_exempt(lock->producer, BUS_EXEMPT_FROM_PROGRESS | BUS_EXEMPT_FROM_EXIT);
         bus_producer_on_delivery(lock->producer, on_delivery, lock);
+    }
     bus_config_free(&own);
     return rc;
 }
@@ -227,10 +231,15 @@ bus_lock_wait(struct bus_lock *lock)
         return fork_error();
 
     int64_t step_end_ns = clock_mono_ns() + STEP_MS * NS_PER_MS;
-    int rc = lock->token < 0 ? advance(lock) : 0;
-    stall_record(&lock->stall, lock->bus, rc, "acquire lock %s", lock->name);
     if (lock->token >= 0)
         return 1;
+
+    int rc = advance(lock);
+    stall_record(&lock->stall, lock->bus, rc, "acquire lock %s", lock->name);
+    if (lock->token >= 0) {
+        lock->losses = outputs_losses(lock->bus->outputs);
+        return 1;
+    }
 
     int error = check_step(lock, rc);
     if (rc < 0 && error == 0)
@@ -289,7 +298,7 @@ bus_lock_acquire(struct bus *bus, const char *name, const struct bus_config *con
 
     struct saved_error error = {0};
     saved_error_set(&error, rc);
-    (void)bus_lock_release(lock, ABANDON_MS);
+    (void)bus_lock_release(lock, LEAVE_MS);
     return saved_error_take(&error);
 }
 
@@ -308,6 +317,24 @@ bus_lock_token(const struct bus_lock *lock)
     return lock ? lock->token : -1;
 }
 
+/*
+ * Waits until the holder's records are safe, because the next holder must find them. Returns 0,
+ * TIMED_OUT or OUTPUT_LOST.
+ */
+static int
+await_outputs(const struct bus_lock *lock, int64_t deadline_ns)
+{
+    int rc = outputs_await(lock->bus->outputs, deadline_ns);
+    if (rc < 0)
+        return err_prefix(rc, "the next holder of lock %s may miss records", lock->name);
+    if (outputs_losses(lock->bus->outputs) != lock->losses)
+        return err_set(BUS_ERR_OUTPUT_LOST,
+            "lock %s: records that this process has produced while it held the lock have failed: "
+            "acquire it again, and repeat the work",
+            lock->name);
+    return 0;
+}
+
 int
 bus_lock_release(struct bus_lock **lock, int timeout_ms)
 {
@@ -318,12 +345,23 @@ bus_lock_release(struct bus_lock **lock, int timeout_ms)
 
     (void)bus_producer_close(&old->producer, 0);
 
+    int64_t limit_ms = timeout_ms;
+    if (timeout_ms < 0)
+        limit_ms = bus_connected(old->bus) ? INT64_MAX : bus_grace_ms(old->bus);
+    int64_t ttl_ms = old->settings.session_timeout_ms;
+    int64_t deadline_ms = clock_mono_ms() + min_i64(limit_ms, ttl_ms);
+
+    struct saved_error output = {0};
+    if (bus_lock_remaining_ms(old) > 0)
+        saved_error_set(&output, await_outputs(old, deadline_ms * NS_PER_MS));
+
+    /* Leaving only spares the next holder the ttl, so it is not worth a long wait by default. */
+    int64_t wait_ms = timeout_ms < 0 ? min_i64(LEAVE_MS, ttl_ms) : deadline_ms - clock_mono_ms();
     struct lease *lease = lease_of(old);
     struct saved_error loss = {0};
-    int64_t ttl_ms = old->settings.session_timeout_ms;
-    int64_t wait_ms = timeout_ms < 0 ? ttl_ms : min_i64(timeout_ms, ttl_ms);
-    int rc = lease ? lease_close(&lease, wait_ms) : 0;
+    int rc = lease ? lease_close(&lease, max_i64(wait_ms, 0)) : 0;
     saved_error_set(&loss, err_prefix(rc, "lock %s was lost", old->name));
+    saved_error_set(&loss, saved_error_take(&output));
 
     client_unref(old->bus);
     free(old);

@@ -7,6 +7,7 @@
 
 #include "base/backoff.h"
 #include "base/err.h"
+#include "client/outputs.h"
 #include "reader/context.h"
 #include "shm/wait.h"
 
@@ -18,6 +19,16 @@ enum { WORKER_LINGER_MS = 5 };
 
 struct held_answer;
 struct worker_partition;
+
+/** See held.h. */
+struct held_answers {
+    struct held_answer *first;          /* owned; the oldest first */
+    size_t acceptance_count;            /* of those that wait for a mark */
+    _Atomic bool commit_awaits_replies; /* each of those replies must bump `poll_word` */
+    struct outputs_watcher watcher;
+    uint64_t losses;          /* the last result of outputs_losses() */
+    uint64_t doubtful_job_id; /* the jobs up to this one have overlapped a loss */
+};
 
 struct worker_context {
     const pthread_mutex_t *lock;    /* constant; the worker's, for MUST_HOLD() */
@@ -38,8 +49,7 @@ struct worker_context {
     struct saved_error commit_error; /* for the next commit */
     struct saved_error close_error;  /* for the close, unless the worker recovers first */
 
-    struct held_answer *held;           /* owned; the oldest first; see held.h */
-    _Atomic bool commit_awaits_replies; /* each of those replies must bump `poll_word` */
+    struct held_answers held;
 
     size_t page_count;           /* partitions with a take page */
     struct backoff page_backoff; /* delays the next request for one */

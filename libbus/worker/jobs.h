@@ -36,7 +36,7 @@ struct job {
     int32_t leader_epoch;
     enum job_sent sent;
     bool runs_alone;
-    bool is_held;      /* its answer waits for a reply; see held.h */
+    bool is_held;      /* its answer waits for records; see held.h */
     bool was_answered; /* in a request that has failed, but may have arrived */
     bool has_ack;      /* `ack` has yet to be sent */
     struct job_ack ack;

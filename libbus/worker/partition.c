@@ -110,6 +110,7 @@ worker_partition_add_unread(struct worker_context *context, struct worker_partit
     if (unread.runs_alone)
         log_running_alone(context, partition, &unread.ranges[0]);
     context->may_run_alone |= unread.runs_alone;
+    partition->is_near_limit = acquired->is_near_limit;
     worker_partition_set_epoch(context, partition, unread.leader_epoch);
 
     partition->unread = unread;

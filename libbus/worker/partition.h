@@ -44,6 +44,7 @@ struct worker_partition {
     bool is_listed;      /* the leader's session is known to fetch it */
     bool is_unconfirmed; /* acknowledgements were applied, but may not be stored */
     bool was_fetched;    /* so the next leader waits for the worker */
+    bool is_near_limit;  /* of locks, as of the last records */
     bool must_claim;     /* nothing else is sent before that has succeeded */
     enum { NOT_LISTED, LISTED, LISTED_AND_SENT } request; /* its part in the session's request */
     enum { COMMIT_DONE, COMMIT_REQUESTED, COMMIT_SENT } commit;

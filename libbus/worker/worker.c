@@ -5,7 +5,7 @@
  *
  *     unread        a fetch has acquired it; released unseen if no poll takes it in time
  *     running       a poll has returned it as a job, and the worker's thread renews its lock
- *     held          only in a server: the answer waits until the reply is in its log
+ *     held          the answer waits for a reply, or for the earlier records of the process
  *     answered      the application's answer waits for the next request
  *     sent          the answer is in flight; the response removes the job
  *     unconfirmed   the leader has applied the answer, but may not have stored it
@@ -73,12 +73,11 @@ find_session(const struct worker *worker, int32_t node)
     return session;
 }
 
-/* Processes what other threads have completed: the responses, and a server's replies. */
+/* Processes what other threads have completed: the responses, and the held answers. */
 static void
 receive_responses(struct worker *worker, int64_t now_ns)
 {
-    if (worker->context.held)
-        held_release(&worker->context, now_ns);
+    held_release(&worker->context, now_ns);
     for (struct session *session = worker->sessions; session; session = session->next)
         session_receive(session, now_ns);
 }
@@ -251,6 +250,7 @@ isolate_job(struct worker *worker, int64_t now_ns)
 
     for (struct session *session = worker->sessions; session; session = session->next)
         session_end_wait(session);
+    held_expedite(context);
     return is_busy;
 }
 
@@ -595,7 +595,7 @@ worker_poll_step(struct worker *worker, struct worker_poll *poll)
 
     int rc = saved_error_take(&context->poll_error);
     int max_records = 0;
-    if (rc == 0 && !isolate_job(worker, now_ns))
+    if (rc == 0 && !isolate_job(worker, now_ns) && !held_is_full(context))
         max_records = job_limit_check(&worker->job_limit, context, poll, now_ns);
 
     if (max_records > 0)
@@ -686,10 +686,8 @@ ack_if_intact(struct worker_context *context, struct worker_partition *partition
         return saved_error_set(&context->commit_error, reader_fault_error(reader));
     }
 
-    int rc = held_add(context, partition, job, ack);
-    if (rc == 0 && !worker_page_accept(context, partition, job, ack.type))
-        jobs_set_ack(&partition->jobs, job, ack, now_ns);
-    return rc < 0 ? saved_error_set(&context->commit_error, rc) : 0;
+    return saved_error_set(
+        &context->commit_error, held_set_ack(context, partition, job, ack, now_ns));
 }
 
 static int
@@ -709,7 +707,7 @@ set_ack(struct worker_context *context, const struct bus_record *record, struct 
      * answer may have a reply that is complete already, and that will wake no thread. */
     bool had_acks = partition->jobs.ack_count > 0;
     int rc = ack_if_intact(context, partition, job, ack, now_ns);
-    if (!had_acks && (partition->jobs.ack_count > 0 || context->held))
+    if (!had_acks && (partition->jobs.ack_count > 0 || context->held.first))
         worker_wake_thread(context);
     return rc;
 }
@@ -817,7 +815,7 @@ confirm_ready_acks(struct worker *worker, int64_t deadline_ns)
     return run_until_done(worker, step_commit, deadline_ns);
 }
 
-/* Returns true if no answer of the commit waits for its reply any more. */
+/* Returns true if no answer of the commit is held any more. */
 static bool
 step_replies(struct worker *worker, int64_t now_ns)
 {
@@ -839,9 +837,11 @@ confirm_acks(struct worker *worker, int64_t deadline_ns)
         return rc;
 
     /* Relaxed, both: see on_reply_complete(). */
-    atomic_store_explicit(&context->commit_awaits_replies, true, memory_order_relaxed);
+    atomic_store_explicit(&context->held.commit_awaits_replies, true, memory_order_relaxed);
     rc = run_until_done(worker, step_replies, deadline_ns);
-    atomic_store_explicit(&context->commit_awaits_replies, false, memory_order_relaxed);
+    atomic_store_explicit(&context->held.commit_awaits_replies, false, memory_order_relaxed);
+    if (rc < 0 && context->held.acceptance_count > 0)
+        return err_prefix(outputs_timeout_error(), "accepted jobs may run again");
     if (rc < 0)
         return err_set(BUS_ERR_TIMED_OUT,
             "the replies to acknowledged requests were not delivered in time; if the server ends "
@@ -1024,6 +1024,7 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     /* A record of an earlier subscription must not match a job of this one. No job takes less than
      * a nanosecond, so ids that start at the clock are above all earlier ones. */
     created->context.last_job_id = (uint64_t)clock_mono_ns();
+    held_init(&created->context);
 
     int rc = share_member_new(readers->bus, readers->settings, topics, count, &created->member);
     if (rc == 0) {

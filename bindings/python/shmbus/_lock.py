@@ -204,6 +204,8 @@ class Lock:
         try:
             handle.release()
         except Error as error:
+            if error.code != ErrorCode.FENCED_MEMBER_EPOCH:  # records are not stored
+                raise
             raise LockLost(str(error)) from None
         finally:
             self._turn.release()

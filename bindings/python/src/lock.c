@@ -5,8 +5,6 @@
 
 #include <bus/lock.h>
 
-enum { RELEASE_MS = 2000 };
-
 struct lock {
     PyObject ob_base;
     PyObject *connection;
@@ -66,7 +64,7 @@ lock_release(struct lock *self, PyObject *Py_UNUSED(args))
     self->handle = NULL;
 
     PyThreadState *thread = PyEval_SaveThread();
-    int rc = bus_lock_release(&handle, RELEASE_MS);
+    int rc = bus_lock_release(&handle, -1);
     PyEval_RestoreThread(thread);
     return none_or_error(rc);
 }

@@ -15,15 +15,13 @@ namespace shmbus {
 namespace detail {
 
 struct LockState : Resource {
-    static constexpr int release_ms = 2000;
-
     std::shared_ptr<BusState> bus;
     bus_lock *raw = nullptr;
 
     ~LockState() override
     {
         Call call;
-        bus_lock_release(&raw, release_ms);
+        bus_lock_release(&raw, -1);
     }
 };
 
@@ -88,7 +86,7 @@ public:
     {
         detail::Call call(detail::Context::ready);
         if (auto self = std::move(state_))
-            detail::check(bus_lock_release(&self->raw, detail::LockState::release_ms));
+            detail::check(bus_lock_release(&self->raw, -1));
     }
 
 private:

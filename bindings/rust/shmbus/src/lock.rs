@@ -9,8 +9,6 @@ use std::os::raw::c_int;
 use std::ptr::null_mut;
 use std::time::Duration;
 
-const RELEASE_MS: c_int = 2000;
-
 struct LockState {
     raw: *mut sys::bus_lock,
     _bus: Bus,
@@ -25,7 +23,7 @@ impl LockState {
     /// Leaves a null pointer, for which a second call does nothing.
     fn release(&mut self) -> c_int {
         // SAFETY: This is the only reference.
-        unsafe { sys::bus_lock_release(&mut self.raw, RELEASE_MS) }
+        unsafe { sys::bus_lock_release(&mut self.raw, -1) }
     }
 }
 
