@@ -21,6 +21,7 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_reqrep.py \
 	bindings/python/shmbus/_runner.py \
 	bindings/python/shmbus/_schedule.py \
+	bindings/python/shmbus/_senders.py \
 	bindings/python/shmbus/_table.py \
 	bindings/python/shmbus/_watchdog.py \
 	bindings/python/shmbus/py.typed \
@@ -89,6 +90,12 @@ PYTHON_TESTS = \
 	bindings/python/tests/test_types.py
 TESTS += $(PYTHON_TESTS)
 EXTRA_DIST += $(PYTHON_TESTS)
+
+PYTHON_OUTPUT_TESTS = \
+	bindings/python/tests/output/test_flush.py \
+	bindings/python/tests/output/test_progress.py
+TESTS += $(PYTHON_OUTPUT_TESTS)
+EXTRA_DIST += $(PYTHON_OUTPUT_TESTS) bindings/python/tests/output/faulty.py
 
 if WITH_PYTHON
 pymoduledir = $(pyexecdir)/shmbus

@@ -9,10 +9,12 @@ bus_consumer_is_stopped       cpp,python,rust  have their own flag, which outlas
 bus_consumer_member           cpp,python,rust  for diagnostics; describe_group() lists the members
 bus_consumer_set_concurrency  cpp,rust         start no handlers; the program sets max.poll.records
 bus_end_offset                python           has get_watermark_offsets(), like confluent-kafka
+bus_flush_step                cpp,rust         handle signals during a wait
 bus_loan_guard                cpp,rust         do not map the pages of a loan a second time
 bus_lock_acquire              python           waits in slices, so that Ctrl-C interrupts it
 bus_lock_begin                cpp,rust         use bus_lock_acquire()
 bus_lock_wait                 cpp,rust         use bus_lock_acquire()
+bus_producer_exempt           cpp,rust         leave the exit to libbus; a program sets acks=1
 bus_producer_set_partitioner  python           calls the partitioner itself, because of the GIL
 bus_record_get_header         cpp,python,rust  iterate with bus_record_next_header()
 bus_reply                     python           uses bus_reply_to(): a Message outlives its poll

@@ -7,9 +7,11 @@ import collections
 import contextlib
 import dataclasses
 import itertools
+import math
 import os
 import time
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Coroutine, Iterable, Iterator, Mapping
+from typing import Optional, Union
 
 from . import _native
 from ._asyncio import LoopResult, Worker, result_of
@@ -36,6 +38,7 @@ from ._consumer import Consumer
 from ._native import Error, Message, fork_count
 from ._reopen import RELEASE_TIMEOUT, ReopeningClient
 from ._schedule import later_topic, make_id
+from ._senders import Sender, Senders
 
 if TYPE_CHECKING:
     import asyncio
@@ -147,7 +150,8 @@ class Producer(ReopeningClient):
         self._connection = connection
 
         self._tokens = itertools.count(1)
-        self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any]] = {}
+        self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any, int]] = {}
+        self._senders = Senders()
         self._reports: collections.deque[_native._Report] = collections.deque()
         self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
         self._yield_time = 0.0  # when send_async() must next let the other tasks run
@@ -249,6 +253,7 @@ class Producer(ReopeningClient):
 
         pairs = None if headers is None else header_pairs(headers)
         callback = on_delivery or callback or self._on_delivery
+        sender = self._track_sender()
         if callback is None:
             self._native.produce(topic, value, key, partition, timestamp, pairs, NO_REPORT)
             return
@@ -256,9 +261,12 @@ class Producer(ReopeningClient):
         # The callback is registered first, because another thread may poll the report before the
         # native call returns.
         token = next(self._tokens)
-        self._callbacks[token] = check_callback("on_delivery", callback), topic, key, value, pairs
+        check_callback("on_delivery", callback)
+        self._callbacks[token] = callback, topic, key, value, pairs, sender.origin or token
         try:
-            self._native.produce(topic, value, key, partition, timestamp, pairs, token)
+            self._native.produce(
+                topic, value, key, partition, timestamp, pairs, token, sender.waits
+            )
         except BaseException:
             self._callbacks.pop(token, None)
             raise
@@ -288,6 +296,7 @@ class Producer(ReopeningClient):
             error.accepted = 0
             raise
 
+        self._track_sender()
         if not self._partitioner or partition != PARTITION_ANY:
             self._native.produce_many(topic, values, keys, partition)
             return
@@ -321,7 +330,7 @@ class Producer(ReopeningClient):
             partition = self._choose_partition(topic, key)
 
         report = self._native.produce(
-            topic, value, key, partition, timestamp, header_pairs(headers), AWAIT_REPORT
+            topic, value, key, partition, timestamp, header_pairs(headers), AWAIT_REPORT, True
         )
         assert report is not None
         forward_logs(self._connection)
@@ -434,34 +443,65 @@ class Producer(ReopeningClient):
         return count
 
     def flush(self, timeout: float | None = None) -> int:
-        """Waits for the outcome of the queued records, and runs their callbacks.
+        """Waits for the outcome of the records that were queued before, and runs the due callbacks.
 
-        Returns 0 or, after the timeout, len(self) but at least 1. Raises the first error of the
-        records without a callback that have failed since the last flush.
+        It also waits for what the callbacks of those records send, but not for other later records.
+        Returns 0 or, after the timeout, len(self) but at least 1.
+
+        Raises the error of a record without a callback if no flush has raised it yet, or if any
+        such record has failed since this thread or asyncio task first sent after its last flush. So
+        if threads or tasks share the producer, 0 still means that the caller's records are safe.
         """
+        # libbus does not know of the records of send_async() that still wait for the worker. That
+        # thread also opens a stale producer for them.
         deadline = deadline_of(timeout)
+        is_queued = self._worker.join(deadline)
         if self._is_stale():
-            self._worker.join(deadline)  # it opens the producer for a send_async()
-            if self._is_stale():
-                return len(self)
+            return len(self)
 
-        while True:
+        sender, first_later_token = self._senders.current(), next(self._tokens)
+        with self._raising_failures(sender):
+            while True:
+                sender.failures, sender.first_sending_origin = None, math.inf
+                is_done = self._flush_in_slices(deadline)
+                if not is_done or self.closed or sender.first_sending_origin >= first_later_token:
+                    break
+            if not is_done:
+                sender.add_failures_after(self._native.failures())
+        return 0 if is_queued and is_done else max(len(self), 1)
+
+    def _flush_in_slices(self, deadline: float) -> bool:
+        """Returns True if the records so far are reported. Signal handlers can run meanwhile."""
+        flush: int | None = 0
+        while flush is not None:
             wait_ms = slice_ms(deadline)
-
-            # libbus does not know of the records of send_async() that still wait for the worker. So
-            # its flush is complete only if those were queued before it began.
-            is_queued = not self._worker or self._worker.join(deadline_of(wait_ms / 1000))
-            is_done = self._native.flush(wait_ms if is_queued else 0) and is_queued
-
-            callbacks = self._run_callbacks(0)  # they may have queued more records
-            if wait_ms == 0 or self.closed or (is_done and not callbacks):
+            flush = self._native.flush(flush, wait_ms)
+            self._run_callbacks(0)
+            if wait_ms == 0 or self.closed:
                 break
+        return flush is None
 
-        if error := self._native.take_error():
+    @contextlib.contextmanager
+    def _raising_failures(self, sender: Sender) -> Iterator[None]:
+        """Raises the error that concerns a sender, after the flush in the block."""
+        failures = sender.take_failures(self._native.failures)
+        try:
+            yield
+        except BaseException:
+            sender.add_failures_after(failures)  # the sender's next flush takes over
+            raise
+
+        if error := self._native.take_error(failures):
             raise error
-        if not is_done:
-            return max(len(self), 1)
-        return len(self) if callbacks else 0
+
+    def _track_sender(self) -> Sender:
+        """Records that the calling thread or task is about to queue a record, and returns it."""
+        sender = self._senders.current()
+        if sender.failures is None:
+            sender.failures = self._native.failures()
+        if sender.origin is not None:
+            sender.first_sending_origin = min(sender.first_sending_origin, sender.origin)
+        return sender
 
     def close(self, timeout: float | None = None) -> None:
         """Aborts an open loan, flushes, and closes the producer. Does nothing if it is closed.
@@ -531,9 +571,11 @@ class Producer(ReopeningClient):
         sent: _native._Report | bool = False
         if not self._worker and not self._partitioner:
             token = next(self._tokens)
-            self._callbacks[token] = on_delivery, topic, key, value, pairs
+            self._callbacks[token] = on_delivery, topic, key, value, pairs, token
             try:
-                sent = self._native.try_send(topic, value, key, partition, timestamp, pairs, token)
+                sent = self._native.try_send(
+                    topic, value, key, partition, timestamp, pairs, token, True
+                )
             finally:
                 if sent is not True:
                     self._callbacks.pop(token, None)
@@ -555,7 +597,9 @@ class Producer(ReopeningClient):
     ) -> Delivery:
         """Has the thread open a stale producer, which waits for busd, and queue the record."""
         try:
-            await result_of(self._worker.submit(self.produce, *record), f"a send to {record[0]}")
+            await result_of(
+                self._worker.submit(self._produce_for_task, *record), f"a send to {record[0]}"
+            )
         except BaseException:
             delivery.abandon()
             raise
@@ -582,7 +626,7 @@ class Producer(ReopeningClient):
         def produce() -> None:
             try:
                 check_bus()
-                self.produce(*record)
+                self._produce_for_task(*record)
             except BaseException as error:
                 delivery.set(error)
             finally:
@@ -590,6 +634,12 @@ class Producer(ReopeningClient):
 
         self._native.count_deferred(1)
         self._worker.post(produce)
+
+    def _produce_for_task(self, *record: Any) -> None:
+        """Runs on the worker's thread, for a task that waits in send_async()."""
+        self._ensure_open()
+        self._senders.thread.waits = True
+        self.produce(*record)
 
     async def _await_report(
         self, loop: asyncio.AbstractEventLoop, fd: int, delivery: LoopResult[Delivery]
@@ -607,8 +657,13 @@ class Producer(ReopeningClient):
                 del self._awaiting[loop]
                 loop.remove_reader(fd)
 
-    async def flush_async(self, timeout: float | None = None) -> int:
+    def flush_async(self, timeout: float | None = None) -> Coroutine[Any, Any, int]:
         """Like flush(), but waits in the asyncio event loop, and only for the earlier records."""
+        # asyncio.wait_for() and gather() run the coroutine in a task of its own, which has sent
+        # nothing. The task that makes this call is the one whose failures count.
+        return self._flush_async(self._senders.current(), timeout)
+
+    async def _flush_async(self, sender: Sender, timeout: float | None) -> int:
         import asyncio
 
         deadline = deadline_of(timeout)
@@ -616,16 +671,18 @@ class Producer(ReopeningClient):
         if self._is_stale():
             return len(self)
 
-        while True:
-            wait_ms = slice_ms(deadline)
-            is_done = await asyncio.wrap_future(Worker().submit(self._native.flush, wait_ms))
-            self._run_callbacks(0)
-            if is_done or wait_ms == 0 or self.closed:
-                break
-
-        if error := self._native.take_error():
-            raise error
-        return 0 if is_queued and is_done else max(len(self), 1)
+        flush: int | None = 0
+        with self._raising_failures(sender):
+            while flush is not None:
+                wait_ms = slice_ms(deadline)
+                step = Worker().submit(self._native.flush, flush, wait_ms)
+                flush = await asyncio.wrap_future(step)
+                self._run_callbacks(0)
+                if wait_ms == 0 or self.closed:
+                    break
+            if flush is not None:
+                sender.add_failures_after(self._native.failures())
+        return 0 if is_queued and flush is None else max(len(self), 1)
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop.
@@ -819,23 +876,27 @@ class Producer(ReopeningClient):
         try:
             _repeat(wait, self._native.end_transaction, commits, consumer, offsets)
         finally:
-            self._native.take_error()  # the result of the transaction includes its records
+            # The result of the transaction includes its records, so no flush reports them again.
+            self._native.take_error(0)
+            self._senders = Senders()
 
         self._input = self._offsets = None
 
     def _finish_close(self, wait: Wait) -> None:
         try:
-            while not self._native.flush(wait_ms := wait.slice_ms()) and wait_ms:
-                pass
+            flush: int | None = 0
+            while flush is not None:
+                flush = self._native.flush(flush, wait_ms := wait.slice_ms())
+                if wait_ms == 0:
+                    break
         finally:
             self._native.finish_close()
             connection, self._connection = self._connection, None
         forward_logs(connection)
 
     def _report_close(self) -> None:
-        self._run_callbacks(0)
-        if error := self._native.take_error():
-            raise error
+        with self._raising_failures(self._senders.current()):
+            self._run_callbacks(0)
 
     def _poll_in_loop(self, loop: asyncio.AbstractEventLoop, fd: int) -> None:
         with contextlib.suppress(BlockingIOError):
@@ -853,6 +914,7 @@ class Producer(ReopeningClient):
         # The native list has the newest report first. The reports wait in `_reports`, so that the
         # remaining ones are not lost if a callback raises an exception.
         self._reports.extend(reversed(self._native.reports(wait_ms)))
+        sender = self._senders.current()
         for count in itertools.count():
             try:
                 token, error, *position = self._reports.popleft()
@@ -861,9 +923,15 @@ class Producer(ReopeningClient):
 
             # The entry is missing if a signal handler interrupted produce() as it returned.
             if entry := self._callbacks.pop(token, None):
-                callback, topic, key, value, headers = entry
+                callback, topic, key, value, headers, origin = entry
                 partition, offset, timestamp = position
-                callback(error, Message(topic, partition, offset, timestamp, key, value, headers))
+                message = Message(topic, partition, offset, timestamp, key, value, headers)
+
+                outer_origin, sender.origin = sender.origin, origin
+                try:
+                    callback(error, message)
+                finally:
+                    sender.origin = outer_origin
         return count
 
 

@@ -602,9 +602,13 @@ consumers_close_at_exit(int timeout_ms)
 {
     int64_t until_ms = now_ms() + timeout_ms;
     for (struct consumer *each = consumers; each; each = each->next) {
+        if (!each->handle || !each->has_read || each->forks != fork_count)
+            continue;
+
         int64_t remaining_ms = until_ms - now_ms();
-        if (each->handle && each->has_read && each->forks == fork_count)
-            close_at_exit(each, remaining_ms > 0 ? (int)remaining_ms : 0);
+        if (remaining_ms > connection_get_grace_ms(each->connection))
+            remaining_ms = connection_get_grace_ms(each->connection);
+        close_at_exit(each, remaining_ms > 0 ? (int)remaining_ms : 0);
     }
 }
 

@@ -60,7 +60,8 @@ static void *
 flush_main(void *argument)
 {
     struct producer *producer = argument;
-    set_unflushed(producer, bus_flush(producer->handle, UNCLOSED_TIMEOUT_MS) == -BUS_ERR_TIMED_OUT);
+    int timeout_ms = connection_get_grace_ms(producer->connection);
+    set_unflushed(producer, bus_flush_step(producer->handle, &(uint64_t){0}, timeout_ms) < 0);
     producer_leave(producer);
     return NULL;
 }
@@ -69,13 +70,18 @@ flush_main(void *argument)
 static void
 deliver_all(bool is_python_stopped)
 {
-    int64_t until_ms = now_ms() + UNCLOSED_TIMEOUT_MS;
+    int64_t start_ms = now_ms(), until_ms = start_ms;
     for (struct producer *each = first_producer(); each; each = each->next) {
         /* A loan that no thread can end any more would block the flush. The earlier records are in
          * the log then, and busd flushes them. */
         bool is_blocked = is_python_stopped && each->loan;
         if (!each->handle || (is_blocked && producer_pending_count(each) == 0))
             continue;
+
+        /* The program may have waited for an absent busd already, as in the close of a consumer. */
+        int64_t end_ms = start_ms + connection_get_grace_ms(each->connection);
+        if (end_ms > until_ms)
+            until_ms = end_ms;
 
         set_unflushed(each, true);
         /* Relaxed: the lock orders it before a close. */

@@ -70,12 +70,15 @@ report_release(struct report *report)
 }
 
 static void
-keep_first_error(struct producer *self, int error)
+count_failure(struct producer *self, int error)
 {
     pthread_mutex_lock(&self->lock);
-    if (self->first_error == 0) {
-        self->first_error = error;
-        self->first_error_text = strdup(bus_error());
+    self->failures++;
+    if (!self->is_error_new) {
+        free(self->error_text);
+        self->error = error;
+        self->error_text = strdup(bus_error());
+        self->is_error_new = true;
     }
     pthread_mutex_unlock(&self->lock);
 }
@@ -105,7 +108,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     /* The flush of records that were reported earlier has failed; see `no_report`. They no longer
      * count as pending. */
     if (!report) {
-        keep_first_error(self, delivery->error);
+        count_failure(self, delivery->error);
         return;
     }
 
@@ -121,7 +124,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
             report_release(report);
         }
     } else if (delivery->error < 0) {
-        keep_first_error(self, delivery->error);
+        count_failure(self, delivery->error);
     }
 
     /* Release: pairs with producer_pending_count(), after which the report must be visible. */
@@ -187,18 +190,34 @@ producer_reports_fd(struct producer *self, PyObject *Py_UNUSED(args))
     return fd < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyLong_FromLong(fd);
 }
 
-/* Returns and forgets the first failure of a record without a report, or None. */
+/* Returns how often records without a report have failed. */
 static PyObject *
-producer_take_error(struct producer *self, PyObject *Py_UNUSED(args))
+producer_failures(struct producer *self, PyObject *Py_UNUSED(args))
 {
     if (!check_not_inherited(self->forks))
         return NULL;
 
     pthread_mutex_lock(&self->lock);
-    int error = self->first_error;
-    char *text = self->first_error_text;
-    self->first_error = 0;
-    self->first_error_text = NULL;
+    long long failures = self->failures;
+    pthread_mutex_unlock(&self->lock);
+    return PyLong_FromLongLong(failures);
+}
+
+/*
+ * take_error(failures): returns the error of records without a report if no call has returned it
+ * yet, or if failures() has risen above the argument. Otherwise returns None.
+ */
+static PyObject *
+producer_take_error(struct producer *self, PyObject *args)
+{
+    long long failures;
+    if (!PyArg_ParseTuple(args, "L", &failures) || !check_not_inherited(self->forks))
+        return NULL;
+
+    pthread_mutex_lock(&self->lock);
+    int error = self->is_error_new || self->failures > failures ? self->error : 0;
+    char *text = error != 0 && self->error_text ? strdup(self->error_text) : NULL;
+    self->is_error_new = false;
     pthread_mutex_unlock(&self->lock);
 
     PyObject *failure = failure_new(error, text);
@@ -264,8 +283,8 @@ producer_report_losses(struct producer *producer)
     /* Report one failure that the program has not collected, from a record with or without a
      * callback. */
     pthread_mutex_lock(&producer->lock);
-    int error = producer->first_error;
-    const char *text = producer->first_error_text;
+    int error = producer->is_error_new ? producer->error : 0;
+    const char *text = producer->error_text;
     for (struct report *report = producer->reports; report && error == 0; report = report->next) {
         error = report->delivery.error;
         text = report->error_text;
@@ -351,13 +370,36 @@ await_users(struct producer *self)
     return true;
 }
 
+/*
+ * Waits for an absent busd, as the lookup of a topic would. Nothing can end the wait of that
+ * lookup, so it would hold up a close, and with it the end of the program. The caller is a user.
+ */
+static bool
+await_connection(struct producer *self)
+{
+    const struct connection *connection = (struct connection *)self->connection;
+    int64_t timeout_ms =
+        strtoll(bus_config_get(connection->config, "request.timeout.ms"), NULL, 10);
+
+    for (int64_t until_ms = now_ms() + timeout_ms; !bus_connected(connection->bus);) {
+        if (self->state != PRODUCER_OPEN)
+            return error_raise(BUS_ERR_WRONG_STATE, "the producer was closed while busd was down");
+        if (now_ms() >= until_ms)
+            return error_raise(BUS_ERR_DAEMON_UNAVAILABLE,
+                "cannot open the topic: busd has not been reachable within request.timeout.ms: "
+                "start busd or, for a forwarded socket, ssh");
+        yield_briefly();
+    }
+    return true;
+}
+
 /* Opens a topic and adds it to self->topics. The caller is a user. */
 static struct bus_topic *
 open_topic(struct producer *self, PyObject *name)
 {
     const char *text;
     struct bus_topic *topic;
-    if (!PyArg_Parse(name, "s", &text))
+    if (!PyArg_Parse(name, "s", &text) || !await_connection(self))
         return NULL;
 
     PyThreadState *thread = PyEval_SaveThread();
@@ -399,15 +441,15 @@ producer_enter_topic(struct producer *producer, PyObject *name)
     return topic;
 }
 
-/* Flushes once. on_delivery() sees every failure of a record, so only a timeout matters here. */
+/* Begins a flush or, unless *flush is 0, continues it. on_delivery() sees the failures. */
 static bool
-flush_slice(struct producer *self, int timeout_ms, bool *is_done)
+flush_slice(struct producer *self, uint64_t *flush, int timeout_ms, bool *is_done)
 {
     if (!enter(self, true))
         return false;
 
     PyThreadState *thread = PyEval_SaveThread();
-    *is_done = bus_flush(self->handle, timeout_ms) != -BUS_ERR_TIMED_OUT;
+    *is_done = bus_flush_step(self->handle, flush, timeout_ms) == 0;
     producer_leave(self);
     PyEval_RestoreThread(thread);
     return true;
@@ -461,7 +503,7 @@ enter_with_space(struct producer *self, PyObject *name)
         }
 
         bool is_done;
-        if (!flush_slice(self, SEND_SLICE_MS, &is_done) || PyErr_CheckSignals() < 0)
+        if (!flush_slice(self, &(uint64_t){0}, SEND_SLICE_MS, &is_done) || PyErr_CheckSignals() < 0)
             return NULL;
     }
 }
@@ -565,7 +607,8 @@ await_report(struct producer *self, struct report *report)
     /* Only a flush sends a batch that lingers. It also puts the records of all other topics on the
      * disk, so it is avoided otherwise. A close by another thread does the same. */
     bool is_done;
-    if (self->lingers && self->state != PRODUCER_CLOSED && !flush_slice(self, 0, &is_done))
+    if (self->lingers && self->state != PRODUCER_CLOSED &&
+        !flush_slice(self, &(uint64_t){0}, 0, &is_done))
         return NULL;
 
     while (!semaphore_wait(&report->is_ready, WAIT_SLICE_MS))
@@ -574,7 +617,7 @@ await_report(struct producer *self, struct report *report)
     return report_to_tuple(report);
 }
 
-/* The arguments (topic, value, key, partition, timestamp, headers, token) of one send. */
+/* The arguments of a send: topic, value, key, partition, timestamp, headers, token[, waits]. */
 struct send_call {
     PyObject *name; /* borrowed */
     long long token;
@@ -587,9 +630,9 @@ static bool
 parse_send(PyObject *args, struct send_call *call)
 {
     PyObject *value, *key, *timestamp, *headers;
-    int partition;
-    if (!PyArg_ParseTuple(args, "UOOiOOL", &call->name, &value, &key, &partition, &timestamp,
-            &headers, &call->token))
+    int partition, sender_waits = false;
+    if (!PyArg_ParseTuple(args, "UOOiOOL|p", &call->name, &value, &key, &partition, &timestamp,
+            &headers, &call->token, &sender_waits))
         return false;
 
     if (call->token >= 0) {
@@ -602,6 +645,7 @@ parse_send(PyObject *args, struct send_call *call)
 
     call->outgoing.message.opaque = call->report ? call->report : &no_report;
     call->outgoing.message.defers_flush = !call->report;
+    call->outgoing.message.flags = sender_waits ? BUS_MESSAGE_SENDER_WAITS : 0;
     return outgoing_init(&call->outgoing, key, value, partition, timestamp, headers);
 }
 
@@ -738,15 +782,23 @@ producer_produce_many(struct producer *self, PyObject *args)
     return ok ? new_reference(Py_None) : NULL;
 }
 
-/* flush(timeout_ms): returns whether the earlier records have been reported. */
+/*
+ * flush(flush, timeout_ms): begins a flush if `flush` is 0, and otherwise continues it. Returns
+ * None if its records have been reported, or else the value with which to continue.
+ */
 static PyObject *
 producer_flush(struct producer *self, PyObject *args)
 {
+    unsigned long long argument;
     int timeout_ms;
-    bool is_done;
-    if (!PyArg_ParseTuple(args, "i", &timeout_ms) || !flush_slice(self, timeout_ms, &is_done))
+    if (!PyArg_ParseTuple(args, "Ki", &argument, &timeout_ms))
         return NULL;
-    return PyBool_FromLong(is_done);
+
+    uint64_t flush = argument;
+    bool is_done;
+    if (!flush_slice(self, &flush, timeout_ms, &is_done))
+        return NULL;
+    return is_done ? new_reference(Py_None) : PyLong_FromUnsignedLongLong(flush);
 }
 
 /* ---- topics ---------------------------------------------------------------------------------- */
@@ -943,6 +995,7 @@ producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
         return NULL;
     }
 
+    bus_producer_exempt(self->handle, BUS_EXEMPT_FROM_EXIT); /* exit.c covers more ways to end */
     bus_producer_on_delivery(self->handle, on_delivery, self);
     return &self->ob_base;
 }
@@ -972,7 +1025,7 @@ producer_dealloc(struct producer *self)
             next = report->next;
             report_free(report);
         }
-        free(self->first_error_text);
+        free(self->error_text);
         sem_destroy(&self->has_reports);
         pthread_mutex_destroy(&self->lock);
         if (self->reports_fd >= 0)
@@ -995,7 +1048,8 @@ static PyMethodDef methods[] = {
     METHOD("flush", producer_flush, METH_VARARGS, NULL),
     METHOD("reports", producer_reports, METH_VARARGS, NULL),
     METHOD("reports_fd", producer_reports_fd, METH_NOARGS, NULL),
-    METHOD("take_error", producer_take_error, METH_NOARGS, NULL),
+    METHOD("failures", producer_failures, METH_NOARGS, NULL),
+    METHOD("take_error", producer_take_error, METH_VARARGS, NULL),
     METHOD("pending", producer_pending, METH_NOARGS, NULL),
     METHOD("count_deferred", producer_count_deferred, METH_VARARGS, NULL),
     METHOD("check_usable", producer_check_usable, METH_NOARGS, NULL),

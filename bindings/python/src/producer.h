@@ -40,8 +40,10 @@ struct producer {
     pthread_mutex_t lock;      /* for the following fields */
     struct report *reports;    /* the newest first */
     int reports_fd;            /* an eventfd that is written with `has_reports`, or -1 */
-    int first_error;           /* of the records without a report of their own, or 0 */
-    char *first_error_text;    /* owned; may be NULL */
+    long long failures;        /* of the records without a report of their own */
+    int error;                 /* the first of the latest series of those, or 0 */
+    char *error_text;          /* owned; may be NULL */
+    bool is_error_new;         /* the program has not got `error` yet */
 };
 
 /** A message whose memory is borrowed from Python objects, which cannot resize it meanwhile. */

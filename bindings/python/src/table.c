@@ -197,7 +197,8 @@ update_new(PyObject *pairs, bool no_wait)
             .key_size = (size_t)key_size,
             .value = value,
             .value_size = (size_t)value_size,
-            .opaque = update};
+            .opaque = update,
+            .flags = BUS_MESSAGE_SENDER_WAITS};
     }
     return update;
 }

@@ -1,0 +1,274 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that a commit, the acceptance of a job and the release of a lock wait for the earlier
+records of their process, and that the work runs again if those fail."""
+
+import asyncio
+import itertools
+import os
+
+from faulty import TIMEOUT, FaultyTopicsTest, harness, in_thread, shmbus
+
+MANUAL = {"enable.auto.commit": False}
+SHORT = 0.3  # seconds, for a call that must not succeed
+
+
+class CommitTest(FaultyTopicsTest):
+    def committed(self):
+        with shmbus.Consumer(self.config({"group.id": self.topic, **MANUAL})) as observer:
+            return max(observer.committed([self.at()])[0].offset, 0)
+
+    def poll_until_committed(self, member, offset):
+        def is_committed():
+            member.poll(0.01)
+            return self.committed() == offset
+
+        harness.until(is_committed, "the commit")
+
+    def test_each_kind_of_commit_stores_the_earlier_records(self):
+        def commit_in_background(member):
+            member.commit(asynchronous=True)
+            self.poll_until_committed(member, 1)
+
+        kinds = {
+            "synchronous": (MANUAL, shmbus.Consumer.commit),
+            "asynchronous": (MANUAL, commit_in_background),
+            "coroutine": (MANUAL, lambda member: asyncio.run(member.commit_async())),
+            "automatic": (
+                {"auto.commit.interval.ms": 0},
+                lambda m: self.poll_until_committed(m, 1),
+            ),
+            "close": ({}, shmbus.Consumer.close),
+        }
+        producers = self.output_producer(), self.lingering_producer()
+
+        for (kind, (settings, commit)), producer in itertools.product(kinds.items(), producers):
+            with self.subTest(kind):
+                self.topic, results = self.create_topic(), self.create_topic()
+                self.fill(b"input")
+                member = self.member(settings)
+                producer.produce(results, self.read(member, 1)[0].value())
+                commit(member)
+                self.assertEqual((self.committed(), self.durable(results)), (1, ["input"]))
+
+    def test_no_commit_passes_a_record_that_is_stuck(self):
+        self.fill(b"a", b"b")
+        hanging, producer, member = (
+            self.hanging_topic(),
+            self.broker_producer(),
+            self.member(MANUAL),
+        )
+        first, second = self.read(member, 2)
+        producer.produce(hanging, "result")
+
+        member.commit(first, asynchronous=True)
+        with self.raises("TIMED_OUT", "earlier records of this process"):
+            member.commit(second, timeout=SHORT)
+        self.assertEqual(self.committed(), 0)
+
+        self.end_fault()
+        member.commit(second)
+        self.assertEqual(self.committed(), 2)
+
+    def test_what_does_not_count_delays_no_commit(self):
+        """Those are a send() that is in progress, acks=1, and the producers of another bus."""
+        self.fill(b"a")
+        hanging, member = self.hanging_topic(), self.member(MANUAL)
+        self.read(member, 1)
+
+        sends = [
+            in_thread(self.broker_producer().send, hanging, "waits"),
+            in_thread(self.send_in_loop, self.broker_producer(), hanging),
+        ]
+        harness.until(lambda: self.admin.watermarks(hanging, 0)[1] == 3, "the records")
+        self.output_producer({"acks": 1, "linger.ms": 900000}).produce(self.topic, "lingers")
+
+        with harness.Bus() as other:
+            other.start()
+            other.busctl("topic", "create", "elsewhere")
+            producer = self.broker_producer({"socket.path": other.socket})
+            producer.send("elsewhere", "connected")
+            with other.paused():
+                producer.produce("elsewhere", "waits")
+                member.commit(timeout=TIMEOUT)
+            producer.close()
+
+        self.end_fault()
+        for send in sends:
+            send.result()
+
+    @staticmethod
+    def send_in_loop(producer, topic):
+        asyncio.run(producer.send_async(topic, "waits"))
+
+    def test_another_spelling_of_the_socket_is_the_same_bus(self):
+        link = self.bus.directory / "link.sock"
+        os.symlink(self.bus.socket, link)
+        self.fill(b"a")
+        member, results = self.member(MANUAL), self.create_topic()
+
+        producer = self.output_producer({"socket.path": link, "linger.ms": 900000})
+        producer.produce(results, self.read(member, 1)[0].value())
+        member.commit()
+        self.assertEqual(self.durable(results), ["a"])
+
+    def test_a_failed_record_makes_the_work_run_again(self):
+        self.fill(b"a")
+        failing, producer, member = (
+            self.failing_topic(),
+            self.broker_producer(),
+            self.member(MANUAL),
+        )
+        self.read(member, 1)
+        member.commit()
+
+        self.fill(b"b", b"c")
+        self.read(member, 2)
+        producer.produce(failing, "result")
+        for _ in range(2):
+            with self.raises("OUTPUT_LOST"):
+                member.commit()
+
+        self.assertEqual([message.value() for message in self.read(member, 2)], [b"b", b"c"])
+        self.assertEqual(self.committed(), 1)
+        member.commit()
+        self.assertEqual(self.committed(), 3)
+        self.assertRaises(shmbus.Error, producer.flush)  # the round has left the error to it
+
+    def test_automatic_commits_return_to_the_failed_work(self):
+        self.fill(b"a")
+        failing, producer = self.failing_topic(), self.broker_producer()
+        member = self.member({"auto.commit.interval.ms": 0})
+        self.read(member, 1)
+        producer.produce(failing, "result")
+
+        self.assertEqual(self.read(member, 1)[0].value(), b"a")
+        self.poll_until_committed(member, 1)
+
+    def test_a_close_commits_no_failed_work(self):
+        self.fill(b"a")
+        failing, producer, member = self.failing_topic(), self.broker_producer(), self.member()
+        self.read(member, 1)
+        producer.produce(failing, "result")
+
+        with self.raises("OUTPUT_LOST"):
+            member.close()
+        self.assertEqual(self.committed(), 0)
+
+    def test_other_failures_repeat_nothing(self):
+        """Those are a rejection for good, a failure that a send() or a callback has got, and one
+        while no record was uncommitted."""
+        member, producer = self.member(MANUAL), self.broker_producer()
+        producer.produce(self.failing_topic(), "before the input")
+        self.assertRaises(shmbus.Error, producer.flush)
+        self.fill(b"a")
+        self.read(member, 1)
+
+        strict = self.create_topic(config={"message.timestamp.before.max.ms": 1000})
+        producer.produce(strict, "too old", timestamp=1)
+        with self.raises("INVALID_TIMESTAMP"):
+            producer.flush()
+
+        errors = []
+        self.assertRaises(shmbus.Error, producer.send, self.failing_topic(), "awaited")
+        producer.produce(self.failing_topic(), "x", on_delivery=lambda e, _: errors.append(e))
+        self.assertEqual((producer.flush(), len(errors)), (0, 1))
+        self.assertIsInstance(errors[0], shmbus.Error)
+
+        member.commit()
+        self.assertEqual(self.committed(), 1)
+
+
+class JobTest(FaultyTopicsTest):
+    def open_queue(self, count, settings=None):
+        self.admin.ensure_queue(self.topic, config=settings)
+        self.fill(*(b"%d" % number for number in range(count)))
+        queue = shmbus.Queue(self.topic, self.config())
+        self.addCleanup(self.close_quietly, queue)
+        return queue
+
+    def test_an_acceptance_stores_the_earlier_records(self):
+        queue = self.open_queue(2)
+        for producer in self.output_producer(), self.lingering_producer():
+            results = self.create_topic()
+            with queue.poll(TIMEOUT) as job:
+                producer.produce(results, job.value())
+            queue.commit()
+            self.assertEqual(self.durable(results), [job.value().decode()])
+
+    def test_a_worker_with_stuck_records_stops_and_says_why(self):
+        queue, hanging, producer = (
+            self.open_queue(600),
+            self.hanging_topic(),
+            self.broker_producer(),
+        )
+        producer.produce(hanging, "result")
+        for _ in range(512):
+            queue.poll(TIMEOUT).accept()
+
+        with self.assertLogs("shmbus", "WARNING") as logs:
+
+            def has_warned():
+                self.assertIsNone(queue.poll(0.1))
+                producer.poll()
+                return logs.output
+
+            harness.until(has_warned, "the warning", 10 + TIMEOUT)
+        self.assertRegex(logs.output[0], f"{hanging}-0: .*acks=1")
+        with self.raises("TIMED_OUT", "earlier records of this process"):
+            queue.commit(SHORT)
+
+        self.end_fault()
+        with queue.poll(TIMEOUT) as job:
+            self.assertEqual(job.value(), b"512")
+
+    def test_a_job_whose_record_has_failed_runs_again(self):
+        queue, failing, producer = self.open_queue(1), self.failing_topic(), self.broker_producer()
+        with queue.poll(TIMEOUT):
+            producer.produce(failing, "result")
+        with self.raises("OUTPUT_LOST", "will be retried"):
+            queue.commit()
+
+        # This time, the failure is known before the acceptance.
+        with queue.poll(TIMEOUT) as job:
+            producer.produce(failing, "result")
+            self.assertRaises(shmbus.Error, producer.flush)
+        with self.raises("OUTPUT_LOST"):
+            queue.commit()
+
+        with queue.poll(TIMEOUT) as job:
+            self.assertEqual(job.deliveries(), 3)
+        queue.commit()
+
+    def test_few_locks_do_not_make_each_job_wait_for_the_next_round(self):
+        """Rounds are 100 ms apart, so these jobs would take over a minute instead of a second."""
+        count = int(12 * TIMEOUT)
+        queue = self.open_queue(count, {"share.partition.max.record.locks": 1})
+        results, producer = (
+            self.create_topic(config={"flush.on.ack": False}),
+            self.lingering_producer(),
+        )
+
+        def work():
+            for _ in range(count):
+                with queue.poll(TIMEOUT) as job:
+                    producer.produce(results, job.value())
+
+        in_thread(work).result(TIMEOUT)
+
+
+class LockTest(FaultyTopicsTest):
+    def lock(self, **options):
+        return shmbus.Lock(self.topic, self.config(), **options)
+
+    def test_the_next_holder_finds_the_records(self):
+        producer = self.lingering_producer()
+        with self.lock():
+            producer.produce(self.topic, "state")
+        self.assertEqual(self.durable(self.topic), ["state"])
+
+    def test_a_release_reports_failed_records(self):
+        failing, producer = self.failing_topic(), self.broker_producer()
+        with self.raises("OUTPUT_LOST"), self.lock():
+            producer.produce(failing, "state")
+        with self.lock():
+            pass
