@@ -39,6 +39,7 @@ check-quick:
 # A program with its own user or in a container sends its records through busd. So the tests of each
 # pattern run a second time in that way: NAME.no-direct runs NAME.py with SHMBUS_DIRECT=no.
 NO_DIRECT_TESTS = \
+	bindings/python/tests/output/test_progress.no-direct \
 	bindings/python/tests/test_asyncio.no-direct \
 	bindings/python/tests/test_close.no-direct \
 	bindings/python/tests/test_consumer.no-direct \
@@ -148,6 +149,7 @@ SANITIZED_CLIENT_TESTS = \
 	tests/system/client/queues.py \
 	tests/system/client/transactions.py \
 	tests/system/client/handles.py \
+	tests/system/client/outputs/outputs.py \
 	tests/system/client/reqrep.py \
 	tests/system/service/take_page.py \
 	tests/system/client/isolation.py \
@@ -187,6 +189,7 @@ SANITIZER_NEEDS = \
 	tests/system/client/latest \
 	tests/system/client/queues \
 	tests/system/client/handles \
+	tests/system/client/outputs/outputs \
 	tests/system/client/reqrep \
 	tests/system/service/service_client \
 	tests/system/client/transactions \

@@ -8,6 +8,7 @@ CLIENT_TESTS = \
 	tests/system/client/isolation.py \
 	tests/system/client/latest.py \
 	tests/system/client/many_partitions.py \
+	tests/system/client/outputs/outputs.py \
 	tests/system/client/process_state.py \
 	tests/system/client/producer_api.py \
 	tests/system/client/queues.py \
@@ -25,6 +26,11 @@ check_PROGRAMS += tests/system/client/handles
 tests_system_client_handles_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_handles_LDADD = libbus.la
 tests_system_client_handles_SOURCES = tests/system/client/handles.c
+
+check_PROGRAMS += tests/system/client/outputs/outputs
+tests_system_client_outputs_outputs_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_system_client_outputs_outputs_LDADD = libbus.la
+tests_system_client_outputs_outputs_SOURCES = tests/system/client/outputs/outputs.c
 
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests

@@ -1,0 +1,136 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What waits for a producer's records in C: a flush, progress and the exit. The program is
+outputs.c. The tests of the Python binding in bindings/python/tests/output cover more of progress.
+"""
+
+import harness
+import pytest
+
+PROGRAM = harness.BUILD / "tests/system/client/outputs/outputs"
+FAULTS = "before:fdatasync@/failing:1+:EIO;before:fdatasync@/hanging:1+:hold"
+VIA_BROKER, LINGER = ("direct", "never"), ("linger.ms", "900000")
+PATHS = {"direct": (), "via busd": VIA_BROKER, "lingering": LINGER}
+RECORDS = 1000
+
+
+@pytest.fixture
+def bus():
+    """A bus that flushes only on request, and has the topics of outputs.c."""
+    settings = {"flush.interval.ms": 3600000, "append.lock.timeout.ms": 60000}
+    with harness.Bus(settings=settings) as bus:
+        faults_are_on = bus.directory / "faults-are-on"
+        bus.start(env=bus.environment(FAULTS, when=faults_are_on))
+        bus.busctl("topic", "create", "inputs", "results", "stream", "failing", "hanging")
+        bus.busctl("table", "create", "failing-table")
+        bus.busctl("table", "put", "failing-table", "key", "value")
+        for topic in "inputs", "failing", "hanging":
+            bus.busctl("produce", topic, stdin="a\nb\n")
+
+        faults_are_on.touch()
+        yield bus
+        faults_are_on.unlink()
+
+
+def run(bus, scenario, *settings):
+    """Returns the program's standard error. Many scenarios end without freeing anything."""
+    env = harness.without_leak_check({**bus.environment(), "BUS_SOCKET": str(bus.socket)})
+    done = bus.run(PROGRAM, scenario, *settings, env=env, seconds=5 * harness.TIMEOUT_S)
+    assert done.returncode == 0, done
+    return done.stderr
+
+
+def durable_count(bus):
+    return len(bus.busctl("consume", "-e", "--durable", "results").stdout.split())
+
+
+def test_shared_flush(bus):
+    """A flush fails for its thread's record, even if another thread has got the error before."""
+    run(bus, "shared_flush", *VIA_BROKER)
+
+
+def test_shared_table(bus):
+    """A failed put fails the flush of its thread, and makes the work run again."""
+    run(bus, "shared_table", *VIA_BROKER)
+
+
+def test_later_records(bus):
+    """A flush does not wait for a later record that is stuck."""
+    run(bus, "later_records", *VIA_BROKER)
+
+
+def test_commit_in_callback(bus):
+    """A commit in a delivery callback does not wait for the thread on which it runs."""
+    run(bus, "commit_in_callback", *VIA_BROKER)
+
+
+def test_commit_in_loan(bus):
+    """A commit during a loan flushes the earlier records, and does not wait for the loan."""
+    run(bus, "commit_in_loan")
+    assert durable_count(bus) == RECORDS
+
+
+def test_overlapping_commits(bus):
+    """After a loss, a consumer returns no further than to its last successful commit."""
+    run(bus, "overlapping_commits", *VIA_BROKER)
+
+
+def test_stuck_release(bus):
+    """The release of a lock waits for the holder's records, and fails if they are stuck."""
+    run(bus, "stuck_release", *VIA_BROKER)
+
+
+def test_exempt_producer(bus):
+    """Neither a commit nor the exit waits for an exempt producer."""
+    assert run(bus, "exempt_producer", *VIA_BROKER) == ""
+
+
+@pytest.mark.parametrize("path", ["direct", "via busd"])
+def test_closes_beside_commits(bus, path):
+    """Producers open and close beside a thread that commits, and neither side fails."""
+    assert run(bus, "closes_beside_commits", *PATHS[path]) == ""
+    assert durable_count(bus) == RECORDS
+
+
+@pytest.mark.parametrize("path", PATHS)
+def test_exit(bus, path):
+    """The exit stores what was sent, once, in silence, and commits nothing."""
+    scenarios = "exit_unclosed", "exit_with_handler", "exit_in_child", "exit_beside_threads"
+    for count, scenario in enumerate(scenarios, 1):
+        assert run(bus, scenario, *PATHS[path]) == "", scenario
+        assert durable_count(bus) == count * RECORDS, scenario
+    assert "inputs" not in bus.busctl("group", "describe", "g", check=False).stdout
+
+
+@pytest.mark.parametrize("path", PATHS)
+def test_exit_in_loan(bus, path):
+    """The exit waits for no open loan, and keeps the records before it."""
+    assert run(bus, "exit_in_loan", *PATHS[path]) == ""
+    assert len(bus.busctl("consume", "-e", "results").stdout.split()) == RECORDS
+
+
+def test_exit_runs_no_callback(bus):
+    """The exit runs no delivery callback, whose context may be gone."""
+    assert run(bus, "exit_with_callback", *LINGER) == ""
+    assert durable_count(bus) == RECORDS
+
+
+def test_exit_in_callback(bus):
+    """An exit on the producer's own thread does not wait for that thread, and reports the loss."""
+    assert "hanging-0: records may be lost, because exit() was called in a callback" in run(
+        bus, "exit_in_callback", *VIA_BROKER
+    )
+
+
+@pytest.mark.unsanitized
+@pytest.mark.parametrize("path", PATHS)
+def test_exit_in_signal_handler(bus, path):
+    """A program ends if a signal handler calls exit() in the middle of a send."""
+    for _ in range(3):
+        errors = run(bus, "exit_in_signal_handler", *PATHS[path])
+        assert errors == "" or (path != "direct" and "may be lost" in errors)
+
+
+def test_exit_with_stuck_records(bus):
+    """The exit gives up on records that cannot be stored, and names them."""
+    errors = run(bus, "exit_with_stuck_records", *VIA_BROKER)
+    assert errors.count("hanging-0: records may be lost, because they were not stored") == 3
