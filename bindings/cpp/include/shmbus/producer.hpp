@@ -109,7 +109,8 @@ to_c(const MessageView &message)
         .headers = nullptr,
         .header_count = 0,
         .opaque = reinterpret_cast<void *>(message.opaque),
-        .reserved = {0, 0},
+        .flags = 0,
+        .reserved = {0},
     };
 }
 
