@@ -29,6 +29,8 @@ static struct bus_table *table;
 static struct bus_topic *results;
 static sem_t event;
 static const struct bus_message hello = {.value = "hello", .value_size = 5};
+static const struct bus_message reported_early = {
+    .value = "hello", .value_size = 5, .defers_flush = true};
 
 static struct bus_topic *
 open_topic(const char *name)
@@ -152,8 +154,7 @@ commit_in_callback(void)
 {
     read_input();
     bus_producer_on_delivery(producer, commit_on_delivery, NULL);
-    send_records(open_topic("hanging"), 1);
-    send_records(results, 1);
+    CHECK_EQUAL(bus_send_async(open_topic("hanging"), &reported_early), 0);
     CHECK_EQUAL(sem_wait(&event), 0);
     _exit(0);
 }
@@ -338,8 +339,7 @@ static void
 exit_in_callback(void)
 {
     bus_producer_on_delivery(producer, exit_on_delivery, NULL);
-    send_records(open_topic("hanging"), 1);
-    send_records(results, 1);
+    CHECK_EQUAL(bus_send_async(open_topic("hanging"), &reported_early), 0);
     for (;;)
         pause();
 }
