@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # `make soak`: repeats the simulation, the randomized system tests and the fuzzers with new seeds,
 # until one fails or MINUTES have passed. A round takes about five minutes on two cores, and the
-# one in progress is completed. Runs in the build directory.
+# one in progress is completed. Every cell of the careless programs runs once before the first
+# round. Runs in the build directory.
 #
 # SHMBUS_SEED sets the seed of the first round, to repeat it. FUZZ_SECONDS=0 omits the fuzzers,
 # which need a build of their own.
@@ -21,6 +22,13 @@ tests=(
     tests/system/table/{coordination,model}.py
 )
 
+# These cells have no seed. Most of their time is spent waiting for an absent busd, so all
+# languages run at once.
+echo "soak: the careless programs"
+printf '%s\n' c cpp python asyncio rust | MAKEFLAGS='' SHMBUS_BUILD=$PWD SHMBUS_CELLS=all \
+    xargs -P0 -I{} "$(dirname "$0")/run" tests/bindings/careless.py -k '(-{}-)'
+
+SECONDS=0
 rounds=0
 while ((SECONDS < minutes * 60)); do
     seed=${SHMBUS_SEED:-$((RANDOM * 32768 + RANDOM))}

@@ -121,6 +121,7 @@ SLOW_TESTS = \
 LONG_TESTS = \
 	tests/bindings/cpp.py \
 	tests/system/fault/disk_full.py \
+	tests/bindings/careless.py \
 	tests/system/network/fairness.py \
 	tests/bindings/rust.py \
 	tests/system/fault/corruption.py \

@@ -16,6 +16,13 @@ BINDING_TESTS = \
 	tests/bindings/web.py
 TESTS += $(BINDING_TESTS)
 EXTRA_DIST += $(BINDING_TESTS) tests/bindings/peers tests/bindings/toolchain.py
+
+# This test needs the fault shim, which is built only with the daemon.
+if WITH_DAEMON
+TESTS += tests/bindings/careless.py
+endif
+EXTRA_DIST += tests/bindings/careless.py tests/bindings/careless_programs
+
 EXTRA_DIST += \
 	tests/bindings/frameworks/application.py \
 	tests/bindings/frameworks/celery_app.py \
