@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/lock_check.h"
+#include "client/log.h"
 
 #include <errno.h>
 #include <stdatomic.h>
@@ -198,6 +199,17 @@ outputs_end_round(struct outputs *set, struct output *output)
     pthread_mutex_lock(&set->lock);
     output->running_mark = 0;
     notify_waiters(set);
+    pthread_mutex_unlock(&set->lock);
+}
+
+void
+outputs_warn(struct outputs *set, struct bus *producer_bus, const char *message)
+{
+    pthread_mutex_lock(&set->lock);
+    const struct outputs_watcher *watcher = set->watchers;
+    client_log(watcher ? watcher->bus : producer_bus, BUS_LOG_WARNING, "%s", message);
+    if (watcher)
+        watcher->notify(watcher->context);
     pthread_mutex_unlock(&set->lock);
 }
 

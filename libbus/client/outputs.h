@@ -25,6 +25,7 @@
 /** With this many commits or acceptances waiting, a round is worth its flush at once. */
 enum { OUTPUTS_BACKLOG = 256 };
 
+struct bus;
 struct outputs;
 
 /** Gets a reference to the set for a socket. Returns 0 or NO_MEMORY. */
@@ -68,6 +69,13 @@ void outputs_begin_round(struct outputs *set, struct output *output);
 void outputs_end_round(struct outputs *set, struct output *output);
 
 /**
+ * Logs a warning that a round delays progress. It goes to the log of a consumer that waits, because
+ * a binding may read the log of `producer_bus` only at the producer's next call, which a stalled
+ * program never makes. No lock of the producer held.
+ */
+void outputs_warn(struct outputs *set, struct bus *producer_bus, const char *message);
+
+/**
  * Counts that records have failed with `rc` without the program's knowledge. Does nothing if the
  * broker has rejected them for good. Call it before their round can end, with any lock held.
  */
@@ -75,10 +83,11 @@ void outputs_count_loss(struct outputs *set, int rc);
 
 /* ---- for progress ---------------------------------------------------------------------------- */
 
-/** Is notified whenever marks are reached, until its last one is. Set the first two fields. */
+/** Is notified whenever marks are reached, until its last one is. Set the first three fields. */
 struct outputs_watcher {
     void (*notify)(void *context); /* runs on any thread, with the lock of the set */
     void *context;
+    struct bus *bus; /* of its consumer */
     struct outputs_watcher *prev, *next;
     uint64_t mark; /* 0: it is not in the list */
 };

@@ -87,7 +87,7 @@ void
 commit_queue_init(struct bus_consumer *consumer)
 {
     consumer->commits = (struct commit_queue){.outputs = consumer->bus->outputs,
-        .watcher = {.notify = wake_consumer, .context = consumer},
+        .watcher = {.notify = wake_consumer, .context = consumer, .bus = consumer->bus},
         .losses = outputs_losses(consumer->bus->outputs)};
 }
 

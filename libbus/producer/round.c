@@ -239,12 +239,15 @@ warn_of_long_round(struct bus_producer *producer)
     producer->round.state = ROUND_WARNED;
     round_name_partition(producer, name, sizeof name);
 
-    pthread_mutex_unlock(&producer->lock);
-    client_log(producer->bus, BUS_LOG_WARNING,
+    char message[2 * ERR_TEXT_BYTES_MAX];
+    snprintf(message, sizeof message,
         "%s: the commits, finished jobs and lock releases of this process have been waiting %d s "
         "for its records to be stored; if they do not depend on these records, give their "
         "producer acks=1",
         name, WARNING_DELAY_S);
+
+    pthread_mutex_unlock(&producer->lock);
+    outputs_warn(producer->bus->outputs, producer->bus, message);
     pthread_mutex_lock(&producer->lock);
 }
 

@@ -60,8 +60,8 @@ on_marks_reached(void *arg)
 void
 held_init(struct worker_context *context)
 {
-    context->held.watcher =
-        (struct outputs_watcher){.notify = on_marks_reached, .context = context};
+    context->held.watcher = (struct outputs_watcher){
+        .notify = on_marks_reached, .context = context, .bus = context->readers->bus};
     context->held.losses = outputs_losses(outputs_of(context));
 }
 

@@ -253,7 +253,7 @@ class Producer(ReopeningClient):
 
         pairs = None if headers is None else header_pairs(headers)
         callback = on_delivery or callback or self._on_delivery
-        sender = self._track_sender()
+        sender = self._begin_produce()
         if callback is None:
             self._native.produce(topic, value, key, partition, timestamp, pairs, NO_REPORT)
             return
@@ -296,7 +296,7 @@ class Producer(ReopeningClient):
             error.accepted = 0
             raise
 
-        self._track_sender()
+        self._begin_produce()
         if not self._partitioner or partition != PARTITION_ANY:
             self._native.produce_many(topic, values, keys, partition)
             return
@@ -494,8 +494,11 @@ class Producer(ReopeningClient):
         if error := self._native.take_error(failures):
             raise error
 
-    def _track_sender(self) -> Sender:
+    def _begin_produce(self) -> Sender:
         """Records that the calling thread or task is about to queue a record, and returns it."""
+        # A program that calls nothing but produce() must still learn of its lost records.
+        forward_logs(self._connection)
+
         sender = self._senders.current()
         if sender.failures is None:
             sender.failures = self._native.failures()

@@ -178,6 +178,15 @@ class CommitTest(FaultyTopicsTest):
         self.assertEqual(self.committed(), 1)
 
 
+class ReportTest(FaultyTopicsTest):
+    def test_a_program_that_only_produces_learns_of_a_failure(self):
+        producer = self.broker_producer()
+        strict = self.create_topic(config={"message.timestamp.before.max.ms": 1000})
+        with self.assertLogs("shmbus", "ERROR") as logs:
+            producer.produce(strict, "too old", timestamp=1)
+            harness.until(lambda: producer.produce(self.topic, "a") or logs.output, "the report")
+
+
 class JobTest(FaultyTopicsTest):
     def open_queue(self, count, settings=None):
         self.admin.ensure_queue(self.topic, config=settings)
@@ -209,7 +218,6 @@ class JobTest(FaultyTopicsTest):
 
             def has_warned():
                 self.assertIsNone(queue.poll(0.1))
-                producer.poll()
                 return logs.output
 
             harness.until(has_warned, "the warning", 10 + TIMEOUT)
