@@ -257,6 +257,13 @@ int bus_flush(struct bus_producer *producer, int timeout_ms);
  */
 int bus_flush_step(struct bus_producer *producer, uint64_t *flush, int timeout_ms);
 
+/**
+ * Flushes all open producers as exit() does, for a process that is about to end in another way, as
+ * by abort() or _exit(). Afterwards, the threads of libbus call no callbacks of those producers or
+ * of their connections. Thread: any, also in a callback or a signal handler. Blocks: up to 10 s.
+ */
+void bus_prepare_exit(void);
+
 /** What a producer has done since it was opened. A record counts once its outcome is known. */
 struct bus_producer_counters {
     uint64_t records;        /* written to the log */

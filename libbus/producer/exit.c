@@ -196,8 +196,8 @@ await_last_round(struct bus_producer *producer, int64_t deadline_ns)
     report_interruption(producer, "a producer");
 }
 
-static void
-flush_at_exit(void)
+void
+bus_prepare_exit(void)
 {
     /* A child of vfork() or clone() has not run the fork handler. */
     int64_t start_ns = clock_mono_ns(), deadline_ns = start_ns + BUS_GRACE_MS_MAX * NS_PER_MS;
@@ -235,5 +235,5 @@ __attribute__((constructor(101))) static void
 register_handlers(void)
 {
     pthread_atfork(NULL, NULL, clear_list_in_child);
-    (void)atexit(flush_at_exit);
+    (void)atexit(bus_prepare_exit);
 }

@@ -430,6 +430,7 @@ SELECTION = [
     "sender-c-busd-error",
     "sender-c-busd-full_disk",
     "sender-cpp-busd-busd_stops",
+    "sender-cpp-busd-error",
     "sender-python-busd-sigterm",
     "sender-asyncio-busd-outage",
     "sender-rust-direct-sigkill",

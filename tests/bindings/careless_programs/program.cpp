@@ -74,10 +74,9 @@ run_server(shmbus::Bus &bus, shmbus::Topic &results)
     server.run([&](const shmbus::Record &call) { return handle(results, call.value().text()); });
 }
 
-// Without the handler, an exception would abort the process, which is a crash like SIGKILL.
 int
 main(int argc, char **argv)
-try {
+{
     shmbus::Config config;
     for (int i = 2; i < argc; i += 2)
         config.set(argv[i], argv[i + 1]);
@@ -95,7 +94,4 @@ try {
         run_worker(bus, results);
     else
         run_server(bus, results);
-} catch (const std::exception &error) {
-    std::cerr << error.what() << '\n';
-    return 1;
 }

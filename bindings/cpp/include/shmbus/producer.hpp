@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cstdlib>
 #include <exception>
 #include <mutex>
 #include <new>
@@ -214,6 +215,39 @@ struct ProducerState : Resource {
                 bus->log_undrained();
         }
         bus_producer_close(&raw, timeout_ms);
+    }
+};
+
+// An exception that is never caught runs no destructor and no exit handler. This flushes the
+// producers in that case, and then continues with the handler that was installed before.
+class TerminateHook {
+public:
+    static void install() noexcept
+    {
+        static TerminateHook hook;
+    }
+
+private:
+    static inline std::terminate_handler previous = nullptr;
+
+    TerminateHook() noexcept
+    {
+        previous = std::set_terminate(run);
+    }
+
+    // This code may be in a plug-in that is being unloaded.
+    ~TerminateHook()
+    {
+        if (std::get_terminate() == run)
+            std::set_terminate(previous);
+    }
+
+    [[noreturn]] static void run()
+    {
+        bus_prepare_exit();
+        if (previous)
+            previous();
+        std::abort();
     }
 };
 
@@ -566,6 +600,7 @@ public:
     {
         detail::Call call(detail::Context::ready);
 
+        detail::TerminateHook::install();
         owner_.reset(new detail::ProducerOwner);
         detail::ProducerState &state = *owner_->state;
         state.bus = bus.state();

@@ -933,6 +933,7 @@ extern "C" {
     pub fn bus_send(topic: *mut bus_topic, message: *const bus_message, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_flush(producer: *mut bus_producer, timeout_ms: c_int) -> c_int;
     pub fn bus_flush_step(producer: *mut bus_producer, flush: *mut u64, timeout_ms: c_int) -> c_int;
+    pub fn bus_prepare_exit();
     pub fn bus_producer_get_counters(producer: *mut bus_producer, counters: *mut bus_producer_counters);
     pub fn bus_loan_begin(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
     pub fn bus_loan_commit(loan: *mut bus_loan, delivery: *mut bus_delivery) -> c_int;
