@@ -90,11 +90,12 @@ int
 api_check_service_member(const struct api *api, struct session *session)
 {
     if (authorize_is_super(api, session) || authorize_is_member(api, session, CLIENT_GROUP) ||
-        authorize_is_member(api, session, DIRECT_GROUP))
+        authorize_is_member(api, session, DIRECT_GROUP) || authorize_is_monitor(api, session))
         return 0;
     return err_set(BUS_ERR_PERMISSION,
-        "%s is not a member of the group " CLIENT_GROUP ", " DIRECT_GROUP " or " ADMIN_GROUP
-        "; run usermod -aG " CLIENT_GROUP " USER, then log in again as that user",
+        "%s is not a member of the group " CLIENT_GROUP ", " DIRECT_GROUP ", " MONITOR_GROUP
+        " or " ADMIN_GROUP "; run usermod -aG " CLIENT_GROUP
+        " USER, then log in again as that user",
         session->name);
 }
 

@@ -382,7 +382,7 @@ void bus_health_free(struct bus_health **health);
 /** Returns the number of problems. */
 size_t bus_health_count(const struct bus_health *health);
 
-/** Returns true if only topics were checked, because the caller may not describe the cluster. */
+/** Returns true if problems may be hidden: the caller may not describe the cluster, or a topic. */
 bool bus_health_is_partial(const struct bus_health *health);
 
 /** What a problem is about, and how it ends. */

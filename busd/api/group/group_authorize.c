@@ -297,7 +297,7 @@ bool
 coordinator_shows_classic_topics(const struct api_request *r, const struct group *group)
 {
     struct topic_check check = {r, ACL_DESCRIBE};
-    if (request_is_admin(r) ||
+    if (authorize_sees_all(r->api, r->session) ||
         authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_GROUP, group->id) != ACL_ALLOWED)
         return coordinator_allows_topics(r, group, ACL_DESCRIBE);
     return subscription_each_topic(group, is_closed_by_settings, &check) != SUBSCRIPTION_FOUND;

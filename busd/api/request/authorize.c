@@ -152,6 +152,37 @@ authorize_is_super(const struct api *api, struct session *session)
            (session->remote && session->remote->is_admin) || is_super_user(api, session);
 }
 
+/** Like authorize_is_member(), but also for a client of another broker, which has only names. */
+static bool
+has_group(const struct api *api, const struct session *session, const char *group)
+{
+    const struct remote_client *remote = session->remote;
+    for (int i = 0; remote && i < remote->group_count; i++)
+        if (strcmp(remote->groups[i], group) == 0)
+            return true;
+    return authorize_is_member(api, session, group);
+}
+
+bool
+authorize_is_monitor(const struct api *api, const struct session *session)
+{
+    return has_group(api, session, MONITOR_GROUP);
+}
+
+bool
+authorize_sees_all(const struct api *api, struct session *session)
+{
+    return authorize_is_super(api, session) || authorize_is_monitor(api, session);
+}
+
+/** Returns true for a monitor that none of the groups for ordinary users admits. */
+static bool
+is_only_monitor(const struct api *api, const struct session *session)
+{
+    return authorize_is_monitor(api, session) && !has_group(api, session, CLIENT_GROUP) &&
+           !has_group(api, session, DIRECT_GROUP);
+}
+
 enum {
     FEW_GROUPS = 32,             /* they fit wherever a client's groups are sent or stored */
     DESCRIBED_GROUPS_MAX = 1024, /* the lookup of each name blocks the event loop */
@@ -191,7 +222,10 @@ authorize_select_groups(const struct api *api, const struct session *session,
     struct group_selection selection = {.api = api, .session = session, .gids = gids, .max = max};
 
     if (session->group_count > FEW_GROUPS) {
-        select_if_member(&selection, ADMIN_GROUP);
+        static const char *const own[] = {ADMIN_GROUP, CLIENT_GROUP, DIRECT_GROUP, MONITOR_GROUP};
+        for (size_t i = 0; i < sizeof own / sizeof *own; i++)
+            select_if_member(&selection, own[i]);
+
         if (topic)
             topic_access_for_each_group(&topic->settings, select_if_member, &selection);
         else
@@ -281,7 +315,7 @@ authorize_is_strict(const struct api *api)
 static bool
 needs_acl(const struct api *api, struct session *session)
 {
-    return authorize_is_strict(api) ||
+    return authorize_is_strict(api) || is_only_monitor(api, session) ||
            (allow_everyone(api) == ALLOW_EVERYONE_AUTO && has_login(api, session));
 }
 
@@ -300,11 +334,20 @@ authorize_action(const struct api *api, struct session *session, enum acl_operat
         authorize_principal(api, session), host_of(session), operation, resource, name};
 }
 
+static bool
+is_monitoring(const struct api *api, const struct session *session, enum acl_operation operation)
+{
+    return (operation == ACL_DESCRIBE || operation == ACL_DESCRIBE_CONFIGS) &&
+           authorize_is_monitor(api, session);
+}
+
 enum acl_result
 authorize_query(const struct api *api, struct session *session, enum acl_operation operation,
     enum acl_resource resource, const char *name)
 {
     if (authorize_is_super(api, session))
+        return ACL_ALLOWED;
+    if (resource != ACL_CLUSTER && is_monitoring(api, session, operation))
         return ACL_ALLOWED;
     if (acls_are_unused(api, session))
         return ACL_NO_MATCH;
@@ -465,6 +508,11 @@ authorize(const struct api_request *r, enum acl_operation operation, enum acl_re
 {
     if (resource == ACL_TOPIC && !authorize_by_origins(r, operation, name))
         return false;
+
+    /* Describe on the cluster would also list the ACLs and the users. A monitor needs neither, so
+     * it gets only the descriptions that are open by default. */
+    if (by_default && is_monitoring(r->api, r->session, operation))
+        return true;
 
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, name);
     if (result != ACL_NO_MATCH)

@@ -3,12 +3,14 @@
  *
  * - Super users may do everything. These are the principals in super.users, and clients of the Unix
  *   socket that run as root, as busd's own user or in the group shmbus-admin.
+ * - Monitors, the members of shmbus-monitor, may describe every topic, group and transactional id.
  * - Otherwise the ACLs decide (security/acl.h).
  * - If no ACL covers the resource, or its ACLs keep the defaults and none of them matches,
  *   allow.everyone.if.no.acl.found applies:
  *
  *                             false     auto                              true
  *       Unix socket           nothing   the handler's default             the handler's default
+ *       ... only a monitor    nothing   nothing                           nothing
  *       TCP, with a login     nothing   nothing                           everything
  *       TCP, without one      nothing   all but managing the cluster      everything
  *       ... of an admin's uid nothing   everything                        everything
@@ -39,6 +41,7 @@ struct topic_image;
 /** The other system groups whose members may connect to the system service. */
 #define CLIENT_GROUP "shmbus"
 #define DIRECT_GROUP "shmbus-direct"
+#define MONITOR_GROUP "shmbus-monitor"
 
 /**
  * Returns the session's principal, such as "User:anna". On the Unix socket this is the login name,
@@ -60,6 +63,12 @@ int authorize_check_login(const struct api *api, const struct session *session);
 
 /** Returns true if the session belongs to a super user. */
 bool authorize_is_super(const struct api *api, struct session *session);
+
+/** Returns true if the client is in MONITOR_GROUP on its own host. */
+bool authorize_is_monitor(const struct api *api, const struct session *session);
+
+/** Returns true for a super user or a monitor, from which no name, offset or problem is hidden. */
+bool authorize_sees_all(const struct api *api, struct session *session);
 
 /**
  * Copies up to `max` of the session's groups to `gids`, and returns their number. Of a long list,

@@ -63,7 +63,7 @@ acls_allow_describe(const struct api_request *r, const char *topic)
 bool
 request_may_describe(const struct api_request *r, const struct topic_image *topic)
 {
-    return request_is_admin(r) ||
+    return authorize_sees_all(r->api, r->session) ||
            (acls_allow_describe(r, topic->name) && settings_allow_describe(r, topic));
 }
 
@@ -278,8 +278,9 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 bool
 request_may_see_offsets(const struct api_request *r, const struct topic_image *topic)
 {
-    /* An administrator manages the groups of all topics, also of those that it may not read. */
-    if (request_is_admin(r))
+    /* An administrator manages the groups of all topics, also of those that it may not read. A
+     * monitor reports their lag. */
+    if (authorize_sees_all(r->api, r->session))
         return true;
 
     /* The offsets of an internal topic reveal no group, and tools list those of all topics. */

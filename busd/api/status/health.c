@@ -94,6 +94,18 @@ acknowledge_losses(struct api_request *r)
     return data_loss_acknowledge(r->api->deps.cache);
 }
 
+static bool
+has_hidden_topic(const struct api_request *r)
+{
+    const struct metadata_image *image = request_cluster(r);
+    for (size_t i = 0; i < image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        if (!topic_name_is_internal(topic->name) && !request_may_describe(r, topic))
+            return true;
+    }
+    return false;
+}
+
 int
 handle_describe_health(struct api_request *r)
 {
@@ -111,7 +123,7 @@ handle_describe_health(struct api_request *r)
     if (rc < 0)
         return rc;
 
-    out->is_partial = report.is_partial;
+    out->is_partial = report.is_partial || has_hidden_topic(r);
     out->problems = wire_array(&describe_health_response_problem_schema, &r->arena, report.count);
     if (!out->problems)
         return -BUS_ERR_NO_MEMORY;

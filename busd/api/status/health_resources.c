@@ -182,7 +182,7 @@ check_daemon(struct survey *s)
 
 /** The limits that are nearly used up. Names the first one that each setting determines. */
 struct exhausted_limits {
-    bool names_owners; /* the names of users and groups are for administrators */
+    bool names_owners; /* the names of users and groups are for administrators and monitors */
     bool is_named[BROKER_SETTINGS];
     char text[HEALTH_MESSAGE_BYTES];
 };
@@ -214,7 +214,7 @@ check_limits(struct survey *s)
     const struct api_deps *deps = &s->api->deps;
     struct session *session = s->viewer.request.session;
     struct exhausted_limits limits = {
-        .names_owners = session && authorize_is_super(s->api, session)};
+        .names_owners = session && authorize_sees_all(s->api, session)};
     const struct limit_visitor visitor = {visit_limit, &limits};
 
     if (deps->ops->report_limits)

@@ -17,13 +17,14 @@ struct viewer {
     struct api_request request;
 };
 
-/** Returns true for the Describe operation; see authorize() for `by_default`. */
+/** Returns true for a monitor, or for the Describe operation; see authorize() for `by_default`. */
 static inline bool
 viewer_may_describe(
     const struct viewer *viewer, enum acl_resource resource, const char *name, bool by_default)
 {
-    return !viewer->request.session ||
-           authorize(&viewer->request, ACL_DESCRIBE, resource, name, by_default);
+    const struct api_request *r = &viewer->request;
+    return !r->session || authorize_is_monitor(r->api, r->session) ||
+           authorize(r, ACL_DESCRIBE, resource, name, by_default);
 }
 
 /**

@@ -114,7 +114,9 @@ def test_healthy(bus):
     """A healthy busd has no problems."""
     assert expect(bus, OK) == "SHMBUS OK: no problems\n"
     result = bus.json("health")
-    assert result == [{"status": "ok", "summary": "no problems", "problems": []}], result
+    assert result == [
+        {"status": "ok", "summary": "no problems", "is_partial": False, "problems": []}
+    ], result
     assert bus.json("status")[0]["problems"] == []
     for path, text in (("/healthz", "ok\n"), ("/readyz", "ready\n"), ("/livez", "alive\n")):
         response = web.get(bus, path)
@@ -179,7 +181,7 @@ def test_acls(bus):
     expect(bus, WARNING, "max.connections (1 of 1 connections)", nobody=True)
     bus.busctl("config", "unset", "max.connections")
     bus.busctl("acl", "add", "-x", "nobody", "-d", "-C", "-o", "describe")
-    expect(bus, OK, "need Describe on the cluster", nobody=True)
+    expect(bus, OK, "that this user may see", "hidden from this user", nobody=True)
     web.url(bus)  # reads the log, which the other user may not
     with harness.as_user(harness.NOBODY):
         response = web.get(bus, "/healthz")

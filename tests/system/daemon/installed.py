@@ -161,7 +161,7 @@ def test_unit_and_completion():
     for line in "Restart=on-failure", "StartLimitIntervalSec=0", "RestartPreventExitStatus=2 78":
         assert line in unit.splitlines(), line
     created = re.findall(r"^[ug] (\S+)", installed_file("shmbus.conf").read_text(), re.M)
-    assert created == ["shmbus", "shmbus-direct", "shmbus-admin"], created
+    assert created == ["shmbus", "shmbus-direct", "shmbus-admin", "shmbus-monitor"], created
     # Without netlink, all local Kafka clients would have one allowance of the connections.
     families = re.search(r"^RestrictAddressFamilies=(.*)$", unit, re.M)[1].split()
     assert sorted(families) == ["AF_INET", "AF_INET6", "AF_NETLINK", "AF_UNIX"], families

@@ -131,13 +131,20 @@ static int
 conclude(struct ctl *ctl, enum state state, const char *summary, const struct bus_health *health,
     int selected_class)
 {
+    bool is_partial = health && bus_health_is_partial(health);
+
     if (!ctl->json) {
         print_line("SHMBUS ", titles[state], summary);
         print_problems(health, selected_class, summary);
+        if (is_partial)
+            print_line("\n", "note",
+                "some topics or checks are hidden from this user; a member of the group "
+                "shmbus-monitor sees all");
     } else {
         out_object(ctl->out, NULL);
         out_text(ctl->out, "status", names[state]);
         out_text(ctl->out, "summary", summary);
+        out_boolean(ctl->out, "is_partial", is_partial);
         put_problems(ctl->out, health, selected_class);
         out_end(ctl->out);
     }
@@ -155,9 +162,7 @@ conclude_from_health(struct ctl *ctl, const struct bus_health *health, int selec
 
     if (count == 0)
         return conclude(ctl, STATE_OK,
-            bus_health_is_partial(health)
-                ? "no problems in this user's topics; other checks need Describe on the cluster"
-                : "no problems",
+            bus_health_is_partial(health) ? "no problems that this user may see" : "no problems",
             health, selected_class);
 
     char summary[SUMMARY_BYTES];
