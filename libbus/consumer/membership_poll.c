@@ -52,8 +52,8 @@ rejection_error(struct membership *membership, int rc)
             group, settings->group_instance_id);
     case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
         return hint_at_roles(err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
-            "group %s rejected this member: not authorized to read the group, or one of the topics "
-            "that it consumes, such as %s",
+            "group %s rejected this member: not authorized to read the group, a topic in which it "
+            "has offsets, or one of the topics that it consumes, such as %s",
             group, list_topics(membership, topics, sizeof topics)));
     default:
         pthread_mutex_lock(&membership->lock);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Authorization for groups. A group has no owner or access list of its own: unless an ACL covers
- * it, a client may use a group if it may read the topics that the group reads.
+ * it, a client may use a group if it may read the topics that the group reads. Without members,
+ * those are the topics of its offsets. The group of a lock needs the right to write the locks.
  *
  * There is one exception. A classic client resolves its patterns itself, and so may subscribe to a
  * topic that it can see but not read: a "closed" topic. That is tolerated while the group has no
@@ -14,6 +15,7 @@
 #include "api/request/request.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/programs.h"
 #include "controller/controller.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
@@ -26,6 +28,7 @@
 #include "metadata/origin.h"
 #include "security/topic_access.h"
 #include "share/share.h"
+#include "text/lock_names.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -378,12 +381,49 @@ is_hidden(const void *r, const char *topic)
     return !coordinator_may_read(r, topic);
 }
 
+static bool
+is_unreadable(const void *r, const char *topic)
+{
+    return is_forbidden_to_members(&(struct topic_check){r, ACL_READ}, topic, strlen(topic));
+}
+
+/** Returns true if a group has an offset in a topic that the client may not read. */
+static bool
+has_closed_offset(const struct api_request *r, const char *id)
+{
+    return offsets_any_topic(r->api->deps.offsets, id, is_unreadable, r);
+}
+
+/** Returns true for the group of a lock, if the client may not write the table of the locks. */
+static bool
+is_closed_lock(const struct api_request *r, const char *id)
+{
+    if (strncmp(id, LOCK_GROUP_PREFIX, strlen(LOCK_GROUP_PREFIX)) != 0)
+        return false;
+
+    const struct topic_image *table = request_find_topic(r, LOCK_TABLE);
+    return table && !request_access(r, table).via_broker;
+}
+
+/** Returns the likely cause of a denial, with a hint. */
+static const char *
+explain_denial(const struct api_request *r, const char *id, enum acl_operation operation)
+{
+    if (authorize_query(r->api, r->session, operation, ACL_GROUP, id) != ACL_NO_MATCH)
+        return "check the ACLs, and the rights on its topics";
+    if (operation != ACL_DESCRIBE && is_closed_lock(r, id))
+        return "a lock needs the right to write the table " LOCK_TABLE;
+    if (operation == ACL_READ && has_closed_offset(r, id))
+        return "it has offsets in a topic that this user may not read: use another group, or have "
+               "an administrator run '" BUSCTL " group delete-offsets'";
+    return "check the ACLs, and the rights on its topics";
+}
+
 enum bus_err
 coordinator_deny(const struct api_request *r, const char *id, enum acl_operation operation)
 {
-    deny_operation(r, operation, ACL_GROUP, id,
-        "%s is not authorized to use group %.200s: check the ACLs, and the rights on its topics",
-        authorize_principal(r->api, r->session), id);
+    deny_operation(r, operation, ACL_GROUP, id, "%s is not authorized to use group %.200s: %s",
+        authorize_principal(r->api, r->session), id, explain_denial(r, id, operation));
     return BUS_ERR_GROUP_AUTHORIZATION_FAILED;
 }
 
@@ -402,6 +442,8 @@ coordinator_allows(const struct api_request *r, const char *id, enum acl_operati
         return result == ACL_ALLOWED;
     if (is_unusable(r, id)) /* its topics are unknown */
         return false;
+    if (operation != ACL_DESCRIBE && is_closed_lock(r, id))
+        return false;
 
     const struct share_group *share_group = coordinator_find_share(r, id);
     if (share_group)
@@ -412,8 +454,13 @@ coordinator_allows(const struct api_request *r, const char *id, enum acl_operati
         return coordinator_allows_topics(r, group, operation) ||
                (operation == ACL_READ && is_only_user(r, group));
 
-    /* A group without members may be used by any client. It is only hidden if all its offsets
-     * are. */
+    /* A group has no members whenever its program restarts. A client that joined it then could keep
+     * that program out for a whole session, so it must be allowed to read what the group has read.
+     */
+    if (operation == ACL_READ)
+        return !has_closed_offset(r, id);
+
+    /* Such a group is only hidden if all its offsets are. A deletion checks each offset itself. */
     return operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r);
 }
 
@@ -474,6 +521,8 @@ may_use_member(const struct api_request *r, const struct group_member_ref *ref)
         authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, ref->group_id);
     if (result != ACL_NO_MATCH)
         return result == ACL_ALLOWED;
+    if (is_closed_lock(r, ref->group_id))
+        return false;
 
     const struct group *group = coordinator_find(r, ref->group_id);
     if (!group)

@@ -47,8 +47,9 @@ enum bus_err coordinator_missing(const struct api_request *r, const char *group)
  * Authorizes an operation on a group. It is allowed if an ACL allows it, or if no ACL applies to
  * the group and the client may read every topic that the members subscribe to, so that it could do
  * the work of any of them. ACL_READ is also allowed on a classic group of only its own members.
- * A group without members is hidden if all its offsets are. Returns NONE
- * or GROUP_AUTHORIZATION_FAILED.
+ * A group without members is hidden if all its offsets are, and ACL_READ on it needs the right to
+ * read all their topics. All but ACL_DESCRIBE on a lock needs the right to write the table of the
+ * locks. Returns NONE or GROUP_AUTHORIZATION_FAILED.
  */
 enum bus_err coordinator_check_access(
     const struct api_request *r, const char *group, enum acl_operation operation);

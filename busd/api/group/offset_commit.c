@@ -241,6 +241,21 @@ check_claim(const struct api_request *r, const struct group_member_ref *claim)
     return error;
 }
 
+/** Returns true if the commit may give the group its first offset in some topic. */
+static bool
+may_add_topic(const struct api_request *r, const struct offset_commit_request *request)
+{
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        const struct offset_commit_request_topic *topic = &request->topics[i];
+        struct offsets_position position;
+        if (topic->partitions_count > 0 && topic->name &&
+            !offsets_find(r->api->deps.offsets, request->group_id, topic->name,
+                topic->partitions[0].partition_index, &position))
+            return true;
+    }
+    return false;
+}
+
 /** Checks the group and the member. Sets `*member` if that belongs to a consumer group. */
 static enum bus_err
 check_commit(const struct api_request *r, struct consumer_member **member)
@@ -262,6 +277,12 @@ check_commit(const struct api_request *r, struct consumer_member **member)
     const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
     if (group && group->consumer && group->consumer->first)
         return find_committer(r, group->consumer, &claim, member);
+
+    /* The topics of its offsets decide which users may join an empty group. An outsider could
+     * otherwise lock those users out, with an offset in a topic that they may not read. */
+    bool is_empty = !group || group_member_count(group) == 0;
+    if (!error && is_empty && may_add_topic(r, request))
+        error = coordinator_check_access(r, request->group_id, ACL_READ);
 
     if (!error)
         error = group_check_commit(

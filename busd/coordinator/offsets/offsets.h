@@ -97,6 +97,10 @@ int offsets_each(const struct offsets *offsets, const char *group,
 bool offsets_all_topics(const struct offsets *offsets, const char *group,
     bool (*matches)(const void *context, const char *topic), const void *context);
 
+/** Returns true if `matches` returns true for the topic of any offset of a group. */
+bool offsets_any_topic(const struct offsets *offsets, const char *group,
+    bool (*matches)(const void *context, const char *topic), const void *context);
+
 /** Returns true if any offsets or metadata are stored for the group. */
 bool offsets_has_group(const struct offsets *offsets, const char *group);
 
