@@ -64,6 +64,8 @@ libbase_la_SOURCES = \
 	libbus/base/trusted_path.h
 
 libbase_la_SOURCES += \
+	libbus/text/access_name.c \
+	libbus/text/access_name.h \
 	libbus/text/base64.c \
 	libbus/text/base64.h \
 	libbus/text/connection_log.h \

@@ -129,11 +129,11 @@ check_access_list(const char *setting, const char *list)
         char name[ACCESS_NAME_BYTES_MAX + 1] = "";
         size_t n = strcspn(list, ",");
         bool is_user = access_word_parse(list, n, name) == ACCESS_WORD_USER;
-        bool needs_acl = is_user && (strcmp(name, "ANONYMOUS") == 0 || starts_with(name, "CN="));
+        bool needs_acl = is_user && strcmp(name, "ANONYMOUS") == 0;
         if (needs_acl || (name[0] && !is_one_name(name, strlen(name))))
             return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%.*s\" matches no client: %s", setting,
                 (int)n, list,
-                needs_acl ? "this list names Unix and SASL users, so use an ACL"
+                needs_acl ? "this list names Unix users and logins, so use an ACL"
                           : "write one whole name in each item, or * alone");
 
         list += n + (list[n] == ',');

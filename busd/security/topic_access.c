@@ -4,6 +4,7 @@
 #include "security/topic_access.h"
 
 #include "config/setting_value.h"
+#include "text/access_name.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -52,6 +53,14 @@ in_group(const struct access_client *client, const char *name, const struct user
 static bool
 is_user(const struct access_client *client, const char *name, const struct user_resolver *resolver)
 {
+    static_assert(ACCESS_NAME_BYTES == ACCESS_NAME_BYTES_MAX + 1, "an escaped name can be listed");
+
+    /* Only an entry with a percent sign can be an escaped name, so the others cost no escaping. */
+    if (client->name && strchr(name, '%')) {
+        char escaped[ACCESS_NAME_BYTES];
+        access_name_escape(client->name, escaped);
+        return strcmp(name, escaped) == 0;
+    }
     if (client->name)
         return strcmp(name, client->name) == 0;
 
@@ -68,7 +77,7 @@ item_matches(const char *item, size_t n, const struct access_client *client,
     char name[ACCESS_NAME_BYTES_MAX + 1];
     enum access_word kind = access_word_parse(item, n, name);
     if (kind == ACCESS_WORD_ANY)
-        return true;
+        return !client->ignores_wildcard;
     if (kind == ACCESS_WORD_SELF)
         return client->is_self;
     if (kind == ACCESS_WORD_USER)
@@ -115,11 +124,11 @@ topic_access_get(const struct settings *topic, const struct access_client *clien
 bool
 topic_access_names_user(const struct settings *topic, const char *name)
 {
-    char item[sizeof "user:" + ACCESS_NAME_BYTES_MAX];
-    return (size_t)snprintf(item, sizeof item, "user:%s", name) < sizeof item &&
-           (settings_list_has(topic, TOPIC_ACCESS_DIRECT, item) ||
-               settings_list_has(topic, TOPIC_ACCESS_WRITE, item) ||
-               settings_list_has(topic, TOPIC_ACCESS_READ, item));
+    char item[sizeof "user:" + ACCESS_NAME_BYTES_MAX] = "user:";
+    access_name_escape(name, item + strlen(item));
+    return settings_list_has(topic, TOPIC_ACCESS_DIRECT, item) ||
+           settings_list_has(topic, TOPIC_ACCESS_WRITE, item) ||
+           settings_list_has(topic, TOPIC_ACCESS_READ, item);
 }
 
 void

@@ -26,9 +26,10 @@ struct access_client {
     size_t gid_count;
     const char *const *group_names; /* borrowed; for a client on another host */
     size_t group_name_count;
-    const char *name; /* name authenticated by other means than the uid, or NULL */
-    bool is_self;     /* busd's own uid, root, or one of super.users */
-    int64_t since_ms; /* when it connected; see struct user_resolver */
+    const char *name;      /* name authenticated by other means than the uid, or NULL */
+    bool is_self;          /* busd's own uid, root, or one of super.users */
+    int64_t since_ms;      /* when it connected; see struct user_resolver */
+    bool ignores_wildcard; /* the entry * does not match */
 };
 
 /** Resolves user and group names. busd queries the system; tests use a table. */

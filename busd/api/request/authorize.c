@@ -12,6 +12,7 @@
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "metadata/later_topic.h"
 #include "metadata/origin.h"
 #include "runtime/clock_source.h"
 #include "security/topic_access.h"
@@ -110,12 +111,11 @@ is_root_or_self(const struct api *api, const struct session *session)
 struct access_client
 authorize_credentials(const struct api *api, struct session *session)
 {
-    /* An entry user:NAME of an access list normally matches by uid. A SASL user and a Unix client
+    /* An entry user:NAME of an access list normally matches by uid. A login and a Unix client
      * of another broker have no uid here, so they match by name. */
     const struct remote_client *remote = session->remote;
-    bool named = session->listener_kind == API_LISTENER_UNIX
-                     ? remote != NULL
-                     : session->listener && session->listener->sasl;
+    bool named =
+        session->listener_kind == API_LISTENER_UNIX ? remote != NULL : has_login(api, session);
     return (struct access_client){
         .uid = session->uid,
         .gids = session->groups,
@@ -341,6 +341,40 @@ is_monitoring(const struct api *api, const struct session *session, enum acl_ope
            authorize_is_monitor(api, session);
 }
 
+/**
+ * Returns true if the access lists of a topic name the client for the operation, and so stand for
+ * the ACL that it would otherwise need. The entry * does not, because a new login must open
+ * nothing.
+ */
+static bool
+has_role(const struct api *api, struct session *session, const struct acl_action *action)
+{
+    if (action->resource != ACL_TOPIC || authorize_is_strict(api))
+        return false;
+
+    /* A later topic has the rights of its parent even before its first job creates it. */
+    const struct metadata_image *image = &api->deps.controller->image;
+    const struct topic_image *topic = later_topic_find_parent(image, action->name);
+    if (!topic && !(topic = image_find_topic(image, action->name)))
+        return false;
+
+    struct access_client identity = authorize_credentials(api, session);
+    identity.ignores_wildcard = true;
+    struct topic_access access = inherit_settings(image, topic, &identity, api->deps.names);
+
+    switch (action->operation) {
+    case ACL_READ:
+        return access.read;
+    case ACL_WRITE:
+        return access.via_broker;
+    case ACL_DESCRIBE:
+    case ACL_DESCRIBE_CONFIGS:
+        return access.read || access.via_broker;
+    default:
+        return false;
+    }
+}
+
 enum acl_result
 authorize_query(const struct api *api, struct session *session, enum acl_operation operation,
     enum acl_resource resource, const char *name)
@@ -354,7 +388,9 @@ authorize_query(const struct api *api, struct session *session, enum acl_operati
 
     struct acl_action action = authorize_action(api, session, operation, resource, name);
     enum acl_result result = inherit_acls(&api->deps.controller->image, &action);
-    return result == ACL_NO_MATCH && needs_acl(api, session) ? ACL_DENIED : result;
+    if (result == ACL_NO_MATCH && needs_acl(api, session) && !has_role(api, session, &action))
+        return ACL_DENIED;
+    return result;
 }
 
 /** Returns the access that a topic's own access.* settings, or those of its parent, allow. */

@@ -10,10 +10,13 @@
  *
  *                             false     auto                              true
  *       Unix socket           nothing   the handler's default             the handler's default
- *       ... only a monitor    nothing   nothing                           nothing
- *       TCP, with a login     nothing   nothing                           everything
+ *       ... only a monitor    nothing   its roles                         its roles
+ *       TCP, with a login     nothing   its roles                         everything
  *       TCP, without one      nothing   all but managing the cluster      everything
  *       ... of an admin's uid nothing   everything                        everything
+ *
+ * A client has a role if the access.* settings of a topic name it. It may then describe the topic,
+ * and read or write it as they say.
  *
  * A topic's access.* settings further restrict access to its records; see request_access().
  * Reply topics and dead-letter topics also have the rights of other topics; see inherit.h.

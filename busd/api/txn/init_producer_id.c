@@ -9,23 +9,18 @@
 #include "base/err.h"
 #include "coordinator/state_log/unusable.h"
 #include "metadata/image.h"
-#include "metadata/origin.h"
 #include "partition/producer_tracker.h"
 
 #include <sys/random.h>
 
-/** Returns true if the client may write to a reply topic, for which it needs no Write ACL. */
+/** Finds the rights that need no ACL for Write: by a role, or on the replies of a service. */
 static bool
-may_reply(const struct api_request *r)
+may_write_any_topic(const struct api_request *r)
 {
     const struct metadata_image *image = request_cluster(r);
-    for (size_t i = 0; i < image->topic_count; i++) {
-        struct origin_iter iter = origins_of(image, image_topic_at(image, i));
-        struct origin origin;
-        if (origin_next(&iter, &origin) && origin.kind == ORIGIN_SERVICE &&
-            authorize_topic(r->api, r->session, iter.topic).via_broker)
+    for (size_t i = 0; i < image->topic_count; i++)
+        if (authorize_topic(r->api, r->session, image_topic_at(image, i)).via_broker)
             return true;
-    }
     return false;
 }
 
@@ -33,8 +28,7 @@ static bool
 may_be_idempotent(const struct api_request *r)
 {
     return authorize(r, ACL_IDEMPOTENT_WRITE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) ||
-           authorize_any(r, ACL_WRITE, ACL_TOPIC, true) ||
-           (authorize_any(r, ACL_READ, ACL_TOPIC, false) && may_reply(r));
+           authorize_any(r, ACL_WRITE, ACL_TOPIC, true) || may_write_any_topic(r);
 }
 
 static int
