@@ -6,6 +6,7 @@
 #include "metadata/origin.h"
 
 #include "metadata/image.h"
+#include "text/later.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -79,6 +80,14 @@ own_text(const struct topic_image *topic, enum topic_setting id)
 {
     return topic && settings_is_set(&topic->settings, id) ? settings_text(&topic->settings, id)
                                                           : "";
+}
+
+bool
+origin_shares_replicas(const struct topic_image *topic, const struct topic_image *parent)
+{
+    bool has_jobs = later_is_topic(topic->name) || origin_queue_length(topic->name) > 0;
+    return topic == parent ||
+           (has_jobs && strcmp(own_text(topic, TOPIC_ACCESS_PARENT), parent->name) == 0);
 }
 
 /**

@@ -70,6 +70,12 @@ const struct topic_image *origin_find_service(
 /** Returns true if `name` is `group` followed by ".dead". */
 bool origin_is_queue_of(const char *name, const char *group);
 
+/**
+ * Returns true if `topic` is `parent`, or has the scheduled jobs or the dead letters of `parent`.
+ * Those are jobs too, so they follow when the replicas of `parent` are changed.
+ */
+bool origin_shares_replicas(const struct topic_image *topic, const struct topic_image *parent);
+
 /** Returns true if a setting with the topic's origins is set aside, so that it must stay closed. */
 bool origins_are_unknown(const struct topic_image *topic);
 

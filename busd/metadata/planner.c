@@ -14,7 +14,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "metadata/image_internal.h"
-#include "metadata/later_topic.h"
+#include "metadata/origin.h"
 #include "metadata/reassignment.h"
 #include "metadata/space_budget.h"
 
@@ -207,14 +207,12 @@ drop_replica(const struct planner *s, struct slot *slot)
         (size_t)(replicas->count - worst) * sizeof replicas->nodes[0]);
 }
 
-/**
- * Returns true if the goal applies to a topic. Scheduled jobs need the replicas of their parent.
- */
+/** Returns true if the goal applies to a topic. */
 static bool
 is_in_goal(const struct planner *s, const struct topic_image *topic)
 {
     const struct topic_image *only = s->goal->topic;
-    return !only || topic == only || later_topic_find_parent(s->image, topic->name) == only;
+    return !only || origin_shares_replicas(topic, only);
 }
 
 /** Returns the number of replicas that the plan gives a partition. */

@@ -6,7 +6,7 @@
 #include "api/request/handlers.h"
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
-#include "metadata/later_topic.h"
+#include "metadata/origin.h"
 #include "metadata/planner.h"
 #include "metadata/reassignment.h"
 #include "protocol/wire.h"
@@ -40,7 +40,10 @@ plan_cancellation(
 {
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
-        for (int32_t i = 0; i < topic->partition_count && (!only || only == topic); i++)
+        if (only && !origin_shares_replicas(topic, only))
+            continue;
+
+        for (int32_t i = 0; i < topic->partition_count; i++)
             if (reassignment_can_be_cancelled(image, topic, &topic->partitions[i]))
                 plan->moves[plan->count++] = (struct partition_change){
                     .topic_id = topic->id, .partition = i, .partition_epoch = -1};
@@ -181,8 +184,7 @@ describe(struct api_request *r, const struct topic_image *only, const struct pla
 
     for (size_t t = 0, next = 0; rc == 0 && t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
-        bool is_listed =
-            !only || only == topic || only == later_topic_find_parent(image, topic->name);
+        bool is_listed = !only || origin_shares_replicas(topic, only);
         rc = describe_topic(r, topic, is_listed, plan, &next);
     }
     return rc;
