@@ -9,6 +9,7 @@
 #include "text/memory_topic.h"
 
 #include <bus/admin.h>
+#include <bus/cluster.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -30,7 +31,7 @@ enum { NODE_NAME_BYTES = 12 };
 /* Changes settings or, if `differences` is not NULL, declares them. */
 static int
 alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *settings,
-    size_t setting_count, struct differences *differences)
+    size_t setting_count, enum change_mode mode, struct differences *differences)
 {
     struct incremental_alter_configs_request_resource_config *configs =
         calloc(setting_count + 1, sizeof *configs);
@@ -46,8 +47,10 @@ alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *
         .resource_name = name,
         .configs = configs,
         .configs_count = (int32_t)setting_count};
-    struct incremental_alter_configs_request request = {
-        .resources = &resource, .resources_count = 1, .is_declaration = differences != NULL};
+    struct incremental_alter_configs_request request = {.resources = &resource,
+        .resources_count = 1,
+        .validate_only = mode == CHANGE_VALIDATE,
+        .is_declaration = differences != NULL};
     struct conn_response *response;
     int rc = conn_call(bus->conn, API_INCREMENTAL_ALTER_CONFIGS, &request,
         CONN_WAIT_RESTART | CONN_RETRY, bus_request_deadline_ns(bus), &response);
@@ -120,8 +123,8 @@ check_no_queue(struct bus *bus, const char *topic)
 
 /* Like alter(), but replaces BUS_SETTING_MEMORY with the sizes that it stands for. */
 static int
-resize_memory_topic(
-    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+resize_memory_topic(struct bus *bus, const char *topic, const struct bus_setting *settings,
+    size_t setting_count, enum change_mode mode)
 {
     struct memory_topic memory;
     int rc = memory_topic_init(&memory, memory_topic_find_size(settings, setting_count));
@@ -141,14 +144,14 @@ resize_memory_topic(
             changes[count++] = memory.settings[i];
     }
 
-    rc = alter(bus, RESOURCE_TOPIC, topic, changes, count, NULL);
+    rc = alter(bus, RESOURCE_TOPIC, topic, changes, count, mode, NULL);
     free(changes);
     return rc;
 }
 
-int
-bus_topic_alter(
-    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+static int
+alter_topic(struct bus *bus, const char *topic, const struct bus_setting *settings,
+    size_t setting_count, enum change_mode mode)
 {
     bool resizes = memory_topic_find_size(settings, setting_count) != NULL;
     int rc = resizes ? check_memory_topic(bus, topic) : 0;
@@ -158,23 +161,45 @@ bus_topic_alter(
         return rc;
 
     if (resizes)
-        rc = resize_memory_topic(bus, topic, settings, setting_count);
+        rc = resize_memory_topic(bus, topic, settings, setting_count, mode);
     else
-        rc = alter(bus, RESOURCE_TOPIC, topic, settings, setting_count, NULL);
+        rc = alter(bus, RESOURCE_TOPIC, topic, settings, setting_count, mode, NULL);
     return err_prefix(rc, "topic %.100s", topic);
+}
+
+int
+bus_topic_alter(
+    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+{
+    return alter_topic(bus, topic, settings, setting_count, CHANGE_MAKE);
+}
+
+int
+bus_validate_topic_settings(
+    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+{
+    return alter_topic(bus, topic, settings, setting_count, CHANGE_VALIDATE);
+}
+
+int
+bus_validate_group_settings(
+    struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count)
+{
+    int rc = alter(bus, RESOURCE_GROUP, group, settings, setting_count, CHANGE_VALIDATE, NULL);
+    return err_prefix(rc, "group %.100s", group);
 }
 
 int
 bus_settings_alter(struct bus *bus, const struct bus_setting *settings, size_t setting_count)
 {
-    return alter(bus, RESOURCE_BROKER, "", settings, setting_count, NULL);
+    return alter(bus, RESOURCE_BROKER, "", settings, setting_count, CHANGE_MAKE, NULL);
 }
 
 int
 bus_group_settings_alter(
     struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count)
 {
-    int rc = alter(bus, RESOURCE_GROUP, group, settings, setting_count, NULL);
+    int rc = alter(bus, RESOURCE_GROUP, group, settings, setting_count, CHANGE_MAKE, NULL);
     return err_prefix(rc, "group %.100s", group);
 }
 
@@ -183,7 +208,7 @@ group_settings_declare(struct bus *bus, const char *group, const struct bus_sett
     size_t count, struct differences *differences)
 {
     differences->text[0] = '\0';
-    int rc = alter(bus, RESOURCE_GROUP, group, settings, count, differences);
+    int rc = alter(bus, RESOURCE_GROUP, group, settings, count, CHANGE_MAKE, differences);
     return err_prefix(rc, "group %.100s", group);
 }
 
@@ -200,7 +225,8 @@ bus_broker_settings_alter(
     struct bus *bus, int32_t node, const struct bus_setting *settings, size_t setting_count)
 {
     char buffer[NODE_NAME_BYTES];
-    return alter(bus, RESOURCE_BROKER, broker_name(node, buffer), settings, setting_count, NULL);
+    return alter(bus, RESOURCE_BROKER, broker_name(node, buffer), settings, setting_count,
+        CHANGE_MAKE, NULL);
 }
 
 struct bus_settings {

@@ -22,6 +22,9 @@ setting_is_listed(const struct bus_setting *settings, size_t count, const char *
     return false;
 }
 
+/** Whether busd makes a change, or only checks it. */
+enum change_mode { CHANGE_MAKE, CHANGE_VALIDATE };
+
 /** What is not as declared, as a list for the user. It may be empty. */
 struct differences {
     char text[ERR_TEXT_BYTES_MAX];

@@ -126,16 +126,23 @@ struct queue {
     bool skips_coordinator; /* see exists_without_controller() */
 };
 
+static bool
+is_group_setting(const char *name)
+{
+    /* Despite its name, this one is a setting of a topic. */
+    if (strcmp(name, "errors.deadletterqueue.group.enable") == 0)
+        return false;
+    return strstr(name, "share.") == name || strstr(name, "errors.") == name;
+}
+
 /** Copies the settings of the group, or those of the topic, to `out`. Returns their number. */
 static size_t
 select_settings(const struct queue *q, bool of_group, struct bus_setting *out)
 {
     size_t count = 0;
-    for (size_t i = 0; i < q->options.setting_count; i++) {
-        const char *name = q->options.settings[i].name;
-        if ((strstr(name, "share.") == name || strstr(name, "errors.") == name) == of_group)
+    for (size_t i = 0; i < q->options.setting_count; i++)
+        if (is_group_setting(q->options.settings[i].name) == of_group)
             out[count++] = q->options.settings[i];
-    }
     return count;
 }
 

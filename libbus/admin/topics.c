@@ -11,6 +11,7 @@
 #include "text/memory_topic.h"
 
 #include <bus/admin.h>
+#include <bus/cluster.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -88,9 +89,9 @@ count_to_wire(int32_t count)
     return count ? count : WIRE_DEFAULT;
 }
 
-int
-topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options *options,
-    struct differences *differences)
+static int
+create_topic(struct bus *bus, const char *topic, const struct bus_topic_options *options,
+    enum change_mode mode, struct differences *differences)
 {
     differences->text[0] = '\0';
     int rc = check_options(topic, options);
@@ -117,6 +118,7 @@ topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options
     struct create_topics_request request = {.topics = &requested,
         .topics_count = 1,
         .timeout_ms = timeout_of(bus),
+        .validate_only = mode == CHANGE_VALIDATE,
         .is_declaration = options->if_not_exists};
 
     /* A declaration accepts its own result, so it can be repeated if busd restarts meanwhile. */
@@ -141,6 +143,21 @@ topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options
     if (is_usable)
         return 0;
     return rc < 0 ? rc : 1;
+}
+
+int
+topic_declare(struct bus *bus, const char *topic, const struct bus_topic_options *options,
+    struct differences *differences)
+{
+    return create_topic(bus, topic, options, CHANGE_MAKE, differences);
+}
+
+int
+bus_validate_topic(struct bus *bus, const char *topic, const struct bus_topic_options *options)
+{
+    struct differences ignored;
+    int rc = create_topic(bus, topic, options, CHANGE_VALIDATE, &ignored);
+    return rc < 0 ? rc : 0;
 }
 
 void
@@ -202,13 +219,15 @@ bus_topic_delete(struct bus *bus, const char *topic)
     return rc;
 }
 
-int
-bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions)
+static int
+add_partitions(struct bus *bus, const char *topic, int32_t partitions, enum change_mode mode)
 {
     struct create_partitions_request_topic requested = {
         .name = topic, .count = partitions, .assignments_count = -1};
-    struct create_partitions_request request = {
-        .topics = &requested, .topics_count = 1, .timeout_ms = timeout_of(bus)};
+    struct create_partitions_request request = {.topics = &requested,
+        .topics_count = 1,
+        .timeout_ms = timeout_of(bus),
+        .validate_only = mode == CHANGE_VALIDATE};
     struct conn_response *response;
     int rc = conn_call(bus->conn, API_CREATE_PARTITIONS, &request,
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
@@ -221,6 +240,18 @@ bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions)
              : missing_result(topic);
     conn_response_free(&response);
     return rc;
+}
+
+int
+bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions)
+{
+    return add_partitions(bus, topic, partitions, CHANGE_MAKE);
+}
+
+int
+bus_validate_partitions(struct bus *bus, const char *topic, int32_t partitions)
+{
+    return add_partitions(bus, topic, partitions, CHANGE_VALIDATE);
 }
 
 struct bus_topics {

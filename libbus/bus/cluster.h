@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: operations on a cluster, backup and restore.
+ * libbus: operations on a cluster, backup and restore, and the validation of changes.
  *
  * UNSTABLE: any release may change or remove what this header declares, so <bus/bus.h> does not
  * include it. Such a release renames the symbol version of these functions, and a program that uses
@@ -307,6 +307,27 @@ int bus_recovery_get(
  * BUS_DEPARTURE_FORCE does. Fails like bus_recovery_fetch(), also if other brokers are down now.
  */
 int bus_cluster_recover(struct bus *bus, const struct bus_recovery *recovery);
+
+/* ---- validation ------------------------------------------------------------------------------ */
+
+/*
+ * Each of these functions has busd check a change, including the caller's right to make it, and
+ * changes nothing. It returns 0, or the error that the named function would return now.
+ */
+
+/** Validates bus_topic_create(). `options` must not be NULL. */
+int bus_validate_topic(struct bus *bus, const char *topic, const struct bus_topic_options *options);
+
+/** Validates bus_topic_add_partitions(). */
+int bus_validate_partitions(struct bus *bus, const char *topic, int32_t partitions);
+
+/** Validates bus_topic_alter(). */
+int bus_validate_topic_settings(
+    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count);
+
+/** Validates bus_group_settings_alter(). */
+int bus_validate_group_settings(
+    struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count);
 
 #ifdef __cplusplus
 }
