@@ -222,6 +222,10 @@ libbusctl_a_SOURCES += \
 	tools/busctl/apply/files.h \
 	tools/busctl/apply/parser.c \
 	tools/busctl/apply/parser.h \
+	tools/busctl/apply/reserve.c \
+	tools/busctl/apply/reserve.h \
+	tools/busctl/apply/role.c \
+	tools/busctl/apply/role.h \
 	tools/busctl/apply/run.c \
 	tools/busctl/apply/run.h \
 	tools/busctl/apply/value.c \

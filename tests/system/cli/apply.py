@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `busctl apply`. tests/bindings/production.py tests the rights under several users, and
-tests/packages/production.sh the system service."""
+"""Tests `busctl apply`. tests/system/network/roles.py and tests/bindings/production.py test the
+rights under several users, and tests/packages/production.sh the system service."""
 
 import fcntl
 import itertools
@@ -167,16 +167,78 @@ def test_deleted_reply_topic(bus):
 
 
 def test_queue_on_a_topic(bus):
-    """A plain topic becomes a queue, whose workers get its records."""
+    """With --force, a plain topic becomes a queue, whose workers get its records."""
     bus.start()
     bus.busctl("topic", "create", "mail")
     bus.busctl("produce", "mail", stdin="first\n")
 
     completed = ["queue mail: completed with its group and dead-letter topic"]
-    assert changes(bus, "[queue mail]") == completed
+    expect_failure(apply(bus, "[queue mail]"), 1, "1 records would become jobs", "--force")
+    assert changes(bus, "[queue mail]", "--force") == completed
     bus.busctl("topic", "delete", "--yes", "mail.dead")
     assert changes(bus, "[queue mail]") == completed
     assert bus.busctl("work", "-c", "1", "mail", "--", "cat").stdout.strip() == "first"
+
+
+def test_deleted_group(bus):
+    """A queue whose group was deleted does not run its jobs again, but gets its rights."""
+    bus.start()
+    changes(bus, "[queue pay]")
+    bus.busctl("produce", "pay", stdin="old\n")
+    bus.busctl("work", "-c", "1", "pay", "--", "true")
+    bus.busctl("group", "delete", "--yes", "pay")
+
+    for option in "--dry-run", "--boot", "--reload":
+        expect_failure(apply(bus, "[queue pay]\nworkers = user:1", option), 1, "apply --force")
+    assert bus.json("queue", "list") == [] and lists(bus, "pay")[2] == "self,user:1"
+
+    changes(bus, "[queue pay]\nshare.auto.offset.reset = latest")
+    bus.busctl("produce", "pay", stdin="new\n")
+    assert bus.busctl("work", "-c", "1", "pay", "--", "cat").stdout.strip() == "new"
+
+
+def test_queue_on_another_topic(bus):
+    """A queue never creates or changes the topic that it names."""
+    bus.start()
+    queue = "[queue mail]\ntopic = orders\nworkers = user:root\n"
+    for options in ["--dry-run"], []:
+        expect_failure(apply(bus, queue, *options), 1, "topic orders does not exist")
+    assert topics(bus) == []
+
+    assert changes(bus, f"{queue}[topic orders]") == [
+        "topic orders: created",
+        "queue mail: created",
+    ]
+    assert settings(bus, "orders")["retention.queues"] == "mail"
+    assert settings(bus, "mail.dead")["access.parent"] == "orders"
+    assert apply(bus, f"{queue}[topic orders]\nmax.message.bytes = 2m").returncode == 0
+    assert settings(bus, "mail.dead")["max.message.bytes"] == "2097152"
+
+    bus.busctl("produce", "orders", stdin="old\n")
+    changes(bus, "[table robots]")
+    for text, message in (
+        ("[queue new]\ntopic = orders", "apply --force"),
+        ("[queue new]\ntopic = robots", "which is compacted"),
+        ("[queue new]\ntopic = orders\nretention.ms = 1", "in the section of orders"),
+        (f"{queue}[group mail]\nmembers = user:1", "also defined"),
+    ):
+        expect_failure(apply(bus, text), 1, message)
+    assert [each["queue"] for each in bus.json("queue", "list")] == ["mail"]
+
+
+def test_members(bus):
+    """The members of a group replace the ACLs that allow something on exactly its name."""
+    bus.start()
+    bus.busctl("acl", "add", "anna", "-g", "g", "-g", "g*", "-o", "all", "--keep-defaults")
+    bus.busctl("acl", "add", "eve", "--deny", "-g", "g", "-o", "read", "--keep-defaults")
+
+    def principals():
+        return {(each["name"], each["principal"]) for each in bus.json("acl", "list")}
+
+    kept = {each for each in principals() if each[0] != "g"} | {("g", "User:eve")}
+    text = '[group g]\nmembers = user:"CN=a,O=b"\n[lock g]\nholders = user:0\n[topic g]'
+    assert len(changes(bus, text)) == 3
+    assert principals() == kept | {("g", "User:CN=a,O=b"), ("lock.g", "User:root")}
 
 
 NEED_FORCE = (
@@ -283,7 +345,7 @@ def test_created_meanwhile(bus, kind):
 
 
 BAD_FILES = (
-    "[topic bad]\nnonsense",
+    "[topic bad]\ntopic other]",
     "[topic bad]\n[topic]",
     "[topic bad]\n[topic a b]",
     "[topic bad]\n[topic other",
@@ -308,6 +370,13 @@ BAD_SECTIONS = (
     ("[queue bad]\ncleanup.policy = compact", "would delete"),
     ("[topic bad]\nwriters = " + ",".join(f"user:{i}" for i in range(64)), "at most 63"),
     ("\n[service bad]\ncallers = *", "add servers"),
+    ("[topic bad]\nretention.ms 1w", "expected [KIND NAME] or KEY = VALUE"),
+    ('[topic bad]\nreaders = user:"CN=a', "expected user:NAME"),
+    ("[service bad]\nmax.message.bytes = 8m\nservers = *", "set memory.bytes"),
+    ("[group bad]\nmembers = group:0", "list each user"),
+    ("\n[group bad]", "add members"),
+    ("\n[group *]\nmembers = user:1", "cannot be a pattern"),
+    ("\n[group lock.bad]\nmembers = user:1", "write [lock bad]"),
     ("\n[stream bad]", "unknown kind"),
     ("\n[topic bad.dead]", "belongs to another topic"),
     ("\n[topic __consumer_offsets]", "reserved"),
@@ -341,6 +410,55 @@ def test_errors(bus):
     done = apply(bus, "[topic good]\nwriters = user:1\nwriters = user:2")
     expect_failure(done, 1, "bus.conf:3: writers is already set")
     assert settings(bus, "good")["access.write"] == "*"
+
+
+MISTAKES = (
+    "retention = 30d",
+    "retention.ms = soon",
+    "retention.ms 30d",
+    "segment.ms = 1h\nsegment.ms = 2h",
+    "writers = user:1, bert",
+    "writer = user:1",
+)
+
+
+def test_mistake_revokes(bus):
+    """A mistake in another line does not keep a removed user in a role."""
+    bus.start()
+    for mistake in MISTAKES:
+        changes(bus, "[topic t]\nreaders = user:1, user:2")
+        expect_failure(apply(bus, f"[topic t]\n{mistake}\nreaders = user:1"), 1, "bus.conf:")
+        assert lists(bus, "t")[2] == "self,user:1", mistake
+
+    # The roles after a header without brackets are meant for another topic.
+    expect_failure(apply(bus, "[topic t]\ntopic other\nreaders = *"), 1, "is ignored")
+    assert lists(bus, "t")[2] == "self,user:1"
+
+    expect_failure(apply(bus, "[topic t]\nreader = user:3"), 1, "has no key")
+    assert lists(bus, "t")[2] == "self"
+
+
+def test_dry_run_validates(bus):
+    """A dry run fails if, and only if, the real run does."""
+    bus.settings["partitions.max"] = 100
+    bus.start()
+    changes(bus, "[topic t]\n[topic u]\nmax.compaction.lag.ms = 1s")
+    bus.busctl("group", "reset", "--execute", "taken", "t", "--to", "end")
+    lags = "max.compaction.lag.ms = 1s\nmin.compaction.lag.ms = 1h"
+
+    for text in (
+        *(f"[{kind} new]\nreplicas = 3" for kind in ("topic", "table", "queue")),
+        "[service new]\nreplicas = 3\nservers = *",
+        "[queue taken]",
+        "[topic t]\npartitions = 1000",
+        f"[topic new]\n{lags}",
+        f"[topic t]\n{lags}",
+    ):
+        dry, done = apply(bus, text, "--force", "--dry-run"), apply(bus, text, "--force")
+        assert (dry.returncode, done.returncode, dry.stdout) == (1, 1, done.stdout), (dry, done)
+
+    changes(bus, "[topic u]\nmax.compaction.lag.ms = 2h\nmin.compaction.lag.ms = 1h")
+    changes(bus, "[queue q]\nerrors.deadletterqueue.group.enable = true")
 
 
 def test_same_name(bus):
@@ -432,8 +550,22 @@ def test_cluster():
         assert changes(c, text) == []
         assert {each["replicas"] for each in b.json("topic", "list")} == {3}
 
+        # A reload changes nothing either, but fails while the bus differs from the files.
+        assert apply(b, "[service door]\nservers = user:1", "--reload").returncode == 0
+        done = apply(b, "[service door]\nservers = user:2", "--reload")
+        expect_failure(done, 1, "not applied: service door", "busd.conf was reloaded", "ctl apply'")
+        assert lists(b, "door")[2] == "self,user:1"
+
+        # The replicas of a queue include its dead letters.
+        b.busctl("topic", "alter", "mail.dead", "-r", 1)
+        expect_failure(apply(b, text), 1, "topic alter mail.dead -r 3")
+        b.busctl("topic", "alter", "mail", "-r", 3)
+        assert changes(b, text) == []
+
         b.kill()
         c.kill()
         harness.until(lambda: a.status()["controller"] in (None, -1), "the end of the quorum")
         expect_failure(apply(a, "[topic t]"), 1, "no quorum")
         assert apply(a, "[topic t]", "--boot").returncode == 0
+        expect_failure(apply(a, text, "--reload"), 1, "no quorum", "busd.conf was reloaded")
+        assert apply(a, "", "--reload").returncode == 0

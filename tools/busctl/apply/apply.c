@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `apply`: makes the topics, tables, queues and services match files of definitions.
+ * `apply`: makes the topics, tables, queues, services, groups and locks match files of definitions.
  *
  * files.c finds the files, parser.c splits them into sections, and definition.c validates each
  * section. ensure.c then creates what is missing, and correct.c changes what differs. An error
@@ -15,17 +15,23 @@
 #include <bus/cluster.h>
 #include <string.h>
 
-enum { OPT_FORCE = OPT_LONG, OPT_BOOT };
+enum { OPT_FORCE = OPT_LONG, OPT_BOOT, OPT_RELOAD };
+
+/** What has started the command: a user, or shmbus.service. */
+enum trigger { TRIGGER_USER, TRIGGER_BOOT, TRIGGER_RELOAD };
 
 static const struct opt_def options[] = {
-    {'n', "dry-run", NULL, "print the changes, but do not make them", OPT_NOTHING},
+    {'n', "dry-run", NULL, "validate and print the changes, but do not make them", OPT_NOTHING},
     {OPT_FORCE, "force", NULL,
-        "also add partitions, and make the changes that can delete records, such as a shorter "
-        "retention",
+        "also add partitions, turn existing records into jobs, and make the changes that can "
+        "delete records, such as a shorter retention",
         OPT_NOTHING},
     {OPT_BOOT, "boot", NULL,
         "for shmbus.service: use its socket, end within 30 s, and apply nothing unless this broker "
         "is the only voter",
+        OPT_NOTHING},
+    {OPT_RELOAD, "reload", NULL,
+        "for shmbus.service: like --boot, but with other voters, fail if anything differs",
         OPT_NOTHING},
     {0},
 };
@@ -72,8 +78,8 @@ load_files(struct apply_run *run, struct definition_files *files)
 }
 
 /**
- * Fails if another section has the same name. Neither is applied, or a new file whose name sorts
- * first would take over the rights.
+ * Fails if another section defines the same thing. Neither is applied, or a new file whose name
+ * sorts first would take over the rights.
  */
 static int
 check_unique(const struct definition_files *files, const struct section *section)
@@ -82,12 +88,28 @@ check_unique(const struct definition_files *files, const struct section *section
          file++) {
         for (size_t i = 0; i < file->sections.count; i++) {
             const struct section *other = &file->sections.items[i];
-            if (other != section && strcmp(other->name, section->name) == 0)
+            if (other != section && sections_conflict(other, section))
                 return err_set(BUS_ERR_INVALID_CONFIG, "%.249s is also defined at %s:%u",
                     section->name, file->path, other->line);
         }
     }
     return 0;
+}
+
+/** Returns the section that would create `topic` in a form that a queue can read, or NULL. */
+static const struct section *
+find_topic_section(const struct definition_files *files, const char *topic)
+{
+    for (size_t i = 0; topic && i < files->count; i++) {
+        const struct section_list *sections = &files->items[i].sections;
+        for (const struct section *s = sections->items; s && s < sections->items + sections->count;
+             s++) {
+            bool fits = strcmp(s->kind, "topic") == 0 || strcmp(s->kind, "queue") == 0;
+            if (fits && strcmp(s->name, topic) == 0 && !section_foreign_topic(s))
+                return s;
+        }
+    }
+    return NULL;
 }
 
 static void
@@ -100,26 +122,37 @@ apply_section(
     if (rc == 0)
         rc = definition_init(&definition, section, &line);
 
+    for (size_t i = 0; i < definition.mistake_count; i++) {
+        const struct definition_mistake *mistake = &definition.mistakes[i];
+        ctl_fail(run->ctl, "%s:%u: %s%s", run->path, mistake->line, mistake->text,
+            rc < 0 ? "" : "; the section is applied without that, but creates nothing");
+        run->has_failed = true;
+    }
+
     if (rc < 0) {
         ctl_fail(run->ctl, "%s:%u: %s; the section [%.20s %.249s] is ignored", run->path, line,
             err_text(), section->kind, section->name);
         run->has_failed = true;
     } else {
         run->definition = &definition;
+        run->topic_section = find_topic_section(files, definition.foreign_topic);
         ensure_definition(run);
         run->definition = NULL;
     }
     definition_fini(&definition);
 }
 
+/** Applies either the queues on foreign topics, or all other sections. Returns an exit code. */
 static int
-apply_files(struct apply_run *run, const struct definition_files *files)
+apply_sections(struct apply_run *run, const struct definition_files *files, bool of_foreign_topics)
 {
     for (size_t i = 0; i < files->count; i++) {
         const struct section_list *sections = &files->items[i].sections;
         run->path = files->items[i].path;
 
         for (size_t j = 0; j < sections->count; j++) {
+            if ((section_foreign_topic(&sections->items[j]) != NULL) != of_foreign_topics)
+                continue;
             if (run->has_lost_busd)
                 return ctl_fail(run->ctl, "busd does not respond, so the remaining definitions are "
                                           "not applied: run the command again");
@@ -145,7 +178,7 @@ is_only_voter(const struct bus_cluster *cluster, int32_t node_id)
 }
 
 static int
-apply_to_cluster(struct apply_run *run, const struct definition_files *files, bool is_boot)
+apply_to_cluster(struct apply_run *run, const struct definition_files *files, enum trigger trigger)
 {
     struct ctl *ctl = run->ctl;
     struct bus_cluster *cluster;
@@ -159,13 +192,17 @@ apply_to_cluster(struct apply_run *run, const struct definition_files *files, bo
     bus_cluster_free(&cluster);
 
     /* Hosts with different files would undo each other's rights whenever one of them started. */
-    if (is_boot && !decides_alone) {
+    if (trigger == TRIGGER_BOOT && !decides_alone) {
         ctl_note(ctl,
             "the service applies no definitions, because the cluster has other voters: run '%s "
             "apply' on one host",
             ctl->program);
         return CTL_OK;
     }
+
+    /* A reload must not succeed, though, while a right that the files have revoked still holds. */
+    if (trigger == TRIGGER_RELOAD && !decides_alone)
+        run->is_dry = run->only_compares = true;
 
     /* Each change would wait for its timeout. */
     if (!decides_alone && state.controller < 0)
@@ -175,7 +212,10 @@ apply_to_cluster(struct apply_run *run, const struct definition_files *files, bo
 
     /* This command reports differences itself, so libbus must not print its own warnings. */
     bus_on_log(ctl->bus, NULL, NULL);
-    return apply_files(run, files);
+
+    /* A queue needs its topic, whose section may come later. */
+    int code = apply_sections(run, files, false);
+    return code == CTL_OK ? apply_sections(run, files, true) : code;
 }
 
 /** Connects to the system service. That is ready or has ended, so there is no point in waiting. */
@@ -199,9 +239,10 @@ connect_at_boot(struct ctl *ctl)
 
 /* ---- the command ----------------------------------------------------------------------------- */
 
-/** `watchdog` is NULL without --boot. Returns an exit code. */
+/** `watchdog` is NULL if a user has started the command. Returns an exit code. */
 static int
-apply_paths(struct apply_run *run, char **paths, struct boot_watchdog *watchdog)
+apply_paths(
+    struct apply_run *run, char **paths, enum trigger trigger, struct boot_watchdog *watchdog)
 {
     struct ctl *ctl = run->ctl;
     struct definition_files files = {0};
@@ -215,7 +256,7 @@ apply_paths(struct apply_run *run, char **paths, struct boot_watchdog *watchdog)
         if (code == CTL_OK && watchdog)
             boot_watchdog_observe(watchdog, ctl->bus);
         if (code == CTL_OK)
-            code = apply_to_cluster(run, &files, watchdog != NULL);
+            code = apply_to_cluster(run, &files, trigger);
     }
 
     definition_files_fini(&files);
@@ -226,23 +267,34 @@ static int
 run_apply(struct ctl *ctl, struct opts *opts)
 {
     struct apply_run run = {.ctl = ctl};
-    bool is_boot = false;
+    enum trigger trigger = TRIGGER_USER;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
         run.is_dry |= key == 'n';
         run.forces |= key == OPT_FORCE;
-        is_boot |= key == OPT_BOOT;
+        if (key == OPT_BOOT || key == OPT_RELOAD)
+            trigger = key == OPT_BOOT ? TRIGGER_BOOT : TRIGGER_RELOAD;
     }
 
-    if (!is_boot)
-        return apply_paths(&run, opts_arguments(opts), NULL);
+    if (trigger == TRIGGER_USER)
+        return apply_paths(&run, opts_arguments(opts), trigger, NULL);
 
     struct boot_watchdog watchdog;
     int rc = boot_watchdog_start(&watchdog, ctl->program);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
 
-    int code = apply_paths(&run, opts_arguments(opts), &watchdog);
+    int code = apply_paths(&run, opts_arguments(opts), trigger, &watchdog);
     boot_watchdog_stop(&watchdog);
+
+    /* systemd reports only that the reload has failed, although its first steps have not. */
+    if (code != CTL_OK && run.only_compares)
+        ctl_fail(ctl,
+            "busd.conf was reloaded, but in a cluster the service applies no definitions: run '%s "
+            "apply' on one host",
+            ctl->program);
+    else if (code != CTL_OK && trigger == TRIGGER_RELOAD)
+        ctl_fail(ctl, "busd.conf was reloaded, but the bus may not match the definitions: correct "
+                      "the errors above, and reload again");
     return code;
 }
 
@@ -250,7 +302,8 @@ const struct command command_apply = {
     .name = "apply",
     .arguments = "[FILE|DIR]...",
     .text = "Create and correct the topics, tables, queues and services that files define, with "
-            "their settings and rights. The default is the files in /etc/shmbus/definitions.d; see "
+            "their settings and rights, and reserve groups and locks. The default is the files in "
+            "/etc/shmbus/definitions.d; see "
             "shmbus-definitions(5).",
     .options = options,
     .examples = examples,

@@ -3,6 +3,7 @@
  */
 #include "busctl/apply/correct.h"
 
+#include "base/array.h"
 #include "base/err.h"
 #include "base/programs.h"
 #include "busctl/apply/value.h"
@@ -12,6 +13,7 @@
 #include "text/memory_topic.h"
 #include "text/units.h"
 
+#include <bus/cluster.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -218,15 +220,54 @@ send_change(struct apply_run *run, const char *owner, const struct change *chang
     return bus_topic_alter(bus, owner, change->settings, change->count);
 }
 
+/** The settings of one topic or group that a dry run has validated, and a real run would have set.
+ */
+struct validated {
+    struct bus_setting *items; /* owned, and so are their values */
+    size_t count, capacity;
+};
+
+static void
+validated_fini(struct validated *validated)
+{
+    for (size_t i = 0; i < validated->count; i++)
+        free((char *)validated->items[i].value);
+    free(validated->items);
+}
+
+/** Settings can depend on each other, so a change is validated together with the earlier ones. */
+static int
+validate_change(
+    struct bus *bus, const char *owner, const struct change *change, struct validated *earlier)
+{
+    size_t count = earlier->count + change->count;
+    if (!ARRAY_RESERVE(earlier->items, earlier->capacity, count))
+        return -BUS_ERR_NO_MEMORY;
+    memcpy(&earlier->items[earlier->count], change->settings,
+        change->count * sizeof *change->settings);
+
+    int rc = definition_is_group_key(change->key->entry->key)
+                 ? bus_validate_group_settings(bus, owner, earlier->items, count)
+                 : bus_validate_topic_settings(bus, owner, earlier->items, count);
+
+    while (rc == 0 && earlier->count < count) {
+        struct bus_setting *setting = &earlier->items[earlier->count++];
+        setting->value = strdup(setting->value);
+        rc = setting->value ? 0 : err_no_memory();
+    }
+    return rc;
+}
+
 /** Makes a change to the topic or group `owner`, unless that has the values already. */
 static int
 make_change(struct apply_run *run, const char *owner, const struct bus_settings *current,
-    struct change change)
+    struct change change, struct validated *earlier)
 {
     const struct section_entry *entry = change.key->entry;
     int rc = select_differences(run, current, &change);
-    if (rc == 0 && change.count > 0 && !run->is_dry)
-        rc = send_change(run, owner, &change);
+    if (rc == 0 && change.count > 0)
+        rc = run->is_dry ? validate_change(run->ctl->bus, owner, &change, earlier)
+                         : send_change(run, owner, &change);
     if (rc < 0)
         return err_prefix(rc, "cannot set %s of %s", entry->key, owner);
 
@@ -259,20 +300,22 @@ correct_dead_letter_size(struct apply_run *run, const struct change *of_jobs)
     dead_letter_topic_name(run->definition->section->name, name);
     struct found_topic dead;
     int rc = found_topic_fetch(run->ctl->bus, name, &dead);
+    struct validated validated = {0};
     if (rc == 0 && dead.settings)
-        rc = make_change(run, name, dead.settings, change);
+        rc = make_change(run, name, dead.settings, change, &validated);
+    validated_fini(&validated);
     bus_settings_free(&dead.settings);
     return rc;
 }
 
 static int
 correct_setting(struct apply_run *run, const char *owner, const struct bus_settings *current,
-    const struct definition_key *key)
+    const struct definition_key *key, struct validated *earlier)
 {
     struct change change;
     int rc = change_init(&change, run->definition, key);
     if (rc == 0)
-        rc = make_change(run, owner, current, change);
+        rc = make_change(run, owner, current, change, earlier);
     if (rc == 0 && run->definition->kind == KIND_QUEUE)
         rc = correct_dead_letter_size(run, &change);
     return rc;
@@ -292,7 +335,8 @@ correct_access(struct apply_run *run, const struct found_topic *topic, bool is_r
     if (count == 0)
         return 0;
 
-    int rc = run->is_dry ? 0 : bus_topic_alter(run->ctl->bus, topic->name, lists, count);
+    int rc = run->is_dry ? bus_validate_topic_settings(run->ctl->bus, topic->name, lists, count)
+                         : bus_topic_alter(run->ctl->bus, topic->name, lists, count);
     if (rc < 0)
         return err_prefix(rc, "cannot set the rights");
 
@@ -319,7 +363,8 @@ correct_partitions(struct apply_run *run, const struct found_topic *topic)
             "that is intended, run '" BUSCTL " apply --force'",
             topic->name, topic->partitions);
 
-    int rc = run->is_dry ? 0 : bus_topic_add_partitions(run->ctl->bus, topic->name, partitions);
+    int rc = run->is_dry ? bus_validate_partitions(run->ctl->bus, topic->name, partitions)
+                         : bus_topic_add_partitions(run->ctl->bus, topic->name, partitions);
     if (rc < 0)
         return rc;
 
@@ -347,6 +392,7 @@ correct_topic(struct apply_run *run, const struct found_topic *topic, bool is_re
     const struct definition *definition = run->definition;
     apply_report_error(run, definition->section->line, correct_access(run, topic, is_reply_topic));
 
+    struct validated validated = {0};
     for (size_t i = 0; i < definition->key_count && !run->has_lost_busd; i++) {
         const struct definition_key *key = &definition->keys[i];
         const char *name = key->entry->key;
@@ -357,20 +403,55 @@ correct_topic(struct apply_run *run, const struct found_topic *topic, bool is_re
         else if (strcmp(name, KEY_REPLICAS) == 0)
             rc = check_replicas(run, topic);
         else if (!definition_is_group_key(name))
-            rc = correct_setting(run, topic->name, topic->settings, key);
+            rc = correct_setting(run, topic->name, topic->settings, key, &validated);
         apply_report_error(run, key->entry->line, rc);
     }
+    validated_fini(&validated);
 }
 
 void
 correct_group(struct apply_run *run, const struct bus_settings *current)
 {
     const struct definition *definition = run->definition;
+    struct validated validated = {0};
 
     for (size_t i = 0; i < definition->key_count && !run->has_lost_busd; i++) {
         const struct definition_key *key = &definition->keys[i];
         if (definition_is_group_key(key->entry->key))
             apply_report_error(run, key->entry->line,
-                correct_setting(run, definition->section->name, current, key));
+                correct_setting(run, definition->section->name, current, key, &validated));
+    }
+    validated_fini(&validated);
+}
+
+static int
+check_dead_letter_replicas(const struct apply_run *run)
+{
+    char name[DEAD_LETTER_TOPIC_BYTES];
+    dead_letter_topic_name(run->definition->section->name, name);
+
+    struct found_topic dead;
+    int rc = found_topic_fetch(run->ctl->bus, name, &dead);
+    if (rc == 0 && dead.settings)
+        rc = check_replicas(run, &dead);
+    bus_settings_free(&dead.settings);
+    return rc;
+}
+
+void
+correct_queue_topics(struct apply_run *run, const struct found_topic *jobs)
+{
+    const struct definition *definition = run->definition;
+    const struct definition_key *replicas = definition_find(definition, KEY_REPLICAS);
+    if (replicas && definition->foreign_topic)
+        apply_report_error(run, replicas->entry->line, check_replicas(run, jobs));
+    if (replicas && !run->has_lost_busd)
+        apply_report_error(run, replicas->entry->line, check_dead_letter_replicas(run));
+
+    /* The section of a foreign topic does not know of this queue's dead letters. */
+    struct bus_setting_state size = find_state(jobs->settings, "max.message.bytes");
+    if (definition->foreign_topic && !size.is_default && !run->has_lost_busd) {
+        const struct change change = {.settings = {{size.name, size.value}}, .count = 1};
+        apply_report_error(run, definition->section->line, correct_dead_letter_size(run, &change));
     }
 }

@@ -29,4 +29,10 @@ void correct_topic(struct apply_run *run, const struct found_topic *topic, bool 
 /** Corrects the share.* settings of the current definition's group. Blocks: for busd. */
 void correct_group(struct apply_run *run, const struct bus_settings *current);
 
+/**
+ * Makes the dead letters of the current definition, a queue, match it and its topic `jobs`. Also
+ * checks the replicas of a foreign topic. Blocks: for busd.
+ */
+void correct_queue_topics(struct apply_run *run, const struct found_topic *jobs);
+
 #endif

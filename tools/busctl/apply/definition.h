@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A definition is a validated section: a topic, table, queue or service with its settings, and the
- * access lists that follow from its roles. Nothing here needs busd. See shmbus-definitions(5).
+ * A definition is a validated section: a topic, table, queue or service with its settings and the
+ * access lists that follow from its roles, or a group or lock with its users. Nothing here needs
+ * busd. See shmbus-definitions(5).
  */
 #ifndef BUSCTL_APPLY_DEFINITION_H
 #define BUSCTL_APPLY_DEFINITION_H
@@ -12,14 +13,15 @@
 /* The keys that are neither roles nor settings of busd, besides BUS_SETTING_MEMORY. */
 #define KEY_PARTITIONS "partitions"
 #define KEY_REPLICAS "replicas"
+#define KEY_TOPIC "topic"
 #define KEY_TTL "ttl"
 
-enum definition_kind { KIND_TOPIC, KIND_TABLE, KIND_QUEUE, KIND_SERVICE };
+enum definition_kind { KIND_TOPIC, KIND_TABLE, KIND_QUEUE, KIND_SERVICE, KIND_GROUP, KIND_LOCK };
 
 /** The sets of users from which the access lists of a definition's topics are chosen. */
 enum user_set {
     USERS_SENDING,   /* writers or callers */
-    USERS_RECEIVING, /* readers, workers or servers */
+    USERS_RECEIVING, /* readers, workers, servers, members or holders */
     USERS_DIRECT,
     USERS_BOTH, /* the union of the first two */
     USER_SETS,
@@ -33,22 +35,44 @@ struct definition_key {
     char *value;                       /* owned; see value.h; a ttl is in ms, and 0 for none */
 };
 
+/** An entry that is left out of its definition, or the invalid part of a role. */
+struct definition_mistake {
+    unsigned line;
+    char *text; /* owned */
+};
+
 struct definition {
     const struct section *section; /* borrowed */
     enum definition_kind kind;
     char *users[USER_SETS];      /* owned, canonical access lists; all NULL without any role */
     struct definition_key *keys; /* owned */
     size_t key_count;
+
+    const char *foreign_topic; /* borrowed; of a queue whose topic has another name, or else NULL */
+    /* Borrowed. The role that reserves a group, a lock, or the group of such a queue; or NULL. */
+    const struct section_entry *members;
+
+    struct definition_mistake *mistakes; /* owned */
+    size_t mistake_count;
 };
 
 /**
- * Validates an untrusted section. Returns 0, or an error whose line is stored in *line. Call
- * definition_fini() even on failure.
+ * Validates an untrusted section. Returns 0 if its rights can be applied, even with `mistakes`.
+ * Otherwise returns an error, whose line is stored in *line. Call definition_fini() in either case.
  */
 int definition_init(struct definition *definition, const struct section *section, unsigned *line);
 
 /** Frees what the definition owns. */
 void definition_fini(struct definition *definition);
+
+/** Returns the topic that a section of a queue names, if that has another name, or else NULL. */
+const char *section_foreign_topic(const struct section *section);
+
+/** Returns true if two sections would manage the same topic, or the users of the same group. */
+bool sections_conflict(const struct section *a, const struct section *b);
+
+/** Returns true if `key` is a role of the definition's kind. */
+bool definition_is_role(const struct definition *definition, const char *key);
 
 /** Returns true for a key that is a setting of a queue's group, not of its topic. */
 bool definition_is_group_key(const char *name);

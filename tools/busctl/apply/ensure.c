@@ -6,29 +6,43 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "busctl/apply/correct.h"
+#include "busctl/apply/reserve.h"
 #include "busctl/queue/queue.h"
 #include "text/dead_letter_topic.h"
 #include "text/lock_names.h"
 #include "text/service_topic.h"
 
+#include <bus/cluster.h>
 #include <bus/table.h>
 #include <stdlib.h>
 #include <string.h>
 
 /* ---- the kind of an existing topic ----------------------------------------------------------- */
 
-/** Returns true if the topic has the jobs of the queue of the same name. */
+/** Returns true if the topic has the jobs of `queue`. */
 static bool
-is_queue(const struct found_topic *topic)
+has_queue(const struct found_topic *topic, const char *queue)
 {
     const char *list = found_value(topic->settings, "retention.queues");
     while (*list) {
         size_t length = strcspn(list, ", ");
-        if (length == strlen(topic->name) && memcmp(list, topic->name, length) == 0)
+        if (length == strlen(queue) && memcmp(list, queue, length) == 0)
             return true;
         list += length + strspn(list + length, ", ");
     }
     return false;
+}
+
+static bool
+is_queue(const struct found_topic *topic)
+{
+    return has_queue(topic, topic->name);
+}
+
+static bool
+is_compacted(const struct found_topic *topic)
+{
+    return strstr(found_value(topic->settings, "cleanup.policy"), "compact") != NULL;
 }
 
 /**
@@ -38,7 +52,6 @@ is_queue(const struct found_topic *topic)
 static int
 check_kind(enum definition_kind kind, const struct found_topic *topic, bool is_service)
 {
-    bool is_compacted = strstr(found_value(topic->settings, "cleanup.policy"), "compact") != NULL;
     const char *found = "a plain topic";
     bool fits = kind == KIND_TOPIC || kind == KIND_QUEUE;
 
@@ -48,7 +61,7 @@ check_kind(enum definition_kind kind, const struct found_topic *topic, bool is_s
     } else if (is_queue(topic)) {
         found = "a queue";
         fits = kind == KIND_QUEUE;
-    } else if (is_compacted) {
+    } else if (is_compacted(topic)) {
         found = topic->partitions == 1 ? "a table" : "a compacted topic with several partitions";
         fits = kind == KIND_TOPIC || (kind == KIND_TABLE && topic->partitions == 1);
     }
@@ -123,72 +136,26 @@ get_settings(const struct definition *definition, bool is_reply_topic, struct bu
 }
 
 static int
-create_service_topic(struct bus *bus, const char *name, struct bus_topic_options options)
+create_or_validate(struct apply_run *run, const char *name, const struct bus_topic_options *options)
+{
+    return run->is_dry ? bus_validate_topic(run->ctl->bus, name, options)
+                       : bus_topic_create(run->ctl->bus, name, options);
+}
+
+static int
+create_service_topic(struct apply_run *run, const char *name, struct bus_topic_options options)
 {
     if (options.partitions == 0)
         options.partitions = 1;
     if (options.replication_factor > 0)
-        return bus_topic_create(bus, name, &options);
+        return create_or_validate(run, name, &options);
 
     /* As a server does, use one replica if too few brokers hold replicas. */
     options.replication_factor = SERVICE_REPLICAS;
-    int rc = bus_topic_create(bus, name, &options);
+    int rc = create_or_validate(run, name, &options);
     options.replication_factor = 0;
-    return rc == -BUS_ERR_INVALID_REPLICATION_FACTOR ? bus_topic_create(bus, name, &options) : rc;
+    return rc == -BUS_ERR_INVALID_REPLICATION_FACTOR ? create_or_validate(run, name, &options) : rc;
 }
-
-static int
-create_topic(struct apply_run *run, const char *name, bool is_reply_topic)
-{
-    struct bus *bus = run->ctl->bus;
-    const struct definition *definition = run->definition;
-    struct bus_setting *settings =
-        calloc(definition->key_count + SERVICE_TOPIC_SETTINGS + ACCESS_LISTS, sizeof *settings);
-    if (!settings)
-        return err_no_memory();
-
-    size_t group_count, count = get_settings(definition, is_reply_topic, settings, &group_count);
-    const struct bus_topic_options options = {
-        .partitions = (int32_t)definition_number(definition, KEY_PARTITIONS),
-        .replication_factor = (int32_t)definition_number(definition, KEY_REPLICAS),
-        .settings = settings + group_count,
-        .setting_count = count - group_count};
-
-    int rc;
-    if (definition->kind == KIND_TOPIC)
-        rc = bus_topic_create(bus, name, &options);
-    else if (definition->kind == KIND_TABLE)
-        rc = bus_table_ensure(bus, name, definition_number(definition, KEY_TTL), &options);
-    else if (definition->kind == KIND_QUEUE)
-        rc = bus_queue_ensure(bus, name, NULL, &options);
-    else
-        rc = create_service_topic(bus, name, options);
-
-    /* bus_queue_ensure() would keep the values that a deleted group of this name has left. */
-    if (rc >= 0 && group_count > 0)
-        rc = bus_group_settings_alter(bus, name, settings, group_count);
-    free(settings);
-    return rc;
-}
-
-static int
-ensure_topic(struct apply_run *run, const struct found_topic *topic, bool is_reply_topic)
-{
-    if (topic->settings) {
-        correct_topic(run, topic, is_reply_topic);
-        return 0;
-    }
-
-    int rc = run->is_dry ? 0 : create_topic(run, topic->name, is_reply_topic);
-    if (rc < 0)
-        return rc;
-
-    apply_report_change(run, topic->name, "created");
-    run->has_set_rights = true;
-    return 0;
-}
-
-/* ---- groups ---------------------------------------------------------------------------------- */
 
 /** Returns 1 if the share group exists, 0 if no group has the name, or an error. */
 static int
@@ -211,15 +178,108 @@ find_share_group(struct bus *bus, const char *name)
         name, name);
 }
 
+/** Validates what bus_queue_ensure() adds to the topic of the jobs. */
 static int
-create_share_group(struct bus *bus, const char *name)
+validate_queue(struct bus *bus, const char *name, int32_t replicas)
+{
+    int rc = find_share_group(bus, name);
+    if (rc < 0)
+        return rc;
+
+    char dead[DEAD_LETTER_TOPIC_BYTES];
+    dead_letter_topic_name(name, dead);
+    rc = bus_validate_topic(bus, dead, &(struct bus_topic_options){.replication_factor = replicas});
+    return rc == -BUS_ERR_TOPIC_ALREADY_EXISTS ? 0 : rc;
+}
+
+/** Validates a new topic, table or queue. `options` has room for one more setting. */
+static int
+validate_topic(struct apply_run *run, struct bus_topic_options options, struct bus_setting *next)
+{
+    const struct definition *definition = run->definition;
+    if (definition->kind == KIND_TABLE) {
+        bool expires = definition_number(definition, KEY_TTL) > 0;
+        *next = (struct bus_setting){"cleanup.policy", expires ? "compact,delete" : "compact"};
+        options.setting_count++;
+        options.partitions = 1;
+    }
+
+    int rc = bus_validate_topic(run->ctl->bus, definition->section->name, &options);
+    if (rc == 0 && definition->kind == KIND_QUEUE)
+        rc = validate_queue(run->ctl->bus, definition->section->name, options.replication_factor);
+    return rc;
+}
+
+static int
+create_topic(struct apply_run *run, const char *name, bool is_reply_topic)
+{
+    struct bus *bus = run->ctl->bus;
+    const struct definition *definition = run->definition;
+    struct bus_setting *settings =
+        calloc(definition->key_count + SERVICE_TOPIC_SETTINGS + ACCESS_LISTS + 1, sizeof *settings);
+    if (!settings)
+        return err_no_memory();
+
+    size_t group_count, count = get_settings(definition, is_reply_topic, settings, &group_count);
+    const struct bus_topic_options options = {
+        .partitions = (int32_t)definition_number(definition, KEY_PARTITIONS),
+        .replication_factor = (int32_t)definition_number(definition, KEY_REPLICAS),
+        .settings = settings + group_count,
+        .setting_count = count - group_count};
+
+    int rc;
+    if (definition->kind == KIND_SERVICE)
+        rc = create_service_topic(run, name, options);
+    else if (run->is_dry)
+        rc = validate_topic(run, options, &settings[count]);
+    else if (definition->kind == KIND_TOPIC)
+        rc = bus_topic_create(bus, name, &options);
+    else if (definition->kind == KIND_TABLE)
+        rc = bus_table_ensure(bus, name, definition_number(definition, KEY_TTL), &options);
+    else
+        rc = bus_queue_ensure(bus, name, NULL, &options);
+
+    /* bus_queue_ensure() would keep the values that a deleted group of this name has left. */
+    if (rc >= 0 && group_count > 0)
+        rc = run->is_dry ? bus_validate_group_settings(bus, name, settings, group_count)
+                         : bus_group_settings_alter(bus, name, settings, group_count);
+    free(settings);
+    return rc;
+}
+
+static int
+ensure_topic(struct apply_run *run, const struct found_topic *topic, bool is_reply_topic)
+{
+    if (topic->settings) {
+        correct_topic(run, topic, is_reply_topic);
+        return 0;
+    }
+
+    /* The key with the mistake may be one that cannot be changed later, such as storage.type. */
+    if (run->definition->mistake_count > 0)
+        return 0;
+
+    int rc = create_topic(run, topic->name, is_reply_topic);
+    if (rc < 0)
+        return rc;
+
+    apply_report_change(run, topic->name, "created");
+    run->has_set_rights = true;
+    return 0;
+}
+
+/* ---- groups ---------------------------------------------------------------------------------- */
+
+/** Starts a share group at BUS_OFFSET_BEGINNING or BUS_OFFSET_END of a topic. */
+static int
+create_share_group(struct bus *bus, const char *name, const char *topic, int64_t which)
 {
     struct bus_offset_query *starts = NULL;
-    int rc = queue_find_offsets(bus, name, BUS_OFFSET_BEGINNING, &starts);
+    int rc = queue_find_offsets(bus, topic, which, &starts);
 
     for (int32_t i = 0, count = rc; rc >= 0 && i < count; i++) {
         struct bus_commit_change start = {
-            .topic = name, .partition = i, .offset = starts[i].offset};
+            .topic = topic, .partition = i, .offset = starts[i].offset};
         rc = bus_commits_set_shared(bus, name, &start, 1);
     }
     free(starts);
@@ -236,10 +296,13 @@ static int
 ensure_service_group(struct apply_run *run, const struct found_topic *requests)
 {
     int rc = find_share_group(run->ctl->bus, requests->name);
-    if (rc != 0)
+    if (rc != 0 || (!requests->settings && run->definition->mistake_count > 0))
         return rc;
 
-    rc = run->is_dry ? 0 : create_share_group(run->ctl->bus, requests->name);
+    /* A server skips the requests that were answered or have expired, so none runs again. */
+    if (!run->is_dry)
+        rc =
+            create_share_group(run->ctl->bus, requests->name, requests->name, BUS_OFFSET_BEGINNING);
     if (rc >= 0 && requests->settings)
         apply_report_change(run, requests->name, "group created");
     return rc;
@@ -247,15 +310,16 @@ ensure_service_group(struct apply_run *run, const struct found_topic *requests)
 
 /** Returns 1 if a queue has its group and its dead-letter topic, 0 if it does not, or an error. */
 static int
-is_queue_complete(struct bus *bus, const struct found_topic *jobs, const struct bus_settings *group)
+is_queue_complete(struct bus *bus, const char *queue, const struct found_topic *jobs,
+    const struct bus_settings *group)
 {
-    int rc = find_share_group(bus, jobs->name);
-    if (rc <= 0 || !is_queue(jobs))
+    int rc = find_share_group(bus, queue);
+    if (rc <= 0 || !has_queue(jobs, queue))
         return rc < 0 ? rc : 0;
 
     /* An operator may have chosen another dead-letter topic, or none. */
     char name[DEAD_LETTER_TOPIC_BYTES];
-    dead_letter_topic_name(jobs->name, name);
+    dead_letter_topic_name(queue, name);
     if (strcmp(found_value(group, QUEUE_DEAD_SETTING), name) != 0)
         return 1;
 
@@ -266,28 +330,108 @@ is_queue_complete(struct bus *bus, const struct found_topic *jobs, const struct 
     return rc < 0 ? rc : exists;
 }
 
-/** Completes and corrects a queue whose topic has existed before this run. */
+/** Fails if a queue that starts at the beginning of `topic` would get any record as a job. */
+static int
+check_no_records(struct bus *bus, const char *queue, const char *topic)
+{
+    struct bus_offset_query *starts = NULL, *ends = NULL;
+    int count = queue_find_offsets(bus, topic, BUS_OFFSET_BEGINNING, &starts);
+    int rc = count < 0 ? count : queue_find_offsets(bus, topic, BUS_OFFSET_END, &ends);
+
+    long long records = 0;
+    for (int i = 0; i < count && i < rc; i++)
+        records += ends[i].offset - starts[i].offset;
+    free(starts);
+    free(ends);
+
+    if (rc < 0 || records == 0)
+        return rc < 0 ? rc : 0;
+    return err_set(BUS_ERR_POLICY_VIOLATION,
+        "queue %s has no position in topic %s, so its %lld records would become jobs, even those "
+        "that have run before: if that is intended, run '" BUSCTL " apply --force'; to skip them, "
+        "add share.auto.offset.reset = latest",
+        queue, topic, records);
+}
+
+/** Decides where a queue starts if it has no position in its topic, as after its deletion. */
+static int
+choose_start(struct apply_run *run, const char *topic)
+{
+    struct bus *bus = run->ctl->bus;
+    const char *queue = run->definition->section->name;
+
+    struct bus_commits *commits = NULL;
+    int rc = bus_commits_fetch(bus, &queue, 1, &commits);
+    bool has_position = rc == 0 && queue_reads_topic(commits, topic);
+    bus_commits_free(&commits);
+    if (rc < 0 || has_position)
+        return rc;
+
+    const struct definition_key *reset =
+        definition_find(run->definition, "share.auto.offset.reset");
+    if (reset && strcmp(reset->value, "latest") == 0)
+        return run->is_dry ? 0 : create_share_group(bus, queue, topic, BUS_OFFSET_END);
+    return run->forces ? 0 : check_no_records(bus, queue, topic);
+}
+
+/** Adds the group and the dead-letter topic. In a dry run, the topic `jobs` may be missing. */
+static int
+complete_queue(struct apply_run *run, const struct found_topic *jobs)
+{
+    struct bus *bus = run->ctl->bus;
+    const char *name = run->definition->section->name;
+    const struct bus_topic_options options = {.replication_factor = jobs->replicas};
+
+    int rc = jobs->settings ? choose_start(run, jobs->name) : 0;
+    if (rc >= 0)
+        rc = run->is_dry ? validate_queue(bus, name, jobs->replicas)
+                         : bus_queue_ensure(bus, name, jobs->name, &options);
+    if (rc >= 0)
+        apply_report_change(run, name,
+            run->definition->foreign_topic ? "created"
+                                           : "completed with its group and dead-letter topic");
+    return rc;
+}
+
+/** Completes and corrects a queue whose topic has existed before its section. */
 static int
 ensure_queue_group(struct apply_run *run, const struct found_topic *jobs)
 {
     struct bus *bus = run->ctl->bus;
+    const char *name = run->definition->section->name;
     struct bus_settings *group;
-    int rc = bus_group_settings_fetch(bus, jobs->name, &group);
+    int rc = bus_group_settings_fetch(bus, name, &group);
     if (rc < 0)
         return rc;
 
-    rc = is_queue_complete(bus, jobs, group);
-    if (rc == 0) {
-        const struct bus_topic_options options = {.replication_factor = jobs->replicas};
-        rc = run->is_dry ? 0 : bus_queue_ensure(bus, jobs->name, NULL, &options);
-        if (rc >= 0)
-            apply_report_change(run, jobs->name, "completed with its group and dead-letter topic");
+    rc = jobs->settings ? is_queue_complete(bus, name, jobs, group) : 0;
+    bool exists = rc == 1;
+    if (rc == 0 && run->definition->mistake_count == 0) {
+        rc = complete_queue(run, jobs);
+        exists = rc >= 0;
     }
 
-    if (rc >= 0)
+    if (exists)
         correct_group(run, group);
+    if (exists && jobs->settings)
+        correct_queue_topics(run, jobs);
     bus_settings_free(&group);
     return rc;
+}
+
+/** The queue never creates its topic, which would then be open to all users. */
+static int
+ensure_foreign_queue(
+    struct apply_run *run, const struct found_topic *jobs, const struct found_topic *replies)
+{
+    if (!jobs->settings && !(run->is_dry && run->topic_section))
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+            "topic %s does not exist: define it as [topic %s]", jobs->name, jobs->name);
+    if (jobs->settings && (replies->settings || is_compacted(jobs)))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "a queue cannot use topic %s, which is %s: choose a plain topic", jobs->name,
+            replies->settings ? "a service" : "compacted");
+    return ensure_queue_group(run, jobs);
 }
 
 /* ---- the definition -------------------------------------------------------------------------- */
@@ -333,7 +477,8 @@ ensure_all(
 static int
 fetch_and_ensure(struct apply_run *run)
 {
-    const char *name = run->definition->section->name;
+    const char *foreign = run->definition->foreign_topic;
+    const char *name = foreign ? foreign : run->definition->section->name;
     char replies_name[REPLY_TOPIC_BYTES_MAX];
     bool can_be_service = service_get_reply_topic(name, replies_name) == 0;
 
@@ -342,7 +487,8 @@ fetch_and_ensure(struct apply_run *run)
     if (rc == 0 && can_be_service)
         rc = found_topic_fetch(run->ctl->bus, replies_name, &replies);
     if (rc == 0)
-        rc = ensure_all(run, &topic, &replies);
+        rc = foreign ? ensure_foreign_queue(run, &topic, &replies)
+                     : ensure_all(run, &topic, &replies);
 
     bus_settings_free(&topic.settings);
     bus_settings_free(&replies.settings);
@@ -352,14 +498,17 @@ fetch_and_ensure(struct apply_run *run)
 void
 ensure_definition(struct apply_run *run)
 {
+    const struct definition *definition = run->definition;
     run->has_set_rights = false;
+    apply_report_error(run, definition->section->line, reserve_group(run));
+    bool has_topic = definition->kind != KIND_GROUP && definition->kind != KIND_LOCK;
 
     /* Another client may create a topic between the query and the creation, with open rights. The
      * next attempt then corrects it. That can happen once for each of a service's two topics. */
-    int rc = -BUS_ERR_TOPIC_ALREADY_EXISTS;
+    int rc = has_topic && !run->has_lost_busd ? -BUS_ERR_TOPIC_ALREADY_EXISTS : 0;
     for (int attempt = 0; attempt < 3 && rc == -BUS_ERR_TOPIC_ALREADY_EXISTS; attempt++)
         rc = fetch_and_ensure(run);
-    apply_report_error(run, run->definition->section->line, rc);
+    apply_report_error(run, definition->section->line, rc);
 
     if (run->has_set_rights || run->is_dry)
         apply_warn_of_unknown_names(run);

@@ -24,6 +24,20 @@ trim(char *text)
     return text;
 }
 
+size_t
+span_unquoted(const char *text, const char *stops)
+{
+    bool is_quoted = false;
+    size_t length = 0;
+    for (; text[length] && (is_quoted || !strchr(stops, text[length])); length++) {
+        if (text[length] == '"')
+            is_quoted = !is_quoted;
+        else if (is_quoted && text[length] == '\\' && text[length + 1])
+            length++;
+    }
+    return length;
+}
+
 static bool
 is_word(const char *text)
 {
@@ -54,7 +68,10 @@ parse_entry(struct section_list *list, char *text, unsigned line)
 {
     char *value = text;
     const char *key = trim(strsep(&value, "="));
-    if (!value || !is_word(key))
+    bool is_malformed = !value || !is_word(key);
+
+    /* A bad line is only a mistake of its section, unless it may have been meant as a header. */
+    if (is_malformed && strpbrk(key, "[]"))
         return err_set(BUS_ERR_INVALID_CONFIG, "expected [KIND NAME] or KEY = VALUE");
     if (list->count == 0)
         return err_set(
@@ -63,8 +80,8 @@ parse_entry(struct section_list *list, char *text, unsigned line)
     struct section *section = &list->items[list->count - 1];
     if (!ARRAY_RESERVE(section->entries, section->entry_capacity, section->entry_count + 1))
         return -BUS_ERR_NO_MEMORY;
-    section->entries[section->entry_count++] =
-        (struct section_entry){.key = key, .value = trim(value), .line = line};
+    section->entries[section->entry_count++] = (struct section_entry){
+        .key = key, .value = value ? trim(value) : "", .line = line, .is_malformed = is_malformed};
     return 0;
 }
 
@@ -82,7 +99,7 @@ parse_line(struct section_list *list, char *text, char *end, unsigned line)
             return err_set(BUS_ERR_INVALID_CONFIG, "unexpected control character 0x%02x", *at);
     *end = '\0';
 
-    text[strcspn(text, "#;")] = '\0';
+    text[span_unquoted(text, "#;")] = '\0';
     text = trim(text);
     if (!*text)
         return 0;

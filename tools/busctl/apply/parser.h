@@ -8,12 +8,14 @@
 #ifndef BUSCTL_APPLY_PARSER_H
 #define BUSCTL_APPLY_PARSER_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 /** A line "KEY = VALUE". The value may be empty. */
 struct section_entry {
     const char *key, *value;
     unsigned line;
+    bool is_malformed; /* the line has another form, and `key` has its text up to any '=' */
 };
 
 /** A line "[KIND NAME]", and the entries after it. */
@@ -39,5 +41,11 @@ int section_list_parse(struct section_list *list, const void *bytes, size_t size
 
 /** Frees the list, and leaves it empty. */
 void section_list_fini(struct section_list *list);
+
+/**
+ * Like strcspn(), but skips the text between double quotes, in which a backslash also protects the
+ * next character. A quote that is not closed extends to the end.
+ */
+size_t span_unquoted(const char *text, const char *stops);
 
 #endif

@@ -4,8 +4,9 @@
 #include "busctl/apply/run.h"
 
 #include "base/err.h"
-#include "busctl/apply/value.h"
+#include "busctl/apply/role.h"
 
+#include <bus/security.h>
 #include <grp.h>
 #include <pwd.h>
 #include <string.h>
@@ -27,6 +28,13 @@ apply_report_change(struct apply_run *run, const char *topic, const char *text)
     const struct section *section = run->definition->section;
     const char *kind = strcmp(topic, section->name) == 0 ? section->kind : "topic";
 
+    if (run->only_compares) {
+        ctl_fail(
+            run->ctl, "%s:%u: not applied: %s %s: %s", run->path, section->line, kind, topic, text);
+        run->has_failed = true;
+        return;
+    }
+
     /* --boot may end the process at any time, and the journal must have each change. */
     if (ctl_done(run->ctl, kind, topic, "%s", text) != CTL_OK)
         run->has_failed = true;
@@ -34,11 +42,26 @@ apply_report_change(struct apply_run *run, const char *topic, const char *text)
 }
 
 static bool
-is_unknown(const char *kind, const char *name)
+has_password(struct bus *bus, const char *name)
 {
-    if (name[strspn(name, "0123456789")] == '\0')
+    struct bus_users *users = NULL;
+    struct bus_user user;
+    bool exists = bus_users_fetch(bus, name, &users) >= 0 && bus_users_get(users, 0, &user) == 0;
+    bus_users_free(&users);
+    return exists;
+}
+
+static bool
+is_unknown(struct bus *bus, const struct role_entry *entry)
+{
+    if (role_entry_is_numeric(entry))
         return false;
-    return strcmp(kind, "user") == 0 ? !getpwnam(name) : !getgrnam(name);
+    if (entry->kind == ENTRY_GROUP)
+        return !getgrnam(entry->name);
+
+    bool is_subject = strchr(entry->name, '=') != NULL; /* of a certificate */
+    return entry->kind == ENTRY_USER && !is_subject && !getpwnam(entry->name) &&
+           !has_password(bus, entry->name);
 }
 
 /* This is no error, because the user of a unit with DynamicUser= exists only while that runs. */
@@ -47,18 +70,15 @@ apply_warn_of_unknown_names(const struct apply_run *run)
 {
     const struct section *section = run->definition->section;
 
-    for (size_t i = 0; i < section->entry_count; i++) {
+    for (size_t i = 0; i < section->entry_count && !run->has_lost_busd; i++) {
         const struct section_entry *entry = &section->entries[i];
-        bool is_role = !definition_find(run->definition, entry->key);
-        char list[VALUE_BYTES], *remaining = list;
-        snprintf(list, sizeof list, "%s", is_role ? entry->value : "");
+        const char *remaining = definition_is_role(run->definition, entry->key) ? entry->value : "";
 
-        for (char *name; (name = strsep(&remaining, ", \t"));) {
-            const char *kind = strsep(&name, ":");
-            if (name && is_unknown(kind, name))
+        struct role_entry item;
+        for (int rc; (rc = role_next(&remaining, &item)) != 0;)
+            if (rc > 0 && is_unknown(run->ctl->bus, &item))
                 ctl_note(run->ctl,
                     "%s:%u: warning: this host has no %s %s; it gets its rights once it exists",
-                    run->path, entry->line, kind, name);
-        }
+                    run->path, entry->line, item.kind == ENTRY_USER ? "user" : "group", item.name);
     }
 }

@@ -9,11 +9,13 @@
 
 struct apply_run {
     struct ctl *ctl;
-    bool is_dry; /* --dry-run */
-    bool forces; /* --force */
+    bool is_dry;        /* --dry-run */
+    bool forces;        /* --force */
+    bool only_compares; /* a dry run in which each difference is an error */
 
     const char *path;                    /* of the current file; borrowed */
     const struct definition *definition; /* the current one; borrowed */
+    const struct section *topic_section; /* of its foreign topic, or NULL; borrowed */
     bool has_set_rights;                 /* for that, a topic was created or its lists changed */
 
     bool has_failed;    /* an error was reported, so the bus does not match the files */
@@ -26,7 +28,7 @@ void apply_report_error(struct apply_run *run, unsigned line, int rc);
 /** Prints the change `text` of a topic of the current definition. */
 void apply_report_change(struct apply_run *run, const char *topic, const char *text);
 
-/** Warns of each user and group in the current definition's roles that this host does not know. */
+/** Warns of each user and group in the current definition's roles that is unknown. Blocks. */
 void apply_warn_of_unknown_names(const struct apply_run *run);
 
 #endif

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The canonical form of a setting's value; see value.h.
  *
- * busd validates each value again. It is done here too, so that a section with a mistake is
- * rejected as a whole, before its first change.
+ * busd validates each value again. It is done here too, so that a mistake is reported with its
+ * line. The entries of an access list are left to role.c.
  */
 #include "busctl/apply/value.h"
 
@@ -16,7 +16,7 @@
 #include <string.h>
 #include <strings.h>
 
-enum { ACCESS_ITEMS_MAX = 64, ACCESS_NAME_BYTES_MAX = 64 }; /* the limits of busd */
+enum { ACCESS_ITEMS_MAX = 64 }; /* the limit of busd */
 
 bool
 value_find_setting(const char *name, struct setting *setting)
@@ -88,20 +88,6 @@ normalize_choice(const char *choices, char *word)
 }
 
 static int
-check_access_item(const char *item)
-{
-    if (strcmp(item, "*") == 0 || strcmp(item, "self") == 0)
-        return 0;
-
-    bool has_kind = strstr(item, "user:") == item || strstr(item, "group:") == item;
-    const char *name = has_kind ? strchr(item, ':') + 1 : "";
-    if (*name && strlen(name) <= ACCESS_NAME_BYTES_MAX && !strpbrk(name, ":/"))
-        return 0;
-    return err_set(
-        BUS_ERR_INVALID_CONFIG, "expected user:NAME, group:NAME or *, not '%.80s'", item);
-}
-
-static int
 compare_items(const void *a, const void *b)
 {
     return strcmp(*(const char *const *)a, *(const char *const *)b);
@@ -118,9 +104,7 @@ normalize_list(const struct setting *setting, const char *text, char value[VALUE
     size_t count = 0;
     for (char *item = strtok_r(copy, ", \t", &position); item;
          item = strtok_r(NULL, ", \t", &position)) {
-        int rc = is_access ? check_access_item(item) : 0;
-        if (rc == 0 && *setting->range)
-            rc = normalize_choice(setting->range, item);
+        int rc = *setting->range ? normalize_choice(setting->range, item) : 0;
         if (rc < 0)
             return rc;
         items[count++] = item;
