@@ -137,6 +137,7 @@ SYSTEM_TESTS = \
 	tests/system/network/inherited_rights.py \
 	tests/system/network/kafka_rights.py \
 	tests/system/network/revocation.py \
+	tests/system/network/roles.py \
 	tests/system/network/second_computer.py \
 	tests/system/network/security.py \
 	tests/system/network/shared_host.py \

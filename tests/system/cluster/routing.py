@@ -22,13 +22,14 @@ import scram
 DEFAULT = ("127.0.0.1", 9092)
 SASL, TLS = ("127.0.0.1", 9193), ("127.0.0.1", 9293)
 SASL_HANDSHAKE, SASL_AUTHENTICATE, ALTER_CONFIGS, ATTACH_PARTITION, ROUTE = 17, 36, 44, 1000, 1006
+LIST_OFFSETS = 2
 BROKER_NOT_AVAILABLE = 8
 PASSWORD = "correct horse"
 
 # Only `edge` knows these ids. To it, uid 1 is not the user "daemon" that the other brokers know.
-ANNA, EDGE_DAEMON, STAFF, ADMINS = 21001, 21002, 21010, 21011
+ANNA, EDGE_DAEMON, STAFF, ADMINS, MONITORS = 21001, 21002, 21010, 21011, 29000
 USERS = {"root": 0, "mallory": 1, "anna": ANNA, "daemon": EDGE_DAEMON}
-GROUPS = {"root": 0, "pilots": STAFF, "shmbus-admin": ADMINS}
+GROUPS = {"root": 0, "pilots": STAFF, "shmbus-admin": ADMINS, "shmbus-monitor": MONITORS}
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not harness.has_mount_namespaces(),
@@ -219,6 +220,22 @@ def test_rights_by_name(a, edge):
     edge.busctl("acl", "add", "-x", "anna", "-t", "guarded", "-o", "read")
     assert may_read("guarded", ANNA) and not may_read("guarded", EDGE_DAEMON)
     assert may_read("guarded", EDGE_DAEMON, ADMINS)
+
+
+def test_monitor_of_another_broker(a, edge):
+    """A monitor is one on every broker, however many groups it has."""
+
+    def sees_offsets(*groups):
+        with harness.as_user(ANNA, *groups):
+            client = routed(edge, a)
+        with client:
+            assert b"secret" not in client.fetch("watched", 0).raw
+            body = struct.pack(">ii", -1, 1) + wire.text("watched") + struct.pack(">iiq", 1, 0, -1)
+            return client.request(LIST_OFFSETS, 1, body).raw.endswith(struct.pack(">q", 1))
+
+    local_topic(a, "watched", "access.read=self")
+    assert not sees_offsets()
+    assert sees_offsets(MONITORS) and sees_offsets(MONITORS, *range(22000, 24000))
 
 
 # ---- the tunnel ---------------------------------------------------------------------------------

@@ -1,0 +1,280 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rights that definitions give to monitors, to the users of groups and locks, and to logins.
+The daemon is the system service, and each user has its own uid."""
+
+import os
+import struct
+import subprocess
+
+import certificates
+import harness
+import kafka_wire as wire
+import pytest
+import scram
+import web
+from harness import expect_failure
+
+NAMES = "shmbus", "web", "billing", "analytics", "eve", "monitor", "operator"
+UIDS = {name: 61001 + i for i, name in enumerate(NAMES)}
+GROUPS = {"shmbus": 61010, "shmbus-monitor": 61013}
+# The other users are in the group shmbus.
+MEMBERS = {"monitor": ["shmbus-monitor"], "operator": ["shmbus", "shmbus-monitor"]}
+
+JOIN_GROUP, LEAVE_GROUP, SASL_HANDSHAKE, INIT_PRODUCER_ID, SASL_AUTHENTICATE = 11, 13, 17, 22, 36
+GROUP_DENIED = 30
+UNIT = "Warehouse " * 5 + "#1; north"
+
+pytestmark = pytest.mark.root
+
+
+class Host:
+    def __init__(self, bus):
+        self.bus, self.home = bus, bus.directory / "home"
+        self.home.mkdir()
+        users = {"root": 0, **UIDS}.items()
+        (self.home / "passwd").write_text("".join(f"{n}:x:{i}:{i}::/:/\n" for n, i in users))
+        members = {g: ",".join(u for u in MEMBERS if g in MEMBERS[u]) for g in GROUPS}
+        members["shmbus"] += ",eve"
+        lines = (f"{name}:x:{gid}:{members[name]}\n" for name, gid in GROUPS.items())
+        (self.home / "group").write_text("".join(lines))
+
+        bus.daemon, self.tool = bus.program("busd"), bus.program("busctl")
+        subprocess.run(["chmod", "-R", "a+rX", bus.directory], check=True)
+        os.chown(bus.directory, UIDS["shmbus"], -1)
+        self.env = harness.without_leak_check(bus.environment(extra={"BUS_SOCKET": bus.socket}))
+
+    def gids(self, user):
+        return [GROUPS[name] for name in MEMBERS.get(user, ["shmbus"])]
+
+    def become(self, user):
+        def enter():
+            for name in "passwd", "group":
+                harness.bind_mount(self.home / name, f"/etc/{name}")()
+            os.setgroups(self.gids(user))
+            os.setgid(UIDS[user])
+            os.setuid(UIDS[user])
+
+        return enter
+
+    def run(self, user, line, stdin="secret\n"):
+        command = self.tool, *line.split()
+        return self.bus.run(*command, stdin=stdin, env=self.env, preexec=self.become(user))
+
+    def must(self, user, line, **options):
+        done = self.run(user, line, **options)
+        assert done.returncode == 0, done
+        return done.stdout
+
+    def deny(self, user, line, *words):
+        expect_failure(self.run(user, line), 1, "not authorized", *words)
+
+    def apply(self, text):
+        """Applies definitions without a warning. A second run must find nothing to change."""
+        path = self.home / "bus.conf"
+        path.write_text(text)
+        path.chmod(0o644)
+        done = self.run("shmbus", f"apply {path}")
+        assert (done.returncode, done.stderr) == (0, ""), done
+        assert self.must("shmbus", f"apply {path}") == ""
+
+    def connect(self, user):
+        with harness.as_user(UIDS[user], *self.gids(user)):
+            return wire.Client(self.bus.socket)
+
+    def join(self, user, group):
+        """Joins with a protocol that no other client has, and returns the error code."""
+        body = wire.text(group) + struct.pack(">ii", 60000, 60000) + wire.text("") + wire.text("x")
+        with self.connect(user) as client:
+            protocols = struct.pack(">i", 1) + wire.text("x") + struct.pack(">i", 0)
+            response = client.request(JOIN_GROUP, 2, body + protocols)
+        return [response.number(fmt) for fmt in "ih"][1]
+
+    def get(self, user, path):
+        with harness.as_user(UIDS[user]):
+            return web.get(self.bus, path)
+
+
+@pytest.fixture(scope="module")
+def authority():
+    with certificates.temporary_directory() as directory:
+        new = certificates.Authority(directory)
+        certificates.certificate(directory, "plain", "/CN=kiosk")
+        certificates.certificate(directory, "long", f"/OU={UNIT}/CN=anna")
+        certificates.certificate(directory, "similar", f"/OU={UNIT}2/CN=anna")
+        certificates.certificate(directory, "forged", "/CN=anna%2CO=there")
+        subprocess.run(["chmod", "-R", "a+rX", directory], check=True)
+        yield new
+
+
+@pytest.fixture(scope="module")
+def host(authority):
+    settings = {
+        **web.LISTENER,
+        **authority.settings(listeners="SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0"),
+        "ssl.client.auth": "required",
+        "socket.mode": None,
+        "group.initial.rebalance.delay.ms": 0,
+    }
+    with harness.Bus(settings=settings) as bus:
+        new = Host(bus)
+        bus.start("--system", "--config", "/dev/null", preexec=new.become("shmbus"))
+        web.url(bus)
+        new.apply("[topic open]\n[topic eves]\nreaders = user:eve")
+        yield new
+
+
+def test_monitor(host):
+    """A monitor sees the problems and the lag of a closed queue and group, but no record."""
+    host.apply(
+        "[queue mail]\nshare.delivery.count.limit = 1\nwriters = user:web\nworkers = user:billing\n"
+        "[topic sales]\nwriters = user:web\nreaders = user:billing\n"
+        "[group sums]\nmembers = user:billing"
+    )
+    host.must("billing", "group reset --execute sums sales --to end")
+    for topic in "mail", "sales", "open":
+        host.must("web", f"produce {topic}")
+    host.run("billing", "work -c 1 mail -- false")
+    host.bus.wait_problem("dead_letters")
+
+    for user in "monitor", "operator":
+        done = host.run(user, "health")
+        assert done.returncode == 1 and "1 in mail.dead" in done.stdout, done
+        assert "hidden" not in done.stdout, done
+
+        metrics = host.get(user, "/metrics").text
+        for text in "shmbus_health_status 1", 'topic="mail.dead"', 'group="sums"', 'group="mail"':
+            assert text in metrics, text
+        assert '"lag":1' in host.must(user, "group describe sums --json").replace(" ", "")
+        for line in "queue describe mail", "queue list", "client list", "cluster status":
+            host.must(user, line)
+
+        for line in "consume -e mail.dead", "consume -e sales", "queue jobs mail", "acl list":
+            host.deny(user, line)
+        for line in "group reset --execute sums sales --to end", "health --acknowledge":
+            assert host.run(user, line).returncode != 0, line
+
+    # Only the group shmbus gives the rights on what is open.
+    assert host.must("operator", "consume -e open") == "secret\n"
+    for line in "consume -e open", "produce open":
+        host.deny("monitor", line)
+    assert host.join("monitor", "unused") == GROUP_DENIED
+
+    output = host.must("eve", "health")
+    assert "shmbus-monitor" in output and "mail" not in output, output
+    assert "mail" not in host.get("eve", "/metrics").text
+
+
+def test_idle_group(host):
+    """A user that may not read one of its topics can neither join an empty group nor close it."""
+    host.apply("[topic orders]\nwriters = user:web\nreaders = user:billing")
+    for topic in "orders", "open":
+        host.must("billing", f"group reset --execute idle {topic} --to end")
+
+    for user in "eve", "web", "operator":
+        assert host.join(user, "idle") == GROUP_DENIED, user
+    host.deny("eve", "consume -G idle -e open")
+    assert host.run("eve", "group reset --execute idle eves --to end").returncode == 1
+
+    host.must("web", "produce orders")
+    assert host.must("billing", "consume -G idle -e orders") == "secret\n"
+
+
+def test_lock(host):
+    """A user that may not write the locks can neither take a free lock nor remove a holder."""
+    host.apply("[table locks]\nwriters = user:billing, user:web\nreaders = user:analytics")
+    for user in "eve", "analytics":
+        assert host.join(user, "lock.plan") == GROUP_DENIED, user
+
+    command = host.tool, "lock", "plan", "--", "sh", "-c", "echo held; exec tail -f /dev/null"
+    holder = host.bus.spawn(command, "holder", env=host.env, preexec=host.become("billing"))
+    holder.wait_for_line("held")
+    (member,) = host.bus.json("group", "describe", "--members", "lock.plan")[0]["members"]
+    with host.connect("analytics") as client:
+        body = wire.text("lock.plan") + wire.text(member["member"])
+        assert client.request(LEAVE_GROUP, 0, body).number("h") == GROUP_DENIED
+    holder.stop()
+
+    host.apply("[lock plan]\nholders = user:billing")
+    host.deny("web", "lock --wait 0 plan -- true")
+    host.must("web", "lock other -- true")
+    host.must("billing", "lock plan -- true")
+
+
+def test_reserved_group(host):
+    """Only its members use a group, although other users read its topic."""
+    topic = "[topic ledger]\nreaders = user:billing, user:analytics\n"
+    reset = "group reset --execute ledger ledger --to end"
+
+    for members, allowed in (
+        ("user:billing", {"billing"}),
+        (f"user:{UIDS['analytics']}", {"analytics"}),
+        ("", set()),
+        ("*", {"billing", "analytics"}),
+    ):
+        host.apply(f"{topic}[group ledger]\nmembers = {members}")
+        users = "billing", "analytics"
+        assert {user for user in users if host.run(user, reset).returncode == 0} == allowed
+
+
+def test_queue_on_another_topic(host):
+    """Only the workers of a queue take its jobs, and those that fail become dead letters."""
+    host.apply(
+        "[queue post]\ntopic = parcels\nshare.delivery.count.limit = 1\nworkers = user:billing\n"
+        "[topic parcels]\nwriters = user:web\nreaders = user:billing, user:analytics"
+    )
+    host.must("web", "produce parcels")
+    host.deny("analytics", "work -c 1 --topic parcels post -- true")
+
+    host.run("billing", "work -c 1 --topic parcels post -- false")
+    assert host.must("billing", "consume -c 1 post.dead") == "secret\n"
+    host.deny("eve", "consume -e post.dead")
+    host.must("shmbus", "topic delete-records --yes post.dead --before end")
+
+
+def may_read(client, topic):
+    with client:
+        return b"secret" in client.fetch(topic, 0).raw
+
+
+def test_certificate(host, authority):
+    """A role names the subject of a certificate, whatever its length and its characters."""
+    subject = "CN=anna,OU=" + UNIT.replace(";", "\\;")
+    host.apply(
+        "[topic stock]\nwriters = user:web\n"
+        f'readers = user:CN=kiosk, user:"CN=anna,O=there", user:"{subject}" # a comment'
+    )
+    host.must("web", "produce stock")
+
+    names = "plain", "anna", "long", "similar", "forged"
+    address = host.bus.kafka()[0]
+    readers = [name for name in names if may_read(authority.client(address, name), "stock")]
+    assert readers == ["plain", "anna", "long"]
+
+
+def test_password(host):
+    """A role gives a login exactly that right on the topic, and * gives it none."""
+
+    def log_in():
+        def authenticate(token):
+            response = client.request(SASL_AUTHENTICATE, 1, struct.pack(">i", len(token)) + token)
+            assert response.number("h") == 0
+            return (response.text(), response.bytes("i"))[1]
+
+        client, login = wire.Client(host.bus.kafka()[1]), scram.Login("bert", "a long password")
+        assert client.request(SASL_HANDSHAKE, 1, wire.text("SCRAM-SHA-256")).number("h") == 0
+        authenticate(login.last(authenticate(login.first())))
+        return client
+
+    host.bus.busctl("user", "add", "bert", stdin="a long password\n")
+    host.apply("[topic inbox]\nwriters = user:bert\nreaders = *")
+    with log_in() as client:
+        response = client.request(INIT_PRODUCER_ID, 0, struct.pack(">hi", -1, 60000))
+        assert [response.number(fmt) for fmt in "ih"] == [0, 0]
+        client.produce("inbox", wire.batch([b"secret"]))
+    assert not may_read(log_in(), "inbox")
+
+    host.apply("[topic inbox]\nreaders = user:bert")
+    assert may_read(log_in(), "inbox")
+
+    host.bus.busctl("acl", "add", "bert", "--deny", "-t", "inbox", "-o", "read", "--keep-defaults")
+    assert not may_read(log_in(), "inbox")
