@@ -14,11 +14,12 @@ import toolchain
 
 PYTHON = "/usr/bin/python3"  # any user can run this one
 EXAMPLE = harness.SOURCE / "examples/production"
-NAMES = "shmbus", "sensor", "doord", "panel", "stranger", "trusted", "admin"
+NAMES = "shmbus", "sensor", "doord", "panel", "stranger", "trusted", "admin", "monitor"
 UIDS = {name: 61001 + i for i, name in enumerate(NAMES)}
-GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012}
+GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012, "shmbus-monitor": 61013}
 # The other users are in the group shmbus.
 MEMBERS = {"trusted": ["shmbus-direct"], "admin": ["shmbus-admin", "shmbus-direct"]}
+MEMBERS["monitor"] = ["shmbus-monitor"]
 STRANGERS = "stranger", "trusted"
 
 OTHER_KINDS = """
@@ -186,6 +187,22 @@ def test_example(host):
     assert host.expect_quiet("shmbus", host.tool, "apply", "--boot", host.home) == ""
 
 
+def test_monitor(host):
+    """The commands of the monitor's unit show the lag of a closed group, but it reads no record."""
+    host.expect_quiet(
+        "panel", host.tool, "group", "reset", "--execute", "panel", "readings", "--to", "end"
+    )
+    unit = (EXAMPLE / "door-monitor.service").read_text()
+    assert re.findall(r"(?m)^SupplementaryGroups=(.*)", unit) == MEMBERS["monitor"]
+
+    lines = re.findall(r"(?m)^ExecStart=/usr/bin/shmbusctl (.*)", unit)
+    health, lag = (host.expect_quiet("monitor", host.tool, *line.split()) for line in lines)
+    assert health == "SHMBUS OK: no problems\n" and "readings" in lag
+
+    for topic in "readings", "door.replies", "open":
+        harness.expect_failure(host.busctl("monitor", f"consume -e {topic}"), 1, "not authorized")
+
+
 def test_other_kinds(host):
     """The users of a queue, a table and a lock need no further right, and get no warning."""
 
@@ -285,5 +302,5 @@ def test_old_grant(host):
     news = (harness.SOURCE / "NEWS.md").read_text()
     for line in re.findall(r"(?m)^ +sudo shmbusctl (acl remove .*shout.*)", news):
         assert host.busctl("shmbus", line.replace("'", "").replace("app", "doord")).returncode == 0
-    assert host.bus.json("acl", "list") == []
+    assert {each["name"] for each in host.bus.json("acl", "list")} == {"panel"}
     assert "hello" in host.expect_quiet("panel", host.tool, "request", "shout", "hello")

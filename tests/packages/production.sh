@@ -115,6 +115,8 @@ first_boot() {
     systemd-analyze verify --man=no shmbus.service door@panel.service
     expect_progress
 
+    follow 'A monitor'
+
     useradd --groups shmbus,shmbus-direct stranger
     expect_closed
     expect_denied produce missing
@@ -144,6 +146,7 @@ first_boot() {
     echo '[topic good]' >"$definitions/good.conf"
     expect_failed_reload
     has_topic good
+    [[ $(journal shmbus) == *'busd.conf was reloaded'* ]]
     [[ $(journal shmbus) == *"$definitions/bad.conf:2: "* ]]
     expect_progress
     expect_no_warning
