@@ -181,7 +181,7 @@ def test_acls(bus):
     expect(bus, WARNING, "max.connections (1 of 1 connections)", nobody=True)
     bus.busctl("config", "unset", "max.connections")
     bus.busctl("acl", "add", "-x", "nobody", "-d", "-C", "-o", "describe")
-    expect(bus, OK, "that this user may see", "hidden from this user", nobody=True)
+    assert "hidden from this user" in expect(bus, OK, "that this user may see", nobody=True)
     web.url(bus)  # reads the log, which the other user may not
     with harness.as_user(harness.NOBODY):
         response = web.get(bus, "/healthz")

@@ -128,6 +128,11 @@ def make_mistakes(bus):
     bus.busctl("topic", "delete-records", "--yes", "orders", "--before", "offset", "2")
     yield as_owner("consume", "-G", "slow", "-c", "1", "orders")
 
+    bus.busctl("topic", "create", "closed", "-c", "access.read=self")
+    bus.busctl("group", "reset", "--execute", "mixed", "closed", "--to", "end")
+    bus.busctl("group", "reset", "--execute", "mixed", "orders", "--to", "end")
+    yield as_other_user("consume", "-G", "mixed", "-c", "1", "orders")
+
     bus.busctl("topic", "create", "greetings")
     bus.busctl("produce", "greetings", stdin="hello\n")
     env = bus.environment(extra={"PYTHONPATH": str(harness.BUILD / "bindings/python")})
