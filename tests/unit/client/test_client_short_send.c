@@ -391,7 +391,7 @@ test_similar(void)
         {{.value_size = 1}, ODD},
         {{.value = "v", .key_size = 1}, ODD},
         {{.value = "v", .partition = 1}, ODD},
-        {{.value = "v", .reserved = {0, 1}}, ODD},
+        {{.value = "v", .reserved = {1}}, ODD},
         {{.value = "v", .header_count = 1}, ODD},
         {{.value = "v", .value_size = SIZE_MAX}, ODD},
     };
