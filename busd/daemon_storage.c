@@ -113,7 +113,13 @@ start_storage(struct daemon *d)
         .context = d,
         .clock = clock_monitor_age_clock(&d->clock_monitor),
         .append_lock_timeout_ms = settings_int(&d->config->settings, BROKER_APPEND_LOCK_TIMEOUT_MS),
+        .segment_bytes_max = environment_segment_bytes_max(),
     };
+    if (options.segment_bytes_max > 0)
+        trace(TRACE_INFO,
+            "busd has little address space, so it limits segments to %u MiB, or to "
+            "max.message.bytes",
+            options.segment_bytes_max >> 20);
 
     int rc = clock_monitor_init(&d->clock_monitor, d->data_dir);
     if (rc == 0)
@@ -149,8 +155,11 @@ const struct component storage_component = {start_storage, stop_storage};
 static int
 check_environment(struct daemon *d)
 {
-    return environment_check(d->data_dir, log_manager_shm_path(d->manager),
-        settings_int(&d->config->settings, BROKER_TOPIC_SEGMENT_BYTES));
+    int64_t segment_bytes = settings_int(&d->config->settings, BROKER_TOPIC_SEGMENT_BYTES);
+    int64_t host_max = environment_segment_bytes_max();
+    if (host_max > 0 && host_max < segment_bytes)
+        segment_bytes = host_max;
+    return environment_check(d->data_dir, log_manager_shm_path(d->manager), segment_bytes);
 }
 
 const struct component environment_component = {check_environment, NULL};

@@ -20,6 +20,7 @@
 #include <sys/random.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <sys/utsname.h>
 #include <unistd.h>
@@ -197,6 +198,29 @@ environment_count_fds_in_flight(void)
             high = limit.rlim_cur;
     }
     return (int64_t)low;
+}
+
+/* ---- the address space ----------------------------------------------------------------------- */
+
+/*
+ * A process maps up to two segments of each partition in each of its roles, at their full capacity.
+ * The kernel of a Raspberry Pi gives it 512 GiB, which the default segments of 250 partitions fill.
+ * With the small ones, a process that both writes and reads 2,000 partitions uses half of that.
+ */
+#define AMPLE_ADDRESS_SPACE_BYTES ((size_t)4 << 40)
+enum { SMALL_SEGMENT_BYTES = 32 << 20 };
+
+uint32_t
+environment_segment_bytes_max(void)
+{
+    /* No interface reports the kernel's limit, so try. The sanitizers would intercept mmap(). */
+    long area = syscall(SYS_mmap, NULL, AMPLE_ADDRESS_SPACE_BYTES, PROT_NONE,
+        MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0L);
+    if (area == -1)
+        return SMALL_SEGMENT_BYTES;
+
+    syscall(SYS_munmap, area, AMPLE_ADDRESS_SPACE_BYTES);
+    return 0;
 }
 
 /* ---- file systems ---------------------------------------------------------------------------- */

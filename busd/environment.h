@@ -24,6 +24,12 @@ int environment_raise_limits(void);
 int64_t environment_count_fds_in_flight(void);
 
 /**
+ * Returns the size to which segments must be limited on this host, because it has little address
+ * space, or 0 if they need no limit.
+ */
+uint32_t environment_segment_bytes_max(void);
+
+/**
  * Tries the file operations that logs need, in the data directory and in the shm
  * directory, and maps segments of `segment_bytes`. Returns 0, or an error if one is not supported.
  * A full or failing disk is not an error here. Blocks: on file operations, but flushes nothing.

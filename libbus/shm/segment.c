@@ -42,8 +42,7 @@ mmap_error(size_t capacity, int errnum)
     int rc = err_sys(errnum, "map a segment of %zu bytes", capacity);
     if (errnum != ENOMEM)
         return rc;
-    return err_hint(
-        rc, "raise ulimit -v, or vm.max_map_count if this process maps very many partitions");
+    return err_hint(rc, SHM_MAP_HINT);
 }
 
 static int

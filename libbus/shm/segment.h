@@ -11,6 +11,11 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/** What to do if a process has run out of address space or of mappings. */
+#define SHM_MAP_HINT                                                                               \
+    "lower segment.bytes of the topics (log.segment.bytes for all) and restart busd, use fewer "   \
+    "partitions, or raise ulimit -v or vm.max_map_count"
+
 struct shm_segment {
     int64_t seq;            /* number in the shm generation; -1 if the segment is older */
     int64_t base_offset;    /* -1 while unknown (a spare) */

@@ -52,6 +52,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/status.py \
 	tests/system/cluster/trouble.py \
 	tests/system/cluster/upgrade.py \
+	tests/system/daemon/address_space.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
 	tests/system/daemon/containers.py \

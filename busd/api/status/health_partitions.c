@@ -9,6 +9,7 @@
 #include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "replication/replica.h"
+#include "shm/segment.h"
 #include "storage/log/transactions.h"
 #include "storage/manager/manager.h"
 
@@ -21,7 +22,7 @@ struct findings {
     struct subjects undecided;
     struct subjects unresolved;
     struct subjects quarantined;
-    struct subjects failed, corrupt, missing, unmaintained, uncompacted;
+    struct subjects failed, unmapped, corrupt, missing, unmaintained, uncompacted;
     bool awaits_repair; /* another broker may have the only intact copy of a corrupt range */
 };
 
@@ -72,6 +73,8 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     struct subjects *subjects = NULL;
     if (faults.is_offline)
         subjects = &found->failed;
+    else if (faults.cannot_map)
+        subjects = &found->unmapped;
     else if (faults.lacks_space)
         subjects = &s->blocked[in_memory];
     else if (faults.maintenance_fails)
@@ -194,6 +197,11 @@ health_check_partitions(struct survey *s)
     report_small_isrs(s, &found);
     survey_add_subjects(s, &found.failed, "partitions that are offline after a storage error",
         health_critical(CHECK_STORAGE_ERROR));
+
+    struct health_problem unmapped = health_critical(CHECK_LOG_OPEN);
+    unmapped.hint = SHM_MAP_HINT;
+    survey_add_subjects(
+        s, &found.unmapped, "partitions whose segments busd cannot map into memory", unmapped);
 
     struct health_problem corruption = health_warning(CHECK_CORRUPT_RECORDS);
     corruption.is_unsafe_to_stop = found.awaits_repair;

@@ -116,6 +116,8 @@ struct log_manager_options {
     void *context;
     struct age_clock clock;         /* copied */
     int64_t append_lock_timeout_ms; /* a holder without progress is evicted after this */
+    /** Limits segment.bytes, but never below max.message.bytes; 0 for no limit. */
+    uint32_t segment_bytes_max;
 };
 
 /**

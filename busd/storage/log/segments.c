@@ -766,6 +766,20 @@ segments_over_bound(const struct log *log)
     return 0;
 }
 
+bool
+segments_are_too_small(const struct log *log)
+{
+    MUST_HOLD(&log->mutex);
+
+    const struct segment *active = segments_active(log);
+    if (!active)
+        return false;
+
+    int64_t capacity =
+        log->spare ? min_i64(active->capacity, log->spare->capacity) : active->capacity;
+    return capacity < log->options.max_message_bytes && capacity < log->options.segment_bytes;
+}
+
 int64_t
 log_roll_bytes(const struct log *log)
 {

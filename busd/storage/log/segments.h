@@ -184,6 +184,13 @@ void log_hints_clear(struct log *log);
 int64_t log_roll_bytes(const struct log *log);
 
 /**
+ * Returns true if the active segment or the spare is mapped too short for the largest batch. That
+ * happens when max.message.bytes is raised above the host's limit on segments, or after a restart,
+ * above the previous roll size. Requires log->mutex.
+ */
+bool segments_are_too_small(const struct log *log);
+
+/**
  * Works like files_preallocate() for a segment file of the log, but within space_grant(). In memory
  * and on another file system, only a compacted log keeps a reserve, since it cannot shrink without
  * one. Needs no lock.

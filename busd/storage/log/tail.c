@@ -257,6 +257,7 @@ map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
     const struct segment *segment = find_segment_by_seq(log, seq);
     MUST(segment);
     int rc = shm_segment_open(fd, (size_t)segment->capacity, true, mapped);
+    log->map_failed_ms = rc < 0 ? clock_mono_ms() : 0;
     if (rc < 0)
         return rc;
     if (!files_may_keep(fd))

@@ -247,17 +247,6 @@ maintain_tail(struct log *log, bool *more)
     return rc == 0 ? epochs_save(log) : rc;
 }
 
-/*
- * Returns true if the active segment is mapped too short for the largest batch. After a restart,
- * its capacity is the previous roll size, which a raised max.message.bytes may exceed.
- */
-static bool
-capacity_is_too_small(const struct log *log)
-{
-    int64_t capacity = segments_active(log)->capacity;
-    return capacity < log->options.max_message_bytes && capacity < log->options.segment_bytes;
-}
-
 /* Writers and busd must agree on the size at which a segment rolls. Requires log->mutex. */
 static void
 update_allowance(struct log *log)
@@ -301,7 +290,7 @@ refresh_log(struct log *log)
     bool rebuilds = rc < 0 && log->corrupt && !log_is_unrecoverable(log);
     if (rebuilds)
         rc = rebuild_generation(log, &tail);
-    else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
+    else if (rc == 0 && tail.state == SHM_STATE_OPEN && segments_are_too_small(log))
         rc = log_evict(log);
 
     /* A rebuild of the log also recovers the state of its transactions, so request one. */
@@ -451,6 +440,8 @@ find_missing_offsets(const struct log *log, struct log_faults *faults)
     }
 }
 
+enum { MAP_FAILURE_MS = 60000 }; /* a log that nothing has tried to map since may work again */
+
 void
 log_faults(struct log *log, struct log_faults *faults)
 {
@@ -464,6 +455,8 @@ log_faults(struct log *log, struct log_faults *faults)
     faults->stays_offline =
         log->flush_failed || log->recovery.rebuild_failed || log_is_unrecoverable(log);
     faults->lacks_space = log_lacks_space(log);
+    faults->cannot_map =
+        log->map_failed_ms > 0 && clock_mono_ms() - log->map_failed_ms < MAP_FAILURE_MS;
     find_missing_offsets(log, faults);
 
     /* Relaxed: pairs with prune_quarantine(). A replica fetches the records again. */

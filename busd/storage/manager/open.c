@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "storage/access/append.h"
 #include "storage/log/deferred.h"
 #include "storage/log/generation.h"
@@ -85,14 +86,22 @@ log_free(struct log *log)
 }
 
 static void
-copy_settings(struct log_options *to, const struct log_options *from)
+copy_settings(struct log *log, const struct log_options *from)
 {
+    struct log_options *to = &log->options;
     uint32_t kept = SHM_FLAG_MEMORY | LOG_ROLE_FLAGS;
     to->flags = (to->flags & kept) | (from->flags & ~kept);
     to->max_message_bytes = from->max_message_bytes;
     to->segment_bytes = from->segment_bytes < SHM_SEGMENT_BYTES_MAX
                             ? from->segment_bytes
                             : (uint32_t)SHM_SEGMENT_BYTES_MAX;
+
+    /* The host's limit must reject no batch that the topic's settings allow. */
+    int64_t host_max = log->manager->options.segment_bytes_max;
+    if (host_max > 0)
+        to->segment_bytes =
+            (uint32_t)min_i64(to->segment_bytes, max_i64(host_max, to->max_message_bytes));
+
     to->preallocate_bytes = from->preallocate_bytes;
     to->index_interval_bytes = from->index_interval_bytes;
     to->segment_ms = from->segment_ms;
@@ -114,7 +123,7 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->manager = manager;
     log->options = *options;
     log->in_memory = options->flags & SHM_FLAG_MEMORY;
-    copy_settings(&log->options, options);
+    copy_settings(log, options);
     log_assign_role(log, options->role, options->leader_epoch);
 
     log->maintenance.retention_checked_ms = -1;
@@ -285,12 +294,26 @@ log_close(struct log **log)
     log_free(old);
 }
 
+/* Starts a new shm generation, in which all clients map the segments at their new capacity. */
+static int
+enlarge_segments(struct log *log, int64_t unused)
+{
+    struct shm_tail tail;
+    (void)unused;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    if (rc == 0 && tail.state == SHM_STATE_OPEN && segments_are_too_small(log))
+        rc = log_evict(log);
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
 void
 log_configure(struct log *log, const struct log_options *options)
 {
     pthread_mutex_lock(&log->mutex);
     int64_t retention_bytes = log->options.cleanup.retention_bytes;
-    copy_settings(&log->options, options);
+    copy_settings(log, options);
 
     if (log->options.cleanup.retention_bytes != retention_bytes)
         log_request_size_check(log);
@@ -299,7 +322,13 @@ log_configure(struct log *log, const struct log_options *options)
 
     log_publish_settings(log);
     bool compact = log->options.cleanup.compact;
+    bool is_too_small = log->generation && segments_are_too_small(log);
     pthread_mutex_unlock(&log->mutex);
+
+    /* A producer may send a larger batch as soon as max.message.bytes is raised, so do not wait
+     * for the next maintenance pass. That takes over if the log is busy, or after a failure. */
+    if (is_too_small)
+        (void)log_run_now(log, enlarge_segments, 0);
 
     if (!compact)
         compaction_cancel(log);

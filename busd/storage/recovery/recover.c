@@ -164,6 +164,10 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
     if (bytes == 0 || bytes > SHM_SEGMENT_BYTES_MAX)
         return inconsistent_error("segment.bytes is out of range");
 
+    /* An earlier busd may have used larger segments than this host has address space for. */
+    if (bytes > log->options.segment_bytes)
+        bytes = log->options.segment_bytes;
+
     active->seq = tail->seq;
     active->next_offset = active->end = -1;
     active->allocated = tail->limit;

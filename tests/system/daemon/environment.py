@@ -183,7 +183,7 @@ def test_low_limits(bus):
     expect_refusal(bus, "ulimit -f", preexec=limited(resource.RLIMIT_FSIZE, 1 << 20))
     if not harness.SANITIZED:  # the sanitizers reserve terabytes
         bus.settings["log.segment.bytes"] = "1g"
-        expect_refusal(bus, "ulimit -v", preexec=limited(resource.RLIMIT_AS, 1 << 30))
+        expect_refusal(bus, "ulimit -v", preexec=limited(resource.RLIMIT_AS, 64 << 20))
     bus.start(preexec=limited(resource.RLIMIT_FSIZE, 1 << 16, resource.RLIM_INFINITY))
     bus.busctl("topic", "create", "t")
     bus.busctl("produce", "t", stdin="only the soft limit was low\n")
