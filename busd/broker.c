@@ -90,6 +90,8 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     }
     if (delta->node || delta->type == METADATA_SNAPSHOT)
         txn_coordinator_check_producers(&broker->txns->coordinator);
+    if (delta->type == METADATA_TOPIC_ADD_PARTITIONS || delta->type == METADATA_SNAPSHOT)
+        share_entries_start_added(&broker->shares->entries);
 
     switch (delta->type) {
     case METADATA_TOPIC_CREATE:
@@ -183,6 +185,8 @@ on_groups_moved(void *context)
     const struct broker *broker = context;
     if (broker->coordinator)
         coordinator_on_groups_moved(broker->coordinator);
+    if (broker->shares)
+        share_entries_start_added(&broker->shares->entries);
 }
 
 static int

@@ -16,6 +16,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
+#include "metadata/origin.h"
 #include "partition/data_loss.h"
 #include "protocol/arena.h"
 #include "record/crc32c.h"
@@ -407,6 +408,39 @@ share_entries_reset(
     entry->is_deleted = false;
     revoke(entries, entry);
     return 0;
+}
+
+static void
+start_added_partitions(struct share_entries *entries, struct share_topic *topic)
+{
+    /* A request waits only for a server that runs, so a service has nothing to count. */
+    const struct metadata_image *image = image_of(topic->group);
+    const struct topic_image *current = image_find_topic_by_id(image, &topic->id);
+    if (!current || topic->entries->is_deleted || origin_is_service(image, current))
+        return;
+
+    const char *user = state_log_user(topic->entries->object);
+    struct share_reset start = {.topic_id = topic->id, .user = user ? user : ""};
+    for (start.partition = (int32_t)max_i64(topic->first_count, 0);
+         start.partition < current->partition_count; start.partition++) {
+        if (share_entry_find(topic, start.partition) ||
+            share_entries_reset(entries, topic->group, &start) == 0)
+            continue;
+        trace(TRACE_WARNING, "share group %.200s: cannot count the jobs of %s-%" PRId32 ": %s",
+            topic->group->id, current->name, start.partition, err_text());
+        return;
+    }
+}
+
+void
+share_entries_start_added(struct share_entries *entries)
+{
+    for (struct share_group *group = entries->groups->by_id; group; group = group->hh.next) {
+        if (group->is_deleted || state_log_ready(entries->groups->deps->state_log, group->id) < 0)
+            continue;
+        for (struct share_topic *topic = group->topics; topic; topic = topic->hh.next)
+            start_added_partitions(entries, topic);
+    }
 }
 
 /* ---- the state log --------------------------------------------------------------------------- */

@@ -70,6 +70,12 @@ void share_entries_serve_store(struct share_entries *entries, struct peer_caller
 /** Deletes the entries of a topic that was deleted, in all groups. */
 void share_entries_on_topic_deleted(struct share_entries *entries, const struct uuid *topic_id);
 
+/**
+ * Gives a state to each partition that was added to a topic after a group began to read it. Its
+ * jobs are then counted before any worker has run. Call it when topics grow or groups are loaded.
+ */
+void share_entries_start_added(struct share_entries *entries);
+
 /** Returns a group's entries for a topic (borrowed), or NULL. */
 struct share_topic *share_topic_find(const struct share_group *group, const struct uuid *id);
 

@@ -34,6 +34,8 @@ shares_new(const struct share_deps *deps, struct shares **shares)
         rc = state_log_add_owner(deps->state_log, &s->entries.owner);
     if (rc == 0)
         rc = share_retention_start(&s->retention, &s->deps);
+    if (rc == 0)
+        share_entries_start_added(&s->entries);
     if (rc < 0)
         shares_free(shares);
     return err_prefix(rc, "cannot load share groups");

@@ -635,3 +635,17 @@ def test_frees_finished_jobs(count):
         bus.wait_problem("unread_records_deleted", present=False, text="deleted unfinished")
         starts = {topic: start_of(topic) for topic in others if topic != "plain"}
         assert starts.pop("consumed") <= 1 and not any(starts.values()), starts
+
+
+def test_added_partitions():
+    """The jobs in added partitions are counted before a worker has run."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        create(bus, "grown", 1, "-p", 1)
+        bus.busctl("topic", "alter", "grown", "-p", 3, "-c", "retention.ms=1h")
+        with connection.Client(bus.socket) as client:
+            old = batches.build([(int(time.time() * 1000) - 2 * HOUR_MS, None, b"old", [])])
+            assert fixture.produce(client, "grown", old, partition=2, acks=-1)["ErrorCode"] == 0
+
+        wait_counts(bus, "grown", 2, 0, 0, 0)
+        bus.wait_problem("queue_workers", text="grown-2")
