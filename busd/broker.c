@@ -10,6 +10,7 @@
 #include "api/request/request.h"
 #include "api/status/renewal.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/later_topic.h"
 #include "metadata/origin.h"
@@ -171,6 +172,21 @@ usage(void *context, const char *group, offsets_topic_read *each, void *each_con
                                : OFFSETS_UNUSED;
 }
 
+static int32_t
+first_added(void *context, const char *group, const struct topic_image *topic)
+{
+    const struct broker *broker = context;
+    return broker->coordinator ? coordinator_first_added(broker->coordinator, group, topic)
+                               : INT32_MAX;
+}
+
+static int64_t
+count_excess_groups(void *context)
+{
+    const struct broker *broker = context;
+    return broker->coordinator ? groups_count_excess(coordinator_groups(broker->coordinator)) : 0;
+}
+
 static void
 on_group_removed(void *context, const char *group)
 {
@@ -284,8 +300,11 @@ open_replication(struct broker *broker, const struct broker_options *options)
 static int
 open_coordinators(struct broker *broker, const struct broker_options *options)
 {
-    static const struct offsets_ops ops = {
-        .usage = usage, .on_group_removed = on_group_removed, .on_groups_moved = on_groups_moved};
+    static const struct offsets_ops ops = {.usage = usage,
+        .first_added = first_added,
+        .count_excess_groups = count_excess_groups,
+        .on_group_removed = on_group_removed,
+        .on_groups_moved = on_groups_moved};
     const struct api_deps *deps = &options->api;
     const struct state_log_options state_log = {
         .clock = deps->clock,

@@ -520,6 +520,8 @@ libbusd_a_SOURCES += \
 	busd/coordinator/state_log/state_log_internal.h
 
 libbusd_a_SOURCES += \
+	busd/coordinator/group/added_partitions.c \
+	busd/coordinator/group/added_partitions.h \
 	busd/coordinator/group/assignment_check.c \
 	busd/coordinator/group/assignment_check.h \
 	busd/coordinator/group/assignor.c \

@@ -98,8 +98,13 @@ fetch_offsets(struct bus_consumer *consumer, int32_t member_epoch, bool require_
     struct offset_fetch_request_group group = {.group_id = consumer->settings.group_id,
         .member_id = member_epoch < 0 ? NULL : consumer->membership->id,
         .member_epoch = member_epoch};
-    struct offset_fetch_request request = {
-        .groups = &group, .groups_count = 1, .require_stable = require_stable};
+    /* A member starts at the beginning of an added partition, unless the program has reserved all
+     * such decisions for itself. Any other caller needs to know what was really committed. */
+    struct offset_fetch_request request = {.groups = &group,
+        .groups_count = 1,
+        .require_stable = require_stable,
+        .only_committed =
+            member_epoch < 0 || consumer->settings.auto_offset_reset == SETTING_RESET_NONE};
     struct routed_call call = {
         API_OFFSET_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, group_error};
     struct conn_response *response = NULL;

@@ -103,6 +103,7 @@ SYSTEM_TESTS = \
 	tests/system/forward/recovery.py \
 	tests/system/forward/rules.py \
 	tests/system/forward/slow_link.py \
+	tests/system/group/added_partitions.py \
 	tests/system/group/groups.py \
 	tests/system/group/jobs.py \
 	tests/system/group/groups_wire.py \

@@ -17,6 +17,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/txn/txns.h"
 #include "metadata/image.h"
+#include "partition/topic_stats.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
 #include "replication/epoch_ends.h"
@@ -144,6 +145,37 @@ fill_partition(struct api_request *r, struct offset_fetch_response_group_topic_p
     return entry->metadata ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
+/**
+ * Returns true, and sets `*position` to the start of the log, if a partition was added while the
+ * group subscribed to its topic. See coordinator/group/added_partitions.h.
+ */
+static bool
+find_added(struct api_request *r, const char *group, const char *name, int32_t partition,
+    struct offsets_position *position)
+{
+    const struct offset_fetch_request *request = r->message;
+    const struct topic_image *topic = request_find_topic(r, name);
+    if (!topic || (request->only_committed && r->session->listener_kind == API_LISTENER_UNIX))
+        return false;
+
+    /* The partition need not be in the image. The leader of a classic group may have learned of it
+     * from a broker with newer metadata. */
+    if (partition < coordinator_first_added(r->api->deps.coordinator, group, topic))
+        return false;
+
+    /* If the first records are deleted already, the offset 0 would be out of range, and the client
+     * would skip the remaining ones too. */
+    const struct partition_info *info = image_find_partition(topic, partition);
+    struct partition_stats log;
+    bool has_log = info && image_has_local_replica(request_cluster(r), info) &&
+                   log_cache_stats(r->api->deps.cache, topic, partition, &log) == 0;
+    *position = (struct offsets_position){.offset = has_log ? log.start_offset : 0,
+        .leader_epoch = -1,
+        .read_epoch = INT32_MAX,
+        .metadata = ""};
+    return true;
+}
+
 /** Adds a partition to `out`, with its offset unless `error` or `unstable` is set. */
 static int
 add_requested_partition(struct api_request *r, const char *group, int32_t partition,
@@ -156,6 +188,8 @@ add_requested_partition(struct api_request *r, const char *group, int32_t partit
                  offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
     if (found)
         unread_records_check_fetch(&r->api->deps, group, out->name, partition, position.offset);
+    else if (!error && !unstable)
+        found = find_added(r, group, out->name, partition, &position);
 
     if (fill_partition(r, entry, out->name, partition, found ? &position : NULL) < 0)
         return -BUS_ERR_NO_MEMORY;

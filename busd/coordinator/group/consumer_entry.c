@@ -187,6 +187,7 @@ consumer_encode(
     size_t members = (size_t)group->member_count; /* no group has more subscriptions */
     *value = (struct consumer_group_value){
         .epoch = group->epoch,
+        .subscribed = group->base->subscribed,
         .subscriptions = arena_array(arena, members, sizeof *value->subscriptions),
         .members = arena_array(arena, members, sizeof *value->members),
         .topics = arena_array(arena, HASH_COUNT(group->topics), sizeof *value->topics),

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "coordinator/group/added_partitions.h"
 #include "coordinator/group/consumer_internal.h"
 
 #include <stdlib.h>
@@ -63,7 +64,9 @@ consumer_subscription_bytes(const struct consumer_interest *interest)
     size_t bytes = sizeof(struct consumer_subscription) + packed_text_bytes(interest->pattern);
     for (int32_t i = 0; i < consumer_interest_count(interest); i++)
         bytes += sizeof(char *) + packed_text_bytes(consumer_interest_name(interest, i));
-    return bytes;
+
+    /* The group will have a row for each name, and one for the pattern. */
+    return bytes + (size_t)(consumer_interest_count(interest) + 1) * SUBSCRIBED_ROW_BYTES;
 }
 
 static bool

@@ -16,6 +16,7 @@
 #include "base/math.h"
 #include "base/trace.h"
 #include "controller/controller.h"
+#include "coordinator/group/added_partitions.h"
 #include "coordinator/group/assignment_check.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/subscription.h"
@@ -59,6 +60,23 @@ image_of(const struct coordinator *c)
 }
 
 /* ---- saving --------------------------------------------------------------------------------- */
+
+static int
+update_subscribed(struct coordinator *c, struct group *group)
+{
+    return added_partitions_update(&c->groups, group, image_of(c), c->options.offsets);
+}
+
+/** Restores what a group remembers of its subscription. Version 0.3.0 has stored nothing. */
+static int
+restore_subscribed(struct coordinator *c, const char *id, struct bytes rows)
+{
+    struct group *group = groups_find(&c->groups, id);
+    if (!group)
+        return 0;
+    return rows.len > 0 ? groups_set_subscribed(&c->groups, group, rows)
+                        : update_subscribed(c, group);
+}
 
 /** A save that is in progress. */
 struct pending_save {
@@ -106,6 +124,7 @@ store_group(struct coordinator *c, const struct group *group, struct pending_sav
         .protocol = group->protocol,
         .leader = group->leader ? group->leader->id : NULL,
         .current_state_timestamp = -1,
+        .subscribed = group->subscribed,
     };
     const struct state_log_callback waiter = {on_group_saved, pending_save};
     value.members = calloc((size_t)group->member_count + 1, sizeof *value.members);
@@ -137,7 +156,9 @@ save_group(void *context, const struct group *group, uint64_t number)
     pending_save->number = number;
     memcpy(pending_save->group, group->id, bytes);
 
-    int rc = store_group(c, group, pending_save);
+    int rc = update_subscribed(c, groups_find(&c->groups, group->id));
+    if (rc == 0)
+        rc = store_group(c, group, pending_save);
     if (rc == 0)
         return 0;
     trace(TRACE_WARNING, "cannot store group %s: %s", group->id, err_text());
@@ -229,16 +250,20 @@ reserve_entry(void *entry, const char *user, size_t bytes)
 static int
 encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
 {
-    const struct coordinator *c = context;
+    struct coordinator *c = context;
     struct consumer_group *group = state;
+    int rc = update_subscribed(c, group->base);
+    if (rc < 0)
+        return rc;
+
     const struct group_metadata_value empty = {
         .protocol_type = SUBSCRIPTION_CONSUMER,
         .generation = group->epoch,
         .current_state_timestamp = -1,
         .is_consumer_group = true,
+        .subscribed = group->base->subscribed,
     };
-    int rc =
-        offsets_put_group(c->options.offsets, job, group->base->id, group->first ? NULL : &empty);
+    rc = offsets_put_group(c->options.offsets, job, group->base->id, group->first ? NULL : &empty);
     if (rc < 0 || !group->first)
         return rc < 0 ? rc : STATE_LOG_TOMBSTONE;
 
@@ -257,6 +282,17 @@ on_entry_stored(void *context, void *state)
     struct consumer_group *group = state;
     consumer_stored(group, now_ms(context), state_log_stored_version(group->entry));
     coordinator_schedule(context);
+}
+
+static int
+restore_entry(struct coordinator *c, const char *id, const struct consumer_group_value *value,
+    int64_t grace_ms)
+{
+    int rc = consumer_restore(&c->groups, now_ms(c), grace_ms, id, value);
+    if (rc < 0)
+        return rc;
+
+    return restore_subscribed(c, id, value->subscribed);
 }
 
 static int
@@ -280,7 +316,7 @@ load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
         trace(
             TRACE_ERROR, "group %s has become a classic group; its members must rejoin", key->name);
     else if (rc == 0)
-        rc = consumer_restore(&c->groups, now_ms(c), grace_ms, key->name, &value);
+        rc = restore_entry(c, key->name, &value, grace_ms);
     arena_fini(&arena);
 
     /* By the end of the grace period, the controller has fenced each broker that is down. */
@@ -334,7 +370,7 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
     free(members);
     if (value->members_count > 0)
         coordinator_check_boots(c);
-    return rc;
+    return rc < 0 ? rc : restore_subscribed(c, id, value->subscribed);
 }
 
 static bool
@@ -659,6 +695,13 @@ coordinator_usage(struct coordinator *c, const char *id, offsets_topic_read *eac
     if (!has_subscriptions || subscription_each_topic(group, each, context) != SUBSCRIPTION_ALL)
         return OFFSETS_READS_ANY;
     return OFFSETS_READS_LISTED;
+}
+
+int32_t
+coordinator_first_added(struct coordinator *c, const char *id, const struct topic_image *topic)
+{
+    const struct group *group = groups_find(&c->groups, id);
+    return group ? added_partitions_first(group, topic) : INT32_MAX;
 }
 
 void

@@ -17,6 +17,7 @@ struct consumer_waiter;
 struct controller;
 struct coordinator;
 struct task_queue;
+struct topic_image;
 
 /** What the coordinator uses. Everything is borrowed. */
 struct coordinator_options {
@@ -71,6 +72,10 @@ void coordinator_schedule(struct coordinator *coordinator);
 /** Implements offsets_ops.usage: returns a group's usage and reports its subscribed topics. */
 enum offsets_usage coordinator_usage(
     struct coordinator *coordinator, const char *group, offsets_topic_read *each, void *context);
+
+/** Implements offsets_ops.first_added; see added_partitions_first(). */
+int32_t coordinator_first_added(
+    struct coordinator *coordinator, const char *group, const struct topic_image *topic);
 
 /** Implements offsets_ops.on_group_removed: deletes the group if it is empty. */
 void coordinator_on_group_removed(struct coordinator *coordinator, const char *group);

@@ -122,6 +122,7 @@ struct group {
     struct group_member *first, *leader;
     struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending_id *pending;
+    struct bytes subscribed;          /* owned; kept when empty; see added_partitions.h */
     struct quota_charge memory, slot; /* charged to the user that created the group */
     /* The saved state keeps the members as they were, so what they have released since then stays
      * charged, to the user that was the leader. */
@@ -241,6 +242,15 @@ void groups_fini(struct groups *groups);
 
 /** Replaces the configuration. It applies to future events. */
 void groups_configure(struct groups *groups, const struct group_config *config);
+
+/** Replaces group->subscribed with a copy of `rows`. Returns 0 or NO_MEMORY. */
+int groups_set_subscribed(struct groups *groups, struct group *group, struct bytes rows);
+
+/**
+ * Returns about how many groups must be removed to bring the use of groups.max and of
+ * groups.max.bytes down to a half. The result is 0 or negative if none must.
+ */
+int64_t groups_count_excess(const struct groups *groups);
 
 /** Reports the use of groups.max, groups.max.bytes and group.max.size. */
 void groups_report_limits(const struct groups *groups, const struct limit_visitor *visitor);

@@ -3,6 +3,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "config/settings.h"
 #include "coordinator/group/consumer_internal.h"
 
@@ -53,6 +54,22 @@ groups_set_string(struct groups *groups, struct group *group, char **text, char 
     *text = value;
 }
 
+int
+groups_set_subscribed(struct groups *groups, struct group *group, struct bytes rows)
+{
+    uint8_t *copy = NULL;
+    if (rows.len > 0) {
+        if (!(copy = malloc((size_t)rows.len)))
+            return err_no_memory();
+        memcpy(copy, rows.data, (size_t)rows.len);
+    }
+
+    fair_quota_adjust(&groups->memory, &group->memory, rows.len - group->subscribed.len);
+    free((void *)group->subscribed.data);
+    group->subscribed = (struct bytes){copy, rows.len};
+    return 0;
+}
+
 struct group *
 groups_add(struct groups *groups, const char *id, const char *user)
 {
@@ -96,6 +113,7 @@ groups_remove(struct groups *groups, struct group *group)
 
     groups_set_string(groups, group, &group->protocol_type, NULL);
     groups_set_string(groups, group, &group->protocol, NULL);
+    (void)groups_set_subscribed(groups, group, (struct bytes){0});
     MUST(group->memory.amount == own_bytes(group));
     fair_quota_release(&groups->memory, &group->memory);
     fair_quota_release(&groups->memory, &group->released_memory);
@@ -202,6 +220,18 @@ groups_tick(struct groups *groups, int64_t now_ms)
 }
 
 /* ---- limits ---------------------------------------------------------------------------------- */
+
+int64_t
+groups_count_excess(const struct groups *groups)
+{
+    int64_t excess = groups->slots.total - groups->config.groups_max / 2;
+    int64_t excess_bytes = groups->memory.total - groups->config.bytes_max / 2;
+    if (excess_bytes <= 0)
+        return excess;
+
+    /* Assume that each group has the average size. */
+    return max_i64(excess, 1 + excess_bytes * groups->slots.total / groups->memory.total);
+}
 
 void
 groups_report_limits(const struct groups *groups, const struct limit_visitor *visitor)

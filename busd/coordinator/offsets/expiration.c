@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/link_lookup.h"
@@ -83,14 +84,32 @@ struct expiration_context {
     int64_t uptime_ms, retention_ms;
 };
 
+/** Returns how long the topic of an offset can keep a record, or INT64_MAX if there is no limit. */
+static int64_t
+record_lifetime_ms(const struct offsets *o, const struct offsets_entry *entry)
+{
+    const struct topic_image *topic = image_find_topic_by_id(o->image, &entry->topic->id);
+    if (!topic)
+        return 0;
+
+    const struct settings *settings = &topic->settings;
+    int64_t retention_ms = settings_int(settings, TOPIC_RETENTION_MS);
+    bool has_limit = retention_ms >= 0 &&
+                     settings_list_has(settings, TOPIC_CLEANUP_POLICY, "delete") &&
+                     !settings_list_has(settings, TOPIC_CLEANUP_POLICY, "compact");
+    return has_limit ? retention_ms : INT64_MAX;
+}
+
 /**
- * Applies Kafka's rule. The offsets of an empty group expire together, counting from when it became
- * empty or was renewed, if it ever was. In a group with members, offsets of unsubscribed topics
- * expire individually, counting from their commit.
+ * The offsets of an empty group count from when it became empty or was renewed, if it ever was. In
+ * a group with members, offsets of unsubscribed topics count from their commit.
+ *
+ * A group that lost its offset would read again, or skip, the records that the topic still has. So
+ * an offset lasts longer by their lifetime, unless `needs_space` is set. That leaves Kafka's rule.
  */
 static bool
 has_expired(const struct expiration_context *expiration, const struct offsets_entry *entry,
-    enum offsets_usage usage)
+    enum offsets_usage usage, bool needs_space)
 {
     const struct offsets_group *group = entry->group;
     if (usage == OFFSETS_READS_ANY || entry->topic->subscribed_scan == expiration->offsets->scan_id)
@@ -106,11 +125,46 @@ has_expired(const struct expiration_context *expiration, const struct offsets_en
         from_ms = group->metadata_uptime_ms;
 
     /* A retention that the client has requested always counts from the commit. */
-    int64_t retention_ms =
-        entry->retention_ms >= 0 ? entry->retention_ms : expiration->retention_ms;
     if (entry->retention_ms >= 0)
-        from_ms = entry->uptime_ms;
-    return expiration->uptime_ms - from_ms >= retention_ms;
+        return expiration->uptime_ms - entry->uptime_ms >= entry->retention_ms;
+
+    int64_t overdue_ms = expiration->uptime_ms - from_ms - expiration->retention_ms;
+    return overdue_ms >= 0 &&
+           (needs_space || overdue_ms >= record_lifetime_ms(expiration->offsets, entry));
+}
+
+/** Queues tombstones for the expired offsets of a group, logs that, and returns their number. */
+static size_t
+expire_offsets(const struct expiration_context *expiration, struct offsets_group *group,
+    enum offsets_usage usage)
+{
+    /* A group that only commits has no metadata, and takes no place in the coordinator. */
+    struct offsets *o = expiration->offsets;
+    bool needs_space = o->excess_bytes > 0 || (o->excess_groups > 0 && group->metadata);
+
+    size_t expired = 0;
+    bool is_early = false;
+    for (struct offsets_entry *entry = group->entries; entry; entry = entry->next) {
+        if (!has_expired(expiration, entry, usage, needs_space))
+            continue;
+        expired++;
+        is_early |= !has_expired(expiration, entry, usage, false);
+        o->excess_bytes -= entry->space.amount;
+        remove_offset(o, group->name, entry->topic->name, entry->partition);
+    }
+    if (expired == group->entry_count)
+        o->excess_bytes -= group->space.amount;
+
+    if (is_early)
+        trace(TRACE_WARNING,
+            "group %.200s: %zu of %zu offsets have expired before their records, because the "
+            "store of groups is more than half full: delete unused groups, or raise %s",
+            group->name, expired, group->entry_count,
+            o->excess_groups > 0 ? "groups.max and groups.max.bytes" : "metadata.map.bytes");
+    else if (expired > 0)
+        trace(TRACE_INFO, "group %.200s: %zu of %zu offsets have expired, because they were unused",
+            group->name, expired, group->entry_count);
+    return expired;
 }
 
 static void
@@ -127,17 +181,13 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
         return;
 
     enum offsets_usage usage = scan_subscriptions(o, group);
-    size_t expired = 0;
-    for (struct offsets_entry *entry = group->entries; entry; entry = entry->next)
-        if (has_expired(expiration, entry, usage)) {
-            expired++;
-            remove_offset(o, group->name, entry->topic->name, entry->partition);
-        }
+    size_t expired = expire_offsets(expiration, group, usage);
 
     /* An empty group is removed with its last offset. */
     bool idle = group->metadata && !group->has_members && usage == OFFSETS_UNUSED;
     if (!idle || expired < group->entry_count)
         return;
+    o->excess_groups--;
     struct state_log_job *job = tombstone_job(o, group->partition);
     if (!job || offsets_put_group(o, job, group->name, NULL) < 0)
         trace(TRACE_WARNING, "cannot remove group %s: %s", group->name, err_text());
@@ -169,6 +219,35 @@ offsets_renew(struct offsets *o, const char *name)
             o->log, &group->node, &group->metadata_uptime_ms, default_retention_ms(o));
 }
 
+static int
+compare_last_use(const struct offsets_group *a, const struct offsets_group *b)
+{
+    return (a->used_uptime_ms > b->used_uptime_ms) - (a->used_uptime_ms < b->used_uptime_ms);
+}
+
+/**
+ * Groups with random names would pile up on a topic that keeps its records, until no new group
+ * fits. So if the store is more than half full, the pass frees the excess by Kafka's rule, and
+ * takes the groups in the order of their last use.
+ */
+static void
+begin_pass(struct offsets *o)
+{
+    const struct offsets_ops *ops = o->options.ops;
+    o->is_expiring = true;
+    o->excess_bytes = state_log_space(o->log)->total - state_log_space_limit(o->log) / 2;
+    o->excess_groups = ops->count_excess_groups ? ops->count_excess_groups(o->options.context) : 0;
+    if (o->excess_bytes <= 0 && o->excess_groups <= 0)
+        return;
+
+    for (struct offsets_group *group = o->groups; group; group = group->hh.next) {
+        group->used_uptime_ms = group->metadata_uptime_ms;
+        for (const struct offsets_entry *e = group->entries; e; e = e->next)
+            group->used_uptime_ms = max_i64(group->used_uptime_ms, e->uptime_ms + e->repeated_ms);
+    }
+    HASH_SORT(o->groups, compare_last_use);
+}
+
 void
 offsets_expire_run(struct offsets *o)
 {
@@ -180,6 +259,8 @@ offsets_expire_run(struct offsets *o)
         .uptime_ms = state_log_uptime_ms(o->log),
         .retention_ms = default_retention_ms(o)};
     offsets_each_pending(o, -1, refresh_entry, &expiration);
+    if (!o->is_expiring)
+        begin_pass(o);
 
     /* A pass runs in time slices. Each slice skips the groups that the pass has already checked. */
     bool has_time = true;
@@ -196,6 +277,7 @@ offsets_expire_run(struct offsets *o)
     if (group)
         return; /* the check is still due, and continues after other work */
 
+    o->is_expiring = false;
     o->expiration_passes++;
     int64_t interval_ms =
         settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/deferred.h"
 #include "coordinator/offsets/expiration.h"
@@ -40,11 +41,28 @@ compare_entries(const void *a, const void *b)
     return order ? order : (x->partition > y->partition) - (x->partition < y->partition);
 }
 
+/** Visits the added partitions of an entry's topic from the index `from` to below `until`. */
+static int
+visit_added(const struct offsets *o, const struct offsets_entry *entry, int64_t from, int64_t until,
+    offsets_visit *each, void *context)
+{
+    const struct offsets_ops *ops = o->options.ops;
+    const struct topic_image *topic = image_find_topic_by_id(o->image, &entry->topic->id);
+    until = topic ? min_i64(until, topic->partition_count) : 0;
+    if (from >= until || !ops->first_added)
+        return 0;
+
+    const struct offsets_position start = {
+        .leader_epoch = -1, .metadata = "", .commit_ms = entry->commit_ms};
+    from = max_i64(from, ops->first_added(o->options.context, entry->group->name, topic));
+    int rc = 0;
+    for (int64_t i = from; rc == 0 && i < until; i++)
+        rc = each(context, entry->topic->name, (int32_t)i, &start);
+    return rc;
+}
+
 int
-offsets_each(const struct offsets *o, const char *name,
-    int (*each)(void *context, const char *topic, int32_t partition,
-        const struct offsets_position *position),
-    void *context)
+offsets_each(const struct offsets *o, const char *name, offsets_visit *each, void *context)
 {
     const struct offsets_group *group = offsets_group_find(o, name);
     if (!group || group->entry_count == 0)
@@ -63,8 +81,17 @@ offsets_each(const struct offsets *o, const char *name,
 
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < count; i++) {
-        struct offsets_position position = offsets_entry_position(sorted[i]);
-        rc = each(context, sorted[i]->topic->name, sorted[i]->partition, &position);
+        const struct offsets_entry *entry = sorted[i];
+        struct offsets_position position = offsets_entry_position(entry);
+        bool follows = i > 0 && sorted[i - 1]->topic == entry->topic;
+        bool ends_topic = i + 1 == count || sorted[i + 1]->topic != entry->topic;
+
+        int64_t gap_start = follows ? (int64_t)sorted[i - 1]->partition + 1 : 0;
+        rc = visit_added(o, entry, gap_start, entry->partition, each, context);
+        if (rc == 0)
+            rc = each(context, entry->topic->name, entry->partition, &position);
+        if (rc == 0 && ends_topic)
+            rc = visit_added(o, entry, (int64_t)entry->partition + 1, INT32_MAX, each, context);
     }
     free(sorted);
     return rc;

@@ -16,6 +16,7 @@
 
 struct group_metadata_value;
 struct offsets;
+struct topic_image;
 
 /** The current use of a group, which determines which of its offsets can expire. */
 enum offsets_usage {
@@ -35,6 +36,13 @@ struct offsets_ops {
      */
     enum offsets_usage (*usage)(
         void *context, const char *group, offsets_topic_read *each, void *each_context);
+    /**
+     * Returns the index from which a topic's partitions were added while the group subscribed to
+     * it. May be NULL.
+     */
+    int32_t (*first_added)(void *context, const char *group, const struct topic_image *topic);
+    /** Returns how many groups are beyond a half of the coordinator's limits. May be NULL. */
+    int64_t (*count_excess_groups)(void *context);
     /**
      * Called when nothing remains of a group: it has no members, and its last offset has expired or
      * was deleted. May be NULL.
@@ -84,14 +92,17 @@ struct offsets_position {
 bool offsets_find(const struct offsets *offsets, const char *group, const char *topic,
     int32_t partition, struct offsets_position *position);
 
+/** Receives an offset of a group. Returns 0 or a negative error. */
+typedef int offsets_visit(
+    void *context, const char *topic, int32_t partition, const struct offsets_position *position);
+
 /**
- * Calls `each` for every offset of a group, sorted by topic and partition. `each` must not modify
- * the offsets. Returns 0, NO_MEMORY, or the first error of `each`.
+ * Calls `each` for every offset of a group, sorted by topic and partition. In the topics that have
+ * offsets, an added partition without one is listed with 0; see offsets_ops.first_added. `each`
+ * must not modify the offsets. Returns 0, NO_MEMORY, or the first error of `each`.
  */
-int offsets_each(const struct offsets *offsets, const char *group,
-    int (*each)(void *context, const char *topic, int32_t partition,
-        const struct offsets_position *position),
-    void *context);
+int offsets_each(
+    const struct offsets *offsets, const char *group, offsets_visit *each, void *context);
 
 /** Returns true if a group has offsets, and `matches` returns true for all their topics. */
 bool offsets_all_topics(const struct offsets *offsets, const char *group,

@@ -23,6 +23,7 @@ struct offsets_group {
     size_t metadata_bytes;
     bool has_members;              /* according to the metadata */
     int64_t metadata_uptime_ms;    /* when the metadata was last set, or offsets_renew() called */
+    int64_t used_uptime_ms;        /* its last use; valid only while the groups are sorted */
     uint64_t expiration_passes;    /* up to the last one that has checked it */
     struct offsets_entry *entries; /* linked list */
     size_t entry_count;
@@ -107,7 +108,10 @@ struct offsets {
     struct state_log_job *tombstones; /* being filled by expiration.c, otherwise NULL */
     int64_t expiration_check_ms;      /* time of the next expiration check */
     uint64_t expiration_passes;       /* completed checks of all groups */
-    uint64_t scan_id;                 /* incremented for each group checked */
+    bool is_expiring;                 /* a check has begun, and has yet to reach some groups */
+    /* What that check must still free to bring the store down to a half of its limits. */
+    int64_t excess_bytes, excess_groups;
+    uint64_t scan_id; /* incremented for each group checked */
 };
 
 #endif

@@ -174,7 +174,7 @@ offsets_put_group(const struct offsets *o, struct state_log_job *job, const char
     if (value.current_state_timestamp < 0)
         value.current_state_timestamp = clock_source_wall_ms(o->clock);
 
-    bool has_tags = value.is_consumer_group;
+    bool has_tags = value.is_consumer_group || value.subscribed.len > 0;
     for (int32_t i = 0; i < value.members_count; i++)
         has_tags |= value.members[i].principal_hash != 0 || boot_is_known(&value.members[i].boot);
     int16_t version = has_tags ? VALUE_GROUP_TAGGED : VALUE_GROUP;

@@ -131,6 +131,9 @@ bool state_log_partition_is_ready(const struct state_log *log, int32_t partition
 /** Returns the account of the snapshot's estimated size in LMDB, by user (borrowed). */
 struct fair_quota *state_log_space(struct state_log *log);
 
+/** Returns the number of bytes that the snapshot may have. */
+int64_t state_log_space_limit(const struct state_log *log);
+
 /** Returns 0 if `user` may add `growth` bytes to the snapshot, or INVALID_COMMIT_OFFSET_SIZE. */
 int state_log_check_space(struct state_log *log, const char *user, size_t growth);
 

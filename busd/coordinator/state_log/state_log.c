@@ -213,8 +213,8 @@ state_log_space(struct state_log *log)
     return &log->space;
 }
 
-static int64_t
-space_limit(const struct state_log *log)
+int64_t
+state_log_space_limit(const struct state_log *log)
 {
     return state_log_setting(log, BROKER_METADATA_MAP_BYTES) / 2;
 }
@@ -222,7 +222,7 @@ space_limit(const struct state_log *log)
 void
 state_log_report_limits(const struct state_log *log, const struct limit_visitor *visitor)
 {
-    fair_quota_report(&log->space, space_limit(log), BROKER_METADATA_MAP_BYTES,
+    fair_quota_report(&log->space, state_log_space_limit(log), BROKER_METADATA_MAP_BYTES,
         "bytes of offsets, groups and transactions", visitor);
 }
 
@@ -234,7 +234,8 @@ state_log_report_limits(const struct state_log *log, const struct limit_visitor 
 int
 state_log_check_space(struct state_log *log, const char *user, size_t growth)
 {
-    if (growth == 0 || fair_quota_allows(&log->space, user, (int64_t)growth, space_limit(log)))
+    if (growth == 0 ||
+        fair_quota_allows(&log->space, user, (int64_t)growth, state_log_space_limit(log)))
         return 0;
 
     /* Only administrators may learn the names of other users. */

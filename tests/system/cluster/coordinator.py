@@ -139,7 +139,7 @@ def test_recreated_topic(brokers, member):
         other.busctl("topic", "create", "t")
         coordinator.kill()
     follow(brokers, member)
-    assert member.committed() == -1
+    assert member.committed() == 0  # the topic has appeared while the group subscribed to it
 
 
 def test_deferred_commits():

@@ -152,8 +152,13 @@ def test_daily_power_cuts():
             harness.until(lambda: (bus.data / "clock").read_text() != saved, "the clock")
             host.cut_power()
         host.boot(stale=True)
-        advance_until(host, lambda: not stored_names(bus), "the group and the id to expire")
+        advance_until(host, lambda: stored_names(bus) == ["old"], "the id to expire")
         advance_until(host, lambda: bus.partitions("t")[0]["start_offset"] > 0, "retention")
+
+        # The group outlives its records by a week, of which more than a day has passed.
+        host.let_pass(6 * DAY)
+        advance_until(host, lambda: not stored_names(bus), "the group to expire")
+        assert "group old: 1 of 1 offsets have expired" in bus.busd.err()
 
 
 def test_idle_broker():

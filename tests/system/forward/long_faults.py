@@ -87,6 +87,7 @@ def test_outlasts_the_offsets():
         forwarder = link.forward("--to", "--max-outage", 0, "t")
         link.edge.wait_problem("link_down")
         assert forwarder.stop() == 0
+        link.edge.busctl("topic", "alter", "t", "-c", "retention.ms=1000")
         link.edge.busctl("group", "reset", "later", "t", "--to", "end", "--execute")
         harness.until(lambda: len(link.edge.json("group", "list")) < 2, "an expiration", 180)
         link.wait_health("link_stopped", forwarding.GROUP)

@@ -393,7 +393,7 @@ test_long_name(void)
             -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
 
         if (expires)
-            offsets_fx_advance(INT64_C(8) * 86400000);
+            offsets_fx_advance(INT64_C(15) * 86400000);
         else
             CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, NULL, NULL), 0);
         offsets_fx_advance(0);

@@ -6,15 +6,25 @@
 #include "lib/offsets_count.h"
 #include "unit/fixture/offsets.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <sys/mman.h>
 
 enum { WEEK_MS = 7 * 24 * 3600 * 1000, CHECK_MS = 600000 };
 
+/** The topics t and u keep no records, so their offsets last only for offsets.retention.minutes. */
+static void
+set_up(void)
+{
+    offsets_fx_set_up();
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&offsets_fx.static_settings, "log.retention.ms", "0"), 0);
+}
+
 static void
 test_expires(void)
 {
-    offsets_fx_set_up();
+    set_up();
     offsets_fx_commit("g", "t", 0, 1);
 
     offsets_fx_advance(WEEK_MS - CHECK_MS - 1);
@@ -39,7 +49,7 @@ static void
 test_repeated_commit(void)
 {
     enum { HOUR_MS = 3600000 };
-    offsets_fx_set_up();
+    set_up();
     offsets_fx_commit("g", "t", 0, 1);
 
     const struct offsets_item item = {.topic = "t", .offset = 2};
@@ -71,7 +81,7 @@ static void
 test_snapshot_interval(void)
 {
     int saves = 0;
-    offsets_fx_set_up();
+    set_up();
 
     for (int second = 0; second < 120; second++) {
         offsets_fx_commit("g", "t", 0, second);
@@ -95,7 +105,7 @@ static void
 test_check_yields(void)
 {
     static const char *const groups[] = {"a", "b", "c", "d", NULL};
-    offsets_fx_set_up();
+    set_up();
     for (const char *const *group = groups; *group; group++)
         offsets_fx_commit(*group, "t", 0, 1);
 
@@ -119,7 +129,7 @@ test_commit_at_the_last_moment(void)
     struct log_attachment attachment;
     int32_t index;
     api_fixture_lock_timeout_ms = 60000;
-    offsets_fx_set_up();
+    set_up();
     offsets_fx_commit("g", "t", 0, 1);
 
     CU_ASSERT_EQUAL_FATAL(
@@ -148,7 +158,7 @@ test_commit_at_the_last_moment(void)
 static void
 test_ages_over_restarts(void)
 {
-    offsets_fx_set_up();
+    set_up();
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_advance(WEEK_MS / 2);
     api_fixture_restart(&offsets_fx);
@@ -167,7 +177,7 @@ test_ages_over_restarts(void)
 static void
 test_group_ages(void)
 {
-    offsets_fx_set_up();
+    set_up();
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_store_group("g", 1);
 
@@ -196,7 +206,7 @@ test_group_ages(void)
 static void
 test_requested_retention(void)
 {
-    offsets_fx_set_up();
+    set_up();
     struct offsets_position position;
     struct offsets_item item = {"t", 0, 5, 3, NULL};
     struct offsets_commit brief = {"g", &item, 1, 5000, NULL};
@@ -211,6 +221,92 @@ test_requested_retention(void)
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    offsets_fx_tear_down();
+}
+
+static void
+create_topic(const char *name, const char *setting)
+{
+    api_fixture_create_topic(&offsets_fx, name, 1, (const char *const[]){setting, NULL});
+}
+
+/** Advances the time, and stores the results of the check that is then due. */
+static void
+pass(int64_t ms)
+{
+    offsets_fx_advance(ms);
+    offsets_fx_advance(0);
+}
+
+static void
+test_outlives_records(void)
+{
+    static const char *const lasting[] = {"endless", "longest", "table", "both", NULL};
+    set_up();
+    create_topic("week", "retention.ms=7d");
+    create_topic("endless", "retention.ms=-1");
+    create_topic("longest", "retention.ms=9223372036854775807");
+    create_topic("table", "cleanup.policy=compact");
+    create_topic("both", "cleanup.policy=compact,delete");
+
+    offsets_fx_commit("g", "week", 0, 1);
+    for (const char *const *topic = lasting; *topic; topic++)
+        offsets_fx_commit("g", *topic, 0, 1);
+    const struct offsets_commit brief = {
+        "brief", &(struct offsets_item){"table", 0, 5, 3, NULL}, 1, 5000, NULL};
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &brief, NULL, NULL), 0);
+    pass(0);
+
+    pass(2 * (int64_t)WEEK_MS - 1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "week", 0), 1);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "brief"));
+    pass(CHECK_MS);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "week", 0), -1);
+
+    pass(1000 * (int64_t)WEEK_MS);
+    for (const char *const *topic = lasting; *topic; topic++)
+        CU_ASSERT_EQUAL(offsets_fx_committed("g", *topic, 0), 1);
+    offsets_fx_tear_down();
+}
+
+static bool
+is_half_full(void)
+{
+    struct state_log *log = offsets_fx_state_log();
+    return state_log_space(log)->total > state_log_space_limit(log) / 2;
+}
+
+static void
+test_full_store(void)
+{
+    static char text[4000];
+    char name[16];
+    memset(text, 'x', sizeof text - 1);
+    set_up();
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "1m"), 0);
+    create_topic("endless", "retention.ms=-1");
+
+    /* Three groups are too many. The first one is used again, and so is not idle for longest. */
+    int count = 0;
+    for (int excess = 0; excess < 3; excess += is_half_full()) {
+        snprintf(name, sizeof name, "g%03d", count++);
+        CU_ASSERT_EQUAL_FATAL(offsets_fx_submit(name, "endless", 0, 1, text), 0);
+        pass(1);
+    }
+    CU_ASSERT_EQUAL(offsets_fx_submit("g000", "endless", 0, 2, text), 0);
+    pass(1);
+
+    pass(WEEK_MS - CHECK_MS);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g001", "endless", 0), 1);
+
+    pass(CHECK_MS);
+    pass(WEEK_MS);
+    CU_ASSERT_FALSE(is_half_full());
+    for (int i = 0; i < count; i++) {
+        snprintf(name, sizeof name, "g%03d", i);
+        CU_ASSERT_EQUAL(offsets_has_group(offsets_fx_offsets(), name), i == 0 || i > 3);
+    }
     offsets_fx_tear_down();
 }
 
@@ -235,7 +331,7 @@ report_usage(void *context, const char *group, offsets_topic_read *each, void *e
 static void
 test_subscriptions_are_read_once(void)
 {
-    offsets_fx_set_up();
+    set_up();
     struct offsets_ops ops = *offsets_fx_offsets()->options.ops;
     ops.usage = report_usage;
     offsets_fx_offsets()->options.ops = &ops;
@@ -266,6 +362,8 @@ static const struct unit_case cases[] = {
     {"age accumulates across restarts and ignores the wall clock", test_ages_over_restarts},
     {"groups without members expire", test_group_ages},
     {"a retention time requested by the client is honored", test_requested_retention},
+    {"an offset lasts longer by the lifetime of its topic's records", test_outlives_records},
+    {"a store that is more than half full drops the longest-idle groups", test_full_store},
     {"subscriptions are queried once per group, not per offset", test_subscriptions_are_read_once},
     {NULL, NULL},
 };

@@ -761,7 +761,7 @@ test_invalid_stored_group(void)
     struct consumer_group_value_member member = {.member_id = "m", .principal = "User:anna"};
     struct consumer_group_value_topic topic = {
         .owners = &owner, .owners_count = 1, .epochs = &epoch, .epochs_count = 1};
-    const struct consumer_group_value value = {epoch, &subscription, 1, &member, 1, &topic, 1};
+    const struct consumer_group_value value = {epoch, &subscription, 1, &member, 1, &topic, 1, {0}};
     CU_ASSERT_EQUAL(consumer_group_format.check(&value), 0);
 
     owner = 1;
@@ -777,6 +777,7 @@ test_expiration(void)
 {
     set_up();
     set_config(RESOURCE_BROKER, "", "offsets.retention.minutes", "1");
+    set_config(RESOURCE_TOPIC, "t", "retention.ms", "1000");
     CU_ASSERT_EQUAL(beat(0, joining(0)), 0);
     CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), 0);
 

@@ -446,6 +446,7 @@ test_expiry_beside_members(void)
     set_up();
     CU_ASSERT_EQUAL_FATAL(
         settings_set_named(&f.static_settings, "offsets.retention.minutes", "5"), 0);
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&f.static_settings, "log.retention.ms", "1m"), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 2, NULL), 0);
     const struct committer member = become_member(reads_t, sizeof reads_t);
