@@ -101,6 +101,8 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
         new_consumer->settings.spin_us = 0;
     new_consumer->wait.spin_ns = new_consumer->settings.spin_us * 1000;
 
+    new_consumer->has_default_session = !settings_is_given(config, "session.timeout.ms") &&
+                                        !settings_is_given(bus->config, "session.timeout.ms");
     commit_queue_init(new_consumer);
     autocommit_init(new_consumer, config);
     new_consumer->watcher.event_fd = -1;

@@ -56,7 +56,8 @@ struct bus_consumer {
 
     /* The application has assigned or subscribed at least once, or was warned that it has not. */
     bool may_lack_partitions;
-    _Atomic int stop_calls; /* calls of bus_consumer_stop() that have not returned */
+    bool has_default_session; /* the program has not set session.timeout.ms */
+    _Atomic int stop_calls;   /* calls of bus_consumer_stop() that have not returned */
 
     /* The reader that the records of the last poll came from, or NULL. */
     struct partition_reader *last_read;

@@ -31,9 +31,10 @@
 #include <sys/random.h>
 
 enum {
-    RETRY_MS_MIN = 10,       /* avoids a busy loop when busd rejects at once */
-    RETRY_MS_MAX = 1000,     /* a restarted coordinator waits only five seconds for a member */
-    LEAVE_TIMEOUT_MS = 2000, /* for the response to the last heartbeat */
+    RETRY_MS_MIN = 10,          /* avoids a busy loop when busd rejects at once */
+    RETRY_MS_MAX = 1000,        /* a restarted coordinator waits only five seconds for a member */
+    CLUSTER_SESSION_MS = 10000, /* see needs_short_session() */
+    LEAVE_TIMEOUT_MS = 2000,    /* for the response to the last heartbeat */
     HEARTBEAT_BYTES_MAX = 256 << 20,
 };
 
@@ -316,6 +317,20 @@ remind_to_poll(struct membership *membership, int64_t polled_ms)
     return INT64_MAX;
 }
 
+/*
+ * Only the end of its session shows that a member's host is lost, so the default is short in a
+ * cluster. On a single broker, no other member survives that loss. A forwarded socket may have a
+ * slow link, and a static member needs the time for its restart. A single broker can become a
+ * cluster at any time, so this is checked before each step.
+ */
+static bool
+needs_short_session(const struct membership *membership)
+{
+    const struct bus_consumer *consumer = membership->consumer;
+    return consumer->has_default_session && !membership->member.config.instance_id &&
+           router_is_cluster(consumer->bus) && !conn_is_forwarded(consumer->bus->conn);
+}
+
 /* Takes the member's next step, or waits for one. Lock held. */
 static void
 run_once(struct membership *membership)
@@ -327,6 +342,9 @@ run_once(struct membership *membership)
         conn_response_free(&membership->response);
         membership->has_response = false;
     }
+
+    if (needs_short_session(membership))
+        member_shorten_session(&membership->member, clock_mono_ms(), CLUSTER_SESSION_MS);
 
     int64_t until_ms;
     int64_t polled_ms = atomic_load_explicit(&membership->polled_ms, memory_order_relaxed);

@@ -163,7 +163,8 @@ member_on_lost(struct member *member)
 void
 member_init(struct member *member, const struct member_config *config)
 {
-    *member = (struct member){.config = *config, .state = MEMBER_IDLE};
+    *member =
+        (struct member){.config = *config, .state = MEMBER_IDLE, .session_ms = config->session_ms};
 }
 
 void
@@ -194,7 +195,18 @@ member_lease_ms(const struct member *member)
 {
     if (member->epoch == 0)
         return member->partition_count > 0 ? 0 : INT64_MAX;
-    return member->session_start_ms + member->config.session_ms;
+    return member->session_start_ms + member->session_ms;
+}
+
+void
+member_shorten_session(struct member *member, int64_t now_ms, int32_t session_ms)
+{
+    bool has_time = member->epoch == 0 || now_ms - member->session_start_ms < session_ms / 2;
+    if (member->has_short_session || member->heartbeat.state != HEARTBEAT_NONE || !has_time)
+        return;
+
+    member->has_short_session = true;
+    member->session_ms = session_ms;
 }
 
 static void
@@ -319,7 +331,7 @@ init_request(
         .rebalance_timeout_ms = -1,
         .subscribed_topic_names_count = -1,
         .topic_partitions_count = -1,
-        .session_timeout_ms = member->config.session_ms};
+        .session_timeout_ms = member->session_ms};
 }
 
 static int
@@ -402,6 +414,25 @@ is_removed(const struct member *member, int16_t error)
            (error == BUS_ERR_GROUP_ID_NOT_FOUND && member->epoch > 0);
 }
 
+/*
+ * Returns true if the coordinator has rejected a shortened session, and the member now has a longer
+ * one to try. Version 0.3.0 does not report its minimum, and gets the original timeout.
+ */
+static bool
+lengthen_session(struct member *member, const struct consumer_group_heartbeat_response *response)
+{
+    int32_t min_ms = response->min_session_timeout_ms;
+    int32_t session_ms = min_ms > 0 ? min_ms : member->config.session_ms;
+    if (response->error_code != BUS_ERR_INVALID_SESSION_TIMEOUT || !member->has_short_session ||
+        session_ms <= member->session_ms)
+        return false;
+
+    /* The coordinator still counts with the old timeout, so the present session must not grow. */
+    member->session_start_ms -= session_ms - member->session_ms;
+    member->session_ms = session_ms;
+    return true;
+}
+
 void
 member_on_response(
     struct member *member, int64_t now_ms, const struct consumer_group_heartbeat_response *response)
@@ -434,11 +465,15 @@ member_on_response(
         return;
     }
 
+    if (response->is_renewed)
+        member->session_start_ms = max_i64(member->session_start_ms, heartbeat->sent_ms);
+
     /* A removed member joins again. An unavailable coordinator, or a lack of memory for the
      * assignment, needs only a full heartbeat after a pause. Any other error is permanent. */
     if (is_removed(member, error))
         lose_partitions(member);
-    else if (error != BUS_ERR_NONE && !err_is_in(err_from_wire(error), ERRS_COORDINATOR))
+    else if (error != BUS_ERR_NONE && !err_is_in(err_from_wire(error), ERRS_COORDINATOR) &&
+             !lengthen_session(member, response))
         fail(member, error);
     member_on_disconnect(member, now_ms);
 }

@@ -91,8 +91,10 @@ struct member {
     struct member_partition *partitions;
     size_t partition_count;
     struct member_heartbeat heartbeat;
-    bool has_joined;           /* at least once, since a failure */
-    bool has_new_assignment;   /* or epoch, which the application has not taken */
+    int32_t session_ms;      /* config.session_ms, unless member_shorten_session() has changed it */
+    bool has_short_session;  /* that function has been applied */
+    bool has_joined;         /* at least once, since a failure */
+    bool has_new_assignment; /* or epoch, which the application has not taken */
     bool needs_full_heartbeat; /* the coordinator may not know the subscription or the partitions */
     int64_t next_ms;           /* send no heartbeat before this time */
     int64_t polled_ms;         /* end of the last poll; INT64_MAX: inside a poll */
@@ -114,6 +116,13 @@ void member_fini(struct member *member);
  */
 int member_subscribe(
     struct member *member, int64_t now_ms, const char *const *topics, size_t count);
+
+/**
+ * Replaces the session timeout with `session_ms`, or with the coordinator's minimum if that turns
+ * out to be higher. Call it before member_next(), as often as convenient: it takes effect once,
+ * between two heartbeats, and at a time when the shorter session would not end soon.
+ */
+void member_shorten_session(struct member *member, int64_t now_ms, int32_t session_ms);
 
 /**
  * Returns the next step, and records it as taken. With MEMBER_WAIT, `until_ms` is when to call

@@ -55,6 +55,7 @@ struct heartbeat {
     struct consumer_interest interest;
     struct consumer_report owned;
     struct topic_scan scan;
+    int64_t renew_ms; /* see end_wait(); -1 if the response waits for any write */
     char host[MEMBERSHIP_HOST_BYTES];
 };
 
@@ -203,7 +204,10 @@ read_session_timeout(const struct api_request *r, int32_t *ms)
 {
     const struct consumer_group_heartbeat_request *request = r->message;
     const struct group_config *config = &coordinator_groups(r->api->deps.coordinator)->config;
+    struct consumer_group_heartbeat_response *out = r->response;
     *ms = uses_private_tags(r) ? request->session_timeout_ms : 0;
+    if (*ms > 0 && *ms < config->session_min_ms)
+        out->min_session_timeout_ms = (int32_t)config->session_min_ms;
 
     if (*ms == 0)
         *ms = (int32_t)image_group_setting(
@@ -390,14 +394,27 @@ check_group(const struct api_request *r, const struct consumer_heartbeat *reques
     return error ? error : coordinator_check_member(r, &ref);
 }
 
-/** Every wake-up before the response ends the wait: the deadline, input, or new metadata. */
+/**
+ * Every wake-up before the response ends the wait: the deadline, input, or new metadata.
+ *
+ * The response may still have to wait for a write of the group. On a slow disk, that could outlast
+ * the session, and the member would give up the partitions that it has. So a libbus member gets an
+ * error in time, which says that its session was renewed. It then repeats the heartbeat in full, as
+ * after a lost response.
+ */
 static int
 end_wait(struct api_request *r)
 {
     struct heartbeat *h = r->state;
     consumer_end_wait(&h->wait.waiter);
-    r->deadline_ms = -1;
-    return h->wait.result;
+    r->deadline_ms = h->renew_ms;
+    if (!h->wait.waiter.member || h->renew_ms < 0 || request_now_ms(r) < h->renew_ms)
+        return h->wait.result;
+
+    consumer_cancel(&h->wait.waiter);
+    ((struct consumer_group_heartbeat_response *)r->response)->is_renewed = true;
+    return reject(r, err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
+                         "a change of the group is not stored yet, because a disk is slow"));
 }
 
 /** Returns the member that sent a heartbeat, or NULL if it joins, leaves or is unknown. */
@@ -455,13 +472,16 @@ submit(struct api_request *r, struct heartbeat *h)
     if (rc < 0)
         return rc;
 
-    /* A response that only awaits a write of the group has no deadline here. A wait for a new
-     * assignment lasts at most a third of the session, to leave the member time to renew it. */
+    /* A wait lasts at most a third of the session, to leave the member time to renew it. One for a
+     * write may take twice as long as the member has allowed, so that it rarely has to repeat the
+     * heartbeat. */
+    int64_t max_ms = request->session_timeout_ms / HEARTBEATS_PER_SESSION;
+    bool renews = uses_private_tags(r) && message->wait_ms > 0 && request->epoch > 0;
+    h->renew_ms = renews ? request_now_ms(r) + min_i64(2 * (int64_t)message->wait_ms, max_ms) : -1;
     r->wake = end_wait;
-    r->deadline_ms = -1;
+    r->deadline_ms = h->renew_ms;
     if (request->may_wait) {
-        r->deadline_ms = request_now_ms(r) + min_i64(message->wait_ms, request->session_timeout_ms /
-                                                                           HEARTBEATS_PER_SESSION);
+        r->deadline_ms = request_now_ms(r) + min_i64(message->wait_ms, max_ms);
         request_wait(r, &r->api->deps.controller->apply_waiters);
     }
     return h->wait.result;

@@ -284,6 +284,31 @@ on_entry_stored(void *context, void *state)
     coordinator_schedule(context);
 }
 
+/**
+ * Counts the grace period from when a member's own broker fell silent, if that is fenced or faulty.
+ * The member sends its heartbeats through that broker, so its session has not been renewed for much
+ * longer. After the loss of a host, its partitions would otherwise be unread for the fail-over, the
+ * grace period and the session, one after the other.
+ */
+static void
+shorten_grace(struct coordinator *c, struct consumer_group *group, int64_t grace_ms)
+{
+    for (struct consumer_member *m = group->first; m; m = m->next) {
+        const struct uuid *boot = &m->identity.boot;
+        const struct node_info *node =
+            boot_is_known(boot) ? image_find_node(image_of(c), boot_node(boot)) : NULL;
+        if (!node || (!node->is_fenced && node->fault == FAULT_NONE))
+            continue;
+
+        struct quorum_status quorum;
+        controller_status(c->options.controller, &quorum);
+        for (size_t i = 0; i < quorum.member_count; i++)
+            if (quorum.members[i].node == node->id)
+                consumer_shorten_session(m, now_ms(c),
+                    m->session_timeout_ms + max_i64(grace_ms - quorum.members[i].silent_ms, 0));
+    }
+}
+
 static int
 restore_entry(struct coordinator *c, const char *id, const struct consumer_group_value *value,
     int64_t grace_ms)
@@ -292,6 +317,7 @@ restore_entry(struct coordinator *c, const char *id, const struct consumer_group
     if (rc < 0)
         return rc;
 
+    shorten_grace(c, groups_find(&c->groups, id)->consumer, grace_ms);
     return restore_subscribed(c, id, value->subscribed);
 }
 

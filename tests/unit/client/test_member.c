@@ -466,6 +466,61 @@ test_commits(void)
     finish();
 }
 
+static void
+test_renewed(void)
+{
+    join(NULL);
+    for (int i = 0; i < 10; i++) {
+        now_ms += SESSION_MS / 5;
+        member_on_response(&member, now_ms,
+            &(struct consumer_group_heartbeat_response){
+                .error_code = BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, .is_renewed = true});
+        now_ms += RETRY_MS;
+        expect_heartbeat(1, "01");
+        CU_ASSERT(is_full());
+    }
+    finish();
+}
+
+/* Rejects the session timeout, and expects that the member tries `next_ms` instead. */
+static void
+expect_longer_session(int32_t min_ms, int32_t next_ms)
+{
+    int64_t lease_ms = member_lease_ms(&member);
+    member_on_response(&member, now_ms,
+        &(struct consumer_group_heartbeat_response){
+            .error_code = BUS_ERR_INVALID_SESSION_TIMEOUT, .min_session_timeout_ms = min_ms});
+    CU_ASSERT_EQUAL(member_lease_ms(&member), lease_ms);
+
+    now_ms += RETRY_MS;
+    member_shorten_session(&member, now_ms, 2000);
+    expect_heartbeat(1, "01");
+    CU_ASSERT_EQUAL(sent.session_timeout_ms, next_ms);
+}
+
+static void
+test_short_session(void)
+{
+    join(NULL);
+    now_ms = 3000;
+    respond(1, NULL);
+    member_shorten_session(&member, now_ms, 2000); /* it would have ended already */
+    expect_heartbeat(1, "01");
+    CU_ASSERT_EQUAL(sent.session_timeout_ms, SESSION_MS);
+
+    respond(1, NULL);
+    member_shorten_session(&member, now_ms, 2000);
+    expect_heartbeat(1, "01");
+    CU_ASSERT_EQUAL(sent.session_timeout_ms, 2000);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), 5000);
+
+    expect_longer_session(4000, 4000);
+    expect_longer_session(0, SESSION_MS); /* from a busd that does not report its minimum */
+    reject(BUS_ERR_INVALID_SESSION_TIMEOUT);
+    CU_ASSERT_EQUAL(member.failure, -BUS_ERR_INVALID_SESSION_TIMEOUT);
+    finish();
+}
+
 static const struct unit_case cases[] = {
     {"joins, and then always has one heartbeat in flight", test_heartbeats},
     {"reports a revocation once the application has finished it", test_revocation},
@@ -478,6 +533,8 @@ static const struct unit_case cases[] = {
     {"leaves the group after a fatal error", test_failure_leaves},
     {"rejects an epoch that falls", test_falling_epoch},
     {"counts its session from the sending of a heartbeat", test_session},
+    {"keeps its partitions while the coordinator only renews its session", test_renewed},
+    {"shortens its session as far as the coordinator allows", test_short_session},
     {"a late response does not renew an expired session", test_session_in_poll},
     {"keeps its partitions while there is no coordinator", test_coordinator_down},
     {"leaves when the application does not poll, and rejoins when it does", test_no_poll},

@@ -798,6 +798,49 @@ test_expiration(void)
 }
 
 static void
+ignore_touch(void *entry)
+{
+    (void)entry;
+}
+
+/** The group is not written, as if the disk hung. */
+static void
+test_slow_write(void)
+{
+    set_up();
+    CU_ASSERT_EQUAL(beat(0, joining(0)), 0);
+    struct consumer_group *group =
+        groups_find(coordinator_groups(f.broker.coordinator), "g")->consumer;
+    void (*touch_entry)(void *) = group->groups->ops.touch_entry;
+    group->groups->ops.touch_entry = ignore_touch;
+
+    /* A join takes partitions from member 0, which must not learn of that before it is stored. */
+    struct consumer_group_heartbeat_request join = joining(1), request = owning(0, ALL);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_CONSUMER_GROUP_HEARTBEAT, 1, &join), API_PARKED);
+    advance(0);
+
+    request.wait_ms = SESSION_MS / 10;
+    request.rebalance_timeout_ms = REBALANCE_MS;
+    request.subscribed_topic_names = topic_t;
+    request.subscribed_topic_names_count = 1;
+    for (int i = 0; i < 2; i++) {
+        CU_ASSERT_EQUAL(
+            api_fixture_send(&f, 0, API_CONSUMER_GROUP_HEARTBEAT, 1, &request), API_PARKED);
+        advance(2 * request.wait_ms);
+        const struct consumer_group_heartbeat_response *response = api_fixture_response(&f, 0);
+        CU_ASSERT_FATAL(response && response->is_renewed && !response->assignment);
+        CU_ASSERT_EQUAL(response->error_code, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+    }
+
+    group->groups->ops.touch_entry = touch_entry;
+    touch_entry(group->entry);
+    CU_ASSERT_EQUAL(take(1), 0);
+    CU_ASSERT_EQUAL(beat(0, request), 0);
+    CU_ASSERT_EQUAL(members[0].assigned, 0x3);
+    api_fixture_fini(&f);
+}
+
+static void
 test_delete(void)
 {
     const char *ids[] = {"g"};
@@ -1040,6 +1083,7 @@ static const struct unit_case cases[] = {
         test_late_write_of_lock},
     {"rejects a stored group with an unknown owner or subscription", test_invalid_stored_group},
     {"offsets expire only after the last member has left", test_expiration},
+    {"renews the session of a member that waits for a slow write", test_slow_write},
     {"deletes an empty group", test_delete},
     {"converts a stable classic group with a stock assignor", test_conversion},
     {"converts only with metadata as new as the assignment", test_conversion_awaits_metadata},
