@@ -66,6 +66,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/consumer_group/libbus.c \
 	tests/sim/cluster/consumer_group/member.c \
 	tests/sim/cluster/consumer_group/member.h \
+	tests/sim/cluster/consumer_group/offsets.c \
 	tests/sim/cluster/consumer_group/partitions.c \
 	tests/sim/cluster/consumer_group/partitions.h \
 	tests/sim/cluster/faults.c \

@@ -328,6 +328,21 @@ plant "memory topic: read a snapshot's batch past the end" busd/partition/produc
     'newest.base_offset < bounds->end_offset ?' 'true ?' \
     'an idempotent producer is stuck'
 
+default_model=group-offsets
+plant "added partitions: forget the subscription of an empty group" \
+    busd/coordinator/group/added_partitions.c \
+    'has_added || group_member_count(u->group) == 0' 'has_added' \
+    'added partitions: '
+plant "offsets: expire before the records" busd/coordinator/offsets/expiration.c \
+    'return has_limit ? retention_ms : INT64_MAX;' 'return has_limit ? 0 : INT64_MAX;' \
+    'lifetime: '
+plant "offsets: go on expiring below the half" busd/coordinator/offsets/expiration.c \
+    'o->excess_groups--;' '' \
+    'space: '
+plant "lost host: begin the grace period with the fail-over" busd/coordinator/group/coordinator.c \
+    'grace_ms - quorum.members[i].silent_ms' 'grace_ms' \
+    'lost host: '
+
 default_model=lone-service
 plant "lone service: wait for the coordinator" busd/share/leader_service.c \
     'return is_served && is_local_service(l);' 'return is_served && false;' \

@@ -39,6 +39,7 @@ extern const struct sim_model sim_share_partition;
 extern const struct sim_model sim_cluster;
 extern const struct sim_model sim_bad_host;
 extern const struct sim_model sim_consumer_group;
+extern const struct sim_model sim_group_offsets;
 extern const struct sim_model sim_share_group;
 extern const struct sim_model sim_take_page;
 extern const struct sim_model sim_transaction;

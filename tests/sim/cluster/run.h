@@ -33,6 +33,7 @@ struct sim_cluster {
     bool has_memory_topics;      /* all topics but __consumer_offsets have storage.type=memory */
     bool is_calm;                /* the faults have ended */
     bool spares_brokers;         /* for now, no new fault stops or disconnects a broker */
+    bool has_local_clients;      /* a client runs on the host of the broker that it uses */
     /* The model "bad-host". */
     bool has_one_bad_host;
     int32_t bad_host;   /* its node id, once it is chosen; otherwise 0 */

@@ -177,12 +177,11 @@ __wrap_shm_boot_id(uint8_t id[SHM_ID_BYTES])
     return 0;
 }
 
-/* A simulated client needs no tunnel, so it does not run on the host of its session. */
+/* A simulated client needs no tunnel, so it normally does not run on the host of its session. */
 struct uuid
 __wrap_request_client_boot(const struct api_request *r)
 {
-    (void)r;
-    return (struct uuid){0};
+    return cluster.has_local_clients ? __real_request_client_boot(r) : (struct uuid){0};
 }
 
 /* The real function searches /dev/shm, which belongs to the real brokers of this machine. */
