@@ -184,7 +184,8 @@ int bus_assign(
  * - Corrupt data fails with CORRUPT_MESSAGE, and the message names the partition and offset. The
  *   position does not advance; seek past the corrupt batch to continue. If another replica has
  *   the batch, the consumer reads that copy or waits for the repair instead.
- * - A deleted topic fails with UNKNOWN_TOPIC_OR_PARTITION.
+ * - A deleted topic fails with UNKNOWN_TOPIC_OR_PARTITION. If it was assigned by name, that lasts
+ *   until the next bus_assign(), unless `allow.missing.topics` is set.
  * - If a partition needs busd (typically for the next segment) and busd is unreachable, or if it
  *   has no leader, the consumer waits and reports no error.
  *
@@ -515,6 +516,16 @@ int bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment 
  */
 int bus_committed(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
+
+/**
+ * Returns the number of partitions that the consumer reads now, whether they were assigned by
+ * bus_assign() or by its group. Copies at most `capacity` of them to `list`, which may be NULL if
+ * that is 0. Each offset is that of bus_position(), or -1 if there is none. The names are valid
+ * until the next poll, or the next call that changes the assignment. A worker of a queue has no
+ * partitions. Thread: owner. Blocks: no.
+ */
+size_t bus_consumer_assignment(
+    struct bus_consumer *consumer, struct bus_assignment *list, size_t capacity);
 
 /**
  * Returns the member epoch of the consumer's current assignment, or -1 if it has none. Copies the

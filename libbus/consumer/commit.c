@@ -231,7 +231,9 @@ commit_request_init(struct commit_request *commit_req, struct bus_consumer *cons
         commit_req->request.group_instance_id = *instance ? instance : NULL;
         if (commit_req->request.generation_id_or_member_epoch == 0)
             return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
-                "the consumer is not currently a member of group %s: call bus_poll() to rejoin",
+                "cannot commit, because the consumer is not currently a member of group %s: "
+                "records "
+                "after the last commit will be read again; a later bus_poll() rejoins the group",
                 commit_req->request.group_id);
     }
 

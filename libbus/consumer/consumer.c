@@ -275,6 +275,18 @@ bus_seek_time(
     return apply_to_partitions(consumer, topic, partition, seek_to_time, timestamp_ms);
 }
 
+size_t
+bus_consumer_assignment(struct bus_consumer *consumer, struct bus_assignment *list, size_t capacity)
+{
+    for (size_t i = 0; i < consumer->count && i < capacity; i++) {
+        struct partition_reader *reader = consumer->readers[i];
+        list[i] = (struct bus_assignment){.topic = reader->topic,
+            .partition = reader->partition,
+            .offset = reader->lacks_position ? -1 : reader_handled_end(reader)};
+    }
+    return consumer->count;
+}
+
 int
 bus_position(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
@@ -449,10 +461,11 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 static int
 handle_deleted_topic(struct bus_consumer *consumer, int rc)
 {
+    if (!consumer->membership && consumer->last_failed->is_match)
+        return assignment_drop_match(consumer, consumer->last_failed);
     if (!consumer->membership)
-        return consumer->last_failed->is_match
-                   ? assignment_drop_match(consumer, consumer->last_failed)
-                   : rc;
+        return err_hint(rc, "assign it again once it exists, or set allow.missing.topics=true to "
+                            "follow a topic that is created again");
     return membership_names_topic(consumer->membership, consumer->last_failed->topic) ? rc : 0;
 }
 

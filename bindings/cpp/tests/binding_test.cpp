@@ -477,7 +477,7 @@ TEST_F(Binding, SeekPauseAndWait)
     send_three();
     Consumer consumer = reader();
 
-    consumer.seek(name, 0, at(1500));
+    consumer.seek(name, 0, std::chrono::system_clock::time_point(at(1500)));
     CHECK(first(consumer).value == "b");
 
     consumer.seek(name, 0, 2);

@@ -322,6 +322,9 @@ membership_client_host(const struct api_request *r, char buffer[MEMBERSHIP_HOST_
         snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:forwarded:%d", r->session->forwarded_pid);
     else if (remote)
         snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d@%d", (int)r->session->pid, remote->node);
+    else if (request_cluster(r)->node_count > 1)
+        snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d@%d", (int)r->session->pid,
+            request_cluster(r)->local_node);
     else
         snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d", (int)r->session->pid);
     return r->session->listener_kind == API_LISTENER_UNIX ? buffer : r->session->address;

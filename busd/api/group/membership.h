@@ -48,7 +48,7 @@ char *membership_new_id(struct api_request *r, const char *instance_id);
 
 /**
  * Returns the client host in Kafka's format ("/address"), or "unix:pid" on the Unix socket, or
- * "unix:pid@broker" on that of another broker, or "unix:forwarded:pid". The result may be in
+ * "unix:pid@broker" on that of a broker in a cluster, or "unix:forwarded:pid". The result may be in
  * `buffer`.
  */
 const char *membership_client_host(const struct api_request *r, char buffer[MEMBERSHIP_HOST_BYTES]);

@@ -2,9 +2,11 @@
 """The group coordinator moves with the leader of its partition of __consumer_offsets."""
 
 import itertools
+import signal
 
 import cluster
 import forwarding
+import group_member
 import harness
 import pytest
 import wire_member
@@ -215,3 +217,50 @@ def test_slow_link():
         assert remote.busctl("consume", "-G", "last", "--latest", "-c", 1, "t").stdout == "b\n"
         for relay in relays:
             relay.close()
+
+
+def test_short_session():
+    """Once a broker is in a cluster, a dynamic member's default session is the shortest."""
+    settings = {"group.min.session.timeout.ms": 10500}  # above that default
+    with cluster.Cluster(1, settings=settings) as brokers:
+        first = brokers.node(1)
+        group_member.create_topic(first, partitions=3)
+        kinds = ["group.instance.id=static"], ["session.timeout.ms=45000"], []
+        members = [group_member.subscribed(first, *kind) for kind in kinds]
+        group_member.poll_until(lambda: all(len(m.owned) == 1 for m in members), *members)
+
+        # A new partition shows that each member has sent heartbeats since the broker has joined.
+        brokers.add()
+        first.busctl("topic", "alter", "t", "-p", 6)
+        group_member.poll_until(lambda: all(len(m.owned) == 2 for m in members), *members)
+        assert not any(event.startswith("lost") for m in members for event in m.events)
+
+        def hosts():
+            return {p["host"] for p in first.json("group", "describe", "g")[0]["partitions"]}
+
+        # With equal sessions, the last member to be stopped would not be the first to be removed.
+        for member in members:
+            member.process.signal(signal.SIGSTOP)
+        harness.until(lambda: len(hosts() - {None}) < 3, "the end of a session")
+        assert hosts() - {None} == {f"unix:{m.process.pid}" for m in members[:2]}
+        for member in members:
+            member.process.kill()
+
+        # In a cluster, a member's host names its broker, even if that is the coordinator.
+        late = group_member.subscribed(first)
+        harness.until(lambda: f"unix:{late.process.pid}@1" in hosts(), "the member", detail=hosts)
+
+
+def test_list_without_quorum():
+    """`group list` says at once that its host has no controller."""
+    with cluster.Cluster(3) as brokers:
+        alone = brokers.node(1)
+        for broker in brokers.others(alone):
+            broker.kill()
+        harness.until(lambda: alone.status()["controller"] is None, "the loss of the controller")
+
+        listing = alone.spawn(
+            [alone.program("busctl"), "--socket", alone.socket, "group", "list"], "list"
+        )
+        listing.until(lambda p: "cannot reach a controller" in p.err(), "the notice")
+        listing.kill()

@@ -179,3 +179,15 @@ def test_logs_failed_commits(bus):
     assert one.process.err().count("4 cannot commit offsets: group taken") == 1, one.process.err()
     one.end()
     owner.end()
+
+
+def test_assignment(bus):
+    """A consumer lists its partitions with their positions."""
+    create_topic(bus, "listed", partitions=3, records=2)
+    one = subscribed(bus, "group.id=listed", topics="listed")
+    poll_until(lambda: len(one.read) == 2, one)
+    one.do("poll 0")
+    assert one.do("assignment")[0].split() == ["assignment", "3", "listed-0@2", "listed-1@0"]
+    one.do("unsubscribe")
+    assert one.do("assignment")[-1].split() == ["assignment", "0"]
+    one.end()

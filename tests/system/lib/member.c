@@ -18,6 +18,7 @@
  *                              each prints "offset OFFSET"
  *   seek TOPIC PARTITION OFFSET          pause TOPIC PARTITION   resume TOPIC PARTITION
  *   member                     prints "member EPOCH ID"
+ *   assignment                 prints "assignment COUNT", and the first two partitions
  *   link                       prints "connected" or "disconnected"
  *   path TOPIC PARTITION       prints "path direct|broker REASON"
  *   counters                   prints "counters NAME=VALUE…"
@@ -193,6 +194,18 @@ do_wake(int count)
 }
 
 static int
+do_assignment(void)
+{
+    struct bus_assignment list[2];
+    size_t count = bus_consumer_assignment(consumer, list, 2);
+    printf("assignment %zu", count);
+    for (size_t i = 0; i < count && i < 2; i++)
+        printf(" %s-%d@%lld", list[i].topic, list[i].partition, (long long)list[i].offset);
+    printf("\n");
+    return 0;
+}
+
+static int
 do_member(void)
 {
     char id[600];
@@ -253,6 +266,8 @@ dispatch_command(const char *const *words, int count)
         return bus_subscribe(consumer, words + 1, (size_t)count - 1);
     if (strcmp(verb, "unsubscribe") == 0)
         return bus_unsubscribe(consumer);
+    if (strcmp(verb, "assignment") == 0)
+        return do_assignment();
     if (strcmp(verb, "member") == 0)
         return do_member();
     if (strcmp(verb, "verbose") == 0)

@@ -3,9 +3,11 @@
  */
 #include "base/array.h"
 #include "base/buf.h"
+#include "base/programs.h"
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 
+#include <bus/cluster.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -163,13 +165,33 @@ list(struct ctl *ctl, struct bus *bus)
     return code;
 }
 
+/** Explains the long wait that follows on a host that is cut off from its cluster. */
+static void
+report_missing_controller(const struct ctl *ctl)
+{
+    struct bus_cluster *cluster;
+    struct bus_cluster_state state;
+    if (bus_cluster_fetch(ctl->bus, &cluster) < 0)
+        return;
+
+    bus_cluster_summary(cluster, &state);
+    if (state.brokers > 1 && state.controller < 0)
+        ctl_note(ctl, "this broker cannot reach a controller, so the groups may be unavailable: "
+                      "see `" BUSCTL " health`");
+    bus_cluster_free(&cluster);
+}
+
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
         code = ctl_connect(ctl);
-    return code == CTL_OK ? list(ctl, ctl->bus) : code;
+    if (code != CTL_OK)
+        return code;
+
+    report_missing_controller(ctl);
+    return list(ctl, ctl->bus);
 }
 
 const struct command command_group_list = {

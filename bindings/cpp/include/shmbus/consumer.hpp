@@ -369,11 +369,13 @@ public:
     }
 
     /** Seeks to a time, like Consumer::seek(). Throws unless the event is BUS_ASSIGNED. */
-    void seek(const std::string &topic, std::int32_t partition, Timestamp time)
+    template <class Duration>
+    void seek(
+        const std::string &topic, std::int32_t partition, std::chrono::sys_time<Duration> time)
     {
         detail::Call call;
-        detail::check(
-            bus_seek_time(seekable(), detail::c_str(topic), partition, detail::to_ms(time)));
+        detail::check(bus_seek_time(seekable(), detail::c_str(topic), partition,
+            detail::to_ms(std::chrono::floor<std::chrono::milliseconds>(time))));
     }
 
     /** Returns a position as text, like Consumer::save_position(). */
@@ -660,12 +662,14 @@ public:
     }
 
     /** Seeks to the first record at or after `time`, or to the end. Invalidates all records. */
-    void seek(const std::string &topic, std::int32_t partition, Timestamp time)
+    template <class Duration>
+    void seek(
+        const std::string &topic, std::int32_t partition, std::chrono::sys_time<Duration> time)
     {
         detail::ConsumerCall self(state_);
         self->invalidate();
-        detail::check(
-            bus_seek_time(self->raw, detail::c_str(topic), partition, detail::to_ms(time)));
+        detail::check(bus_seek_time(self->raw, detail::c_str(topic), partition,
+            detail::to_ms(std::chrono::floor<std::chrono::milliseconds>(time))));
     }
 
     /** Returns the offset that commit() would store: in a loop, that after the current record. */

@@ -877,6 +877,7 @@ extern "C" {
     pub fn bus_commit_offsets(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, timeout_ms: c_int) -> c_int;
     pub fn bus_commit_async(consumer: *mut bus_consumer, offsets: *const bus_assignment, count: usize, callback: bus_commit_callback, context: *mut c_void) -> c_int;
     pub fn bus_committed(consumer: *mut bus_consumer, topic: *const c_char, partition: i32, offset: *mut i64) -> c_int;
+    pub fn bus_consumer_assignment(consumer: *mut bus_consumer, list: *mut bus_assignment, capacity: usize) -> usize;
     pub fn bus_consumer_member(consumer: *mut bus_consumer, member_id: *mut c_char, size: usize) -> i32;
     pub fn bus_subscribe_shared(consumer: *mut bus_consumer, topics: *const *const c_char, count: usize) -> c_int;
     pub fn bus_consumer_set_concurrency(consumer: *mut bus_consumer, concurrency: c_int) -> c_int;
