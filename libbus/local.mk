@@ -77,6 +77,7 @@ libbase_la_SOURCES += \
 	libbus/text/lock_names.h \
 	libbus/text/other_layout.h \
 	libbus/text/retry_header.h \
+	libbus/text/user_header.h \
 	libbus/text/memory_topic.c \
 	libbus/text/memory_topic.h \
 	libbus/text/service_topic.c \

@@ -161,6 +161,9 @@ int bus_reply(struct bus_responder *responder, const struct bus_record *request,
 int bus_reply_error(
     struct bus_responder *responder, const struct bus_record *request, const char *text);
 
+/** The size of the longest name of a user, with its NUL. */
+#define BUS_USER_BYTES 256
+
 /** The parts of a request's record that a reply needs. */
 struct bus_request_copy {
     int32_t partition;

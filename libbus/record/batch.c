@@ -6,6 +6,8 @@
 #include "base/err.h"
 #include "record/codec.h"
 
+#include <string.h>
+
 static int
 reject_record(int32_t index, const char *reason)
 {
@@ -34,13 +36,15 @@ check_produce(const struct batch_header *h)
 }
 
 static int
-check_headers(const struct record *record, int32_t index)
+check_headers(const struct record *record, int32_t index, struct batch_summary *summary)
 {
     struct record_header_cursor cursor = {0};
     struct record_header header;
     int rc;
     while ((rc = record_header_next(record, &cursor, &header)) > 0)
-        continue;
+        if (summary && header.key_bytes >= summary->prefix_bytes &&
+            memcmp(header.key, summary->prefix, (size_t)summary->prefix_bytes) == 0)
+            summary->has_prefix = true;
     return err_prefix(rc, "record %d", index);
 }
 
@@ -61,19 +65,19 @@ check_timestamp(const struct record *record, int32_t index, const struct batch_h
 
 static int
 check_record(const struct record *record, int32_t index, const struct batch_header *h,
-    unsigned flags, int64_t *max_seen)
+    unsigned flags, struct batch_summary *summary)
 {
     /* Contiguity needs no check: a producer's batch has as many records as offsets, and the
      * iterator requires increasing deltas that do not exceed the last one. */
     if ((flags & BATCH_VERIFY_KEYS) && record->key_bytes < 0)
         return reject_record(index, "has no key, but a compacted topic requires one");
-    int rc = check_timestamp(record, index, h, flags, max_seen);
-    return rc < 0 || record->header_count == 0 ? rc : check_headers(record, index);
+    int rc = check_timestamp(record, index, h, flags, summary ? &summary->max_timestamp : NULL);
+    return rc < 0 || record->header_count == 0 ? rc : check_headers(record, index, summary);
 }
 
 static int
-check_records(
-    struct batch_iter *it, const struct batch_header *h, unsigned flags, int64_t *max_seen)
+check_records(struct batch_iter *it, const struct batch_header *h, unsigned flags,
+    struct batch_summary *summary)
 {
     struct record record;
     int64_t header_count = 0;
@@ -83,7 +87,7 @@ check_records(
         if (header_count > BATCH_HEADERS_MAX && (flags & BATCH_VERIFY_PRODUCE))
             return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
                 "the records have more than %d headers: send smaller batches", BATCH_HEADERS_MAX);
-        rc = check_record(&record, index, h, flags, max_seen);
+        rc = check_record(&record, index, h, flags, summary);
         if (rc < 0)
             return rc;
     }
@@ -110,7 +114,7 @@ start_iteration(struct batch_iter *it, const uint8_t *p, size_t bytes, const str
 
 static int
 verify_whole_batch(const void *p, size_t bytes, const struct batch_header *h, struct buf *scratch,
-    size_t decompressed_max, unsigned flags, int64_t *max_seen)
+    size_t decompressed_max, unsigned flags, struct batch_summary *summary)
 {
     if (!(flags & BATCH_VERIFY_SKIP_CRC) && !batch_crc_ok(p, bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch at offset %lld: the checksum does not match",
@@ -121,7 +125,7 @@ verify_whole_batch(const void *p, size_t bytes, const struct batch_header *h, st
 
     struct batch_iter it;
     rc = start_iteration(&it, p, bytes, h, scratch, decompressed_max);
-    return rc < 0 ? rc : check_records(&it, h, flags, max_seen);
+    return rc < 0 ? rc : check_records(&it, h, flags, summary);
 }
 
 int
@@ -133,9 +137,10 @@ batch_verify(const void *p, size_t bytes, const struct batch_header *h, struct b
 
 int
 batch_verify_produced(const void *p, size_t bytes, const struct batch_header *h,
-    struct buf *scratch, size_t decompressed_max, unsigned flags, int64_t *max_timestamp)
+    struct buf *scratch, size_t decompressed_max, unsigned flags, struct batch_summary *summary)
 {
-    *max_timestamp = INT64_MIN;
+    summary->max_timestamp = INT64_MIN;
+    summary->has_prefix = false;
     return verify_whole_batch(
-        p, bytes, h, scratch, decompressed_max, BATCH_VERIFY_PRODUCE | flags, max_timestamp);
+        p, bytes, h, scratch, decompressed_max, BATCH_VERIFY_PRODUCE | flags, summary);
 }

@@ -36,11 +36,21 @@ enum {
 int batch_verify(const void *p, size_t bytes, const struct batch_header *h, struct buf *scratch,
     size_t decompressed_max, unsigned flags);
 
+/** What batch_verify_produced() finds on its way, which saves most batches a second pass. */
+struct batch_summary {
+    /* Set by the caller: the start of the key of a header. */
+    const char *prefix;
+    int32_t prefix_bytes;
+    /* The results. */
+    bool has_prefix;       /* a record has such a header */
+    int64_t max_timestamp; /* of the records */
+};
+
 /**
  * Like batch_verify() with BATCH_VERIFY_PRODUCE and `flags`, but ignores the header's
- * max_timestamp, which some clients omit or get wrong. Stores the actual maximum in *max_timestamp.
+ * max_timestamp, which some clients omit or get wrong. Completes `summary`.
  */
 int batch_verify_produced(const void *p, size_t bytes, const struct batch_header *h,
-    struct buf *scratch, size_t decompressed_max, unsigned flags, int64_t *max_timestamp);
+    struct buf *scratch, size_t decompressed_max, unsigned flags, struct batch_summary *summary);
 
 #endif

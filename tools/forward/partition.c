@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/list.h"
 #include "record/crc32c.h"
+#include "text/user_header.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -427,9 +428,14 @@ copy_record(const struct topic *t, const char *source_id, const struct bus_recor
     /* Origin headers that a program has copied from another topic do not count. Drop them: only the
      * last one's topic is checked, so our new header would make them valid again. */
     bool keeps_origins = was_forwarded_to(headers, count, t->name);
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i++) {
+        /* The source's users are not those of the target. busd would reject such a name, or
+         * vouch for it if this link appends directly. */
+        if (user_header_matches(headers[i].key, headers[i].key_size))
+            continue;
         if (keeps_origins || !is_origin(&headers[i]))
             put_header(r, &at, headers[i]);
+    }
     put_header(r, &at, origin);
     return r;
 }

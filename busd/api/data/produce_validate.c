@@ -4,6 +4,7 @@
 #include "api/data/produce_validate.h"
 
 #include "api/data/record_validator.h"
+#include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/request_job.h"
 #include "base/bytes.h"
@@ -11,6 +12,7 @@
 #include "base/math.h"
 #include "metadata/image.h"
 #include "metadata/later_topic.h"
+#include "metadata/origin.h"
 #include "protocol/wire.h"
 #include "record/batch_header.h"
 #include "record/codec.h"
@@ -121,6 +123,13 @@ policy_of(const struct api_request *r, const struct topic_image *topic)
         .decompressed_max =
             (size_t)settings_int(&request_cluster(r)->settings, BROKER_SOCKET_REQUEST_MAX_BYTES),
     };
+
+    /* A server of 0.3.0 may copy the headers of a request to its reply. No reply topic can be a
+     * service, so nothing relies on the header there. */
+    policy.checks_user = !origin_has_reply_name(topic->name);
+    const char *user = authorize_user_name(r->api, r->session);
+    if (user && strlen(user) < sizeof policy.user)
+        memcpy(policy.user, user, strlen(user) + 1);
 
     const struct topic_image *parent = later_topic_find_parent(request_cluster(r), topic->name);
     if (parent) {

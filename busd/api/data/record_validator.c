@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Validation of record keys and timestamps.
+ * Validation of record keys and timestamps, and of the header that names the sender.
  */
 #include "api/data/record_validator.h"
 
@@ -12,6 +12,7 @@
 #include "record/builder.h"
 #include "record/codec.h"
 #include "text/later.h"
+#include "text/user_header.h"
 
 /** Returns why a record of a later topic is invalid, or NULL. */
 static const char *
@@ -35,14 +36,36 @@ fault_of_job(const struct record_policy *policy, const struct record *record, in
     return NULL;
 }
 
+/** Checks every occurrence of the header, because readers differ in which one they take. */
+static bool
+names_other_user(const struct record_policy *policy, const struct record *record)
+{
+    size_t bytes = strlen(policy->user);
+    struct record_header_cursor cursor = {0};
+    struct record_header header;
+
+    while (record_header_next(record, &cursor, &header) > 0) {
+        if (!user_header_matches(header.key, (size_t)header.key_bytes))
+            continue;
+        if (bytes == 0 || header.value_bytes != (int32_t)bytes ||
+            memcmp(header.value, policy->user, bytes) != 0)
+            return true;
+    }
+    return false;
+}
+
 /** Returns why a record is invalid, or NULL. A missing timestamp (-1) is never out of range. */
 static const char *
 fault_of(const struct record_policy *policy, const struct record *record, int *code)
 {
+    *code = BUS_ERR_INVALID_RECORD;
+    if (policy->checks_user && names_other_user(policy, record))
+        return "the header " USER_HEADER " does not name the user that sends the record: remove "
+               "that header from a record that you copy";
+
     if (policy->has_jobs)
         return fault_of_job(policy, record, code);
 
-    *code = BUS_ERR_INVALID_RECORD;
     if (policy->require_keys && record->key_bytes < 0)
         return "a compacted topic requires a key in every record";
 
@@ -86,15 +109,17 @@ record_validate(const struct bytes *batch, const struct batch_header *header,
     struct batch_iter it;
     struct buf scratch;
     size_t size = (size_t)batch->len;
+    struct batch_summary summary = {.prefix = USER_HEADER, .prefix_bytes = sizeof USER_HEADER - 1};
     found->fault_count = 0;
     found->tombstones = 0;
     buf_init(&scratch);
     int rc = batch_verify_produced(batch->data, size, header, &scratch, policy->decompressed_max,
-        policy->crc_verified ? BATCH_VERIFY_SKIP_CRC : 0, &found->max_timestamp);
+        policy->crc_verified ? BATCH_VERIFY_SKIP_CRC : 0, &summary);
+    found->max_timestamp = summary.max_timestamp;
 
-    /* For most topics the maximum timestamp suffices, so the records need no second pass. */
-    bool needs_scan = policy->require_keys || policy->oldest_ms != INT64_MIN ||
-                      found->max_timestamp > policy->newest_ms;
+    /* For most batches the summary suffices, so the records need no second pass. */
+    bool needs_scan = policy->require_keys || summary.has_prefix ||
+                      policy->oldest_ms != INT64_MIN || found->max_timestamp > policy->newest_ms;
     if (rc == 0 && needs_scan) {
         if (batch_codec(header) == CODEC_NONE)
             batch_iter_over(

@@ -5,6 +5,7 @@
 #ifndef API_DATA_RECORD_VALIDATOR_H
 #define API_DATA_RECORD_VALIDATOR_H
 
+#include <bus/reqrep.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -21,6 +22,9 @@ struct record_policy {
     /* For a later topic: the parent's limit for a batch, and the time for job_id_check(). */
     bool has_jobs;
     int64_t job_bytes_max, now_ms;
+    /* Whether USER_HEADER must have the value `user`. If that is empty, no value is valid. */
+    bool checks_user;
+    char user[BUS_USER_BYTES];
     bool crc_verified;       /* skip the CRC check, which has already passed */
     size_t decompressed_max; /* bytes */
 };

@@ -71,6 +71,14 @@ has_login(const struct api *api, struct session *session)
            strcmp(authorize_principal(api, session), "User:" ANONYMOUS) != 0;
 }
 
+const char *
+authorize_user_name(const struct api *api, struct session *session)
+{
+    if (session->listener_kind == API_LISTENER_TCP && !has_login(api, session))
+        return NULL;
+    return authorize_principal(api, session) + sizeof user_prefix - 1;
+}
+
 int
 authorize_check_login(const struct api *api, const struct session *session)
 {

@@ -52,6 +52,9 @@ struct topic_image;
  */
 const char *authorize_principal(const struct api *api, struct session *session);
 
+/** Returns the principal without "User:" (borrowed), or NULL for a TCP client without a login. */
+const char *authorize_user_name(const struct api *api, struct session *session);
+
 /** Returns the session's identity in the form used by the access.* settings. Borrows from it. */
 struct access_client authorize_credentials(const struct api *api, struct session *session);
 

@@ -188,6 +188,18 @@ def test_copied_headers(direction):
 
 
 @pytest.mark.parametrize("direction", ["--to", "--from"])
+def test_user_header(direction):
+    """{direction}: the name of a record's sender is not forwarded."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        source.busctl("produce", "-H", "bus_user=root", "-H", "a=b", "t", stdin="job\n")
+        link.forward(direction, "t")
+        expect(target, "t", ["job"])
+        assert [each["key"] for each in records(target, "t")[0]["headers"]] == ["a", "bus_origin"]
+
+
+@pytest.mark.parametrize("direction", ["--to", "--from"])
 def test_new_password(direction):
     """{direction}: a new password needs no restart."""
     with forwarding.link() as link:

@@ -708,18 +708,17 @@ test_skip_crc(void)
     struct raw raw;
     struct batch_header h;
     struct buf scratch;
-    int64_t max_timestamp;
+    struct batch_summary summary = {.prefix = ""};
     static const char record[] = "\x0c\0\0\0\1\1\0";
     raw_make(&raw, record, sizeof record - 1, 1, 0);
     raw.bytes[BATCH_AT_CRC] ^= 1;
     buf_init(&scratch);
     CU_ASSERT_EQUAL_FATAL(batch_header_read(raw.bytes, raw.n, &h), BATCH_OK);
 
-    CU_ASSERT_EQUAL(
-        batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES, 0, &max_timestamp),
+    CU_ASSERT_EQUAL(batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES, 0, &summary),
         -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES,
-                        BATCH_VERIFY_SKIP_CRC, &max_timestamp),
+                        BATCH_VERIFY_SKIP_CRC, &summary),
         0);
     buf_fini(&scratch);
 }

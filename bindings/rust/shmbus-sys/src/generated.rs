@@ -56,6 +56,7 @@ pub const BUS_LOAN_ALIGNMENT: c_int = 16;
 pub const BUS_JOB_ID_BYTES: c_int = 256;
 pub const BUS_EXEMPT_FROM_PROGRESS: bus_exemption = 1;
 pub const BUS_EXEMPT_FROM_EXIT: bus_exemption = 2;
+pub const BUS_USER_BYTES: c_int = 256;
 pub const BUS_ACL_CLUSTER_NAME: &[u8] = b"kafka-cluster\0";
 pub const BUS_ACL_KEEP_DEFAULTS: &[u8] = b"Users:keep-defaults\0";
 pub const BUS_SCRAM_SHA_256: bus_mechanism = 1;
