@@ -682,7 +682,6 @@ libbusd_a_SOURCES += \
 	busd/api/data/rejected_batches.c \
 	busd/api/data/rejected_batches.h \
 	busd/api/data/resolve_appends.c \
-	busd/api/data/retain_records.c \
 	busd/api/data/shm_attach.c
 
 libbusd_a_SOURCES += \
@@ -783,6 +782,7 @@ libbusd_a_SOURCES += \
 	busd/api/status/links.h \
 	busd/api/status/renewal.c \
 	busd/api/status/renewal.h \
+	busd/api/status/retain_records.c \
 	busd/api/status/viewer.h \
 	busd/api/txn/describe_producers.c \
 	busd/api/txn/describe_transactions.c \

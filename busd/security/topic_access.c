@@ -131,6 +131,36 @@ topic_access_names_user(const struct settings *topic, const char *name)
            settings_list_has(topic, TOPIC_ACCESS_READ, item);
 }
 
+bool
+topic_access_find_writer(const struct settings *topic, const struct access_client *client,
+    const struct user_resolver *resolver, char name[ACCESS_GROUP_BYTES])
+{
+    for (const char *list = settings_text(topic, TOPIC_ACCESS_WRITE); *list;) {
+        size_t n = strcspn(list, ",");
+        if (access_word_parse(list, n, name) == ACCESS_WORD_USER && is_user(client, name, resolver))
+            return true;
+        list += n + (list[n] == ',');
+    }
+    return false;
+}
+
+bool
+topic_access_has_several_senders(const struct settings *topic)
+{
+    int users = 0;
+    for (const char *list = settings_text(topic, TOPIC_ACCESS_WRITE); *list && users < 2;) {
+        char name[ACCESS_NAME_BYTES_MAX + 1], item[sizeof "group:" + ACCESS_NAME_BYTES_MAX];
+        size_t n = strcspn(list, ",");
+        enum access_word kind = access_word_parse(list, n, name);
+        snprintf(item, sizeof item, "%.*s", (int)n, list);
+
+        if (kind != ACCESS_WORD_SELF && !settings_list_has(topic, TOPIC_ACCESS_READ, item))
+            users += kind == ACCESS_WORD_USER ? 1 : 2;
+        list += n + (list[n] == ',');
+    }
+    return users >= 2;
+}
+
 void
 topic_access_for_each_group(
     const struct settings *topic, void (*visit)(void *context, const char *name), void *context)

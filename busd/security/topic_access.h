@@ -64,6 +64,19 @@ struct topic_access topic_access_get(const struct settings *topic,
 /** Returns true if an access.* setting of the topic has the item user:`name`. */
 bool topic_access_names_user(const struct settings *topic, const char *name);
 
+/**
+ * Finds the item user:NAME of access.write that matches the client, and gets its NAME, which may be
+ * a uid. Returns false if there is none.
+ */
+bool topic_access_find_writer(const struct settings *topic, const struct access_client *client,
+    const struct user_resolver *resolver, char name[ACCESS_GROUP_BYTES]);
+
+/**
+ * Returns true if access.write admits several users, or a group, that access.read does not list. In
+ * a service, those are the callers that are no servers.
+ */
+bool topic_access_has_several_senders(const struct settings *topic);
+
 /** Returns true if access.read is set on the topic itself, not inherited, and lists the client. */
 bool topic_access_lists_reader(const struct settings *topic, const struct access_client *client,
     const struct user_resolver *resolver);

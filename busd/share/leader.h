@@ -77,6 +77,19 @@ void share_leaders_list_jobs(struct share_leaders *leaders, struct peer_caller c
 bool share_may_be_outdated(const struct share_deps *deps, const struct share_key *key,
     const struct share_partition *stored);
 
+/** How far the servers of a service have got in one partition of its requests. */
+struct served_offsets {
+    int64_t finished;  /* all requests before this one are finished */
+    int64_t overtaken; /* likewise, except for running ones that a finished one has overtaken */
+};
+
+/**
+ * Gets the progress of the slowest share group that has servers for a partition, whose log begins
+ * at `start_offset`. Returns false if there is no such group.
+ */
+bool share_leaders_find_served(struct share_leaders *leaders, const struct uuid *topic_id,
+    int32_t partition, int64_t start_offset, struct served_offsets *served);
+
 /** Ends the reports of SHARE_PROBLEM_EXPIRED and SHARE_PROBLEM_DROPPED. */
 void share_leaders_acknowledge_losses(struct share_leaders *leaders);
 

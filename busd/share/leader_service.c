@@ -17,6 +17,7 @@
 #include "metadata/origin.h"
 #include "partition/log_cache.h"
 #include "share/leader_state.h"
+#include "share/page.h"
 #include "storage/log/log.h"
 #include "storage/log/retention_lease.h"
 
@@ -168,6 +169,55 @@ share_leader_describe_progress(const struct share_leader *l, struct share_descri
     response->delayed = l->state.counts[SHARE_DELAYED];
 }
 
+/* ---- the requests that no caller may retain ---------------------------------------------------
+ */
+
+static bool
+has_server(const struct share_leader *l)
+{
+    for (const struct share_handle *h = l->handles; h; h = h->next)
+        if (h->is_server)
+            return true;
+    return false;
+}
+
+/* Walks down from the first request that was never delivered. */
+static struct served_offsets
+measure_served(const struct share_partition *state, int64_t start_offset)
+{
+    struct served_offsets served = {state->next, state->next};
+    for (size_t i = state->range_count; i > 0 && state->ranges[i - 1].end > start_offset; i--) {
+        const struct share_range *range = &state->ranges[i - 1];
+        served.finished = range->first;
+        if (range->end == served.overtaken || range->state != SHARE_ACQUIRED)
+            served.overtaken = range->first;
+    }
+    return served;
+}
+
+bool
+share_leaders_find_served(struct share_leaders *leaders, const struct uuid *topic_id,
+    int32_t partition, int64_t start_offset, struct served_offsets *served)
+{
+    *served = (struct served_offsets){INT64_MAX, INT64_MAX};
+    for (struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
+        if (l->key.partition != partition || memcmp(&l->key.topic_id, topic_id, sizeof *topic_id))
+            continue;
+
+        /* A Kafka client does not say that it is a server, but the name of its group does. */
+        const struct topic_image *topic = image_find_topic_by_id(image_of(l), topic_id);
+        if (!has_server(l) && !(l->handles && topic && strcmp(l->key.group, topic->name) == 0))
+            continue;
+
+        /* The state of a share-partition that is not loaded is empty, and so releases nothing. */
+        share_page_absorb(l);
+        struct served_offsets own = measure_served(&l->state, start_offset);
+        served->finished = min_i64(served->finished, own.finished);
+        served->overtaken = min_i64(served->overtaken, own.overtaken);
+    }
+    return served->finished != INT64_MAX;
+}
+
 /* ---- without a quorum ------------------------------------------------------------------------ */
 
 static bool
@@ -190,15 +240,6 @@ is_local_service(const struct share_leader *l)
     /* The leader checks a client's rights on the topic and the group. But only the coordinator
      * limits the number of groups, and decides which topics may reach a dead-letter topic. */
     return strcmp(l->key.group, requests->name) == 0 && !share_leader_config(l).keeps_dead;
-}
-
-static bool
-has_server(const struct share_leader *l)
-{
-    for (const struct share_handle *h = l->handles; h; h = h->next)
-        if (h->is_server)
-            return true;
-    return false;
 }
 
 bool

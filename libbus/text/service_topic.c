@@ -4,7 +4,10 @@
 #include "text/service_topic.h"
 
 #include "base/err.h"
+#include "base/hash.h"
+#include "text/later.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -39,6 +42,35 @@ service_has_reply_topic(const char *default_topic, const char *topic)
     size_t length = strlen(default_topic);
     return strncmp(topic, default_topic, length) == 0 &&
            (topic[length] == '\0' || (topic[length] == '.' && has_legal_characters(topic)));
+}
+
+/** Returns true for the end of a name that makes its topic belong to another one. */
+static bool
+has_reserved_suffix(const char *name)
+{
+    const char *last = strrchr(name, '.');
+    return strstr(name, REPLIES_SUFFIX) || strcmp(last, ".dead") == 0 ||
+           strcmp(last, LATER_SUFFIX) == 0;
+}
+
+int
+service_get_private_topic(const char *service, const char *user, char topic[REPLY_TOPIC_BYTES_MAX])
+{
+    int length = snprintf(topic, REPLY_TOPIC_BYTES_MAX, "%s" REPLIES_SUFFIX ".%s", service, user);
+    if (length < REPLY_TOPIC_BYTES_MAX && has_legal_characters(topic) &&
+        !has_reserved_suffix(topic + strlen(service) + strlen(REPLIES_SUFFIX)))
+        return 0;
+
+    /* busd and busctl must compute the same name, in every release, so the key is fixed. */
+    uint64_t hash[2];
+    siphash128((const uint64_t[2]){0, 0}, user, strlen(user), hash);
+    length = snprintf(
+        topic, REPLY_TOPIC_BYTES_MAX, "%s" REPLIES_SUFFIX ".%016" PRIx64, service, hash[0]);
+    if (length < REPLY_TOPIC_BYTES_MAX)
+        return 0;
+    return err_set(BUS_ERR_INVALID_ARGUMENT,
+        "the name of the reply topic of user %.64s would be too long: shorten that of the service",
+        user);
 }
 
 void

@@ -22,6 +22,14 @@ int service_get_reply_topic(const char *service, char topic[REPLY_TOPIC_BYTES_MA
 /** Returns true if `topic` is a valid name that is `default_topic`, or that and ".NAME". */
 bool service_has_reply_topic(const char *default_topic, const char *topic);
 
+/**
+ * Gets the private reply topic of a user, which is SERVICE.replies.USER. If that name is invalid or
+ * has another meaning, a hash replaces USER. Returns 0, or INVALID_ARGUMENT if even that is too
+ * long.
+ */
+int service_get_private_topic(
+    const char *service, const char *user, char topic[REPLY_TOPIC_BYTES_MAX]);
+
 /** Stores the settings of a new topic for requests, or for replies. The strings are static. */
 void service_get_topic_settings(
     bool is_reply_topic, struct bus_setting settings[SERVICE_TOPIC_SETTINGS]);

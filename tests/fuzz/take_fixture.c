@@ -168,7 +168,16 @@ take_fixture_abort(const char *service, int count)
         &(struct add_partitions_to_txn_request){
             service, options.producer_id, options.producer_epoch, &topic, 1});
     MUST(added->topics->partitions->error_code == 0);
+
+    /* Only an older leader stores a transaction in a service, so the topic is none meanwhile. */
+    char replies[64];
+    snprintf(replies, sizeof replies, "%s.replies", service);
+    send_request(API_DELETE_TOPICS, 4,
+        &(struct delete_topics_request){.topic_names = &(const char *){replies},
+            .topic_names_count = 1,
+            .timeout_ms = WAIT_MS});
     produce(service, &options, count);
+    create_topic(replies);
 
     const struct end_txn_response *ended = send_request(API_END_TXN, 3,
         &(struct end_txn_request){.transactional_id = service,

@@ -225,6 +225,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/storage/test_recovery.c \
 	tests/unit/storage/test_repair.c \
 	tests/unit/storage/test_replica.c \
+	tests/unit/storage/test_retention_lease.c \
 	tests/unit/storage/test_segment_age.c \
 	tests/unit/storage/test_transactions.c \
 	tests/unit/storage/test_trash.c \

@@ -50,6 +50,21 @@ activity_find(const struct activity *activity, const struct usage_key *key)
     return usage;
 }
 
+int64_t
+activity_lowest_position(const struct api *api, const struct uuid *topic_id, int32_t partition)
+{
+    int64_t lowest = INT64_MAX;
+    for (const struct activity *a = api->activities; a; a = a->next) {
+        for (int32_t kind = USAGE_FETCH; kind <= USAGE_REPORTED; kind++) {
+            const struct usage_key key = {*topic_id, partition, kind};
+            const struct partition_usage *usage = activity_find(a, &key);
+            if (usage)
+                lowest = min_i64(lowest, usage->position);
+        }
+    }
+    return lowest == INT64_MAX ? -1 : lowest;
+}
+
 /**
  * Finds or creates the session's usage of a partition. Returns NULL if the client cannot use the
  * partition, or no more usages fit. `topic` may be NULL.

@@ -68,6 +68,13 @@ struct partition_usage *activity_find(const struct activity *activity, const str
 int64_t activity_current_lag(
     const struct api *api, const struct uuid *topic_id, int32_t partition, int64_t position);
 
+/**
+ * Returns the lowest position of this broker's clients in a partition. Returns -1 if it has no
+ * reader, or one whose position is unknown.
+ */
+int64_t activity_lowest_position(
+    const struct api *api, const struct uuid *topic_id, int32_t partition);
+
 /** Returns true if `a` is at the limit and `b` is not, or else if `a` is larger. */
 bool held_memory_is_worse(const struct held_memory *a, const struct held_memory *b);
 

@@ -2,6 +2,7 @@
  * The health checks of the share-partitions that this broker leads or coordinates.
  */
 #include "api/status/health_survey.h"
+#include "base/clock.h"
 #include "metadata/group_settings.h"
 #include "metadata/origin.h"
 #include "mover/movers.h"
@@ -9,6 +10,7 @@
 #include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "share/share.h"
+#include "storage/log/retention_lease.h"
 
 struct findings {
     struct survey *survey;
@@ -165,6 +167,42 @@ check_scheduled_jobs(struct survey *s)
         health_warning(CHECK_SCHEDULED_JOBS));
 }
 
+/** The context of add_blocking_user(). */
+struct lease_survey {
+    struct subjects subjects;
+    const char *topic;
+    int32_t partition;
+};
+
+static void
+add_blocking_user(void *context, const char *user)
+{
+    struct lease_survey *found = context;
+    subjects_add(&found->subjects, "%.100s in %.200s-%d", user, found->topic, found->partition);
+}
+
+static void
+check_leases(struct survey *s)
+{
+    struct lease_survey found = {0};
+    for (size_t i = 0; i < s->image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(s->image, i);
+        if (!origin_belongs_to_service(s->image, topic) || !viewer_sees_topic(&s->viewer, topic))
+            continue;
+
+        found.topic = topic->name;
+        for (found.partition = 0; found.partition < topic->partition_count; found.partition++) {
+            struct cached_log *log =
+                log_cache_find(s->api->deps.cache, topic->id.b, found.partition);
+            if (log)
+                log_each_blocking_user(log->log, clock_mono_ms(), add_blocking_user, &found);
+        }
+    }
+    survey_add_subjects(s, &found.subjects,
+        "callers that have held up a service for 10 s, by keeping one of its topics full",
+        health_warning(CHECK_SERVICE_HELD_UP));
+}
+
 void
 health_check_queues(struct survey *s)
 {
@@ -204,4 +242,5 @@ health_check_queues(struct survey *s)
     check_dead_letters(s);
     check_compaction(s);
     check_scheduled_jobs(s);
+    check_leases(s);
 }

@@ -649,7 +649,8 @@ txn_coordinator_serve_query(
 
     const struct txn_query_result response = {.coordinator_epoch = txn_route_of(c->deps, id).epoch,
         .is_orphan = rc == 0,
-        .history = rc == 0 ? find_history(c, request) : (struct bytes){0}};
+        .history = rc == 0 ? find_history(c, request) : (struct bytes){0},
+        .owner = e && rc > 0 ? e->owner : NULL};
     peer_call_respond(c->deps->calls, caller, rc < 0 ? rc : 0, &response);
 }
 

@@ -37,6 +37,7 @@ record_txn(struct txn_orphans *o, struct txn_partition partition, struct txn_pro
             .first_seen_ms = o->scan_ms,
             .last_seen_ms = o->scan_ms,
             .question = {.partition = partition, .producer = producer, .task = &o->task}};
+        txn->question.owner = txn->owner;
         HASH_ADD(hh, o->open, key, sizeof key, txn);
         if (!hash_added(&txn->hh))
             free(txn);

@@ -23,6 +23,7 @@ struct scanned_txn {
         int64_t first_offset; /* for pending offsets, a negative number that identifies them */
     } key;
     int64_t first_seen_ms, last_seen_ms; /* monotonic */
+    char owner[TXN_OWNER_BYTES];         /* a principal; empty until the coordinator has named it */
     bool is_querying;
     struct txn_question question;
     UT_hash_handle hh;

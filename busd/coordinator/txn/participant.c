@@ -33,6 +33,7 @@
 #include "storage/log/transactions.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -678,6 +679,10 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
                              : txn_check_image(p->deps);
     if (rc == PEER_CALL_PENDING)
         return TXN_WAIT;
+
+    const char *owner = rc == 0 && has_coordinator ? q->call.response.txn_query.owner : NULL;
+    if (owner && q->owner)
+        snprintf(q->owner, TXN_OWNER_BYTES, "%s", owner);
 
     if (rc == 0 && has_coordinator && !q->call.response.txn_query.is_orphan)
         rc = TXN_NOT_ORPHAN;

@@ -21,7 +21,10 @@ struct txn_admission {
     struct txn_position history_end; /* as the coordinator had it before the first batch */
 };
 
-enum { TXN_ADMISSIONS_KEPT = 1024 };
+enum {
+    TXN_ADMISSIONS_KEPT = 1024,
+    TXN_OWNER_BYTES = 100, /* a longer principal is truncated */
+};
 
 /** The owner sets the borrowed members, and zeroes the rest. */
 struct txn_participant {
@@ -44,6 +47,7 @@ struct txn_question {
     int flags;                              /* TXN_FLAG_ADD or TXN_FLAG_ABORT */
     const char *transactional_id, *account; /* borrowed; only for an admission */
     struct task *task;                      /* woken when the caller should call again */
+    char *owner; /* NULL, or TXN_OWNER_BYTES for the principal that a query may find */
 
     int64_t number; /* set by an admission of offsets; see pending_offsets.h */
     struct txn_question **list, *prev, *next;

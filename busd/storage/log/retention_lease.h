@@ -2,6 +2,9 @@
  * Retention leases. A memory topic that is bounded by its size deletes no record that a lease
  * covers; its writers wait instead. Leases are not stored, and other logs ignore them.
  *
+ * A lease can be renewed or replaced for ever, so the time for which the leases of each user keep
+ * the log full is counted. See docs/design/libbus.md.
+ *
  * Thread: any. Blocks: briefly.
  */
 #ifndef STORAGE_LOG_RETENTION_LEASE_H
@@ -18,8 +21,48 @@ struct retention_lease {
     int64_t end_ms; /* monotonic; 0 removes the lease */
 };
 
-/** Adds a lease, or replaces the one with its id. Returns 0, LIMIT_REACHED or NO_MEMORY. */
-int log_set_retention_lease(struct log *log, const struct retention_lease *lease);
+enum {
+    LEASE_BLOCK_MS_MAX = 10000,   /* for which the leases of one user may keep a log full */
+    LEASE_SUSPENSION_MS = 600000, /* for which they are ignored afterwards */
+    LEASE_CREDIT_MS = 1000,       /* see LEASE_LIMIT_TOTAL */
+};
+
+/** How LEASE_BLOCK_MS_MAX applies to a log. */
+enum lease_limit {
+    LEASE_LIMIT_NONE,   /* the log is full because its readers are slow */
+    LEASE_LIMIT_REPORT, /* that may be the cause, so the user is only reported */
+    LEASE_LIMIT_STALL,  /* the time starts again whenever the log deletes records */
+    LEASE_LIMIT_TOTAL,  /* such a deletion only takes LEASE_CREDIT_MS off it */
+};
+
+/**
+ * Adds a lease of `user`, or replaces the one with its id. Ignores it while the user is suspended.
+ * Returns 0, LIMIT_REACHED or NO_MEMORY.
+ */
+int log_set_retention_lease(
+    struct log *log, const struct retention_lease *lease, const char *user, int64_t now_ms);
+
+/**
+ * Charges the time since the last call to the users whose leases keep the log full, and suspends
+ * those that reach the limit. Call it before each change of a lease.
+ */
+void log_charge_leases(struct log *log, enum lease_limit limit, int64_t now_ms);
+
+/**
+ * Returns -1 unless leases keep the log from deleting records. Otherwise returns for how long they
+ * have done so, as of the last log_charge_leases().
+ */
+int64_t log_get_lease_delay_ms(struct log *log);
+
+/** Makes all current leases release the records before `offset`. */
+void log_advance_leases(struct log *log, int64_t offset);
+
+/**
+ * Calls `visit`, which must not call into the log, for each user that is suspended or is past the
+ * limit.
+ */
+void log_each_blocking_user(
+    struct log *log, int64_t now_ms, void (*visit)(void *context, const char *user), void *context);
 
 /** Returns true if the log can get no further segment until a lease advances or ends. */
 bool log_is_blocked_by_lease(struct log *log);

@@ -127,10 +127,41 @@ test_hidden_topic(void)
     api_fixture_fini(&f);
 }
 
+static void
+test_queue(void)
+{
+    char expected[100];
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, (const char *[]){"retention.queues=t", NULL});
+    int64_t id = begin_transaction("slow", 60000, "t");
+
+    /* No other producer is waiting yet. */
+    advance(20000);
+    expect_report(0, NULL);
+
+    struct batch_builder builder;
+    int64_t offset;
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
+    struct bytes job = api_fixture_batch(&builder, 1, f.wall_ms, 0);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 1, "t", job, &offset), 0);
+    builder_fini(&builder);
+
+    const char *user = f.clients[0].session.principal;
+    snprintf(expected, sizeof expected, "%.30s (slow, producer %" PRId64 ") in t-0", user, id);
+    expect_report(0, expected);
+    snprintf(expected, sizeof expected, "%.30s (producer %" PRId64 ") in t-0", user, id);
+    expect_report(1, expected);
+
+    advance(45000);
+    expect_report(0, NULL);
+    api_fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"reports no transaction that has the default time-out", test_default_timeout},
     {"reports an old transaction until it ends, and its id only to its owner", test_long_timeout},
     {"hides the transactions of a hidden topic", test_hidden_topic},
+    {"names the user whose transaction holds up the jobs of another producer", test_queue},
     {NULL, NULL},
 };
 
