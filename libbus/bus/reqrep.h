@@ -67,7 +67,8 @@ int bus_request(struct bus_requester *requester, const struct bus_message *reque
  * Fails with NO_RESPONDERS (no consumer reads the service), QUEUE_FULL (the service is busy, and
  * `buffer.memory` is full), or as bus_send_async() does. The request then never runs, and has no
  * result. Thread: owner. Blocks: after a second without replies, for a few calls to the brokers;
- * up to 200 ms before NO_RESPONDERS; and to attach, like bus_send_async().
+ * up to 200 ms before NO_RESPONDERS; and to attach, like bus_send_async(), which in a fail-over can
+ * take up to `timeout_ms`.
  *
  * If the request has `no_wait`, the call fails with WOULD_BLOCK instead, as bus_send_async() does,
  * and so do the functions that reply. It may then run while another thread is in
@@ -163,6 +164,17 @@ int bus_reply_error(
 
 /** The size of the longest name of a user, with its NUL. */
 #define BUS_USER_BYTES 256
+
+/**
+ * Stores in `user`, which has BUS_USER_BYTES, the user that has sent a valid or held request: the
+ * Unix user on the caller's host, or the login of a Kafka client. A user without a name is called
+ * by its uid. busd has verified the name, unless the caller has direct access to the service.
+ *
+ * Returns 1. Returns 0 and an empty name if the user is unknown: the caller's libbus or the
+ * partition's leader is older than 0.4.0, a Kafka client has not set the header bus_user, or the
+ * record has not come from the poll of a server. Thread: any. Blocks: no.
+ */
+int bus_request_user(const struct bus_record *request, char *user);
 
 /** The parts of a request's record that a reply needs. */
 struct bus_request_copy {

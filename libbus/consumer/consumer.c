@@ -571,7 +571,7 @@ filter_requests(struct bus_consumer *consumer, struct bus_record *records, int c
 {
     uint64_t handovers = count_handovers(consumer);
     int kept = 0;
-    for (const struct bus_record *record = records; record < records + count; record++) {
+    for (struct bus_record *record = records; record < records + count; record++) {
         enum request_action action = request_filter_check(consumer->filters, record, handovers);
         if (action == REQUEST_RUN) {
             records[kept++] = *record;

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "process/fork.h"
+#include "reader/decode.h"
 #include "worker/worker.h"
 
 #include <string.h>
@@ -251,5 +252,5 @@ bus_watch_handler(
 int32_t
 bus_record_deliveries(const struct bus_record *record)
 {
-    return (int32_t)record->private_bits;
+    return (int32_t)(record->private_bits & ~RECORD_USER_IS_CHECKED);
 }

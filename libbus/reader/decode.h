@@ -52,6 +52,12 @@ const uint8_t *reader_copy(
 /** Returns true if reader_read() may make progress at `now_ns`. */
 bool reader_ready(const struct partition_reader *reader, int64_t now_ns);
 
+/**
+ * A flag in a record's `private_bits`: the leader of its partition checks USER_HEADER. The other
+ * bits count the deliveries, and are 0 unless the consumer is a worker.
+ */
+#define RECORD_USER_IS_CHECKED (UINT32_C(1) << 31)
+
 /** Fills in a record for the application. */
 static inline void
 reader_export_record(

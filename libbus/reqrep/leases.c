@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "consumer/reader_array.h"
 #include "process/thread.h"
 #include "reader/partition_reader.h"
 #include "reqrep/replies.h"
@@ -22,11 +23,11 @@ enum {
 
 static int
 set_lease(const struct bus_requester *self, const char *topic, int32_t partition, int64_t offset,
-    struct leader_status *status)
+    struct leader_status *status, struct caller_status *caller)
 {
     const struct retain_records_request request = {
         .topic = topic, .partition = partition, .lease_id = self->lease_id, .offset = offset};
-    return service_call_leader(self->bus, &request, status);
+    return service_call_leader(self->bus, request, status, caller);
 }
 
 /*
@@ -41,10 +42,10 @@ update_progress(struct bus_requester *self, int64_t now_ns)
 {
     /* The assignment changes only under this lock. */
     MUST_HOLD(&self->lease_lock);
-    if (self->consumer->count == 0)
+    struct partition_reader *reader;
+    if (consumer_find_reader(self->consumer, self->reply_topic, self->reply_partition, &reader) < 0)
         return;
 
-    const struct partition_reader *reader = self->consumer->readers[0];
     int64_t position = reader_published_position(reader);
     if (position != self->progress.position || position >= self->reply_status.end_offset)
         self->progress.time_ns = now_ns;
@@ -59,10 +60,10 @@ update_progress(struct bus_requester *self, int64_t now_ns)
 /* Like set_lease(), but a requester that is stuck retains none of the existing records. */
 static int
 renew_lease(const struct bus_requester *self, const char *topic, int32_t partition, int64_t offset,
-    struct leader_status *status)
+    struct leader_status *status, struct caller_status *caller)
 {
     return set_lease(
-        self, topic, partition, self->progress.is_stuck ? RETAIN_FROM_END : offset, status);
+        self, topic, partition, self->progress.is_stuck ? RETAIN_FROM_END : offset, status, caller);
 }
 
 /*
@@ -177,7 +178,8 @@ renew_requests(struct bus_requester *self, int32_t index)
 
     /* This is read first, so that a step during the call is noticed like a later one. */
     int64_t own_offset_ms = read_clock_offset_ms();
-    int rc = renew_lease(self, self->service, index, offset, &status);
+    struct caller_status caller;
+    int rc = renew_lease(self, self->service, index, offset, &status, index == 0 ? &caller : NULL);
 
     pthread_mutex_lock(&self->lock);
     /* If the end has moved back, the known offsets are void, and any request may be lost. */
@@ -189,11 +191,18 @@ renew_requests(struct bus_requester *self, int32_t index)
     partition->status = status;
     if (rc == 0)
         follow_end(self, partition);
+    if (rc == 0 && index == 0)
+        self->caller = caller;
     /* Deadlines are measured by the clock of the leader of partition 0. */
     if (index == 0) {
         self->own_clock_offset_ms = own_offset_ms;
         self->clock_offset_ms = own_offset_ms + status.skew_ms;
     }
+
+    /* A private topic does not show that later requests have overtaken a slow one. The leader knows
+     * that, and deletes it in spite of the lease. Its reply may still arrive. */
+    if (!requester_sees_all_receipts(self))
+        partition->answered_offset = max_i64(partition->answered_offset, status.start_offset);
 
     /* The log has deleted requests in spite of the lease, which must have lapsed. Fail only those
      * that were already deleted at the previous renewal, so that a reply on its way has had time to
@@ -216,7 +225,8 @@ renew_replies(struct bus_requester *self)
     int64_t offset = self->reply_offset;
     self->finished_bytes = 0;
     pthread_mutex_unlock(&self->lock);
-    (void)renew_lease(self, self->reply_topic, self->reply_partition, offset, &self->reply_status);
+    (void)renew_lease(
+        self, self->reply_topic, self->reply_partition, offset, &self->reply_status, NULL);
     return self->reply_status.start_offset != start_offset;
 }
 
@@ -236,7 +246,7 @@ leases_acquire(struct bus_requester *self)
 {
     pthread_mutex_lock(&self->lease_lock);
     int rc = set_lease(
-        self, self->reply_topic, self->reply_partition, RETAIN_FROM_END, &self->reply_status);
+        self, self->reply_topic, self->reply_partition, RETAIN_FROM_END, &self->reply_status, NULL);
     int64_t end = rc == 0 ? self->reply_status.end_offset : RETAIN_FROM_END;
 
     pthread_mutex_lock(&self->poll_lock);
@@ -282,9 +292,10 @@ static void
 release_all(const struct bus_requester *self)
 {
     struct leader_status status;
-    int rc = set_lease(self, self->reply_topic, self->reply_partition, RETAIN_NOTHING, &status);
+    int rc =
+        set_lease(self, self->reply_topic, self->reply_partition, RETAIN_NOTHING, &status, NULL);
     for (int32_t i = 0; i < self->partition_count && rc == 0; i++)
-        rc = set_lease(self, self->service, i, RETAIN_NOTHING, &status);
+        rc = set_lease(self, self->service, i, RETAIN_NOTHING, &status, NULL);
 }
 
 /* Renews the leases, and ends them if the requester is idle. Returns like renew_requests(). */

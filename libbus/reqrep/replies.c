@@ -73,11 +73,18 @@ replies_follow_bus(struct bus_requester *self)
     requester_notify(self);
 }
 
+/* Returns false for the previous reply topic, on which the requester has no lease. */
+static bool
+is_current_topic(const struct bus_requester *self, const char *topic)
+{
+    return !self->reads_previous_topic || strcmp(topic, self->reply_topic) == 0;
+}
+
 void
 replies_on_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
 {
     struct bus_requester *self = context;
-    (void)topic, (void)partition;
+    (void)partition;
     pthread_mutex_lock(&self->lock);
 
     /* The log has lost its start or its end. */
@@ -89,7 +96,8 @@ replies_on_reset(void *context, const char *topic, int32_t partition, int64_t fr
         for (int32_t i = 0; i < self->partition_count; i++)
             self->partitions[i].has_skipped_replies = true;
 
-    self->reply_offset = to;
+    if (is_current_topic(self, topic))
+        self->reply_offset = to;
     pthread_mutex_unlock(&self->lock);
 }
 
@@ -120,8 +128,10 @@ take_reply(struct bus_requester *self, struct bus_record *record, struct bus_req
     apply_receipt(self, &envelope);
     struct pending *pending = in_flight_match(&self->table, &envelope);
 
+    if (is_current_topic(self, record->topic))
+        self->reply_offset = record->offset + 1;
+
     /* After much traffic, renew the leases early, so that writers need not wait for them. */
-    self->reply_offset = record->offset + 1;
     self->finished_bytes += OVERHEAD_BYTES + record->value_size + (pending ? pending->bytes : 0);
     if (self->finished_bytes >= LEASE_ADVANCE_BYTES && self->has_leases)
         pthread_cond_signal(&self->changed);

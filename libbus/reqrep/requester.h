@@ -12,6 +12,8 @@
 #include "reqrep/in_flight.h"
 #include "service/leader.h"
 
+#include <string.h>
+
 /** An end offset that the leader has reported. */
 struct seen_end {
     int64_t offset;
@@ -43,7 +45,9 @@ struct bus_requester {
     unsigned fork_depth; /* of the process that opened the handle */
     struct bus *bus;
     struct bus_producer *producer;
-    char service[REPLY_TOPIC_BYTES_MAX], reply_topic[REPLY_TOPIC_BYTES_MAX];
+    char service[REPLY_TOPIC_BYTES_MAX];
+    char default_topic[REPLY_TOPIC_BYTES_MAX]; /* of the replies: reply.topic, or the shared one */
+    bool has_configured_topic;                 /* reply.topic is set */
     int64_t lease_id;
     pthread_t thread;
     bool has_thread;
@@ -57,8 +61,12 @@ struct bus_requester {
     bool has_fd;
     _Atomic bool is_woken;
 
+    /* Only the application changes these, and holds all three locks for that. */
+    char reply_topic[REPLY_TOPIC_BYTES_MAX];
+    int32_t reply_partition;
+    bool reads_previous_topic; /* too, for the requests that were sent before it was replaced */
+
     pthread_mutex_t lease_lock; /* held during the calls to the leaders */
-    int32_t reply_partition;    /* only the application changes it */
     struct leader_status reply_status;
     /* See update_progress() in leases.c. */
     struct {
@@ -81,6 +89,7 @@ struct bus_requester {
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes the thread */
     struct in_flight table;
+    struct caller_status caller; /* from the leader of partition 0, at the last renewal */
     uint64_t bus_id; /* of the bus for which those requests are meant; see conn_bus_id() */
     struct request_partition *partitions; /* owned */
     int32_t partition_count;              /* constant once there have been leases */
@@ -96,6 +105,13 @@ struct bus_requester {
 
 /** The leases advance after this many finished bytes, which is the size of a default segment. */
 enum { LEASE_ADVANCE_BYTES = 1 << 20 };
+
+/** Returns true if the reply topic has the replies or the receipts of all requests. */
+static inline bool
+requester_sees_all_receipts(const struct bus_requester *self)
+{
+    return strcmp(self->reply_topic + strlen(self->service), REPLIES_SUFFIX) == 0;
+}
 
 /** Makes the descriptor, if there is one, readable by `due_ns`. `lock` held. */
 static inline void

@@ -8,6 +8,7 @@
 #include "record/batch_iter.h"
 #include "record/crc32c.h"
 #include "shm/channel.h"
+#include "text/user_header.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -29,6 +30,7 @@ static const struct {
     [ENVELOPE_ERROR] = KEY("bus_error"),
     [ENVELOPE_RECEIPT] = KEY("bus_receipt"),
     [ENVELOPE_PRIOR] = KEY("bus_prior"),
+    [ENVELOPE_USER] = KEY(USER_HEADER),
 };
 
 /* Returns the field that a header's key stands for, or -1. */

@@ -19,6 +19,7 @@ enum envelope_field {
     ENVELOPE_ERROR,
     ENVELOPE_RECEIPT, /* struct receipt */
     ENVELOPE_PRIOR,   /* 8 bytes, big-endian: the highest offset that the server had answered */
+    ENVELOPE_USER,    /* the caller; see text/user_header.h */
     ENVELOPE_FIELDS,
 };
 

@@ -11,10 +11,13 @@
  */
 #include "service/filter.h"
 
+#include "base/array.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/err_class.h"
 #include "base/math.h"
+#include "client/local_broker.h"
+#include "reader/decode.h"
 #include "reader/partition_reader.h"
 #include "service/answered.h"
 #include "service/leader.h"
@@ -38,6 +41,13 @@ enum receipts_state {
     RECEIPTS_AFTER_DELIVERY,
 };
 
+/** Whether the leader of one partition checks the users of requests. Outdated when zeroed. */
+struct user_check {
+    struct metadata_etag etag; /* from before the query, like `handovers` */
+    uint64_t handovers;
+    bool is_enforced;
+};
+
 struct request_filter {
     struct request_filter *next;
     const struct reader_context *context;
@@ -46,7 +56,9 @@ struct request_filter {
     enum receipts_state state;
     uint64_t handovers;
     bool has_loaded_in_poll, has_updated_in_poll;
-    bool may_lack_locks; /* on the requests of this poll, and receipts were missed */
+    bool may_lack_locks;            /* on the requests of this poll, and receipts were missed */
+    struct user_check *user_checks; /* owned; indexed by partition */
+    size_t user_check_count, user_check_capacity;
     int64_t skew_ms;
     int64_t measured_ms, warned_ms; /* by the wall clock, so that a step of it ends the interval */
     char service[];
@@ -87,6 +99,7 @@ request_filter_free(struct request_filter **list)
     for (struct request_filter *filter; (filter = *list); free(filter)) {
         *list = filter->next;
         answered_clear(&filter->answered);
+        free(filter->user_checks);
     }
 }
 
@@ -281,6 +294,51 @@ update_receipts(struct request_filter *filter, const struct bus_record *record, 
         reload_receipts(filter, record);
 }
 
+/* Returns true if the partition's leader has been queried, and cannot have been replaced since. */
+static bool
+knows_user_check(const struct request_filter *filter, int32_t partition, uint64_t handovers)
+{
+    if ((size_t)partition >= filter->user_check_count)
+        return false;
+
+    const struct bus *bus = filter->context->bus;
+    const struct user_check *check = &filter->user_checks[partition];
+    if (!conn_is_cluster(bus->conn))
+        return check->etag.conn_epoch == conn_epoch(bus->conn);
+    return check->handovers == handovers && local_broker_has_etag(bus, check->etag);
+}
+
+/*
+ * A broker before 0.4.0 stores any name in USER_HEADER, and may lead again after a fail-over or a
+ * downgrade. So each new leader is queried. Returns false if it does not respond: the request must
+ * then wait, because its server would deny a caller without a name.
+ */
+static bool
+update_user_check(struct request_filter *filter, int32_t partition, uint64_t handovers)
+{
+    if (knows_user_check(filter, partition, handovers))
+        return true;
+
+    if (!ARRAY_RESERVE(filter->user_checks, filter->user_check_capacity, (size_t)partition + 1))
+        return false;
+    while (filter->user_check_count <= (size_t)partition)
+        filter->user_checks[filter->user_check_count++] = (struct user_check){0};
+
+    struct bus *bus = filter->context->bus;
+    int64_t deadline_ns = bus_request_deadline_ns(bus);
+    struct metadata_etag etag = {conn_epoch(bus->conn), local_broker_metadata_index(bus)};
+    struct caller_status caller;
+    int rc = service_describe_caller(bus, filter->service, partition, deadline_ns, &caller);
+    if (err_is_in(rc, ERRS_TRANSIENT) || rc == -BUS_ERR_NO_MEMORY)
+        return false;
+
+    /* After any other error, the request runs without its user, and the next one queries again. */
+    filter->user_checks[partition] = (struct user_check){0};
+    if (rc == 0)
+        filter->user_checks[partition] = (struct user_check){etag, handovers, *caller.user != '\0'};
+    return true;
+}
+
 bool
 request_filter_may_block(
     struct request_filter *list, const struct bus_record *record, uint64_t handovers)
@@ -291,6 +349,10 @@ request_filter_may_block(
 
     struct envelope envelope;
     envelope_from_record(&envelope, record);
+    if (envelope.fields[ENVELOPE_USER].bytes &&
+        !knows_user_check(filter, record->partition, handovers))
+        return true;
+
     int64_t now_ms = clock_wall_coarse_ms();
     return needs_reload(filter, record, handovers) || needs_update(filter, record, now_ms) ||
            needs_skew(filter, &envelope.fields[ENVELOPE_DEADLINE], now_ms);
@@ -311,8 +373,7 @@ expect_reply(const struct request_filter *filter, const struct bus_record *recor
 }
 
 enum request_action
-request_filter_check(
-    struct request_filter *list, const struct bus_record *record, uint64_t handovers)
+request_filter_check(struct request_filter *list, struct bus_record *record, uint64_t handovers)
 {
     struct request_filter *filter = find_filter(list, record->topic);
     /* Only the topics of services have a filter. The records of any other are all returned. */
@@ -322,6 +383,11 @@ request_filter_check(
     envelope_from_record(&envelope, record);
     if (!envelope.fields[ENVELOPE_CORRELATION_ID].bytes)
         return REQUEST_RUN; /* the reply then reports that it is no request */
+
+    /* This may block, so it precedes the checks of the receipts and of the deadline. */
+    bool has_user = envelope.fields[ENVELOPE_USER].bytes != NULL;
+    if (has_user && !update_user_check(filter, record->partition, handovers))
+        return REQUEST_DEFER;
 
     /* Reading all receipts is costly, and all records of a poll arrive together, so it is done at
      * most once in a poll. */
@@ -367,5 +433,8 @@ request_filter_check(
             "%s-%d: running the request at offset %lld again, because no server has accepted it; "
             "it may have had a reply that later ones have overwritten",
             record->topic, record->partition, (long long)record->offset);
+
+    if (has_user && filter->user_checks[record->partition].is_enforced)
+        record->private_bits |= RECORD_USER_IS_CHECKED;
     return expect_reply(filter, record, &envelope) ? REQUEST_RUN : REQUEST_DEFER;
 }

@@ -41,10 +41,11 @@ enum request_action {
 /**
  * Decides on a record of any topic. `handovers` must change whenever the consumer may get the
  * requests of another server as first deliveries. Blocks: like request_filter_prepare(), and now
- * and then up to half a second for the leader's clock.
+ * and then up to half a second for a call to the leader. Sets RECORD_USER_IS_CHECKED in a request
+ * that may run, if that applies.
  */
 enum request_action request_filter_check(
-    struct request_filter *list, const struct bus_record *record, uint64_t handovers);
+    struct request_filter *list, struct bus_record *record, uint64_t handovers);
 
 /** Returns true if request_filter_check() may query busd if it is called now. Blocks: no. */
 bool request_filter_may_block(

@@ -8,6 +8,8 @@
 #include "base/math.h"
 #include "client/router.h"
 
+#include <stdio.h>
+
 enum { CLUSTER_CALL_MS = 1000 };
 
 static int16_t
@@ -17,14 +19,15 @@ retain_error(const void *response)
 }
 
 static int
-call_leader(struct bus *bus, const struct retain_records_request *request, unsigned flags,
-    int64_t deadline_ns, struct leader_status *status)
+call_leader(struct bus *bus, struct retain_records_request request, unsigned flags,
+    int64_t deadline_ns, struct leader_status *status, struct caller_status *caller)
 {
-    const struct routed_call call = {API_RETAIN_RECORDS, request, flags, retain_error};
+    request.describes_caller = caller != NULL;
+    const struct routed_call call = {API_RETAIN_RECORDS, &request, flags, retain_error};
     struct conn_response *response;
     int64_t sent_ms = clock_wall_ms();
     int rc =
-        router_call_leader(bus, request->topic, request->partition, &call, deadline_ns, &response);
+        router_call_leader(bus, request.topic, request.partition, &call, deadline_ns, &response);
     if (rc < 0)
         return rc;
 
@@ -36,19 +39,40 @@ call_leader(struct bus *bus, const struct retain_records_request *request, unsig
     int64_t own_ms = min_i64(max_i64(leader_ms, sent_ms), clock_wall_ms());
     if ((rc = conn_server_error(body->error_code, NULL)) == 0)
         *status = (struct leader_status){body->start_offset, body->end_offset, leader_ms - own_ms};
+
+    if (rc == 0 && caller) {
+        snprintf(caller->user, sizeof caller->user, "%s", body->user ? body->user : "");
+        snprintf(caller->reply_topic, sizeof caller->reply_topic, "%s",
+            body->reply_topic ? body->reply_topic : "");
+    }
     conn_response_free(&response);
     return rc;
 }
 
 int
-service_call_leader(
-    struct bus *bus, const struct retain_records_request *request, struct leader_status *status)
+service_call_leader(struct bus *bus, struct retain_records_request request,
+    struct leader_status *status, struct caller_status *caller)
 {
     int64_t wait_ms =
         router_uses_network(bus) ? router_wait_ms(bus, CLUSTER_CALL_MS) : SERVICE_CALL_MS;
     int64_t deadline_ns = clock_mono_ns() + wait_ms * NS_PER_MS;
 
-    return call_leader(bus, request, ROUTER_FOR_LEASE, deadline_ns, status);
+    return call_leader(bus, request, ROUTER_FOR_LEASE, deadline_ns, status, caller);
+}
+
+int
+service_describe_caller(struct bus *bus, const char *service, int32_t partition,
+    int64_t deadline_ns, struct caller_status *caller)
+{
+    const struct retain_records_request request = {
+        .topic = service, .partition = partition, .offset = RETAIN_NOTHING};
+    struct leader_status status;
+
+    /* A leader that hangs will be replaced, and the next call then reaches its successor. */
+    if (conn_is_cluster(bus->conn))
+        deadline_ns = min_i64(
+            deadline_ns, clock_mono_ns() + router_wait_ms(bus, CLUSTER_CALL_MS) * NS_PER_MS);
+    return call_leader(bus, request, 0, deadline_ns, &status, caller);
 }
 
 bool
@@ -64,7 +88,7 @@ service_is_host_down(struct bus *bus, const char *topic, int64_t deadline_ns)
     /* A host is fenced only after some seconds, and never without a quorum. */
     const struct retain_records_request request = {.topic = topic, .offset = RETAIN_NOTHING};
     struct leader_status status;
-    return err_is_in(call_leader(bus, &request, 0, deadline_ns, &status), ERRS_TRANSIENT);
+    return err_is_in(call_leader(bus, request, 0, deadline_ns, &status, NULL), ERRS_TRANSIENT);
 }
 
 void
@@ -72,6 +96,6 @@ service_measure_skew(struct bus *bus, const char *service, int64_t deadline_ns, 
 {
     const struct retain_records_request request = {.topic = service, .offset = RETAIN_NOTHING};
     struct leader_status status = {0};
-    if (call_leader(bus, &request, 0, deadline_ns, &status) == 0)
+    if (call_leader(bus, request, 0, deadline_ns, &status, NULL) == 0)
         *skew_ms = status.skew_ms;
 }

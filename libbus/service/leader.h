@@ -7,6 +7,9 @@
 
 #include "client/bus.h"
 #include "protocol/retain.h"
+#include "text/service_topic.h"
+
+#include <bus/reqrep.h>
 
 /** Local requests work without busd, so they wait only this long for a call to it. */
 enum { SERVICE_CALL_MS = 100 };
@@ -16,13 +19,27 @@ struct leader_status {
     int64_t skew_ms; /* how far the leader's clock is ahead, at least; 0 if the clocks may agree */
 };
 
+/** What a leader of the requests says about this client. A broker before 0.4.0 says nothing. */
+struct caller_status {
+    char user[BUS_USER_BYTES];               /* that it accepts in USER_HEADER, or "" */
+    char reply_topic[REPLY_TOPIC_BYTES_MAX]; /* the private topic of that user, or "" */
+};
+
 /**
- * Sends the request, and sets `status` on success. Fails as router_call_leader() does, or with the
- * leader's error. Thread: any. Blocks: up to SERVICE_CALL_MS for a single broker, and up to a
- * second in a cluster or through a forwarded socket, or router_wait_ms() on a slow link.
+ * Sends the request, and on success sets `status`, and `caller` unless that is NULL. Fails as
+ * router_call_leader() does, or with the leader's error. Thread: any. Blocks: up to SERVICE_CALL_MS
+ * for a single broker, and up to a second in a cluster or through a forwarded socket, or
+ * router_wait_ms() on a slow link.
  */
-int service_call_leader(
-    struct bus *bus, const struct retain_records_request *request, struct leader_status *status);
+int service_call_leader(struct bus *bus, struct retain_records_request request,
+    struct leader_status *status, struct caller_status *caller);
+
+/**
+ * Queries the leader of a partition of the requests. Fails like service_call_leader(). Thread: any.
+ * Blocks: until `deadline_ns`, but in a cluster no longer than that function.
+ */
+int service_describe_caller(struct bus *bus, const char *service, int32_t partition,
+    int64_t deadline_ns, struct caller_status *caller);
 
 /**
  * Returns true if partition 0 of a topic has its only replica on another host, which is fenced or

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/lock_check.h"
 #include "base/math.h"
+#include "reader/decode.h"
 #include "worker/partition.h"
 #include "worker/unread.h"
 
@@ -50,7 +51,7 @@ handlers_watch(struct handlers *handlers, const struct worker_context *context,
     MUST_HOLD(context->lock);
 
     uint64_t slot = record->reserved[RECORD_PARTITION_SLOT];
-    uint32_t deliveries = record->private_bits; /* 0 unless the consumer is a worker */
+    uint32_t deliveries = record->private_bits & ~RECORD_USER_IS_CHECKED;
     if (slot >= context->count || deliveries == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot watch the handler: the record is not a job of this worker");

@@ -5,6 +5,7 @@
 #include <dlfcn.h>
 #include <gtest/gtest.h>
 #include <poll.h>
+#include <pwd.h>
 #include <semaphore>
 #include <shmbus/shmbus.hpp>
 
@@ -952,6 +953,7 @@ TEST_F(Binding, RequestAndReply)
         server.run([](const Record &request) {
             if (request.value().is_null())
                 throw std::runtime_error("no value");
+            CHECK(request.user() == getpwuid(geteuid())->pw_name);
             return std::string(request.value().text()) + "!";
         });
     });
@@ -959,7 +961,7 @@ TEST_F(Binding, RequestAndReply)
     topic.send({}); // not a request
     Requester requester(bus, name);
     Record reply = requester.request({.value = "a"}, patience);
-    CHECK(reply.value().text() == "a!");
+    CHECK(reply.value().text() == "a!" && !reply.user());
     FAILS(REMOTE_ERROR, requester.request({}, patience));
     FAILS(WRONG_STATE, reply.value());
 

@@ -3,6 +3,8 @@
  */
 #include "native.h"
 
+#include <string.h>
+
 enum { TIMESTAMP_NOT_AVAILABLE = 0, TIMESTAMP_CREATE_TIME = 1 }; /* as in confluent-kafka */
 
 /* ---- held values ----------------------------------------------------------------------------- */
@@ -81,6 +83,7 @@ struct message {
     PyObject ob_base;
     PyObject *topic, *key, *value;
     PyObject *headers;      /* a tuple of pairs, or NULL */
+    PyObject *user;         /* of a request, or NULL */
     struct bus_record *job; /* owned: a copy for bus_ack(), or NULL */
     int partition;
     long long offset, timestamp_ms;
@@ -111,6 +114,23 @@ headers_new(const struct bus_record *record)
     return headers;
 }
 
+/* Returns false after an error. */
+static bool
+set_headers(struct message *self, const struct bus_record *record)
+{
+    if (record->header_count == 0)
+        return true;
+    if (!(self->headers = headers_new(record)))
+        return false;
+
+    /* Two names that are not UTF-8 must stay different, as they do in the module pwd. */
+    char user[BUS_USER_BYTES];
+    if (!bus_request_user(record, user))
+        return true;
+    self->user = PyUnicode_DecodeUTF8(user, (Py_ssize_t)strlen(user), "surrogateescape");
+    return self->user != NULL;
+}
+
 static PyObject *
 message_from_record(
     struct bus_consumer *consumer, const struct bus_record *record, PyObject *topic, bool zero_copy)
@@ -126,7 +146,7 @@ message_from_record(
     self->value = zero_copy && record->value ? view_new(consumer, record)
                                              : bytes_new(record->value, record->value_size);
     if (self->value && (self->key = bytes_new(record->key, record->key_size)) &&
-        (record->header_count == 0 || (self->headers = headers_new(record))))
+        set_headers(self, record))
         return &self->ob_base;
 
     Py_DECREF(&self->ob_base);
@@ -233,6 +253,7 @@ message_dealloc(struct message *self)
     Py_XDECREF(self->key);
     Py_XDECREF(self->value);
     Py_XDECREF(self->headers);
+    Py_XDECREF(self->user);
     free(self->job);
     object_free(self);
 }
@@ -278,6 +299,12 @@ static PyObject *
 message_headers(struct message *self, PyObject *Py_UNUSED(args))
 {
     return self->headers ? PySequence_List(self->headers) : new_reference(Py_None);
+}
+
+static PyObject *
+message_user(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return new_reference(self->user ? self->user : Py_None);
 }
 
 static PyObject *
@@ -354,6 +381,9 @@ static PyMethodDef methods[] = {
     GETTER(value, "Returns the value as bytes, or None for a tombstone.\n\n"
                   "From a consumer with zero_copy=True, it is a read-only memoryview."),
     GETTER(headers, "Returns a list of (str, bytes or None), or None if there are no headers."),
+    GETTER(user, "Returns the verified name of the user that has sent a request to a server.\n\n"
+                 "Returns None if busd cannot vouch for one, as for a caller of version 0.3.0, and "
+                 "for any other message or a copy; see bus_request_user(3)."),
     GETTER(error, "Returns None. It exists for confluent-kafka programs; errors are raised."),
     METHOD("_deliveries", message_deliveries, METH_NOARGS, NULL),
     METHOD("__reduce__", message_reduce, METH_NOARGS, "Copies the message for pickle."),

@@ -210,6 +210,10 @@ queue_job(struct run *run, const struct bus_record *record)
     out_object(json, NULL);
     out_text(json, "id", job->id);
     out_integer(json, "attempt", bus_record_deliveries(record));
+    if (run->worker->responder) {
+        char user[BUS_USER_BYTES];
+        out_text(json, "user", bus_request_user(record, user) ? user : NULL);
+    }
     bool has_fields = consume_put_fields(json, record);
     out_end(json);
     return has_fields ? coprocess_queue(&run->process) : err_no_memory();

@@ -247,6 +247,18 @@ public:
         return bus_record_deliveries(record_.operator->());
     }
 
+    /**
+     * Returns the verified name of the user that has sent a request to a server. Returns nothing if
+     * busd cannot vouch for one, and for any other record; see bus_request_user().
+     */
+    std::optional<std::string> user() const
+    {
+        char name[BUS_USER_BYTES];
+        if (!bus_request_user(record_.operator->(), name))
+            return std::nullopt;
+        return name;
+    }
+
     /** Returns a copy that stays valid. */
     OwnedRecord copy() const
     {

@@ -960,6 +960,7 @@ extern "C" {
     pub fn bus_responder_close(responder: *mut *mut bus_responder, timeout_ms: c_int) -> c_int;
     pub fn bus_reply(responder: *mut bus_responder, request: *const bus_record, reply: *const bus_message) -> c_int;
     pub fn bus_reply_error(responder: *mut bus_responder, request: *const bus_record, text: *const c_char) -> c_int;
+    pub fn bus_request_user(request: *const bus_record, user: *mut c_char) -> c_int;
     pub fn bus_reply_to(responder: *mut bus_responder, request: *const bus_request_copy, reply: *const bus_message, error: *const c_char) -> c_int;
     pub fn bus_user_set(bus: *mut bus, user: *const c_char, passwords: *const bus_password, count: usize) -> c_int;
     pub fn bus_user_remove(bus: *mut bus, user: *const c_char, mechanism: bus_mechanism) -> c_int;

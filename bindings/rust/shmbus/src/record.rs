@@ -108,6 +108,18 @@ impl Record {
         unsafe { sys::bus_record_deliveries(&self.0) }
     }
 
+    /// Returns the verified name of the user that has sent a request to a server. Returns `None` if
+    /// busd cannot vouch for one, if it is not UTF-8, and for any other record; see
+    /// `bus_request_user(3)`.
+    pub fn user(&self) -> Option<String> {
+        let mut name = [0u8; sys::BUS_USER_BYTES as usize];
+        // SAFETY: See `topic`. The buffer has the size that the call needs.
+        if unsafe { sys::bus_request_user(&self.0, name.as_mut_ptr().cast()) } == 0 {
+            return None;
+        }
+        String::from_utf8(name.split(|&byte| byte == 0).next()?.to_vec()).ok()
+    }
+
     /// Returns a copy that does not borrow the consumer. Fails if the headers are corrupt.
     pub fn copy(&self) -> Result<OwnedRecord> {
         let own = |header: Header<'_>| (header.key.to_vec(), header.value.map(<[u8]>::to_vec));

@@ -644,7 +644,12 @@ fn request_and_reply() -> Result<()> {
     let mut server = Server::new(&bus, name, &Config::new())?;
     let stopper = server.stopper();
     let thread = thread::spawn(move || {
-        let echo = |request: &Record| Ok(request.value().ok_or("no\0value")?.repeat(2));
+        let user = std::process::Command::new("id").arg("-un").output().unwrap().stdout;
+        let echo = |request: &Record| {
+            let value = request.value().ok_or("no\0value")?;
+            assert_eq!(request.user().map(|name| (name + "\n").into_bytes()), Some(user.clone()));
+            Ok(value.repeat(2))
+        };
         server.run(echo).map(|()| server)
     });
 
