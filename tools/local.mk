@@ -222,6 +222,8 @@ libbusctl_a_SOURCES += \
 	tools/busctl/apply/files.h \
 	tools/busctl/apply/parser.c \
 	tools/busctl/apply/parser.h \
+	tools/busctl/apply/private_replies.c \
+	tools/busctl/apply/private_replies.h \
 	tools/busctl/apply/reserve.c \
 	tools/busctl/apply/reserve.h \
 	tools/busctl/apply/role.c \

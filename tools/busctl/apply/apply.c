@@ -146,6 +146,7 @@ apply_section(
 static int
 apply_sections(struct apply_run *run, const struct definition_files *files, bool of_foreign_topics)
 {
+    run->files = files;
     for (size_t i = 0; i < files->count; i++) {
         const struct section_list *sections = &files->items[i].sections;
         run->path = files->items[i].path;

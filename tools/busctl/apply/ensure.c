@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "busctl/apply/correct.h"
+#include "busctl/apply/private_replies.h"
 #include "busctl/apply/reserve.h"
 #include "busctl/queue/queue.h"
 #include "text/dead_letter_topic.h"
@@ -464,6 +465,8 @@ ensure_all(
     /* In this order, a requester that finds the service also finds its reply topic. */
     if (rc == 0 && kind == KIND_SERVICE)
         rc = ensure_topic(run, replies, true);
+    if (rc == 0 && kind == KIND_SERVICE)
+        ensure_private_replies(run);
     if (rc == 0 && !run->has_lost_busd)
         rc = ensure_topic(run, topic, false);
     if (rc < 0 || run->has_lost_busd)

@@ -7,16 +7,19 @@
 #include "busctl/apply/definition.h"
 #include "busctl/cli/context.h"
 
+struct definition_files;
+
 struct apply_run {
     struct ctl *ctl;
     bool is_dry;        /* --dry-run */
     bool forces;        /* --force */
     bool only_compares; /* a dry run in which each difference is an error */
 
-    const char *path;                    /* of the current file; borrowed */
-    const struct definition *definition; /* the current one; borrowed */
-    const struct section *topic_section; /* of its foreign topic, or NULL; borrowed */
-    bool has_set_rights;                 /* for that, a topic was created or its lists changed */
+    const struct definition_files *files; /* all of this run; borrowed */
+    const char *path;                     /* of the current file; borrowed */
+    const struct definition *definition;  /* the current one; borrowed */
+    const struct section *topic_section;  /* of its foreign topic, or NULL; borrowed */
+    bool has_set_rights;                  /* for that, a topic was created or its lists changed */
 
     bool has_failed;    /* an error was reported, so the bus does not match the files */
     bool has_lost_busd; /* further requests would only wait for their timeouts */

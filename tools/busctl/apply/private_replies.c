@@ -1,0 +1,175 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Gives each listed caller of a service a reply topic of its own; see private_replies.h.
+ */
+#include "busctl/apply/private_replies.h"
+
+#include "base/err.h"
+#include "busctl/apply/correct.h"
+#include "busctl/apply/files.h"
+#include "busctl/apply/value.h"
+#include "text/service_topic.h"
+
+#include <bus/cluster.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+static const char user_prefix[] = "user:";
+
+/* ---- the users ------------------------------------------------------------------------------- */
+
+/** Copies the next item of a canonical access list, and advances past it. Returns false at its end.
+ */
+static bool
+next_item(const char **list, char item[VALUE_BYTES])
+{
+    size_t length = strcspn(*list, ",");
+    snprintf(item, VALUE_BYTES, "%.*s", (int)length, *list);
+    *list += length + ((*list)[length] == ',');
+    return length > 0;
+}
+
+static bool
+has_item(const char *list, const char *item)
+{
+    for (char each[VALUE_BYTES]; next_item(&list, each);)
+        if (strcmp(each, item) == 0)
+            return true;
+    return false;
+}
+
+static bool
+is_user(const char *item)
+{
+    return strncmp(item, user_prefix, strlen(user_prefix)) == 0;
+}
+
+/** Gets the role `direct` without the users that only call, because it includes reading. */
+static void
+get_direct_list(const struct definition *service, char result[VALUE_BYTES])
+{
+    const char *list = service->users[USERS_DIRECT];
+    size_t used = 0;
+    for (char item[VALUE_BYTES]; next_item(&list, item);) {
+        bool only_calls = has_item(service->users[USERS_SENDING], item) &&
+                          !has_item(service->users[USERS_RECEIVING], item);
+        if (!only_calls)
+            used +=
+                (size_t)snprintf(result + used, VALUE_BYTES - used, "%s%s", used ? "," : "", item);
+    }
+}
+
+/* ---- the topics ------------------------------------------------------------------------------ */
+
+static bool
+has_section(const struct definition_files *files, const char *name)
+{
+    for (size_t i = 0; i < files->count; i++)
+        for (size_t j = 0; j < files->items[i].sections.count; j++)
+            if (strcmp(files->items[i].sections.items[j].name, name) == 0)
+                return true;
+    return false;
+}
+
+/**
+ * Creates a topic like the shared one, but with the lists of the current definition. An operator
+ * may have enlarged that one by a command, and its callers must still get their replies.
+ */
+static int
+create_like(const struct apply_run *run, const char *name, const struct found_topic *shared)
+{
+    struct bus_setting_state state;
+    size_t known = 0;
+    while (bus_settings_get(shared->settings, known, &state) == 0)
+        known++;
+    struct bus_setting *settings = calloc(ACCESS_LISTS + known, sizeof *settings);
+    if (!settings)
+        return err_no_memory();
+
+    size_t count = definition_get_access(run->definition, true, settings);
+    for (size_t i = 0; bus_settings_get(shared->settings, i, &state) == 0; i++)
+        if (!state.is_default && strncmp(state.name, "access.", strlen("access.")) != 0)
+            settings[count++] = (struct bus_setting){state.name, state.value};
+
+    const struct bus_topic_options options = {.partitions = shared->partitions,
+        .replication_factor = shared->replicas,
+        .settings = settings,
+        .setting_count = count};
+    int rc = run->is_dry ? bus_validate_topic(run->ctl->bus, name, &options)
+                         : bus_topic_create(run->ctl->bus, name, &options);
+    free(settings);
+    return rc;
+}
+
+/**
+ * A section with a mistake creates no other topic, but does admit its new callers. They would read
+ * the replies to the others, so an existing service gets its private topics even then.
+ */
+static int
+create_topic(struct apply_run *run, const char *name)
+{
+    char shared_name[REPLY_TOPIC_BYTES_MAX];
+    struct found_topic shared = {0};
+    int rc = service_get_reply_topic(run->definition->section->name, shared_name);
+    if (rc == 0)
+        rc = found_topic_fetch(run->ctl->bus, shared_name, &shared);
+
+    bool has_shared = shared.settings != NULL;
+    if (rc == 0 && has_shared)
+        rc = create_like(run, name, &shared);
+    bus_settings_free(&shared.settings);
+
+    /* A dry run has only validated the shared topic of a new service. */
+    bool would_have_shared = run->is_dry && run->definition->mistake_count == 0;
+    if (rc >= 0 && (has_shared || would_have_shared))
+        apply_report_change(run, name, "created");
+    return rc;
+}
+
+static int
+ensure_topic_of(struct apply_run *run, const char *caller)
+{
+    const struct definition *service = run->definition;
+    char name[REPLY_TOPIC_BYTES_MAX];
+    int rc = service_get_private_topic(service->section->name, caller + strlen(user_prefix), name);
+    if (rc < 0 || has_section(run->files, name))
+        return rc;
+
+    /* The topic is the reply topic of a definition in which this user is the only reader. */
+    char readers[sizeof "self," + VALUE_BYTES], direct[VALUE_BYTES];
+    snprintf(readers, sizeof readers, "self,%s", caller);
+    get_direct_list(service, direct);
+    struct definition own = *service;
+    own.users[USERS_BOTH] = readers;
+    own.users[USERS_DIRECT] = direct;
+
+    struct found_topic topic;
+    rc = found_topic_fetch(run->ctl->bus, name, &topic);
+    run->definition = &own;
+    if (rc == 0 && topic.settings)
+        correct_topic(run, &topic, true);
+    else if (rc == 0)
+        rc = create_topic(run, name);
+    run->definition = service;
+
+    bus_settings_free(&topic.settings);
+    return rc;
+}
+
+void
+ensure_private_replies(struct apply_run *run)
+{
+    const struct definition *service = run->definition;
+    char item[VALUE_BYTES];
+
+    /* Every list has the item self, which is no caller. */
+    int callers = -1;
+    for (const char *list = service->users[USERS_SENDING]; next_item(&list, item);)
+        callers++;
+    if (callers < 2)
+        return;
+
+    for (const char *list = service->users[USERS_SENDING]; next_item(&list, item);)
+        if (is_user(item) && !has_item(service->users[USERS_DIRECT], item) && !run->has_lost_busd)
+            apply_report_error(run, service->section->line, ensure_topic_of(run, item));
+}

@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The private reply topics of a service that has several callers. busd decides which requesters use
+ * them, so one that is no longer needed can stay; see busd/api/status/retain_records.c.
+ */
+#ifndef BUSCTL_APPLY_PRIVATE_REPLIES_H
+#define BUSCTL_APPLY_PRIVATE_REPLIES_H
+
+#include "busctl/apply/run.h"
+
+/**
+ * Creates or corrects the private topics of the current definition, which is a service. Reports
+ * each change and each error. Blocks: for busd.
+ */
+void ensure_private_replies(struct apply_run *run);
+
+#endif
