@@ -2,6 +2,7 @@
 # Tests of the bindings and the examples. They run the compilers themselves, as an application does.
 
 BINDING_TESTS = \
+	tests/bindings/callers.py \
 	tests/bindings/cpp.py \
 	tests/bindings/dashboard.py \
 	tests/bindings/ends.py \

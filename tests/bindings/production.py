@@ -21,6 +21,7 @@ GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012, "shmbu
 MEMBERS = {"trusted": ["shmbus-direct"], "admin": ["shmbus-admin", "shmbus-direct"]}
 MEMBERS["monitor"] = ["shmbus-monitor"]
 STRANGERS = "stranger", "trusted"
+UIDS["kiosk"] = 61020  # it is a listed caller, and hostile
 
 OTHER_KINDS = """
 [topic open]
@@ -201,6 +202,38 @@ def test_monitor(host):
 
     for topic in "readings", "door.replies", "open":
         harness.expect_failure(host.busctl("monitor", f"consume -e {topic}"), 1, "not authorized")
+
+
+HOSTILE_TRANSACTION = """import shmbus
+producer = shmbus.Producer({"transactional.id": "kiosk", "transaction.timeout.ms": 900000})
+producer.init_transactions()
+producer.begin_transaction()
+producer.produce("door", "status")
+producer.flush()
+producer.commit_transaction()
+"""
+
+
+def test_hostile_caller(host):
+    """A listed caller can neither act as another, nor overhear it, nor stop its calls."""
+    assert host.expect_quiet("kiosk", host.tool, "request", "door", "status") == "the door works\n"
+    for line, message in (
+        ("request door open", "only the panel may"),
+        ("produce -H bus_user=panel door", "header bus_user"),
+        ("consume -e door", "not authorized"),
+        ("consume -e door.replies.panel", "not authorized"),
+        ("request -X reply.topic=door.replies.panel door status", "not authorized"),
+        ("produce door.replies.panel", "not authorized"),
+        ("topic alter door.replies.panel -c access.read=*", "not authorized"),
+        ("topic delete --yes door.replies.panel", "not authorized"),
+        ("reply door -- echo forged", "not authorized"),
+    ):
+        harness.expect_failure(host.busctl("kiosk", line), 1, message)
+    assert "without a transaction" in host.run("kiosk", PYTHON, "-c", HOSTILE_TRANSACTION).stderr
+
+    assert host.expect_quiet("panel", host.tool, "request", "door", "open") == "the door is open\n"
+    for topic in "door.replies", "door.replies.kiosk":
+        assert "door is" not in host.expect_quiet("kiosk", host.tool, "consume", "-e", topic)
 
 
 def test_other_kinds(host):

@@ -52,6 +52,10 @@ as_stranger() {
     runuser -u stranger -- timeout 60 "$@"
 }
 
+as_kiosk() {
+    runuser -u kiosk -G shmbus -- timeout 60 shmbusctl "$@"
+}
+
 # expect_denied ARGUMENT…: shmbusctl fails for the stranger, and points to the definitions.
 expect_denied() {
     local output
@@ -121,6 +125,12 @@ first_boot() {
     expect_closed
     expect_denied produce missing
     expect_denied request missing open
+
+    echo "== a listed caller can neither pose as the panel, nor read its replies"
+    [ "$(as_kiosk request door status)" = 'the door works' ]
+    [[ $(as_kiosk consume -e door.replies.panel 2>&1) == *'not authorized'* ]]
+    [[ $(as_kiosk produce -H bus_user=panel door 2>&1 <<<open) == *'header bus_user'* ]]
+    [[ $(as_kiosk consume -e door.replies) != *'the door is'* ]]
 
     echo "== a reload grants a right, and revokes it"
     cp "$definitions/door.conf" /tmp/door.conf

@@ -283,6 +283,56 @@ def test_old_grant_is_closed(old_bus):
     expect_closed()
 
 
+# The old server copies the headers of each request to its reply, with the name of the caller.
+SERVE_USER = """exec('''
+def serve():
+    with shmbus.Responder("who") as responder, shmbus.Queue("who") as queue:
+        for job in queue:
+            request = job.message
+            user = request.user() if hasattr(request, "user") else "old"
+            responder.reply(request, str(user), headers=request.headers())
+threading.Thread(target=serve, daemon=True).start()
+''')""".replace(
+    "\n", "\\n"
+)
+
+
+def wait_for_reply(program, expected):
+    """Calls the service who until its reply has this value and topic."""
+    call = "(reply := who.request('', timeout=60)).value().decode(), reply.topic()"
+    harness.until(
+        lambda: program.evaluate(call) == str(expected), expected, detail=program.process.tail
+    )
+
+
+@pytest.mark.parametrize("server", ["old", "new"])
+def test_callers(bus, server):
+    """Old and new callers share the {server} server, and only a new busd vouches for a user."""
+    bus.start()
+    definition = bus.directory / "who.conf"
+    definition.write_text(
+        f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER},user:{STRANGER}"
+    )
+    bus.busctl("apply", definition)
+    Interpreter(bus, server, SERVER).evaluate(SERVE_USER)
+
+    new, old = Interpreter(bus, "new", CALLER), Interpreter(bus, "old", STRANGER)
+    for program in new, old:
+        program.evaluate("(who := shmbus.Requester('who'))")
+    known, unknown = (CALLER, "None") if server == "new" else ("old", "old")
+    wait_for_reply(new, (known, f"who.replies.{CALLER}"))
+    wait_for_reply(old, (unknown, "who.replies"))
+
+    switch(bus, OLD_BUSD)
+    wait_for_reply(new, (unknown, "who.replies"))
+    forge = "who.request('', headers={'bus_user': 'root'}, timeout=60).value().decode()"
+    assert old.evaluate(forge) == unknown
+
+    switch(bus, NEW_BUSD)
+    wait_for_reply(new, (known, f"who.replies.{CALLER}"))
+    assert old.evaluate(forge).startswith("INVALID_RECORD")
+
+
 # ---- new programs with the old busd ----
 
 

@@ -1,0 +1,473 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A service with callers of several users: its server knows them, their replies are private, and
+none can stop the others. tests/upgrade/upgrade.py has the mixtures with an older release."""
+
+import contextlib
+import fcntl
+import itertools
+import json
+import os
+import pwd
+import re
+import shutil
+import struct
+import threading
+
+import cluster
+import harness
+import kafka_wire
+import pytest
+import toolchain
+
+PYTHON = "/usr/bin/python3"  # any user can run this one
+SERVER, WEB, KIOSK = "daemon", "www-data", "nobody"  # every Debian has them
+NAMELESS = "61234"
+RETAIN_RECORDS = 1026
+BOTH = f"user:{WEB}, user:{KIOSK}"
+
+pytestmark = [
+    pytest.mark.root,
+    toolchain.UNSANITIZED,
+    toolchain.NEEDS_PYTHON,
+    pytest.mark.needs("python3", found=os.path.exists(PYTHON)),
+]
+
+# A request is "SIZE FILE". The server waits while that file is locked, and pads the user to SIZE.
+SERVE = """
+def handle(request):
+    size, path = request.value().split()[:2]
+    if path != b"-":
+        print("waiting", flush=True)
+        with open(path) as file:
+            fcntl.flock(file, fcntl.LOCK_SH)
+    return str(request.user()).ljust(int(size))
+
+with shmbus.Server(NAME, CONFIG) as server:
+    print("serving", flush=True)
+    server.run(handle, concurrency=CONCURRENCY)
+"""
+SERVE_AS_CONSUMER = """
+with shmbus.Responder(NAME) as responder, shmbus.Consumer({"group.id": "plain"}) as consumer:
+    consumer.assign([shmbus.TopicPartition(NAME, 0, shmbus.OFFSET_BEGINNING)])
+    print("serving", flush=True)
+    for request in consumer:
+        responder.reply(request, str(request.user()))
+"""
+CALL = """
+with shmbus.Requester(NAME) as service:
+    for _ in range({count}):
+        reply = service.request("{size} -".ljust({padding}), timeout=TIMEOUT)
+print(reply.value().decode().strip(), reply.topic().removeprefix(NAME))
+"""
+
+numbers = itertools.count()
+
+
+def uid_of(user):
+    return int(user) if user.isdigit() else pwd.getpwnam(user).pw_uid
+
+
+class Service:
+    def __init__(self, bus):
+        self.bus, self.name, self.processes = bus, f"service{next(numbers)}", []
+
+    def define(self, callers, more=""):
+        """Applies the definition, and returns the topics that this has created."""
+        path = self.bus.directory / f"{self.name}.conf"
+        path.write_text(f"[service {self.name}]\nservers=user:{SERVER}\ncallers={callers}\n{more}")
+        planned = self.bus.busctl("apply", "--dry-run", path).stdout
+        assert self.bus.busctl("apply", path).stdout == planned
+        created = re.findall(r"topic (\S+): created", planned)
+        assert self.bus.busctl("apply", path).stdout == ""
+        return [name.removeprefix(self.name) for name in created]
+
+    def options(self, user, host=None):
+        host = host or self.bus
+        home = host.directory / "home"
+        if not home.exists():
+            shutil.copytree(harness.BUILD / "bindings/python/shmbus", home / "shmbus")
+            shutil.copy(toolchain.LIBRARY / "libbus.so.0", home)
+            host.run("chmod", "-R", "a+rX", home).check_returncode()
+            host.directory.chmod(0o755)
+
+        def become():
+            os.setgroups([])
+            os.setgid(uid_of(user))
+            os.setuid(uid_of(user))
+
+        variables = {"PYTHONPATH": home, "LD_LIBRARY_PATH": home, "BUS_SOCKET": host.socket}
+        return {"env": host.environment(extra=variables), "preexec": become}
+
+    def spawn(self, user, code, host=None):
+        start = f"import fcntl, shmbus\nNAME, TIMEOUT = {self.name!r}, {harness.TIMEOUT_S}\n"
+        command = [PYTHON, "-u", "-c", start + code]
+        self.processes.append(self.bus.spawn(command, user, **self.options(user, host)))
+        return self.processes[-1]
+
+    def run(self, user, code, host=None):
+        process = self.spawn(user, code, host)
+        assert process.wait(2 * harness.TIMEOUT_S) == 0, process.tail()
+        return process.out().strip()
+
+    def serve(self, code=SERVE, concurrency=2, config=None, host=None):
+        server = self.spawn(SERVER, f"CONCURRENCY, CONFIG = {concurrency}, {config}\n{code}", host)
+        server.wait_for_line("serving")
+        return server
+
+    def call(self, user, count=1, size=0, padding=0, host=None):
+        """Returns the user that the server has seen, and the end of the name of the reply topic."""
+        return self.run(user, CALL.format(count=count, size=size, padding=padding), host)
+
+    def busctl(self, user, *arguments, stdin=None):
+        command = self.bus.program("busctl"), *arguments
+        return self.bus.run(*command, stdin=stdin, **self.options(user))
+
+    def close_gate(self):
+        """Returns a file for which a request can make its server wait, until it is closed."""
+        gate = (self.bus.directory / f"{self.name}.gate").open("w")
+        os.fchmod(gate.fileno(), 0o644)
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        return gate
+
+    @contextlib.contextmanager
+    def hostile_lease(self, *suffixes):
+        """KIOSK retains all records of these topics, with a new lease each time."""
+        with harness.as_user(uid_of(KIOSK)):
+            client = kafka_wire.Client(str(self.bus.socket))
+        ids, has_ended = itertools.count(1), threading.Event()
+
+        def retain():
+            for topic in ((self.name + suffix).encode() for suffix in suffixes):
+                body = bytes([0, len(topic) + 1]) + topic + struct.pack(">iqqb", 0, next(ids), 0, 0)
+                assert client.request(RETAIN_RECORDS, 0, body).raw[-27:-25] == b"\0\0"
+
+        def renew():
+            while not has_ended.wait(0.1):
+                retain()
+
+        retain()
+        thread = threading.Thread(target=renew)
+        thread.start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+            thread.join()
+            client.close()
+
+
+@pytest.fixture(scope="module")
+def bus():
+    with harness.Bus(settings={"socket.mode": "0666", "listeners": "127.0.0.1:0"}) as single:
+        single.start()
+        yield single
+
+
+@pytest.fixture
+def service(bus):
+    created = Service(bus)
+    yield created
+    for process in created.processes:
+        process.kill()
+
+
+# ---- the user of a request ---------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("config", [{}, {"direct": "never"}])
+def test_user(service, config):
+    """A server with the settings {config} gets each caller's user, whatever that claims."""
+    service.define("*")
+    service.serve(config=config)
+    for user in WEB, NAMELESS, "root":
+        assert service.call(user) == f"{user} .replies"
+
+    claim = "print(shmbus.Requester(NAME).request('0 -', headers={'bus_user': 'root'}).value())"
+    assert service.run(KIOSK, claim) == f"b'{KIOSK}'"
+
+    # The header proves nothing to a program that has not checked the leader.
+    read = "c = shmbus.Consumer(); c.assign([shmbus.TopicPartition(NAME, 0, 0)]); m = c.poll(60)\n"
+    assert service.run(SERVER, read + "print(m.user(), m.headers()[-1][1])") == f"None b'{WEB}'"
+
+
+def test_user_in_lines(service):
+    """reply --lines passes the user, or null for a request without the header."""
+    service.define("*")
+    command = [service.bus.program("busctl"), "reply", "--lines", "--concurrency", 2, service.name]
+    server = service.bus.spawn([*command, "--", "cat"], "reply", **service.options(SERVER))
+    service.processes.append(server)
+    server.wait_for_line("serving")
+
+    service.spawn(WEB, "shmbus.Requester(NAME).request('a', timeout=TIMEOUT)")
+    server.wait_for_line('"value":"a"')
+    service.busctl(WEB, "produce", "-H", "kafka_correlationId=1", service.name, stdin="b\n")
+    server.wait_for_line('"value":"b"')
+    assert [json.loads(line)["user"] for line in server.lines()] == [WEB, None]
+
+
+def test_forged_user(service):
+    """busd rejects each form of a header with another name, and says which header it is."""
+    service.define("*")
+    forge = """
+def send(topic, value, config={}, **options):
+    with shmbus.Producer(config) as producer:
+        headers = [("bus_user", each) for each in value]
+        if options:
+            producer.schedule(topic, "x", headers=headers, **options)
+        else:
+            producer.send(topic, "x" * 1000, headers=headers)
+        producer.flush()
+
+send(NAME, ["nobody"])
+send(NAME + "-jobs", ["nobody"], delay=3600)
+for arguments, options in (
+    *(((NAME, value), {}) for value in (["root"], ["nobod"], ["nobody2"], [""], [None])),
+    ((NAME, ["root", "nobody"]), {}),
+    ((NAME, ["nobody", "root"]), {}),
+    ((NAME, ["root"], {"compression.type": "zstd"}), {}),
+    ((NAME + "-jobs", ["root"]), {"delay": 3600}),
+):
+    try:
+        send(*arguments, **options)
+        raise AssertionError(arguments)
+    except shmbus.Error as error:
+        assert error.name == "INVALID_RECORD" and "header bus_user" in str(error), error
+"""
+    service.bus.busctl("queue", "create", f"{service.name}-jobs")
+    service.run(KIOSK, forge)
+    assert service.bus.partitions(service.name)[0]["end_offset"] == 1
+
+    # A server of 0.3.0 may copy the header of a request to its reply.
+    echo = "produce", "-H", f"bus_user={WEB}", f"{service.name}.replies"
+    assert service.busctl(SERVER, *echo, stdin="reply\n").returncode == 0
+
+
+@pytest.mark.needs("kcat")
+def test_anonymous_user(service):
+    """A Kafka client without a login cannot name any user."""
+    service.define("*")
+    kcat = "kcat", "-P", "-b", "%s:%d" % service.bus.kafka()[0], "-t", service.name
+    for user in "ANONYMOUS", "root", "":
+        assert service.bus.run(*kcat, "-H", f"bus_user={user}", stdin="x\n").returncode != 0
+    assert service.bus.run(*kcat, "-H", "bus_users=root", stdin="x\n").returncode == 0
+
+
+def test_copies(service):
+    """The commands that copy records drop the header, which direct access would let through."""
+    bus, name = service.bus, service.name
+    bus.busctl("queue", "create", name)
+    bus.busctl("topic", "create", f"{name}-json")
+    service.busctl(WEB, "produce", "-H", f"bus_user={WEB}", "-H", "a=b", name, stdin="job\n")
+    line = bus.busctl("consume", "-e", "-J", name).stdout
+    assert "bus_user" in line
+
+    bus.busctl("produce", "-J", f"{name}-json", stdin=line)
+    bus.busctl("replay", name, "--into", f"{name}-replay", "--create", "-s", "max")
+    service.run("root", "with shmbus.Queue(NAME) as queue: next(iter(queue)).reject('no')")
+    bus.busctl("consume", "-c", 1, f"{name}.dead")
+    bus.busctl("queue", "retry", name)
+
+    for topic in f"{name}-json", f"{name}-replay", name:
+        keys = [header["key"] for header in bus.json("consume", "-e", topic)[-1]["headers"]]
+        assert [key for key in keys if key != "bus_retry"] == ["a"], topic
+
+
+def test_cluster():
+    """The user and the private topic are the same on every host."""
+    with cluster.Cluster(3, settings={"socket.mode": "0666"}) as brokers:
+        first, second, _ = brokers
+        service = Service(first)
+        service.define(BOTH)
+        service.serve(host=second)
+        for host in brokers:
+            assert service.call(WEB, host=host) == f"{WEB} .replies.{WEB}"
+        assert len(first.partitions(f"{service.name}.replies.{WEB}")[0]["replicas"]) == 3
+
+
+# ---- private replies ---------------------------------------------------------------------------
+
+
+def test_private_replies(service):
+    """Each listed caller has a topic that no other can read, even one with direct access."""
+    callers = f"{BOTH}, user:0, user:{NAMELESS}, group:{uid_of('games')}"
+    private = [f".replies.{user}" for user in ("0", KIOSK, WEB)]
+    assert service.define(callers, f"direct = user:{NAMELESS}") == [".replies", *private]
+    service.serve()
+
+    for user, topic in zip(("root", KIOSK, WEB), private):
+        assert service.call(user) == f"{user} {topic}"
+    for user in KIOSK, NAMELESS, "games":
+        denied = service.busctl(user, "consume", "-e", f"{service.name}.replies.{WEB}")
+        harness.expect_failure(denied, 1, "not authorized")
+    assert service.busctl(KIOSK, "consume", "-e", f"{service.name}.replies").stdout.split() == []
+
+    for user in NAMELESS, "games":
+        assert service.call(user) == f"{user} .replies"
+
+    service.define(f"user:{WEB}, user:0")
+    denied = service.busctl(KIOSK, "consume", "-e", f"{service.name}.replies.{KIOSK}")
+    harness.expect_failure(denied, 1, "not authorized")
+
+
+def test_running_caller_follows(service):
+    """A caller that always has requests in flight changes its reply topic, and loses no reply."""
+    assert service.define(f"user:{WEB}") == [".replies"]
+    service.serve()
+    caller = service.spawn(
+        WEB,
+        """
+with shmbus.Requester(NAME) as service:
+    futures, topics = [], [None]
+    while len(topics) < 4:
+        futures.append(service.submit("0 -", timeout=TIMEOUT))
+        if len(futures) == 20 and (topic := futures.pop(0).result().topic()) != topics[-1]:
+            topics.append(topic)
+            print("now", topic)
+            # The next change waits for a moment without requests.
+            assert all(future.result() for future in futures)
+            futures.clear()
+""",
+    )
+    caller.wait_for_line("now")
+    service.define(BOTH)
+    caller.wait_for_line(f"now .*{WEB}")
+    service.define(f"user:{WEB}")
+    assert caller.wait() == 0 and caller.lines()[-1] == f"now {service.name}.replies", caller.tail()
+
+
+def test_private_topic_is_like_shared(service):
+    """A new private topic has the size that a command has given the shared one."""
+    service.define(f"user:{WEB}")
+    service.bus.busctl("topic", "alter", f"{service.name}.replies", "-c", "memory.bytes=16m")
+    service.define(BOTH)
+    service.serve()
+    assert service.call(WEB, size=2 << 20) == f"{WEB} .replies.{WEB}"
+
+
+def test_private_topic_is_corrected(service):
+    """apply closes a private topic again, unless that has a section of its own."""
+    private = f"{service.name}.replies.{WEB}"
+    service.define(BOTH)
+    service.bus.busctl("topic", "alter", private, "-c", "access.read=*")
+    service.define(BOTH)
+    harness.expect_failure(service.busctl(KIOSK, "consume", "-e", private), 1, "not authorized")
+
+    service.define(BOTH, f"[topic {private}]\nwriters = user:{SERVER}\nreaders = {BOTH}")
+    assert service.busctl(KIOSK, "consume", "-e", private).returncode == 0
+
+
+def test_mistake(service):
+    """A mistake creates no service, but admits no further caller without private topics."""
+    path = service.bus.directory / "mistake.conf"
+    path.write_text(f"[service {service.name}]\nservers=user:{SERVER}\ncallers={BOTH}\ntypo=1")
+    assert "created" not in service.bus.busctl("apply", path, check=False).stdout
+
+    service.define(f"user:{WEB}")
+    assert f"{WEB}: created" in service.bus.busctl("apply", path, check=False).stdout
+
+
+def test_unusual_names(service):
+    """A user whose name does not suit a topic gets a private one too."""
+    names = "anna@example.org", "dead", "later", "replies", "a.replies.b", "john.doe"
+    _, *created = service.define(",".join(f"user:{name}" for name in names))
+    created.remove(".replies.john.doe")
+    assert len({name for name in created if re.fullmatch(r"\.replies\.\w{16}", name)}) == 5
+
+
+def test_unlisted_user_keeps_shared_topic(service):
+    """A topic with the name of a user that is not listed does not divert that user's replies."""
+    service.define("*")
+    service.bus.busctl("topic", "create", f"{service.name}.replies.{WEB}")
+    service.serve()
+    assert service.call(WEB) == f"{WEB} .replies"
+
+
+# ---- one caller cannot stop another ------------------------------------------------------------
+
+TRANSACT = """
+producer = shmbus.Producer({"transactional.id": NAME})
+producer.init_transactions()
+producer.begin_transaction()
+try:
+    producer.produce(NAME, "x")
+    producer.flush()
+    producer.commit_transaction()
+except shmbus.Error as error:
+    print(error)
+"""
+
+
+@pytest.mark.parametrize("more", ["", "storage.type = disk"])
+def test_transaction(service, more):
+    """A service rejects a request in a transaction: {more}"""
+    service.define(BOTH, more)
+    assert "without a transaction" in service.run(KIOSK, TRANSACT)
+    assert service.bus.partitions(service.name)[0]["end_offset"] == 0
+
+
+def test_transaction_in_plain_topics(service):
+    """Plain topics with the names of a service accept transactions until a server reads them."""
+    service.bus.busctl("topic", "create", service.name, f"{service.name}.replies")
+    assert service.run(KIOSK, TRANSACT) == ""
+
+    service.serve()
+    service.call(WEB)
+    assert "without a transaction" in service.run(KIOSK, TRANSACT)
+
+
+@pytest.mark.parametrize("kind", ["worker", "consumer"])
+def test_lease_on_requests(service, kind):
+    """A lease keeps no request that a {kind} is done with."""
+    service.define(BOTH)
+    service.serve(SERVE if kind == "worker" else SERVE_AS_CONSUMER)
+    with service.hostile_lease(""):
+        assert service.call(WEB, count=14, padding=500000).startswith(WEB)
+    assert service.bus.partitions(service.name)[0]["start_offset"] > 0
+
+
+def test_slow_server(service):
+    """The requests for a slow server are all kept, and no caller is blamed for the full topic."""
+    service.define(BOTH)
+    server, gate = service.serve(concurrency=1), service.close_gate()
+    burst = f"""
+with shmbus.Requester(NAME) as service:
+    futures = [service.submit("0 {gate.name}".ljust(500000), timeout=None) for _ in range(20)]
+    assert all(future.result() for future in futures)
+"""
+    caller = service.spawn(WEB, burst)
+    server.wait_for_line("waiting")
+
+    # The other service shows that the time limit of leases on replies has passed.
+    other = Service(service.bus)
+    other.processes = service.processes
+    other.define(BOTH)
+    other.serve()
+    with other.hostile_lease(".replies", f".replies.{KIOSK}"):
+        flood = (
+            "r = shmbus.Requester(NAME)\nfor _ in range(14): r.request('500000 -', timeout=None)"
+        )
+        other.run(KIOSK, flood)
+    assert service.bus.partitions(service.name)[0]["start_offset"] == 0
+    assert f"User:{KIOSK} in {other.name}.replies.{KIOSK}-0" in service.bus.problem(
+        "service_held_up"
+    )
+    assert WEB not in service.bus.problem("service_held_up")
+
+    gate.close()
+    assert caller.wait() == 0, caller.tail()
+
+    service.bus.wait_problem("service_held_up", text=KIOSK)
+    service.bus.busctl("topic", "delete", "--yes", f"{other.name}.replies.{KIOSK}")
+    service.bus.wait_problem("service_held_up", present=False)
+
+
+def test_slow_request(service):
+    """The long request of a caller with a private topic neither stops the others, nor fails."""
+    service.define(BOTH)
+    server, gate = service.serve(), service.close_gate()
+    slow = service.spawn(KIOSK, f"shmbus.Requester(NAME).request('0 {gate.name}', timeout=None)")
+    server.wait_for_line("waiting")
+
+    service.call(WEB, count=30, padding=500000)
+    gate.close()
+    assert slow.wait() == 0, slow.tail()
