@@ -146,12 +146,14 @@ writer_track_send(struct partition_writer *writer)
     return flush_track_send(writer);
 }
 
-/** Returns true if only a flush would show the program that this message has failed. */
+/**
+ * Returns true if the sender of a message continues without its result. A delivery callback changes
+ * nothing, because it may only print the error, or run after the next commit.
+ */
 static inline bool
-message_is_unchecked(const struct bus_producer *producer, const struct bus_message *message)
+message_is_unchecked(const struct bus_message *message)
 {
-    bool has_report = producer->delivered && (message->opaque || !producer->callback_needs_opaque);
-    return !(message->flags & BUS_MESSAGE_SENDER_WAITS) && (!has_report || message->defers_flush);
+    return !(message->flags & BUS_MESSAGE_SENDER_WAITS);
 }
 
 /** Moves the sticky partition on after a batch, so that records without a key go elsewhere. */

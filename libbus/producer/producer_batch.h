@@ -82,7 +82,7 @@ struct producer_batch {
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
     bool defers_flush;              /* busd may acknowledge it before its flush */
-    bool is_unchecked;              /* neither a sender nor a callback would see a record fail */
+    bool is_unchecked;              /* the sender of a record does not wait for its result */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool reports_failure;           /* is empty, and stands for records with `defers_flush` */
     bool is_in_doubt;               /* may already be in the log; only busd knows */

@@ -180,7 +180,7 @@ queue_in_doubt(struct partition_writer *writer, const struct bus_message *messag
     producer_batch_set_bytes(batch, bytes, plain.size);
     batch->records = 1;
     batch->has_null_key = !message->key;
-    batch->is_unchecked = !waiter && message_is_unchecked(writer->topic->producer, message);
+    batch->is_unchecked = !waiter && message_is_unchecked(message);
     batch->timestamp_ms = writer->header.ts;
     batch->waiter = waiter;
 

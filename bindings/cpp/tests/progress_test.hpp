@@ -95,6 +95,18 @@ TEST_F(Binding, AnExceptionAfterTheResultCommitsNothing)
     CHECK(Consumer(bus, {{"group.id", name}}).committed(name, 0).value_or(0) == 0);
 }
 
+// exit() does this to a static consumer.
+TEST_F(Binding, AConsumerThatIsDestroyedBeforeItsResultCommitsNothing)
+{
+    send_three();
+    std::optional<Consumer> consumer = reader({{"group.id", name}});
+    Records records = consumer->poll();
+    std::ranges::for_each(records, is_b);
+
+    consumer.reset();
+    CHECK(Consumer(bus, {{"group.id", name}}).committed(name, 0).value_or(0) == 0);
+}
+
 TEST_F(Binding, AnExceptionAfterATransactionRepeatsNothing)
 {
     send_three();

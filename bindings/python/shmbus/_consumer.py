@@ -53,6 +53,7 @@ from ._client import (
     to_tuples,
 )
 from ._errors import NotFoundError, QueueFullError
+from ._exits import may_interrupt_work
 from ._native import Error, Message
 from ._reopen import RELEASE_TIMEOUT, Client
 
@@ -122,9 +123,10 @@ class Consumer(Client):
 
     The consumer cannot see what a program does with the result of poll() or consume(). Those
     messages count as handled at the next poll and at close(), unless the consumer is closed during
-    an exception, or the task that awaited them was cancelled or has failed. To be safe, set
-    `enable.auto.commit` to false, and call commit() after handling them. The same holds for
-    messages that are passed to other threads or tasks; a Queue suits that better.
+    an exception, by a signal handler or by atexit, or the task that awaited them was cancelled or
+    has failed. To be safe, set `enable.auto.commit` to false, and call commit() after handling
+    them. The same holds for messages that are passed to other threads or tasks; a Queue suits that
+    better.
 
     Calls from several threads take turns; a thread that waits for records lets the others in.
     Callbacks run on the thread that polls, unsubscribes or closes, and their exceptions propagate
@@ -153,6 +155,7 @@ class Consumer(Client):
         self._worker = Worker(lingers=True)
         self._poll_error: BaseException | None = None  # of the worker, for the next coroutine
         self._reader: asyncio.Task[Any] | None = None  # has the messages of the last poll_async()
+        self._outer_error = sys.exc_info()[1]  # whose `except` clause has opened the consumer
         self._register(settings)
 
     def _close_for_test_broker(self) -> None:
@@ -660,7 +663,10 @@ class Consumer(Client):
     def _abandon_if_unfinished(self) -> None:
         """Keeps a close from committing messages whose handling may have failed or still runs."""
         # An exception is visible here if the program closes in `finally` or in `except`.
-        is_unfinished = sys.exc_info()[0] is not None
+        error = sys.exc_info()[1]
+        is_unfinished = (
+            error is not None and error is not self._outer_error
+        ) or may_interrupt_work()
         if (reader := self._reader) and not reader.done():
             is_unfinished |= _current_task() not in (None, reader)
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import functools
 import signal
+import sys
+import threading
 import traceback
 from types import CodeType, FrameType
 from typing import Any
@@ -46,6 +48,21 @@ class ExitFilter:
             frame.f_code in handlers or _has_signal_arguments(frame)
             for frame, _ in traceback.walk_tb(error.__traceback__)
         )
+
+
+def may_interrupt_work() -> bool:
+    """Returns whether the caller runs in a signal handler or at the exit, as atexit's functions do.
+
+    Such code runs wherever the program was, and sees no exception that has ended it.
+    """
+    main = threading.main_thread()
+    if threading.get_ident() != main.ident:
+        return False
+    if not main.is_alive():
+        return True
+
+    handlers = _signal_handlers()
+    return any(frame.f_code in handlers for frame, _ in traceback.walk_stack(sys._getframe()))
 
 
 def _with_causes(error: BaseException) -> list[BaseException]:

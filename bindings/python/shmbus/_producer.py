@@ -244,10 +244,9 @@ class Producer(ReopeningClient):
         raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of
         bus_send_async(3).
         """
-        # Opening a topic waits for busd. In partitions(), Ctrl-C can end that wait. A stale
-        # producer has no topics, so this one test also leads to _ensure_open().
+        # A stale producer has no topics, so this one test also leads to _ensure_open().
         if not self._native.has_topic(topic):
-            self.partitions(topic)
+            self._open_topic(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
 
@@ -291,7 +290,7 @@ class Producer(ReopeningClient):
 
         try:
             if not self._native.has_topic(topic):
-                self.partitions(topic)
+                self._open_topic(topic)
         except Error as error:
             error.accepted = 0
             raise
@@ -325,7 +324,7 @@ class Producer(ReopeningClient):
         After REQUEST_TIMED_OUT or KeyboardInterrupt, the record may or may not be in the log.
         """
         if not self._native.has_topic(topic):
-            self.partitions(topic)
+            self._open_topic(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
 
@@ -418,7 +417,7 @@ class Producer(ReopeningClient):
         commit sends like any other value.
         """
         if not self._native.has_topic(topic):
-            self.partitions(topic)
+            self._open_topic(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
 
@@ -806,6 +805,13 @@ class Producer(ReopeningClient):
         self._ensure_open()
         self._native.check_usable()
         return interruptible(self._native.partitions, topic)
+
+    def _open_topic(self, topic: str) -> None:
+        """Opens the topic of a record. That waits for busd, in a way that Ctrl-C can end."""
+        self._ensure_open()
+        check_bus = bus_check(self._connection)
+        self.partitions(topic)
+        check_bus()
 
     def close_topic(self, topic: str) -> None:
         """Releases a topic's descriptors and mappings once its records have been delivered."""

@@ -2,6 +2,7 @@
 """Tests what closing commits, and what it reports when the last commit or answer fails."""
 
 import asyncio
+import signal
 
 from support import TIMEOUT, BusTest, shmbus
 
@@ -145,4 +146,34 @@ class UnfinishedTest(BusTest):
                 raise KeyError(consumer.poll(TIMEOUT))
             finally:
                 consumer.close()
+        self.assertEqual(self.next_value(), b"a")
+
+    def test_a_consumer_within_an_except_clause_repeats_nothing(self):
+        try:
+            raise KeyError
+        except KeyError:
+            with self.member() as consumer:
+                consumer.poll(TIMEOUT)
+        self.assertEqual(self.next_value(), b"b")
+
+    def test_a_close_in_a_signal_handler(self):
+        consumer = self.member()
+        previous = signal.signal(signal.SIGUSR1, lambda *_: consumer.close())
+        self.addCleanup(signal.signal, signal.SIGUSR1, previous)
+
+        consumer.poll(TIMEOUT)
+        signal.raise_signal(signal.SIGUSR1)
+        self.assertTrue(consumer.closed)
+        self.assertEqual(self.next_value(), b"a")
+
+    def test_a_close_at_the_exit(self):
+        code = """
+            import atexit, sys
+            consumer = shmbus.Consumer({"group.id": topic, "auto.offset.reset": "earliest"})
+            atexit.register(consumer.close)
+            consumer.subscribe([topic])
+            assert consumer.poll()
+            sys.exit()
+        """
+        self.run_program(*self.script(code))
         self.assertEqual(self.next_value(), b"a")

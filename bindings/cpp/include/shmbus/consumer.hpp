@@ -173,7 +173,7 @@ struct ConsumerState : Resource {
     ~ConsumerState() override
     {
         Call call;
-        progress.leave_scope();
+        progress.leave_scope_of_consumer();
         if (raw)
             close(bus->implicit_timeout());
     }

@@ -50,7 +50,8 @@ public:
         handled_by_index_ = 0;
         is_size_fixed_ = false;
         is_in_body_ = false;
-        has_thrown_ = false;
+        has_failed_ = false;
+        is_in_scope_ = true;
         is_marked_handled_ = false;
         outer_exceptions_ = std::uncaught_exceptions();
     }
@@ -115,7 +116,7 @@ public:
     void finish() noexcept
     {
         step_ = 2 * fix_size();
-        has_thrown_ = false;
+        has_failed_ = false;
     }
 
     // The program declares all records handled, whatever follows.
@@ -134,11 +135,20 @@ public:
         indexed_.raise_to(index + 1);
     }
 
-    // The result or its consumer goes out of scope.
+    // The result goes out of scope.
     void leave_scope() noexcept
     {
-        if (!is_marked_handled_ && std::uncaught_exceptions() > outer_exceptions_)
-            has_thrown_ = true;
+        is_in_scope_ = false;
+        check_exception();
+    }
+
+    // The consumer goes out of scope. If the result has not, the program is still working on it:
+    // exit() destroys a static consumer without unwinding the stack.
+    void leave_scope_of_consumer() noexcept
+    {
+        if (is_in_scope_ && !is_marked_handled_)
+            has_failed_ = true;
+        check_exception();
     }
 
     // A copy of the result goes out of scope. The program may catch the exception of a function to
@@ -146,7 +156,7 @@ public:
     void leave_scope_of_copy() noexcept
     {
         if (step_ == 0)
-            leave_scope();
+            check_exception();
     }
 
     // Returns the number of records from which the program has moved on.
@@ -170,16 +180,16 @@ public:
     std::size_t handled_at_poll() const noexcept
     {
         // An exception after a complete loop is from work on the whole result, such as its write.
-        if (has_thrown_ && step_ == 2 * size_)
+        if (has_failed_ && step_ == 2 * size_)
             return 0;
-        return step_ > 0 || has_thrown_ ? handled() : reached();
+        return step_ > 0 || has_failed_ ? handled() : reached();
     }
 
     // Returns the number of records that the close commits. A loop may only have collected its
     // records for work that an exception has then prevented, so none of them is certain.
     std::size_t handled_at_close() const noexcept
     {
-        return has_thrown_ ? 0 : handled();
+        return has_failed_ ? 0 : handled();
     }
 
     // Returns the number of records that a commit by the program covers.
@@ -193,6 +203,12 @@ public:
     }
 
 private:
+    void check_exception() noexcept
+    {
+        if (!is_marked_handled_ && std::uncaught_exceptions() > outer_exceptions_)
+            has_failed_ = true;
+    }
+
     const std::atomic<bool> &is_stopped_;
     Relaxed<std::size_t> size_;    // of the result; stop() may lower it
     Relaxed<std::size_t> step_;    // 2i + 1 at record i, 2i + 2 after it; 0 without an iteration
@@ -201,7 +217,8 @@ private:
     Relaxed<int> outer_exceptions_; // in flight at the poll
     Relaxed<bool> is_size_fixed_;
     Relaxed<bool> is_in_body_;
-    Relaxed<bool> has_thrown_; // an exception has left the scope of the result or its consumer
+    Relaxed<bool> is_in_scope_; // the result that the poll returned still exists
+    Relaxed<bool> has_failed_;  // an exception or exit() has ended the work on the result
     Relaxed<bool> is_marked_handled_;
 };
 

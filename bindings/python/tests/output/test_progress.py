@@ -155,8 +155,8 @@ class CommitTest(FaultyTopicsTest):
         self.assertEqual(self.committed(), 0)
 
     def test_other_failures_repeat_nothing(self):
-        """Those are a rejection for good, a failure that a send() or a callback has got, and one
-        while no record was uncommitted."""
+        """Those are a rejection for good, a failure that a send() has got, and one while no
+        record was uncommitted."""
         member, producer = self.member(MANUAL), self.broker_producer()
         producer.produce(self.failing_topic(), "before the input")
         self.assertRaises(shmbus.Error, producer.flush)
@@ -168,14 +168,20 @@ class CommitTest(FaultyTopicsTest):
         with self.raises("INVALID_TIMESTAMP"):
             producer.flush()
 
-        errors = []
         self.assertRaises(shmbus.Error, producer.send, self.failing_topic(), "awaited")
-        producer.produce(self.failing_topic(), "x", on_delivery=lambda e, _: errors.append(e))
-        self.assertEqual((producer.flush(), len(errors)), (0, 1))
-        self.assertIsInstance(errors[0], shmbus.Error)
 
         member.commit()
         self.assertEqual(self.committed(), 1)
+
+    def test_a_failure_that_a_callback_gets_repeats_the_work(self):
+        member, producer = self.member(MANUAL), self.broker_producer()
+        self.fill(b"a")
+        self.read(member, 1)
+
+        producer.produce(self.failing_topic(), "x", on_delivery=lambda *_: None)
+        with self.raises("OUTPUT_LOST"):
+            member.commit()
+        self.assertEqual(member.poll(TIMEOUT).value(), b"a")
 
 
 class ReportTest(FaultyTopicsTest):
