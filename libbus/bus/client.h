@@ -114,6 +114,16 @@ void bus_close(struct bus **bus);
 /** Returns true if the handle is currently connected to busd. Thread: any. Blocks: no. */
 bool bus_connected(const struct bus *bus);
 
+/**
+ * Waits until the handle is connected to busd. Other calls wait by themselves; this one is for a
+ * language binding that must wait in short steps.
+ *
+ * Returns 0, or the error of the last attempt, such as DAEMON_UNAVAILABLE. Fails with WRONG_STATE
+ * if more waiting cannot help: a sandbox has ended, or the handle is inherited through fork().
+ * Thread: any. Blocks: up to `timeout_ms` (-1: no limit).
+ */
+int bus_wait_connected(struct bus *bus, int timeout_ms);
+
 /** The range of the results of bus_grace_ms(). */
 #define BUS_GRACE_MS_MAX 10000
 #define BUS_GRACE_MS_MIN 250

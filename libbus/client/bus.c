@@ -293,6 +293,16 @@ bus_connected(const struct bus *bus)
 }
 
 int
+bus_wait_connected(struct bus *bus, int timeout_ms)
+{
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+
+    int64_t deadline_ns = timeout_ms < 0 ? INT64_MAX / 2 : clock_mono_ns() + timeout_ms * NS_PER_MS;
+    return conn_await(bus->conn, deadline_ns);
+}
+
+int
 bus_grace_ms(const struct bus *bus)
 {
     int64_t since_ms = atomic_load_explicit(&bus->disconnected_ms, memory_order_relaxed);

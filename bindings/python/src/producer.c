@@ -381,16 +381,18 @@ await_connection(struct producer *self)
     int64_t timeout_ms =
         strtoll(bus_config_get(connection->config, "request.timeout.ms"), NULL, 10);
 
-    for (int64_t until_ms = now_ms() + timeout_ms; !bus_connected(connection->bus);) {
+    for (int64_t until_ms = now_ms() + timeout_ms;;) {
+        PyThreadState *thread = PyEval_SaveThread();
+        int rc = bus_wait_connected(connection->bus, WAIT_SLICE_MS);
+        PyEval_RestoreThread(thread);
+
+        if (rc == 0)
+            return true;
         if (self->state != PRODUCER_OPEN)
             return error_raise(BUS_ERR_WRONG_STATE, "the producer was closed while busd was down");
-        if (now_ms() >= until_ms)
-            return error_raise(BUS_ERR_DAEMON_UNAVAILABLE,
-                "cannot open the topic: busd has not been reachable within request.timeout.ms: "
-                "start busd or, for a forwarded socket, ssh");
-        yield_briefly();
+        if (rc == -BUS_ERR_WRONG_STATE || now_ms() >= until_ms)
+            return error_raise(rc, bus_error());
     }
-    return true;
 }
 
 /* Opens a topic and adds it to self->topics. The caller is a user. */

@@ -842,6 +842,7 @@ extern "C" {
     pub fn bus_open(config: *const bus_config, bus: *mut *mut bus) -> c_int;
     pub fn bus_close(bus: *mut *mut bus);
     pub fn bus_connected(bus: *const bus) -> bool;
+    pub fn bus_wait_connected(bus: *mut bus, timeout_ms: c_int) -> c_int;
     pub fn bus_grace_ms(bus: *const bus) -> c_int;
     pub fn bus_identity(bus: *const bus) -> u64;
     pub fn bus_on_log(bus: *mut bus, callback: bus_log_callback, context: *mut c_void);
