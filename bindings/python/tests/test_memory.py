@@ -539,7 +539,13 @@ class MissingFileTest(BusTest):
             os.truncate(self.segments()[0], 0)
             self.assertEqual([bytes(message.value()) for message in messages], values * 2)
             messages[-1].accept()
-            queue.commit()
+            try:
+                queue.commit()
+            except shmbus.Error as error:
+                # busd may notice the truncation first, and then drops the job. Only that is a
+                # reason to fail; the worker itself must have no doubt about a verified record.
+                self.assertEqual(error.name, "INVALID_RECORD_STATE")
+                self.wait_for_recovery()
 
     def test_a_record_in_the_last_page_is_not_committed(self):
         settings = {"group.id": self.topic, "enable.auto.commit": False}
