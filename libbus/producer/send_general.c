@@ -15,6 +15,7 @@
 #include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/sender.h"
 #include "producer/topic_metadata.h"
 #include "record/murmur2.h"
 
@@ -518,10 +519,12 @@ send_general(struct bus_topic *topic, int32_t partition, const struct bus_messag
     rc = writer_add_record(writer, &awaited, timestamp_ms);
     if (rc == 0)
         rc = writer_send_with_waiter(writer, waiter, &result);
+    if (rc == WRITER_QUEUED)
+        sender_receive(writer, waiter);
     bool flush = rc == 0 && writer_must_flush(writer);
     writer_unlock(writer);
 
-    /* The sender completes a queued batch. This thread flushes one that it has appended itself. */
+    /* A queued batch may still need the sender. This thread flushes one that it has appended. */
     if (rc == WRITER_QUEUED)
         rc = send_await(producer, waiter, &result);
     else if (flush)

@@ -194,8 +194,8 @@ class Producer(ReopeningClient):
     def __len__(self) -> int:
         """Returns the number of records whose outcome is not known yet.
 
-        A record without a callback stops counting once it is in the log. Only flush() and close()
-        wait until it is on the disk too.
+        A record without a callback stops counting once it is in the log, or up to 40 ms later
+        without direct access. Only flush() and close() wait until it is on the disk too.
         """
         return len(self._worker) if self._is_stale() else self._native.pending()
 

@@ -20,7 +20,6 @@
 #include "producer/producer_batch.h"
 #include "producer/send_general.h"
 #include "producer/sender.h"
-#include "producer/sender_wake.h"
 #include "producer/writer_limits.h"
 #include "producer/writer_report.h"
 #include "record/batch_header.h"
@@ -339,7 +338,8 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
         batch->timestamp_ms = loan->timestamp_ms;
         batch->waiter = &waiter;
         loan->bytes = NULL;
-        sender_wake(writer, 0);
+        sender_submit(writer);
+        sender_receive(writer, &waiter);
     }
     writer_unlock(writer);
 

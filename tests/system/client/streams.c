@@ -4,6 +4,7 @@
  *
  *     streams COUNT plain|large|callback flush|crash [LINGER_MS]
  *     streams PARTITIONS overflow crash
+ *     streams COUNT send|loan|paced sleeps
  */
 #include <bus/bus.h>
 
@@ -13,6 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
+#include <time.h>
 
 static long reported;
 
@@ -56,6 +58,63 @@ overflow(struct bus_topic *topic, long partitions)
     raise(SIGKILL);
 }
 
+static long
+now_us(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec * 1000000 + now.tv_nsec / 1000;
+}
+
+/* Sends a record, and returns a little after it is in the log, however slow busd is. */
+static void
+send_paced(struct bus_topic *topic, struct bus_consumer *consumer)
+{
+    struct bus_record record;
+    int count;
+    check(bus_send_async(topic, &(struct bus_message){.value = "x", .value_size = 1}));
+    while ((count = bus_poll(consumer, &record, 1, -1)) == 0)
+        continue;
+    check(count);
+
+    for (long until_us = now_us() + 50; now_us() < until_us;)
+        continue;
+}
+
+static void
+send_loan(struct bus_topic *topic)
+{
+    struct bus_loan loan;
+    check(bus_loan_begin(topic, &(struct bus_message){.value_size = 1}, &loan));
+    memcpy(loan.value, "x", 1);
+    check(bus_loan_commit(&loan, NULL));
+}
+
+/* Sends one record at a time, and prints how often the threads of libbus have slept. */
+static void
+print_sleeps(struct bus *bus, struct bus_topic *topic, const char *kind, long count)
+{
+    struct bus_consumer *consumer;
+    struct bus_assignment from = {.topic = "t", .offset = BUS_OFFSET_BEGINNING};
+    check(bus_consumer_open(bus, NULL, &consumer));
+    check(bus_assign(consumer, &from, 1));
+
+    for (long i = 0; i < count; i++) {
+        if (strcmp(kind, "paced") == 0)
+            send_paced(topic, consumer);
+        else if (strcmp(kind, "loan") == 0)
+            send_loan(topic);
+        else
+            check(bus_send(topic, &(struct bus_message){.value = "x", .value_size = 1}, NULL));
+    }
+
+    struct rusage thread, process;
+    getrusage(RUSAGE_THREAD, &thread);
+    getrusage(RUSAGE_SELF, &process);
+    printf("%ld\n", process.ru_nvcsw - thread.ru_nvcsw);
+    check(bus_consumer_close(&consumer, -1));
+}
+
 int
 main(int argc, char **argv)
 {
@@ -73,6 +132,10 @@ main(int argc, char **argv)
     long count = strtol(argv[1], NULL, 10);
     if (strcmp(argv[2], "overflow") == 0)
         overflow(topic, count);
+    if (strcmp(argv[3], "sleeps") == 0) {
+        print_sleeps(bus, topic, argv[2], count);
+        count = 0;
+    }
     int size = strcmp(argv[2], "large") == 0 ? 1024 : 100;
     for (long i = 0; i < count; i++) {
         char value[1025];

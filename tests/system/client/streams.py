@@ -5,6 +5,7 @@ import collections
 import signal
 
 import harness
+import pytest
 
 COUNT = 50000
 PROGRAM = harness.BUILD / "tests/system/client/streams"
@@ -77,3 +78,19 @@ def test_stopped_busd():
             producer.wait()
         sleeps = [int(word) for word in producer.out().split()]
         assert len(sleeps) == 5 and sum(count > 500 for count in sleeps) <= 1, sleeps
+
+
+@pytest.mark.parametrize("kind", ["send", "loan", "paced"])
+def test_sleeps_via_broker(kind):
+    """A single record via busd wakes no thread of libbus.
+
+    If its response passed through the connection's thread and the sender, each would sleep once."""
+    count = 1000
+    with harness.Bus(settings={"topic.access.direct": ""}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "--memory", "4m")
+        env = bus.environment(extra={"BUS_SOCKET": str(bus.socket)})
+        done = bus.run(PROGRAM, count, kind, "sleeps", env=env)
+        assert done.returncode == 0, done.stderr
+        assert int(done.stdout.split()[0]) < count
+        assert bus.partitions("t")[0]["end_offset"] == count

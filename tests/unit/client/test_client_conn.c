@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/conn.h"
+#include "client/conn_internal.h"
 #include "lib/fake_busd.h"
 #include "process/fd.h"
 #include "shm/wait.h"
@@ -555,6 +556,63 @@ test_deferred_calls(void)
     tear_down();
 }
 
+/* Makes the connection's thread go on ignoring the socket, as another deferred call would. */
+static void
+prolong_deferral(void)
+{
+    atomic_store(&conn->deferral.has_new_call, true);
+}
+
+static void
+await_deferral(void)
+{
+    int64_t deadline_ns = test_deadline();
+    while (!atomic_load(&conn->deferral.ignores_responses)) {
+        CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
+        prolong_deferral();
+        conn_wake(conn);
+    }
+    prolong_deferral();
+}
+
+static void
+test_deferral_without_polls(void)
+{
+    struct receipt receipt;
+    int64_t deadline_ns = test_deadline();
+    set_up();
+
+    await_deferral();
+    start_deferred(&receipt);
+    while (!atomic_load(&receipt.is_done) && clock_mono_ns() < deadline_ns)
+        prolong_deferral();
+    CU_ASSERT(atomic_load(&receipt.is_done));
+    tear_down();
+}
+
+static bool
+ignore_metadata(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    return request->api->key == API_METADATA;
+}
+
+static void
+test_many_deferred_calls(void)
+{
+    struct receipt receipts[100];
+    set_up();
+    fake.hook = ignore_metadata;
+
+    for (size_t i = 0; i < sizeof receipts / sizeof *receipts; i++)
+        start_deferred(&receipts[i]);
+    pthread_mutex_lock(&conn->lock);
+    CU_ASSERT_EQUAL(conn->head->urgency, CONN_DEFERRED);
+    CU_ASSERT_EQUAL(conn->head->prev->urgency, CONN_URGENT);
+    pthread_mutex_unlock(&conn->lock);
+    tear_down();
+}
+
 static void
 test_caller_loses_connection(void)
 {
@@ -593,6 +651,8 @@ static const struct unit_case cases[] = {
     {"closing fails the calls in flight", test_close_with_calls},
     {"a caller reads its responses, or leaves them to the thread", test_caller_reads},
     {"a caller polls for deferred responses, or leaves them to the thread", test_deferred_calls},
+    {"deferred responses are read although new calls keep coming", test_deferral_without_polls},
+    {"only a limited number of responses is deferred", test_many_deferred_calls},
     {"reconnects while the caller is the reader", test_caller_loses_connection},
     {NULL, NULL},
 };
