@@ -323,6 +323,7 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
     if (rc == 0)
         compute_checkpoint(log, checkpoint);
     bool is_due = rc == 0 && is_save_due(log, checkpoint, &saved);
+    log->background.covered_bytes = log->growth_bytes;
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || tail.state != SHM_STATE_OPEN)
         return 0;

@@ -68,7 +68,12 @@ struct background_flush {
     struct log_checkpoint checkpoint;
     struct save_schedule schedule; /* of the recovery and transaction checkpoints */
     int64_t scheduled_bytes;       /* the part of log->growth_bytes that `schedule` has counted */
+    int64_t
+        covered_bytes; /* log->growth_bytes at the last flush or its request; under log->mutex */
 };
+
+/** A log that grows by this much is flushed at once; see background_flush_start_burst(). */
+enum { BURST_BYTES = 32 * 1024 * 1024 };
 
 /** The state of storage/manager/reclaim.c. Only the maintenance thread uses the plain members. */
 struct reclaim_state {

@@ -357,6 +357,12 @@ prealloc_publish_threshold(struct log *log)
     if (!log->spare && !log->prealloc->disk_full)
         at = min_i64(at, spare_threshold(log));
 
+    /* A step can be much larger than a burst, which maintenance must notice in order to flush it.
+     */
+    int64_t burst_bytes = (log->growth_bytes - log->background.covered_bytes) % BURST_BYTES;
+    if (!log->in_memory && !log->prealloc->disk_full)
+        at = min_i64(at, log->end_position + BURST_BYTES - burst_bytes);
+
     atomic_store_explicit(&log->generation->mapping.control->prealloc_trigger,
         (uint32_t)max_i64(at, 0), memory_order_relaxed);
 }

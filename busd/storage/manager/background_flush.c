@@ -295,6 +295,24 @@ log_manager_flush(struct log_manager *manager)
     return end_pass(manager);
 }
 
+void
+background_flush_start_burst(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_burst = log->growth_bytes - log->background.covered_bytes >= BURST_BYTES;
+    if (is_burst)
+        log->background.covered_bytes = log->growth_bytes;
+    pthread_mutex_unlock(&log->mutex);
+    if (!is_burst || log->in_memory)
+        return;
+
+    /* Without a job, the log stays in the queue until the next pass. */
+    int unflushed_count = 0;
+    schedule_log(&unflushed_count, log);
+    if (unflushed_count > 0)
+        (void)add_job(log->manager);
+}
+
 static void
 set_final(struct log_manager *manager, bool is_final)
 {

@@ -20,6 +20,13 @@ struct log *log_manager_next(struct log_manager *manager, struct log *previous);
 /** Takes the log out of the queue of background flushes. Requires manager->mutex. */
 void background_flush_cancel(struct log *log);
 
+/**
+ * Starts the background flush of this log alone if it has grown by BURST_BYTES since the last one.
+ * The disk then works while a burst is being copied, and not only afterwards. The caller has pinned
+ * the log, and holds no lock.
+ */
+void background_flush_start_burst(struct log *log);
+
 /** Runs maintenance on one log, and sets *more if work remains. Returns 0 or an error. */
 int log_maintain(struct log *log, bool *more);
 

@@ -78,6 +78,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
             detect_lost_objects(log, shm_dir_changed);
         if (all || pending || log_needs_maintenance(log))
             (void)log_maintain(log, &more);
+        background_flush_start_burst(log);
         shortage_check_alone(log);
         waiting += more;
         log_manager_serve_writers(manager);

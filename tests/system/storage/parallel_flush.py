@@ -103,6 +103,23 @@ def test_background_beside_background():
             harness.until(lambda n=count: reader.count("read") == n, "a durable record")
 
 
+def test_burst():
+    """A burst is flushed before the next pass, and no other log with it."""
+    with harness.Bus(settings=NO_BACKGROUND_FLUSH) as bus:
+        bus.start()
+        for topic, lines in ("slow", "x\n"), ("burst", ("x" * 500000 + "\n") * 70):
+            bus.busctl("topic", "create", topic)
+            bus.busctl("produce", "-X", "acks=1", topic, stdin=lines)
+
+        def count_durable(topic):
+            return len(
+                bus.busctl("consume", "-e", "--durable", "-f", "%o\\n", topic).stdout.split()
+            )
+
+        harness.until(lambda: count_durable("burst") > 60, "the flush of the burst")
+        assert count_durable("slow") == 0
+
+
 def test_final_flush():
     """The final flush is parallel."""
     with bus_with_held_topic(4, NO_BACKGROUND_FLUSH) as (bus, client):

@@ -186,6 +186,24 @@ test_early_request(void)
     fixture_fini(&fixture);
 }
 
+/* With a large step, writers would otherwise call for maintenance only after several bursts. */
+static void
+test_burst_request(void)
+{
+    set_up();
+    struct log *log = fixture.log;
+    pthread_mutex_lock(&log->mutex);
+    int64_t allocated = segments_active(log)->allocated;
+
+    segments_active(log)->allocated = 8 * BURST_BYTES;
+    prealloc_publish_threshold(log);
+    CU_ASSERT_EQUAL(atomic_load(&log->generation->mapping.control->prealloc_trigger), BURST_BYTES);
+
+    segments_active(log)->allocated = allocated;
+    pthread_mutex_unlock(&log->mutex);
+    fixture_fini(&fixture);
+}
+
 /* After a full disk the step is small. A writer whose batch does not fit reports its size. */
 static void
 test_large_batch(void)
@@ -626,6 +644,7 @@ static const struct unit_case cases[] = {
     {"a nearly empty log uses little space and requests no more", test_small_log},
     {"preallocation grows with the write rate", test_grows_with_need},
     {"writers request space once, when half is used", test_writers_request_space},
+    {"writers call for maintenance after a burst, even within a step", test_burst_request},
     {"an early request for space is handled", test_early_request},
     {"a large batch gets the space it needs", test_large_batch},
     {"the largest batch always fits", test_largest_batch},
