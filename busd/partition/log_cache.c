@@ -758,8 +758,22 @@ log_cache_ensure_watched(struct cached_log *log)
     if (log->watch)
         wait_list_wake(&log->append_waiters);
     watch_item_free(&log->watch);
+
+    /* busd's own appends wake the waiters directly. With a watch, each would also wake the watcher,
+     * which would then have to sleep on the futexes of all its logs again. */
+    if (!bounds.has_direct_writer)
+        return true;
     return watch_item_new(log->cache->watcher, log->log, bounds.generation, &log->append_waiters,
                &log->watch) == 0;
+}
+
+void
+log_cache_add_direct_writer(struct cached_log *log)
+{
+    /* The requests that are waiting already rely on a watch from now on. If there can be none, wake
+     * them, so that they begin to poll. */
+    if (log->readers > 0 && !log_cache_ensure_watched(log))
+        wait_list_wake(&log->append_waiters);
 }
 
 void

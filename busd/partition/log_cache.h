@@ -201,11 +201,14 @@ int log_cache_restart_at(struct cached_log *log, int64_t offset, const struct bu
 void log_cache_wait_begin(struct cached_log *log);
 
 /**
- * Ensures that the log's current shm generation is watched. Call it before each read by a waiting
- * request, so that no later append is missed. Returns false if the log cannot be watched; the
- * caller must then poll.
+ * Ensures that the log's current shm generation is watched if it has had a direct writer. Call it
+ * before each read by a waiting request, so that no later append is missed. Returns false if the
+ * log cannot be watched; the caller must then poll.
  */
 bool log_cache_ensure_watched(struct cached_log *log);
+
+/** Begins to watch the log for its waiting requests. Call it after log_attach() for writing. */
+void log_cache_add_direct_writer(struct cached_log *log);
 
 /** Undoes log_cache_wait_begin(). */
 void log_cache_wait_end(struct cached_log *log);

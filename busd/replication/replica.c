@@ -195,9 +195,9 @@ replica_on_append(struct cached_log *log)
     struct replica *replica = log->replica;
     struct log_bounds bounds;
 
-    /* For an unreplicated log, wake the readers directly. The append watcher would do so too, but
-     * later, and not for every log. A writer's kick does not say which log has grown, so a replica
-     * runs only if its end has moved. */
+    /* For an unreplicated log, wake the readers directly: the append watcher covers only logs with
+     * direct writers. A writer's kick does not say which log has grown, so a replica runs only if
+     * its end has moved. */
     if (!replica)
         wait_list_wake(&log->append_waiters);
     else if (log_bounds(log->log, &bounds) < 0 || bounds.end_offset != replica->isr.end_offset)

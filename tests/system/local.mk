@@ -62,6 +62,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/exhausted.py \
 	tests/system/daemon/installed.py \
 	tests/system/daemon/limits.py \
+	tests/system/daemon/late_writers.py \
 	tests/system/daemon/later_topics.py \
 	tests/system/daemon/mover.py \
 	tests/system/daemon/pid_namespace.py \

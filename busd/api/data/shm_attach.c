@@ -205,8 +205,10 @@ map_log(struct api_request *r, struct cached_log *log, bool writable)
     if (rc < 0)
         return rc;
 
-    if (writable)
+    if (writable) {
         log_cache_flush_directory(log);
+        log_cache_add_direct_writer(log);
+    }
     rc = add_epoch_end(r, log);
     if (rc == 0)
         rc = attach_record_grant(r->api, r->session, log, writable);

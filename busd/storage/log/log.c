@@ -161,6 +161,7 @@ log_bounds(struct log *log, struct log_bounds *bounds)
             .epoch_start_offset = epochs_current_start(log),
             .growth_bytes = log->growth_bytes,
             .is_volatile = log->in_memory && !log_is_replicated(log),
+            .has_direct_writer = log->access.has_direct_writer,
             .role = log->options.role,
             .leader_epoch = log->options.leader_epoch,
             .generation = log->generation_number,

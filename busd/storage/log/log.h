@@ -66,6 +66,7 @@ struct log_bounds {
     int64_t epoch_start_offset; /* where a leader's epoch starts; end offset on a follower */
     int64_t growth_bytes;       /* appended since the log was opened */
     bool is_volatile;           /* an unreplicated memory topic: a reboot discards all records */
+    bool has_direct_writer;     /* a client may have this shm generation mapped for writing */
     enum log_role role;
     int32_t leader_epoch;
     uint32_t generation;

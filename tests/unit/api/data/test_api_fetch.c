@@ -792,12 +792,15 @@ static void
 append_directly_to_parked_fetches(void)
 {
     struct shm_partition mapping;
-    map_writer(&mapping);
     for (int i = 0; i < 50; i++) {
         struct append_result result;
         struct fetch_args a = from(i);
         a.wait_ms = 5000; /* never expires, because the clock is frozen */
         CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+
+        /* The first fetch is waiting already when the writer attaches. */
+        if (i == 0)
+            map_writer(&mapping);
 
         struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
         struct append_batch append = {
@@ -966,10 +969,7 @@ set_up_idle_fetches(void)
     }
     buf_fini(&frame);
 
-    /* Each fetch runs once more when the append watcher has started to watch the partition. */
     idle_runs = idle_responses = 0;
-    run_loop_until(&idle_runs, IDLE_FETCHES);
-    idle_runs = 0;
 }
 
 /** Checks that no idle fetch has run, and that an append to their partition completes them all. */
@@ -1058,7 +1058,7 @@ await_wide_fetch(void)
     return response->responses[0].partitions;
 }
 
-/** Completes one fetch, which leaves a record in the first partition and a watch on each. */
+/** Completes one fetch, which leaves a record in the first partition. */
 static void
 set_up_wide(void)
 {
@@ -1137,6 +1137,14 @@ test_unused_watch_ends(void)
 {
     set_up_wide();
     struct cached_log *log = log_cache_find(&f.broker.cache, api_fixture_topic_id(&f, "t").b, 0);
+    struct shm_partition mapping;
+    park_wide_fetch(1);
+    CU_ASSERT_PTR_NULL(log->watch);
+    map_writer(&mapping);
+    shm_partition_fini(&mapping);
+    CU_ASSERT_PTR_NOT_NULL(log->watch);
+    produce(1);
+    await_wide_fetch();
 
     produce(1);
 
@@ -1178,7 +1186,7 @@ static const struct unit_case cases[] = {
     {"does not read idle partitions again after an append", test_idle_partitions_are_read_once},
     {"ends when the right to read idle partitions is revoked", test_revoked_right_ends_idle_fetch},
     {"returns no record after its right was revoked", test_revoked_right_withholds_record},
-    {"stops watching a log that grows without a reader", test_unused_watch_ends},
+    {"watches a log only with a direct writer and a reader", test_unused_watch_ends},
     {NULL, NULL},
 };
 
