@@ -31,12 +31,14 @@ EXTRA_DIST += \
 
 # Only `./quickstart bench` installs the libraries of this program, so bench-programs omits it.
 EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/compare/client
-tests_bench_compare_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
-tests_bench_compare_client_LDADD = libbus.la -lhiredis -lnats -lsystemd -lzmq
+# iceoryx has no file for pkg-config, and its headers are in a directory named after its version.
+tests_bench_compare_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -isystem /usr/include/iceoryx/v2*
+tests_bench_compare_client_LDADD = libbus.la -lhiredis -liceoryx_binding_c -lnats -lsystemd -lzmq
 tests_bench_compare_client_SOURCES = \
 	tests/bench/compare/client.c \
 	tests/bench/compare/dbus.c \
 	tests/bench/compare/file.c \
+	tests/bench/compare/iceoryx.c \
 	tests/bench/compare/nats.c \
 	tests/bench/compare/redis.c \
 	tests/bench/compare/shmbus.c \

@@ -11,6 +11,9 @@ FLUSHED = "flushed"  # before the acknowledgement
 BASELINE = "bare fdatasync"
 VIA_BUSD, MEMORY_VIA_BUSD = "shmbus via busd", "shmbus via busd, memory"
 
+# The workloads whose producer follows a schedule, and whose consumers can fall behind.
+SCHEDULED = ("latency", "busy", "64k", "4m")
+
 
 @dataclasses.dataclass(frozen=True)
 class Column:
@@ -67,6 +70,12 @@ def without_nats(columns):
 # The producer of `latency` waits for no acknowledgement, so the default topic flushes only once a
 # second, as Redis does. That of `stream` does wait, so its topic needs flush.on.ack=false.
 LATENCY, STREAM = streams(FLUSHED), streams(WRITTEN)
+BUSY = tuple(column for column in LATENCY if column.name in ("shmbus", VIA_BUSD, "ZeroMQ"))
+FRAMES = (
+    Column("shmbus", "shmbus", MEMORY),
+    Column(VIA_BUSD, "shmbus", MEMORY, is_direct=False),
+    Column("iceoryx", "iceoryx", MEMORY),
+)
 DURABLE, FILE = stores(FLUSHED), Column(BASELINE, "file", FLUSHED)
 SENDERS = (Column("shmbus", "shmbus", FLUSHED), Column("RQ", "rq", FLUSHED))
 WORKERS = (
@@ -100,6 +109,11 @@ CASES = (
     Case("streams", "C", "latency", 200_000, LATENCY, times="delay at 200,000/s"),
     Case("streams", "Python", "latency", 1000, without_nats(LATENCY), times="delay at 1,000/s"),
     Case("streams", "C", "spin", 1, LATENCY[:1], times="round trip, spinning"),
+    Case("busy", "C", "busy", 20_000, BUSY, times="delay at 20,000/s"),
+    Case("frames", "C", "64k", 1, FRAMES, times="64 KiB, one subscriber"),
+    Case("frames", "C", "64k", 8, FRAMES, times="64 KiB, 8 subscribers"),
+    Case("frames", "C", "4m", 1, FRAMES, times="4 MiB, one subscriber"),
+    Case("frames", "C", "4m", 8, FRAMES, times="4 MiB, 8 subscribers"),
     Case("writes", "C", "write", 10_000, (*without_nats(DURABLE), FILE), rate="10,000 at a time"),
     Case("writes", "C", "write", 100, (*DURABLE, FILE), rate="100 at a time"),
     Case("writes", "C", "write", 1, (*DURABLE, FILE), rate="one at a time", times="one write"),
@@ -124,12 +138,15 @@ CASES = (
 
 SUBJECTS = {
     "streams": "Streams",
+    "busy": "A producer that never sleeps",
+    "frames": "Frames",
     "writes": "Durable writes",
     "jobs": "Jobs",
     "calls": "Calls",
     "cluster": "Calls in a cluster",
     "tables": "Tables",
 }
+DETAILED_SUBJECTS = ("busy",)  # their tables are in docs/performance-details.md
 
 # `--only main` measures these: each pattern with and without direct access, in about five minutes.
 MAIN_CASES = (

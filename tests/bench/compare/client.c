@@ -4,6 +4,9 @@
  *     client SYSTEM ADDRESS WORKLOAD NUMBER SECONDS
  *
  *     latency RATE    from a producer to a consumer, at RATE records a second
+ *     busy RATE       the same, with a producer that spins instead of sleeping
+ *     64k READERS     from the loan of a frame of 64 KiB until a reader has read it, 1000 a second
+ *     4m READERS      the same for frames of 4 MiB, 50 a second
  *     stream COUNT    the rate at a consumer, whose producer writes COUNT records at a time
  *     write COUNT     writing COUNT records, until they are acknowledged
  *     call CALLERS    a request and its reply, with one server and CALLERS processes
@@ -20,7 +23,9 @@
  *
  * The producer of `latency` follows a schedule, and a record's latency begins at the time when it
  * was due. If it began at the call, a send that blocks would hide its delay from all the records
- * after it. The other workloads begin each operation when the previous one has ended.
+ * after it. Only if the producer's own sleep ends late does the latency begin at that end. Frames
+ * are sent in the same way. The other workloads begin each operation when the previous one has
+ * ended.
  */
 #include "bench/compare/systems.h"
 
@@ -40,11 +45,12 @@
 
 enum {
     SECOND_NS = 1000 * 1000 * 1000,
-    SPIN_NS = 200 * 1000, /* a sleep may end this late, so the producer spins for the last part */
+    TICK_NS = 100 * 1000, /* the records that are due within one tick are sent together */
+    CACHE_LINE_BYTES = 64,
     SAMPLES_MAX = 1000 * 1000, /* a run ends early when it has this many */
 };
 
-/* The beginning of a value in the workload `latency`. */
+/* The beginning of a value that is sent on a schedule. */
 struct stamp {
     int64_t due_ns;
     int64_t sequence;
@@ -65,6 +71,8 @@ struct results {
 static const struct system *tested;
 static const char *address, *caller_address;
 static int number;
+static int send_rate; /* a second, on a schedule */
+static size_t frame_bytes;
 static int64_t duration_ns;
 static struct results *results;
 static char value[VALUE_BYTES];
@@ -116,23 +124,70 @@ record_operation(int64_t began_ns)
 
 /* ---- the steps, each of which a process repeats until it ends ---- */
 
-static void
-send_when_due(void)
+/* Returns the stamp of the next record, which is due at a multiple of `tick_ns`. */
+static struct stamp
+next_stamp(int64_t tick_ns)
 {
     static int64_t first_ns, sequence;
     if (sequence == 0)
         first_ns = now_ns();
-    struct stamp stamp = {first_ns + sequence * SECOND_NS / number, sequence};
-    sequence++;
 
-    int64_t sleep_ns = stamp.due_ns - SPIN_NS - now_ns();
-    if (sleep_ns > 0)
-        nanosleep(&(struct timespec){.tv_nsec = sleep_ns}, NULL);
+    int64_t elapsed_ns = sequence * SECOND_NS / send_rate;
+    return (struct stamp){first_ns + elapsed_ns - elapsed_ns % tick_ns, sequence++};
+}
+
+/* Sleeps until the next record is due, and puts its stamp into `value`. */
+static void
+sleep_until_due(void)
+{
+    static int64_t woke_ns;
+    struct stamp stamp = next_stamp(TICK_NS);
+
+    /* By default, the kernel may prolong a sleep by half a tick. */
+    if (stamp.sequence == 0)
+        prctl(PR_SET_TIMERSLACK, 1UL);
+
+    if (now_ns() < stamp.due_ns) {
+        struct timespec due = {stamp.due_ns / SECOND_NS, stamp.due_ns % SECOND_NS};
+        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL);
+        woke_ns = now_ns();
+    }
+
+    if (stamp.due_ns < woke_ns)
+        stamp.due_ns = woke_ns;
+    memcpy(value, &stamp, sizeof stamp);
+}
+
+static void
+sleep_and_send(void)
+{
+    sleep_until_due();
+    tested->send(value);
+}
+
+static void
+spin_and_send(void)
+{
+    struct stamp stamp = next_stamp(1);
     while (now_ns() < stamp.due_ns)
         continue;
 
     memcpy(value, &stamp, sizeof stamp);
     tested->send(value);
+}
+
+static void
+fill_frame(void *frame)
+{
+    memset(frame, 1, frame_bytes);
+    memcpy(frame, value, sizeof(struct stamp));
+}
+
+static void
+sleep_and_send_frame(void)
+{
+    sleep_until_due();
+    tested->send_frame(frame_bytes, fill_frame);
 }
 
 static void
@@ -155,6 +210,20 @@ static void
 receive_and_time(void)
 {
     tested->receive(time_record);
+}
+
+static void
+time_frame(const void *frame)
+{
+    for (size_t at = 0; at < frame_bytes; at += CACHE_LINE_BYTES)
+        (void)((const volatile char *)frame)[at];
+    time_record(frame);
+}
+
+static void
+receive_and_time_frames(void)
+{
+    tested->receive(time_frame);
 }
 
 static void
@@ -306,17 +375,34 @@ print_rate_and_times(int items)
 }
 
 static void
+measure_delay(int per_second, void (*send)(void), int consumers, void (*receive)(void))
+{
+    send_rate = per_second;
+    for (int i = 0; i < consumers; i++)
+        spawn(ROLE_CONSUMER, receive);
+    spawn(ROLE_SENDER, send);
+
+    measure(consumers);
+    if (results->is_behind)
+        puts("{}");
+    else
+        print_rate_and_times(1);
+}
+
+static void
 run_workload(const char *name)
 {
     if (strcmp(name, "latency") == 0 && tested->send) {
-        spawn(ROLE_CONSUMER, receive_and_time);
-        spawn(ROLE_SENDER, send_when_due);
-        measure(1);
-        if (results->is_behind)
-            puts("{}");
-        else
-            print_rate_and_times(1);
-    } else if (strcmp(name, "stream") == 0 && tested->receive) {
+        measure_delay(number, sleep_and_send, 1, receive_and_time);
+    } else if (strcmp(name, "busy") == 0 && tested->send) {
+        measure_delay(number, spin_and_send, 1, receive_and_time);
+    } else if (strcmp(name, "64k") == 0 && tested->send_frame) {
+        frame_bytes = 64 << 10;
+        measure_delay(1000, sleep_and_send_frame, number, receive_and_time_frames);
+    } else if (strcmp(name, "4m") == 0 && tested->send_frame) {
+        frame_bytes = 4 << 20;
+        measure_delay(50, sleep_and_send_frame, number, receive_and_time_frames);
+    } else if (strcmp(name, "stream") == 0 && tested->receive && tested->write) {
         spawn(ROLE_CONSUMER, receive_and_count);
         spawn(ROLE_WRITER, write_untimed);
         measure(1);
@@ -367,8 +453,8 @@ int
 main(int argc, char **argv)
 {
     static const char usage[] = "usage: client SYSTEM ADDRESS WORKLOAD NUMBER SECONDS";
-    static const struct system *const systems[] = {&dbus_system, &file_system, &nats_system,
-        &redis_system, &shmbus_system, &shmbus_unreplicated_system, &zeromq_system};
+    static const struct system *const systems[] = {&dbus_system, &file_system, &iceoryx_system,
+        &nats_system, &redis_system, &shmbus_system, &shmbus_unreplicated_system, &zeromq_system};
     require(argc == 6, usage);
 
     for (size_t i = 0; i < sizeof systems / sizeof systems[0]; i++) {

@@ -24,7 +24,6 @@ import time
 NAME = "bench"
 VALUE = bytes(100)
 STAMPED = struct.Struct("dq84x")  # a value that begins with its due time and its sequence number
-SPIN_SECONDS = 200e-6
 
 
 # Each system imports its own library, so that a broken one does not affect the others.
@@ -297,15 +296,14 @@ def with_producer(produce, system):
 def measure_latency(system, rate, seconds):
     def produce():
         send = system.sender()
-        first = time.monotonic()
+        first = woke = time.monotonic()
         for sequence in itertools.count():
             due = first + sequence / rate
-            pause = due - SPIN_SECONDS - time.monotonic()
+            pause = due - time.monotonic()
             if pause > 0:
                 time.sleep(pause)
-            while time.monotonic() < due:
-                pass
-            send(STAMPED.pack(due, sequence))
+                woke = time.monotonic()
+            send(STAMPED.pack(max(due, woke), sequence))
 
     warm_up, count, times = round(rate * seconds / 4), round(rate * seconds), []
     for expected, value in zip(range(warm_up + count), with_producer(produce, system)):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Generates the tables and the plots of docs/performance.md, and the table of README.md, from
-docs/performance.json.
+"""Generates the tables and the plots of docs/performance.md, and the tables of README.md and
+docs/performance-details.md, from docs/performance.json.
 
 run.py does this after it has measured. Run this program after a change to the presentation.
 """
@@ -14,7 +14,7 @@ import statistics
 import textwrap
 
 import plots
-from cases import BASELINE, CASES, MEMORY_VIA_BUSD, SUBJECTS, VIA_BUSD
+from cases import BASELINE, CASES, DETAILED_SUBJECTS, MEMORY_VIA_BUSD, SCHEDULED, SUBJECTS, VIA_BUSD
 
 DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 
@@ -73,7 +73,7 @@ def figures_of(case, cell):
         metric: statistics.median(run.get(metric, math.inf) for run in cell["runs"])
         for metric in metrics
     }
-    return BEHIND if case.workload == "latency" and medians["p50"] > BACKLOG_US else medians
+    return BEHIND if case.workload in SCHEDULED and medians["p50"] > BACKLOG_US else medians
 
 
 def number(value):
@@ -238,6 +238,9 @@ def write(directory):
     data = json.loads((directory / "performance.json").read_text())
     rows = rows_of(data)
     parts = {subject: render_table(rows, subject) for subject in SUBJECTS}
+    details = {subject: parts.pop(subject) for subject in DETAILED_SUBJECTS}
+    rows = {key: row for key, row in rows.items() if key[0] not in DETAILED_SUBJECTS}
+
     parts["summary"] = render_summary(data)
     parts["losses"] = render_losses(rows, "shmbus")
     parts["losses via busd"] = render_losses(rows, VIA_BUSD)
@@ -246,6 +249,7 @@ def write(directory):
     files = {
         "../README.md" if directory == DOCS else "README.md": readme,
         "performance.md": with_parts(DOCS / "performance.md", parts),
+        "performance-details.md": with_parts(DOCS / "performance-details.md", details),
         "rates.svg": plots.draw_rates(panels_of(rows, RATE_PANELS), show_rate),
         "latency.svg": plots.draw_times(panels_of(rows, TIME_PANELS), show_times),
     }

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Measures shmbus beside ZeroMQ, Redis, NATS, D-Bus and RQ. `./quickstart bench` provides those.
+"""Measures shmbus beside ZeroMQ, Redis, NATS, D-Bus, RQ and iceoryx. `./quickstart bench` provides
+those.
 
 A full run writes its results to docs/performance.json, and replaces the plots and the tables of
 docs/performance.md and README.md. Any other run writes the same files to BUILD/bench, unless it has
@@ -11,6 +12,7 @@ status is 1.
 import argparse
 import contextlib
 import datetime
+import grp
 import json
 import math
 import os
@@ -28,7 +30,7 @@ sys.path.insert(0, str(TOP / "tests/lib"))
 
 import report
 import waiting
-from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SUBJECTS, WRITTEN
+from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SCHEDULED, SUBJECTS, WRITTEN
 
 ROUNDS, SECONDS, SMOKE_SECONDS = 3, 1, 0.1
 TIMEOUT_SECONDS = 60
@@ -132,8 +134,10 @@ def running_busd(case, column, data, path):
 
     with server(path, *busd):
         # The clients of the other workloads declare their own queue, service or table.
-        if case.workload in ("latency", "stream", "write"):
-            options = ["--memory", "64m"] if column.storage == MEMORY else []
+        if case.workload in (*SCHEDULED, "stream", "write"):
+            # The first use of a page is slow, so frames must fill their topic during the warm-up.
+            size = "16m" if case.workload == "64k" else "64m"
+            options = ["--memory", size] if column.storage == MEMORY else []
             output(*busctl, "topic", "create", "bench", *options)
         elif not column.is_direct:
             # An ordinary user may not create topics. These are the ones that a server would create.
@@ -172,6 +176,33 @@ def running_nats(case, column, data, path):
 
     with server(address, "nats-server", "--config", config):
         yield "nats://%s:%d" % address
+
+
+def remove_iceoryx_files():
+    """The daemon does not clean up if its clients have just been killed, not even after SIGTERM."""
+    tmp, shm = pathlib.Path("/tmp"), pathlib.Path("/dev/shm")
+    paths = [shm / "iceoryx_mgmt", shm / grp.getgrgid(os.getegid()).gr_name]
+    paths += [tmp / "roudi", tmp / "roudi.lock", tmp / "iox-unique-roudi.lock"]
+    for path in *paths, *tmp.glob("shmbus-iceoryx-*"):  # those of the clients
+        path.unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def running_iceoryx(case, column, data, path):
+    """The clients wait for the daemon themselves. A machine can have only one such daemon."""
+    pools = "".join(f"[[segment.mempool]]\nsize = {n}\ncount = 32\n" for n in (64 << 10, 4 << 20))
+    config = pathlib.Path(data, "iceoryx.toml")
+    config.write_text(f"[general]\nversion = 1\n[[segment]]\n{pools}")
+    command = ["iox-roudi", "--config-file", config]
+
+    with tempfile.TemporaryFile("a+", errors="replace") as log:
+        with process_of(command, stdout=log, stderr=log) as process:
+            try:
+                yield path
+            finally:
+                if process.poll() is not None:
+                    raise failure_of(process, f"has exited with status {process.returncode}", log)
+                remove_iceoryx_files()
 
 
 @contextlib.contextmanager
@@ -227,6 +258,7 @@ CLUSTERS = {
 SERVERS = {
     "dbus": lambda case, column, data, path: contextlib.nullcontext(path),  # see dbus.c
     "file": lambda case, column, data, path: contextlib.nullcontext(f"{data}/file"),
+    "iceoryx": running_iceoryx,
     "nats": running_nats,
     "node": running_busd,
     "redis": running_redis,
@@ -247,7 +279,7 @@ def run_client(build, case, column, address, seconds):
         return {name: json.loads(text)[f"{name}_ns"] / 1000 for name in ("p50", "p99")}
 
     # A p99 at a low rate needs more samples, and each run should see several periodic flushes.
-    if case.workload == "latency":
+    if case.workload in SCHEDULED:
         seconds *= 2
 
     client = [build / "tests/bench/compare/client"]
@@ -327,6 +359,7 @@ def versions():
         "Redis": ("redis-server", "--version"),
         "NATS": ("nats-server", "--version"),
         "dbus-broker": ("dbus-broker", "--version"),
+        "iceoryx": ("iox-roudi", "--version"),
         "RQ": python("rq", "VERSION"),
         "Python": (sys.executable, "--version"),
         "Node.js": ("node", "--version"),
@@ -368,9 +401,8 @@ def conditions(build):
 
 
 def select_cases(only):
-    if only == "main":
-        return [case for case in CASES if case.name in MAIN_CASES]
-    return [case for case in CASES if only in (None, case.subject)]
+    names = MAIN_CASES if "main" in only else ()
+    return [case for case in CASES if case.subject in only or case.name in names]
 
 
 def updated(data):
@@ -387,7 +419,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("build", type=pathlib.Path, help="the build directory")
     parser.add_argument("--smoke", action="store_true", help="only check that each case runs")
-    parser.add_argument("--only", choices=[*SUBJECTS, "main"], help="measure only these cases")
+    parser.add_argument("--only", nargs="+", choices=[*SUBJECTS, "main"], help="what to measure")
     parser.add_argument("--update", action="store_true", help="publish the cases of --only")
     arguments = parser.parse_args()
     if arguments.update and (arguments.smoke or not arguments.only):
@@ -401,7 +433,7 @@ def main():
         sys.exit(f"{build} is not optimized (CFLAGS: {data['cflags']}); remove it, and build again")
 
     rounds, seconds = (1, SMOKE_SECONDS) if arguments.smoke else (ROUNDS, SECONDS)
-    results = measure(build, select_cases(arguments.only), rounds, seconds)
+    results = measure(build, select_cases(arguments.only or SUBJECTS), rounds, seconds)
     data.update(rounds=rounds, seconds=seconds, results=results)
     if arguments.update:
         data = updated(data)

@@ -117,6 +117,15 @@ shmbus_send(const char *value)
 }
 
 static void
+shmbus_send_frame(size_t size, void (*fill)(void *frame))
+{
+    struct bus_loan loan;
+    check(bus_loan_begin(topic, &(struct bus_message){.value_size = size}, &loan));
+    fill(loan.value);
+    check(bus_loan_commit(&loan, NULL));
+}
+
+static void
 shmbus_write(const char *value, int count)
 {
     struct bus_message message = message_of(value);
@@ -206,6 +215,7 @@ const struct system shmbus_system = {
     .name = "shmbus",
     .open = shmbus_open,
     .send = shmbus_send,
+    .send_frame = shmbus_send_frame,
     .write = shmbus_write,
     .receive = shmbus_receive,
     .call = shmbus_call,

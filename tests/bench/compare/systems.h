@@ -8,6 +8,7 @@
 #define BENCH_COMPARE_SYSTEMS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 
 /** The name of the topic, stream, service or table. */
 #define NAME "bench"
@@ -20,7 +21,7 @@ enum {
 };
 
 enum role {
-    ROLE_SENDER,   /* send() */
+    ROLE_SENDER,   /* send() or send_frame() */
     ROLE_WRITER,   /* write() */
     ROLE_CONSUMER, /* receive() */
     ROLE_CALLER,   /* call() */
@@ -37,6 +38,9 @@ struct system {
 
     /** Sends one record at once, and does not wait for an acknowledgement. */
     void (*send)(const char *value);
+
+    /** Borrows `size` bytes from the system, has `fill` write them, and sends them. */
+    void (*send_frame)(size_t size, void (*fill)(void *frame));
 
     /** Sends `count` records in a pipeline, and then waits for all their acknowledgements. */
     void (*write)(const char *value, int count);
@@ -62,8 +66,8 @@ struct system {
     void (*table_close)(void);
 };
 
-extern const struct system dbus_system, file_system, nats_system, redis_system, zeromq_system;
-extern const struct system shmbus_system, shmbus_unreplicated_system;
+extern const struct system dbus_system, file_system, iceoryx_system, nats_system, redis_system;
+extern const struct system shmbus_system, shmbus_unreplicated_system, zeromq_system;
 
 /** Unless `is_ok`, prints `reason` and ends the process. */
 void require(bool is_ok, const char *reason);
