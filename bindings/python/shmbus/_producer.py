@@ -9,6 +9,7 @@ import dataclasses
 import itertools
 import math
 import os
+import sys
 import time
 from typing import TYPE_CHECKING, Any, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Optional, Union
@@ -252,7 +253,14 @@ class Producer(ReopeningClient):
 
         pairs = None if headers is None else header_pairs(headers)
         callback = on_delivery or callback or self._on_delivery
-        sender = self._begin_produce()
+
+        # _begin_produce() would double the cost of this call. It has nothing to do for a thread
+        # that has sent since its last flush, unless a callback or a task is running.
+        sender, events = self._senders.thread, sys.modules.get("asyncio.events")
+        is_same_sender = sender.origin is None and not (events and events._get_running_loop())
+        if sender.failures is None or not is_same_sender or self._native.has_logs():
+            sender = self._begin_produce()
+
         if callback is None:
             self._native.produce(topic, value, key, partition, timestamp, pairs, NO_REPORT)
             return

@@ -19,16 +19,17 @@ from typing import Any, Callable
 class Sender:
     """What a thread or a task has sent through one producer."""
 
-    # The count at its first record since its last flush, if it has sent one.
-    failures: int | None = None
+    def __init__(self) -> None:
+        # The count at its first record since its last flush, if it has sent one.
+        self.failures: int | None = None
 
-    # A flush also waits for what the callbacks of its records send, but not for what those of later
-    # records send. The origin of a record is its token or, if a callback has sent it, the origin of
-    # that callback's record.
-    origin: int | None = None  # of the callback that it is running
-    first_sending_origin = math.inf  # the lowest among the callbacks that have sent a record
+        # A flush also waits for what the callbacks of its records send, but not for what those of
+        # later records send. The origin of a record is its token or, if a callback has sent it, the
+        # origin of that callback's record.
+        self.origin: int | None = None  # of the callback that it is running
+        self.first_sending_origin = math.inf  # the lowest among the callbacks that have sent
 
-    waits = False  # it sends only for tasks that wait for their reports
+        self.waits = False  # it sends only for tasks that wait for their reports
 
     def add_failures_after(self, failures: int) -> None:
         """Makes the sender's next flush raise an error if the count is above `failures`."""

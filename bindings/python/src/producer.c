@@ -831,6 +831,16 @@ producer_has_topic(struct producer *self, PyObject *name)
     return PyBool_FromLong(is_open);
 }
 
+/* has_logs(): returns whether the connection's next_log() may return a message. */
+static PyObject *
+producer_has_logs(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    /* Relaxed: next_log() takes the lock, and a later call sees what this one misses. */
+    struct connection *connection = (struct connection *)self->connection;
+    return PyBool_FromLong(
+        connection && atomic_load_explicit(&connection->log_count, memory_order_relaxed) > 0);
+}
+
 static PyObject *
 producer_partitions(struct producer *self, PyObject *name)
 {
@@ -1051,6 +1061,7 @@ static PyMethodDef methods[] = {
     METHOD("reports", producer_reports, METH_VARARGS, NULL),
     METHOD("reports_fd", producer_reports_fd, METH_NOARGS, NULL),
     METHOD("failures", producer_failures, METH_NOARGS, NULL),
+    METHOD("has_logs", producer_has_logs, METH_NOARGS, NULL),
     METHOD("take_error", producer_take_error, METH_VARARGS, NULL),
     METHOD("pending", producer_pending, METH_NOARGS, NULL),
     METHOD("count_deferred", producer_count_deferred, METH_VARARGS, NULL),
