@@ -13,7 +13,7 @@
 
 /** What to do if a process has run out of address space or of mappings. */
 #define SHM_MAP_HINT                                                                               \
-    "lower segment.bytes of the topics (log.segment.bytes for all) and restart busd, use fewer "   \
+    "lower segment.bytes and max.message.bytes of the topics and restart busd, use fewer "         \
     "partitions, or raise ulimit -v or vm.max_map_count"
 
 struct shm_segment {

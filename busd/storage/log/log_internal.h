@@ -236,7 +236,7 @@ struct log {
     struct segment *spare;    /* ready in the slot after the active segment, or NULL */
     struct file_pool retired; /* guarded by maintenance_lock */
     int64_t rolled_ms;        /* when the last roll was seen, monotonic; 0 if never */
-    int64_t map_failed_ms;    /* when a segment could not be mapped; 0 after a success */
+    int64_t map_failed_ms;    /* when a segment last could not be mapped; 0 if never */
     bool writers_seen;        /* written to since it was opened, so worth a spare */
 
     int64_t start_offset;

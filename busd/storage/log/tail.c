@@ -257,9 +257,10 @@ map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
     const struct segment *segment = find_segment_by_seq(log, seq);
     MUST(segment);
     int rc = shm_segment_open(fd, (size_t)segment->capacity, true, mapped);
-    log->map_failed_ms = rc < 0 ? clock_mono_ms() : 0;
-    if (rc < 0)
+    if (rc < 0) {
+        log->map_failed_ms = clock_mono_ms();
         return rc;
+    }
     if (!files_may_keep(fd))
         shm_segment_close_fd(*mapped);
 

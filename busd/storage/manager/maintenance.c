@@ -440,7 +440,8 @@ find_missing_offsets(const struct log *log, struct log_faults *faults)
     }
 }
 
-enum { MAP_FAILURE_MS = 60000 }; /* a log that nothing has tried to map since may work again */
+/* Near the limit, mappings fail and succeed in turn, so a success does not end the fault. */
+enum { MAP_FAILURE_MS = 300000 };
 
 void
 log_faults(struct log *log, struct log_faults *faults)

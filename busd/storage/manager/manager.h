@@ -124,7 +124,7 @@ struct log_faults {
     bool is_offline;    /* a flush has failed, or the control page is corrupt */
     bool stays_offline; /* no rebuild is expected to end that */
     bool lacks_space;   /* its last preallocation failed, and preallocations still fail */
-    bool cannot_map;    /* its last attempt to map a segment has failed, within the last minute */
+    bool cannot_map;    /* an attempt to map a segment has failed within the last five minutes */
     bool maintenance_fails;
     bool compaction_fails;  /* the last run failed, or skipped a segment */
     int64_t quarantined_ms; /* when recovery has recently removed the only copy of records; or 0 */

@@ -16,7 +16,7 @@ SPACE_BYTES = (512 << 30) * PARTITIONS // 2000
 
 
 def small_host():
-    resource.setrlimit(resource.RLIMIT_AS, (SPACE_BYTES, SPACE_BYTES))
+    resource.setrlimit(resource.RLIMIT_AS, (SPACE_BYTES, resource.RLIM_INFINITY))
 
 
 def write_all(bus, preexec=None):
@@ -92,7 +92,12 @@ def test_exhausted():
 
         failed = next(p for p in range(PARTITIONS) if write(p).returncode != 0)
         bus.wait_problem("log_open", text=f"t-{failed}")
-        assert "lower segment.bytes" in bus.busctl("health", check=False).stdout
+        assert "segment.bytes and max.message.bytes" in bus.busctl("health", check=False).stdout
+
+        # Near the limit, mappings fail and succeed in turn. A success does not end the problem.
+        resource.prlimit(bus.busd.popen.pid, resource.RLIMIT_AS, (resource.RLIM_INFINITY,) * 2)
+        bus.busctl("produce", "-X", "direct=never", "-p", failed, "t", stdin="x\n")
+        assert f"t-{failed}" in bus.busctl("health", check=False).stdout
 
         bus.busctl("topic", "alter", "t", "-c", "segment.bytes=32m")
         assert bus.stop() == 0
