@@ -331,7 +331,7 @@ plant "memory topic: read a snapshot's batch past the end" busd/partition/produc
 default_model=group-offsets
 plant "added partitions: forget the subscription of an empty group" \
     busd/coordinator/group/added_partitions.c \
-    'has_added || group_member_count(u->group) == 0' 'has_added' \
+    'has_added || keeps_all' 'has_added' \
     'added partitions: '
 plant "offsets: expire before the records" busd/coordinator/offsets/expiration.c \
     'return has_limit ? retention_ms : INT64_MAX;' 'return has_limit ? 0 : INT64_MAX;' \

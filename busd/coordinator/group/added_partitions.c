@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "coordinator/group/consumer_internal.h"
+#include "coordinator/group/lock_member.h"
 #include "coordinator/offsets/offsets.h"
 #include "metadata/image.h"
 #include "record/crc32c.h"
@@ -101,6 +102,10 @@ set_topic(const struct update *u, struct row *row, const struct topic_image *top
 static void
 add_name(struct update *u, const char *name, bool is_from_old_pattern)
 {
+    /* A lock reads nothing as a member, and a row would keep its group long after its release. */
+    if (lock_is_subscription(u->group->id, name))
+        return;
+
     const struct topic_image *topic = image_find_topic(u->image, name);
     struct row row = new_row(ROW_NAME, name);
     const struct row *old = find_row(u->group, &row);
@@ -143,17 +148,19 @@ add_interest(struct update *u, const struct consumer_interest *interest)
 }
 
 /**
- * Keeps all rows of an empty group. Otherwise keeps those that have added partitions: the members
- * may have different topics, and the one that reads these partitions may be the last to return.
+ * The members may have different topics, and stop and return one by one. So a member that leaves
+ * takes no row with it: only a join or a changed subscription drops the rows that no member needs.
+ * Even then, those with added partitions stay, since their reader may be the last to return.
  */
 static void
 add_old_rows(struct update *u)
 {
+    bool keeps_all = !u->group->has_new_subscription || group_member_count(u->group) == 0;
     for (size_t i = 0; i < count_rows(u->group); i++) {
         struct row row = ((const struct row *)u->group->subscribed.data)[i];
         const struct topic_image *topic = image_find_topic_by_id(u->image, &row.topic_id);
         bool has_added = topic && set_topic(u, &row, topic, first_added(&row, topic));
-        if (has_added || group_member_count(u->group) == 0)
+        if (has_added || keeps_all)
             buf_put(&u->rows, &row, sizeof row);
     }
 }
@@ -193,6 +200,8 @@ added_partitions_update(struct groups *groups, struct group *group,
 
     struct bytes rows = merge_rows((struct row *)u.rows.data, u.rows.length / sizeof(struct row));
     int rc = buf_failed(&u.rows) ? err_no_memory() : groups_set_subscribed(groups, group, rows);
+    if (rc == 0)
+        group->has_new_subscription = false;
     buf_fini(&u.rows);
     return rc;
 }

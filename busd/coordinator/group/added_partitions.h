@@ -6,9 +6,9 @@
  * had at first. Higher partitions were added, and so were all of a topic with another id. The group
  * also remembers its patterns: a topic that one of them matches for the first time is new.
  *
- * These rows are stored with the group, before any member gets an assignment, and stay when the
- * group becomes empty. Nothing is written when a topic grows, so the group needs no coordinator at
- * that moment. See docs/design/metadata.md, and shmbus-format(7) for the bytes.
+ * These rows are stored with the group, before any member gets an assignment, and stay when members
+ * leave. Nothing is written when a topic grows, so the group needs no coordinator at that moment.
+ * See docs/design/metadata.md, and shmbus-format(7) for the bytes.
  *
  * Thread: event loop. No function blocks.
  */

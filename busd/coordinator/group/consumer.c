@@ -160,6 +160,8 @@ consumer_join(struct consumer_group *group, int64_t time_ms, struct consumer_wai
         return err_no_memory();
     member->assignor = request->assignor;
     member->leaves_on_disconnect = request->leaves_on_disconnect;
+    if (!old || old->subscription != member->subscription)
+        group->base->has_new_subscription = true;
 
     if (old)
         inherit(member, old, time_ms);
@@ -257,6 +259,7 @@ change_subscription(
     if (!consumer_subscribe(member, request->interest, request->user))
         return err_no_memory();
 
+    member->group->base->has_new_subscription = true;
     consumer_mark_stale(member->group, time_ms);
     consumer_mark_changed(member);
     return 0;

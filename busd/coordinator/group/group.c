@@ -154,7 +154,11 @@ member_update(struct groups *groups, struct group_member *member, const struct g
 
     free(member->protocols);
     member->protocols = protocols;
+
+    uint64_t old_hash = member->subscription.hash;
     apply_join_params(member, join);
+    if (member->subscription.hash != old_hash)
+        member->group->has_new_subscription = true;
     return true;
 }
 

@@ -165,6 +165,7 @@ add_member(const struct join_context *j, const char *id, struct group_pending_id
         group_pending_drop(j->groups, pending);
 
     j->group->has_new_member = j->group->state == GROUP_PREPARING && j->group->is_initial;
+    j->group->has_new_subscription = true;
     member_add(j->groups, j->group, member, j->join->user, member_bytes(j->join, member->id));
 
     park_join(j, member);

@@ -28,6 +28,12 @@ is_lock_member(const struct consumer_member *member)
 }
 
 bool
+lock_is_subscription(const char *group, const char *topic)
+{
+    return is_lock_group(group) && strcmp(topic, LOCK_TABLE) == 0;
+}
+
+bool
 lock_member_keeps_epoch(const struct consumer_member *member)
 {
     return member->owned && is_lock_member(member) && !consumer_awaits_partition(member);

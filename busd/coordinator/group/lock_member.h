@@ -12,6 +12,9 @@ enum removal_cause {
     REMOVAL_DISCONNECTED, /* the client has closed its connection, probably by dying */
 };
 
+/** Returns true if a group subscribes to `topic` in order to be a lock. */
+bool lock_is_subscription(const char *group, const char *topic);
+
 /**
  * Returns true if the member holds a lock, and so does not follow the epoch of its group. Each
  * attempt of another process raises that epoch. A response with a new one waits until that is

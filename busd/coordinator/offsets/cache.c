@@ -64,20 +64,22 @@ offsets_group_get(struct offsets *o, const char *name)
     return group;
 }
 
-/** Derives `has_members`, which determines how offsets expire, from the metadata. */
+/** Derives the fields that determine how a group and its offsets expire from the metadata. */
 static int
 classify_group(struct offsets_group *group)
 {
     struct group_metadata_value value;
-    group->has_members = false;
+    group->has_members = group->has_subscription = false;
     if (!group->metadata)
         return 0;
 
     struct arena arena;
     arena_init(&arena, STATE_LOG_ARENA_BYTES_MAX);
     int rc = offsets_metadata_read(group, &value, &arena);
-    if (rc == 0)
+    if (rc == 0) {
         group->has_members = value.members_count > 0;
+        group->has_subscription = value.subscribed.len > 0;
+    }
     arena_fini(&arena);
     return rc;
 }

@@ -167,6 +167,28 @@ expire_offsets(const struct expiration_context *expiration, struct offsets_group
     return expired;
 }
 
+/**
+ * Returns true, and logs that, if the last subscription of an empty group has expired. A group that
+ * has had nothing to commit needs it to find the partitions that are added while it is stopped.
+ */
+static bool
+expire_subscription(const struct expiration_context *expiration, const struct offsets_group *group)
+{
+    if (expiration->uptime_ms - group->metadata_uptime_ms >= expiration->retention_ms) {
+        trace(TRACE_INFO, "group %.200s has expired, because it was unused", group->name);
+        return true;
+    }
+
+    /* Groups with random names must not fill the store, so Kafka's rule applies to the excess. */
+    if (expiration->offsets->excess_groups <= 0)
+        return false;
+    trace(TRACE_WARNING,
+        "group %.200s, which has no offsets, has expired early, because the store of groups is "
+        "more than half full: delete unused groups, or raise groups.max and groups.max.bytes",
+        group->name);
+    return true;
+}
+
 static void
 expire_group(const struct expiration_context *expiration, struct offsets_group *group)
 {
@@ -183,10 +205,13 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
     enum offsets_usage usage = scan_subscriptions(o, group);
     size_t expired = expire_offsets(expiration, group, usage);
 
-    /* An empty group is removed with its last offset. */
+    /* An empty group is removed once it has neither an offset nor a subscription. */
     bool idle = group->metadata && !group->has_members && usage == OFFSETS_UNUSED;
     if (!idle || expired < group->entry_count)
         return;
+    if (group->has_subscription && !expire_subscription(expiration, group))
+        return;
+
     o->excess_groups--;
     struct state_log_job *job = tombstone_job(o, group->partition);
     if (!job || offsets_put_group(o, job, group->name, NULL) < 0)
@@ -214,7 +239,7 @@ void
 offsets_renew(struct offsets *o, const char *name)
 {
     struct offsets_group *group = offsets_group_find(o, name);
-    if (group && group->entries)
+    if (group && (group->entries || group->has_subscription))
         state_log_renew_node(
             o->log, &group->node, &group->metadata_uptime_ms, default_retention_ms(o));
 }

@@ -79,6 +79,20 @@ def test_different_members(bus):
     assert starts(bus, "both", "right", 2)["right-1"] == 0
 
 
+def test_stopped_one_by_one(bus):
+    """The last subscription has the topics of all members, whichever has left first."""
+    members = []
+    for topic in "early", "late":
+        create_topic(bus, topic)
+        members.append(subscribed(bus, "group.id=staged", topics=topic))
+        poll_until(lambda: all(member.owned for member in members), *members)
+    for member in members:
+        member.end()
+
+    grow(bus, "early", 2)
+    assert starts(bus, "staged", "early", 2)["early-1"] == 0
+
+
 def test_unchanged(bus):
     """Nothing changes without a subscription, for a link, or with auto.offset.reset=none."""
     link = "shmbus-forward.link"
