@@ -241,6 +241,34 @@ def test_members(bus):
     assert principals() == kept | {("g", "User:CN=a,O=b"), ("lock.g", "User:root")}
 
 
+def members(bus, group):
+    return {each["principal"] for each in bus.json("acl", "list") if each["name"] == group}
+
+
+def test_refused_queue_only_revokes(bus):
+    """A new worker would create the queue itself, and run the old records."""
+    bus.start()
+    queue = "[queue mail]\ntopic = orders\nworkers = user:root, user:61001"
+    changes(bus, "[topic orders]\nreaders = user:1, user:2")
+    bus.busctl("produce", "orders", stdin="old\n")
+
+    # The group is closed before the section of the topic admits the worker.
+    done = apply(bus, f"[topic orders]\nreaders = user:1, user:2, user:61001\n{queue}")
+    expect_failure(done, 1, "apply --force")
+    assert done.stdout.startswith("queue mail: workers") and members(bus, "mail") == {"User:root"}
+
+    expect_failure(apply(bus, f"{queue}\ntypo = 1", "--force"), 1, "typo")
+    assert members(bus, "mail") == {"User:root"}
+    assert apply(bus, f"{queue}\nshare.auto.offset.reset = latest").returncode == 0
+    assert members(bus, "mail") == {"User:root", "User:61001"}
+
+    own = "[queue orders]\nworkers = user:2, user:3"
+    expect_failure(apply(bus, own), 1, "apply --force")
+    assert lists(bus, "orders") == ["self", "self", "self,user:2"]
+    changes(bus, own, "--force")
+    assert lists(bus, "orders")[2] == "self,user:2,user:3"
+
+
 NEED_FORCE = (
     ("topic", "", "retention.ms = 7"),
     ("topic", "retention.ms = unlimited", "retention.ms = 100w"),

@@ -142,6 +142,27 @@ apply_section(
     definition_fini(&definition);
 }
 
+/** Calls ensure_queue_start() for each queue on a foreign topic. Errors are reported later. */
+static void
+start_foreign_queues(struct apply_run *run, const struct definition_files *files)
+{
+    for (size_t i = 0; i < files->count; i++) {
+        for (size_t j = 0; j < files->items[i].sections.count; j++) {
+            const struct section *section = &files->items[i].sections.items[j];
+            if (!section_foreign_topic(section) || check_unique(files, section) < 0)
+                continue;
+
+            struct definition definition;
+            unsigned line;
+            run->definition = &definition;
+            if (definition_init(&definition, section, &line) == 0)
+                ensure_queue_start(run);
+            run->definition = NULL;
+            definition_fini(&definition);
+        }
+    }
+}
+
 /** Applies either the queues on foreign topics, or all other sections. Returns an exit code. */
 static int
 apply_sections(struct apply_run *run, const struct definition_files *files, bool of_foreign_topics)
@@ -213,6 +234,9 @@ apply_to_cluster(struct apply_run *run, const struct definition_files *files, en
 
     /* This command reports differences itself, so libbus must not print its own warnings. */
     bus_on_log(ctl->bus, NULL, NULL);
+
+    if (!run->is_dry)
+        start_foreign_queues(run, files);
 
     /* A queue needs its topic, whose section may come later. */
     int code = apply_sections(run, files, false);

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "busctl/apply/role.h"
 #include "busctl/apply/value.h"
 #include "busctl/cli/replicas.h"
 #include "busctl/table/session.h"
@@ -323,12 +324,43 @@ correct_setting(struct apply_run *run, const char *owner, const struct bus_setti
 
 /* ---- rights, partitions and replicas --------------------------------------------------------- */
 
+/** Returns the items of a declared list that the current one admits too. May store them in `kept`.
+ */
+static const char *
+drop_new_items(const char *declared, const char *current, char kept[VALUE_BYTES])
+{
+    if (list_has_item(current, "*"))
+        return declared;
+    if (list_has_item(declared, "*"))
+        return current;
+
+    size_t used = 0;
+    while (*declared) {
+        char item[VALUE_BYTES];
+        size_t length = strcspn(declared, ",");
+        snprintf(item, sizeof item, "%.*s", (int)length, declared);
+        declared += length + (declared[length] == ',');
+
+        /* Each declared list has self, so the result is never empty. */
+        if (strcmp(item, "self") == 0 || list_has_item(current, item))
+            used +=
+                (size_t)snprintf(kept + used, VALUE_BYTES - used, "%s%s", used ? "," : "", item);
+    }
+    return kept;
+}
+
 /** One request changes all lists, so that a user that moves between them is never denied. */
 static int
 correct_access(struct apply_run *run, const struct found_topic *topic, bool is_reply_topic)
 {
     struct bus_setting lists[ACCESS_LISTS];
     size_t declared = definition_get_access(run->definition, is_reply_topic, lists), count = 0;
+
+    char kept[ACCESS_LISTS][VALUE_BYTES];
+    for (size_t i = 0; i < declared && run->only_revokes; i++)
+        lists[i].value =
+            drop_new_items(lists[i].value, found_value(topic->settings, lists[i].name), kept[i]);
+
     for (size_t i = 0; i < declared; i++)
         if (!matches(topic->settings, &lists[i]))
             lists[count++] = lists[i];

@@ -8,6 +8,7 @@
 #include "busctl/apply/correct.h"
 #include "busctl/apply/private_replies.h"
 #include "busctl/apply/reserve.h"
+#include "busctl/apply/role.h"
 #include "busctl/queue/queue.h"
 #include "text/dead_letter_topic.h"
 #include "text/lock_names.h"
@@ -24,14 +25,7 @@
 static bool
 has_queue(const struct found_topic *topic, const char *queue)
 {
-    const char *list = found_value(topic->settings, "retention.queues");
-    while (*list) {
-        size_t length = strcspn(list, ", ");
-        if (length == strlen(queue) && memcmp(list, queue, length) == 0)
-            return true;
-        list += length + strspn(list + length, ", ");
-    }
-    return false;
+    return list_has_item(found_value(topic->settings, "retention.queues"), queue);
 }
 
 static bool
@@ -350,7 +344,7 @@ check_no_records(struct bus *bus, const char *queue, const char *topic)
     return err_set(BUS_ERR_POLICY_VIOLATION,
         "queue %s has no position in topic %s, so its %lld records would become jobs, even those "
         "that have run before: if that is intended, run '" BUSCTL " apply --force'; to skip them, "
-        "add share.auto.offset.reset = latest",
+        "add share.auto.offset.reset = latest; until then, the section grants no new right",
         queue, topic, records);
 }
 
@@ -368,6 +362,10 @@ choose_start(struct apply_run *run, const char *topic)
     if (rc < 0 || has_position)
         return rc;
 
+    /* A section with a mistake creates nothing, so a worker would be left to choose the start. */
+    if (run->definition->mistake_count > 0)
+        return check_no_records(bus, queue, topic);
+
     const struct definition_key *reset =
         definition_find(run->definition, "share.auto.offset.reset");
     if (reset && strcmp(reset->value, "latest") == 0)
@@ -383,9 +381,7 @@ complete_queue(struct apply_run *run, const struct found_topic *jobs)
     const char *name = run->definition->section->name;
     const struct bus_topic_options options = {.replication_factor = jobs->replicas};
 
-    int rc = jobs->settings ? choose_start(run, jobs->name) : 0;
-    if (rc >= 0)
-        rc = run->is_dry ? validate_queue(bus, name, jobs->replicas)
+    int rc = run->is_dry ? validate_queue(bus, name, jobs->replicas)
                          : bus_queue_ensure(bus, name, jobs->name, &options);
     if (rc >= 0)
         apply_report_change(run, name,
@@ -407,7 +403,7 @@ ensure_queue_group(struct apply_run *run, const struct found_topic *jobs)
 
     rc = jobs->settings ? is_queue_complete(bus, name, jobs, group) : 0;
     bool exists = rc == 1;
-    if (rc == 0 && run->definition->mistake_count == 0) {
+    if (rc == 0 && run->definition->mistake_count == 0 && !run->only_revokes) {
         rc = complete_queue(run, jobs);
         exists = rc >= 0;
     }
@@ -477,21 +473,62 @@ ensure_all(
     return kind == KIND_QUEUE && topic->settings ? ensure_queue_group(run, topic) : 0;
 }
 
+/** Fetches the definition's topic, and the reply topic that would make that a service. */
 static int
-fetch_and_ensure(struct apply_run *run)
+fetch_topics(const struct apply_run *run, struct found_topic *topic, struct found_topic *replies,
+    char replies_name[REPLY_TOPIC_BYTES_MAX])
 {
     const char *foreign = run->definition->foreign_topic;
     const char *name = foreign ? foreign : run->definition->section->name;
-    char replies_name[REPLY_TOPIC_BYTES_MAX];
     bool can_be_service = service_get_reply_topic(name, replies_name) == 0;
 
-    struct found_topic topic, replies = {0};
-    int rc = found_topic_fetch(run->ctl->bus, name, &topic);
+    *replies = (struct found_topic){0};
+    int rc = found_topic_fetch(run->ctl->bus, name, topic);
     if (rc == 0 && can_be_service)
-        rc = found_topic_fetch(run->ctl->bus, replies_name, &replies);
-    if (rc == 0)
-        rc = foreign ? ensure_foreign_queue(run, &topic, &replies)
-                     : ensure_all(run, &topic, &replies);
+        rc = found_topic_fetch(run->ctl->bus, replies_name, replies);
+    return rc;
+}
+
+/**
+ * A worker that gets its rights before its queue has a position creates the queue itself, at the
+ * beginning of the topic. So the start is chosen first, and if that fails, the section only
+ * revokes.
+ */
+static int
+prepare_queue(struct apply_run *run, const struct found_topic *jobs, bool is_service)
+{
+    /* The later steps report a topic or a group that does not suit a queue. */
+    if (!jobs->settings || is_service || is_compacted(jobs))
+        return 0;
+    int rc = find_share_group(run->ctl->bus, run->definition->section->name);
+    if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND)
+        return 0;
+
+    if (rc >= 0)
+        rc = choose_start(run, jobs->name);
+    run->only_revokes = rc < 0;
+    return rc;
+}
+
+static int
+fetch_and_ensure(struct apply_run *run)
+{
+    const struct definition *definition = run->definition;
+    char replies_name[REPLY_TOPIC_BYTES_MAX];
+    struct found_topic topic, replies;
+    int rc = fetch_topics(run, &topic, &replies, replies_name);
+
+    run->only_revokes = false;
+    if (rc == 0 && definition->kind == KIND_QUEUE) {
+        unsigned line = definition->section->line;
+        apply_report_error(run, line, prepare_queue(run, &topic, replies.settings != NULL));
+        if (!run->has_lost_busd)
+            apply_report_error(run, line, reserve_group(run));
+    }
+
+    if (rc == 0 && !run->has_lost_busd)
+        rc = definition->foreign_topic ? ensure_foreign_queue(run, &topic, &replies)
+                                       : ensure_all(run, &topic, &replies);
 
     bus_settings_free(&topic.settings);
     bus_settings_free(&replies.settings);
@@ -499,16 +536,31 @@ fetch_and_ensure(struct apply_run *run)
 }
 
 void
+ensure_queue_start(struct apply_run *run)
+{
+    char replies_name[REPLY_TOPIC_BYTES_MAX];
+    struct found_topic topic, replies;
+    run->only_revokes = false;
+
+    /* ensure_definition() repeats these steps, and reports their errors. */
+    if (fetch_topics(run, &topic, &replies, replies_name) == 0 &&
+        prepare_queue(run, &topic, replies.settings != NULL) < 0)
+        (void)reserve_group(run);
+
+    bus_settings_free(&topic.settings);
+    bus_settings_free(&replies.settings);
+}
+
+void
 ensure_definition(struct apply_run *run)
 {
     const struct definition *definition = run->definition;
-    run->has_set_rights = false;
-    apply_report_error(run, definition->section->line, reserve_group(run));
+    run->has_set_rights = run->only_revokes = false;
     bool has_topic = definition->kind != KIND_GROUP && definition->kind != KIND_LOCK;
 
     /* Another client may create a topic between the query and the creation, with open rights. The
      * next attempt then corrects it. That can happen once for each of a service's two topics. */
-    int rc = has_topic && !run->has_lost_busd ? -BUS_ERR_TOPIC_ALREADY_EXISTS : 0;
+    int rc = has_topic ? -BUS_ERR_TOPIC_ALREADY_EXISTS : reserve_group(run);
     for (int attempt = 0; attempt < 3 && rc == -BUS_ERR_TOPIC_ALREADY_EXISTS; attempt++)
         rc = fetch_and_ensure(run);
     apply_report_error(run, definition->section->line, rc);

@@ -10,4 +10,10 @@
 /** Applies run->definition, and reports each change and each error. Blocks: for busd. */
 void ensure_definition(struct apply_run *run);
 
+/**
+ * Gives the current definition, a queue on a foreign topic, its position, or else keeps new workers
+ * out. Call it before the section of that topic admits new readers. Blocks: for busd.
+ */
+void ensure_queue_start(struct apply_run *run);
+
 #endif

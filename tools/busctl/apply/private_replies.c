@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "busctl/apply/correct.h"
 #include "busctl/apply/files.h"
+#include "busctl/apply/role.h"
 #include "busctl/apply/value.h"
 #include "text/service_topic.h"
 
@@ -30,15 +31,6 @@ next_item(const char **list, char item[VALUE_BYTES])
 }
 
 static bool
-has_item(const char *list, const char *item)
-{
-    for (char each[VALUE_BYTES]; next_item(&list, each);)
-        if (strcmp(each, item) == 0)
-            return true;
-    return false;
-}
-
-static bool
 is_user(const char *item)
 {
     return strncmp(item, user_prefix, strlen(user_prefix)) == 0;
@@ -51,8 +43,8 @@ get_direct_list(const struct definition *service, char result[VALUE_BYTES])
     const char *list = service->users[USERS_DIRECT];
     size_t used = 0;
     for (char item[VALUE_BYTES]; next_item(&list, item);) {
-        bool only_calls = has_item(service->users[USERS_SENDING], item) &&
-                          !has_item(service->users[USERS_RECEIVING], item);
+        bool only_calls = list_has_item(service->users[USERS_SENDING], item) &&
+                          !list_has_item(service->users[USERS_RECEIVING], item);
         if (!only_calls)
             used +=
                 (size_t)snprintf(result + used, VALUE_BYTES - used, "%s%s", used ? "," : "", item);
@@ -170,6 +162,7 @@ ensure_private_replies(struct apply_run *run)
         return;
 
     for (const char *list = service->users[USERS_SENDING]; next_item(&list, item);)
-        if (is_user(item) && !has_item(service->users[USERS_DIRECT], item) && !run->has_lost_busd)
+        if (is_user(item) && !list_has_item(service->users[USERS_DIRECT], item) &&
+            !run->has_lost_busd)
             apply_report_error(run, service->section->line, ensure_topic_of(run, item));
 }

@@ -29,6 +29,7 @@ struct reservation {
     struct bus_acl filter;        /* matches the ACLs that the role replaces */
     struct principal *principals; /* owned */
     size_t count, capacity;
+    bool is_open; /* the role has the entry * */
 };
 
 static int
@@ -49,6 +50,7 @@ find_principals(struct reservation *r, const char *role)
         /* Without ACLs, a group is open to all users that may read its topics. */
         if (found > 0 && entry.kind == ENTRY_ALL) {
             r->count = 0;
+            r->is_open = true;
             return 0;
         }
 
@@ -61,9 +63,29 @@ find_principals(struct reservation *r, const char *role)
             role_entry_is_numeric(&entry) ? getpwuid((uid_t)strtoul(entry.name, NULL, 10)) : NULL;
         rc = add_principal(r, user ? user->pw_name : entry.name);
     }
+    return rc;
+}
 
-    /* A group is closed only while it has an ACL, and root has all rights anyway. */
-    return rc == 0 && r->count == 0 ? add_principal(r, "root") : rc;
+static bool
+has_principal(const struct bus_acls *acls, const char *principal)
+{
+    struct bus_acl acl;
+    for (size_t i = 0; bus_acls_get(acls, i, &acl) == 0; i++)
+        if (strcmp(acl.principal, principal) == 0)
+            return true;
+    return false;
+}
+
+/** Removes the principals that have no ACL yet. */
+static void
+drop_new_principals(struct reservation *r, const struct bus_acls *current)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < r->count; i++)
+        if (has_principal(current, r->principals[i].text))
+            r->principals[count++] = r->principals[i];
+    r->count = count;
+    r->is_open = false;
 }
 
 static struct bus_acl
@@ -168,6 +190,13 @@ reserve_group(struct apply_run *run)
     if (rc == 0)
         rc = bus_acls_fetch(r.bus, &r.filter, &current);
 
+    if (rc >= 0 && run->only_revokes)
+        drop_new_principals(&r, current);
+
+    /* A group is closed only while it has an ACL, and root has all rights anyway. */
+    if (rc >= 0 && r.count == 0 && !r.is_open)
+        rc = add_principal(&r, "root");
+
     bool differs = rc >= 0 && !matches(&r, current);
     if (differs && !run->is_dry && (rc = add_declared(&r, current)) >= 0)
         rc = remove_undeclared(&r);
@@ -177,7 +206,8 @@ reserve_group(struct apply_run *run)
     if (rc < 0)
         return err_prefix(rc, "cannot set the %s", role->key);
     if (differs) {
-        snprintf(text, sizeof text, "%s set to %s", role->key, *role->value ? role->value : "''");
+        snprintf(text, sizeof text, "%s set to %s%s", role->key, *role->value ? role->value : "''",
+            run->only_revokes ? ", except for new users" : "");
         apply_report_change(run, definition->section->name, text);
         run->has_set_rights = true;
     }

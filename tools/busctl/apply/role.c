@@ -65,6 +65,18 @@ role_next(const char **role, struct role_entry *entry)
 }
 
 bool
+list_has_item(const char *list, const char *item)
+{
+    while (*list) {
+        size_t length = strcspn(list, SEPARATORS);
+        if (length == strlen(item) && memcmp(list, item, length) == 0)
+            return true;
+        list += length + strspn(list + length, SEPARATORS);
+    }
+    return false;
+}
+
+bool
 role_entry_is_numeric(const struct role_entry *entry)
 {
     return entry->name[strspn(entry->name, "0123456789")] == '\0';

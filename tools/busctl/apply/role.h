@@ -24,6 +24,9 @@ struct role_entry {
  */
 int role_next(const char **role, struct role_entry *entry);
 
+/** Returns true if a list with commas, such as a canonical access list, has exactly `item`. */
+bool list_has_item(const char *list, const char *item);
+
 /** Returns true if the name of an entry is a uid or a gid. */
 bool role_entry_is_numeric(const struct role_entry *entry);
 

@@ -20,6 +20,7 @@ struct apply_run {
     const struct definition *definition;  /* the current one; borrowed */
     const struct section *topic_section;  /* of its foreign topic, or NULL; borrowed */
     bool has_set_rights;                  /* for that, a topic was created or its lists changed */
+    bool only_revokes;                    /* for that, no user may get a new right */
 
     bool has_failed;    /* an error was reported, so the bus does not match the files */
     bool has_lost_busd; /* further requests would only wait for their timeouts */
