@@ -269,6 +269,15 @@ def test_refused_queue_only_revokes(bus):
     assert lists(bus, "orders")[2] == "self,user:2,user:3"
 
 
+def test_private_topic_without_roles(bus):
+    """A section that names no roles does not open the replies to a caller."""
+    bus.start()
+    service = "[service auth]\nservers = user:1\ncallers = user:2, user:3"
+    done = apply(bus, f"[topic auth.replies.2]\nmemory.bytes = 8m\n{service}")
+    expect_failure(done, 1, "bus.conf:1: a private reply topic")
+    assert lists(bus, "auth.replies.2") == ["self", "self,user:1", "self,user:2"]
+
+
 NEED_FORCE = (
     ("topic", "", "retention.ms = 7"),
     ("topic", "retention.ms = unlimited", "retention.ms = 100w"),

@@ -10,6 +10,7 @@
 #include "busctl/apply/boot.h"
 #include "busctl/apply/ensure.h"
 #include "busctl/apply/files.h"
+#include "busctl/apply/private_replies.h"
 #include "busctl/cli/command.h"
 
 #include <bus/cluster.h>
@@ -121,6 +122,8 @@ apply_section(
     int rc = check_unique(files, section);
     if (rc == 0)
         rc = definition_init(&definition, section, &line);
+    if (rc == 0)
+        rc = check_private_section(files, &definition);
 
     for (size_t i = 0; i < definition.mistake_count; i++) {
         const struct definition_mistake *mistake = &definition.mistakes[i];

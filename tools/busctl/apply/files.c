@@ -132,6 +132,19 @@ definition_file_load(struct definition_file *file, unsigned *line)
     return rc;
 }
 
+const struct section *
+definition_files_find(const struct definition_files *files, const char *kind, const char *name)
+{
+    for (size_t i = 0; i < files->count; i++) {
+        for (size_t j = 0; j < files->items[i].sections.count; j++) {
+            const struct section *section = &files->items[i].sections.items[j];
+            if (strcmp(section->kind, kind) == 0 && strcmp(section->name, name) == 0)
+                return section;
+        }
+    }
+    return NULL;
+}
+
 void
 definition_files_fini(struct definition_files *files)
 {

@@ -35,6 +35,10 @@ int definition_files_add(struct definition_files *files, const char *path);
  */
 int definition_file_load(struct definition_file *file, unsigned *line);
 
+/** Returns the first section of this kind and name (borrowed), or NULL. */
+const struct section *definition_files_find(
+    const struct definition_files *files, const char *kind, const char *name);
+
 /** Frees the files and their sections. */
 void definition_files_fini(struct definition_files *files);
 

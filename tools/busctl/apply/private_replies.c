@@ -53,14 +53,20 @@ get_direct_list(const struct definition *service, char result[VALUE_BYTES])
 
 /* ---- the topics ------------------------------------------------------------------------------ */
 
+/** Returns true if a valid section sets the rights of the topic `name`. */
 static bool
 has_section(const struct definition_files *files, const char *name)
 {
-    for (size_t i = 0; i < files->count; i++)
-        for (size_t j = 0; j < files->items[i].sections.count; j++)
-            if (strcmp(files->items[i].sections.items[j].name, name) == 0)
-                return true;
-    return false;
+    const struct section *section = definition_files_find(files, "topic", name);
+    if (!section)
+        return false;
+
+    struct definition definition;
+    unsigned line;
+    bool has_roles =
+        definition_init(&definition, section, &line) == 0 && definition.users[USERS_DIRECT];
+    definition_fini(&definition);
+    return has_roles;
 }
 
 /**
@@ -165,4 +171,24 @@ ensure_private_replies(struct apply_run *run)
         if (is_user(item) && !list_has_item(service->users[USERS_DIRECT], item) &&
             !run->has_lost_busd)
             apply_report_error(run, service->section->line, ensure_topic_of(run, item));
+}
+
+int
+check_private_section(const struct definition_files *files, const struct definition *definition)
+{
+    bool is_reservation = definition->kind == KIND_GROUP || definition->kind == KIND_LOCK;
+    if (is_reservation || (definition->kind == KIND_TOPIC && definition->users[USERS_DIRECT]))
+        return 0;
+
+    const char *name = definition->section->name;
+    for (const char *at = name; (at = strstr(at, REPLIES_SUFFIX ".")); at++) {
+        char service[VALUE_BYTES];
+        snprintf(service, sizeof service, "%.*s", (int)(at - name), name);
+        if (definition_files_find(files, "service", service))
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "a private reply topic of service %.249s needs a [topic] section with roles: add "
+                "the servers as writers, and its caller as readers",
+                service);
+    }
+    return 0;
 }

@@ -13,4 +13,11 @@
  */
 void ensure_private_replies(struct apply_run *run);
 
+/**
+ * Returns INVALID_CONFIG for a definition that is named like a private topic of a service in
+ * `files`, unless it is a topic with roles. It could otherwise open the replies to all users.
+ */
+int check_private_section(
+    const struct definition_files *files, const struct definition *definition);
+
 #endif
