@@ -278,6 +278,24 @@ def test_private_topic_without_roles(bus):
     assert lists(bus, "auth.replies.2") == ["self", "self,user:1", "self,user:2"]
 
 
+def test_omitted_members(bus):
+    """A user loses its group if the role is removed, or the key `topic` is misspelled."""
+    bus.start()
+    changes(bus, "[topic t]\n[queue open]\ntopic = t")
+    expect_failure(apply(bus, "[queue new]\ntopik = t\nworkers = user:1"), 1, "topik")
+    assert bus.json("acl", "list") == []
+
+    queue = "[queue q]\ntopic = t"
+    for name, before, after, code in (
+        ("q", f"{queue}\nworkers", queue, 0),
+        ("q", f"{queue}\nworkers", "[queue q]\ntopik = t\nworkers = user:61002", 1),
+        ("g", "[group g]\nmembers", "[group g]", 1),
+    ):
+        changes(bus, f"{before} = user:61001")
+        assert apply(bus, after).returncode == code
+        assert members(bus, name) == {"User:root"}, after
+
+
 NEED_FORCE = (
     ("topic", "", "retention.ms = 7"),
     ("topic", "retention.ms = unlimited", "retention.ms = 100w"),

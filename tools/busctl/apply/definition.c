@@ -192,6 +192,12 @@ definition_is_role(const struct definition *definition, const char *key)
     return find_role(definition, key) >= 0;
 }
 
+const char *
+definition_members_key(const struct definition *definition)
+{
+    return kinds[definition->kind].roles[USERS_RECEIVING];
+}
+
 /** Sets a role to its valid entries. An invalid one must not keep a removed user in the list. */
 static int
 add_role(struct definition *definition, const struct section_entry *entry, int role)
@@ -217,8 +223,8 @@ add_role(struct definition *definition, const struct section_entry *entry, int r
         rc = err_no_memory();
     if (rc == 0 && has_own_topic(definition))
         rc = make_access_list((const char *)valid.data, "", &definition->users[role]);
-    else if (rc == 0)
-        definition->members = entry;
+    if (role == USERS_RECEIVING)
+        definition->members = entry->value;
 
     buf_fini(&valid);
     return err_prefix(rc, "invalid %s", entry->key);
@@ -237,18 +243,22 @@ lists_users(const struct section *section)
     return false;
 }
 
-/** A group or lock without a valid role belongs to no user, like any omitted role. */
+/** A group, lock or queue without a valid role belongs to no user, like any omitted role. */
 static int
 complete_members(struct definition *definition)
 {
-    static const struct section_entry none = {.key = "users", .value = ""};
-    if (!definition->members && lists_users(definition->section))
-        definition->members = &none;
-
-    if (definition->members || definition->kind == KIND_QUEUE)
+    if (definition->members)
         return 0;
-    return err_set(BUS_ERR_INVALID_CONFIG, "it reserves nothing: add %s = user:NAME",
-        kinds[definition->kind].roles[USERS_RECEIVING]);
+
+    bool is_misspelled = lists_users(definition->section);
+    definition->members = "";
+    definition->omits_members = !is_misspelled;
+    if (is_misspelled || definition->kind == KIND_QUEUE)
+        return 0;
+
+    err_set(BUS_ERR_INVALID_CONFIG, "it names no user: add %s = user:NAME, or * for all users",
+        definition_members_key(definition));
+    return add_mistake(definition, definition->section->line);
 }
 
 /** Gives each omitted role to no user, if the section has any role. */

@@ -49,8 +49,11 @@ struct definition {
     size_t key_count;
 
     const char *foreign_topic; /* borrowed; of a queue whose topic has another name, or else NULL */
-    /* Borrowed. The role that reserves a group, a lock, or the group of such a queue; or NULL. */
-    const struct section_entry *members;
+    /* Borrowed. The text of the role USERS_RECEIVING, which reserves a group, a lock, or the group
+     * of such a queue. For those it is never NULL, but empty if the role is omitted or misspelled.
+     */
+    const char *members;
+    bool omits_members; /* no line of such a section lists a user */
 
     struct definition_mistake *mistakes; /* owned */
     size_t mistake_count;
@@ -73,6 +76,9 @@ bool sections_conflict(const struct section *a, const struct section *b);
 
 /** Returns true if `key` is a role of the definition's kind. */
 bool definition_is_role(const struct definition *definition, const char *key);
+
+/** Returns the name of the role USERS_RECEIVING, such as "workers". */
+const char *definition_members_key(const struct definition *definition);
 
 /** Returns true for a key that is a setting of a queue's group, not of its topic. */
 bool definition_is_group_key(const char *name);

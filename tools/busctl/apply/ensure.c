@@ -522,7 +522,12 @@ fetch_and_ensure(struct apply_run *run)
     if (rc == 0 && definition->kind == KIND_QUEUE) {
         unsigned line = definition->section->line;
         apply_report_error(run, line, prepare_queue(run, &topic, replies.settings != NULL));
-        if (!run->has_lost_busd)
+
+        /* The mistake may be a misspelled key `topic`, of a queue whose workers have ACLs. */
+        bool may_be_foreign =
+            !definition->foreign_topic && !topic.settings && definition->mistake_count > 0;
+        run->only_revokes |= may_be_foreign;
+        if ((definition->foreign_topic || may_be_foreign) && !run->has_lost_busd)
             apply_report_error(run, line, reserve_group(run));
     }
 

@@ -172,9 +172,8 @@ int
 reserve_group(struct apply_run *run)
 {
     const struct definition *definition = run->definition;
-    const struct section_entry *role = definition->members;
-    if (!role)
-        return 0;
+    const char *key = definition_members_key(definition);
+    const char *role = definition->members ? definition->members : "";
 
     char group[VALUE_BYTES], text[VALUE_BYTES];
     snprintf(group, sizeof group, "%s%s", definition->kind == KIND_LOCK ? LOCK_GROUP_PREFIX : "",
@@ -186,12 +185,18 @@ reserve_group(struct apply_run *run)
             .permission = BUS_ACL_ALLOW}};
 
     struct bus_acls *current = NULL;
-    int rc = find_principals(&r, role->value);
+    int rc = find_principals(&r, role);
     if (rc == 0)
         rc = bus_acls_fetch(r.bus, &r.filter, &current);
 
     if (rc >= 0 && run->only_revokes)
         drop_new_principals(&r, current);
+
+    /* Such a section revokes an earlier reservation, but makes none. */
+    struct bus_acl any;
+    bool has_own_topic = definition->kind == KIND_QUEUE && !definition->foreign_topic;
+    if (rc >= 0 && (definition->omits_members || has_own_topic))
+        r.is_open = bus_acls_get(current, 0, &any) < 0;
 
     /* A group is closed only while it has an ACL, and root has all rights anyway. */
     if (rc >= 0 && r.count == 0 && !r.is_open)
@@ -204,9 +209,9 @@ reserve_group(struct apply_run *run)
     free(r.principals);
 
     if (rc < 0)
-        return err_prefix(rc, "cannot set the %s", role->key);
+        return err_prefix(rc, "cannot set the %s", key);
     if (differs) {
-        snprintf(text, sizeof text, "%s set to %s%s", role->key, *role->value ? role->value : "''",
+        snprintf(text, sizeof text, "%s set to %s%s", key, *role ? role : "''",
             run->only_revokes ? ", except for new users" : "");
         apply_report_change(run, definition->section->name, text);
         run->has_set_rights = true;

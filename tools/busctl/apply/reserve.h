@@ -8,8 +8,8 @@
 #include "busctl/apply/run.h"
 
 /**
- * Applies the `members` of the current definition, if it has any, and reports a change. Returns 0
- * or an error. Blocks: for busd, and to look up users.
+ * Applies the `members` of the current definition, and reports a change. Returns 0 or an error.
+ * Blocks: for busd, and to look up users.
  */
 int reserve_group(struct apply_run *run);
 
