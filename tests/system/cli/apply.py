@@ -296,6 +296,17 @@ def test_omitted_members(bus):
         assert members(bus, name) == {"User:root"}, after
 
 
+def test_name_of_a_share_group(bus):
+    """A share group with the name of a group or lock is reported, and its users lose it."""
+    bus.start()
+    for group, text in ("g", "[group g]\nmembers"), ("lock.l", "[lock l]\nholders"):
+        bus.busctl("queue", "create", group, "--topic", "t")
+        for options in ["--dry-run"], []:
+            done = apply(bus, f"{text} = user:61001", *options)
+            expect_failure(done, 1, f"group delete {group}")
+        assert members(bus, group) == {"User:61001"}
+
+
 NEED_FORCE = (
     ("topic", "", "retention.ms = 7"),
     ("topic", "retention.ms = unlimited", "retention.ms = 100w"),

@@ -173,6 +173,26 @@ find_share_group(struct bus *bus, const char *name)
         name, name);
 }
 
+/** Reserves a consumer group or a lock. Fails if its users cannot join, as a queue has the name. */
+static int
+ensure_reservation(struct apply_run *run)
+{
+    int rc = reserve_group(run);
+    if (rc < 0)
+        return rc;
+
+    char name[VALUE_BYTES];
+    reserved_group_name(run->definition, name);
+    rc = find_share_group(run->ctl->bus, name);
+    if (rc <= 0)
+        return rc == -BUS_ERR_GROUP_ID_NOT_FOUND ? 0 : rc;
+
+    return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+        "a queue or service has the name %.200s, so the %s cannot use it: choose another name, or "
+        "stop its workers and run '" BUSCTL " group delete %.200s'",
+        name, definition_members_key(run->definition), name);
+}
+
 /** Validates what bus_queue_ensure() adds to the topic of the jobs. */
 static int
 validate_queue(struct bus *bus, const char *name, int32_t replicas)
@@ -565,7 +585,7 @@ ensure_definition(struct apply_run *run)
 
     /* Another client may create a topic between the query and the creation, with open rights. The
      * next attempt then corrects it. That can happen once for each of a service's two topics. */
-    int rc = has_topic ? -BUS_ERR_TOPIC_ALREADY_EXISTS : reserve_group(run);
+    int rc = has_topic ? -BUS_ERR_TOPIC_ALREADY_EXISTS : ensure_reservation(run);
     for (int attempt = 0; attempt < 3 && rc == -BUS_ERR_TOPIC_ALREADY_EXISTS; attempt++)
         rc = fetch_and_ensure(run);
     apply_report_error(run, definition->section->line, rc);

@@ -168,6 +168,13 @@ remove_undeclared(const struct reservation *r)
     return rc;
 }
 
+void
+reserved_group_name(const struct definition *definition, char name[VALUE_BYTES])
+{
+    snprintf(name, VALUE_BYTES, "%s%s", definition->kind == KIND_LOCK ? LOCK_GROUP_PREFIX : "",
+        definition->section->name);
+}
+
 int
 reserve_group(struct apply_run *run)
 {
@@ -176,8 +183,7 @@ reserve_group(struct apply_run *run)
     const char *role = definition->members ? definition->members : "";
 
     char group[VALUE_BYTES], text[VALUE_BYTES];
-    snprintf(group, sizeof group, "%s%s", definition->kind == KIND_LOCK ? LOCK_GROUP_PREFIX : "",
-        definition->section->name);
+    reserved_group_name(definition, group);
     struct reservation r = {.bus = run->ctl->bus,
         .filter = {.resource = BUS_ACL_GROUP,
             .pattern = BUS_ACL_LITERAL,

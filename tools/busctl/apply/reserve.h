@@ -6,6 +6,10 @@
 #define BUSCTL_APPLY_RESERVE_H
 
 #include "busctl/apply/run.h"
+#include "busctl/apply/value.h"
+
+/** Stores the name of the group that a definition reserves. */
+void reserved_group_name(const struct definition *definition, char name[VALUE_BYTES]);
 
 /**
  * Applies the `members` of the current definition, and reports a change. Returns 0 or an error.
