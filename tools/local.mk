@@ -231,7 +231,9 @@ libbusctl_a_SOURCES += \
 	tools/busctl/apply/run.c \
 	tools/busctl/apply/run.h \
 	tools/busctl/apply/value.c \
-	tools/busctl/apply/value.h
+	tools/busctl/apply/value.h \
+	tools/busctl/apply/warn.c \
+	tools/busctl/apply/warn.h
 
 libbusctl_a_SOURCES += \
 	tools/busctl/cluster/backup.c \

@@ -307,6 +307,40 @@ def test_name_of_a_share_group(bus):
         assert members(bus, group) == {"User:61001"}
 
 
+def test_warns_of_acls(bus):
+    """An ACL that overrides a role is a warning. One that only admits a Kafka client is not."""
+    bus.start()
+    text = "[topic orders]\nwriters = user:61001\nreaders = user:61002"
+    changes(bus, text)
+
+    for acl, warning in (
+        ("61002 -t orders -o read --keep-defaults", ""),
+        ("61002 -t orders -o all --keep-defaults", ""),
+        ("* -t orders -o read -o write --exclusive", ""),
+        ("61002 -t orders -o read --exclusive", "User:61002 closes topic orders to user:61001"),
+        ("eve -t orders -o all --keep-defaults", "lets User:eve change or delete topic orders"),
+        ("61002 -t ord* -o read --deny --keep-defaults", "closes topic orders to user:61002"),
+    ):
+        bus.busctl("acl", "add", *acl.split())
+        done = apply(bus, text)
+        assert done.returncode == 0 and warning in done.stderr, done
+        assert len(done.stderr.splitlines()) == bool(warning), done
+        bus.busctl("acl", "remove", "--yes", "--open", *acl.split()[1:3])
+
+
+def test_warns_of_missing_role(bus):
+    """A worker that is no reader, or a holder that is no writer, is a warning."""
+    bus.start()
+    text = (
+        "[topic t]\nreaders = user:1\n[queue q]\ntopic = t\nworkers = user:daemon, user:2\n"
+        "[table locks]\nwriters = user:2\n[lock l]\nholders = user:1, user:2"
+    )
+    done = apply(bus, text)
+    assert done.returncode == 0 and len(done.stderr.splitlines()) == 2, done
+    assert "user:2 is denied until it is among the readers of [topic t]" in done.stderr, done
+    assert "user:1 is denied until it is among the writers of [table locks]" in done.stderr, done
+
+
 NEED_FORCE = (
     ("topic", "", "retention.ms = 7"),
     ("topic", "retention.ms = unlimited", "retention.ms = 100w"),

@@ -9,6 +9,7 @@
 #include "busctl/apply/private_replies.h"
 #include "busctl/apply/reserve.h"
 #include "busctl/apply/role.h"
+#include "busctl/apply/warn.h"
 #include "busctl/queue/queue.h"
 #include "text/dead_letter_topic.h"
 #include "text/lock_names.h"
@@ -592,4 +593,7 @@ ensure_definition(struct apply_run *run)
 
     if (run->has_set_rights || run->is_dry)
         apply_warn_of_unknown_names(run);
+    warn_of_missing_roles(run);
+    if (!run->has_lost_busd)
+        warn_of_acls(run);
 }

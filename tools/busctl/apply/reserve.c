@@ -10,7 +10,6 @@
 #include "text/lock_names.h"
 
 #include <bus/security.h>
-#include <pwd.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -59,9 +58,7 @@ find_principals(struct reservation *r, const char *role)
             continue;
 
         /* A principal has a number only if its uid has no name. */
-        const struct passwd *user =
-            role_entry_is_numeric(&entry) ? getpwuid((uid_t)strtoul(entry.name, NULL, 10)) : NULL;
-        rc = add_principal(r, user ? user->pw_name : entry.name);
+        rc = add_principal(r, role_entry_user_name(&entry));
     }
     return rc;
 }

@@ -7,7 +7,9 @@
 #include "base/math.h"
 #include "busctl/apply/parser.h"
 
+#include <pwd.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define SEPARATORS ", \t"
@@ -80,4 +82,12 @@ bool
 role_entry_is_numeric(const struct role_entry *entry)
 {
     return entry->name[strspn(entry->name, "0123456789")] == '\0';
+}
+
+const char *
+role_entry_user_name(const struct role_entry *entry)
+{
+    const struct passwd *user =
+        role_entry_is_numeric(entry) ? getpwuid((uid_t)strtoul(entry->name, NULL, 10)) : NULL;
+    return user ? user->pw_name : entry->name;
 }

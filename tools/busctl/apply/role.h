@@ -30,4 +30,7 @@ bool list_has_item(const char *list, const char *item);
 /** Returns true if the name of an entry is a uid or a gid. */
 bool role_entry_is_numeric(const struct role_entry *entry);
 
+/** Returns the name of a user, also if the entry has its uid. The next call may overwrite it. */
+const char *role_entry_user_name(const struct role_entry *entry);
+
 #endif
