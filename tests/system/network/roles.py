@@ -231,6 +231,13 @@ def test_queue_on_another_topic(host):
     host.must("shmbus", "topic delete-records --yes post.dead --before end")
 
 
+def test_settings_of_a_hidden_queue(host):
+    """A writer is not told that a queue was updated with a setting that it may not change."""
+    host.apply("[queue pdf]\nwriters = user:web\nworkers = user:billing")
+    host.must("web", "queue create pdf")
+    host.deny("web", "queue create pdf -c share.delivery.count.limit=7")
+
+
 def may_read(client, topic):
     with client:
         return b"secret" in client.fetch(topic, 0).raw

@@ -96,6 +96,21 @@ replace_group_settings(struct bus *bus, const char *group, const struct bus_topi
     return rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED ? 0 : rc;
 }
 
+/** Fails for a share.* setting of a hidden group, which bus_queue_ensure() would skip in silence.
+ */
+static int
+check_group_visible(struct bus *bus, const struct create_args *args)
+{
+    bool has_setting = false;
+    for (size_t i = 0; i < args->settings.count; i++)
+        has_setting |= strncmp(args->settings.items[i].name, "share.", strlen("share.")) == 0;
+
+    struct bus_groups *groups = NULL;
+    int rc = has_setting ? bus_groups_fetch(bus, args->name, &groups) : 0;
+    bus_groups_free(&groups);
+    return rc == -BUS_ERR_GROUP_AUTHORIZATION_FAILED ? rc : 0;
+}
+
 /** Unlike a program's declaration, the command replaces a dead-letter topic that the group has. */
 static int
 create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
@@ -122,7 +137,9 @@ create(struct ctl *ctl, struct bus *bus, const struct create_args *args)
         .setting_count = count};
 
     bus_on_log(bus, ctl_print_warning, ctl);
-    int rc = replace_group_settings(bus, args->name, &requested);
+    int rc = check_group_visible(bus, args);
+    if (rc == 0)
+        rc = replace_group_settings(bus, args->name, &requested);
     if (rc == 0)
         rc = bus_queue_ensure(bus, args->name, args->topic, &requested);
     free(settings);
