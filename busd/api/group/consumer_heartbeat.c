@@ -383,12 +383,25 @@ resolve_interest(struct api_request *r, struct heartbeat *h, const struct consum
 
 /* ---- the request ----------------------------------------------------------------------------- */
 
+/** A user that has lost the group may still leave it, or its partitions would wait for a session.
+ */
+static bool
+is_own_member(const struct api_request *r, const struct group_member_ref *ref)
+{
+    const struct group *group = ref->instance_id ? NULL : coordinator_find(r, ref->group_id);
+    const struct consumer_member *member =
+        group && group->consumer ? consumer_find(group->consumer, ref->member_id) : NULL;
+    return member && member->credentials.principal_hash == coordinator_principal_hash(r);
+}
+
 static enum bus_err
 check_group(const struct api_request *r, const struct consumer_heartbeat *request)
 {
     const struct group_member_ref ref = {
         request->group_id, request->identity.id, request->identity.instance_id, request->epoch};
     enum bus_err error = coordinator_check_group(r, request->group_id);
+    if (!error && request->epoch == CONSUMER_EPOCH_LEAVE && is_own_member(r, &ref))
+        return BUS_ERR_NONE;
     if (!error && request->epoch == CONSUMER_EPOCH_JOIN)
         error = coordinator_check_access(r, request->group_id, ACL_READ);
     return error ? error : coordinator_check_member(r, &ref);

@@ -216,6 +216,20 @@ def test_reserved_group(host):
         assert {user for user in users if host.run(user, reset).returncode == 0} == allowed
 
 
+def test_revoked_member_leaves(host):
+    """A member that has lost its group does not keep its partition when it exits."""
+    text = "[topic feed]\nwriters = user:web\nreaders = user:billing\n[group feed]\nmembers ="
+    host.apply(f"{text} user:billing")
+    host.must("web", "produce feed")
+    command = host.tool, "consume", "-G", "feed", "feed"
+    member = host.bus.spawn(command, "member", env=host.env, preexec=host.become("billing"))
+    member.wait_for_line("secret")
+
+    host.apply(text)
+    assert member.wait() == 1, member.tail()
+    assert "members: none" in host.must("shmbus", "group describe --members feed")
+
+
 def test_queue_on_another_topic(host):
     """Only the workers of a queue take its jobs, and those that fail become dead letters."""
     host.apply(
