@@ -52,6 +52,7 @@ def topics(broker):
 
 # Parts of the lines that libbus prints about the problem that a scenario causes.
 WARNINGS = {
+    "bursts": ["records are waiting"],  # on a machine so slow that a burst lasts for seconds
     "failures": ["skipping requests"],
     "rejected": ["max.message.bytes"],
     "deleted_reply": ["skipped offsets"],

@@ -955,67 +955,6 @@ join_classic(int client, const char *assignor)
     return response->error_code;
 }
 
-/** Sends a join for the topic whose name is the letter `topic`, without waiting. */
-static void
-start_classic_join(int client, char topic)
-{
-    const uint8_t subscription[] = {0, 0, 0, 0, 0, 1, 0, 1, (uint8_t)topic, 0, 0, 0, 0};
-    struct join_group_request_protocol protocol = {"range", {subscription, sizeof subscription}};
-    const struct join_group_request request = {.group_id = "g",
-        .session_timeout_ms = SESSION_MS,
-        .rebalance_timeout_ms = REBALANCE_MS,
-        .member_id = members[client].epoch > 0 ? members[client].id : "",
-        .protocol_type = "consumer",
-        .protocols = &protocol,
-        .protocols_count = 1};
-    CU_ASSERT_FATAL(api_fixture_send(&f, client, API_JOIN_GROUP, 3, &request) >= 0);
-}
-
-/** Runs a rebalance in which each client, from the first, subscribes to its letter of `topics`. */
-static void
-rebalance_classic(const char *topics)
-{
-    for (int client = 0; topics[client]; client++)
-        start_classic_join(client, topics[client]);
-    advance(10000); /* the initial delay */
-
-    for (int client = 0; topics[client]; client++) {
-        const struct join_group_response *joined = api_fixture_settle(&f, client);
-        CU_ASSERT_EQUAL_FATAL(joined->error_code, 0);
-        snprintf(members[client].id, sizeof members[client].id, "%s", joined->member_id);
-        members[client].epoch = joined->generation_id;
-    }
-
-    const struct sync_group_response *synced = call(0, API_SYNC_GROUP, 3,
-        &(struct sync_group_request){
-            .group_id = "g", .generation_id = members[0].epoch, .member_id = members[0].id});
-    CU_ASSERT_EQUAL(synced->error_code, 0);
-}
-
-static void
-test_classic_subscription(void)
-{
-    set_up();
-    api_fixture_create_topic(&f, "u", 1, NULL);
-    api_fixture_create_topic(&f, "v", 1, NULL);
-    rebalance_classic("tu");
-
-    call(1, API_LEAVE_GROUP, 2,
-        &(struct leave_group_request){.group_id = "g", .member_id = members[1].id});
-    rebalance_classic("t");
-    CU_ASSERT(remembers("t") && remembers("u"));
-
-    rebalance_classic("v");
-    CU_ASSERT(remembers("v") && !remembers("t") && !remembers("u"));
-
-    /* The session of the first member ends, and a new one has another topic. */
-    advance(2 * SESSION_MS);
-    members[0].epoch = 0;
-    rebalance_classic("t");
-    CU_ASSERT(remembers("t") && !remembers("v"));
-    api_fixture_fini(&f);
-}
-
 /** Sends a SyncGroup that, if the member leads, gives it everything. Returns its partitions. */
 static unsigned
 sync_classic(int client)
@@ -1216,7 +1155,6 @@ static const struct unit_case cases[] = {
     {"offsets expire only after the last member has left", test_expiration},
     {"a group without offsets lasts if it has a subscription", test_expiration_without_offsets},
     {"a group forgets a topic that its members have dropped", test_changed_subscription},
-    {"a classic group keeps the topics of a member that has left", test_classic_subscription},
     {"renews the session of a member that waits for a slow write", test_slow_write},
     {"deletes an empty group", test_delete},
     {"converts a stable classic group with a stock assignor", test_conversion},

@@ -7,8 +7,10 @@
 #include "api/status/health.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "coordinator/group/coordinator.h"
 #include "coordinator/offsets/offsets.h"
 #include "coordinator/state_log/state_log_internal.h"
+#include "metadata/image.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/storage.h"
 
@@ -766,6 +768,55 @@ delete_group(int client, const char *group)
     return response->results[0].error_code;
 }
 
+/** Runs a rebalance in which each client, from the first, subscribes to its letter of `topics`. */
+static void
+rebalance(const char *topics)
+{
+    for (int client = 0; topics[client]; client++) {
+        members[client].version = 3; /* joins without asking for an id first */
+        CU_ASSERT_FATAL(send_join_to(client, "g", (char[]){topics[client], 0}) >= 0);
+    }
+    advance(7000); /* the initial delay */
+
+    for (int client = 0; topics[client]; client++)
+        CU_ASSERT_EQUAL_FATAL(take_join(client)->error_code, 0);
+    CU_ASSERT_FATAL(send_sync(0, 1) >= 0);
+    api_fixture_settle(&f, 0);
+    expect_assignment(0, "zero");
+}
+
+static bool
+remembers(const char *name)
+{
+    const struct topic_image *topic = image_find_topic(&f.broker.controller->image, name);
+    return coordinator_first_added(f.broker.coordinator, "g", topic) != INT32_MAX;
+}
+
+static void
+test_last_subscription(void)
+{
+    set_up();
+    api_fixture_create_topic(&f, "u", 1, NULL);
+    api_fixture_create_topic(&f, "v", 1, NULL);
+    rebalance("tu");
+
+    const struct leave_group_request leave = {.group_id = "g", .member_id = members[1].id};
+    CU_ASSERT_FATAL(api_fixture_send(&f, 1, API_LEAVE_GROUP, 2, &leave) >= 0);
+    api_fixture_settle(&f, 1);
+    rebalance("t");
+    CU_ASSERT(remembers("t") && remembers("u"));
+
+    rebalance("v");
+    CU_ASSERT(remembers("v") && !remembers("t") && !remembers("u"));
+
+    /* The session of the first member ends, and a new one has another topic. */
+    advance(60000);
+    members[0].id[0] = '\0';
+    rebalance("t");
+    CU_ASSERT(remembers("t") && !remembers("v"));
+    api_fixture_fini(&f);
+}
+
 static void
 test_delete(void)
 {
@@ -890,6 +941,7 @@ static const struct unit_case cases[] = {
     {"describes a group", test_describe},
     {"a member can leave while groups are being described", test_describe_yields},
     {"lists groups by state and type", test_list},
+    {"a group keeps the topics of a member that has left", test_last_subscription},
     {"deletes an empty group", test_delete},
     {"groups that were unreadable at startup recover", test_read_later},
     {"a join that has waited for the first metadata is answered once", test_postponed_join},
