@@ -8,7 +8,7 @@ import shutil
 import signal
 import sys
 
-from support import BUILD, SOURCE, BusTest, harness, need, shmbus
+from support import BUILD, SOURCE, TIMEOUT, BusTest, harness, need, shmbus
 
 import how_to  # on the path that support has set
 
@@ -109,7 +109,7 @@ class PackageTest(BusTest):
             terminate(worker)
         self.run_program(*canceller)
 
-        server, client = self.programs("docs/how-to/services.md")
+        server, client, handler = self.programs("docs/how-to/services.md")
         process = self.bus.spawn(server, "server", env=self.environment())
 
         def call(_):
@@ -117,6 +117,15 @@ class PackageTest(BusTest):
 
         process.until(call, "the server")
         self.assertEqual(self.run_program(*client).stdout, "b'HELLO'\n")
+        terminate(process)
+
+        # The guide's last program is only a handler, which does not list the user of this test.
+        shmbus.Responder("tokens", self.config()).close()
+        code = handler[-1] + 'with shmbus.Server("tokens") as server: server.run(handle)'
+        process = self.bus.spawn(self.script(code), "tokens", env=self.environment())
+        with shmbus.Requester("tokens", self.config()) as tokens:
+            with self.assertRaisesRegex(shmbus.Error, "you may not issue tokens"):
+                tokens.request("x", timeout=TIMEOUT)
         terminate(process)
 
     def test_the_guide_to_transactions(self):
