@@ -8,7 +8,7 @@ import shutil
 import signal
 import sys
 
-from support import BUILD, SOURCE, TIMEOUT, BusTest, harness, need, shmbus
+from support import BUILD, SOURCE, BusTest, harness, need, shmbus
 
 import how_to  # on the path that support has set
 
@@ -120,12 +120,14 @@ class PackageTest(BusTest):
         terminate(process)
 
         # The guide's last program is only a handler, which does not list the user of this test.
-        shmbus.Responder("tokens", self.config()).close()
         code = handler[-1] + 'with shmbus.Server("tokens") as server: server.run(handle)'
         process = self.bus.spawn(self.script(code), "tokens", env=self.environment())
-        with shmbus.Requester("tokens", self.config()) as tokens:
-            with self.assertRaisesRegex(shmbus.Error, "you may not issue tokens"):
-                tokens.request("x", timeout=TIMEOUT)
+
+        def is_rejected(_):
+            done = self.bus.busctl("request", "tokens", stdin="x\n", check=False)
+            return "you may not issue tokens" in done.stderr
+
+        process.until(is_rejected, "the server")
         terminate(process)
 
     def test_the_guide_to_transactions(self):
