@@ -172,8 +172,11 @@ def test_parked_fetch(bus):
     """busd sleeps on all partitions of a Fetch.
 
     busd sleeps on all partitions of a Fetch, and an append to the last one wakes it."""
-    keyed = "".join(f"{n}:\n" for n in range(20 * PARTITIONS))
-    bus.busctl("produce", "-k", ":", "wide", stdin=keyed)  # each partition has had a direct writer
+    writer = start(bus, "block")
+    exchange(writer, PARTITIONS)  # so that each partition has had a direct writer
+    writer.popen.stdin.close()
+    assert writer.wait() == 0, writer.tail()
+
     ends = [row["end_offset"] for row in bus.partitions("wide")]
     body = struct.pack(">iiiibi", -1, 300000, 1, 1 << 20, 0, 1) + kafka_wire.text("wide")
     body += struct.pack(">i", PARTITIONS)
