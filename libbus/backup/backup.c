@@ -481,7 +481,7 @@ continue_patiently(struct copy *copy)
         if (rc == -BUS_ERR_INVALID_RECORD && router_pause(start_ns + SHORT_PATIENCE_MS * NS_PER_MS))
             continue;
 
-        if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
+        if (!err_is_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
             err_is_in(rc, ERRS_UNKNOWN_TOPIC) || copy->has_write_error)
             return rc;
 

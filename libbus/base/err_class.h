@@ -11,7 +11,7 @@
 enum err_class {
     ERRS_LEADER = 1 << 0,        /* the leader has changed, or is not ready */
     ERRS_COORDINATOR = 1 << 1,   /* the coordinator has changed, or is not ready */
-    ERRS_NOT_SENT = 1 << 2,      /* there is no connection */
+    ERRS_NOT_SENT = 1 << 2,      /* there is no connection: busd is absent, or of another bus */
     ERRS_DISCONNECTED = 1 << 3,  /* the request may have taken effect */
     ERRS_NO_RESPONSE = 1 << 4,   /* the request may have taken effect, or may yet do so */
     ERRS_NO_SEGMENT = 1 << 5,    /* the segment was deleted, or does not exist yet */
@@ -41,6 +41,7 @@ err_is_in(int rc, unsigned classes)
     case BUS_ERR_NOT_COORDINATOR:
         return classes & ERRS_COORDINATOR;
     case BUS_ERR_DAEMON_UNAVAILABLE:
+    case BUS_ERR_INCONSISTENT_CLUSTER_ID:
         return classes & ERRS_NOT_SENT;
     case BUS_ERR_NETWORK_EXCEPTION:
         return classes & ERRS_DISCONNECTED;
@@ -56,6 +57,16 @@ err_is_in(int rc, unsigned classes)
     default:
         return false;
     }
+}
+
+/**
+ * Returns true if libbus may repeat an operation that has failed with `rc`. Unlike for
+ * bus_err_retriable(), another bus counts as an absent one, because the right one may return.
+ */
+static inline bool
+err_is_retriable(int rc)
+{
+    return bus_err_retriable(rc) || err_is_in(rc, ERRS_NOT_SENT);
 }
 
 #endif

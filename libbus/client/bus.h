@@ -34,7 +34,6 @@ struct bus {
     struct settings settings;
     int start_dir;         /* descriptor that settings.socket_path refers to, or -1 */
     struct conn *conn;     /* to the local broker */
-    uint64_t lost_bus_id;  /* conn_bus_id() at the last disconnect; for the connection's thread */
     struct router *router; /* owned; see client/router.h */
     /* When the connection was lost (CLOCK_MONOTONIC), or 0. Relaxed: it publishes nothing. */
     _Atomic int64_t disconnected_ms;

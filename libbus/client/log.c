@@ -226,33 +226,23 @@ set_outage(struct bus *bus, const char *cause)
 }
 
 static void
-on_connected(struct bus *bus)
-{
-    const char *path = bus->settings.socket_path;
-    set_outage(bus, NULL);
-    if (bus->lost_bus_id == conn_bus_id(bus->conn))
-        client_log(bus, BUS_LOG_INFO, CONNECTION_BACK_TEXT " at %s", path);
-    else
-        client_log(bus, BUS_LOG_WARNING,
-            CONNECTION_BACK_TEXT " at %s, which is now another bus: what was meant for the "
-                                 "previous one fails",
-            path);
-}
-
-static void
 observe_connection(void *context, enum conn_event event)
 {
     struct bus *bus = context;
     switch (event) {
     case CONN_EVENT_LOST:
-        bus->lost_bus_id = conn_bus_id(bus->conn);
         atomic_store_explicit(&bus->disconnected_ms, clock_mono_ms(), memory_order_relaxed);
         set_outage(bus, err_text());
         client_log(bus, BUS_LOG_INFO, "%s", err_text());
         break;
+    case CONN_EVENT_OTHER_BUS:
+        set_outage(bus, NULL); /* this warning takes its place */
+        client_log(bus, BUS_LOG_WARNING, "%s", err_text());
+        break;
     case CONN_EVENT_CONNECTED:
         atomic_store_explicit(&bus->disconnected_ms, 0, memory_order_relaxed);
-        on_connected(bus);
+        set_outage(bus, NULL);
+        client_log(bus, BUS_LOG_INFO, CONNECTION_BACK_TEXT " at %s", bus->settings.socket_path);
         break;
     case CONN_EVENT_ALARM:
         on_alarm(bus);
@@ -266,7 +256,6 @@ void
 client_log_init(struct bus *bus)
 {
     pthread_mutex_init(&bus->log.lock, NULL);
-    bus->lost_bus_id = conn_bus_id(bus->conn);
     conn_observe(bus->conn, observe_connection, bus);
 }
 

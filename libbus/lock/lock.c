@@ -7,6 +7,7 @@
 
 #include "base/backoff.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/programs.h"
 #include "client/hints.h"
 #include "client/outputs.h"
@@ -213,7 +214,7 @@ check_step(const struct bus_lock *lock, int rc)
             lock->name);
 
     /* Waiting frees no descriptor: the program's other locks keep theirs. */
-    bool may_succeed = rc == 0 || (bus_err_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED);
+    bool may_succeed = rc == 0 || (err_is_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED);
     if (may_succeed && now_ms < lock->retry_until_ms)
         return 0;
 

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/list.h"
 #include "base/math.h"
 #include "producer/partition_writer.h"
@@ -35,7 +36,7 @@ broker_flush_add(struct partition_writer *writer, const struct unflushed_range *
 
     struct broker_flush *flush = &writer->broker_flush;
     struct unflushed_range *last = flush->ranges ? flush->ranges->prev : NULL;
-    if (last && last->bus_id == range->bus_id && last->leader_epoch == range->leader_epoch &&
+    if (last && last->leader_epoch == range->leader_epoch &&
         uuid_equal(&last->topic_id, &range->topic_id)) {
         if (range->end_offset > last->end_offset) {
             last->end_offset = range->end_offset;
@@ -199,7 +200,7 @@ apply_result(struct partition_writer *writer, int rc, int64_t now_ns)
         rc = 0;
 
     /* busd never repeats a flush that has failed, so a storage error is final. */
-    if (rc < 0 && bus_err_retriable(rc) && rc != -BUS_ERR_KAFKA_STORAGE_ERROR) {
+    if (rc < 0 && err_is_retriable(rc) && rc != -BUS_ERR_KAFKA_STORAGE_ERROR) {
         if (batch)
             batch->retry_ns = now_ns + pause_ns(batch, now_ns);
         return;
@@ -256,12 +257,9 @@ send_query(struct partition_writer *writer, const struct producer_batch *batch)
 
     /* The partition may have moved to another broker since the append. */
     struct conn *conn;
-    int rc = conn_check_bus(writer->topic->producer->bus->conn, range->bus_id);
+    int rc = route_find(writer, &conn);
     if (rc == 0)
-        rc = route_find(writer, &conn);
-    if (rc == 0)
-        rc = conn_start_for(
-            conn, range->bus_id, API_RESOLVE_APPENDS, &request, on_response, writer, &flush->call);
+        rc = conn_start(conn, API_RESOLVE_APPENDS, &request, on_response, writer, &flush->call);
     if (rc == 0)
         flush->conn = conn;
     return rc;
@@ -288,11 +286,12 @@ broker_flush_advance(struct partition_writer *writer, int64_t now_ns)
 
     if (batch && batch->deadline_ns <= now_ns) {
         broker_flush_clear(writer);
-        producer_batch_complete(batch,
-            err_set(BUS_ERR_REQUEST_TIMED_OUT,
-                "%s-%d: the records were appended, but busd has not confirmed their flush within "
-                "delivery.timeout.ms: check that it is running, and that its disk responds",
-                writer->topic->name, writer->partition));
+        int rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "%s-%d: the records were appended, but busd has not confirmed their flush within "
+            "delivery.timeout.ms: check that it is running, and that its disk responds",
+            writer->topic->name, writer->partition);
+        producer_batch_complete(
+            batch, conn_explain_timeout(writer->topic->producer->bus->conn, rc));
         return now_ns;
     }
 

@@ -28,7 +28,6 @@ struct partition_writer;
  * continues in a new epoch, where the same offsets can hold other records.
  */
 struct unflushed_range {
-    uint64_t bus_id; /* see conn_bus_id() */
     struct uuid topic_id;
     int32_t leader_epoch;
     int64_t end_offset;

@@ -163,7 +163,6 @@ producer_await_buffer(struct bus_producer *producer)
     if (producer->callback_may_overfill && delivery_is_in_callback(producer))
         return 0;
 
-    uint64_t bus_id = conn_bus_id(producer->bus->conn);
     size_t limit = (size_t)producer->settings.buffer_memory;
     producer_deliver(producer); /* completed but unreported batches use buffer space too */
 
@@ -178,14 +177,15 @@ producer_await_buffer(struct bus_producer *producer)
         errnum = pthread_cond_timedwait(&producer->progress, &producer->lock, &until);
     pthread_mutex_unlock(&producer->lock);
 
-    /* The space may have come from records that failed because the bus has changed. */
     if (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) < limit)
-        return conn_check_bus(producer->bus->conn, bus_id);
-    return err_set(BUS_ERR_QUEUE_FULL,
+        return 0;
+
+    int rc = err_set(BUS_ERR_QUEUE_FULL,
         "the producer buffer of %zu bytes is full (buffer.memory): busd is not running or not "
         "keeping up, or its disk is slow or full%s",
         limit,
         router_is_cluster(producer->bus) ? ", or other brokers are down (see " BUSCTL
                                            " cluster status)"
                                          : "");
+    return waits ? conn_explain_timeout(producer->bus->conn, rc) : rc;
 }

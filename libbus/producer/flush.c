@@ -140,5 +140,6 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
         return fork_error();
 
     uint64_t failures = flush_begin_report(producer), flush = 0;
-    return flush_end_report(producer, failures, bus_flush_step(producer, &flush, timeout_ms));
+    int rc = bus_flush_step(producer, &flush, timeout_ms);
+    return flush_end_report(producer, failures, conn_explain_timeout(producer->bus->conn, rc));
 }

@@ -118,15 +118,6 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     if (is_idempotent(writer) || producer->txn.id) /* see producer_txn_join() */
         return 0;
 
-    /* An id belongs to a user, and this client may have another account on another bus. */
-    struct producer_idempotence *shared = &producer->idempotence;
-    uint64_t bus_id = conn_bus_id(producer->bus->conn);
-    pthread_mutex_lock(&producer->lock);
-    if (shared->bus_id != bus_id && shared->producer_id >= 0) /* relaxed: under the lock */
-        atomic_store_explicit(&shared->state, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
-    shared->bus_id = bus_id;
-    pthread_mutex_unlock(&producer->lock);
-
     int rc = fetch_id(producer, flags, deadline_ns);
     if (rc < 0)
         return rc;
@@ -136,13 +127,6 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     writer->idempotence.epoch = producer->idempotence.first_epoch;
     pthread_mutex_unlock(&producer->lock);
     return 0;
-}
-
-void
-idempotence_drop_id(struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-    writer->idempotence = (struct writer_idempotence){.producer_id = -1};
 }
 
 /*

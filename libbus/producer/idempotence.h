@@ -21,7 +21,6 @@ enum idempotence_state {
 struct producer_idempotence {
     _Atomic int state;               /* enum idempotence_state */
     int64_t producer_id;             /* for writers that have none yet; -1 until known */
-    uint64_t bus_id;                 /* of the bus that has issued it; see conn_bus_id() */
     int16_t first_epoch;             /* for those writers; see idempotence_retire() */
     _Atomic bool has_failed_request; /* it may still reach busd; see idempotence_release_id() */
 };
@@ -43,9 +42,6 @@ int idempotence_init(struct bus_producer *producer);
  * `flags`. Writer lock held.
  */
 int idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t deadline_ns);
-
-/** Makes the writer need a producer id, because its own is from another bus. Writer lock held. */
-void idempotence_drop_id(struct partition_writer *writer);
 
 /**
  * Stamps the producer id, epoch and sequence number on the batch in the builder. Call before

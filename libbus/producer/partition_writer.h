@@ -57,7 +57,6 @@ struct partition_writer {
     struct biased_mutex lock; /* see writer_lock() */
 
     enum write_mode mode;
-    uint64_t bus_id;       /* the conn_bus_id() when the last records were submitted */
     bool is_replicated;    /* `attachment` maps a replicated log */
     bool is_using_reserve; /* see handle_log_full(); until a direct append finds space */
     int64_t offline_ns;    /* since when attaching again has failed with PARTITION_OFFLINE, or 0 */

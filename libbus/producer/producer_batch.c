@@ -37,7 +37,6 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
     }
 
     batch->writer = writer;
-    batch->bus_id = writer->bus_id;
     batch->state = state;
     batch->base_offset = -1;
     batch->log_append_time_ms = -1;
@@ -212,7 +211,6 @@ producer_batch_split(struct producer_batch *batch)
     }
 
     *first = (struct producer_batch){.writer = writer,
-        .bus_id = batch->bus_id,
         .state = BATCH_WAITING,
         .records = halves[0].records,
         .deadline_ns = batch->deadline_ns,

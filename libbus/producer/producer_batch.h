@@ -75,7 +75,6 @@ struct producer_batch {
     int32_t attempts;               /* failed attempts */
     int64_t deadline_ns;            /* delivery.timeout.ms */
     int64_t retry_ns;               /* earliest time of the next attempt */
-    uint64_t bus_id;                /* of the only bus that may get it; see conn_bus_id() */
     uint64_t flush_count;           /* of the flushes that had begun at its creation */
     int64_t flush_started_ns;       /* in BATCH_CONFIRMING */
     struct conn *conn;              /* on which it is in flight */

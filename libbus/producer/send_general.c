@@ -115,29 +115,6 @@ open_writer(struct partition_writer *writer)
     }
 }
 
-/*
- * Makes the writer's next records belong to the bus `bus_id`. Fails if the socket has come to lead
- * to another one while the caller was waiting for the writer lock. Writer lock held.
- */
-static int
-follow_bus(struct partition_writer *writer, uint64_t bus_id)
-{
-    int rc = conn_check_bus(writer->topic->producer->bus->conn, bus_id);
-    if (rc < 0)
-        return rc;
-
-    /* The records in the builder belong to the previous bus, and must fail without the new ones.
-     * So do the producer id, the limits and the partition count, so open the writer again. */
-    if (writer->mode != WRITE_DIRECT && writer->bus_id != CONN_ANY_BUS) {
-        writer_send(writer);
-        idempotence_drop_id(writer);
-        writer->mode = WRITE_CLOSED;
-        topic_refresh(writer->topic, clock_mono_ns());
-    }
-    writer->bus_id = bus_id;
-    return 0;
-}
-
 int
 send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **writer)
 {
@@ -145,9 +122,7 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
     if (!found)
         return -BUS_ERR_NO_MEMORY;
 
-    uint64_t bus_id = conn_bus_id(topic->producer->bus->conn);
     writer_lock(found);
-    int rc = __builtin_expect(found->bus_id == bus_id, 1) ? 0 : follow_bus(found, bus_id);
 
     /* The control page of a deleted topic keeps its limits, which must not apply to a recreated
      * one. Close the writer, so that it attaches again by name. If batches are queued, the sender
@@ -160,7 +135,8 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
             found->mode = WRITE_CLOSED;
     }
 
-    if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0) && rc == 0)
+    int rc = 0;
+    if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0))
         rc = open_writer(found);
     if (rc < 0) {
         writer_unlock(found);

@@ -3,6 +3,7 @@
  */
 #include "producer/txn_state.h"
 
+#include "base/err_class.h"
 #include "base/lock_check.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -58,8 +59,6 @@ producer_txn_join(struct partition_writer *writer)
 
     pthread_mutex_lock(&producer->lock);
     int rc = txn->phase == TXN_PHASE_OPEN && txn->error == 0 ? 0 : producer_txn_reject(txn);
-    if (rc == 0)
-        rc = conn_check_bus(producer->bus->conn, producer->idempotence.bus_id);
 
     /* The writer's first batch in a transaction starts that epoch's sequence numbers. */
     if (rc == 0 && !producer_txn_has_writer(writer)) {
@@ -122,7 +121,7 @@ is_repeatable(int rc)
     case BUS_ERR_REBALANCE_IN_PROGRESS:
         return true;
     default:
-        return bus_err_retriable(rc);
+        return err_is_retriable(rc);
     }
 }
 

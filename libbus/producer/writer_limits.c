@@ -188,9 +188,8 @@ share_limits(const struct partition_writer *writer)
 {
     struct bus_topic *topic = writer->topic;
     pthread_mutex_lock(&topic->producer->lock);
-    topic->shared_limits = (struct shared_limits){.bus_id = conn_bus_id(topic->producer->bus->conn),
-        .path_reason = writer->report.path_reason,
-        .limits = writer->limits};
+    topic->shared_limits = (struct shared_limits){
+        .is_known = true, .path_reason = writer->report.path_reason, .limits = writer->limits};
     pthread_mutex_unlock(&topic->producer->lock);
 }
 
@@ -204,8 +203,8 @@ writer_open_without_busd(struct partition_writer *writer)
     struct shared_limits shared = writer->topic->shared_limits;
     pthread_mutex_unlock(&producer->lock);
 
-    /* A builder may have records for the previous bus, or the limits of a mapped log. */
-    if (shared.bus_id != conn_bus_id(producer->bus->conn) || writer->has_builder ||
+    /* A builder may have the limits of a mapped log. */
+    if (!shared.is_known || writer->has_builder ||
         atomic_load_explicit(&producer->closing, memory_order_relaxed))
         return false;
     if (idempotence_acquire_id(writer, 0, request_deadline_ns(writer)) < 0)

@@ -27,7 +27,7 @@ struct writer_limits {
 
 /** What a via-broker writer has last learnt about its topic, for writer_open_without_busd(). */
 struct shared_limits {
-    uint64_t bus_id; /* see conn_bus_id(); CONN_ANY_BUS: nothing is known */
+    bool is_known; /* the other fields are set */
     int path_reason;
     struct writer_limits limits;
 };

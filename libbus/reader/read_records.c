@@ -105,7 +105,7 @@ read_records_await(struct bus *bus, struct read_records records, int64_t deadlin
             records.reader->topic, records.reader->partition);
         if (err_is_in(rc, ERRS_UNKNOWN_TOPIC))
             return 0; /* no consumer can read them again */
-        if (!bus_err_retriable(rc))
+        if (!err_is_retriable(rc))
             return rc;
         if (!backoff_wait(&backoff, PAUSE_US_MIN * 1000, PAUSE_US_MAX * 1000, deadline_ns))
             return -BUS_ERR_TIMED_OUT;

@@ -3,6 +3,7 @@
  */
 #include "transaction/input.h"
 
+#include "base/err_class.h"
 #include "base/math.h"
 #include "consumer/commit.h"
 #include "consumer/commit_fetch.h"
@@ -199,7 +200,7 @@ check_start_offsets(struct bus_consumer *consumer, int64_t deadline_ns)
     for (;;) {
         int rc =
             commit_check_fetched(consumer, max_i64(deadline_ns, reader_deadline_ns(consumer->bus)));
-        if (rc == -BUS_ERR_TRANSACTION_ABORTABLE || !bus_err_retriable(rc))
+        if (rc == -BUS_ERR_TRANSACTION_ABORTABLE || !err_is_retriable(rc))
             return rc;
         if (!router_pause(deadline_ns))
             return -BUS_ERR_TIMED_OUT;

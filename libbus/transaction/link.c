@@ -79,8 +79,7 @@ link_start(struct coordinator_link *link, const char *key, const struct routed_c
     atomic_store_explicit(&link->is_done, 0, memory_order_relaxed);
 
     conn_set_reader(link->conn, CONN_READER_CALLER);
-    rc = conn_start_for(
-        link->conn, link->bus_id, call->api_key, call->request, on_response, link, &link->call);
+    rc = conn_start(link->conn, call->api_key, call->request, on_response, link, &link->call);
     link->attempts += rc == 0;
     return rc;
 }
@@ -123,7 +122,7 @@ await_response(struct coordinator_link *link, const char *key, int64_t deadline_
 static bool
 is_transient(int rc)
 {
-    return bus_err_retriable(rc) && !err_is_in(rc, ERRS_UNKNOWN_TOPIC);
+    return err_is_retriable(rc) && !err_is_in(rc, ERRS_UNKNOWN_TOPIC);
 }
 
 int

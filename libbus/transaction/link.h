@@ -17,7 +17,6 @@
 struct coordinator_link {
     struct bus *bus; /* borrowed */
     enum coordinator_type type;
-    uint64_t bus_id;   /* of the only bus that may get the requests; see conn_bus_id() */
     struct conn *conn; /* owned; may be NULL */
     int32_t node;      /* the broker that `conn` leads to */
     int64_t lookup_ns; /* when to look up the coordinator, if the request is still incomplete */

@@ -13,7 +13,6 @@
  *     COMMITTING -> READY       the coordinator has stored the commit
  *     COMMITTING -> PREPARING   the coordinator has rejected it, and an abort must follow
  *     OPEN, PREPARING -> ABORTING -> READY
- *     READY, OPEN, PREPARING, ABORTING -> NEW   the socket leads to another bus; see check_bus()
  *
  * Any other permanent error of InitProducerId or EndTxn leads to FATAL. A failed batch leaves the
  * phase unchanged and sets txn.error, which rules out a commit.
@@ -85,39 +84,14 @@ fail_call(struct bus_producer *producer, int rc)
         [TXN_PHASE_ABORTING] = "retry the abort, or close the producer",
     };
 
-    if (rc == -BUS_ERR_TIMED_OUT)
-        return err_set(BUS_ERR_TIMED_OUT, "transactional id %.100s: %.320s: %s", producer->txn.id,
+    if (rc == -BUS_ERR_TIMED_OUT) {
+        rc = conn_explain_timeout(producer->bus->conn, rc);
+        return err_set((enum bus_err)(-rc), "transactional id %.100s: %.320s: %s", producer->txn.id,
             err_text(), hints[producer->txn.phase]);
-    if (rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID && producer->txn.phase == TXN_PHASE_NEW)
-        return rc;
+    }
+
     set_state(producer, TXN_PHASE_FATAL, rc);
     return reject_call(producer);
-}
-
-/*
- * Fails if the producer's id is from another bus than the one to which the socket now leads. An
- * open transaction can then only be aborted, and the next one begins with an id from the new bus.
- */
-static int
-check_bus(const struct bus_producer *producer)
-{
-    return conn_check_bus(producer->bus->conn, producer->idempotence.bus_id);
-}
-
-/* Forgets the producer's id, and directs all further requests to the current bus. */
-static void
-follow_bus(struct bus_producer *producer)
-{
-    struct transaction *calls = producer->txn.calls;
-    uint64_t bus_id = conn_bus_id(producer->bus->conn);
-    link_close(&calls->link);
-    link_close(&calls->input.link);
-    calls->link.bus_id = calls->input.link.bus_id = bus_id;
-
-    pthread_mutex_lock(&producer->lock);
-    producer->idempotence.bus_id = bus_id;
-    pthread_mutex_unlock(&producer->lock);
-    set_state(producer, TXN_PHASE_NEW, 0);
 }
 
 static uint64_t
@@ -134,6 +108,10 @@ await_batches(struct bus_producer *producer, int64_t deadline_ns)
 {
     int64_t left_ms = (deadline_ns - clock_mono_ns()) / NS_PER_MS;
     int rc = bus_flush(producer, left_ms > INT32_MAX ? -1 : (int)max_i64(left_ms, 0));
+
+    /* This code may be the timeout of the flush, or the failure of a batch. */
+    if (rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID)
+        rc = bus_flush_step(producer, &(uint64_t){0}, 0);
     return rc == -BUS_ERR_TIMED_OUT ? rc : 0;
 }
 
@@ -162,7 +140,6 @@ static void
 report_id(struct bus_producer *producer)
 {
     struct positions *positions = &producer->bus->positions;
-    positions_remove_name(positions, &producer->txn.calls->name); /* if this is a second bus */
     producer->txn.calls->name.text = producer->txn.id;
     positions_add_name(positions, &producer->txn.calls->name);
     positions_start(positions);
@@ -172,9 +149,6 @@ report_id(struct bus_producer *producer)
 static int
 init_producer_id(struct bus_producer *producer, int64_t deadline_ns)
 {
-    bool is_idle = producer->txn.phase == TXN_PHASE_NEW || producer->txn.phase == TXN_PHASE_READY;
-    if (is_idle && producer->idempotence.bus_id != conn_bus_id(producer->bus->conn))
-        follow_bus(producer);
     if (producer->txn.phase != TXN_PHASE_NEW)
         return producer->txn.phase == TXN_PHASE_FATAL ? reject_call(producer) : 0;
 
@@ -326,8 +300,6 @@ prepare(struct bus_producer *producer, struct bus_consumer *consumer, int64_t de
     if (rc == 0 && consumer && get_failure(producer) == 0)
         rc = txn_input_await(&producer->txn.calls->input, consumer, deadline_ns);
 
-    if (check_bus(producer) < 0) /* this explains any other error */
-        rc = -BUS_ERR_INCONSISTENT_CLUSTER_ID;
     if (rc == -BUS_ERR_TIMED_OUT)
         return fail_call(producer, rc);
     if (rc < 0)
@@ -360,11 +332,7 @@ commit(struct bus_producer *producer, struct bus_consumer *consumer, int64_t dea
     if (calls->input.is_stored || count_batches(producer) != calls->batches)
         rc = end_txn(producer, true, deadline_ns);
 
-    /* The previous bus may have got the commit, unless no attempt was sent. */
-    bool has_lost_bus = rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID;
-    if (has_lost_bus && calls->link.attempts > 0)
-        err_prefix(rc, "the commit may have taken effect");
-    if (rc == -BUS_ERR_TRANSACTION_ABORTABLE || has_lost_bus) {
+    if (rc == -BUS_ERR_TRANSACTION_ABORTABLE) {
         set_state(producer, TXN_PHASE_PREPARING, rc);
         return reject_call(producer);
     }
@@ -402,12 +370,6 @@ abort_open(struct bus_producer *producer, int64_t deadline_ns)
 
     if (rc == 0)
         rc = end_txn(producer, false, deadline_ns);
-
-    /* The previous bus aborts the transaction after transaction.timeout.ms. */
-    if (rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID) {
-        follow_bus(producer);
-        return 0;
-    }
     if (rc < 0)
         return fail_call(producer, rc);
     set_state(producer, TXN_PHASE_READY, 0);

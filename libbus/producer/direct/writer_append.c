@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "process/checkers.h"
 #include "producer/direct/replicated_ack.h"
 #include "producer/direct/writer_attach.h"
@@ -30,7 +31,7 @@ writer_error_is_final(int rc)
     case BUS_ERR_CORRUPT_MESSAGE:
         return false;
     default:
-        return !bus_err_retriable(rc);
+        return !err_is_retriable(rc);
     }
 }
 

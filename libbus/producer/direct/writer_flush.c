@@ -6,6 +6,7 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/lock_check.h"
 #include "client/list_offsets.h"
 #include "client/router.h"
@@ -277,7 +278,7 @@ static bool
 should_retry_flush(int rc)
 {
     return rc < 0 && rc != -BUS_ERR_TIMED_OUT && rc != -BUS_ERR_KAFKA_STORAGE_ERROR &&
-           rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && bus_err_retriable(rc);
+           rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && err_is_retriable(rc);
 }
 
 static int

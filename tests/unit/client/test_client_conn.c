@@ -530,8 +530,7 @@ start_deferred(struct receipt *receipt)
     atomic_store(&receipt->is_done, 0);
 
     /* The connection's thread may be holding the lock. */
-    while (!conn_try_start(
-        conn, CONN_ANY_BUS, API_METADATA, &request, CONN_DEFERRED, on_receipt, receipt, NULL))
+    while (!conn_try_start(conn, API_METADATA, &request, CONN_DEFERRED, on_receipt, receipt, NULL))
         CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
 }
 
