@@ -328,8 +328,12 @@ libclient_la_SOURCES += \
 	libbus/jobs/unstable.h \
 	libbus/producer/accumulator.c \
 	libbus/producer/accumulator.h \
-	libbus/producer/broker_flush.c \
-	libbus/producer/broker_flush.h \
+	libbus/producer/broker/broker_flush.c \
+	libbus/producer/broker/broker_flush.h \
+	libbus/producer/broker/produce_request.c \
+	libbus/producer/broker/produce_request.h \
+	libbus/producer/broker/submit.c \
+	libbus/producer/broker/submit.h \
 	libbus/producer/delivery.c \
 	libbus/producer/delivery.h \
 	libbus/producer/direct/append_outcome.c \
@@ -337,14 +341,18 @@ libclient_la_SOURCES += \
 	libbus/producer/direct/flush_pool.c \
 	libbus/producer/direct/flush_pool.h \
 	libbus/producer/direct/loan.c \
+	libbus/producer/direct/pending_flush.c \
+	libbus/producer/direct/pending_flush.h \
 	libbus/producer/direct/replicated_ack.c \
 	libbus/producer/direct/replicated_ack.h \
+	libbus/producer/direct/short_path.c \
+	libbus/producer/direct/short_path.h \
 	libbus/producer/direct/writer_append.c \
 	libbus/producer/direct/writer_append.h \
-	libbus/producer/direct/writer_attach.c \
-	libbus/producer/direct/writer_attach.h \
 	libbus/producer/direct/writer_flush.c \
 	libbus/producer/direct/writer_flush.h \
+	libbus/producer/dirty.c \
+	libbus/producer/dirty.h \
 	libbus/producer/exit.c \
 	libbus/producer/exit.h \
 	libbus/producer/flush.c \
@@ -354,8 +362,6 @@ libclient_la_SOURCES += \
 	libbus/producer/idempotence.h \
 	libbus/producer/partition_writer.c \
 	libbus/producer/partition_writer.h \
-	libbus/producer/produce_request.c \
-	libbus/producer/produce_request.h \
 	libbus/producer/producer.c \
 	libbus/producer/producer.h \
 	libbus/producer/producer_batch.c \
@@ -367,18 +373,21 @@ libclient_la_SOURCES += \
 	libbus/producer/route.c \
 	libbus/producer/route.h \
 	libbus/producer/send.c \
-	libbus/producer/send_general.c \
-	libbus/producer/send_general.h \
+	libbus/producer/send.h \
 	libbus/producer/sender.c \
 	libbus/producer/sender.h \
 	libbus/producer/sender_wake.c \
 	libbus/producer/sender_wake.h \
 	libbus/producer/topic_metadata.c \
 	libbus/producer/topic_metadata.h \
+	libbus/producer/topic_pin.c \
+	libbus/producer/topic_pin.h \
 	libbus/producer/txn_state.c \
 	libbus/producer/txn_state.h \
 	libbus/producer/writer_limits.c \
 	libbus/producer/writer_limits.h \
+	libbus/producer/writer_path.c \
+	libbus/producer/writer_path.h \
 	libbus/producer/writer_report.c \
 	libbus/producer/writer_report.h
 

@@ -32,6 +32,15 @@ producer_convert_header(const struct bus_header *from, size_t bytes_max, struct 
 int producer_convert_headers(const struct bus_message *message,
     struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted);
 
+/** Calls dirty_add() if that is necessary, and returns like it. Writer lock held. */
+static inline int
+writer_track_send(struct partition_writer *writer)
+{
+    if (__builtin_expect(writer->last_thread == bias_thread_id(), 1))
+        return 0;
+    return dirty_add(writer);
+}
+
 /**
  * Adds a record, first sending the batch if it is full. If writer_borrows_value() is then true, the
  * caller must send the batch at once. Writer lock held, writer open.

@@ -124,8 +124,7 @@ producer_deliver(struct bus_producer *producer)
         run_callbacks(producer, batch);
         pthread_mutex_lock(&producer->lock);
 
-        batch->writer->batches_delivered += !batch->is_split_off;
-        producer_batch_free(batch);
+        producer_batch_delivered(batch);
         pthread_cond_broadcast(&producer->progress);
     }
 

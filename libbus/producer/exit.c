@@ -96,7 +96,7 @@ blocks_sender(const struct bus_producer *producer)
         return true;
 
     /* The lock of a loan is no obstacle to a round. */
-    for (const struct partition_writer *w = producer->round.dirty; w; w = w->round.next)
+    for (const struct partition_writer *w = producer->round.dirty; w; w = w->dirty.next)
         if (MUTEX_HAS_OWNER && !round_is_lent(w) && biased_mutex_is_held(&w->lock))
             return true;
     return false;
@@ -143,7 +143,9 @@ flush_log(struct partition_writer *writer, int64_t deadline_ns)
 {
     if (!writer || !writer_trylock(writer))
         return;
-    int64_t end = writer->round.is_dirty && flush_pool_needs_batch(writer) ? writer->flush_end : 0;
+    int64_t end = writer->dirty.is_listed && pending_flush_needs_batch(writer)
+                      ? writer->pending_flush.end
+                      : 0;
     writer_unlock(writer);
 
     if (end > 0 && writer_flush(writer, end, deadline_ns) < 0)

@@ -12,7 +12,7 @@
 #include "producer/flush_failures.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
-#include "producer/producer_topic.h"
+#include "producer/topic_pin.h"
 
 #include <errno.h>
 
@@ -26,7 +26,7 @@ start_writer(struct partition_writer *writer, void *context)
     int *log_count = context;
 
     writer_lock(writer);
-    writer->last_thread = 0; /* so that the next send counts for the next flush */
+    dirty_forget_thread(writer); /* so that the next send counts for the next flush */
     writer_queue_flush(writer);
 
     /* The second pass flushes any log that the pool has not taken. Leaving the first one to it

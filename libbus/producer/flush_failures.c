@@ -4,8 +4,8 @@
 #include "producer/flush_failures.h"
 
 #include "base/hash.h"
-#include "base/list.h"
-#include "producer/partition_writer.h"
+#include "base/lock_check.h"
+#include "process/bias.h"
 #include "producer/producer.h"
 
 #include <stdlib.h>
@@ -51,25 +51,13 @@ track_failures_after(struct producer_flushes *flushes, uint64_t failures)
 }
 
 int
-flush_track_send(struct partition_writer *writer)
+flush_track_send(struct bus_producer *producer)
 {
-    MUST_HOLD_BIASED(&writer->lock);
-
-    struct bus_producer *producer = writer->topic->producer;
-    struct producer_flushes *flushes = &producer->flushes;
-    pthread_mutex_lock(&producer->lock);
-    if (!writer->round.is_dirty)
-        DL_APPEND2(producer->round.dirty, writer, round.prev, round.next);
-    writer->round.is_dirty = true;
+    MUST_HOLD(&producer->lock);
 
     /* The commit of a transaction reports its failures, which must not outlast its abort. */
-    int rc = producer->txn.id ? 0 : track_failures_after(flushes, flushes->failures);
-    pthread_mutex_unlock(&producer->lock);
-    if (rc < 0)
-        return err_no_memory();
-
-    writer->last_thread = bias_thread_id();
-    return 0;
+    struct producer_flushes *flushes = &producer->flushes;
+    return producer->txn.id ? 0 : track_failures_after(flushes, flushes->failures);
 }
 
 uint64_t

@@ -17,7 +17,6 @@
 #include <stdint.h>
 
 struct bus_producer;
-struct partition_writer;
 struct sending_thread;
 
 /** Starts zeroed. Protected by producer->lock, except where noted. */
@@ -30,11 +29,10 @@ struct producer_flushes {
 };
 
 /**
- * Records that the calling thread adds a record for whose result it does not wait: for its next
- * flush, and for the next round (round.h). Returns 0 or NO_MEMORY. Writer lock held; see
- * writer_track_send().
+ * Records that the calling thread adds a record whose failure its next flush must report. Returns 0
+ * or NO_MEMORY, without an error text. producer->lock held.
  */
-int flush_track_send(struct partition_writer *writer);
+int flush_track_send(struct bus_producer *producer);
 
 /**
  * Begins a flush of the calling thread. Returns the count of failures after which its records may

@@ -129,6 +129,20 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     return 0;
 }
 
+void
+idempotence_join_epoch(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    MUST_HOLD(&writer->topic->producer->lock);
+
+    const struct producer_idempotence *shared = &writer->topic->producer->idempotence;
+    struct writer_idempotence *own = &writer->idempotence;
+    own->id_accepted &= own->producer_id == shared->producer_id;
+    own->producer_id = shared->producer_id;
+    own->epoch = shared->first_epoch;
+    own->sequence = 0;
+}
+
 /*
  * Later writers start in an epoch above this writer's. Unlike a new producer id, that needs no
  * request and no further state in busd. A new id is fetched only when the epochs are exhausted.
@@ -175,12 +189,12 @@ idempotence_release_id(struct bus_producer *producer)
 /* ---- sequence numbers ------------------------------------------------------------------------ */
 
 void
-idempotence_stamp(struct partition_writer *writer)
+idempotence_stamp(const struct partition_writer *writer, struct batch_builder *builder)
 {
     MUST_HOLD_BIASED(&writer->lock);
     if (is_idempotent(writer))
-        builder_set_producer(&writer->builder, writer->idempotence.producer_id,
-            writer->idempotence.epoch, writer->idempotence.sequence);
+        builder_set_producer(builder, writer->idempotence.producer_id, writer->idempotence.epoch,
+            writer->idempotence.sequence);
 }
 
 void

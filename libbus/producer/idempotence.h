@@ -7,6 +7,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+struct batch_builder;
 struct bus_producer;
 struct partition_writer;
 struct producer_batch;
@@ -44,10 +45,16 @@ int idempotence_init(struct bus_producer *producer);
 int idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t deadline_ns);
 
 /**
+ * Gives the writer the id and the epoch of the open transaction, and restarts its sequence numbers.
+ * Writer lock and producer->lock held.
+ */
+void idempotence_join_epoch(struct partition_writer *writer);
+
+/**
  * Stamps the producer id, epoch and sequence number on the batch in the builder. Call before
  * builder_finish(). Writer lock held.
  */
-void idempotence_stamp(struct partition_writer *writer);
+void idempotence_stamp(const struct partition_writer *writer, struct batch_builder *builder);
 
 /** Stamps a batch built outside the builder. Call before computing its CRC. Writer lock held. */
 void idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes);

@@ -34,7 +34,7 @@ writer_new(struct bus_topic *topic, int32_t partition)
     writer->limits.is_max_request_stale = true;
     writer->route.metadata_index = -1;
     writer->tick.tv_nsec = WINDOW_CLOSED;
-    atomic_init(&writer->round.lent_flush_end, NOT_LENT);
+    atomic_init(&writer->lent_flush_end, NOT_LENT);
 
     biased_mutex_init(&writer->lock);
     pthread_mutex_init(&writer->flush.lock, NULL);
@@ -93,14 +93,12 @@ writer_check_invariants(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
-    const struct replicated_ack *ack = &writer->ack;
     const struct writer_idempotence *idempotence = &writer->idempotence;
-    int incomplete = writer->unsent + writer->unflushed + ack->batches;
+    int incomplete = writer->unsent + writer->unflushed + writer->uncommitted;
 
     MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
-    MUST(writer->unflushed >= 0 && ack->batches >= 0);
+    MUST(writer->unflushed >= 0 && writer->uncommitted >= 0);
     MUST(writer->queue || incomplete == 0);
-    MUST(!ack->is_in_doubt || ack->batches > 0);
 
     MUST(writer->mode != WRITE_DIRECT || writer->attachment.mapped);
     MUST(!writer->is_replicated || writer->attachment.mapped);

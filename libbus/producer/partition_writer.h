@@ -20,9 +20,11 @@
 #define PRODUCER_PARTITION_WRITER_H
 
 #include "process/bias.h"
-#include "producer/broker_flush.h"
+#include "producer/broker/broker_flush.h"
+#include "producer/direct/pending_flush.h"
 #include "producer/direct/replicated_ack.h"
 #include "producer/direct/writer_flush.h"
+#include "producer/dirty.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
 #include "producer/route.h"
@@ -40,65 +42,115 @@ enum write_mode {
     WRITE_VIA_BROKER, /* sends Produce requests */
 };
 
-/** Protected by `lock`, except where noted. */
+/** The records for which a send tries the short path; see direct/short_path.h. */
+enum short_records {
+    SHORT_RECORDS_NONE,      /* the writer's mode, its settings or a replicated log rule it out */
+    SHORT_RECORDS_UNAWAITED, /* those for whose flush neither the caller nor the callback waits */
+    SHORT_RECORDS_ALL,       /* no record needs a flush */
+};
+
+/**
+ * Protected by `lock`, except where noted. Each part is written only by the file that its comment
+ * names, and by the creation of the writer; tests/lint/layers.sh checks that. The parts that the
+ * short path uses come first and are adjacent, for producers of many partitions.
+ */
 struct partition_writer {
-    /* What the short path uses is adjacent, for producers of many partitions. */
-    struct timespec tick; /* the coarse wall clock while `window` is open; see writer_lock() */
+    /* Written by direct/short_path.c. Besides, writer_lock() closes the window. */
+    struct timespec tick; /* the coarse wall clock while `window` is open */
     int64_t tick_ms, window_until_ms;
     struct batch_template header;
     struct shm_window window;
-    const uint8_t *last_end; /* where the short path stopped writing; only for prefetching */
-    uintptr_t last_thread;   /* that has called flush_track_send(); 0: the next send must */
+    const uint8_t *last_end;  /* where the short path stopped writing; only for prefetching */
+    int32_t topic_partitions; /* as of `tick` */
+    bool logged_other_exclusive;
+
+    /* Written by partition_writer.c. */
     struct bus_topic *topic;
     int32_t partition;
-    int32_t topic_partitions; /* as of `tick` */
+
+    /* Written by writer_path.c, and read without the lock. */
+    _Atomic int short_records; /* enum short_records */
+
+    /* Written by dirty.c. */
+    uintptr_t last_thread; /* that has called dirty_add(); 0: the next send must */
+
+    /* Written by idempotence.c. */
     struct writer_idempotence idempotence;
+
+    /* Written by writer_report.c. */
     struct writer_counters counters;
+
+    /* Written by direct/pending_flush.c. */
+    struct pending_flush pending_flush;
+
+    /* Written by partition_writer.c. */
     struct biased_mutex lock; /* see writer_lock() */
 
+    /* Written by writer_path.c. The files in direct/ append through the mapping of `attachment`. */
     enum write_mode mode;
     bool is_replicated;    /* `attachment` maps a replicated log */
-    bool is_using_reserve; /* see handle_log_full(); until a direct append finds space */
+    bool is_using_reserve; /* see writer_found_log_full(); until a direct append finds space */
     int64_t offline_ns;    /* since when attaching again has failed with PARTITION_OFFLINE, or 0 */
     int64_t try_direct_ns; /* via broker: when to try direct access again */
+    int64_t log_full_since_ns; /* 0: the log has preallocated space */
     struct attachment attachment;
     /* Incremented when `attachment` moves to another shm generation or topic. */
     _Atomic uint32_t mapping_version;
-    int64_t log_full_since_ns; /* 0: the log has preallocated space */
-    int64_t flush_end; /* end offset of our records that acks requires to be flushed; 0: none */
-    /* End offset of the records that were reported before their flush, until a batch stands for
-     * that flush; 0: none. */
-    int64_t deferred_end;
 
-    /* The batch being filled; see accumulator.h. */
-    bool has_builder;   /* `builder` is initialized */
+    /* Written by accumulator.c: the batch being filled. */
     bool has_null_key;  /* a record in `builder` has no key */
     bool is_awaited;    /* the report of a record in `builder` must wait for the flush */
     bool is_unchecked;  /* of a record in `builder`; see struct producer_batch */
     bool was_oversized; /* a batch has exceeded batch.size since writer_release_memory() */
-    struct batch_builder builder;
+    struct batch_builder builder;    /* zeroed until the first batch */
     struct record_context *contexts; /* for the records in `builder` */
     size_t context_capacity;
     int64_t linger_deadline_ns; /* when to send the batch in `builder`; 0: none */
 
-    /* The batches that have left the builder; see producer_batch.h. */
+    /* Written by producer_batch.c: the batches that have left the builder. */
     struct producer_batch *queue; /* in send order */
     int unsent;                   /* WAITING or IN_FLIGHT; nothing may overtake these */
     int64_t unsent_since_ns;      /* when `unsent` was last 0 */
     int in_flight;
-    int unflushed; /* in BATCH_APPENDED */
+    int unflushed;   /* in BATCH_APPENDED */
+    int uncommitted; /* in BATCH_UNCOMMITTED */
     uint64_t batches_created;
-    uint64_t batches_delivered; /* under producer->lock */
+    uint64_t batches_delivered;             /* under producer->lock, like the next */
+    const struct producer_batch *round_end; /* for which the running round waits, or NULL */
 
+    /* Written by writer_limits.c. */
     struct writer_limits limits;
+
+    /* Written by route.c. */
     struct writer_route route;
-    struct replicated_ack ack;
-    struct broker_flush broker_flush;
+
+    /* Written by writer_report.c. */
     struct writer_report report;
-    struct writer_flush flush;  /* has its own lock */
-    struct writer_work work;    /* under producer->lock */
-    struct flush_job flush_job; /* under producer->lock */
-    struct writer_round round;  /* under producer->lock */
+
+    /* Written by direct/replicated_ack.c. */
+    struct replicated_ack ack;
+
+    /* Written by direct/writer_flush.c, under its own lock. */
+    struct writer_flush flush;
+
+    /* Written by direct/flush_pool.c, under producer->lock. */
+    struct flush_job flush_job;
+
+    /* Written by broker/broker_flush.c. */
+    struct broker_flush broker_flush;
+
+    /* Written by broker/submit.c, under producer->lock. */
+    bool is_polling; /* a thread of the application will handle the responses that arrive now */
+
+    /* Written by sender_wake.c, under producer->lock. */
+    struct writer_work work;
+
+    /* Written by dirty.c, under producer->lock. */
+    struct writer_dirty dirty;
+
+    /* Written by round.c. While a loan holds the writer lock, this is the offset up to which the
+     * log must be flushed, or 0. Otherwise it is NOT_LENT. */
+    _Atomic int64_t lent_flush_end;
 };
 
 /** Returns the settings of the writer's producer. */
@@ -109,7 +161,7 @@ writer_settings(const struct partition_writer *writer)
 }
 
 /**
- * Takes the writer lock, and closes the window of the short path (send.c), because the caller may
+ * Takes the writer lock, and closes the window of the short path, because the caller may
  * change anything on which the window depends.
  */
 static inline void
@@ -136,15 +188,6 @@ writer_unlock(struct partition_writer *writer)
     biased_mutex_unlock(&writer->lock);
 }
 
-/** Calls flush_track_send() if that is necessary, and returns like it. Writer lock held. */
-static inline int
-writer_track_send(struct partition_writer *writer)
-{
-    if (__builtin_expect(writer->last_thread == bias_thread_id(), 1))
-        return 0;
-    return flush_track_send(writer);
-}
-
 /**
  * Returns true if the sender of a message continues without its result. A delivery callback changes
  * nothing, because it may only print the error, or run after the next commit.
@@ -153,6 +196,13 @@ static inline bool
 message_is_unchecked(const struct bus_message *message)
 {
     return !(message->flags & BUS_MESSAGE_SENDER_WAITS);
+}
+
+/** Returns true if the message has a valid timestamp of its own. */
+static inline bool
+message_has_timestamp(const struct bus_message *message)
+{
+    return message->timestamp_ms > 0 || (message->timestamp_ms == 0 && message->has_timestamp);
 }
 
 /** Moves the sticky partition on after a batch, so that records without a key go elsewhere. */
@@ -193,6 +243,14 @@ writer_control_flags(const struct partition_writer *writer)
     MUST_HOLD_BIASED(&writer->lock);
     /* Relaxed: the flags publish no other data. */
     return atomic_load_explicit(&writer->attachment.mapping.control->flags, memory_order_relaxed);
+}
+
+/** Returns true if records may be added without writer_open(). Writer lock held. */
+static inline bool
+writer_is_open(const struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    return writer->mode != WRITE_CLOSED && writer->limits.is_known;
 }
 
 /** Returns true if the writer appends in place to an unreplicated log. Writer lock held. */

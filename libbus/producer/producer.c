@@ -15,8 +15,8 @@
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer_batch.h"
-#include "producer/producer_topic.h"
 #include "producer/sender.h"
+#include "producer/topic_pin.h"
 #include "record/codec.h"
 
 #include <stdlib.h>
@@ -46,13 +46,7 @@ release_unused_of_writer(struct partition_writer *writer, void *context)
 
     writer_release_memory(writer);
     attachment_release_deleted(&writer->attachment);
-
-    /* If writer_flush_prepare() finds the flush lock taken, it assumes that a flush is running and
-     * has attached already. Keeping the writer lock prevents that call meanwhile. */
-    if (pthread_mutex_trylock(&writer->flush.lock) == 0) {
-        writer_flush_release(writer);
-        pthread_mutex_unlock(&writer->flush.lock);
-    }
+    writer_flush_release(writer);
     writer_unlock(writer);
     return 0;
 }
@@ -107,7 +101,7 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     if (new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
         new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported() &&
         !is_under_tsan)
-        new_producer->short_path = SHORT_PATH_PLAIN;
+        new_producer->allows_short_path = true;
 
     /* Another thread needs membarrier() to take a lock from an exclusive producer. The setting only
      * affects the speed, so continue without it. */
@@ -137,8 +131,6 @@ bus_producer_on_delivery(
     producer->delivered = callback;
     producer->delivered_context = context;
     producer->batches_for_flush = callback && producer->settings.linger_ms < 0;
-    if (producer->short_path != SHORT_PATH_NONE)
-        producer->short_path = callback ? SHORT_PATH_WITH_CALLBACK : SHORT_PATH_PLAIN;
 }
 
 void

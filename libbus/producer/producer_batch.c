@@ -71,9 +71,7 @@ producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
         atomic_fetch_add_explicit(&writer->topic->unflushed_records,
             unflushed * (int64_t)batch->records, memory_order_relaxed);
 
-    writer->ack.batches += (state == BATCH_UNCOMMITTED) - (batch->state == BATCH_UNCOMMITTED);
-    if (writer->ack.batches == 0)
-        writer->ack.is_in_doubt = false;
+    writer->uncommitted += (state == BATCH_UNCOMMITTED) - (batch->state == BATCH_UNCOMMITTED);
 
     MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
     batch->state = state;
@@ -274,6 +272,14 @@ producer_batch_complete(struct producer_batch *batch, int rc)
     producer_batch_set_state(batch, BATCH_DONE);
 }
 
+struct producer_batch *
+producer_batch_first_unsent(struct producer_batch *batch)
+{
+    while (batch && batch->state != BATCH_WAITING && batch->state != BATCH_IN_FLIGHT)
+        batch = batch->next;
+    return batch;
+}
+
 int64_t
 producer_batch_timestamp(const struct producer_batch *batch, int64_t own_ms)
 {
@@ -336,9 +342,12 @@ notify_waiter(const struct producer_batch *batch)
 }
 
 void
-producer_batch_free(struct producer_batch *batch)
+producer_batch_delivered(struct producer_batch *batch)
 {
+    MUST_HOLD(&batch->writer->topic->producer->lock);
     MUST(!batch->bytes);
+
+    batch->writer->batches_delivered += !batch->is_split_off;
     uncharge(batch, batch->charged);
     conn_response_free(&batch->response);
     free(batch->contexts);
@@ -356,6 +365,18 @@ queue_reports(struct delivery_queue *queue, struct producer_batch *batch)
     /* Relaxed: producer->lock protects the list, and the writer lock orders this before a later
      * delivery_claim() for the same partition. */
     atomic_fetch_or_explicit(&queue->flags, DELIVERY_PENDING, memory_order_relaxed);
+}
+
+void
+writer_mark_round_end(struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    MUST_HOLD_BIASED(&writer->lock);
+    MUST_HOLD(&producer->lock);
+    MUST(writer->queue && !writer->round_end);
+
+    writer->round_end = writer->queue->prev;
+    producer->round.awaited_writers++;
 }
 
 void
@@ -378,8 +399,8 @@ writer_collect_batches(struct partition_writer *writer)
         else if (batch->rc < 0)
             keep_error(producer, batch->rc, producer_batch_error_text(batch));
 
-        if (batch == writer->round.last_batch) {
-            writer->round.last_batch = NULL;
+        if (batch == writer->round_end) {
+            writer->round_end = NULL;
             if (--producer->round.awaited_writers == 0)
                 sender_signal(producer);
         }
@@ -388,8 +409,7 @@ writer_collect_batches(struct partition_writer *writer)
         if (batch->contexts || batch->reports_failure) {
             queue_reports(&producer->delivery, batch);
         } else {
-            writer->batches_delivered += !batch->is_split_off;
-            producer_batch_free(batch);
+            producer_batch_delivered(batch);
         }
     }
     pthread_cond_broadcast(&producer->progress);

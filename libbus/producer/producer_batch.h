@@ -19,7 +19,7 @@
  *
  * Batches may become DONE in any order, but leave the queue only at its head, so the results of a
  * partition are reported in the order of the sends. A batch without records stands for a flush; see
- * flush_pool_add_batch() and broker_flush_request().
+ * pending_flush_add_batch() and broker_flush_request().
  */
 #ifndef PRODUCER_PRODUCER_BATCH_H
 #define PRODUCER_PRODUCER_BATCH_H
@@ -128,14 +128,26 @@ void producer_batch_appended(struct producer_batch *batch, const struct append_r
  */
 void producer_batch_complete(struct producer_batch *batch, int rc);
 
+/** Returns the first batch from `batch` on that is WAITING or IN_FLIGHT, or NULL. */
+struct producer_batch *producer_batch_first_unsent(struct producer_batch *batch);
+
 /** Returns the timestamp in the log of the batch's record that was sent with `own_ms`. */
 int64_t producer_batch_timestamp(const struct producer_batch *batch, int64_t own_ms);
 
 /** Returns the error text of a failed batch, which is valid until the batch is freed. */
 const char *producer_batch_error_text(const struct producer_batch *batch);
 
-/** Frees a completed batch that is in no list, and returns its part of buffer.memory. */
-void producer_batch_free(struct producer_batch *batch);
+/**
+ * Counts a completed batch that is in no list as delivered, frees it, and returns its part of
+ * buffer.memory. producer->lock held.
+ */
+void producer_batch_delivered(struct producer_batch *batch);
+
+/**
+ * Makes the running round wait until the batches that are queued now have left the queue, which
+ * must not be empty. Writer lock and producer->lock held.
+ */
+void writer_mark_round_end(struct partition_writer *writer);
 
 /** Moves completed batches from the head of the queue to delivery. Writer lock held. */
 void writer_collect_batches(struct partition_writer *writer);

@@ -1,30 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The lifetime of a producer's topics. A topic and its writers live while the application has a
- * reference, while a thread has pinned the topic, or while a writer has records to deliver.
+ * The application's references to a producer's topics. topic_pin.h has the rest of their lifetime.
  */
 #ifndef PRODUCER_PRODUCER_TOPIC_H
 #define PRODUCER_PRODUCER_TOPIC_H
 
 #include "producer/producer.h"
 
-/** Frees a topic and its writers, whose queues must be empty. */
-void topic_free(struct bus_topic *topic);
-
 /** Keeps a topic open until the producer is closed. The caller has a reference. No lock held. */
 void topic_keep_open(struct bus_topic *topic);
-
-/**
- * Undoes a `topic->pins++`. If the topic is closed and this was the last pin, frees it or, while it
- * has records to deliver, makes the sender try again. No lock held, except the connection's
- * tasks_lock. Blocks: no.
- */
-void topic_unpin(struct bus_topic *topic);
-
-/**
- * Calls `visit` for every writer, with its topic pinned, even if some calls fail. Returns the first
- * error. No lock held.
- */
-int producer_visit_writers(struct bus_producer *producer,
-    int (*visit)(struct partition_writer *writer, void *context), void *context);
 
 #endif

@@ -10,7 +10,7 @@
 #include "producer/accumulator.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
-#include "producer/producer_topic.h"
+#include "producer/topic_pin.h"
 
 #include <stdio.h>
 
@@ -30,27 +30,14 @@ has_unsafe_records(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
     return writer->queue || builder_count(&writer->builder) > 0 || writer->broker_flush.ranges ||
-           flush_pool_needs_batch(writer);
-}
-
-static void
-make_clean(struct partition_writer *writer)
-{
-    struct bus_producer *producer = writer->topic->producer;
-    MUST_HOLD_BIASED(&writer->lock);
-    MUST_HOLD(&producer->lock);
-
-    if (writer->round.is_dirty)
-        DL_DELETE2(producer->round.dirty, writer, round.prev, round.next);
-    writer->round.is_dirty = false;
-    writer->last_thread = 0; /* so that the next send makes it dirty again */
+           pending_flush_needs_batch(writer);
 }
 
 static int64_t
 lent_flush_end(const struct partition_writer *writer)
 {
     /* Acquire: pairs with round_begin_loan(), after which the earlier losses must be visible. */
-    return atomic_load_explicit(&writer->round.lent_flush_end, memory_order_acquire);
+    return atomic_load_explicit(&writer->lent_flush_end, memory_order_acquire);
 }
 
 bool
@@ -59,7 +46,7 @@ round_is_needed(struct bus_producer *producer)
     MUST_HOLD(&producer->lock);
 
     for (struct partition_writer *writer = producer->round.dirty, *next; writer; writer = next) {
-        next = writer->round.next;
+        next = writer->dirty.next;
         if (lent_flush_end(writer) == 0)
             continue;
 
@@ -68,7 +55,7 @@ round_is_needed(struct bus_producer *producer)
             return true;
         bool is_unsafe = has_unsafe_records(writer);
         if (!is_unsafe)
-            make_clean(writer);
+            dirty_remove(writer);
         writer_unlock(writer);
         if (is_unsafe)
             return true;
@@ -86,7 +73,7 @@ round_name_partition(const struct bus_producer *producer, char *name, size_t siz
     for (const struct bus_topic *topic = producer->topics; topic; topic = topic->next) {
         for (int32_t i = 0; i < topic_writers_end(topic); i++) {
             const struct partition_writer *writer = topic_writer(topic, i);
-            if (writer && writer->round.last_batch)
+            if (writer && writer->round_end)
                 found = writer;
         }
     }
@@ -106,19 +93,19 @@ round_begin_loan(struct partition_writer *writer)
 
     /* A loan in place begins when all earlier records are in the log, so they usually lack at most
      * its flush. Records from before a change of the path need more, and so wait for the loan. */
-    if (writer->broker_flush.ranges || writer->ack.batches > 0)
+    if (writer->broker_flush.ranges || writer->uncommitted > 0)
         return;
 
     /* Release: pairs with lent_flush_end(). */
-    atomic_store_explicit(&writer->round.lent_flush_end,
-        has_unsafe_records(writer) ? writer->flush_end : 0, memory_order_release);
+    atomic_store_explicit(&writer->lent_flush_end,
+        has_unsafe_records(writer) ? writer->pending_flush.end : 0, memory_order_release);
 }
 
 void
 round_end_loan(struct partition_writer *writer)
 {
     /* Relaxed: the writer lock orders what follows. */
-    atomic_store_explicit(&writer->round.lent_flush_end, NOT_LENT, memory_order_relaxed);
+    atomic_store_explicit(&writer->lent_flush_end, NOT_LENT, memory_order_relaxed);
 }
 
 bool
@@ -170,10 +157,9 @@ add_to_round(struct partition_writer *writer)
         writer_queue_flush(writer);
 
     pthread_mutex_lock(&producer->lock);
-    make_clean(writer);
+    dirty_remove(writer);
     if (writer->queue) {
-        writer->round.last_batch = writer->queue->prev;
-        producer->round.awaited_writers++;
+        writer_mark_round_end(writer);
         sender_wake_locked(writer, 0);
     }
     pthread_mutex_unlock(&producer->lock);
@@ -199,12 +185,11 @@ begin_round(struct bus_producer *producer, int64_t now_ns)
      * keeps them for the next round. */
     struct partition_writer *writer;
     int count;
-    DL_COUNT2(round->dirty, writer, count, round.next);
+    DL_COUNT2(round->dirty, writer, count, dirty.next);
 
     for (; count > 0 && (writer = round->dirty); count--) {
         /* A lent writer stays dirty, and must not stay first. */
-        DL_DELETE2(round->dirty, writer, round.prev, round.next);
-        DL_APPEND2(round->dirty, writer, round.prev, round.next);
+        dirty_move_to_end(writer);
 
         writer->topic->pins++;
         pthread_mutex_unlock(&producer->lock);

@@ -2,9 +2,8 @@
  * A *round* flushes a producer's records for the progress of its process (client/outputs.h), or for
  * its exit. Unlike bus_flush(), it occupies no thread of the program, and returns no error.
  *
- * A writer becomes *dirty* when it gets a record for which its sender does not wait. It becomes
- * clean when a round takes over its records, or when they are found to be safe. So a program that
- * uses only bus_send() runs no round, and idle partitions cost nothing.
+ * A round concerns only the dirty writers (dirty.h). So a program that uses only bus_send() runs no
+ * round, and idle partitions cost nothing.
  *
  * The sender thread runs one round at a time. It starts the flush of each dirty writer, and
  * remembers the last batch in that writer's queue. The round ends when all those batches have left
@@ -19,7 +18,6 @@
 
 struct bus_producer;
 struct partition_writer;
-struct producer_batch;
 
 enum round_state {
     ROUND_IDLE,
@@ -40,16 +38,7 @@ struct producer_round {
     int awaited_writers;
 };
 
-/** A writer's part. Protected by producer->lock, except where noted. */
-struct writer_round {
-    struct partition_writer *prev, *next;
-    bool is_dirty; /* changed with the writer lock too, unless the topic is being freed */
-    const struct producer_batch *last_batch; /* for which the running round waits, or NULL */
-    /* While a loan holds the writer lock: the offset up to which the log must be flushed, or 0.
-     * Otherwise NOT_LENT. */
-    _Atomic int64_t lent_flush_end;
-};
-
+/** The value of a writer's `lent_flush_end` while no loan holds its lock. */
 #define NOT_LENT (-1)
 
 /** Initializes the rounds of a new producer, and makes progress wait for it if it has acks=all. */

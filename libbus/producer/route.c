@@ -15,9 +15,9 @@
 #include "client/local_broker.h"
 #include "client/router.h"
 #include "producer/partition_writer.h"
-#include "producer/produce_request.h"
 #include "producer/producer.h"
 #include "producer/topic_metadata.h"
+#include "producer/writer_limits.h"
 #include "producer/writer_report.h"
 
 #include <stdlib.h>
@@ -61,7 +61,6 @@ change_leader(struct partition_writer *writer, const struct partition_route *fou
     route->failing_since_ns = 0;
     route->is_unconfirmed = true;
 
-    writer->ack.retry_ns = 0;
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
         batch->retry_ns = 0;
 }
@@ -94,7 +93,7 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
     route->topic_id = found.topic_id;
     /* A new topic of the same name may have other limits and another partition count. */
     if (is_recreated) {
-        writer->limits.is_stale = true;
+        writer_mark_limits_stale(writer);
         topic_refresh(writer->topic, now_ns);
     }
 
@@ -144,7 +143,7 @@ follows_leader(const struct partition_writer *writer)
            route_is_cluster(writer);
 }
 
-void
+const struct conn *
 route_follow(struct partition_writer *writer, int64_t now_ns)
 {
     MUST_HOLD_BIASED(&writer->lock);
@@ -154,23 +153,8 @@ route_follow(struct partition_writer *writer, int64_t now_ns)
      * gets DEPOSED_WAIT_MS to respond, and longer while there is no new leader to send to. */
     if (!follows_leader(writer) || look_up_leader(writer, now_ns) < 0 || !route->conn ||
         now_ns < route->changed_ns + DEPOSED_WAIT_MS * NS_PER_MS)
-        return;
-
-    /* A leader that cannot reach the controller does not learn that it was replaced, and may never
-     * respond. Treat its requests as if the connection had failed. */
-    int left = writer->in_flight;
-    for (struct producer_batch *batch = writer->queue; left > 0; batch = batch->next) {
-        if (batch->state != BATCH_IN_FLIGHT)
-            continue;
-        left--;
-
-        if (batch->conn == route->conn || !produce_request_cancel(batch))
-            continue;
-        batch->rc = -BUS_ERR_NETWORK_EXCEPTION;
-        free(batch->error_text);
-        batch->error_text = strdup("the leader was replaced before it responded");
-        produce_handle_response(batch, now_ns);
-    }
+        return NULL;
+    return route->conn;
 }
 
 int64_t
@@ -231,6 +215,13 @@ route_clear_failure(struct partition_writer *writer)
 }
 
 void
+route_unconfirm(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    writer->route.is_unconfirmed = true;
+}
+
+bool
 route_confirm(struct partition_writer *writer, const struct conn *conn)
 {
     MUST_HOLD_BIASED(&writer->lock);
@@ -239,10 +230,9 @@ route_confirm(struct partition_writer *writer, const struct conn *conn)
     /* A late response from a former leader says nothing about the current one. */
     if (!route->is_unconfirmed || writer->in_flight > 0 ||
         (conn != route->conn && route_is_cluster(writer)))
-        return;
+        return false;
 
     route->is_unconfirmed = false;
     route_clear_failure(writer);
-    if (conn == bus_of(writer)->conn)
-        writer->try_direct_ns = 0;
+    return conn == bus_of(writer)->conn;
 }

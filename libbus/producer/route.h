@@ -42,10 +42,11 @@ int route_find(struct partition_writer *writer, struct conn **conn);
 struct conn *route_get_confirmed(const struct partition_writer *writer);
 
 /**
- * Notices a change of leader while batches are unsent: ends their backoff, and gives up the
- * requests to which the former leader does not respond. Blocks: like route_find().
+ * Notices a change of leader while batches are unsent, and ends their backoff. Returns the
+ * connection to the leader if former ones have had enough time to respond, or else NULL. Blocks:
+ * like route_find().
  */
-void route_follow(struct partition_writer *writer, int64_t now_ns);
+const struct conn *route_follow(struct partition_writer *writer, int64_t now_ns);
 
 /** Returns when route_follow() should run again, or NEVER_NS. */
 int64_t route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns);
@@ -59,10 +60,13 @@ int64_t route_failed(struct partition_writer *writer, int rc, int64_t now_ns);
 /** Forgets the failures that route_failed() recorded. */
 void route_clear_failure(struct partition_writer *writer);
 
+/** Makes the writer send only one batch at a time, until route_confirm(). */
+void route_unconfirm(struct partition_writer *writer);
+
 /**
- * Records that the broker behind `conn` has acknowledged a batch. If it is the local one and has
- * just become the leader, makes an attempt at direct mode due.
+ * Records that the broker behind `conn` has acknowledged a batch. Returns true if it is the local
+ * one and has just become the leader, so that an attempt at direct mode is worthwhile.
  */
-void route_confirm(struct partition_writer *writer, const struct conn *conn);
+bool route_confirm(struct partition_writer *writer, const struct conn *conn);
 
 #endif

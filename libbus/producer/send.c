@@ -1,458 +1,526 @@
 /* SPDX-License-Identifier: Apache-2.0
- * bus_send(), bus_send_async(), and their short path, which encodes a record that forms a batch of
- * its own directly into the log.
- *
- * Whatever can change only under the writer lock, or may be noticed a few milliseconds late, is
- * checked by open_window(). Its result holds for WINDOW_MS or until writer_lock() is called. A
- * send tests all of it by comparing the coarse clock, which it needs anyway, with `tick`.
- *
- * The path is written once, and compiled with and without `struct extras`, so that a record with
- * neither headers nor a delivery callback does not pay for them.
- *
- * The short path handles nothing unusual. It returns NOT_SHORT without having sent the record, and
- * send_general.c then waits, rolls or reports the error. The one exception is a batch that may have
- * reached the log; see queue_in_doubt(). The design is in docs/design/shared-memory.md.
+ * bus_send(), bus_send_async() and bus_send_many(). Each chooses a partition, adds the record to
+ * its writer's batch, and sends the batch. That is the *general path*, and a default send takes it;
+ * see send_general(). The public calls at the end of this file pass some records to the short path
+ * instead (direct/short_path.h).
  */
+#include "producer/send.h"
+
+#include "base/backoff.h"
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
+#include "client/reserved.h"
 #include "process/fork.h"
 #include "producer/accumulator.h"
+#include "producer/broker/submit.h"
 #include "producer/delivery.h"
-#include "producer/direct/replicated_ack.h"
-#include "producer/direct/writer_append.h"
-#include "producer/idempotence.h"
+#include "producer/direct/short_path.h"
+#include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
-#include "producer/producer_batch.h"
-#include "producer/send_general.h"
 #include "producer/sender.h"
-#include "producer/sender_wake.h"
-#include "producer/writer_report.h"
-#include "record/single.h"
+#include "producer/topic_metadata.h"
+#include "producer/writer_path.h"
+#include "record/murmur2.h"
 
-#include <stdlib.h>
-
-#define UNLIKELY(condition) __builtin_expect(!!(condition), 0)
-
-/*
- * How long a window stays open. A round over thousands of partitions outlasts a clock tick, so with
- * a shorter time nearly every send would have to open its window again.
- */
-enum { WINDOW_MS = 20 };
-
-/* Status: nothing was sent, and the caller must take the general path. */
-enum { NOT_SHORT = WRITER_QUEUED + 1 };
+#include <time.h>
 
 enum {
-    CACHED_PARTITIONS_MAX = 16, /* the pages of a larger topic may have left the cache */
-    CACHE_LINE_BYTES = 64,
-    PREFETCH_LINES = 4, /* enough for a batch with one short record */
+    USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
+    APPEND_POLL_US = 250,
+    NO_APPEND_WAIT_MS = 10000,
+    LEADER_POLL_MS = 10, /* with direct=require, while the partition has no leader */
 };
 
-/* The state of a send that has headers or a delivery callback. */
-struct extras {
-    const struct builder_header *headers;
-    uint32_t header_count;
-    bool has_claim;                /* delivery_claim() has succeeded */
-    struct bus_delivery *delivery; /* for the callback; NULL if the record gets no report */
-};
+/* ---- partitions ----------------------------------------------------------------------------- */
 
-/* Biases both locks to this thread. Without that, an exclusive producer is only slower. */
-static void
-request_bias(struct partition_writer *writer)
+static int
+choose_by_callback(struct bus_topic *topic, const struct bus_message *message, int32_t count)
 {
-    struct shm_partition *mapping = &writer->attachment.mapping;
-    biased_mutex_favor(&writer->lock);
-    /* Without this flag, busd could not revoke a bias of the append lock. */
-    if (!(writer->window.flags & SHM_FLAG_BIAS)) {
-        shm_partition_unbias(mapping);
-        return;
-    }
-
-    uint32_t other = shm_partition_bias(mapping);
-    if (other != 0 && !writer->report.logged_other_exclusive)
-        client_log(writer->topic->producer->bus, BUS_LOG_WARNING,
-            "%s-%d: process %u has an exclusive producer for this partition, so this producer "
-            "takes "
-            "the append lock until that one is closed",
-            writer->topic->name, writer->partition, other);
-    writer->report.logged_other_exclusive |= other != 0;
+    struct bus_producer *producer = topic->producer;
+    int32_t chosen = producer->partitioner(
+        producer->partitioner_context, topic->name, count, message->key, message->key_size);
+    if (chosen < 0 || chosen >= count)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the partitioner returned %d, but topic %s has partitions 0 to %d", chosen, topic->name,
+            count - 1);
+    return chosen;
 }
 
-/* Checks that the writer may use the short path, and finds the space for it. Returns true if so. */
-static bool
-open_window(struct partition_writer *writer)
+int
+send_choose_partition(struct bus_topic *topic, const struct bus_message *message)
 {
-    /* A record must not overtake those in the queue or the builder. */
-    if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0)
-        return false;
-
-    /* Only the general path clears a recorded failure, attaches to a restarted busd, and keeps a
-     * copy of a batch until it is replicated. */
-    if (writer->log_full_since_ns || writer->is_using_reserve || writer->route.failing_since_ns ||
-        attachment_is_stale(&writer->attachment) || writer_must_commit(writer))
-        return false;
-
-    writer_prefetch(writer, producer_coarse_ns());
-    bool acks_all = writer_settings(writer)->acks == SETTING_ACKS_ALL;
-    if (!shm_window_open(&writer->attachment.mapping, acks_all, &writer->window))
-        return false;
-
-    if (writer->topic->producer->settings.exclusive)
-        request_bias(writer);
-    return true;
-}
-
-/* Returns true if the writer can use the short path during the clock tick `now`. */
-static __attribute__((noinline)) bool
-begin_tick(struct partition_writer *writer, const struct timespec *now)
-{
-    int64_t now_ms = (int64_t)now->tv_sec * 1000 + now->tv_nsec / NS_PER_MS;
-    /* The clock is the wall clock. If it was set back, the window must not last that much
-     * longer. */
-    bool is_open = writer->tick.tv_nsec != WINDOW_CLOSED && now_ms > writer->tick_ms &&
-                   now_ms < writer->window_until_ms && !attachment_is_stale(&writer->attachment);
-    if (!is_open) {
-        writer->tick.tv_nsec = WINDOW_CLOSED;
-        if (!open_window(writer))
-            return false;
-        writer->window_until_ms = now_ms + WINDOW_MS;
-    }
-
-    writer->topic_partitions = bus_topic_partitions(writer->topic);
-    writer->tick = *now;
-    writer->tick_ms = now_ms;
-    batch_template_init(
-        &writer->header, now_ms, writer->idempotence.producer_id, writer->idempotence.epoch);
-    return true;
-}
-
-static inline __attribute__((always_inline)) struct batch_plain
-measure(const struct bus_message *message, const struct extras *extras)
-{
-    struct batch_plain plain = {.key = message->key,
-        .value = message->value,
-        .key_bytes = (uint32_t)message->key_size,
-        .value_bytes = (uint32_t)message->value_size,
-        .headers = extras ? extras->headers : NULL,
-        .header_count = extras ? extras->header_count : 0};
-    batch_plain_measure(&plain);
-    return plain;
-}
-
-/* Hands a batch that may be in the log to the sender. Returns WRITER_QUEUED or an error. */
-static __attribute__((noinline, cold)) int
-queue_in_doubt(struct partition_writer *writer, const struct bus_message *message,
-    struct send_waiter *waiter, const struct extras *extras)
-{
-    struct batch_plain plain = measure(message, extras);
-    bool has_report = extras && extras->delivery;
-    int32_t sequence = writer->idempotence.sequence;
-    writer->tick.tv_nsec = WINDOW_CLOSED;
-    idempotence_advance(
-        &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
-
-    int rc = sender_start(writer->topic->producer);
-    if (rc == 0 && !waiter)
-        rc = writer_track_send(writer);
+    if (fork_is_inherited(topic->producer->fork_depth))
+        return fork_error();
+    int rc = check_reserved(&(uint64_t){send_unknown_bits(message)}, 1);
     if (rc < 0)
         return rc;
 
-    uint8_t *bytes = malloc(plain.size);
-    struct record_context *context = has_report ? malloc(sizeof *context) : NULL;
-    struct producer_batch *batch =
-        bytes && (context || !has_report) ? producer_batch_new(writer, BATCH_WAITING) : NULL;
-    if (!batch) {
-        free(bytes);
-        free(context);
-        return err_no_memory();
+    int32_t count = bus_topic_partitions(topic);
+    if (message->has_partition && message->partition >= 0) {
+        if (__builtin_expect(message->partition < count, 1))
+            return message->partition;
+        /* The cached count may be out of date, so query busd before rejecting the partition. */
+        rc = topic_find_partition(topic, message->partition);
+        return rc < 0 ? rc : message->partition;
     }
 
-    if (context)
-        *context = (struct record_context){message->opaque, writer->header.ts};
-    batch->contexts = context;
+    /* A zeroed message has partition 0 and means any partition, so a forgotten has_partition cannot
+     * be detected there. Rejecting the other numbers reveals the mistake in a loop over the
+     * partitions. */
+    if (message->partition > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the message has partition %d, but has_partition is false: set both, or neither",
+            message->partition);
+    if (message->partition < BUS_PARTITION_ANY)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid partition %d", message->partition);
 
-    /* Encode the batch again, with the same sequence number, so that busd can detect a
-     * duplicate. */
-    batch_plain_write(bytes, &writer->header, sequence, &plain);
-    batch_patch(bytes, 0, -1);
-    producer_batch_set_bytes(batch, bytes, plain.size);
-    batch->records = 1;
-    batch->has_null_key = !message->key;
-    batch->is_unchecked = !waiter && message_is_unchecked(message);
-    batch->timestamp_ms = writer->header.ts;
-    batch->waiter = waiter;
-
-    idempotence_mark_in_doubt(batch);
-    sender_wake(writer, 0);
-    return WRITER_QUEUED;
+    if (topic->producer->partitioner)
+        return choose_by_callback(topic, message, count);
+    if (message->key)
+        return murmur2_partition(message->key, message->key_size, count);
+    return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
 }
 
-/* Returns true if the kind of topic allows the record. The general path explains why not. */
-static __attribute__((noinline)) bool
-topic_accepts(struct partition_writer *writer, const struct bus_message *message)
+/* ---- writers --------------------------------------------------------------------------------- */
+
+/* Opens the writer within max.block.ms. If that is 0, does not wait for busd to come back. */
+static int
+open_writer(struct partition_writer *writer)
 {
-    if (!message->key && (writer->window.flags & SHM_FLAG_COMPACTED))
-        return false;
-    return !writer->is_replicated || replicated_ack_check_append(writer, producer_coarse_ns()) == 0;
+    /* While busd is down, a partition's first record waits in memory like those of the others. */
+    const struct bus_producer *producer = writer->topic->producer;
+    if (!bus_connected(producer->bus) && writer_open_without_busd(writer))
+        return 0;
+
+    int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
+    int64_t block_ns = producer->settings.max_block_ms * NS_PER_MS;
+    if (block_ns == 0)
+        return writer_open(writer, 0, deadline_ns);
+
+    block_ns += clock_mono_ns();
+    if (block_ns < deadline_ns)
+        deadline_ns = block_ns;
+
+    /* With direct=require, opening fails while the partition has no leader, as just after the
+     * creation of the topic. Repeat it while there is time for a pause and another attempt. */
+    for (;;) {
+        int rc = writer_open(writer, CONN_WAIT, deadline_ns);
+        if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
+            clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
+            return rc;
+
+        writer_unlock(writer); /* the sender may need it */
+        backoff_sleep(LEADER_POLL_MS * NS_PER_MS, deadline_ns);
+        writer_lock(writer);
+        /* Another thread may have opened the writer during the pause. */
+        if (writer_is_open(writer))
+            return 0;
+    }
 }
 
-/*
- * An append touches four pages, and its locked instructions make it miss the cache and the TLB for
- * one after the other. Prefetching overlaps the misses. The addresses may be stale, which is
- * harmless.
- */
-static __attribute__((noinline)) void
-prefetch_pages(const struct partition_writer *writer)
+int
+send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **locked)
 {
-    const struct shm_window *window = &writer->window;
-    const struct shm_doorbell *doorbell = writer->attachment.mapping.doorbell;
-    if (!writer->last_end || !doorbell)
-        return;
+    struct partition_writer *writer = writer_get(topic, partition);
+    if (!writer)
+        return -BUS_ERR_NO_MEMORY;
 
-    cpu_prefetch_write(&window->control->append_lock);
-    for (int i = 0; i < PREFETCH_LINES; i++)
-        cpu_prefetch_write(writer->last_end + i * CACHE_LINE_BYTES);
-    cpu_prefetch_write(window->slot);
-    __builtin_prefetch(&window->control->state);
-    __builtin_prefetch(window->ended_generation);
-    __builtin_prefetch(&doorbell->sleeping);
-    __builtin_prefetch(window->segment);
-    __builtin_prefetch(&window->control->active_seq); /* for open_window() */
-    __builtin_prefetch(window->slot + 1);
-}
+    writer_lock(writer);
 
-/* Returns true if the caller or the callback waits for the flush of a record, if it gets one. */
-static inline __attribute__((always_inline)) bool
-awaits_flush(const struct bus_message *message, const struct send_waiter *waiter, bool has_report)
-{
-    return waiter || (has_report && !message->defers_flush);
-}
-
-/* Returns true if the writer has an open window at the time `now`, after opening one if needed. */
-static inline __attribute__((always_inline)) bool
-ensure_window(struct partition_writer *writer, const struct timespec *now)
-{
-    /* WINDOW_CLOSED equals no time, so this comparison also detects a closed window. */
-    if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec))
-        return begin_tick(writer, now);
-    return true;
-}
-
-/* Returns the timestamp of a record, and makes the writer's batch header match it. */
-static inline __attribute__((always_inline)) int64_t
-prepare_header(struct partition_writer *writer, const struct bus_message *message)
-{
-    int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
-    if (UNLIKELY(timestamp_ms != writer->header.ts))
-        batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
-            writer->idempotence.epoch);
-    return timestamp_ms;
-}
-
-/* Updates the writer after it has appended a batch of one record and of `bytes`. */
-static inline __attribute__((always_inline)) void
-advance_writer(struct partition_writer *writer, const struct window_append *append, uint32_t bytes,
-    bool is_awaited, bool has_report)
-{
-    const struct shm_window *window = &writer->window;
-
-    /* With acks=all, bus_flush() must later flush this record. If the callback has had its report
-     * by then, it must also learn of a failure of that flush. */
-    if (!is_awaited && window->is_flushed) {
-        writer->flush_end = shm_window_offset(window, append) + 1;
-        if (has_report)
-            writer->deferred_end = writer->flush_end;
+    /* The control page of a deleted topic keeps its limits, which must not apply to a recreated
+     * one. Close the writer, so that it attaches again by name. If batches are queued, the sender
+     * handles the deletion. */
+    bool is_deleted = writer->mode == WRITE_DIRECT && attachment_is_deleted(&writer->attachment);
+    if (__builtin_expect(is_deleted, 0) && !writer->queue) {
+        writer_send(writer); /* earlier records fail with the topic */
+        if (!writer->queue)
+            writer_close(writer);
     }
 
-    writer->last_end = append->bytes + bytes;
-    idempotence_advance(&writer->idempotence, 1);
-    writer_count_batch(&writer->counters, true, 1, bytes);
-    if (writer->topic_partitions > 1)
-        writer_move_sticky(writer);
-}
-
-/* Returns where the result of a send must be stored, or NULL if it is not needed. */
-static inline __attribute__((always_inline)) struct bus_delivery *
-find_delivery(struct send_waiter *waiter, const struct extras *extras)
-{
-    if (waiter)
-        return &waiter->delivery;
-    return extras ? extras->delivery : NULL;
-}
-
-/* Claims the right to run the delivery callback on this thread. Returns true on success. */
-static inline __attribute__((always_inline)) bool
-claim_callback(struct partition_writer *writer, struct extras *extras)
-{
-    extras->has_claim = delivery_claim(&writer->topic->producer->delivery);
-    return extras->has_claim;
-}
-
-/* Returns true if the open window may take this record. Otherwise the general path must send it. */
-static inline __attribute__((always_inline)) bool
-window_accepts(struct partition_writer *writer, const struct bus_message *message, bool is_awaited)
-{
-    const struct shm_window *window = &writer->window;
-
-    /* If the caller or the callback waits for a flush of this record, the general path writes it
-     * with pwrite() and arranges that flush. */
-    if (is_awaited && UNLIKELY(window->is_flushed))
-        return false;
-
-    /* A record that needs no flush is safe at once, so nothing has to wait for it later. */
-    if (window->is_flushed && UNLIKELY(writer_track_send(writer) < 0))
-        return false;
-
-    if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)))
-        return topic_accepts(writer, message);
-    return true;
-}
-
-/* Works like send_short(), with the writer lock held or entered. */
-static inline __attribute__((always_inline)) int
-append_record(struct partition_writer *writer, const struct bus_message *message,
-    const struct timespec *now, struct send_waiter *waiter, struct extras *extras)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    struct shm_partition *mapping = &writer->attachment.mapping;
-    const struct shm_window *window = &writer->window;
-    if (writer->topic_partitions > CACHED_PARTITIONS_MAX)
-        prefetch_pages(writer);
-
-    if (!ensure_window(writer, now))
-        return NOT_SHORT;
-
-    bool has_report = extras && extras->delivery;
-    bool is_awaited = awaits_flush(message, waiter, has_report);
-    if (!window_accepts(writer, message, is_awaited))
-        return NOT_SHORT;
-
-    /* This thread runs the callback right after the append. The claim ensures that no earlier
-     * report is pending, and that the send is not itself inside the callback. */
-    if (has_report && UNLIKELY(!claim_callback(writer, extras)))
-        return NOT_SHORT;
-
-    int64_t timestamp_ms = prepare_header(writer, message);
-
-    /* Take the append lock, and encode the batch past the published end. */
-    struct window_append append;
-    if (UNLIKELY(!shm_window_enter(mapping, window, &append)))
-        return NOT_SHORT;
-    struct batch_plain plain = measure(message, extras);
-    if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
-        return NOT_SHORT;
-
-    batch_plain_write(append.bytes, &writer->header, writer->idempotence.sequence, &plain);
-    if (UNLIKELY(window->flags & SHM_FLAG_LOG_APPEND_TIME)) {
-        timestamp_ms = clock_wall_ms();
-        batch_stamp_log_append(append.bytes, plain.size, timestamp_ms);
+    int rc = __builtin_expect(writer_is_open(writer), 1) ? 0 : open_writer(writer);
+    if (rc < 0) {
+        writer_unlock(writer);
+        return rc;
     }
 
-    /* A batch that did not reach the file can simply be sent by the general path. After any other
-     * failure, log recovery may find it. */
-    enum append_status status = shm_window_commit(mapping, window, plain.size, &append);
-    if (UNLIKELY(status != APPEND_DONE))
-        return status == APPEND_FENCED ? NOT_SHORT
-                                       : queue_in_doubt(writer, message, waiter, extras);
-
-    advance_writer(writer, &append, plain.size, is_awaited, has_report);
-
-    struct bus_delivery *delivery = find_delivery(waiter, extras);
-    if (delivery)
-        *delivery = (struct bus_delivery){.partition = writer->partition,
-            .offset = shm_window_offset(window, &append),
-            .timestamp_ms = timestamp_ms};
+    *locked = writer;
     return 0;
 }
 
-/*
- * Appends a record as a batch of its own, if nothing else is due. `waiter` and `extras` may be
- * NULL. Returns 0 if the record is in the log and its result need not wait for a flush; the
- * delivery in `waiter` or `extras` is then filled in. Otherwise returns NOT_SHORT, WRITER_QUEUED or
- * a negative error.
- */
-static inline __attribute__((always_inline)) int
-send_short(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
-    struct send_waiter *waiter, struct extras *extras)
+static bool
+memory_is_full(const struct bus_producer *producer)
 {
-    struct partition_writer *writer = topic_writer(topic, partition);
-    /* The general path creates the writer, copies large records, and reports invalid messages. */
-    if (UNLIKELY(!writer || message->timestamp_ms < BUS_TIME_NOW ||
-                 (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX))
-        return NOT_SHORT;
-    if (UNLIKELY((!message->key && message->key_size > 0) ||
-                 (!message->value && message->value_size > 0)))
-        return NOT_SHORT;
+    return atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) >=
+           (size_t)producer->settings.buffer_memory;
+}
 
-    struct timespec now;
-    clock_gettime(CLOCK_REALTIME_COARSE, &now);
+int
+send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms)
+{
+    if (message_has_timestamp(message)) {
+        *timestamp_ms = message->timestamp_ms;
+        return 0;
+    }
+    if (message->timestamp_ms < BUS_TIME_NOW)
+        return err_set(
+            BUS_ERR_INVALID_TIMESTAMP, "invalid timestamp %lld", (long long)message->timestamp_ms);
 
-    /* An exclusive producer enters the writer lock through its bias. Any other locks the mutex. */
-    struct bias_thread *entered = biased_mutex_enter(&writer->lock);
-    if (UNLIKELY(!entered)) {
-        /* With `no_wait`, the caller must not block while another thread has the writer. */
-        if (!message->no_wait)
-            biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
-        else if (!biased_mutex_trylock(&writer->lock))
-            return NOT_SHORT;
+    if (*now_ms == 0)
+        *now_ms = clock_wall_coarse_ms();
+    *timestamp_ms = *now_ms;
+    return 0;
+}
+
+/* ---- asynchronous sends ---------------------------------------------------------------------- */
+
+/* Returns true if the sender can append the writer's batches while this thread waits. */
+static bool
+expects_append(const struct partition_writer *writer)
+{
+    const struct bus_producer *producer = writer->topic->producer;
+    return writer->unsent > 0 && writer_is_local_only(writer) && bus_connected(producer->bus) &&
+           !delivery_is_in_callback(producer);
+}
+
+static bool
+is_append_overdue(const struct partition_writer *writer)
+{
+    /* The disk is still full, although busd accepts tombstones. A wait for each of them would keep
+     * them from sharing batches. */
+    if (writer->is_using_reserve)
+        return true;
+
+    /* On a full disk, each batch fails and leaves the queue empty. Measuring from when the log
+     * became full keeps each following send from waiting again. */
+    int64_t since_ns =
+        writer->log_full_since_ns ? writer->log_full_since_ns : writer->unsent_since_ns;
+    return clock_mono_ns() - since_ns >= writer->topic->producer->append_wait_ns;
+}
+
+/* Works like send_await_append(). Writer lock held, but released meanwhile. */
+static void
+await_append(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    /* Relaxed: a late value costs one more wait. */
+    _Atomic int64_t *no_wait_until_ns = &writer->topic->producer->no_append_wait_until_ns;
+    if (!expects_append(writer) || is_append_overdue(writer) ||
+        clock_mono_ns() < atomic_load_explicit(no_wait_until_ns, memory_order_relaxed))
+        return;
+
+    do {
+        writer_unlock(writer);
+        backoff_sleep(APPEND_POLL_US * 1000, INT64_MAX);
+        writer_lock(writer);
+    } while (expects_append(writer) && !is_append_overdue(writer));
+
+    /* A full disk or a busd that hangs would make the caller wait for each partition in turn. After
+     * one timeout, suspend these waits for the whole producer. */
+    if (is_append_overdue(writer))
+        atomic_store_explicit(no_wait_until_ns, clock_mono_ns() + NO_APPEND_WAIT_MS * NS_PER_MS,
+            memory_order_relaxed);
+}
+
+void
+send_await_append(struct partition_writer *writer)
+{
+    writer_lock(writer);
+    await_append(writer);
+    writer_unlock(writer);
+}
+
+/* Sends the writer's batch, without linger. The usual case, an empty queue, needs no checks. */
+static inline void
+send_at_end_of_call(struct partition_writer *writer)
+{
+    if (__builtin_expect(!writer->queue && !writer->topic->producer->batches_for_flush, 1)) {
+        writer_send(writer);
+    } else {
+        /* A crash of the process would lose a delayed batch, so first let a brief backlog end. */
+        if (writer->unsent > 0 && writer_has_backlog(writer))
+            await_append(writer);
+        writer_send_or_delay(writer);
     }
 
-    int rc = append_record(writer, message, &now, waiter, extras);
-    if (UNLIKELY(!entered))
-        biased_mutex_unlock(&writer->lock);
-    else
-        biased_mutex_leave(entered);
-    return rc;
+    if (__builtin_expect(writer->unsent > 0, 0))
+        await_append(writer);
 }
 
-/* Returns true if the headers are valid, and few and small enough for the short path. */
-static inline bool
-convert_headers(const struct bus_message *message, struct builder_header to[HEADERS_ON_STACK])
+/* The writers that one bus_send_many() call has added records to. */
+struct used_writers {
+    struct partition_writer *locked; /* or NULL */
+    struct partition_writer *open[USED_WRITERS_MAX];
+    int count;
+};
+
+/*
+ * Unlocks the current writer. Without linger, its batch must be sent before the call returns, but
+ * stays open for later messages of the call. If the list has no space, the batch is sent now.
+ */
+static void
+unlock_writer(struct used_writers *used, bool linger)
 {
-    static_assert((int)HEADERS_ON_STACK <= BATCH_PLAIN_HEADERS_MAX, "the count fits in a byte");
-    if (message->header_count > HEADERS_ON_STACK || !message->headers)
-        return message->header_count == 0;
-    for (size_t i = 0; i < message->header_count; i++)
-        if (!producer_convert_header(&message->headers[i], WINDOW_BATCH_BYTES_MAX, &to[i]))
-            return false;
-    return true;
+    struct partition_writer *writer = used->locked;
+    used->locked = NULL;
+
+    if (!linger) {
+        bool known = false;
+        for (int i = 0; i < used->count && !known; i++)
+            known = used->open[i] == writer;
+        if (!known && used->count == USED_WRITERS_MAX)
+            send_at_end_of_call(writer);
+        else if (!known)
+            used->open[used->count++] = writer;
+    }
+    writer_unlock(writer);
 }
 
-/* Works like send_short() for any record and producer, and runs the delivery callback. */
+/* Unlocks the last writer and, without linger, sends every batch that the call left open. */
+static void
+finish_call(struct used_writers *used, bool linger)
+{
+    if (used->locked && !linger)
+        send_at_end_of_call(used->locked);
+    struct partition_writer *last = used->locked;
+    if (last)
+        writer_unlock(last);
+
+    for (int i = 0; i < used->count; i++) {
+        struct partition_writer *writer = used->open[i];
+        if (writer == last)
+            continue;
+        writer_lock(writer);
+        send_at_end_of_call(writer);
+        writer_unlock(writer);
+    }
+}
+
+/* Returns true if a message like this one, with any key if it has one, goes to `partition` too. */
+static bool
+decides_partition(const struct bus_topic *topic, const struct bus_message *message, int partition)
+{
+    if (message->has_partition && message->partition >= 0)
+        return true;
+    if (topic->producer->partitioner)
+        return false;
+    /* Relaxed: as in writer_move_sticky(). */
+    return message->key ? bus_topic_partitions(topic) == 1
+                        : atomic_load_explicit(&topic->sticky, memory_order_relaxed) == partition;
+}
+
+/* Waits for space in buffer.memory, and makes `used->locked` the writer of the partition. */
+static inline int
+prepare_writer(struct bus_topic *topic, int partition, struct used_writers *used, bool linger)
+{
+    /* The sender needs the writer lock to free memory, so release it before the wait. */
+    if (__builtin_expect(memory_is_full(topic->producer), 0)) {
+        if (used->locked)
+            unlock_writer(used, linger);
+        int rc = producer_await_buffer(topic->producer);
+        if (rc < 0)
+            return rc;
+    }
+
+    if (used->locked && used->locked->partition == partition)
+        return 0;
+
+    if (used->locked)
+        unlock_writer(used, linger);
+    return send_lock_writer(topic, partition, &used->locked);
+}
+
+/*
+ * Adds the first of `count` messages, and then those that need none of its checks and decisions
+ * again. Returns the number of messages added, or the error of the first.
+ */
+static int
+put_some(struct bus_topic *topic, const struct bus_message *message, int count,
+    struct used_writers *used, int64_t *now_ms)
+{
+    bool linger = topic->producer->linger_ns != 0;
+    int64_t timestamp_ms;
+    int rc = send_timestamp(message, now_ms, &timestamp_ms);
+    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
+    if (partition < 0)
+        return partition;
+
+    rc = prepare_writer(topic, partition, used, linger);
+    if (rc < 0)
+        return rc;
+
+    rc = writer_add_record(used->locked, message, timestamp_ms);
+    if (rc < 0)
+        return rc;
+    /* A batch that borrows its value can take no other record, and must not outlast the call. */
+    if (writer_borrows_value(used->locked)) {
+        writer_send(used->locked);
+        return 1;
+    }
+
+    /* Start the loop for similar messages only if the next message is likely to qualify. That loop
+     * encodes no headers, and gives each record the timestamp and the partition of this one. */
+    if (count == 1 || message[1].header_count != 0 ||
+        message[1].timestamp_ms != message->timestamp_ms ||
+        message[1].partition != message->partition || !decides_partition(topic, message, partition))
+        return 1;
+    return 1 + writer_add_similar(used->locked, message, timestamp_ms, message + 1, count - 1);
+}
+
+int
+bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int count)
+{
+    struct used_writers used;
+    used.locked = NULL;
+    used.count = 0;
+    int64_t now_ms = 0;
+    int rc = 0, taken = 0;
+
+    while (taken < count) {
+        rc = put_some(topic, &messages[taken], count - taken, &used, &now_ms);
+        if (__builtin_expect(rc < 0, 0))
+            break;
+        taken += rc;
+    }
+
+    finish_call(&used, topic->producer->linger_ns != 0);
+    if (topic->producer->delivered && !fork_is_inherited(topic->producer->fork_depth))
+        producer_deliver(topic->producer);
+    /* As with write(), an error is returned only if no message was accepted. */
+    return taken > 0 || count <= 0 ? taken : rc;
+}
+
+int
+send_would_block(void)
+{
+    return err_set(BUS_ERR_WOULD_BLOCK, "the send may have to wait: repeat it without no_wait");
+}
+
+static int
+send_without_wait(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    int64_t timestamp_ms)
+{
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (!writer || memory_is_full(topic->producer) || !writer_trylock(writer))
+        return send_would_block();
+
+    /* If busd has fenced the log during the append, the record is in doubt and queued. It cannot be
+     * taken back, but a crash of the process could still lose it. Only then does the call wait. */
+    bool is_sent = writer_send_without_wait(writer, message, timestamp_ms);
+    if (is_sent && writer->unsent > 0)
+        await_append(writer);
+    writer_unlock(writer);
+
+    producer_deliver(topic->producer);
+    return is_sent ? 0 : send_would_block();
+}
+
+/* Works like bus_send_async(), for a chosen partition and without the short path. */
 static __attribute__((noinline)) int
-send_short_with_extras(struct bus_topic *topic, int32_t partition,
-    const struct bus_message *message, struct send_waiter *waiter)
+send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message)
 {
-    struct builder_header headers[HEADERS_ON_STACK];
-    struct bus_delivery delivery;
-    if (!convert_headers(message, headers))
-        return NOT_SHORT;
+    struct bus_producer *producer = topic->producer;
+    int64_t now_ms = 0, timestamp_ms;
+    struct partition_writer *writer;
+    int rc = send_timestamp(message, &now_ms, &timestamp_ms);
+    if (rc < 0)
+        return rc;
+    if (message->no_wait)
+        return send_without_wait(topic, partition, message, timestamp_ms);
 
-    struct extras extras = {.headers = headers,
-        .header_count = (uint32_t)message->header_count,
-        .delivery = topic->producer->delivered && !waiter ? &delivery : NULL};
-    int rc = send_short(topic, partition, message, waiter, &extras);
+    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
+        return rc;
+    rc = send_lock_writer(topic, partition, &writer);
+    if (rc < 0)
+        return rc;
 
-    /* The claim must end even if the record was not appended here, and so gets no report yet. */
-    if (extras.has_claim)
-        delivery_finish(topic->producer, message->opaque, rc == 0 ? &delivery : NULL);
+    rc = writer_add_record(writer, message, timestamp_ms);
+    /* The application may reuse a borrowed value after this call, so its batch cannot linger. */
+    if (writer_borrows_value(writer))
+        writer_send(writer);
+    if (producer->linger_ns == 0)
+        send_at_end_of_call(writer);
+    writer_unlock(writer);
+
+    if (producer->delivered)
+        producer_deliver(producer);
     return rc;
 }
 
-/* Works like send_short(), if the producer has a short path. */
-static inline __attribute__((always_inline)) int
-try_short_path(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
-    struct send_waiter *waiter)
+/* ---- synchronous sends ----------------------------------------------------------------------- */
+
+int
+send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus_delivery *delivery)
 {
-    if (UNLIKELY(topic->producer->short_path != SHORT_PATH_PLAIN || message->header_count != 0))
-        return topic->producer->short_path == SHORT_PATH_NONE
-                   ? NOT_SHORT
-                   : send_short_with_extras(topic, partition, message, waiter);
-    return send_short(topic, partition, message, waiter, NULL);
+    producer_deliver(producer);
+    pthread_mutex_lock(&producer->lock);
+    while (!waiter->done)
+        pthread_cond_wait(&producer->progress, &producer->lock);
+    pthread_mutex_unlock(&producer->lock);
+    *delivery = waiter->delivery;
+    return err_restore(waiter->rc, waiter->error_text);
 }
+
+int
+send_flush(struct partition_writer *writer, int64_t end)
+{
+    int64_t wait_ns = writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
+    int rc = writer_flush(writer, end, clock_mono_ns() + wait_ns);
+    return rc == -BUS_ERR_TIMED_OUT ? -BUS_ERR_REQUEST_TIMED_OUT : rc;
+}
+
+/* Works like bus_send(), for a chosen partition and without the short path. */
+static __attribute__((noinline)) int
+send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct bus_delivery *delivery)
+{
+    struct bus_producer *producer = topic->producer;
+    struct send_waiter waiter;
+    struct bus_delivery result = {.partition = -1, .offset = -1, .timestamp_ms = -1};
+    struct partition_writer *writer;
+    int64_t now_ms = 0, timestamp_ms;
+    int rc = send_timestamp(message, &now_ms, &timestamp_ms);
+    if (rc < 0)
+        return rc;
+
+    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
+        return rc;
+    rc = send_lock_writer(topic, partition, &writer);
+    if (rc < 0)
+        return rc;
+
+    writer_send(writer); /* preserve the order of earlier records */
+    waiter.done = false;
+    struct bus_message awaited = *message;
+    awaited.flags |= BUS_MESSAGE_SENDER_WAITS;
+    rc = writer_add_record(writer, &awaited, timestamp_ms);
+    if (rc == 0)
+        rc = writer_send_with_waiter(writer, &waiter, &result);
+    if (rc == WRITER_QUEUED)
+        submit_receive(writer, &waiter);
+    bool flush = rc == 0 && writer_must_flush(writer);
+    writer_unlock(writer);
+
+    /* A queued batch may still need the sender. This thread flushes one that it has appended. */
+    if (rc == WRITER_QUEUED)
+        rc = send_await(producer, &waiter, &result);
+    else if (flush)
+        rc = send_flush(writer, result.offset + 1);
+
+    /* A failed flush leaves the offset of the append, but the record may not survive there. */
+    if (rc < 0)
+        result.offset = -1;
+    /* This record has no report, but the earlier ones that writer_send() has sent may have. */
+    if (producer->delivered)
+        producer_deliver(producer);
+    result.error = rc;
+    if (delivery)
+        *delivery = result;
+    return rc;
+}
+
+/* ---- the public calls ------------------------------------------------------------------------ */
 
 /* Works like send_choose_partition(), but needs no call for a given or the sticky partition. */
 static inline int
@@ -480,34 +548,19 @@ choose_partition(struct bus_topic *topic, const struct bus_message *message, boo
 }
 
 int
-bus_send_async(struct bus_topic *topic, const struct bus_message *message)
-{
-    int partition = choose_partition(topic, message, true);
-    if (UNLIKELY(partition < 0))
-        return partition;
-
-    int rc = try_short_path(topic, partition, message, NULL);
-    if (UNLIKELY(rc == NOT_SHORT))
-        return send_async_general(topic, partition, message);
-
-    /* The append is in doubt, so the record may exist only in this process. */
-    if (UNLIKELY(rc == WRITER_QUEUED)) {
-        send_await_append(topic_writer(topic, partition));
-        return 0;
-    }
-    return rc;
-}
-
-int
 bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_delivery *delivery)
 {
     int partition = choose_partition(topic, message, false);
     if (partition < 0)
         return partition;
 
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (!short_path_applies(writer, message, true))
+        return send_general(topic, partition, message, delivery);
+
     struct send_waiter waiter;
     waiter.done = false;
-    int rc = try_short_path(topic, partition, message, &waiter);
+    int rc = short_path_send(topic->producer, writer, message, &waiter);
     if (rc == NOT_SHORT)
         return send_general(topic, partition, message, delivery);
 
@@ -522,5 +575,28 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
     result.error = rc;
     if (delivery)
         *delivery = result;
+    return rc;
+}
+
+int
+bus_send_async(struct bus_topic *topic, const struct bus_message *message)
+{
+    int partition = choose_partition(topic, message, true);
+    if (UNLIKELY(partition < 0))
+        return partition;
+
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (UNLIKELY(!short_path_applies(writer, message, false)))
+        return send_async_general(topic, partition, message);
+
+    int rc = short_path_send(topic->producer, writer, message, NULL);
+    if (UNLIKELY(rc == NOT_SHORT))
+        return send_async_general(writer->topic, writer->partition, message);
+
+    /* The append is in doubt, so the record may exist only in this process. */
+    if (UNLIKELY(rc == WRITER_QUEUED)) {
+        send_await_append(writer);
+        return 0;
+    }
     return rc;
 }

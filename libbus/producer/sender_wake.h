@@ -10,12 +10,13 @@
 struct bus_producer;
 struct partition_writer;
 
+enum { WRITERS_PER_PASS = 64 };
+
 /** A writer's entry in the work list. Protected by producer->lock. */
 struct writer_work {
     struct partition_writer *prev, *next;
     bool is_listed;
-    bool is_polling; /* sender_poll() will handle the responses that arrive now */
-    int64_t due_ns;  /* when the sender should process the writer */
+    int64_t due_ns;                       /* when the sender should process the writer */
     const _Atomic uint32_t *watched_word; /* see sender_watch(); may be NULL */
     uint32_t watched_value;
 };
@@ -37,5 +38,18 @@ void sender_watch(struct partition_writer *writer, const _Atomic uint32_t *word,
 
 /** Ends the sender's sleep. producer->lock held. */
 void sender_signal(struct bus_producer *producer);
+
+/** Removes the writer from the work list, if it is there. producer->lock held. */
+void sender_remove_writer(struct partition_writer *writer);
+
+/**
+ * Moves the writers that are due from the work list to `writers`, and pins their topics. Returns
+ * their number, and sets *next_ns to when the next one is due. producer->lock held.
+ */
+int sender_take_due(struct bus_producer *producer, int64_t now_ns,
+    struct partition_writer *writers[WRITERS_PER_PASS], int64_t *next_ns);
+
+/** Sleeps until `until_ns` or a wake-up. Thread: the sender. producer->lock held. */
+void sender_sleep(struct bus_producer *producer, int64_t until_ns);
 
 #endif

@@ -5,6 +5,7 @@
 
 #include "base/err_class.h"
 #include "base/lock_check.h"
+#include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 
@@ -55,18 +56,13 @@ producer_txn_join(struct partition_writer *writer)
 
     struct bus_producer *producer = writer->topic->producer;
     const struct producer_txn *txn = &producer->txn;
-    struct writer_idempotence *own = &writer->idempotence;
 
     pthread_mutex_lock(&producer->lock);
     int rc = txn->phase == TXN_PHASE_OPEN && txn->error == 0 ? 0 : producer_txn_reject(txn);
 
     /* The writer's first batch in a transaction starts that epoch's sequence numbers. */
-    if (rc == 0 && !producer_txn_has_writer(writer)) {
-        own->id_accepted &= own->producer_id == producer->idempotence.producer_id;
-        own->producer_id = producer->idempotence.producer_id;
-        own->epoch = producer->idempotence.first_epoch;
-        own->sequence = 0;
-    }
+    if (rc == 0 && !producer_txn_has_writer(writer))
+        idempotence_join_epoch(writer);
     pthread_mutex_unlock(&producer->lock);
     return rc;
 }

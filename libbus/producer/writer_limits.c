@@ -8,8 +8,6 @@
 #include "base/err_class.h"
 #include "base/math.h"
 #include "client/router.h"
-#include "producer/direct/writer_attach.h"
-#include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "record/batch_header.h"
@@ -26,8 +24,8 @@ enum {
     GROWN_BYTES_MAX = 512 << 10,   /* below the minimum of segment.bytes */
 };
 
-static int64_t
-request_deadline_ns(const struct partition_writer *writer)
+int64_t
+writer_request_deadline_ns(const struct partition_writer *writer)
 {
     return clock_mono_ns() + router_local_wait_ns(writer->topic->producer->bus, REQUEST_WAIT_MS);
 }
@@ -43,14 +41,11 @@ struct broker_limits {
     int64_t after_max_ms;  /* message.timestamp.after.max.ms, or INT64_MAX */
 };
 
-/* Creates a builder for batches of up to `max_batch` bytes, or more before compression. */
-static int
-init_builder(struct partition_writer *writer, uint32_t max_batch)
+/* Sets the sizes for batches of up to `max_batch` bytes, or more before compression. */
+static void
+set_batch_sizes(struct partition_writer *writer, uint32_t max_batch)
 {
-    const struct settings *settings = &writer->topic->producer->settings;
-    if (writer->has_builder)
-        builder_fini(&writer->builder);
-    writer->has_builder = false;
+    const struct settings *settings = writer_settings(writer);
 
     /* `capacity` is the size at which a batch is full, and `largest` the limit for a batch of one
      * record. The topic's limit applies after compression, so a record that will be compressed may
@@ -77,14 +72,11 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
     if (largest < capacity)
         largest = capacity;
 
-    int rc = builder_init(&writer->builder, capacity, largest);
-    if (rc < 0)
-        return rc;
-    builder_reset(&writer->builder, &writer->topic->producer->builder_options);
-    writer->has_builder = true;
+    writer->limits.is_known = true;
     writer->limits.max_batch = max_batch;
     writer->limits.max_grown = 0;
-    return 0;
+    writer->limits.builder_capacity = (uint32_t)capacity;
+    writer->limits.builder_max = (uint32_t)largest;
 }
 
 /* Returns the size in `value`, or 0 if it is not a valid limit. */
@@ -188,13 +180,13 @@ share_limits(const struct partition_writer *writer)
 {
     struct bus_topic *topic = writer->topic;
     pthread_mutex_lock(&topic->producer->lock);
-    topic->shared_limits = (struct shared_limits){
-        .is_known = true, .path_reason = writer->report.path_reason, .limits = writer->limits};
+    topic->shared_limits =
+        (struct shared_limits){.path_reason = writer->report.path_reason, .limits = writer->limits};
     pthread_mutex_unlock(&topic->producer->lock);
 }
 
 bool
-writer_open_without_busd(struct partition_writer *writer)
+writer_copy_shared_limits(struct partition_writer *writer, int *path_reason)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
@@ -202,41 +194,29 @@ writer_open_without_busd(struct partition_writer *writer)
     pthread_mutex_lock(&producer->lock);
     struct shared_limits shared = writer->topic->shared_limits;
     pthread_mutex_unlock(&producer->lock);
-
-    /* A builder may have the limits of a mapped log. */
-    if (!shared.is_known || writer->has_builder ||
-        atomic_load_explicit(&producer->closing, memory_order_relaxed))
-        return false;
-    if (idempotence_acquire_id(writer, 0, request_deadline_ns(writer)) < 0)
+    if (!shared.limits.is_known)
         return false;
 
     writer->limits = shared.limits;
-    writer->limits.is_stale = writer->limits.is_max_request_stale = true;
-    if (init_builder(writer, shared.limits.max_batch) < 0)
-        return false;
-
-    /* In a cluster, the local broker may lead this partition, unlike the other one. With an
-     * unconfirmed route, its first response leads to an attempt at direct mode. */
-    writer->mode = WRITE_VIA_BROKER;
-    writer->route.is_unconfirmed = true;
-    writer_set_path(writer, shared.path_reason);
+    writer_mark_all_limits_stale(writer);
+    *path_reason = shared.path_reason;
     return true;
 }
 
-int
+void
 writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
     struct broker_limits limits;
     writer->limits.is_stale = fetch_limits(writer, flags, deadline_ns, &limits) < 0;
-    if (writer->limits.is_stale && writer->has_builder)
-        return 0;
+    if (writer->limits.is_stale && writer->limits.is_known)
+        return;
 
     /* busd reports no value if, for example, the client may not read the topic's settings. */
     uint32_t max = limits.max_batch;
     if (max == 0)
-        max = writer->has_builder ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
+        max = writer->limits.is_known ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
 
     writer->limits.needs_key = limits.needs_key;
     writer->limits.timestamp_before_max_ms = limits.before_max_ms;
@@ -244,12 +224,11 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
     writer->limits.checks_timestamps =
         limits.before_max_ms < INT64_MAX || limits.after_max_ms < INT64_MAX;
 
-    int rc = init_builder(writer, max);
-    if (rc == 0 && limits.max_batch > 0) /* busd might reject each batch that grew to a guess */
+    set_batch_sizes(writer, max);
+    if (limits.max_batch > 0) /* busd might reject each batch that grew to a guess */
         writer->limits.max_grown = max_grown_bytes(writer);
-    if (rc == 0 && !writer->limits.is_stale)
+    if (!writer->limits.is_stale)
         share_limits(writer);
-    return rc;
 }
 
 int
@@ -259,7 +238,7 @@ writer_fetch_max_request(struct partition_writer *writer)
 
     struct broker_limits limits;
     uint32_t before = writer->limits.max_request;
-    int rc = fetch_limits(writer, 0, request_deadline_ns(writer), &limits);
+    int rc = fetch_limits(writer, 0, writer_request_deadline_ns(writer), &limits);
     if (writer->limits.max_request != before)
         writer->limits.is_stale = true;
     return rc;
@@ -289,83 +268,30 @@ writer_reject_null_key(const struct partition_writer *writer)
         writer->topic->name);
 }
 
-static int
-read_mapped_limits(struct partition_writer *writer)
+void
+writer_read_mapped_limits(struct partition_writer *writer)
 {
+    MUST_HOLD_BIASED(&writer->lock);
+
+    /* Relaxed: the limit publishes no other data, and the append checks it again. */
     const struct shm_control *control = writer->attachment.mapping.control;
     uint32_t max = atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed);
+
     writer->limits.needs_key = writer_is_compacted(writer);
-    return writer->has_builder && max == writer->limits.max_batch ? 0 : init_builder(writer, max);
-}
-
-static bool
-is_direct_attempt_due(const struct partition_writer *writer, int64_t now_ns)
-{
-    return writer_settings(writer)->direct != SETTING_DIRECT_NEVER && !writer->topic->is_later &&
-           now_ns >= writer->try_direct_ns;
-}
-
-/* The reason for denying direct access may no longer apply. */
-void
-writer_try_direct(struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    const struct settings *settings = &writer->topic->producer->settings;
-    int64_t now_ns = producer_coarse_ns();
-    if (!is_direct_attempt_due(writer, now_ns))
-        return;
-
-    writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
-    if (writer_open(writer, 0, request_deadline_ns(writer)) < 0)
-        writer->mode = WRITE_VIA_BROKER;
-}
-
-int
-writer_update_limits(struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    if (writer->mode == WRITE_VIA_BROKER) {
-        int rc = writer->topic->producer->txn.id ? producer_txn_join(writer) : 0;
-        if (rc < 0)
-            return rc;
-        if (writer->unsent == 0)
-            writer_try_direct(writer);
-    }
-
-    if (writer->mode == WRITE_DIRECT)
-        return read_mapped_limits(writer);
-    if (writer->mode != WRITE_VIA_BROKER || !writer->limits.is_stale)
-        return 0;
-    return writer_fetch_limits(writer, 0, request_deadline_ns(writer));
-}
-
-bool
-writer_limits_need_request(const struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    if (writer->mode != WRITE_VIA_BROKER)
-        return false;
-    return writer->limits.is_stale ||
-           (writer->unsent == 0 && is_direct_attempt_due(writer, producer_coarse_ns()));
+    if (!writer->limits.is_known || max != writer->limits.max_batch)
+        set_batch_sizes(writer, max);
 }
 
 void
-writer_invalidate_limits(struct partition_writer *writer)
+writer_mark_limits_stale(struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
-
     writer->limits.is_stale = true;
-    if (writer->mode != WRITE_DIRECT)
-        return;
+}
 
-    /* The control page of an ended shm generation is no longer updated, so the current limits are
-     * in that of its successor. */
-    if (atomic_load_explicit(&writer->attachment.mapping.control->state, memory_order_relaxed) ==
-        SHM_STATE_OPEN)
-        writer_refresh(writer, producer_coarse_ns());
-    else
-        (void)writer_reattach(writer, request_deadline_ns(writer));
+void
+writer_mark_all_limits_stale(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    writer->limits.is_stale = writer->limits.is_max_request_stale = true;
 }

@@ -36,7 +36,6 @@ struct writer_delay {
 struct writer_report {
     int path_reason; /* enum path_reason */
     struct writer_delay delay;
-    bool logged_other_exclusive;
 };
 
 /** Returns the static text of an enum path_reason. */
@@ -61,6 +60,13 @@ writer_count_batch(struct writer_counters *counters, bool is_direct, uint32_t re
     counter_add(is_direct ? &counters->direct_records : &counters->broker_records, records);
     counter_add(&counters->bytes, bytes);
     counter_add(&counters->batches, 1);
+}
+
+/** Counts a batch that will be sent again. */
+static inline void
+writer_count_retry(struct writer_counters *counters)
+{
+    counter_add(&counters->retries, 1);
 }
 
 #endif

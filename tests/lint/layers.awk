@@ -7,6 +7,10 @@ function directory_of(path) { return sub(/\/[^\/]*$/, "", path) ? path : "" }
 function may_use(own, other) {
     if (other == own || part_of[own] == other || part_of[other] == own)
         return 1
+
+    # The files of the producer have layers of their own; see producer_calls.awk.
+    if (own ~ /^libbus\/producer/ && other ~ /^libbus\/producer/)
+        return 1
     return layer[other] < layer[own]
 }
 
@@ -24,7 +28,7 @@ BEGIN {
     layer_of(4, "libbus/reader")
     layer_of(4.5, "libbus/admin libbus/service")
     layer_of(5, "libbus/worker libbus/backup")
-    layer_of(6, "libbus/producer libbus/producer/direct libbus/consumer")
+    layer_of(6, "libbus/producer libbus/producer/broker libbus/producer/direct libbus/consumer")
     layer_of(7, "libbus/reqrep libbus/schedule libbus/table libbus/transaction")
     layer_of(8, "libbus/jobs libbus/lock")
     layer_of(5, "busd/runtime busd/metastore busd/metrics")
@@ -64,7 +68,6 @@ BEGIN {
 
     # A part and its component may use each other, but two parts may not.
     part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
-    part_of["libbus/producer/direct"] = "libbus/producer"
     part_of["busd/storage/log/replica"] = "busd/storage/log"
     part_of["busd/share/jobs"] = "busd/share"
 }

@@ -90,6 +90,9 @@ awk "$(<tests/lint/layers.awk)"'
     END { exit bad }
 ' "${sources[@]}" || bad=1
 
+mapfile -t producer < <(files 'libbus/producer/*.[ch]')
+awk -f tests/lint/producer_parts.awk libbus/producer/partition_writer.h "${producer[@]}" || bad=1
+
 # tsort names the members of any cycle among the headers.
 edges=$(awk '
     /^[ \t]*#[ \t]*include[ \t]*("[a-z_]+\/|<bus\/)/ {

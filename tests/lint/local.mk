@@ -42,4 +42,5 @@ analyze: $(BUILT_SOURCES)
 PHONY += analyze check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h tests/lint/analyze.sh \
-	tests/lint/files.sh tests/lint/layers.awk
+	tests/lint/files.sh tests/lint/layers.awk tests/lint/producer_calls.awk \
+	tests/lint/producer_parts.awk

@@ -2,7 +2,8 @@
  * ResolveAppends: tells a direct writer which of its batches of one leader epoch are committed; see
  * producer/direct/append_outcome.h in libbus. A response must stay true through every later clean
  * election, because the writer sends the other batches again. A writer whose Produce requests were
- * acknowledged before their flush confirms that flush in the same way; see producer/broker_flush.h.
+ * acknowledged before their flush confirms that flush in the same way; see
+ * producer/broker/broker_flush.h.
  *
  * The request is never parked, since that would hold up the client's other partitions. The client
  * repeats it instead.

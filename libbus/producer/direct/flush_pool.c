@@ -8,14 +8,14 @@
 #include "base/lock_check.h"
 #include "base/math.h"
 #include "process/thread.h"
+#include "producer/direct/pending_flush.h"
 #include "producer/direct/replicated_ack.h"
 #include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
-#include "producer/producer_topic.h"
 #include "producer/sender_wake.h"
-#include "shm/flush.h"
+#include "producer/topic_pin.h"
 
 enum { FLUSH_SLICE_MS = 1000 }; /* longest time that one writer may occupy a thread */
 
@@ -53,16 +53,12 @@ complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t n
         if (batch->state != BATCH_APPENDED || batch->base_offset + batch->records > end)
             continue;
 
-        /* The result of a flush is reported only once. The offset would also be meaningless in a
-         * recreated log. */
-        if (batch->records == 0 && batch->base_offset == writer->flush_end &&
-            rc != -BUS_ERR_TIMED_OUT)
-            writer->flush_end = 0;
-
-        if (rc != -BUS_ERR_TIMED_OUT)
+        if (rc != -BUS_ERR_TIMED_OUT) {
+            pending_flush_complete(batch);
             producer_batch_complete(batch, rc);
-        else if (batch->deadline_ns <= now_ns)
+        } else if (batch->deadline_ns <= now_ns) {
             producer_batch_complete(batch, -BUS_ERR_REQUEST_TIMED_OUT);
+        }
     }
 }
 
@@ -111,75 +107,6 @@ flush_pool_run(struct partition_writer *writer, int64_t deadline_ns)
 
     if (next_ns != NEVER_NS)
         sender_wake(writer, next_ns);
-}
-
-/* Returns the offset up to which bus_flush() must flush the log, or 0. Writer lock held. */
-static int64_t
-flush_pool_end(const struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-    return max_i64(writer->flush_end, writer->deferred_end);
-}
-
-/* Returns true if the records below `end` still need their flush. */
-static bool
-lacks_flush(const struct partition_writer *writer, int64_t end)
-{
-    const struct attachment *attachment = &writer->attachment;
-    if (end == 0 || !attachment->mapped)
-        return end > 0;
-
-    /* Deleting the topic would have removed the records even after their flush. */
-    return shm_durable_offset(&attachment->mapping) < end && !attachment_is_deleted(attachment);
-}
-
-/*
- * Returns true if records with `defers_flush` were reported and are not flushed yet, so that the
- * callback must learn of a failed flush.
- */
-static bool
-owes_report(const struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-    return lacks_flush(writer, writer->deferred_end);
-}
-
-bool
-flush_pool_needs_batch(const struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    /* A batch with records would cause the flush of the earlier ones too, but its failure may go
-     * only to a bus_send() that waits for it. So only an empty batch can stand for them. */
-    int64_t end = writer->flush_end;
-    const struct producer_batch *last = writer->queue ? writer->queue->prev : NULL;
-    bool is_queued =
-        last && last->records == 0 && last->state == BATCH_APPENDED && last->base_offset == end;
-    return owes_report(writer) || (!is_queued && lacks_flush(writer, end));
-}
-
-void
-flush_pool_add_batch(struct partition_writer *writer)
-{
-    MUST_HOLD_BIASED(&writer->lock);
-
-    if (!flush_pool_needs_batch(writer)) {
-        /* The offset would be meaningless in a recreated log. */
-        if (!lacks_flush(writer, flush_pool_end(writer)))
-            writer->flush_end = writer->deferred_end = 0;
-        return;
-    }
-
-    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
-    if (!batch) {
-        producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
-        return;
-    }
-
-    batch->reports_failure = owes_report(writer);
-    producer_batch_appended(batch,
-        &(struct append_result){.base_offset = flush_pool_end(writer), .log_append_time_ms = -1});
-    writer->deferred_end = 0;
 }
 
 /* ---- the threads ----------------------------------------------------------------------------- */

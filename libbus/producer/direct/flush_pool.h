@@ -53,16 +53,6 @@ bool flush_pool_has_job(const struct partition_writer *writer);
  */
 void flush_pool_run(struct partition_writer *writer, int64_t deadline_ns);
 
-/**
- * Queues an empty batch for the records that still await their flush, if there are any, since no
- * batch stands for them without a callback or with `defers_flush`. Writer lock held; the caller
- * then has the batch flushed.
- */
-void flush_pool_add_batch(struct partition_writer *writer);
-
-/** Returns true if flush_pool_add_batch() has work to do. Writer lock held. */
-bool flush_pool_needs_batch(const struct partition_writer *writer);
-
 /** Drops the queued jobs, and joins the threads. No lock held. Blocks: for the running flushes. */
 void flush_pool_stop(struct bus_producer *producer);
 

@@ -11,16 +11,17 @@
 #include "process/checkers.h"
 #include "process/fork.h"
 #include "producer/accumulator.h"
+#include "producer/broker/submit.h"
 #include "producer/delivery.h"
 #include "producer/direct/writer_append.h"
-#include "producer/direct/writer_attach.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
-#include "producer/send_general.h"
+#include "producer/send.h"
 #include "producer/sender.h"
 #include "producer/writer_limits.h"
+#include "producer/writer_path.h"
 #include "producer/writer_report.h"
 #include "record/batch_header.h"
 #include "record/single.h"
@@ -117,8 +118,8 @@ try_reserve(struct loan *loan)
     }
 
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        writer->mode = WRITE_CLOSED; /* so that the next call finds a recreated topic */
-    if (rc == 0)                     /* in case max.block.ms ends now */
+        writer_close(writer); /* so that the next call finds a recreated topic */
+    if (rc == 0)              /* in case max.block.ms ends now */
         err_set(BUS_ERR_QUEUE_FULL, "busd has just replaced the partition's shared memory");
     return rc == 0 || !writer_error_is_final(rc) ? RESERVE_RETRY : rc;
 }
@@ -338,8 +339,8 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
         batch->timestamp_ms = loan->timestamp_ms;
         batch->waiter = &waiter;
         loan->bytes = NULL;
-        sender_submit(writer);
-        sender_receive(writer, &waiter);
+        submit_batch(writer);
+        submit_receive(writer, &waiter);
     }
     writer_unlock(writer);
 

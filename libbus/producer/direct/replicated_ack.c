@@ -18,7 +18,6 @@
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "producer/direct/append_outcome.h"
-#include "producer/direct/writer_attach.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
@@ -49,6 +48,13 @@ too_few_replicas_error(enum bus_err code)
                          "that are down (see " BUSCTL " cluster status), or lower that setting");
 }
 
+bool
+replicated_ack_is_in_doubt(const struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    return writer->uncommitted > 0 && writer->ack.is_in_doubt;
+}
+
 int
 replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
 {
@@ -57,9 +63,9 @@ replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
     const struct bus_producer *producer = writer->topic->producer;
 
     /* Batches in doubt may have to be sent again, and a new batch must not overtake them. */
-    if (writer->ack.batches > 0 && !writer->ack.is_in_doubt && !is_same_epoch(writer))
+    if (writer->uncommitted > 0 && !replicated_ack_is_in_doubt(writer) && !is_same_epoch(writer))
         replicated_ack_doubt(writer);
-    if (writer->ack.is_in_doubt)
+    if (replicated_ack_is_in_doubt(writer))
         return err_set(
             BUS_ERR_LEADER_NOT_AVAILABLE, "the leader has not confirmed earlier records yet");
 
@@ -88,8 +94,9 @@ replicated_ack_add(struct producer_batch *batch, const struct append_result *res
 
     struct partition_writer *writer = batch->writer;
     struct replicated_ack *ack = &writer->ack;
-    MUST(batch->bytes && !ack->is_in_doubt);
-    if (ack->batches == 0) {
+    MUST(batch->bytes && !replicated_ack_is_in_doubt(writer));
+    if (writer->uncommitted == 0) {
+        ack->is_in_doubt = false;
         ack->topic_id = writer->attachment.mapped_topic_id;
         ack->leader_epoch = result->leader_epoch;
     }
@@ -106,7 +113,7 @@ replicated_ack_doubt(struct partition_writer *writer)
     MUST_HOLD_BIASED(&writer->lock);
 
     struct replicated_ack *ack = &writer->ack;
-    if (ack->batches == 0 || ack->is_in_doubt)
+    if (writer->uncommitted == 0 || replicated_ack_is_in_doubt(writer))
         return;
     replicated_ack_cancel(writer); /* a request about earlier batches, which have expired */
     ack->is_in_doubt = true;
@@ -120,7 +127,8 @@ replicated_ack_flush_target(const struct partition_writer *writer)
     MUST_HOLD_BIASED(&writer->lock);
 
     const struct replicated_ack *ack = &writer->ack;
-    if (ack->batches == 0 || ack->is_in_doubt || !writer_must_flush(writer))
+    if (writer->uncommitted == 0 || replicated_ack_is_in_doubt(writer) ||
+        !writer_must_flush(writer))
         return 0;
     return shm_durable_offset(&writer->attachment.mapping) < ack->end_offset ? ack->end_offset : 0;
 }
@@ -130,7 +138,7 @@ replicated_ack_timeout_error(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
-    if (writer->ack.is_in_doubt)
+    if (replicated_ack_is_in_doubt(writer))
         err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s",
             writer->route.error_text ? writer->route.error_text : "the leader did not respond");
     else if (writer->mode == WRITE_DIRECT &&
@@ -152,7 +160,6 @@ replicated_ack_timeout_error(const struct partition_writer *writer)
 static void
 read_control_page(struct partition_writer *writer)
 {
-    struct replicated_ack *ack = &writer->ack;
     const struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_control *control = mapping->control;
 
@@ -169,7 +176,7 @@ read_control_page(struct partition_writer *writer)
 
     /* In another epoch, the same offsets may belong to other records. */
     bool is_valid = is_same_epoch(writer) && !mapping->corrupt;
-    for (struct producer_batch *batch = writer->queue; is_valid && ack->batches > 0;
+    for (struct producer_batch *batch = writer->queue; is_valid && writer->uncommitted > 0;
          batch = batch->next) {
         if (batch->state != BATCH_UNCOMMITTED)
             continue;
@@ -181,7 +188,7 @@ read_control_page(struct partition_writer *writer)
     /* A page that is no longer open will never show the remaining batches as committed. */
     if (!is_valid || state != SHM_STATE_OPEN)
         replicated_ack_doubt(writer);
-    else if (ack->batches > 0)
+    else if (writer->uncommitted > 0)
         sender_watch(writer, &control->replicated_seq, seen);
 }
 
@@ -236,7 +243,8 @@ apply_resolution(struct partition_writer *writer, const struct epoch_resolution 
 {
     struct replicated_ack *ack = &writer->ack;
     route_clear_failure(writer);
-    for (struct producer_batch *batch = writer->queue; ack->batches > 0; batch = batch->next) {
+    for (struct producer_batch *batch = writer->queue; writer->uncommitted > 0;
+         batch = batch->next) {
         if (batch->state != BATCH_UNCOMMITTED)
             continue;
         switch (append_outcome(resolution, ack->leader_epoch, batch->base_offset,
@@ -298,10 +306,12 @@ request_resolution(struct partition_writer *writer, int64_t now_ns)
     struct conn *conn;
     /* Look up the leader even during the backoff, because a change of leader ends it. */
     int rc = route_find(writer, &conn);
+    if (writer->route.changed_ns != ack->failed_route_ns)
+        ack->retry_ns = 0;
 
     if (now_ns < ack->retry_ns)
         return 0;
-    if (rc < 0 || conn == ack->conn || ack->batches == 0)
+    if (rc < 0 || conn == ack->conn || writer->uncommitted == 0)
         return rc;
 
     /* A request that is still in flight went to a former leader. */
@@ -333,11 +343,12 @@ handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
         rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     } else if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED) {
         ack->retry_ns = now_ns + route_failed(writer, rc, now_ns) * NS_PER_MS;
+        ack->failed_route_ns = writer->route.changed_ns;
         return;
     }
 
     err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
-    for (struct producer_batch *batch = writer->queue; ack->batches > 0; batch = batch->next)
+    for (struct producer_batch *batch = writer->queue; writer->uncommitted > 0; batch = batch->next)
         if (batch->state == BATCH_UNCOMMITTED)
             producer_batch_complete(batch, rc);
 }
@@ -348,21 +359,16 @@ collect_results(struct partition_writer *writer, int64_t now_ns)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
-    struct replicated_ack *ack = &writer->ack;
-
-    /* First try the control page. Each of these steps may find that the batches are in doubt. */
+    /* First try the control page. Both steps may find that the batches are in doubt. */
     if (writer->mode != WRITE_DIRECT)
         replicated_ack_doubt(writer);
-    /* A restarted busd may have replaced the page without being able to fence it. */
-    if (!ack->is_in_doubt)
-        writer_refresh(writer, now_ns);
-    if (!ack->is_in_doubt)
+    if (!replicated_ack_is_in_doubt(writer))
         read_control_page(writer);
 
     /* Only the leader can resolve batches in doubt. Its response may cover only the first ones, and
      * another request then follows. */
-    int rc = ack->is_in_doubt ? handle_response(writer) : 0;
-    if (rc == 0 && ack->is_in_doubt)
+    int rc = replicated_ack_is_in_doubt(writer) ? handle_response(writer) : 0;
+    if (rc == 0 && replicated_ack_is_in_doubt(writer))
         rc = request_resolution(writer, now_ns);
     if (rc < 0)
         handle_error(writer, rc, now_ns);
@@ -374,7 +380,7 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
     MUST_HOLD_BIASED(&writer->lock);
 
     struct replicated_ack *ack = &writer->ack;
-    int before = ack->batches;
+    int before = writer->uncommitted;
     if (before == 0) {
         replicated_ack_cancel(writer); /* a request about batches that have expired */
         return NEVER_NS;
@@ -383,11 +389,12 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
     collect_results(writer, now_ns);
 
     /* Unsent batches, or a delayed batch in the builder, may have waited for this progress. */
-    if (ack->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
+    if (writer->uncommitted < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
         return now_ns;
-    if (ack->batches == 0)
+    if (writer->uncommitted == 0)
         return NEVER_NS;
 
-    int64_t poll_ns = now_ns + (ack->is_in_doubt ? DOUBT_POLL_MS : COMMIT_POLL_MS) * NS_PER_MS;
+    int64_t poll_ns =
+        now_ns + (replicated_ack_is_in_doubt(writer) ? DOUBT_POLL_MS : COMMIT_POLL_MS) * NS_PER_MS;
     return ack->retry_ns > now_ns && ack->retry_ns < poll_ns ? ack->retry_ns : poll_ns;
 }

@@ -12,19 +12,22 @@ struct producer_batch;
 
 /** A writer's batches in BATCH_UNCOMMITTED. */
 struct replicated_ack {
-    int batches;
     struct uuid topic_id;
     int32_t leader_epoch;
-    int64_t end_offset; /* of the last one */
-    bool is_in_doubt;   /* only the leader knows their outcome; implies batches > 0 */
-    struct conn *conn;  /* on which ResolveAppends is in flight; NULL if it is not */
-    uint64_t call;      /* its conn_start() handle */
-    int64_t retry_ns;   /* earliest time of the next request */
+    int64_t end_offset;      /* of the last one */
+    bool is_in_doubt;        /* see replicated_ack_is_in_doubt() */
+    struct conn *conn;       /* on which ResolveAppends is in flight; NULL if it is not */
+    uint64_t call;           /* its conn_start() handle */
+    int64_t retry_ns;        /* earliest time of the next request */
+    int64_t failed_route_ns; /* route.changed_ns when `retry_ns` was set */
 
     /* The result of the request, until the sender handles it. Protected by producer->lock. */
     int response_rc;
     struct conn_response *response; /* owned */
 };
+
+/** Returns true if there are uncommitted batches whose result only the leader knows. */
+bool replicated_ack_is_in_doubt(const struct partition_writer *writer);
 
 /**
  * Checks that the writer may append to its replicated log now. Returns 0, APPEND_FENCED,

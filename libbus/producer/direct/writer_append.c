@@ -7,14 +7,15 @@
 #include "base/err.h"
 #include "base/err_class.h"
 #include "process/checkers.h"
+#include "producer/direct/pending_flush.h"
 #include "producer/direct/replicated_ack.h"
-#include "producer/direct/writer_attach.h"
 #include "producer/direct/writer_flush.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/route.h"
 #include "producer/topic_metadata.h"
 #include "producer/writer_limits.h"
+#include "producer/writer_path.h"
 
 enum { LOCK_WAIT_MS = 20 }; /* for the append lock, before the stall is reported */
 
@@ -79,11 +80,10 @@ writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
-    writer->log_full_since_ns = 0;
-    writer->is_using_reserve = false;
+    writer_found_space(writer, WRITE_DIRECT);
     /* For a replicated log, the uncommitted batches determine what is flushed. */
     if (writer_must_flush(writer) && !writer->is_replicated)
-        writer->flush_end = end;
+        pending_flush_add(&writer->pending_flush, end, false);
     writer_prefetch(writer, now_ns);
 }
 

@@ -82,7 +82,7 @@ static int
 sync_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct attachment *flusher = &writer->flush.attachment;
-    /* Acquire: pairs with the release in attach_mapping() in writer_attach.c. */
+    /* Acquire: pairs with the release in attach_mapping() in writer_path.c. */
     uint32_t version = atomic_load_explicit(&writer->mapping_version, memory_order_acquire);
     bool outdated = !flusher->mapped || writer->flush.mapping_version != version;
     if (!outdated) {
@@ -324,8 +324,8 @@ writer_flush_sync_segments(struct partition_writer *writer)
     pthread_mutex_unlock(&writer->flush.lock);
 }
 
-void
-writer_flush_release(struct partition_writer *writer)
+static void
+release_unused_mappings(struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
     MUST_HOLD(&writer->flush.lock);
@@ -343,6 +343,19 @@ writer_flush_release(struct partition_writer *writer)
         attachment_init(flusher, writer->topic->producer->bus, writer->topic->name,
             writer->partition, ATTACH_WRITE);
     }
+}
+
+void
+writer_flush_release(struct partition_writer *writer)
+{
+    /* If writer_flush_prepare() finds the flush lock taken, it assumes that a flush is running and
+     * has attached already. The writer lock prevents that call meanwhile. */
+    MUST_HOLD_BIASED(&writer->lock);
+
+    if (pthread_mutex_trylock(&writer->flush.lock) != 0)
+        return;
+    release_unused_mappings(writer);
+    pthread_mutex_unlock(&writer->flush.lock);
 }
 
 /** Returns 0 or an errno value. `deadline_ns` is on the monotonic clock. */

@@ -42,7 +42,10 @@ int writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_
  */
 int writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t deadline_ns);
 
-/** Unmaps what the flush mapping no longer needs. Both locks held. Blocks: no. */
+/**
+ * Unmaps what the flush mapping no longer needs, unless a flush is running. Writer lock held.
+ * Blocks: no.
+ */
 void writer_flush_release(struct partition_writer *writer);
 
 #endif

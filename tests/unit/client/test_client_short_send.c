@@ -3,7 +3,9 @@
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
+#include "producer/direct/short_path.h"
 #include "producer/partition_writer.h"
+#include "shm/flush.h"
 #include "shm/wait.h"
 #include "unit/unit.h"
 
@@ -23,16 +25,21 @@ struct client {
 static const struct bus_message small = {.value = "value", .value_size = 5};
 
 static void
-set_up(void)
+set_up_with(uint32_t flags)
 {
-    struct shm_fixture_options options = {.flags = SHM_FLAG_MEMORY | SHM_FLAG_BIAS,
-        .segment_bytes = 8 << 20,
-        .max_message_bytes = 4096};
+    struct shm_fixture_options options = {
+        .flags = flags, .segment_bytes = 8 << 20, .max_message_bytes = 4096};
     struct bus_config *config = bus_config_new();
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
     CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "socket.path", fake.path), 0);
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     bus_config_free(&config);
+}
+
+static void
+set_up(void)
+{
+    set_up_with(SHM_FLAG_MEMORY | SHM_FLAG_BIAS);
 }
 
 static void
@@ -135,6 +142,29 @@ test_fields(void)
     CU_ASSERT(counters.records == (uint64_t)tail().end_offset && counters.bytes == tail().position);
 
     bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
+static void
+test_default_send(void)
+{
+    set_up_with(SHM_FLAG_FLUSH_ON_ACK);
+    struct client client = open_client(false);
+    const struct partition_writer *writer = topic_writer(client.topic, 0);
+    struct bus_delivery delivery;
+
+    CU_ASSERT_FALSE(short_path_applies(writer, &small, true));
+    CU_ASSERT(short_path_applies(writer, &small, false));
+
+    /* The choice follows the topic's setting, and its first outdated use skips no flush. */
+    fake.mapping.control->flags &= ~(uint32_t)SHM_FLAG_FLUSH_ON_ACK;
+    send_until_short(client, &small);
+    fake.mapping.control->flags |= SHM_FLAG_FLUSH_ON_ACK;
+    CU_ASSERT_FALSE(sends_short(client, &small, &delivery));
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), delivery.offset + 1);
+    CU_ASSERT_FALSE(short_path_applies(writer, &small, true));
+
+    CU_ASSERT_EQUAL(bus_producer_close(&client.producer, -1), 0);
     tear_down();
 }
 
@@ -472,6 +502,7 @@ test_closed_descriptor(void)
 
 static const struct unit_case cases[] = {
     {"batches and reports have the same fields as on the general path", test_fields},
+    {"a send that waits for a flush does not try the short path", test_default_send},
     {"the topic's rules apply at once", test_rules},
     {"the bias passes between producers", test_hand_over},
     {"threads and producers that share a partition lose and reorder nothing", test_threads},

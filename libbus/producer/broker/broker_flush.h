@@ -11,8 +11,8 @@
  *
  * The functions require the writer lock. The design is in docs/design/libbus.md.
  */
-#ifndef PRODUCER_BROKER_FLUSH_H
-#define PRODUCER_BROKER_FLUSH_H
+#ifndef PRODUCER_BROKER_BROKER_FLUSH_H
+#define PRODUCER_BROKER_BROKER_FLUSH_H
 
 #include "protocol/schema.h"
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Sending batches via the broker, in Produce requests.
  */
-#ifndef PRODUCER_PRODUCE_REQUEST_H
-#define PRODUCER_PRODUCE_REQUEST_H
+#ifndef PRODUCER_BROKER_PRODUCE_REQUEST_H
+#define PRODUCER_BROKER_PRODUCE_REQUEST_H
 
 #include "producer/producer_batch.h"
 
@@ -23,6 +23,12 @@ bool produce_request_cancel(struct producer_batch *batch);
 
 /** Completes, fails or reschedules the batch according to its response. Writer lock held. */
 void produce_handle_response(struct producer_batch *batch, int64_t now_ns);
+
+/**
+ * Calls route_follow(), and gives up the requests to which a former leader has not responded.
+ * Writer lock held. Blocks: like route_find().
+ */
+void produce_follow_leader(struct partition_writer *writer, int64_t now_ns);
 
 /** Returns true if an earlier attempt may have appended the batch. Writer lock held. */
 bool produce_may_be_in_log(const struct producer_batch *batch);

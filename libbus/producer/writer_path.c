@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Attaching a writer, and its fallback to sending via the broker; see writer_attach.h.
+ * Attaching a writer, and its changes between direct and via-broker mode; see writer_path.h.
  */
-#include "producer/direct/writer_attach.h"
+#include "producer/writer_path.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/math.h"
 #include "client/local_broker.h"
+#include "producer/direct/pending_flush.h"
 #include "producer/direct/replicated_ack.h"
 #include "producer/direct/writer_flush.h"
 #include "producer/idempotence.h"
@@ -15,18 +16,51 @@
 #include "producer/route.h"
 #include "producer/sender_wake.h"
 #include "producer/topic_metadata.h"
+#include "producer/txn_state.h"
 #include "producer/writer_limits.h"
 #include "producer/writer_report.h"
 #include "protocol/via_broker.h"
 #include "shm/flush.h"
 
-enum { REATTACH_WAIT_MS = 500 }; /* for a response, with the writer lock held */
+enum {
+    REATTACH_WAIT_MS = 500,      /* for a response, with the writer lock held */
+    LOG_FULL_FALLBACK_MS = 1000, /* without space for this long, send via the broker */
+};
+
+/* ---- opening --------------------------------------------------------------------------------- */
+
+/* Decides which records try the short path, so that the others need no lock to find out. */
+static void
+update_short_records(struct partition_writer *writer)
+{
+    enum short_records records = SHORT_RECORDS_NONE;
+    if (writer->mode == WRITE_DIRECT && writer->topic->producer->allows_short_path &&
+        !writer_must_commit(writer))
+        records = writer_must_flush(writer) ? SHORT_RECORDS_UNAWAITED : SHORT_RECORDS_ALL;
+
+    /* Relaxed: pairs with short_path_applies(). */
+    atomic_store_explicit(&writer->short_records, records, memory_order_relaxed);
+}
+
+static void
+set_mode(struct partition_writer *writer, enum write_mode mode)
+{
+    writer->mode = mode;
+    update_short_records(writer);
+}
+
+void
+writer_close(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    set_mode(writer, WRITE_CLOSED);
+}
 
 /* Closes a writer with direct=require that could not attach, and returns the error. */
 static int
 reject_broker_path(struct partition_writer *writer)
 {
-    writer->mode = WRITE_CLOSED;
+    writer_close(writer);
     if (writer->report.path_reason == PATH_NOT_LEADER) {
         /* The local broker may be about to lead, as after the creation of the topic. */
         struct conn *leader;
@@ -53,30 +87,29 @@ open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadlin
 
     /* The builder may hold a batch already, so the broker's limits apply from the next one. */
     if (writer->mode != WRITE_VIA_BROKER)
-        writer->limits.is_max_request_stale = writer->limits.is_stale = true;
-    writer->mode = WRITE_VIA_BROKER;
+        writer_mark_all_limits_stale(writer);
+    set_mode(writer, WRITE_VIA_BROKER);
     writer->try_direct_ns =
         producer_coarse_ns() + writer_settings(writer)->metadata_max_age_ms * NS_PER_MS;
 
-    int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
-    if (rc < 0)
-        writer->mode = WRITE_CLOSED;
-    return rc;
+    if (!writer->limits.is_known)
+        writer_fetch_limits(writer, flags, deadline_ns);
+    return 0;
 }
 
 static int
 open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    writer->mode = WRITE_DIRECT;
+    set_mode(writer, WRITE_DIRECT);
     /* Attach now, while busd is running, so that a flush works when it is not. */
     int rc = writer_must_flush(writer) ? writer_flush_prepare(writer, flags, deadline_ns) : 0;
     if (writer->is_replicated)
         rc = 0; /* the leader may just have changed; see writer_flush_replicated() */
 
-    if (rc >= 0 && !writer->has_builder)
-        rc = writer_update_limits(writer);
     if (rc < 0)
-        writer->mode = WRITE_CLOSED;
+        writer_close(writer);
+    else if (!writer->limits.is_known)
+        writer_read_mapped_limits(writer);
     return rc;
 }
 
@@ -107,7 +140,7 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, 
         rc = ATTACH_VIA_BROKER;
         *reason = PATH_VIA_BROKER + (int)VIA_BROKER_FORWARDED;
     } else if (is_transient) {
-        writer->route.is_unconfirmed = true; /* so that route_confirm() tries again */
+        route_unconfirm(writer); /* so that route_confirm() tries again */
         rc = ATTACH_VIA_BROKER;
         *reason = PATH_NOT_LEADER;
     }
@@ -138,10 +171,8 @@ replace_mapping(struct partition_writer *writer, unsigned flags, int64_t deadlin
     /* Forget a pending flush if the old page shows it as complete. If the partition has moved, only
      * the new leader could confirm that later, and it may be down. A corrupt page proves
      * nothing. */
-    if (!first && !writer->attachment.mapping.corrupt &&
-        shm_durable_offset(&writer->attachment.mapping) >=
-            max_i64(writer->flush_end, writer->deferred_end))
-        writer->flush_end = writer->deferred_end = 0;
+    if (!first && !writer->attachment.mapping.corrupt && pending_flush_is_durable(writer))
+        pending_flush_clear(writer);
 
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     /* ATTACH_DONE means that no mapping was replaced, but the first one is new too. */
@@ -151,7 +182,7 @@ replace_mapping(struct partition_writer *writer, unsigned flags, int64_t deadlin
 
     bool is_recreated = known && !uuid_equal(&before, &writer->attachment.topic_id);
     if (is_recreated || was_deleted)
-        writer->flush_end = writer->deferred_end = 0; /* the records were deleted with the topic */
+        pending_flush_clear(writer); /* the records were deleted with the topic */
     /* A recreated topic may have another number of partitions. An attach can also end without
      * returning the new id, as when the writer must send via the broker. So after a deletion,
      * refresh the count unless the topic is known to be still missing. */
@@ -219,6 +250,32 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     return rc;
 }
 
+bool
+writer_open_without_busd(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    /* A writer that has been open may have the limits of a mapped log. Relaxed: as in
+     * writer_open(). */
+    if (writer->limits.is_known ||
+        atomic_load_explicit(&writer->topic->producer->closing, memory_order_relaxed))
+        return false;
+
+    int path_reason;
+    if (idempotence_acquire_id(writer, 0, writer_request_deadline_ns(writer)) < 0 ||
+        !writer_copy_shared_limits(writer, &path_reason))
+        return false;
+
+    /* In a cluster, the local broker may lead this partition, unlike the other one. With an
+     * unconfirmed route, its first response leads to an attempt at direct mode. */
+    set_mode(writer, WRITE_VIA_BROKER);
+    route_unconfirm(writer);
+    writer_set_path(writer, path_reason);
+    return true;
+}
+
+/* ---- attaching again ------------------------------------------------------------------------- */
+
 /*
  * Returns the error for an attach that has found the partition offline. busd is probably only
  * replacing the control page, so the error is retriable until it has lasted for REPLACE_WAIT_MS.
@@ -262,4 +319,115 @@ writer_refresh(struct partition_writer *writer, int64_t now_ns)
     struct attachment *attachment = &writer->attachment;
     if (__builtin_expect(attachment_is_stale(attachment), 0) && now_ns >= attachment->retry_ns)
         (void)writer_reattach(writer, clock_mono_ns() + REATTACH_WAIT_MS * NS_PER_MS);
+}
+
+static bool
+is_direct_attempt_due(const struct partition_writer *writer, int64_t now_ns)
+{
+    return writer_settings(writer)->direct != SETTING_DIRECT_NEVER && !writer->topic->is_later &&
+           now_ns >= writer->try_direct_ns;
+}
+
+/* The reason for denying direct access may no longer apply. */
+void
+writer_try_direct(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    const struct settings *settings = &writer->topic->producer->settings;
+    int64_t now_ns = producer_coarse_ns();
+    if (!is_direct_attempt_due(writer, now_ns))
+        return;
+
+    writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
+    if (writer_open(writer, 0, writer_request_deadline_ns(writer)) < 0)
+        set_mode(writer, WRITE_VIA_BROKER);
+}
+
+void
+writer_make_direct_attempt_due(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    writer->try_direct_ns = 0;
+}
+
+/* ---- before each batch ----------------------------------------------------------------------- */
+
+int
+writer_update_limits(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    if (writer->mode == WRITE_VIA_BROKER) {
+        int rc = writer->topic->producer->txn.id ? producer_txn_join(writer) : 0;
+        if (rc < 0)
+            return rc;
+        if (writer->unsent == 0)
+            writer_try_direct(writer);
+    }
+
+    if (writer->mode == WRITE_DIRECT) {
+        writer_read_mapped_limits(writer);
+        update_short_records(writer); /* flush.on.ack or the replicas may have changed */
+    } else if (writer->mode == WRITE_VIA_BROKER && writer->limits.is_stale) {
+        writer_fetch_limits(writer, 0, writer_request_deadline_ns(writer));
+    }
+    return 0;
+}
+
+bool
+writer_limits_need_request(const struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    if (writer->mode != WRITE_VIA_BROKER)
+        return false;
+    return writer->limits.is_stale ||
+           (writer->unsent == 0 && is_direct_attempt_due(writer, producer_coarse_ns()));
+}
+
+void
+writer_invalidate_limits(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    writer_mark_limits_stale(writer);
+    if (writer->mode != WRITE_DIRECT)
+        return;
+
+    /* The control page of an ended shm generation is no longer updated, so the current limits are
+     * in that of its successor. */
+    if (atomic_load_explicit(&writer->attachment.mapping.control->state, memory_order_relaxed) ==
+        SHM_STATE_OPEN)
+        writer_refresh(writer, producer_coarse_ns());
+    else
+        (void)writer_reattach(writer, writer_request_deadline_ns(writer));
+}
+
+/* ---- a full log ------------------------------------------------------------------------------ */
+
+bool
+writer_found_log_full(struct partition_writer *writer, int64_t now_ns)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    if (!writer->log_full_since_ns)
+        writer->log_full_since_ns = now_ns;
+
+    /* On a full disk, busd accepts tombstones, but adds space for only one batch at a time. A
+     * program that deletes many keys must not wait for the fallback again with each of them. */
+    int64_t since_ns = now_ns - writer->log_full_since_ns;
+    bool falls_back = writer->is_using_reserve || since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS;
+    writer->is_using_reserve = falls_back && writer_is_compacted(writer);
+    return falls_back;
+}
+
+void
+writer_found_space(struct partition_writer *writer, enum write_mode path)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    writer->log_full_since_ns = 0;
+    if (path == WRITE_DIRECT)
+        writer->is_using_reserve = false;
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Confirms the flush of records that busd has acknowledged early; see broker_flush.h.
  */
-#include "producer/broker_flush.h"
+#include "producer/broker/broker_flush.h"
 
 #include "base/clock.h"
 #include "base/err.h"

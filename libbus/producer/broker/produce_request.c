@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Produce requests and their responses; see produce_request.h.
  */
-#include "producer/produce_request.h"
+#include "producer/broker/produce_request.h"
 
 #include "base/check.h"
 #include "base/clock.h"
@@ -17,6 +17,7 @@
 #include "producer/sender_wake.h"
 #include "producer/topic_metadata.h"
 #include "producer/writer_limits.h"
+#include "producer/writer_path.h"
 #include "protocol/frame.h"
 
 #include <stdlib.h>
@@ -25,7 +26,7 @@
 enum { REQUEST_LIMIT_MIN = 65536 }; /* minimum of socket.request.max.bytes */
 enum { ACKS_ALL_ON_WIRE = -1, ACKS_LEADER_ON_WIRE = 1 };
 
-/* Hands the response to the sender, or to sender_poll(). Runs on the thread that reads. */
+/* Hands the response to the sender, or to a thread in submit.c. Runs on the thread that reads. */
 static void
 on_response(void *context, int rc, struct conn_response *response)
 {
@@ -42,7 +43,7 @@ on_response(void *context, int rc, struct conn_response *response)
     }
     batch->has_response = true;
     LL_PREPEND2(producer->sender.responded, batch, next_responded);
-    if (!batch->writer->work.is_polling)
+    if (!batch->writer->is_polling)
         sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
 }
@@ -70,7 +71,7 @@ check_size(const struct producer_batch *batch)
     if (batch->size + REQUEST_OVERHEAD_BYTES <= max)
         return 0;
 
-    writer->limits.is_stale = true;
+    writer_mark_limits_stale(writer);
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
         "%s-%d: a batch of %zu bytes exceeds busd's request limit of %zu "
         "(socket.request.max.bytes): raise that to %zu if it permits so much, use direct appends, "
@@ -94,7 +95,7 @@ build_request(const struct producer_batch *batch, struct single_request *out)
     const struct bus_producer *producer = writer->topic->producer;
     const struct settings *settings = &producer->settings;
     MUST(batch->state == BATCH_WAITING);
-    MUST(writer->ack.batches == 0); /* it would overtake those that a fail-over removes */
+    MUST(writer->uncommitted == 0); /* it would overtake those that a fail-over removes */
 
     out->partition = (struct produce_request_topic_partition){
         .index = writer->partition, .records = {.data = batch->bytes, .len = (int32_t)batch->size}};
@@ -333,24 +334,25 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     conn_response_free(&batch->response);
 
     if (rc == 0) {
-        batch->writer->log_full_since_ns = 0;
+        writer_found_space(batch->writer, WRITE_VIA_BROKER);
         topic_refresh_when_due(batch->writer->topic, now_ns);
         idempotence_batch_accepted(batch->writer);
         batch->was_acked_by_broker = true;
         producer_batch_appended(batch, &result);
         producer_batch_complete(batch, 0);
-        route_confirm(batch->writer, batch->conn);
+        if (route_confirm(batch->writer, batch->conn))
+            writer_make_direct_attempt_due(batch->writer);
         return;
     }
 
     /* The cached limits have allowed this batch, so they may be out of date. */
     if (rejects_contents(rc))
-        batch->writer->limits.is_stale = true;
+        writer_mark_limits_stale(batch->writer);
     if (split_rejected(batch, rc))
         return;
     /* busd may have disconnected because the request limit was lowered. */
     if (rc == -BUS_ERR_NETWORK_EXCEPTION && is_large(batch))
-        batch->writer->limits.is_max_request_stale = batch->writer->limits.is_stale = true;
+        writer_mark_all_limits_stale(batch->writer);
 
     /* Decide this before the current attempt is recorded as an earlier one. */
     int reported_rc = hides_earlier_attempt(batch, rc) ? produce_in_doubt_error() : rc;
@@ -370,9 +372,35 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     }
 
     /* Keep the error text, which names the cause if the batch expires later. */
-    counter_add(&batch->writer->counters.retries, 1);
+    writer_count_retry(&batch->writer->counters);
     batch->retry_ns = now_ns + route_failed(batch->writer, rc, now_ns) * NS_PER_MS;
     free(batch->error_text);
     batch->error_text = strdup(err_text());
     producer_batch_set_state(batch, BATCH_WAITING);
+}
+
+void
+produce_follow_leader(struct partition_writer *writer, int64_t now_ns)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    const struct conn *leader = route_follow(writer, now_ns);
+    if (!leader)
+        return;
+
+    /* A leader that cannot reach the controller does not learn that it was replaced, and may never
+     * respond. Treat its requests as if the connection had failed. */
+    int left = writer->in_flight;
+    for (struct producer_batch *batch = writer->queue; left > 0; batch = batch->next) {
+        if (batch->state != BATCH_IN_FLIGHT)
+            continue;
+        left--;
+
+        if (batch->conn == leader || !produce_request_cancel(batch))
+            continue;
+        batch->rc = -BUS_ERR_NETWORK_EXCEPTION;
+        free(batch->error_text);
+        batch->error_text = strdup("the leader was replaced before it responded");
+        produce_handle_response(batch, now_ns);
+    }
 }

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Steps shared by the send calls and loans.
  */
-#ifndef PRODUCER_SEND_GENERAL_H
-#define PRODUCER_SEND_GENERAL_H
+#ifndef PRODUCER_SEND_H
+#define PRODUCER_SEND_H
 
 #include "producer/partition_writer.h"
 
@@ -20,13 +20,6 @@ send_unknown_bits(const struct bus_message *message)
  */
 int send_choose_partition(struct bus_topic *topic, const struct bus_message *message);
 
-/** Returns true if the message has a valid timestamp of its own. */
-static inline bool
-send_has_timestamp(const struct bus_message *message)
-{
-    return message->timestamp_ms > 0 || (message->timestamp_ms == 0 && message->has_timestamp);
-}
-
 /** Determines a message's timestamp. `*now_ms`, initially 0, caches the time across messages. */
 int send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms);
 
@@ -34,18 +27,10 @@ int send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *
  * Locks a partition's writer and opens it if needed. Returns 0 with the lock held, or a negative
  * error. Blocks: for busd, on first use.
  */
-int send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **writer);
-
-/** Works like bus_send_async(), for a chosen partition and without the short path. */
-int send_async_general(
-    struct bus_topic *topic, int32_t partition, const struct bus_message *message);
+int send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **locked);
 
 /** Sets and returns WOULD_BLOCK, for a message with `no_wait`. */
 int send_would_block(void);
-
-/** Works like bus_send(), for a chosen partition and without the short path. */
-int send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
-    struct bus_delivery *delivery);
 
 /** Waits until the sender has completed the waiter's record. No lock held. */
 int send_await(

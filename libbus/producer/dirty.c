@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The list of dirty writers; see dirty.h.
+ */
+#include "producer/dirty.h"
+
+#include "base/check.h"
+#include "base/list.h"
+#include "base/lock_check.h"
+#include "producer/flush_failures.h"
+#include "producer/partition_writer.h"
+#include "producer/producer.h"
+
+int
+dirty_add(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    if (!writer->dirty.is_listed)
+        DL_APPEND2(producer->round.dirty, writer, dirty.prev, dirty.next);
+    writer->dirty.is_listed = true;
+    int rc = flush_track_send(producer);
+    pthread_mutex_unlock(&producer->lock);
+    if (rc < 0)
+        return err_no_memory();
+
+    writer->last_thread = bias_thread_id();
+    return 0;
+}
+
+void
+dirty_forget_thread(struct partition_writer *writer)
+{
+    MUST_HOLD_BIASED(&writer->lock);
+    writer->last_thread = 0;
+}
+
+void
+dirty_remove(struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    MUST_HOLD(&producer->lock);
+
+    if (writer->dirty.is_listed)
+        DL_DELETE2(producer->round.dirty, writer, dirty.prev, dirty.next);
+    writer->dirty.is_listed = false;
+    writer->last_thread = 0; /* so that the next send makes it dirty again */
+}
+
+void
+dirty_move_to_end(struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    MUST_HOLD(&producer->lock);
+    MUST(writer->dirty.is_listed);
+
+    DL_DELETE2(producer->round.dirty, writer, dirty.prev, dirty.next);
+    DL_APPEND2(producer->round.dirty, writer, dirty.prev, dirty.next);
+}
