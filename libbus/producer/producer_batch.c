@@ -215,7 +215,7 @@ producer_batch_split(struct producer_batch *batch)
         .flush_count = batch->flush_count,
         .has_null_key = halves[0].has_null_key,
         .is_unchecked = batch->is_unchecked,
-        .defers_flush = batch->defers_flush,
+        .allows_early_ack = batch->allows_early_ack,
         .is_split_off = true,
         .base_offset = -1,
         .log_append_time_ms = -1,

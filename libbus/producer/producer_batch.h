@@ -80,7 +80,7 @@ struct producer_batch {
     struct conn *conn;              /* on which it is in flight */
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
-    bool defers_flush;              /* busd may acknowledge it before its flush */
+    bool allows_early_ack;          /* busd may acknowledge it before its flush */
     bool is_unchecked;              /* the sender of a record does not wait for its result */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool reports_failure;           /* is empty, and stands for records with `defers_flush` */

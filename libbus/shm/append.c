@@ -490,7 +490,7 @@ should_use_pwrite(const struct shm_control *control, const struct append_batch *
 
     /* A flush that is awaited follows at once, and would write a whole folio for this batch. */
     bool is_flushed = batch->flush && (flags & SHM_FLAG_FLUSH_ON_ACK);
-    if (is_flushed && !batch->defers_flush)
+    if (is_flushed && !batch->flushes_later)
         return true;
     return is_trickle(control, point, is_flushed) && point->position >= trickle_start(is_flushed);
 }

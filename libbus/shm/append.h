@@ -37,7 +37,7 @@ struct append_batch {
     size_t size_bytes;     /* at least BATCH_HEADER_BYTES */
     uint32_t offset_count; /* lastOffsetDelta + 1 */
     bool flush;            /* shm_flush() will follow, and the followers should flush too */
-    bool defers_flush;     /* no thread or report waits for that flush yet */
+    bool flushes_later;    /* no thread or report waits for that flush yet */
     bool no_wait;          /* return APPEND_BUSY instead of requesting a segment from the source */
     struct batch_gap gap;  /* a part of `size_bytes` that is not in `bytes` */
 

@@ -43,7 +43,7 @@ resolve_current_epoch(
     /* A client that only follows the background flush must not cause flushes of its own. */
     bool is_unflushed =
         bounds->durable_offset < request->end_offset && bounds->state == SHM_STATE_OPEN;
-    if (request->defers_flush && is_unflushed && replica_is_unreplicated(log))
+    if (request->only_checks && is_unflushed && replica_is_unreplicated(log))
         return err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the records have not been flushed yet");
 
     int rc = replica_check_commit(log, request->leader_epoch, request->end_offset);

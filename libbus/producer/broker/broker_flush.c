@@ -22,7 +22,7 @@ enum { CHECK_MS = 1000 };
 enum { PAUSE_US_MIN = 50 }; /* between the queries of a flush */
 
 bool
-broker_flush_may_defer(const struct partition_writer *writer)
+broker_flush_allows_early_ack(const struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
     return writer->mode == WRITE_VIA_BROKER && writer_settings(writer)->acks == SETTING_ACKS_ALL &&
@@ -86,7 +86,7 @@ broker_flush_request(struct partition_writer *writer)
 
     bool is_needed = writer->broker_flush.ranges != NULL;
     for (struct producer_batch *batch = writer->queue; batch && !is_needed; batch = batch->next)
-        is_needed = batch->defers_flush && batch->state != BATCH_DONE;
+        is_needed = batch->allows_early_ack && batch->state != BATCH_DONE;
 
     /* Such batches have been queued, so the sender is running. */
     if (is_needed && add_batch(writer))
@@ -253,7 +253,7 @@ send_query(struct partition_writer *writer, const struct producer_batch *batch)
         .leader_epoch = range->leader_epoch,
         .end_offset = flush->queried_end,
         .base_offset = flush->queried_end,
-        .defers_flush = !batch};
+        .only_checks = !batch};
 
     /* The partition may have moved to another broker since the append. */
     struct conn *conn;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The flush of records that busd has acknowledged before they were on the disk.
  *
- * A batch for whose flush no caller or report waits is sent with DefersFlush. If its log is
+ * A batch for whose flush no caller or report waits is sent with AllowsEarlyAck. If its log is
  * unreplicated, busd acknowledges it at once, and leaves it to the background flush. The writer
  * then remembers where such records end, until a response to ResolveAppends confirms that they are
  * on the disk. A busd that stops confirms that with its stop notice instead; see protocol/frame.h.
@@ -52,7 +52,7 @@ struct broker_flush {
 };
 
 /** Returns true if the writer's batches may be acknowledged before their flush. */
-bool broker_flush_may_defer(const struct partition_writer *writer);
+bool broker_flush_allows_early_ack(const struct partition_writer *writer);
 
 /**
  * Records that busd has acknowledged the records of `range` before their flush. Returns 0 or

@@ -107,8 +107,8 @@ build_request(const struct producer_batch *batch, struct single_request *out)
         .timeout_ms = (int32_t)settings->request_timeout_ms,
         .topic_data = &out->topic,
         .topic_data_count = 1,
-        .defers_flush = batch->defers_flush,
-        .wants_stop_notice = batch->defers_flush};
+        .allows_early_ack = batch->allows_early_ack,
+        .wants_stop_notice = batch->allows_early_ack};
     tsan_release_partition(writer->topic->name, writer->partition);
 }
 

@@ -98,7 +98,7 @@ is_paced(const struct bus_producer *producer)
 
 /* Returns true if nothing would wait or fail because the newest batch is completed late. */
 static bool
-may_defer_response(const struct partition_writer *writer)
+may_read_lazily(const struct partition_writer *writer)
 {
     const struct bus_producer *producer = writer->topic->producer;
     if (writer->unsent >= idempotence_in_flight_max(writer))
@@ -107,13 +107,13 @@ may_defer_response(const struct partition_writer *writer)
     /* A waiter reads the response itself, but a callback depends on the other threads. */
     bool has_waiter = writer->queue->prev->waiter != NULL;
     bool has_callback = writer->is_awaited || producer->callback_is_urgent;
-    if (!writer->topic->defers_responses && !has_waiter && (has_callback || !is_paced(producer)))
+    if (!writer->topic->has_lazy_responses && !has_waiter && (has_callback || !is_paced(producer)))
         return false;
 
     /* Relaxed: pairs with producer_batch_charge(), and publishes no data. */
     size_t queued_bytes = atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed);
     return queued_bytes < (size_t)producer->settings.buffer_memory / 2 &&
-           producer->settings.delivery_timeout_ms > 10 * CONN_DEFERRED_MS_MAX;
+           producer->settings.delivery_timeout_ms > 10 * CONN_LAZY_MS_MAX;
 }
 
 void
@@ -122,7 +122,7 @@ submit_batch(struct partition_writer *writer)
     MUST_HOLD_BIASED(&writer->lock);
 
     struct producer_batch *batch = writer->queue->prev;
-    enum conn_urgency urgency = may_defer_response(writer) ? CONN_DEFERRED : CONN_URGENT;
+    enum conn_urgency urgency = may_read_lazily(writer) ? CONN_LAZY : CONN_URGENT;
     if (!is_next_to_send(writer) || !produce_request_try_send(batch, urgency)) {
         sender_wake(writer, 0);
         return;
@@ -133,7 +133,7 @@ submit_batch(struct partition_writer *writer)
 
     /* The next batch would fill the window, and be urgent. Read the earlier responses now, while
      * busd is working on this request. */
-    if (urgency == CONN_DEFERRED && writer->unsent + 1 == idempotence_in_flight_max(writer))
+    if (urgency == CONN_LAZY && writer->unsent + 1 == idempotence_in_flight_max(writer))
         poll_responses(writer);
 
     /* Relaxed: pairs with is_paced(). */

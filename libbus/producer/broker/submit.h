@@ -13,9 +13,9 @@ struct send_waiter;
  * Has the writer's newest batch appended or sent. If that cannot block, the calling thread sends
  * it, which saves a wake-up of the sender.
  *
- * No thread wakes for the response either if the topic has `defers_responses`, or if the batch is
+ * No thread wakes for the response either if the topic has `has_lazy_responses`, or if the batch is
  * part of a paced stream and no callback awaits it. A later call handles the response, or else the
- * sender within CONN_DEFERRED_MS_MAX. The caller must then call producer_deliver(). For a batch
+ * sender within CONN_LAZY_MS_MAX. The caller must then call producer_deliver(). For a batch
  * with a waiter, it must first call submit_receive(). Writer lock held. Blocks: no.
  */
 void submit_batch(struct partition_writer *writer);
@@ -27,7 +27,7 @@ void submit_batch(struct partition_writer *writer);
  */
 void submit_receive(struct partition_writer *writer, const struct send_waiter *waiter);
 
-/** Ends the delay of the writer's deferred responses. Like submit_batch() otherwise. */
+/** Ends the delay of the writer's lazy responses. Like submit_batch() otherwise. */
 void submit_expedite(struct partition_writer *writer);
 
 /** Handles a batch that has been removed from sender.responded. Writer lock held. */

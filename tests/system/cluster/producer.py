@@ -190,7 +190,7 @@ def test_deferred_flush(without_background_flush):
 
     def is_acknowledged():
         with connection.Client(brokers.leader("growing").socket) as client:
-            options = {"Acks": -1, "TimeoutMs": 60000, "DefersFlush": True}
+            options = {"Acks": -1, "TimeoutMs": 60000, "AllowsEarlyAck": True}
             response = client.call("Produce", 11, TopicData=data, **options)
         result = response["Responses"][0]["PartitionResponses"][0]
         assert not result.get("Unflushed"), result

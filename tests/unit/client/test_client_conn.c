@@ -522,7 +522,7 @@ test_caller_reads(void)
 }
 
 static void
-start_deferred(struct receipt *receipt)
+start_lazy(struct receipt *receipt)
 {
     struct metadata_request_topic topic = {.name = "t"};
     struct metadata_request request = {.topics = &topic, .topics_count = 1};
@@ -530,12 +530,12 @@ start_deferred(struct receipt *receipt)
     atomic_store(&receipt->is_done, 0);
 
     /* The connection's thread may be holding the lock. */
-    while (!conn_try_start(conn, API_METADATA, &request, CONN_DEFERRED, on_receipt, receipt, NULL))
+    while (!conn_try_start(conn, API_METADATA, &request, CONN_LAZY, on_receipt, receipt, NULL))
         CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
 }
 
 static void
-test_deferred_calls(void)
+test_lazy_calls(void)
 {
     struct receipt receipt;
     int64_t deadline_ns = test_deadline();
@@ -543,48 +543,48 @@ test_deferred_calls(void)
 
     /* The connection's thread reads the first response, and any that follows a pause. */
     do {
-        start_deferred(&receipt);
+        start_lazy(&receipt);
         while (!atomic_load(&receipt.is_done) && clock_mono_ns() < deadline_ns)
             conn_poll(conn);
         CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
     } while (!pthread_equal(receipt.thread, pthread_self()));
 
     /* The last call completes without a poll. */
-    start_deferred(&receipt);
+    start_lazy(&receipt);
     CU_ASSERT_EQUAL(await_receipt(&receipt), 0);
     tear_down();
 }
 
-/* Makes the connection's thread go on ignoring the socket, as another deferred call would. */
+/* Makes the connection's thread go on ignoring the socket, as another lazy call would. */
 static void
-prolong_deferral(void)
+prolong_lazy_reading(void)
 {
-    atomic_store(&conn->deferral.has_new_call, true);
+    atomic_store(&conn->lazy_calls.has_new_call, true);
 }
 
 static void
-await_deferral(void)
+await_lazy_reading(void)
 {
     int64_t deadline_ns = test_deadline();
-    while (!atomic_load(&conn->deferral.ignores_responses)) {
+    while (!atomic_load(&conn->lazy_calls.ignores_responses)) {
         CU_ASSERT_FATAL(clock_mono_ns() < deadline_ns);
-        prolong_deferral();
+        prolong_lazy_reading();
         conn_wake(conn);
     }
-    prolong_deferral();
+    prolong_lazy_reading();
 }
 
 static void
-test_deferral_without_polls(void)
+test_lazy_calls_without_polls(void)
 {
     struct receipt receipt;
     int64_t deadline_ns = test_deadline();
     set_up();
 
-    await_deferral();
-    start_deferred(&receipt);
+    await_lazy_reading();
+    start_lazy(&receipt);
     while (!atomic_load(&receipt.is_done) && clock_mono_ns() < deadline_ns)
-        prolong_deferral();
+        prolong_lazy_reading();
     CU_ASSERT(atomic_load(&receipt.is_done));
     tear_down();
 }
@@ -597,16 +597,16 @@ ignore_metadata(struct fake_busd *busd, const struct fake_request *request)
 }
 
 static void
-test_many_deferred_calls(void)
+test_many_lazy_calls(void)
 {
     struct receipt receipts[100];
     set_up();
     fake.hook = ignore_metadata;
 
     for (size_t i = 0; i < sizeof receipts / sizeof *receipts; i++)
-        start_deferred(&receipts[i]);
+        start_lazy(&receipts[i]);
     pthread_mutex_lock(&conn->lock);
-    CU_ASSERT_EQUAL(conn->head->urgency, CONN_DEFERRED);
+    CU_ASSERT_EQUAL(conn->head->urgency, CONN_LAZY);
     CU_ASSERT_EQUAL(conn->head->prev->urgency, CONN_URGENT);
     pthread_mutex_unlock(&conn->lock);
     tear_down();
@@ -649,9 +649,9 @@ static const struct unit_case cases[] = {
     {"completes pipelined calls in order", test_pipelined},
     {"closing fails the calls in flight", test_close_with_calls},
     {"a caller reads its responses, or leaves them to the thread", test_caller_reads},
-    {"a caller polls for deferred responses, or leaves them to the thread", test_deferred_calls},
-    {"deferred responses are read although new calls keep coming", test_deferral_without_polls},
-    {"only a limited number of responses is deferred", test_many_deferred_calls},
+    {"a caller polls for lazy responses, or leaves them to the thread", test_lazy_calls},
+    {"lazy responses are read although new calls keep coming", test_lazy_calls_without_polls},
+    {"only a limited number of calls is lazy", test_many_lazy_calls},
     {"reconnects while the caller is the reader", test_caller_loses_connection},
     {NULL, NULL},
 };

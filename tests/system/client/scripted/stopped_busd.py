@@ -91,7 +91,7 @@ def test_notice_on_request(bus, wants_notice):
     request = {"TopicData": [{"Name": "t", "PartitionData": partitions}], "TimeoutMs": 60000}
     with connection.Client(bus.socket) as client:
         client.call(
-            "Produce", 11, Acks=-1, DefersFlush=True, WantsStopNotice=wants_notice, **request
+            "Produce", 11, Acks=-1, AllowsEarlyAck=True, WantsStopNotice=wants_notice, **request
         )
         assert bus.stop() == 0, bus.busd.tail()
         assert client.link.recv(100) == (b"\0\0\0\4\xff\xff\xff\xff" if wants_notice else b"")

@@ -38,7 +38,7 @@ struct produce_args {
     int32_t partition;
     struct bytes records;
     int32_t timeout_ms;
-    bool defers_flush;
+    bool allows_early_ack;
 };
 
 static int
@@ -48,7 +48,7 @@ post(const struct produce_args *s)
     struct produce_request_topic topic = {
         .name = s->topic, .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {
-        NULL, s->acks, s->timeout_ms, &topic, 1, s->defers_flush, false};
+        NULL, s->acks, s->timeout_ms, &topic, 1, s->allows_early_ack, false};
     return api_fixture_send(&f, s->client, API_PRODUCE, s->version, &request);
 }
 
@@ -404,7 +404,7 @@ test_deferred_flush(void)
     struct produce_args s = plain(api_fixture_batch(&builder, 4, 1, 0));
     struct uuid id = api_fixture_topic_id(&f, "t");
     s.acks = -1;
-    s.defers_flush = true;
+    s.allows_early_ack = true;
 
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT(p->unflushed && uuid_equal(&p->unflushed->topic_id, &id));
