@@ -20,8 +20,8 @@ extern "C" {
 #define BUS_OFFSET_LAST INT64_C(-4)          /* the newest record, or the end if there is none */
 
 /** The version of these headers, as text and as major * 10000 + minor * 100 + patch. */
-#define BUS_VERSION "0.3.0"
-#define BUS_VERSION_NUMBER 300
+#define BUS_VERSION "0.4.0"
+#define BUS_VERSION_NUMBER 400
 
 /** Returns the version of the loaded library, as a static string. Thread: any. Blocks: no. */
 const char *bus_version(void);

@@ -7,7 +7,7 @@
 #
 # DIRECTORY receives the packages, their unpacked files in root/, and the sources in source/.
 set -euo pipefail
-commit=37453f50 # version 0.2.0
+commit=8081c36f # version 0.3.0
 
 top=$(cd "$(dirname "$0")/../.." && pwd)
 directory=${1:?usage: build_previous.sh DIRECTORY}

@@ -129,7 +129,7 @@ def start_program(programs, bus, kind, user):
 
 
 def prepare_for(bus, user):
-    """Creates what patterns.py needs and an ordinary user may not, as the old guides describe."""
+    """Creates what patterns.py needs and an ordinary user may not, with the old tool."""
     if user == "root":
         return
 
@@ -247,8 +247,8 @@ def test_backup(old_bus, release):
 
 
 def test_old_grant_is_closed(old_bus):
-    """The steps in NEWS.md close a service with the old grant, also for the old busd, while the
-    listed programs of the old release keep running."""
+    """A definition closes a service that an ACL had opened, also for the old busd, while the listed
+    programs of the old release keep running."""
     grant = "-t", "shout*", "-g", "shout"
     old_busctl(old_bus, "acl", "add", SERVER, *grant, "-o", "all", "--keep-defaults")
 
@@ -331,6 +331,35 @@ def test_callers(bus, server):
     switch(bus, NEW_BUSD)
     wait_for_reply(new, (known, f"who.replies.{CALLER}"))
     assert old.evaluate(forge).startswith("INVALID_RECORD")
+
+
+def test_old_definitions(old_bus):
+    """Definitions that the old release has applied stay in force. The new release adds the private
+    reply topics, while old programs keep running, and the old tool still accepts the result."""
+    definition = old_bus.directory / "who.conf"
+    definition.write_text(
+        f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER},user:{STRANGER}\n"
+        f"[queue mail]\nwriters=user:{CALLER}\nworkers=user:{SERVER}\n"
+    )
+    old_busctl(old_bus, "apply", definition)
+    old_busctl(old_bus, "produce", "mail", stdin="waiting\n")
+    Interpreter(old_bus, "old", SERVER).evaluate(SERVE_USER)
+
+    new, old = Interpreter(old_bus, "new", CALLER), Interpreter(old_bus, "old", STRANGER)
+    for program in new, old:
+        program.evaluate("(who := shmbus.Requester('who'))")
+        wait_for_reply(program, ("old", "who.replies"))
+
+    switch(old_bus, NEW_BUSD)
+    assert old.evaluate("shmbus.Producer().send('mail', 'forged')").startswith(DENIED)
+    assert not old_bus.busctl("apply", definition).stderr
+    wait_for_reply(new, ("old", f"who.replies.{CALLER}"))
+    wait_for_reply(old, ("old", "who.replies"))
+
+    switch(old_bus, OLD_BUSD)
+    assert old_busctl(old_bus, "apply", definition) == ""
+    wait_for_reply(new, ("old", "who.replies"))
+    assert old_busctl(old_bus, "work", "-c", 1, "mail", "--", "cat").strip() == "waiting"
 
 
 # ---- new programs with the old busd ----

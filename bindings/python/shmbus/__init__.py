@@ -26,7 +26,7 @@ Conventions:
   error.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 import importlib as _importlib
 import typing as _typing
