@@ -67,8 +67,8 @@ int bus_request(struct bus_requester *requester, const struct bus_message *reque
  * Fails with NO_RESPONDERS (no consumer reads the service), QUEUE_FULL (the service is busy, and
  * `buffer.memory` is full), or as bus_send_async() does. The request then never runs, and has no
  * result. Thread: owner. Blocks: after a second without replies, for a few calls to the brokers;
- * up to 200 ms before NO_RESPONDERS; and to attach, like bus_send_async(), which in a fail-over can
- * take up to `timeout_ms`.
+ * up to 200 ms before NO_RESPONDERS; up to a second before QUEUE_FULL, if no request is in flight;
+ * and to attach, like bus_send_async(), which in a fail-over can take up to `timeout_ms`.
  *
  * If the request has `no_wait`, the call fails with WOULD_BLOCK instead, as bus_send_async() does,
  * and so do the functions that reply. It may then run while another thread is in

@@ -543,20 +543,11 @@ class BrokerCallTest(ViaBrokerTest):
         harness.until(lambda: counts() == [(0, 0)], "the acceptances", detail=counts)
 
     def test_a_small_buffer_suffices_for_one_call_at_a_time(self):
-        """The buffer fills only if the threads that free it cannot run for several calls."""
-        requester, attempts = self.requester({"buffer.memory": 65536}), []
-
-        def call():
-            attempts[-1] += 1
-            try:
-                return requester.request(bytes(25000), timeout=TIMEOUT)
-            except shmbus.Error as error:
-                self.assertEqual(error.name, "QUEUE_FULL")
-
-        for _ in range(200):
-            attempts.append(0)
-            harness.until(call, "a reply")
-        self.assertGreater(attempts.count(1), 180)
+        """A reply can overtake the response of busd, which frees the buffer for the next call."""
+        requester = self.requester({"buffer.memory": 65536})
+        for size in 25000, 65536:
+            for _ in range(200):
+                requester.request(bytes(size), timeout=TIMEOUT)
 
     def test_a_close_abandons_no_answered_request(self):
         with self.warns():
