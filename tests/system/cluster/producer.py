@@ -21,7 +21,8 @@ import pytest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import batches, connection  # noqa: E402
 
-IN_DOUBT = 100  # batches; a broker remembers five
+REMEMBERED = 5  # batches of a producer, among which a broker recognizes a duplicate
+IN_DOUBT = 100  # batches
 BURST = 2000
 BROKER_RESOURCE = 4
 NUMBERS = itertools.count(1)
@@ -48,11 +49,11 @@ class Load:
     With acks=all, the fast ones are asynchronous. With acks=1, a retry may duplicate a batch, which
     the checker accepts only if it is a single record."""
 
-    def __init__(self, brokers, acks="all"):
+    def __init__(self, brokers, acks="all", replicas=3):
         self.brokers = brokers
         self.acks = acks
         self.topic = f"t{next(NUMBERS)}"
-        brokers.node(1).busctl("topic", "create", self.topic, "-p", 1, "-r", 3)
+        brokers.node(1).busctl("topic", "create", self.topic, "-p", 1, "-r", replicas)
         kind = "stream" if acks == "all" else "produce"
         self.streams = {broker: self.start(broker, kind, 2000) for broker in brokers}
         self.workers = [self.start(broker, "produce", 5000) for broker in brokers]
@@ -202,6 +203,103 @@ def test_deferred_flush(without_background_flush):
         producer.popen.stdin.close()
         assert producer.wait() == 0, producer.tail()
     brokers.until(lambda: has_records("moving", 1, "--durable"), "the flushed record")
+
+
+def test_factor_changes(brokers):
+    """The replication factor rises and falls under producers with acks=all.
+
+    The producers on the leader append in place throughout. They wait for the followers exactly
+    while the partition has any."""
+    with Load(brokers, replicas=1) as load:
+        leader = brokers.leader(load.topic)
+        leader.busctl("topic", "alter", load.topic, "-r", 3)
+        brokers.wait_isr(load.topic, list(brokers))
+        load.wait_in_place()
+        with load.batches_in_doubt():
+            pass
+        brokers.wait_healthy()
+
+        brokers.leader(load.topic).busctl("topic", "alter", load.topic, "-r", 1)
+        load.wait_in_place()
+        leader = brokers.leader(load.topic)
+        first, second = brokers.others(leader)
+        with first.paused(), second.paused():
+            load.catch_up([load.streams[leader]])
+
+
+class LineProducer:
+    """`busctl produce` with acks=all on the leader of a topic. It fails unless it can append in
+    place, and requests a flush only when its input ends."""
+
+    def __init__(self, brokers, topic):
+        self.brokers = brokers
+        self.topic = topic
+        self.leader = brokers.leader(topic)
+        self.values = []
+        command = [self.leader.program("busctl"), "--socket", self.leader.socket, "produce", topic]
+        command += ["-X", "acks=all", "-X", "direct=require"]
+        self.process = self.leader.spawn(command, topic, stdin=subprocess.PIPE)
+
+    def append(self, count):
+        """Sends records, each in its own batch, and waits until the leader's segment has them."""
+        for _ in range(count):
+            value = f"record-{len(self.values)}."
+            self.values.append(value)
+            os.write(self.process.popen.stdin.fileno(), f"{value}\n".encode())
+            self.process.until(lambda _: value in self.stored(self.leader), value)
+
+    def stored(self, broker):
+        """Returns the values in a broker's segments, also those that consumers cannot read yet."""
+        segments = sorted(broker.partition_dir(self.topic).glob("[0-9]*.log"))
+        return re.findall(r"record-\d+\.", "".join(s.read_text("latin-1") for s in segments))
+
+    def read(self, *options):
+        return self.leader.busctl("consume", "-e", *options, self.topic).stdout.split()
+
+    def finish(self):
+        """Ends the input, and checks that each record is durable, once and in order."""
+        self.process.popen.stdin.close()
+        assert self.process.wait() == 0, self.process.tail()
+        self.brokers.until(lambda: self.values[-1] in self.read("--durable"), "durable records")
+        assert self.read() == self.values
+
+
+def test_factor_rises_before_flush(without_background_flush):
+    """Direct appends that are not flushed yet survive when their partition becomes replicated."""
+    brokers = without_background_flush
+    brokers.node(1).busctl("topic", "create", "idle", "busy", "-p", 1, "-r", 1)
+    idle, busy = LineProducer(brokers, "idle"), LineProducer(brokers, "busy")
+
+    for producer in idle, busy:
+        producer.append(REMEMBERED + 1)
+        assert producer.read("--durable") == []
+        producer.leader.busctl("topic", "alter", producer.topic, "-r", 3)
+        brokers.wait_isr(producer.topic, list(brokers))
+
+    # One producer finds the new control page in an append, and the other only in its flush.
+    busy.append(REMEMBERED + 1)
+    for producer in idle, busy:
+        producer.finish()
+        for broker in brokers:
+            assert producer.stored(broker) == producer.values, broker
+
+
+def test_factor_falls_before_commit():
+    """Direct appends that await a follower survive when their partition becomes unreplicated."""
+    # Only the change of the factor may remove the stopped follower from the ISR.
+    settings = {"broker.session.timeout.ms": 600000, "replica.lag.time.max.ms": 600000}
+    with cluster.Cluster(3, settings=settings) as brokers:
+        brokers.node(1).busctl("topic", "create", "shrinking", "-p", 1, "-r", 3)
+        brokers.wait_healthy()
+        producer = LineProducer(brokers, "shrinking")
+        follower = brokers.others(producer.leader, brokers.controller())[0]
+
+        with follower.paused():
+            producer.append(REMEMBERED + 1)
+            assert producer.read() == []
+            producer.leader.busctl("topic", "alter", "shrinking", "-r", 1)
+            producer.append(REMEMBERED + 1)
+            producer.finish()
 
 
 def test_handover(brokers):
