@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The log of denied requests, and the commands that it suggests.
+ * The log of denied requests, and the commands or definitions that it suggests.
  */
 #include "api/request/denial.h"
 
@@ -23,6 +23,8 @@
  * grant a right on another name.
  */
 enum { COMMAND_BYTES_MAX = 480, SHOWN_NAME_BYTES_MAX = 64 };
+
+#define DEFINITIONS_DIR "/etc/shmbus/definitions.d"
 
 static const struct {
     enum bus_err error;
@@ -98,22 +100,70 @@ make_command(struct buf *out, const struct acl_action *action)
     return !buf_failed(out) && out->length <= COMMAND_BYTES_MAX;
 }
 
+/* ---- the hint -------------------------------------------------------------------------------- */
+
+/** Returns true if a local user requests something that the definitions normally provide. */
+static bool
+concerns_definitions(const struct api_request *r, const struct acl_action *action)
+{
+    if (r->session->listener_kind != API_LISTENER_UNIX)
+        return false;
+
+    if (action->resource == ACL_GROUP)
+        return action->operation == ACL_READ || action->operation == ACL_DESCRIBE;
+    return action->resource == ACL_TOPIC && action->operation == ACL_CREATE;
+}
+
+/** Returns true if no ACL has caused the denial, and the client needs none to be admitted. */
+static bool
+needs_only_role(const struct api_request *r, const struct acl_action *action)
+{
+    return authorize_query(r->api, r->session, action->operation, action->resource, action->name) ==
+           ACL_NO_MATCH;
+}
+
+/*
+ * An ACL for a local user would bypass the roles, and would be missing from the files that state
+ * the rights of the host. So the log suggests a definition where one can help.
+ */
+static void
+put_definition_hint(struct buf *out, const struct acl_action *action)
+{
+    if (action->resource == ACL_TOPIC)
+        buf_printf(out, "; define this topic, table, queue or service, with a role for the user,");
+    else
+        buf_printf(out, "; give the user a role on each topic, table, queue or service that it "
+                        "needs for this group,");
+    buf_printf(out, " in " DEFINITIONS_DIR ", and run '" BUSCTL " apply'; see "
+                    "shmbus-definitions(5)");
+}
+
 static void
 put_hint(struct buf *out, const struct api_request *r, const struct acl_action *action)
 {
     const struct acl_set *acls = &request_cluster(r)->acls;
+    bool has_no_acl = acl_authorize(acls, action) == ACL_NO_MATCH;
     struct buf command = {0};
+
     if (acl_has_deny(acls, action)) {
         buf_printf(out, "; a deny ACL applies: see '" BUSCTL " acl list --deny'");
+    } else if (concerns_definitions(r, action) && needs_only_role(r, action)) {
+        put_definition_hint(out, action);
     } else if (!make_command(&command, action)) {
         buf_printf(out, "; no command is given for a name that is empty, very long or a wildcard");
     } else {
         if (action->operation == ACL_IDEMPOTENT_WRITE)
             buf_printf(out, "; Write on any topic would also do");
-        buf_printf(out, "; to allow the request, run: ");
+
+        /* If the ACLs of a group come from a definition, `apply` would remove another one. */
+        if (action->resource == ACL_GROUP && !has_no_acl && concerns_definitions(r, action))
+            buf_printf(out, "; if " DEFINITIONS_DIR " reserves the group, add the user there; "
+                            "otherwise, run: ");
+        else
+            buf_printf(out, "; to allow the request, run: ");
         buf_put(out, command.data, command.length);
         /* The first ACL of a resource would take the default rights from all other clients. */
-        if (acl_authorize(acls, action) == ACL_NO_MATCH && !authorize_is_strict(r->api))
+        if (has_no_acl && !authorize_is_strict(r->api))
             buf_printf(out, " --keep-defaults");
     }
     buf_fini(&command);

@@ -15,7 +15,8 @@ struct api_request;
 
 /**
  * Rejects a request that an ACL for this operation and resource would allow, and logs the command
- * that adds that ACL. Sets the message for the client like err_set(). Returns the negative
+ * that adds that ACL, or for a local user a definition that serves as well. Sets the message for
+ * the client like err_set(). Returns the negative
  * *_AUTHORIZATION_FAILED of the resource's type.
  */
 int deny_operation(const struct api_request *r, enum acl_operation operation,

@@ -3,6 +3,7 @@
 The daemon is the system service, and each user has its own uid."""
 
 import os
+import re
 import struct
 import subprocess
 
@@ -198,6 +199,39 @@ def test_lock(host):
     host.deny("web", "lock --wait 0 plan -- true")
     host.must("web", "lock other -- true")
     host.must("billing", "lock plan -- true")
+
+
+def test_log_suggests_definitions(host):
+    """busd suggests a definition for a local user, and an ACL only where no role can help."""
+
+    def logged_hint(user, line, denial):
+        host.deny(user, line)
+        pattern = f"User:{user} is not authorized for {denial}; (.*)"
+        return harness.until(lambda: re.search(pattern, host.bus.busd.err()), pattern)[1]
+
+    host.apply("[topic letters]\nreaders = user:billing")
+    host.must("billing", "group reset --execute couriers letters --to end")
+    for line, denial in (
+        ("topic create news", "Create on topic news"),
+        ("queue create tasks", "Create on topic tasks.*?"),
+        ("consume -G couriers -e open", "Read on group couriers"),
+    ):
+        hint = logged_hint("eve", line, denial)
+        assert "a role" in hint and "definitions.d" in hint and "acl add" not in hint, hint
+
+    host.apply("[topic letters]\nreaders = user:billing, user:eve")
+    host.must("eve", "consume -G couriers -e open")
+
+    host.apply("[group couriers]\nmembers = user:billing")
+    hint = logged_hint("web", "consume -G couriers -e open", "Read on group couriers")
+    assert re.match("if /etc/shmbus/definitions.d reserves .* acl add User:web", hint), hint
+
+    # A user that is only a monitor has no default rights, so roles on the topics would not do.
+    assert host.join("monitor", "spare") == GROUP_DENIED
+    host.bus.busd.wait_for_line("to allow the request, run: .* acl add User:monitor -g spare")
+
+    hint = logged_hint("eve", "topic delete --yes open", "Delete on topic open")
+    assert "acl add User:eve -t open -o delete" in hint and "definitions" not in hint, hint
 
 
 def test_reserved_group(host):
