@@ -61,7 +61,18 @@ class Broker(kafka_bus.Broker):
         busctl = harness.BUILD / "tools/busctl/busctl"
         settings = ["-X", "session.timeout.ms=6000"]
         return self.bus.spawn(
-            [busctl, "--socket", self.bus.socket, "consume", "-J", *settings, "-G", group, *topics],
+            [
+                busctl,
+                "--socket",
+                self.bus.socket,
+                "--verbose",
+                "consume",
+                "-J",
+                *settings,
+                "-G",
+                group,
+                *topics,
+            ],
             "libbus",
         )
 

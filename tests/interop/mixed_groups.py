@@ -36,6 +36,7 @@ class Group:
             program,
             "--socket",
             self.broker.bus.socket,
+            "--verbose",
             "consume",
             "-G",
             self.name,

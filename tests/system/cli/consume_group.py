@@ -88,12 +88,15 @@ def test_exit_awaits_ended_member():
 
 
 def test_reports_rebalances():
-    """Rebalances are reported on standard error."""
+    """Rebalances are reported on standard error, revocations only with --verbose."""
     with harness.Bus() as bus:
         start_bus(bus, "t", partitions=2)
-        one = member(bus, "t")
+        reported = bus.busctl("consume", "-G", "quiet", "-e", "t").stderr
+        assert "assigned" in reported and "revoked" not in reported
+
+        one = member(bus, "--verbose", "t")
         one.wait_for_line(r"^busctl: consume: group g, epoch \d+: assigned t-0@0 t-1@0$")
-        two = member(bus, "t")
+        two = member(bus, "--verbose", "t")
         two.wait_for_line(r"assigned t-[01]@0$")
         one.wait_for_line(r"revoked t-[01]@0$")
         assert two.stop() == 0, two.tail()

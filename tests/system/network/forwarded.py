@@ -224,7 +224,7 @@ def test_other_account(single, bus):
 
 
 def test_commands_report_outage(bus):
-    """Each command that follows or waits reports the loss of busd, and its return."""
+    """Each command that follows or waits reports a lasting outage, and its end."""
     bus.start()
     bus.busctl("topic", "create", "stream")
     bus.busctl("queue", "create", "jobs")
@@ -261,6 +261,21 @@ def test_commands_report_outage(bus):
         laptop.connect()
         for command in commands:
             command.wait_for_line(".*: reconnected to busd at")
+
+
+def test_verbose_command_reports_restart(bus):
+    """With --verbose, a command reports an outage at once, and not only when it has lasted."""
+    bus.start()
+    bus.busctl("topic", "create", "stream")
+    bus.busctl("produce", "stream", stdin="ready\n")
+    command = start(bus, "consume", "--verbose", "stream")
+    command.wait_for_line("ready")
+
+    bus.kill()
+    command.wait_for_line(".*: lost the connection to busd at")
+    bus.start()
+    command.wait_for_line(".*: reconnected to busd at")
+    assert "disconnected for" not in command.err()
 
 
 def test_vanished_server(bus):

@@ -67,19 +67,42 @@ concerns_connection(const char *message)
     return starts_with(message, CONNECTION_LOST_TEXT) || starts_with(message, CONNECTION_BACK_TEXT);
 }
 
-/* libbus logs a lost connection at once, and again as a warning if the outage lasts. */
+/*
+ * Returns true if a message about the connection should be printed.
+ *
+ * libbus logs a lost connection at once, and again as a warning if the outage lasts. A command
+ * continues through a quick restart of busd, and a report of that would only look like an error.
+ * So an outage is reported at the warning, or with --verbose at once. Its end is reported only if
+ * its beginning was.
+ */
 static bool
-is_repetition(enum bus_log_level level, const char *message)
+should_report_connection(const struct ctl *ctl, enum bus_log_level level, const char *message)
 {
-    return level == BUS_LOG_WARNING && starts_with(message, CONNECTION_LOST_TEXT);
+    enum { CONNECTED, LOST, REPORTED };
+    static atomic_int state = CONNECTED; /* relaxed: it publishes nothing */
+    bool is_warning = level <= BUS_LOG_WARNING;
+
+    if (starts_with(message, CONNECTION_BACK_TEXT)) {
+        int previous = atomic_exchange_explicit(&state, CONNECTED, memory_order_relaxed);
+        return previous == REPORTED || is_warning;
+    }
+
+    /* libbus delays repeated warnings, so one can arrive after its outage has ended. */
+    int expected = is_warning ? LOST : CONNECTED;
+    int next = is_warning || ctl->is_verbose ? REPORTED : LOST;
+    bool has_changed = atomic_compare_exchange_strong_explicit(
+        &state, &expected, next, memory_order_relaxed, memory_order_relaxed);
+    return has_changed && next == REPORTED;
 }
 
 void
 ctl_print_warning(void *ctl, enum bus_log_level level, const char *message)
 {
-    if (is_repetition(level, message))
-        return;
-    if (level <= BUS_LOG_WARNING || concerns_connection(message))
+    bool is_printed = level <= BUS_LOG_WARNING;
+    if (concerns_connection(message))
+        is_printed = should_report_connection(ctl, level, message);
+
+    if (is_printed)
         ctl_note(ctl, "%s", message);
 }
 
@@ -242,7 +265,7 @@ ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 }
 
 /*
- * Prints the loss and the return of the connection, so that a command which waits for busd does not
+ * Prints a lasting outage of busd and its end, so that a command which waits for busd does not
  * look idle. Also prints the first warning that busd has another layout of the shared memory. Other
  * log messages are ignored, because the commands report those events in their own words. Thread:
  * any, so stdout is not flushed.
@@ -251,7 +274,7 @@ static void
 print_log(void *ctl, enum bus_log_level level, const char *message)
 {
     static atomic_flag has_warned = ATOMIC_FLAG_INIT;
-    if (concerns_connection(message) && !is_repetition(level, message))
+    if (concerns_connection(message) && should_report_connection(ctl, level, message))
         ctl_note(ctl, "%s", message);
 
     /* Relaxed: the flag publishes nothing. */

@@ -21,6 +21,7 @@ struct ctl {
     const char *program;           /* basename of argv[0]; borrowed */
     const char *socket;            /* --socket; NULL: libbus's default; borrowed */
     bool json;                     /* --json */
+    bool is_verbose;               /* --verbose */
     const struct command *command; /* the running command; NULL until it is known */
     struct out *out;               /* the formatter for data output */
     struct bus *bus;               /* NULL until ctl_connect() */
@@ -38,7 +39,7 @@ int ctl_fail(const struct ctl *ctl, const char *format, ...) __attribute__((form
 int ctl_usage(const struct ctl *ctl, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /**
- * A callback for bus_on_log() that prints warnings, and the return of the connection. Its context
+ * A callback for bus_on_log() that prints warnings, and the end of a reported outage. Its context
  * is a `struct ctl`. Thread: any.
  */
 void ctl_print_warning(void *ctl, enum bus_log_level level, const char *message);

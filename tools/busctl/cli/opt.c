@@ -19,9 +19,9 @@
 enum { OPTION_NAME_MAX = 63 }; /* no suggestions are made for longer names */
 
 const struct opt_def opt_global[] = {
-    {OPT_SOCKET, "socket", "PATH", "connect to busd at this Unix socket; default: $BUS_SOCKET",
-        OPT_FILE},
+    {OPT_SOCKET, "socket", "PATH", "the Unix socket of busd; default: $BUS_SOCKET", OPT_FILE},
     {OPT_JSON, "json", NULL, "print data as JSON, one object per line", OPT_NOTHING},
+    {OPT_VERBOSE, "verbose", NULL, "also report short outages and revoked partitions", OPT_NOTHING},
     {OPT_HELP, "help", NULL, "show this help", OPT_NOTHING},
     {OPT_VERSION, "version", NULL, "show the version", OPT_NOTHING},
     {0},
@@ -202,6 +202,9 @@ opts_next(struct opts *opts)
         case OPT_HELP:
             opts->ctl->help(opts->ctl);
             exit_with(opts, CTL_OK);
+        case OPT_VERBOSE:
+            opts->ctl->is_verbose = true;
+            continue;
         case OPT_VERSION:
             show_version(opts->ctl);
             exit_with(opts, CTL_OK);

@@ -44,6 +44,7 @@ enum {
     OPT_HELP = 'h',
     OPT_JSON = 'J',
     OPT_SOCKET = OPT_LONG + 1000,
+    OPT_VERBOSE,
     OPT_VERSION,
     OPT_JSON_LONG, /* --json in a command that has its own -J */
 };

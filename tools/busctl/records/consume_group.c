@@ -84,6 +84,11 @@ report_rebalance(const struct group_consumer *g, enum bus_rebalance event,
 {
     static const char *const words[] = {
         [BUS_ASSIGNED] = "assigned", [BUS_REVOKED] = "revoked", [BUS_LOST] = "lost"};
+
+    /* Each normal exit revokes the partitions, and a report of that would look like an error. */
+    if (event == BUS_REVOKED && !g->ctl->is_verbose)
+        return;
+
     char line[LINE_BYTES_MAX];
     size_t used = 0;
     for (size_t i = 0; i < count && used < sizeof line; i++)
