@@ -44,16 +44,11 @@ TIME_PANELS = (
 # The table of README.md: the text of each row, and its subject and label in docs/performance.md.
 README_COLUMNS = "shmbus", VIA_BUSD, "ZeroMQ", "Redis", "NATS"
 README_ROWS = {
-    "messages a second to another process, from C, without waiting for the disk": (
-        "streams",
-        "C, highest rate",
-    ),
-    "their delay at 1,000 a second, in µs": ("streams", "C, delay at 1,000/s"),
-    "a write from Python that waits for the disk, in µs": ("writes", "Python, one write"),
-    "jobs a second for one Python worker": ("jobs", "Python, one worker"),
-    "a call from C to a server on the same machine, in µs": ("calls", "C, a call, one caller"),
-    "calls a second to one server, from 16 callers": ("calls", "C, 16 callers"),
-    "a get from a table, from C, in µs": ("tables", "C, get"),
+    "messages per second, without waiting for the disk": ("streams", "C, highest rate"),
+    "delay of a message, at 1,000 per second": ("streams", "C, delay at 1,000/s"),
+    "time for a write that waits for the disk": ("writes", "C, one write"),
+    "time for a request and its reply": ("calls", "C, a call, one caller"),
+    "requests per second, from 16 clients": ("calls", "C, 16 callers"),
 }
 
 
@@ -138,16 +133,18 @@ def render_table(rows, subject):
     return markdown_table(names, lines)
 
 
+def show_one_figure(show, figures):
+    """Returns a row's rate, or its median time. The README leaves the p99 to performance.md."""
+    if isinstance(figures, str):
+        return figures if figures in (BEHIND, "failed") else "not measured"
+    return number(figures["rate"]) if show is show_rate else f"{number(figures['p50'])} µs"
+
+
 def render_readme(rows):
     lines = []
     for text, key in README_ROWS.items():
         show, columns = rows.get(key, (show_rate, {}))
-        cells = {name: re.sub("/s$| µs$", "", show(figures)) for name, figures in columns.items()}
-        if "RQ" in cells:
-            rq, bare = cells["RQ, no fork"], cells["Redis Streams"]
-            cells["Redis"] = f"{rq} with RQ without fork, {bare} bare"
-        if cells.get(VIA_BUSD) == "":
-            cells[VIA_BUSD] = "not measured"
+        cells = {name: show_one_figure(show, figures) for name, figures in columns.items()}
         lines.append([text, *(cells.get(name, "") for name in README_COLUMNS)])
     return markdown_table(README_COLUMNS, lines)
 
