@@ -8,6 +8,9 @@
  * A control page lasts for one *shm generation* of the partition. When busd evicts a stopped writer
  * or finds the page corrupt, it starts a new generation with a new shared-memory object.
  *
+ * The page holds four of the six ends of a log: the published, visible (high_watermark), durable
+ * and replicated one. "The six ends of a log" in docs/design/shared-memory.md has a picture of all.
+ *
  * A page starts OPEN. A failed flush makes it OFFLINE, and busd ends it with shm_fence(). The
  * layouts are in shmbus-format(7), and the design is in docs/design/shared-memory.md.
  */
@@ -179,10 +182,10 @@ static_assert(offsetof(struct shm_control, prealloc_trigger) == 448, "layout of 
 static_assert(offsetof(struct shm_control, slots) == 512, "layout of version 1");
 static_assert(offsetof(struct shm_control, channel_seqs) == 1024, "layout of version 1");
 static_assert(offsetof(struct shm_doorbell, channel_sleeping) == 128, "layout of version 1");
-static_assert(offsetof(struct shm_control, replicated_offset) == 400, "layout of version 2");
-static_assert(offsetof(struct shm_control, replicated_seq) == 408, "layout of version 2");
-static_assert(offsetof(struct shm_control, armed) == 452, "layout of version 2");
-static_assert(offsetof(struct shm_control, flush_wanted) == 456, "layout of version 2");
+static_assert(offsetof(struct shm_control, replicated_offset) == 400, "layout of version 1");
+static_assert(offsetof(struct shm_control, replicated_seq) == 408, "layout of version 1");
+static_assert(offsetof(struct shm_control, armed) == 452, "layout of version 1");
+static_assert(offsetof(struct shm_control, flush_wanted) == 456, "layout of version 1");
 static_assert(sizeof(struct shm_control) <= SHM_PAGE_BYTES, "one page");
 static_assert(sizeof(struct shm_doorbell) <= SHM_PAGE_BYTES, "one page");
 
