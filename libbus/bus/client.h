@@ -140,10 +140,9 @@ int bus_wait_connected(struct bus *bus, int timeout_ms);
 int bus_grace_ms(const struct bus *bus);
 
 /**
- * Returns a number that identifies the bus to which the handle is connected, or was last. It
- * changes only if a forwarded socket leads to another bus after a reconnect. libbus then fails the
- * work that it has accepted for the previous bus; a program with a queue of its own can do
- * likewise. The number has no meaning in another process. Thread: any. Blocks: no.
+ * Returns a number that identifies the bus of the handle, and never changes: if a forwarded socket
+ * comes to lead to another bus, the handle stays disconnected. All handles with a local socket have
+ * the same number. It has no meaning in another process. Thread: any. Blocks: no.
  */
 uint64_t bus_identity(const struct bus *bus);
 

@@ -313,7 +313,7 @@ bus_grace_ms(const struct bus *bus)
 uint64_t
 bus_identity(const struct bus *bus)
 {
-    return conn_bus_id(bus->conn);
+    return conn_identity(bus->conn);
 }
 
 int64_t

@@ -406,7 +406,7 @@ identify_bus(int fd, struct handshake *handshake, struct arena *arena)
         rc = exchange(fd, handshake, API_METADATA, METADATA_VERSION, &no_topics, &response, arena);
 
     const char *cluster_id = rc == 0 && response.cluster_id ? response.cluster_id : "";
-    handshake->bus_id = hash_bytes(cluster_id, strlen(cluster_id)) | 1; /* never CONN_ANY_BUS */
+    handshake->identity = hash_bytes(cluster_id, strlen(cluster_id));
     return rc;
 }
 

@@ -32,7 +32,7 @@ struct handshake {
     int32_t local_node;
     bool is_cluster;
     bool is_forwarded;
-    uint64_t bus_id; /* see conn_bus_id() */
+    uint64_t identity; /* see conn_identity() */
 };
 
 /**

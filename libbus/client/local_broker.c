@@ -120,13 +120,11 @@ local_broker_attach(struct bus *bus, int64_t deadline_ns)
 int64_t
 local_broker_metadata_index(const struct bus *bus)
 {
-    /* After a reconnect, a forwarded socket may lead to another bus, or to another broker of the
-     * same bus. That may be at the same index, but the routes via the former broker are wrong. */
+    /* After a reconnect, a forwarded socket may lead to another broker of the bus. That may be at
+     * the same index, but the routes via the former broker are wrong. */
     const struct metadata_watch *watch = started_watch(bus);
-    if (watch && conn_is_forwarded(bus->conn)) {
-        uint64_t broker = conn_bus_id(bus->conn) ^ (uint64_t)conn_local_node(bus->conn) << 32;
-        return metadata_watch_index(watch) ^ (int64_t)(broker >> 1);
-    }
+    if (watch && conn_is_forwarded(bus->conn))
+        return metadata_watch_index(watch) ^ (int64_t)((uint64_t)conn_local_node(bus->conn) << 31);
 
     const struct shm_broker_page *page = mapped_page(bus);
     /* Acquire: pairs with busd's store. */

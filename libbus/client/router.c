@@ -409,10 +409,9 @@ router_local_wait_ns(const struct bus *bus, int64_t usual_ms)
     return router_wait_ms(bus, max_i64(usual_ms, FORWARDED_WAIT_MS_MIN)) * NS_PER_MS;
 }
 
-/* Implements router_call_node() for a call that began with the conn_bus_id() `bus_id`. */
-static int
-call_node(struct bus *bus, uint64_t bus_id, int32_t node, const struct routed_call *call,
-    int64_t deadline_ns, struct conn_response **response)
+int
+router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, int64_t deadline_ns,
+    struct conn_response **response)
 {
     struct conn *conn;
     int rc = await_conn(bus, node, use_of(call), deadline_ns, &conn);
@@ -421,14 +420,7 @@ call_node(struct bus *bus, uint64_t bus_id, int32_t node, const struct routed_ca
 
     /* In a cluster, waiting for this broker is pointless, since another one may take over. */
     unsigned flags = router_is_cluster(bus) ? call->flags & CONN_NOT_IDEMPOTENT : call->flags;
-    return conn_call_for(conn, bus_id, call->api_key, call->request, flags, deadline_ns, response);
-}
-
-int
-router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, int64_t deadline_ns,
-    struct conn_response **response)
-{
-    return call_node(bus, conn_bus_id(bus->conn), node, call, deadline_ns, response);
+    return conn_call(conn, call->api_key, call->request, flags, deadline_ns, response);
 }
 
 static int
@@ -464,14 +456,13 @@ static int
 call_target(struct bus *bus, const struct target *target, const struct routed_call *call,
     int64_t deadline_ns, struct conn_response **response)
 {
-    uint64_t bus_id = conn_bus_id(bus->conn);
     int64_t retry_until_ns = 0;
     for (bool refresh = false;; refresh = true) {
         int32_t node;
         int rc = find_target(bus, target, refresh, deadline_ns, &node);
         bool is_repeatable = rc < 0 || (call->flags & CONN_RETRY);
         if (rc == 0)
-            rc = call_node(bus, bus_id, node, call, deadline_ns, response);
+            rc = router_call_node(bus, node, call, deadline_ns, response);
 
         /* After an error of routing, the request has had no effect. After a lost connection it may
          * have had one, unless only the lookup was sent. */

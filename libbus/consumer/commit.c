@@ -54,7 +54,6 @@ struct commit {
     struct commit_request commit_req;
     struct conn *conn; /* borrowed: on which `call` was started; NULL if there is no call */
     uint64_t call;
-    uint64_t bus_id;           /* of the only bus that may get it; see conn_bus_id() */
     uint64_t mark;             /* it is unsent until this is reached; 0: none */
     uint64_t losses;           /* it fails if outputs_losses() differs from this */
     int64_t deadline_ns;       /* it is not sent again after this time */
@@ -182,8 +181,7 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
 /*
  * Says which log each offset belongs to. The leader epoch lets the next consumer detect truncation
  * (KIP-320). The topic id lets the coordinator reject the offset if the topic was recreated, which
- * can happen at any time before the request arrives. Fails like rewind_check_intact() or
- * conn_check_bus().
+ * can happen at any time before the request arrives. Fails like rewind_check_intact().
  */
 static int
 identify_logs(struct bus_consumer *consumer, const struct offset_commit_request *request,
@@ -203,9 +201,7 @@ identify_logs(struct bus_consumer *consumer, const struct offset_commit_request 
             &request->topics[0].partitions[found - sorted];
         entry->committed_leader_epoch = reader_leader_epoch(reader, found->offset);
         entry->topic_id = reader->topic_id;
-        int rc = conn_check_bus(consumer->bus->conn, reader->bus_id);
-        if (rc == 0)
-            rc = rewind_check_intact(consumer, consumer->readers[i], found->offset);
+        int rc = rewind_check_intact(consumer, consumer->readers[i], found->offset);
         if (rc < 0)
             return rc;
     }
@@ -438,7 +434,7 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
                 : check_losses(consumer, consumer->commits.losses);
     if (rc < 0) {
         counter_add(&consumer->counters.failed_commits, 1);
-        return rc;
+        return conn_explain_timeout(consumer->bus->conn, rc);
     }
 
     struct routed_call call = {
@@ -456,6 +452,7 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
 
     if (err_is_in(rc, ERRS_TRANSIENT) && clock_mono_ns() >= deadline_ns)
         rc = err_hint(-BUS_ERR_TIMED_OUT, "the commit has timed out, but may take effect");
+    rc = conn_explain_timeout(consumer->bus->conn, rc);
 
     record_result(consumer, seq, rc);
     conn_response_free(&response);
@@ -466,10 +463,7 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
 static bool
 should_commit(const struct partition_reader *reader, enum commit_scope scope)
 {
-    /* The position in a previous bus is not omitted, so that its commit fails. */
-    bool has_left_bus =
-        reader->has_topic_id && reader->bus_id != conn_bus_id(reader->attachment.bus->conn);
-    if (reader->lacks_position || (reader_is_deleted(reader) && !has_left_bus))
+    if (reader->lacks_position || reader_is_deleted(reader))
         return false;
     if (scope == COMMIT_UNSENT && reader_handled_end(reader) == reader->sent)
         return false;
@@ -594,7 +588,6 @@ commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, 
 
     commit->consumer = consumer;
     commit->count = count;
-    commit->bus_id = conn_bus_id(consumer->bus->conn);
     commit->deadline_ns = consumer_deadline_ns(consumer);
     return commit;
 }
@@ -612,8 +605,7 @@ static int
 send_commit(struct commit *commit, struct conn *conn)
 {
     const struct offset_commit_request *request = &commit->commit_req.request;
-    int rc = conn_start_for(
-        conn, commit->bus_id, API_OFFSET_COMMIT, request, on_response, commit, &commit->call);
+    int rc = conn_start(conn, API_OFFSET_COMMIT, request, on_response, commit, &commit->call);
     if (rc == 0)
         commit->conn = conn;
     return err_prefix(rc, "group %s", request->group_id);
@@ -776,10 +768,11 @@ await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
     /* The deadline has passed. Fail the commits that have no response, and send none again. */
     for (struct commit *commit = consumer->commits.first; commit; commit = commit->next) {
         end_call(commit);
-        if (!has_response(commit))
-            on_response(commit,
-                err_set(BUS_ERR_TIMED_OUT, "timed out waiting for busd to acknowledge the commit"),
-                NULL);
+        if (!has_response(commit)) {
+            int rc =
+                err_set(BUS_ERR_TIMED_OUT, "timed out waiting for busd to acknowledge the commit");
+            on_response(commit, conn_explain_timeout(consumer->bus->conn, rc), NULL);
+        }
         commit->is_final = true;
     }
     consumer->commits.retry_ns = 0;

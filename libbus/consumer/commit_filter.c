@@ -28,8 +28,6 @@ check_offset(const struct bus_consumer *consumer, const struct bus_assignment *e
 
     struct partition_reader *reader;
     rc = consumer_find_reader(consumer, entry->topic, entry->partition, &reader);
-    if (rc == 0 && conn_check_bus(consumer->bus->conn, reader->bus_id) < 0)
-        return -BUS_ERR_INCONSISTENT_CLUSTER_ID;
     if (rc == 0 && reader_is_deleted(reader))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s-%d: the topic was deleted",
             entry->topic, entry->partition);

@@ -30,7 +30,6 @@ enum {
 
 struct lease {
     struct bus *bus;
-    uint64_t bus_id;          /* of the bus that has the lock; see conn_bus_id() */
     struct settings settings; /* with the lock's group.id */
     char member_id[33];       /* 128 random bits in hexadecimal */
     pthread_t thread;
@@ -85,9 +84,6 @@ static int64_t
 check_tenure(struct lease *lease)
 {
     MUST_HOLD(&lease->mutex);
-
-    if (lease->bus_id != conn_bus_id(lease->bus->conn))
-        end_tenure(lease, "the socket now leads to another bus");
 
     int64_t left_ms = lease->end_ms - boot_ms();
     if (left_ms <= 0)
@@ -233,8 +229,8 @@ send_heartbeat(struct lease *lease)
     if (rc == 0 && must_connect)
         rc = connect_to_coordinator(lease);
     if (rc == 0)
-        rc = conn_start_for(lease->conn, lease->bus_id, API_CONSUMER_GROUP_HEARTBEAT, &request,
-            on_response, lease, NULL);
+        rc = conn_start(
+            lease->conn, API_CONSUMER_GROUP_HEARTBEAT, &request, on_response, lease, NULL);
     if (rc < 0)
         on_response(lease, rc, NULL);
 
@@ -319,7 +315,6 @@ lease_open(struct bus *bus, const char *name, const struct settings *settings, s
         return err_no_memory();
 
     lease->bus = bus;
-    lease->bus_id = conn_bus_id(bus->conn);
     lease->coordinator = router_local_node(bus);
     set_last_error(lease, no_response_error());
     lease->settings = *settings;
@@ -409,8 +404,7 @@ lease_close(struct lease **lease, int64_t timeout_ms)
     pthread_mutex_lock(&old->mutex);
     check_tenure(old);
     const char *loss = old->loss;
-    bool must_leave =
-        member_build_leave(&old->member, &request) && old->bus_id == conn_bus_id(old->bus->conn);
+    bool must_leave = member_build_leave(&old->member, &request);
     old->is_stopping = true;
     pthread_cond_broadcast(&old->changed);
     pthread_mutex_unlock(&old->mutex);

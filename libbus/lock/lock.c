@@ -42,7 +42,6 @@ struct bus_lock {
     uint64_t losses;               /* outputs_losses() at the acquisition */
 
     /* Used only during the acquisition. */
-    uint64_t bus_id;        /* the conn_bus_id() at its start */
     int64_t wait_until_ms;  /* for another holder */
     int64_t retry_until_ms; /* for busd */
     int64_t check_table_ms; /* when to check the table again */
@@ -166,7 +165,7 @@ fetch_token(struct bus_lock *lock, uint64_t tenure)
     int rc = lock->put_tenure == 0 ? send_put(lock, tenure) : 0;
     if (rc == 0)
         rc = bus_flush(lock->producer, STEP_MS);
-    if (rc == -BUS_ERR_TIMED_OUT)
+    if (rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID)
         return err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "the write to the table " LOCK_TABLE " is not acknowledged: see " BUSCTL " health");
 
@@ -189,8 +188,8 @@ static int
 advance(struct bus_lock *lock)
 {
     uint64_t tenure;
-    int rc = conn_check_bus(lock->bus->conn, lock->bus_id);
-    if (rc < 0 || (rc = prepare_lease(lock)) < 0)
+    int rc = prepare_lease(lock);
+    if (rc < 0)
         return rc;
 
     int state = lease_await(lease_of(lock), STEP_MS, &tenure);
@@ -242,7 +241,7 @@ bus_lock_wait(struct bus_lock *lock)
         return 1;
     }
 
-    int error = check_step(lock, rc);
+    int error = conn_explain_timeout(lock->bus->conn, check_step(lock, rc));
     if (rc < 0 && error == 0)
         backoff_sleep(max_i64(step_end_ns - clock_mono_ns(), 0), INT64_MAX);
     return err_prefix(error, "cannot acquire lock %s", lock->name);
@@ -265,7 +264,6 @@ bus_lock_begin(struct bus *bus, const char *name, const struct bus_config *confi
         return err_no_memory();
     lock->fork_depth = fork_depth;
     lock->bus = bus;
-    lock->bus_id = conn_bus_id(bus->conn);
     lock->token = -1;
     snprintf(lock->name, sizeof lock->name, "%s", name);
     lock->wait_until_ms = timeout_ms < 0 ? INT64_MAX : clock_mono_ms() + timeout_ms;

@@ -16,6 +16,7 @@
 #include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/list.h"
 #include "base/math.h"
 #include "process/checkers.h"
@@ -271,9 +272,9 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
         leader->request_id != 0 ? leader->deadline_ns : leader->backoff.due_ns);
 
     /* An unreachable leader is retried here. The readers must handle any other error. */
-    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE)
+    if (err_is_in(rc, ERRS_NOT_SENT))
         record_unreachable(run, leader);
-    if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
+    if (rc == 0 || err_is_in(rc, ERRS_NOT_SENT))
         return false;
     fail_readers(run, leader, rc);
     return true;

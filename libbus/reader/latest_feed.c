@@ -17,6 +17,7 @@
 #include "base/check.h"
 #include "base/cond.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/hash.h"
 #include "base/lock_check.h"
 #include "process/thread.h"
@@ -255,7 +256,7 @@ send_request(struct latest_feed *feed, struct fetch_request *request)
 }
 
 /*
- * Sends a request, and waits for `feed->response`. Returns 0, DAEMON_UNAVAILABLE if the request
+ * Sends a request, and waits for `feed->response`. Returns 0, one of ERRS_NOT_SENT if the request
  * should be repeated, or an error for the readers. Lock held, but released meanwhile.
  */
 static int
@@ -334,7 +335,7 @@ handle_failure(struct latest_feed *feed, int rc)
             continue;
         p->goal = -1;
         search_from(p, p->scanned);
-        if (rc != -BUS_ERR_DAEMON_UNAVAILABLE)
+        if (!err_is_in(rc, ERRS_NOT_SENT))
             fetch_state_fail(&p->next, rc);
     }
 

@@ -73,7 +73,6 @@ struct partition_reader {
     struct buf copies; /* the uncompressed batches of the last read; see reader_copies_batches() */
     struct held_buffer *held_decompressed, *held_aligned, *held_copies; /* see held_buffer.h */
 
-    uint64_t bus_id; /* the conn_bus_id() when `topic_id` was set */
     bool has_topic_id;
     struct uuid topic_id; /* of the topic when the reader was opened */
     struct partition_route route;

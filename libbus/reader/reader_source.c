@@ -37,10 +37,8 @@ enum {
 static int
 check_same_topic(struct partition_reader *reader, const struct uuid *topic_id)
 {
-    if (!reader->has_topic_id) {
+    if (!reader->has_topic_id)
         reader->topic_id = *topic_id;
-        reader->bus_id = conn_bus_id(reader->attachment.bus->conn);
-    }
     reader->has_topic_id = true;
     if (uuid_equal(&reader->topic_id, topic_id))
         return 0;
@@ -98,12 +96,6 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
     int64_t index = local_broker_metadata_index(bus);
     if (rc == 0)
         rc = router_find_leader(bus, reader->topic, reader->partition, false, deadline_ns, &route);
-
-    /* Another bus has other records, even if a restore has given its topics the same ids. */
-    if (conn_check_bus(bus->conn, reader->bus_id) < 0)
-        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "%s now leads to another bus: assign topic %s again to read it there",
-            conn_path(bus->conn), reader->topic);
 
     /* The route on a single broker has no topic id to compare. There, Fetch rejects an old id. */
     if (rc == 0 && router_is_routed(bus, reader->topic))

@@ -53,26 +53,6 @@ limit_all_waits(struct bus_requester *self)
         replies_limit_wait(self, each);
 }
 
-void
-replies_follow_bus(struct bus_requester *self)
-{
-    MUST_HOLD(&self->lock);
-
-    uint64_t bus_id = conn_bus_id(self->bus->conn);
-    if (self->bus_id == bus_id)
-        return;
-
-    int rc = err_hint(conn_check_bus(self->bus->conn, self->bus_id), MAY_HAVE_RUN);
-    for (struct pending *each = in_flight_oldest(&self->table), *next; each; each = next) {
-        next = each->hh.next;
-        in_flight_save_result(&self->table, each, rc, NULL);
-    }
-
-    self->bus_id = bus_id;
-    self->must_assign_replies = true;
-    requester_notify(self);
-}
-
 /* Returns false for the previous reply topic, on which the requester has no lease. */
 static bool
 is_current_topic(const struct bus_requester *self, const char *topic)
@@ -172,7 +152,6 @@ replies_read(struct bus_requester *self, struct bus_request_result *result, int 
             rc = (int)take_reply(self, &self->polled.records[self->polled.next++], result);
         while (rc == REPLIES_OTHER && replies_are_polled(self));
     } else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
-        replies_follow_bus(self);
         self->must_assign_replies = true;
         limit_all_waits(self);
     }

@@ -39,10 +39,4 @@ void replies_limit_wait(struct bus_requester *self, struct pending *pending);
 /** The consumer's callback, whose context is the requester. */
 bus_reset_callback replies_on_reset;
 
-/**
- * If the socket now leads to another bus, fails the requests in flight, whose replies cannot arrive
- * any more, and has the next request assign the new reply topic. `lock` held.
- */
-void replies_follow_bus(struct bus_requester *self);
-
 #endif

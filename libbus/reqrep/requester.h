@@ -89,8 +89,7 @@ struct bus_requester {
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes the thread */
     struct in_flight table;
-    struct caller_status caller; /* from the leader of partition 0, at the last renewal */
-    uint64_t bus_id; /* of the bus for which those requests are meant; see conn_bus_id() */
+    struct caller_status caller;          /* from the leader of partition 0, at the last renewal */
     struct request_partition *partitions; /* owned */
     int32_t partition_count;              /* constant once there have been leases */
     int64_t reply_offset;                 /* the next one to read; RETAIN_FROM_END if unknown */

@@ -358,20 +358,6 @@ request_filter_may_block(
            needs_skew(filter, &envelope.fields[ENVELOPE_DEADLINE], now_ms);
 }
 
-/* Keeps the reply to a forwarded request from reaching another bus. Returns false without memory.
- */
-static bool
-expect_reply(const struct request_filter *filter, const struct bus_record *record,
-    const struct envelope *envelope)
-{
-    const struct conn *conn = filter->context->bus->conn;
-    if (!conn_is_forwarded(conn))
-        return true;
-
-    const struct receipt receipt = {record->partition, record->offset, receipt_tag(envelope)};
-    return outbox_expect(&filter->served->outbox, &receipt, conn_bus_id(conn));
-}
-
 enum request_action
 request_filter_check(struct request_filter *list, struct bus_record *record, uint64_t handovers)
 {
@@ -436,5 +422,5 @@ request_filter_check(struct request_filter *list, struct bus_record *record, uin
 
     if (has_user && filter->user_checks[record->partition].is_enforced)
         record->private_bits |= RECORD_USER_IS_CHECKED;
-    return expect_reply(filter, record, &envelope) ? REQUEST_RUN : REQUEST_DEFER;
+    return REQUEST_RUN;
 }

@@ -7,72 +7,13 @@
 #include "base/list.h"
 #include "client/conn.h"
 
-#include <stdatomic.h>
 #include <stdlib.h>
-
-enum { EXPECTED_REPLIES_MAX = 4096 };
-
-struct expected_reply {
-    struct expected_reply *prev, *next;
-    struct receipt receipt;
-    uint64_t bus_id;
-};
 
 void
 outbox_init(struct outbox *outbox)
 {
     *outbox = (struct outbox){0};
     pthread_mutex_init(&outbox->lock, NULL);
-}
-
-static void
-forget_expected(struct outbox *outbox, struct expected_reply *expected)
-{
-    DL_DELETE(outbox->expected, expected);
-    free(expected);
-    atomic_fetch_sub_explicit(&outbox->expected_count, 1, memory_order_relaxed);
-}
-
-bool
-outbox_expect(struct outbox *outbox, const struct receipt *receipt, uint64_t bus_id)
-{
-    struct expected_reply *expected = malloc(sizeof *expected);
-    if (!expected)
-        return false;
-    *expected = (struct expected_reply){.receipt = *receipt, .bus_id = bus_id};
-
-    pthread_mutex_lock(&outbox->lock);
-    DL_PREPEND(outbox->expected, expected);
-    if (atomic_fetch_add_explicit(&outbox->expected_count, 1, memory_order_relaxed) ==
-        EXPECTED_REPLIES_MAX)
-        forget_expected(outbox, outbox->expected->prev);
-    pthread_mutex_unlock(&outbox->lock);
-    return true;
-}
-
-static bool
-is_same_request(const struct receipt *a, const struct receipt *b)
-{
-    return a->tag == b->tag && a->offset == b->offset && a->partition == b->partition;
-}
-
-bool
-outbox_admit(struct outbox *outbox, const struct receipt *receipt, uint64_t bus_id)
-{
-    if (atomic_load_explicit(&outbox->expected_count, memory_order_relaxed) == 0)
-        return true;
-
-    pthread_mutex_lock(&outbox->lock);
-    struct expected_reply *expected = outbox->expected;
-    while (expected && !is_same_request(&expected->receipt, receipt))
-        expected = expected->next;
-
-    /* A rejected entry stays, because the server usually goes on to send an error reply. */
-    bool is_admitted = !expected || expected->bus_id == bus_id;
-    if (expected && is_admitted)
-        forget_expected(outbox, expected);
-    pthread_mutex_unlock(&outbox->lock);
-    return is_admitted;
 }
 
 struct queued_reply *

@@ -5,9 +5,6 @@
  * responder and the worker are separate handles that know nothing of each other. They meet here:
  * the responder adds and completes the entries, and the worker watches them.
  *
- * A request's record does not say which bus it came from, and a forwarded socket may lead to
- * another one by the time of the reply. So the consumer leaves that here too.
- *
  * Thread: any. Blocks: only for the outbox's lock, under which no other lock is taken.
  */
 #ifndef SERVICE_OUTBOX_H
@@ -45,25 +42,11 @@ struct queued_reply {
 
 struct outbox {
     pthread_mutex_t lock;
-    struct queued_reply *replies;    /* those in REPLY_QUEUED, the newest first */
-    struct expected_reply *expected; /* owned; the newest first; see outbox_expect() */
-    _Atomic int expected_count;      /* relaxed: it only saves taking the lock */
+    struct queued_reply *replies; /* those in REPLY_QUEUED, the newest first */
 };
 
 /** Initializes an empty outbox. */
 void outbox_init(struct outbox *outbox);
-
-/**
- * Records that the reply to a request belongs to the bus with the conn_bus_id() `bus_id`. Of the
- * requests that get no reply, only some thousands are remembered. Returns false without memory.
- */
-bool outbox_expect(struct outbox *outbox, const struct receipt *receipt, uint64_t bus_id);
-
-/**
- * Returns false if the reply to a request belongs to another bus than `bus_id`. Otherwise forgets
- * the request, and returns true.
- */
-bool outbox_admit(struct outbox *outbox, const struct receipt *receipt, uint64_t bus_id);
 
 /** Adds a reply before it is sent. Returns it for outbox_complete(), or NULL if out of memory. */
 struct queued_reply *outbox_add(

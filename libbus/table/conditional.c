@@ -45,7 +45,6 @@ struct update {
     int64_t amount, sum;
     char digits[sizeof "-9223372036854775808"];
 
-    uint64_t bus_id; /* the conn_bus_id() at the start of the call */
     int64_t deadline_ns;
     int64_t goal;        /* the next attempt first reads up to here, unless this is -1 */
     bool has_begun_sync; /* once at the goal, the copy is newer than the start of the call */
@@ -95,7 +94,7 @@ send_once(struct update *update, const struct append_if_request *request, int64_
     struct partition_route route;
     int rc =
         router_find_leader(bus, update->table->name, 0, update->has_failed, deadline_ns, &route);
-    if (rc < 0 || (rc = conn_check_bus(bus->conn, update->bus_id)) < 0)
+    if (rc < 0)
         return rc;
     if (route.leader < 0)
         return err_set(
@@ -109,7 +108,7 @@ send_once(struct update *update, const struct append_if_request *request, int64_
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "compare-and-set and counters need busd 0.2.0 or later: upgrade all brokers");
     if (rc < 0) {
-        update->is_in_doubt |= !err_is_in(rc, ERRS_ROUTE) && rc != -BUS_ERR_INCONSISTENT_CLUSTER_ID;
+        update->is_in_doubt |= !err_is_in(rc, ERRS_ROUTE);
         return rc;
     }
 
@@ -250,9 +249,6 @@ try_update(struct update *update)
 
     int rc = update->goal < 0 ? 1 : table_sync_step(table, &update->goal);
     table_announce_changes(table);
-    /* The copy may now be that of another bus, whose values must not decide the result. */
-    if (conn_check_bus(table->bus->conn, update->bus_id) < 0)
-        return -BUS_ERR_INCONSISTENT_CLUSTER_ID;
     if (rc <= 0)
         return rc < 0 ? rc : retry_later(update);
     update->goal = -1;
@@ -279,7 +275,6 @@ run_update(struct update *update)
         return rc;
 
     update->goal = -1;
-    update->bus_id = conn_bus_id(table->bus->conn);
     update->deadline_ns =
         clock_mono_ns() + table->consumer->settings.delivery_timeout_ms * NS_PER_MS;
     do
@@ -289,6 +284,7 @@ run_update(struct update *update)
     if (rc == UPDATE_AGAIN)
         rc = err_set(
             BUS_ERR_TIMED_OUT, "nothing was written within delivery.timeout.ms: %s", err_text());
+    rc = conn_explain_timeout(table->bus->conn, rc);
     return rc < 0 ? err_prefix(rc, "cannot update table %s", table->name) : rc;
 }
 

@@ -620,10 +620,10 @@ catch_up_with_retries(struct bus_table *table, enum isolation_level isolation, i
         else if (outage_deadline_ns == 0)
             outage_deadline_ns = router_retry_deadline_ns(table->bus, CONN_WAIT_RESTART, INT64_MAX);
         else if (clock_mono_ns() >= outage_deadline_ns)
-            return rc;
+            return conn_explain_timeout(table->bus->conn, rc);
 
         if (!router_pause(deadline_ns))
-            return err_set(BUS_ERR_TIMED_OUT, "%s", err_text());
+            return conn_explain_timeout(table->bus->conn, -BUS_ERR_TIMED_OUT);
     }
 }
 
@@ -765,8 +765,10 @@ table_update_with_own_writes(struct bus_table *table)
     /* One read has waited in vain for an absent busd or leader. The others need not. */
     bool has_arrived = table->reader && table->reader->position >= table->own_end;
     if (!has_arrived && table->has_missed_own_end && !conn_is_connected(table->bus->conn))
-        return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
-            "table %s: cannot read the last write of this handle while busd is down", table->name);
+        return conn_explain_timeout(table->bus->conn,
+            err_set(BUS_ERR_DAEMON_UNAVAILABLE,
+                "table %s: cannot read the last write of this handle while busd is down",
+                table->name));
     if (!has_arrived && table->no_wait)
         return would_block(table);
     if (!has_arrived && table->has_missed_own_end)

@@ -6,5 +6,6 @@
 
 #define CONNECTION_LOST_TEXT "lost the connection to busd"
 #define CONNECTION_BACK_TEXT "reconnected to busd"
+#define CONNECTION_OTHER_BUS_TEXT "leads to another bus" /* after the socket path */
 
 #endif

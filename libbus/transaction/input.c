@@ -114,7 +114,7 @@ set_offsets(struct txn_input *input, const struct bus_consumer *consumer,
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader;
         int rc = consumer_find_reader(consumer, sorted[i].topic, sorted[i].partition, &reader);
-        if (rc < 0 || (rc = conn_check_bus(consumer->bus->conn, reader->bus_id)) < 0)
+        if (rc < 0)
             return rc;
 
         entries[i] =

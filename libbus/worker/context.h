@@ -41,7 +41,6 @@ struct worker_context {
     size_t count, capacity;
     struct worker_partition *unread; /* a queue of those that have acquired records to return */
     uint64_t last_job_id;
-    uint64_t bus_id;                 /* of the bus that the jobs are from; see conn_bus_id() */
     int32_t local_node;              /* the broker whose records were read in place, or -1 */
     bool may_run_alone;              /* a job or an unread record may have `runs_alone` */
     int64_t lock_ns;                 /* the duration of a lock, from the last response */

@@ -183,21 +183,6 @@ locks_suspend(
     worker_wake_thread(context);
 }
 
-void
-locks_follow_bus(struct worker_context *context, int64_t now_ns)
-{
-    MUST_HOLD(context->lock);
-
-    const struct conn *conn = context->readers->bus->conn;
-    uint64_t bus_id = conn_bus_id(conn);
-    for (size_t i = 0; i < context->count; i++) {
-        int rc = conn_check_bus(conn, context->bus_id);
-        locks_suspend(context, context->partitions[i], rc, now_ns);
-        locks_lose_all(context, context->partitions[i], "the socket now leads to another bus");
-    }
-    context->bus_id = bus_id;
-}
-
 static int
 compare_claims(const void *a, const void *b)
 {

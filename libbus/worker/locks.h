@@ -40,7 +40,4 @@ void locks_end_claims(struct worker_context *context, struct worker_partition *p
 void locks_lose_all(
     struct worker_context *context, struct worker_partition *partition, const char *reason);
 
-/** Gives up the jobs and the answers of all partitions, because they belong to a previous bus. */
-void locks_follow_bus(struct worker_context *context, int64_t now_ns);
-
 #endif

@@ -66,7 +66,7 @@ static bool
 is_transient(int rc)
 {
     return err_is_in(rc, ERRS_TRANSIENT | ERRS_UNKNOWN_TOPIC | ERRS_OFFLINE) ||
-           rc == -BUS_ERR_SHARE_SESSION_NOT_FOUND || rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID;
+           rc == -BUS_ERR_SHARE_SESSION_NOT_FOUND;
 }
 
 /* Saves an error for the next poll, unless it is transient. */
@@ -260,8 +260,7 @@ start_request(struct session *session, enum session_request kind, int max_record
     if (rc == 0)
         rc = forget_failed(session, &arena, &request);
     if (rc == 0)
-        rc = conn_start_for(session->conn, session->context->bus_id, API_SHARE_FETCH, &request,
-            on_response, session, NULL);
+        rc = conn_start(session->conn, API_SHARE_FETCH, &request, on_response, session, NULL);
     arena_fini(&arena);
     return rc;
 }
@@ -282,9 +281,6 @@ session_send(struct session *session, enum session_request request, int max_reco
     MUST(session->request == SESSION_IDLE && request != SESSION_IDLE);
 
     const struct bus *bus = context->readers->bus;
-    if (context->bus_id != conn_bus_id(bus->conn))
-        locks_follow_bus(context, now_ns);
-
     int rc = 0;
     if (!session->conn) {
         session->opened_ns = now_ns;

@@ -855,6 +855,7 @@ worker_commit(struct worker *worker, int64_t deadline_ns)
 {
     pthread_mutex_lock(&worker->lock);
     int rc = confirm_acks(worker, deadline_ns);
+    rc = conn_explain_timeout(worker->context.readers->bus->conn, rc);
     if (rc == 0) {
         rc = saved_error_take(&worker->context.commit_error);
         worker->context.close_error.rc = 0;
@@ -1020,7 +1021,6 @@ worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const c
     created->context.readers = readers;
     created->context.poll_word = poll_word;
     created->context.local_node = -1;
-    created->context.bus_id = conn_bus_id(readers->bus->conn);
     /* A record of an earlier subscription must not match a job of this one. No job takes less than
      * a nanosecond, so ids that start at the clock are above all earlier ones. */
     created->context.last_job_id = (uint64_t)clock_mono_ns();
@@ -1068,7 +1068,7 @@ worker_close(struct worker **worker, int64_t deadline_ns)
     if (rc == 0)
         rc = confirm_acks(old, deadline_ns);
     struct saved_error error = old->context.close_error;
-    saved_error_set(&error, rc);
+    saved_error_set(&error, conn_explain_timeout(old->context.readers->bus->conn, rc));
     pthread_mutex_unlock(&old->lock);
 
     share_member_stop(old->member, deadline_ns);

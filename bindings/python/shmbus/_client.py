@@ -6,7 +6,6 @@ from __future__ import annotations
 import _thread
 import contextlib
 import dataclasses
-import functools
 import logging
 import math
 import os
@@ -171,16 +170,6 @@ def is_connected(connection: _native.Connection | None) -> bool:
 def forward_logs(connection: _native.Connection | None) -> None:
     while connection and (entry := connection.next_log()):
         logger.log(LOG_LEVELS.get(entry[0], logging.INFO), "%s", entry[1])
-
-
-def bus_check(connection: _native.Connection | None) -> Callable[[], None]:
-    """Returns a function that raises an error if the socket has come to lead to another bus.
-
-    libbus checks that for its own calls, but not for one that still waits for a thread.
-    """
-    if not connection:
-        return lambda: None
-    return functools.partial(connection.check_identity, connection.identity())
 
 
 def closed_error(what: str) -> _native.Error:

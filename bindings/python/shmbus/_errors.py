@@ -55,9 +55,13 @@ class TimedOutError(Error, TimeoutError):
 
 
 class UnavailableError(Error, ConnectionError):
-    """busd cannot be reached, or the connection to it was lost."""
+    """busd cannot be reached, the connection to it was lost, or its socket leads to another bus."""
 
-    _codes: ClassVar[Codes] = (ErrorCode.DAEMON_UNAVAILABLE, ErrorCode.NETWORK_EXCEPTION)
+    _codes: ClassVar[Codes] = (
+        ErrorCode.DAEMON_UNAVAILABLE,
+        ErrorCode.NETWORK_EXCEPTION,
+        ErrorCode.INCONSISTENT_CLUSTER_ID,
+    )
 
 
 class NoRespondersError(UnavailableError):

@@ -20,7 +20,6 @@ from ._client import (
     OFFSET_INVALID,
     PARTITION_ANY,
     ErrorCode,
-    bus_check,
     Path,
     TopicPartition,
     Wait,
@@ -87,6 +86,10 @@ def header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
     return tuple((name, value) for name, value in pairs)
 
 
+# The errors of a transaction's call that has run out of time, and can be repeated.
+TRANSACTION_TIMEOUTS = ErrorCode.TIMED_OUT, ErrorCode.INCONSISTENT_CLUSTER_ID
+
+
 def _repeat(wait: Wait, function: Callable[..., None], *arguments: Any) -> None:
     """Makes a call of a transaction in slices, between which signal handlers can run."""
     while True:
@@ -95,7 +98,7 @@ def _repeat(wait: Wait, function: Callable[..., None], *arguments: Any) -> None:
             return function(*arguments, wait_ms)
         except Error as error:
             # A timeout before the deadline only ends one slice.
-            if error.code != ErrorCode.TIMED_OUT or wait_ms == 0:
+            if error.code not in TRANSACTION_TIMEOUTS or wait_ms == 0:
                 raise
 
 
@@ -245,9 +248,10 @@ class Producer(ReopeningClient):
         raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of
         bus_send_async(3).
         """
-        # A stale producer has no topics, so this one test also leads to _ensure_open().
+        # partitions() opens the topic, in a way that Ctrl-C can end. A stale producer has no
+        # topics, so this one test also leads to _ensure_open().
         if not self._native.has_topic(topic):
-            self._open_topic(topic)
+            self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
 
@@ -298,7 +302,7 @@ class Producer(ReopeningClient):
 
         try:
             if not self._native.has_topic(topic):
-                self._open_topic(topic)
+                self.partitions(topic)
         except Error as error:
             error.accepted = 0
             raise
@@ -332,7 +336,7 @@ class Producer(ReopeningClient):
         After REQUEST_TIMED_OUT or KeyboardInterrupt, the record may or may not be in the log.
         """
         if not self._native.has_topic(topic):
-            self._open_topic(topic)
+            self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
 
@@ -425,7 +429,7 @@ class Producer(ReopeningClient):
         commit sends like any other value.
         """
         if not self._native.has_topic(topic):
-            self._open_topic(topic)
+            self.partitions(topic)
         if self._partitioner and partition == PARTITION_ANY:
             partition = self._choose_partition(topic, key)
 
@@ -631,11 +635,9 @@ class Producer(ReopeningClient):
 
     def _defer(self, delivery: LoopResult[Delivery], *record: Any) -> None:
         """Has the thread call produce(), which can wait for busd, for a lock or for space."""
-        check_bus = bus_check(self._connection)
 
         def produce() -> None:
             try:
-                check_bus()
                 self._produce_for_task(*record)
             except BaseException as error:
                 delivery.set(error)
@@ -814,13 +816,6 @@ class Producer(ReopeningClient):
         self._native.check_usable()
         return interruptible(self._native.partitions, topic)
 
-    def _open_topic(self, topic: str) -> None:
-        """Opens the topic of a record. That waits for busd, in a way that Ctrl-C can end."""
-        self._ensure_open()
-        check_bus = bus_check(self._connection)
-        self.partitions(topic)
-        check_bus()
-
     def close_topic(self, topic: str) -> None:
         """Releases a topic's descriptors and mappings once its records have been delivered."""
         self._ensure_open()
@@ -992,7 +987,7 @@ class Transaction:
                 self._producer._end_transaction(True, commit_wait)
             except Error as error:
                 # After a timeout, the commit may still take effect, so the program must repeat it.
-                if error.code != ErrorCode.TIMED_OUT:
+                if error.code not in TRANSACTION_TIMEOUTS:
                     self._abort()
                 raise
         elif issubclass(kind, Exception):
@@ -1011,7 +1006,7 @@ class Transaction:
             self._producer._end_transaction(False, Wait(timeout))
         except Error as error:
             # After a timeout, the next transaction finishes the abort, or else busd does.
-            if error.code != ErrorCode.TIMED_OUT:
+            if error.code not in TRANSACTION_TIMEOUTS:
                 raise
 
 

@@ -12,7 +12,6 @@ from . import _native
 from ._asyncio import Worker, new_future, result_of
 from ._client import (
     WAIT_SLICE_MS,
-    bus_check,
     check_name,
     connect,
     copy_config,
@@ -169,11 +168,9 @@ class Requester(ReopeningClient):
         if to_timeout_ms(timeout) < 0:
             timeout = None
         deadline, future, pairs = deadline_of(timeout), new_future(), header_pairs(headers)
-        check_bus = bus_check(self._connection)
 
         def start() -> None:
             try:
-                check_bus()
                 remaining = deadline - time.monotonic()
                 if remaining < 0:
                     raise self._overdue_error("has not run")

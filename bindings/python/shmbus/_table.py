@@ -30,7 +30,6 @@ from ._asyncio import Worker, new_future, result_of, wait_readable
 from ._client import (
     ErrorCode,
     Wait,
-    bus_check,
     check_name,
     copy_config,
     deadline_of,
@@ -53,7 +52,7 @@ T = TypeVar("T")
 Key = Union[str, bytes]
 Change = tuple[str, Optional[bytes]]
 Writes = tuple[tuple[bytes, Optional[bytes]], ...]
-Backlog = collections.deque[tuple[int, Callable[[], None], Writes, "Future[None]"]]
+Backlog = collections.deque[tuple[int, Writes, "Future[None]"]]
 
 _MISSING: Any = object()
 
@@ -474,13 +473,8 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
     async def _write_if_async(self, method: Callable[..., T], *arguments: Any) -> T:
         self._backlog = collections.deque()  # later puts must not join those before this write
-        check_bus = bus_check(self._connection)
-
-        def write() -> T:
-            check_bus()
-            return self._write_if(method, *arguments)
-
-        return await result_of(self._writer.submit(write), "a write to a table")
+        future = self._writer.submit(lambda: self._write_if(method, *arguments))
+        return await result_of(future, "a write to a table")
 
     def _write(self, writes: Writes) -> None:
         self._ensure_open()
@@ -509,7 +503,7 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
 
     async def _write_async(self, writes: Writes) -> None:
         future, backlog = new_future(), self._backlog
-        backlog.append((fork_count(), bus_check(self._connection), writes, future))
+        backlog.append((fork_count(), writes, future))
         self._writer.post(lambda: self._write_backlog(backlog))
         await result_of(future, "a write to a table")
 
@@ -517,15 +511,9 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         """Runs on the thread of `_writer`, and makes all waiting writes with one flush."""
         waiting: dict[Future[None], Writes] = {}
         while backlog:
-            forks, check_bus, writes, future = backlog.popleft()
-            if forks != fork_count():  # a child must not repeat the writes of its parent
-                continue
-
-            try:
-                check_bus()
+            forks, writes, future = backlog.popleft()
+            if forks == fork_count():  # a child must not repeat the writes of its parent
                 waiting[future] = writes
-            except Error as error:
-                future.set_exception(error)
         if not waiting:
             return
 

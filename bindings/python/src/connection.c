@@ -80,35 +80,6 @@ connection_grace_ms(struct connection *self, PyObject *Py_UNUSED(args))
     return PyLong_FromLong(bus_grace_ms(self->bus));
 }
 
-uint64_t
-connection_get_bus(PyObject *connection)
-{
-    return connection ? bus_identity(((struct connection *)connection)->bus) : 0;
-}
-
-bool
-connection_check_bus(PyObject *connection, uint64_t identity)
-{
-    return connection_get_bus(connection) == identity ||
-           error_raise(BUS_ERR_INCONSISTENT_CLUSTER_ID, OTHER_BUS_TEXT);
-}
-
-static PyObject *
-connection_identity(struct connection *self, PyObject *Py_UNUSED(args))
-{
-    return PyLong_FromUnsignedLongLong(bus_identity(self->bus));
-}
-
-/* check_identity(identity): raises an error unless that is still the result of identity(). */
-static PyObject *
-connection_check_identity(struct connection *self, PyObject *args)
-{
-    unsigned long long identity;
-    if (!PyArg_ParseTuple(args, "K", &identity) || !connection_check_bus(&self->ob_base, identity))
-        return NULL;
-    return new_reference(Py_None);
-}
-
 /* Returns the effective value of a setting, or None. */
 static PyObject *
 connection_setting(struct connection *self, PyObject *args)
@@ -184,8 +155,6 @@ connection_dealloc(struct connection *self)
 static PyMethodDef methods[] = {
     METHOD("is_connected", connection_is_connected, METH_NOARGS, NULL),
     METHOD("grace_ms", connection_grace_ms, METH_NOARGS, NULL),
-    METHOD("identity", connection_identity, METH_NOARGS, NULL),
-    METHOD("check_identity", connection_check_identity, METH_VARARGS, NULL),
     METHOD("next_log", connection_next_log, METH_NOARGS, NULL),
     METHOD("setting", connection_setting, METH_VARARGS, NULL),
     {0},

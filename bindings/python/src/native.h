@@ -158,18 +158,8 @@ struct connection {
 /** Queues a copy of a warning for the logger "shmbus", like those of libbus. Raises nothing. */
 void connection_warn(struct connection *self, const char *message);
 
-#define OTHER_BUS_TEXT                                                                             \
-    "the socket now leads to another bus, which does not get what was meant for the previous "     \
-    "one: forward each bus to its own socket"
-
 /** Returns the bus_grace_ms() of a connection, or its minimum for NULL. */
 int connection_get_grace_ms(PyObject *connection);
-
-/** Returns the bus_identity() of a connection, or 0 for NULL. Take it before a call has to wait. */
-uint64_t connection_get_bus(PyObject *connection);
-
-/** Returns false, and raises shmbus.Error, if the connection has left that bus since. */
-bool connection_check_bus(PyObject *connection, uint64_t identity);
 
 /* ---- message.c ------------------------------------------------------------------------------- */
 

@@ -480,17 +480,27 @@ message_cost(const struct bus_message *message)
     return RECORD_OVERHEAD_BYTES + (int64_t)outgoing_bytes(message);
 }
 
+/* Raises the error of a send that has waited in vain for space, as libbus would. */
+static void
+raise_buffer_full(struct producer *self)
+{
+    const struct connection *connection = (struct connection *)self->connection;
+    int rc = self->max_block_ms > 0 ? bus_wait_connected(connection->bus, 0) : 0;
+
+    if (rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID)
+        error_raise(rc, bus_error());
+    else
+        error_raise(BUS_ERR_QUEUE_FULL,
+            "the producer's buffer is full (buffer.memory): busd is not running or not keeping "
+            "up, its disk is slow or full, or other brokers are down");
+}
+
 /* Like producer_enter_topic(), but first waits up to max.block.ms for space in the buffer. */
 static struct bus_topic *
 enter_with_space(struct producer *self, PyObject *name)
 {
-    uint64_t identity = connection_get_bus(self->connection);
     for (int64_t until_ms = 0;;) {
         struct bus_topic *topic = producer_enter_topic(self, name);
-        if (topic && !connection_check_bus(self->connection, identity)) {
-            producer_leave(self);
-            return NULL;
-        }
         if (!topic || has_space(self))
             return topic;
         producer_leave(self);
@@ -498,9 +508,7 @@ enter_with_space(struct producer *self, PyObject *name)
         if (until_ms == 0)
             until_ms = now_ms() + self->max_block_ms;
         if (now_ms() >= until_ms) {
-            error_raise(BUS_ERR_QUEUE_FULL,
-                "the producer's buffer is full (buffer.memory): busd is not running or not keeping "
-                "up, its disk is slow or full, or other brokers are down");
+            raise_buffer_full(self);
             return NULL;
         }
 

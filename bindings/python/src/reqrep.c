@@ -128,11 +128,9 @@ start_request(
 {
     int64_t id = try_start(self, *message, timeout_ms);
     if (id == 0 && may_wait) {
-        uint64_t identity = connection_get_bus(self->connection);
         int64_t until_ms = timeout_ms < 0 ? INT64_MAX : now_ms() + timeout_ms;
         bool must_wait = self->users > 0;
-        if (!await_open_requester(self, until_ms) ||
-            !connection_check_bus(self->connection, identity))
+        if (!await_open_requester(self, until_ms))
             return NULL;
 
         /* The wait for other threads is a part of the timeout. */

@@ -574,24 +574,6 @@ on_wait(void *context, bool is_waiting)
     }
 }
 
-/*
- * Like begin_turn(), after begin_use(). If the bus has changed during the wait, ends the use
- * instead, raises an error, and returns false.
- */
-static bool
-begin_update(struct table *self)
-{
-    uint64_t identity = connection_get_bus(self->connection);
-    begin_turn(self);
-    if (connection_get_bus(self->connection) == identity)
-        return true;
-
-    end_turn(self);
-    error_raise(BUS_ERR_INCONSISTENT_CLUSTER_ID, OTHER_BUS_TEXT);
-    end_use(self);
-    return false;
-}
-
 /* put_if(key, expected or None, value or None): returns a bool. */
 static PyObject *
 table_put_if(struct table *self, PyObject *args)
@@ -602,8 +584,7 @@ table_put_if(struct table *self, PyObject *args)
         !begin_use(self))
         return NULL;
 
-    if (!begin_update(self))
-        return NULL;
+    begin_turn(self);
     int rc = bus_table_put_if(
         self->handle, key, (size_t)key_size, old, (size_t)old_size, value, (size_t)value_size);
     end_turn(self);
@@ -624,8 +605,7 @@ table_add(struct table *self, PyObject *args)
         return NULL;
 
     int64_t sum;
-    if (!begin_update(self))
-        return NULL;
+    begin_turn(self);
     int rc = bus_table_add(self->handle, key, (size_t)key_size, amount, &sum);
     end_turn(self);
 

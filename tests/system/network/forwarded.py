@@ -200,31 +200,49 @@ def test_rights(bus):
         harness.expect_failure(done, 1, "not authorized")
 
 
-def test_other_account(single, bus):
-    """A producer goes on with another bus, on which it has another account."""
+def test_other_bus(single, bus):
+    """Commands that keep running warn of another bus, leave it alone, and continue with theirs."""
     bus.start()
-    bus.directory.chmod(0o755)
     for device in single, bus:
         device.busctl("topic", "create", "wheels", "-c", "flush.on.ack=false")
+        device.busctl("queue", "create", "repairs")
+    bus.busctl("produce", "repairs", stdin="foreign\n")
 
     with connected(single) as laptop:
         producer = start(laptop, "produce", "wheels", stdin=subprocess.PIPE)
         write_line(producer, "first")
-        # This response follows the producer's acknowledgement through ssh.
-        assert laptop.busctl("consume", "-c", 1, "wheels").stdout == "first\n"
+        single.busctl("produce", "repairs", stdin="first\n")
+        readers = [
+            start(laptop, "consume", "-o", "beginning", "wheels"),
+            start(laptop, "consume", "-o", "beginning", "-l", "wheels"),
+            start(laptop, "consume", "-o", "beginning", "-G", "drivers", "wheels"),
+            start(laptop, "work", "repairs", "--", "sh", "-c", "cat; echo"),
+        ]
+        for reader in readers:
+            reader.wait_for_line("first")
 
         laptop.disconnect()
         laptop.device = bus
-        laptop.connect("guest")
-        producer.wait_for_line(".*now another bus")
+        laptop.connect("root")
+        for command in producer, *readers:
+            command.wait_for_line(".*leads to another bus.*")
         write_line(producer, "second")
+        single.busctl("produce", "repairs", stdin="second\n")
+
+        laptop.disconnect()
+        laptop.device = single
+        laptop.connect("root")
+        for reader in readers:
+            reader.wait_for_line("second")
         producer.popen.stdin.close()
         assert producer.wait() == 0, producer.tail()
-        assert bus.busctl("consume", "-e", "wheels").stdout == "second\n"
+
+    assert bus.busctl("consume", "-e", "wheels").stdout == ""
+    assert bus.busctl("work", "-c", 1, "repairs", "--", "cat").stdout.strip() == "foreign"
 
 
-def test_commands_report_outage(bus):
-    """Each command that follows or waits reports a lasting outage, and its end."""
+def test_commands_report_outage(bus, single):
+    """Each command that follows or waits reports a lasting outage, another bus, and the return."""
     bus.start()
     bus.busctl("topic", "create", "stream")
     bus.busctl("queue", "create", "jobs")
@@ -258,6 +276,14 @@ def test_commands_report_outage(bus):
         laptop.disconnect()
         for command in commands:
             command.wait_for_line(".*: lost the connection to busd at")
+
+        laptop.device = single
+        laptop.connect()
+        for command in commands:
+            command.wait_for_line(".*leads to another bus")
+
+        laptop.disconnect()
+        laptop.device = bus
         laptop.connect()
         for command in commands:
             command.wait_for_line(".*: reconnected to busd at")

@@ -64,7 +64,8 @@ starts_with(const char *text, const char *prefix)
 static bool
 concerns_connection(const char *message)
 {
-    return starts_with(message, CONNECTION_LOST_TEXT) || starts_with(message, CONNECTION_BACK_TEXT);
+    return starts_with(message, CONNECTION_LOST_TEXT) ||
+           starts_with(message, CONNECTION_BACK_TEXT) || strstr(message, CONNECTION_OTHER_BUS_TEXT);
 }
 
 /*

@@ -18,6 +18,7 @@
 #include "base/array.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/hash.h"
 #include "base/heap.h"
 #include "base/math.h"
@@ -209,7 +210,7 @@ follow_truncation(struct bus_source *source, struct readahead *ahead)
 static bool
 may_retry(struct bus_source *source, struct partition *partition, int rc)
 {
-    if (!bus_err_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
+    if (!err_is_retriable(rc) || rc == -BUS_ERR_CORRUPT_MESSAGE ||
         rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return false;
 
@@ -556,7 +557,7 @@ begin_round(struct bus_source *source)
 
     /* The next round retries after a temporary error, but the last round has no successor. An
      * error gets only one notice, and the loss of the connection has its own. */
-    if (rc < 0 && (source->round == LAST_ROUND || !bus_err_retriable(rc)))
+    if (rc < 0 && (source->round == LAST_ROUND || !err_is_retriable(rc)))
         return rc;
     if (rc < 0 && !source->is_disconnected && bus_connected(source->bus))
         source_note(&source->base, "%s: trying again", bus_error());

@@ -17,6 +17,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/err_class.h"
 #include "base/math.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/stdout.h"
@@ -235,7 +236,7 @@ commit(struct group_consumer *g, bool last)
 
     /* During a rebalance or while busd is unavailable, the next commit retries. A member that has
      * lost its partitions has nothing to commit. */
-    bool may_continue = bus_err_retriable(rc) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
+    bool may_continue = err_is_retriable(rc) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
                         rc == -BUS_ERR_UNKNOWN_MEMBER_ID;
     if (rc == 0 || (may_continue && !last))
         return CTL_OK;
@@ -397,7 +398,7 @@ may_get_partitions(struct group_consumer *g)
     int rc = bus_groups_fetch(g->bus, g->request->group, &groups);
     /* A permanent error ends the wait: the user may be denied the topics of other members. */
     if (rc < 0)
-        return bus_err_retriable(rc);
+        return err_is_retriable(rc);
 
     bool is_complete = is_assignment_complete(g, groups);
     bus_groups_free(&groups);

@@ -4,6 +4,7 @@
 #include "busctl/records/consume.h"
 
 #include "base/err.h"
+#include "base/err_class.h"
 #include "text/later.h"
 
 #include <stdlib.h>
@@ -346,7 +347,7 @@ reassign(
         /* A temporary error is ignored, and the next update tries again. A lasting error, which
          * includes a reached limit, must be reported: otherwise no new topic would ever be read,
          * and the user would not know. */
-        return bus_err_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED ? 0 : rc;
+        return err_is_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED ? 0 : rc;
     }
 
     free_items(topics->items, topics->count);

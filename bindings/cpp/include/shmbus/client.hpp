@@ -105,7 +105,7 @@ struct BusState : Resource {
     template <class Handle>
     bool drain(int (*flush)(Handle *, int), Handle *handle) const noexcept
     {
-        while (flush(handle, bus_grace_ms(raw)) == -BUS_ERR_TIMED_OUT)
+        while (is_timeout(flush(handle, bus_grace_ms(raw))))
             if (bus_grace_ms(raw) == BUS_GRACE_MS_MIN)
                 return false;
         return true;

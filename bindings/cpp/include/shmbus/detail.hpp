@@ -17,6 +17,14 @@ fail(bus_err code, std::string_view message)
     throw Error(code, std::string(message));
 }
 
+// Returns true if a call has run out of time. While its socket leads to another bus, the code
+// differs.
+inline bool
+is_timeout(int rc)
+{
+    return rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_INCONSISTENT_CLUSTER_ID;
+}
+
 // Returns the error of this thread's last call to libbus, which returned `rc`.
 inline Error
 last_error(int rc)

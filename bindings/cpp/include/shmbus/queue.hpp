@@ -157,7 +157,7 @@ struct QueueState : Resource {
         // Errors other than a timeout may be about jobs that have long since run again.
         std::optional<Error> error;
         int rc = bus_commit_sync(consumer.call()->raw, timeout.milliseconds());
-        if (rc == -BUS_ERR_TIMED_OUT)
+        if (detail::is_timeout(rc))
             error = last_error(rc);
 
         // The last job may have ended during the commit, and would then not close the orphan.

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests a forwarded socket that comes to lead to another bus. That bus must get nothing that was
-meant for the first one, and the clients must go on with it."""
+"""Tests a forwarded socket that comes to lead to another bus. The clients must treat that like an
+absent one, and continue when the first bus returns."""
 
-import asyncio
+import concurrent.futures
 import contextlib
-import logging
+import logging.handlers
 import pathlib
 import random
 import socket
@@ -15,8 +15,12 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1]))
 from support import SETTINGS, TIMEOUT, BusTest, harness, in_thread, shmbus  # noqa: E402
 
-OTHER_BUS = "INCONSISTENT_CLUSTER_ID", "another bus"
+from shmbus._client import forward_logs  # noqa: E402
+
+OTHER_BUS = "INCONSISTENT_CLUSTER_ID", "another bus.*open a new connection"
+BRIEF = 0.3  # seconds; a timeout that is meant to expire
 FOR_EVER = 10 * TIMEOUT
+IMPATIENT = {"request.timeout.ms": 2000, "delivery.timeout.ms": 2500}
 
 
 class Relay:
@@ -28,7 +32,6 @@ class Relay:
         listener.bind(str(path))
         listener.listen()
         self.listener, self.ends, self.copiers = listener, [], []
-        self.passes = lambda data: True  # a test may hold bytes back
         self.acceptor = threading.Thread(target=self._accept, args=(listener, bus), daemon=True)
         self.acceptor.start()
 
@@ -45,8 +48,7 @@ class Relay:
     def _copy(self, source, sink):
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
-                if self.passes(data):
-                    sink.sendall(data)
+                sink.sendall(data)
         self._shut_down(sink)
 
     @staticmethod
@@ -76,8 +78,9 @@ class RestoredBusTest(unittest.TestCase):
     raises = BusTest.raises
 
     def setUp(self):
-        logging.disable(logging.ERROR)
-        self.addCleanup(logging.disable, logging.NOTSET)
+        self.log = logging.handlers.BufferingHandler(capacity=100000)
+        logging.getLogger("shmbus").addHandler(self.log)
+        self.addCleanup(logging.getLogger("shmbus").removeHandler, self.log)
 
         self.first, self.second = self.new_bus(), self.new_bus()
         self.fill(self.first)
@@ -128,193 +131,184 @@ class RestoredBusTest(unittest.TestCase):
         self.relay.close()
         harness.until(lambda: not client.connected, "the disconnect")
 
+    def warnings(self, client):
+        """Returns the warnings about the other bus that have been logged so far."""
+        forward_logs(getattr(client, "_consumer", client)._connection)
+        texts = (each.getMessage() for each in self.log.buffer if each.levelname == "WARNING")
+        return [text for text in texts if text.startswith(f"{self.path} leads to another bus")]
+
     def switch(self, client):
-        self.disconnect(client)
+        """Forwards the second bus, and waits until the client has found it."""
+        self.relay.close()
         self.forward(self.second)
-        harness.until(lambda: client.connected, "the second bus")
+        harness.until(lambda: self.warnings(client), "the warning")
 
-    def expect_failures(self, *coroutines):
-        """Starts the coroutines, and then forwards the second bus, at which each must fail."""
+    def switch_back(self):
+        self.relay.close()
+        self.forward(self.first)
 
-        async def run():
-            results = asyncio.gather(*coroutines, return_exceptions=True)
-            asyncio.get_running_loop().call_soon(self.forward, self.second)
-            return await results
-
-        for result in asyncio.run(run()):
-            self.assertEqual(getattr(result, "name", result), OTHER_BUS[0])
-
-    def queue_records(self, settings=None):
-        """Returns a producer without a connection, and the errors of its two waiting records."""
-        producer, errors = self.opened(shmbus.Producer(self.config(settings))), []
+    def test_records_resume(self):
+        producer, errors = self.opened(shmbus.Producer(self.config())), []
         producer.send("drive", "hello")
         self.disconnect(producer)
-        for value in "left", "right":
-            producer.produce("drive", value, on_delivery=lambda e, _: errors.append(e and e.name))
-        return producer, errors
+        producer.produce("drive", "left", on_delivery=lambda error, _: errors.append(error))
 
-    def test_records(self):
-        for settings in {}, {"linger.ms": 600000, "delivery.timeout.ms": 900000}:
-            with self.subTest(settings):
-                producer, errors = self.queue_records(settings)
-                self.forward(self.second)
-                harness.until(lambda: producer.connected, "the second bus")
-
-                producer.send("drive", "new")
-                with contextlib.suppress(shmbus.Error):
-                    producer.flush(TIMEOUT)
-                self.assertEqual(errors, [OTHER_BUS[0]] * 2)
-                self.assertEqual(set(stored(self.second, "drive")), {"new"})
-                self.relay.close()
-                self.forward(self.first)
-
-    def test_split_batch(self):
-        """The first bus rejects a batch for one record, and does not get its halves."""
-        settings = {"linger.ms": 600000, "delivery.timeout.ms": 900000}
-        producer, errors = self.opened(shmbus.Producer(self.config(settings))), []
-        producer.send("drive", "hello")
-        for value, key in ("left", "key"), ("right", None):
-            producer.produce("drive", value, key, on_delivery=lambda e, _: errors.append(e))
-        self.first.busctl("topic", "alter", "drive", "-c", "cleanup.policy=compact")
-
-        copies, is_split = [], threading.Event()
-
-        def passes(data):
-            copies.append(data.count(b"left"))
-            if sum(copies) > 1:
-                is_split.set()
-            return not is_split.is_set()
-
-        self.relay.passes = passes
-        producer.flush(0)
-        self.assertTrue(is_split.wait(TIMEOUT))
         self.switch(producer)
-        with contextlib.suppress(shmbus.Error):
-            producer.flush(TIMEOUT)
-        self.assertEqual([error is None for error in errors], [False, False])
-        self.assertEqual(stored(self.second, "drive"), [])
+        producer.produce("drive", "right", on_delivery=lambda error, _: errors.append(error))
+        new_topic = in_thread(producer.send, "lights", "on")
+        attempts = len(self.relay.ends)
+        harness.until(lambda: len(self.relay.ends) > attempts + 4, "further attempts to connect")
+        self.assertFalse(producer.connected)
+        self.assertEqual(len(self.warnings(producer)), 1)
 
-    def test_same_bus(self):
-        producer, errors = self.queue_records()
+        self.switch_back()
+        new_topic.result(TIMEOUT)
+        producer.flush(TIMEOUT)
+        self.assertEqual(errors, [None, None])
+        self.assertEqual(stored(self.first, "drive"), ["hello", "left", "right"])
+        self.assertEqual(stored(self.second, "drive") + stored(self.second, "lights"), [])
+
+    def test_same_bus_restarts(self):
+        producer = self.opened(shmbus.Producer(self.config()))
+        producer.send("drive", "hello")
+        self.disconnect(producer)
+        producer.produce("drive", "left")
         self.first.stop()
         self.first.start()
         self.forward(self.first)
         producer.flush(TIMEOUT)
-        self.assertEqual(errors, [None, None])
-        self.assertEqual(stored(self.first, "drive"), ["hello", "left", "right"])
+        self.assertEqual(stored(self.first, "drive"), ["hello", "left"])
 
-    def test_sends_that_wait_for_topic(self):
-        producer = self.opened(shmbus.Producer(self.config()))
-        self.disconnect(producer)
-        self.expect_failed_sends(producer)
-
-    def test_sends_that_wait_for_space(self):
-        producer = self.opened(shmbus.Producer(self.config({"buffer.memory": 65536})))
+    def test_record_times_out(self):
+        producer = self.opened(shmbus.Producer(self.config(IMPATIENT)))
         producer.send("drive", "hello")
-        producer.partitions("lights")
-        self.disconnect(producer)
-        producer.produce("drive", "x" * 65536)
-        self.expect_failed_sends(producer)
+        self.switch(producer)
+        for topic in "drive", "lights":
+            with self.raises(*OTHER_BUS) as caught:
+                producer.send(topic, "left")
+            self.assertIsInstance(caught.exception, shmbus.UnavailableError)
 
-    def expect_failed_sends(self, producer):
-        """The first send waits in libbus, and the others for the thread of the producer."""
-        self.expect_failures(*(producer.send_async("lights", "on") for _ in range(3)))
-        self.assertEqual(stored(self.second, "lights"), [])
+    def test_full_buffer_and_close(self):
+        settings = {"buffer.memory": 65536, "max.block.ms": 2000}
+        producer = self.opened(shmbus.Producer(self.config(settings)))
+        producer.send("drive", "hello")
+        self.switch(producer)
+        producer.produce("drive", "x" * 65536)
+        with self.raises(*OTHER_BUS):
+            producer.produce("drive", "left")
+        with self.raises(*OTHER_BUS):
+            producer.close(BRIEF)
+
+    def test_new_connection(self):
+        """A program that opens while the socket leads nowhere belongs to the bus that comes."""
+        self.relay.close()
+        opening = in_thread(shmbus.Producer, self.config({"daemon.wait.ms": int(TIMEOUT * 1000)}))
+        self.forward(self.second)
+        self.opened(opening.result(TIMEOUT)).send("drive", "new")
+        self.assertEqual(stored(self.second, "drive"), ["new"])
+
+    def test_admin(self):
+        admin = self.opened(shmbus.AdminClient(self.config(IMPATIENT)))
+        self.switch(admin)
+        with self.raises(*OTHER_BUS):
+            admin.create_topic("new")
+        with self.raises(*OTHER_BUS):
+            admin.describe_group("viewer")
 
     def test_table(self):
-        table = self.opened(shmbus.Table("params", self.config()))
+        table = self.opened(shmbus.Table("params", self.config(IMPATIENT)))
         table["speed"] = "1"
-        self.disconnect(table)
-
-        self.expect_failures(table.add_async("a"), table.add_async("b"), table.put_async("c", "1"))
+        self.switch(table)
+        with self.raises(*OTHER_BUS):
+            table["speed"] = "2"
+        with self.raises(*OTHER_BUS):
+            table.add("count")
+        with self.raises(*OTHER_BUS):
+            table.sync(BRIEF)
         self.assertEqual(stored(self.second, "params"), [])
-        self.assertEqual(table.add("count"), 1)
 
     def open_server(self, config):
         responder = self.opened(shmbus.Responder("arm", config))
-        return responder, self.opened(shmbus.Queue("arm", config))
+        queue = self.opened(shmbus.Queue("arm", config))
+        queue.poll(0)
+        return responder, queue
 
-    def submit(self, requester, value):
+    def submit(self, requester, value, timeout=FOR_EVER):
         def attempt():
             with contextlib.suppress(shmbus.NoRespondersError):
-                return requester.submit(value, timeout=FOR_EVER)
+                return requester.submit(value, timeout=timeout)
 
         return harness.until(attempt, "a server")
 
     def test_requests(self):
-        _, first_queue = self.open_server({"socket.path": self.first.socket})
-        responder, queue = self.open_server({"socket.path": self.second.socket})
-        for each in first_queue, queue:
-            each.poll(0)
-
+        responder, queue = self.open_server({"socket.path": self.first.socket})
         requester = self.opened(shmbus.Requester("arm", self.config()))
         delivered = self.submit(requester, "delivered")
-        first_queue.poll(TIMEOUT).accept()
-        self.disconnect(requester)
-        waiting = self.submit(requester, "waiting")
-        self.forward(self.second)
-        for request in delivered, waiting:
-            with self.raises(*OTHER_BUS):
-                request.result(TIMEOUT)
+        job = queue.poll(TIMEOUT)
 
-        new = self.submit(requester, "new")
-        with queue.poll(TIMEOUT) as job:
-            responder.reply(job.message, job.value())
-        self.assertEqual(new.result(TIMEOUT).value(), b"new")
-        self.assertEqual(stored(self.second, "arm"), ["new"])
+        self.switch(requester)
+        with self.raises(*OTHER_BUS):
+            requester.submit("late", timeout=BRIEF).result(TIMEOUT)
+        with job:
+            responder.reply(job.message, "done")
+
+        self.switch_back()
+        self.assertEqual(delivered.result(TIMEOUT).value(), b"done")
+        self.assertEqual(stored(self.second, "arm"), [])
 
     def test_replies(self):
-        """One reply waits for the connection, and another is sent only after the change."""
         responder, queue = self.open_server(self.config())
-        queue.poll(0)
-        private = {"socket.path": self.first.socket, "reply.topic": "arm.replies.own"}
-        self.first.busctl("topic", "create", "arm.replies.own")
-        requester = self.opened(shmbus.Requester("arm", private))
-        requests = [self.submit(requester, "x") for _ in range(3)]
-        early, waiting, late = (queue.poll(TIMEOUT) for _ in requests)
-        responder.reply(early.message, "early")
-        harness.until(lambda: any(request.done() for request in requests), "a reply")
+        requester = self.opened(shmbus.Requester("arm", {"socket.path": self.first.socket}))
+        request = self.submit(requester, "x")
+        job = queue.poll(TIMEOUT)
 
-        self.disconnect(responder)
-        responder.reply(waiting.message, "waiting")
-        self.forward(self.second)
-        harness.until(lambda: responder.connected, "the second bus")
-        for reply in responder.reply, responder.reply_error:
-            with self.raises(*OTHER_BUS):
-                reply(late.message, "late")
-
-        with self.raises(*OTHER_BUS):
-            responder.close()
+        self.switch(responder)
+        responder.reply(job.message, "done")
+        self.switch_back()
+        self.assertEqual(request.result(TIMEOUT).value(), b"done")
         self.assertEqual(self.second.partitions("arm.replies")[0]["end_offset"], 0)
 
-    def test_answers(self):
+    def test_worker(self):
         queue = self.opened(shmbus.Queue("jobs", self.config()))
+        queue.poll(TIMEOUT).accept()
+        queue.commit(TIMEOUT)
+        self.first.busctl("produce", "jobs", stdin="second\n")
         job = queue.poll(TIMEOUT)
-        self.disconnect(queue)
-        self.forward(self.second)
-        with self.raises("INVALID_RECORD_STATE", "lock"):
+
+        self.switch(queue)
+        # The worker gives the job up 2 s after the disconnect, which a slow test may exceed.
+        with self.assertRaises(shmbus.Error) as caught:
             job.accept()
-            queue.commit(TIMEOUT)
+            queue.commit(BRIEF)
+        self.assertIn(caught.exception.name, (OTHER_BUS[0], "INVALID_RECORD_STATE"))
 
-        with queue.poll(TIMEOUT) as job:
-            self.assertEqual(job.value(), b"job")
+        self.assertIsNone(queue.poll(1))
 
-    def test_commits(self):
-        settings = {"group.id": "viewer", "enable.auto.commit": False}
-        consumer = self.opened(shmbus.Consumer(self.config(settings)))
-        consumer.assign([shmbus.TopicPartition("imu", 0, 0)])
-        message = consumer.poll(TIMEOUT)
-        self.switch(consumer)
-        for handled in message, None:
-            with self.raises(*OTHER_BUS):
-                consumer.commit(handled)
-        with self.raises("UNKNOWN_TOPIC_OR_PARTITION", "another bus"):
-            while consumer.poll(TIMEOUT):
-                pass
-        self.assertLess(consumer.committed([shmbus.TopicPartition("imu", 0)])[0].offset, 0)
+        self.first.busctl("produce", "jobs", stdin="third\n")
+        self.switch_back()
+        self.assertIn(queue.poll(TIMEOUT).value(), (b"second", b"third"))
 
-        consumer.assign([shmbus.TopicPartition("imu", 0, 0)])
-        consumer.commit(consumer.poll(TIMEOUT))
+    def test_consumers(self):
+        for mode in "all", "latest":
+            with self.subTest(mode):
+                settings = {"group.id": mode, "enable.auto.commit": False, "consume.mode": mode}
+                consumer = self.opened(shmbus.Consumer(self.config({**IMPATIENT, **settings})))
+                consumer.assign([shmbus.TopicPartition("lights", 0, shmbus.OFFSET_END)])
+                consumer.position([shmbus.TopicPartition("lights", 0)])
+                self.first.busctl("produce", "lights", stdin="on\n")
+                message = consumer.poll(TIMEOUT)
+
+                self.log.flush()
+                self.switch(consumer)
+                self.second.busctl("produce", "lights", stdin="foreign\n" * 5)
+                with self.raises(*OTHER_BUS):
+                    consumer.commit(message)
+                self.assertIsNone(consumer.poll(1))
+
+                self.switch_back()
+                self.first.busctl("produce", "lights", stdin="off\n")
+                self.assertEqual(consumer.poll(TIMEOUT).value(), b"off")
+                consumer.close()
 
     def test_transaction(self):
         producer = self.opened(shmbus.Producer(self.config({"transactional.id": "pilot"})))
@@ -322,36 +316,32 @@ class RestoredBusTest(unittest.TestCase):
         producer.begin_transaction()
         producer.send("drive", "left")
         self.switch(producer)
+        producer.produce("drive", "right")
         with self.raises(*OTHER_BUS):
-            producer.produce("drive", "right")
-        with self.raises(*OTHER_BUS):
-            producer.commit_transaction()
-        producer.abort_transaction()
+            producer.commit_transaction(timeout=BRIEF)
 
-        with producer.transaction():
-            producer.produce("drive", "new")
-        self.assertEqual(stored(self.second, "drive"), ["new"])
+        commit = in_thread(producer.commit_transaction)
+        with self.assertRaises(concurrent.futures.TimeoutError):
+            commit.result(1)  # several of the slices in which it waits
+        self.switch_back()
+        commit.result(TIMEOUT)
+        self.assertEqual(self.first.busctl("consume", "-e", "drive").stdout, "left\nright\n")
+        self.assertEqual(stored(self.second, "drive"), [])
 
     def test_locks(self):
-        holder, waiter = (shmbus.Lock("arm", self.config(), ttl=600) for _ in range(2))
+        holder = shmbus.Lock("arm", self.config(), ttl=600)
+        waiter = shmbus.Lock("leg", self.config(IMPATIENT))
         holder.acquire()
-        waiting = in_thread(waiter.acquire)
-        with shmbus.AdminClient({"socket.path": self.first.socket}) as admin:
-            harness.until(lambda: len(admin.describe_group("lock.arm").members) == 2, "a waiter")
-
-        self.relay.close()
-        self.forward(self.second)
-        harness.until(lambda: not holder.held, "the loss of the lock")
-        with self.raises("FENCED_MEMBER_EPOCH", "another bus"):
-            holder.release()
+        self.switch(waiter)
         with self.raises(*OTHER_BUS):
-            waiting.result(TIMEOUT)
+            waiter.acquire(BRIEF)
+        self.assertTrue(holder.held)
 
-        with holder:
-            self.assertTrue(holder.held)
+        self.switch_back()
+        holder.release()
 
     def test_only_first_connection_breaks(self):
-        """The other connections of a client still reach the first bus, and must leave it."""
+        """The other connections of a client still reach the first bus, and may go on using it."""
         queue = self.opened(shmbus.Queue("jobs", self.config()))
         queue.poll(TIMEOUT).accept()
         queue.commit(TIMEOUT)
@@ -359,14 +349,14 @@ class RestoredBusTest(unittest.TestCase):
         first_connection = self.relay.ends[0]
         self.forward(self.second)
         first_connection.shutdown(socket.SHUT_RDWR)
-        with queue.poll(TIMEOUT) as job:
-            self.assertEqual(job.value(), b"job")
+        harness.until(lambda: self.warnings(queue), "the warning")
+        self.assertIsNone(queue.poll(1))
 
     def test_both_forwarded(self):
         """A client stays with the first bus while that is connected, also with new connections."""
         consumer = self.opened(shmbus.Consumer(self.config({"group.id": "viewer"})))
         self.forward(self.second)
-        with self.raises("DAEMON_UNAVAILABLE", "another bus"):
+        with self.raises(*OTHER_BUS):
             consumer.subscribe(["imu"])
 
 

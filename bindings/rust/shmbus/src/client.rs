@@ -282,7 +282,7 @@ impl Bus {
     pub(crate) fn drain(&self, flush: impl Fn(c_int) -> c_int) -> Result<()> {
         loop {
             match check(flush(self.grace_ms())) {
-                Err(error) if error.code() == ErrorCode::TIMED_OUT => {
+                Err(error) if error.is_timeout() => {
                     if self.grace_ms() == sys::BUS_GRACE_MS_MIN {
                         return Err(error);
                     }

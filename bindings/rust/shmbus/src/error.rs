@@ -66,6 +66,12 @@ impl Error {
         // SAFETY: The message is a C string that outlasts the call.
         unsafe { sys::bus_error_retriable(self.code.0, message.as_ptr()) }
     }
+
+    /// Returns true if the call has run out of time. While its socket leads to another bus, the
+    /// code differs.
+    pub(crate) fn is_timeout(&self) -> bool {
+        [ErrorCode::TIMED_OUT, ErrorCode::INCONSISTENT_CLUSTER_ID].contains(&self.code)
+    }
 }
 
 impl fmt::Display for Error {

@@ -3,7 +3,7 @@
 
 use crate::answer::{run_handler, Answers};
 use crate::context::{debug_as_name, permit_call, Resource};
-use crate::{Ack, Bus, Config, Consumer, ErrorCode, HeldRecord, Record, Result, Stopper, Waker};
+use crate::{Ack, Bus, Config, Consumer, HeldRecord, Record, Result, Stopper, Waker};
 use std::os::unix::io::BorrowedFd;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl QueueState {
         // The process may exit before the last job closes the worker, so store the answers so far.
         // Errors other than a timeout may be about jobs that have long since run again.
         let stored = match consumer.commit(timeout) {
-            Err(error) if error.code() == ErrorCode::TIMED_OUT => Err(error),
+            Err(error) if error.is_timeout() => Err(error),
             _ => Ok(()),
         };
 

@@ -4,7 +4,7 @@
 use crate::client::timeout_ms;
 use crate::consumer::Assignments;
 use crate::error::check_unit;
-use crate::{sys, Consumer, Error, ErrorCode, Producer, Result, TopicPartition};
+use crate::{sys, Consumer, Error, Producer, Result, TopicPartition};
 use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
 use std::ptr::null_mut;
 use std::thread;
@@ -53,7 +53,7 @@ impl Producer {
         // The abort runs before a panic resumes. After a timeout, the next transaction finishes it,
         // or else busd does. Any other error replaces the original one.
         let aborted = match self.abort_transaction(consumer, self.grace()?) {
-            Err(error) if error.code() == ErrorCode::TIMED_OUT => Ok(()),
+            Err(error) if error.is_timeout() => Ok(()),
             other => other,
         };
         let result = result.unwrap_or_else(|payload| resume_unwind(payload));
