@@ -88,6 +88,14 @@ should_report_connection(const struct ctl *ctl, enum bus_log_level level, const 
         return previous == REPORTED || is_warning;
     }
 
+    /* Another bus is news even if the outage has been reported, because the user must act. */
+    if (strstr(message, CONNECTION_OTHER_BUS_TEXT)) {
+        if (is_warning)
+            atomic_compare_exchange_strong_explicit(
+                &state, &(int){LOST}, REPORTED, memory_order_relaxed, memory_order_relaxed);
+        return is_warning;
+    }
+
     /* libbus delays repeated warnings, so one can arrive after its outage has ended. */
     int expected = is_warning ? LOST : CONNECTED;
     int next = is_warning || ctl->is_verbose ? REPORTED : LOST;
