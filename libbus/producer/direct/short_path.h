@@ -68,6 +68,7 @@ int short_path_send_with_extras(
 
 /* ---- the steps of each record ---------------------------------------------------------------- */
 
+/* Returns the record of a message, with the size of its batch. */
 static inline __attribute__((always_inline)) struct batch_plain
 measure_record(const struct bus_message *message, const struct short_extras *extras)
 {
