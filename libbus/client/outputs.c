@@ -328,7 +328,12 @@ would_wait_for_itself(const struct outputs *set)
 int
 outputs_await(struct outputs *set, int64_t deadline_ns)
 {
-    uint64_t mark = outputs_mark(set, NULL);
+    return outputs_await_mark(set, outputs_mark(set, NULL), deadline_ns);
+}
+
+int
+outputs_await_mark(struct outputs *set, uint64_t mark, int64_t deadline_ns)
+{
     if (mark == 0)
         return 0;
     outputs_expedite(set);

@@ -111,6 +111,9 @@ void outputs_expedite(struct outputs *set);
  */
 int outputs_await(struct outputs *set, int64_t deadline_ns);
 
+/** Like outputs_await(), for the records before a mark. */
+int outputs_await_mark(struct outputs *set, uint64_t mark, int64_t deadline_ns);
+
 /** Sets and returns the TIMED_OUT error of progress whose mark was not reached. */
 int outputs_timeout_error(void);
 

@@ -103,6 +103,43 @@ waits_for_outputs(const struct bus_consumer *consumer)
     return !consumer->filters;
 }
 
+/*
+ * Returns when a wait for the earlier records, which began at `start_ns`, must end. Without direct
+ * access, they cannot be stored while busd is absent, and a close would wait for its whole timeout.
+ * So an absence may last only as long as the commit itself would wait for a restart. While busd is
+ * connected, the result keeps moving, and the caller must check again at that time.
+ */
+static int64_t
+outputs_deadline_ns(const struct bus_consumer *consumer, int64_t start_ns, int64_t deadline_ns)
+{
+    /* Relaxed: the time publishes no other data. */
+    const struct bus *bus = consumer->bus;
+    int64_t lost_ms = atomic_load_explicit(&bus->disconnected_ms, memory_order_relaxed);
+    int64_t since_ns = lost_ms > 0 ? max_i64(lost_ms * NS_PER_MS, start_ns) : clock_mono_ns();
+    return min_i64(since_ns + conn_restart_wait_ns(bus->conn), deadline_ns);
+}
+
+/* Waits for the earlier records of the process. Fails with TIMED_OUT, or like conn_await(). */
+static int
+await_outputs(struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    struct outputs *outputs = consumer->commits.outputs;
+    uint64_t mark = outputs_mark(outputs, NULL);
+    int64_t start_ns = clock_mono_ns();
+
+    int64_t until_ns = outputs_deadline_ns(consumer, start_ns, deadline_ns);
+    while (outputs_await_mark(outputs, mark, until_ns) < 0) {
+        if (clock_mono_ns() >= deadline_ns)
+            return outputs_timeout_error();
+
+        until_ns = outputs_deadline_ns(consumer, start_ns, deadline_ns);
+        int rc = clock_mono_ns() >= until_ns ? conn_await(consumer->bus->conn, 0) : 0;
+        if (rc < 0)
+            return rc;
+    }
+    return 0;
+}
+
 /* Forgets the losses so far if the consumer has no uncommitted record that they could concern. */
 static void
 skip_unrelated_losses(struct bus_consumer *consumer)
@@ -422,16 +459,18 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
 
     const char *group = consumer->settings.group_id;
     skip_unrelated_losses(consumer);
-    int rc =
-        waits_for_outputs(consumer) ? outputs_await(consumer->commits.outputs, deadline_ns) : 0;
+    struct saved_error failure = {0};
+    if (waits_for_outputs(consumer))
+        saved_error_set(&failure, await_outputs(consumer, deadline_ns));
 
     /* An asynchronous commit that is unsent, or has missed the coordinator, would later overwrite
      * the newer offsets of this one. So let the queue finish first. */
     if (router_is_cluster(consumer->bus) || consumer->commits.retry_ns != 0)
-        await_queue(consumer, deadline_ns);
+        await_queue(consumer, failure.rc < 0 ? 0 : deadline_ns);
 
-    rc = rc < 0 ? err_prefix(outputs_timeout_error(), "group %s", group)
-                : check_losses(consumer, consumer->commits.losses);
+    int rc = err_prefix(saved_error_take(&failure), "group %s", group);
+    if (rc == 0)
+        rc = check_losses(consumer, consumer->commits.losses);
     if (rc < 0) {
         counter_add(&consumer->counters.failed_commits, 1);
         return conn_explain_timeout(consumer->bus->conn, rc);
@@ -754,15 +793,19 @@ await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
     if (consumer->commits.retry_ns != 0)
         outputs_expedite(consumer->commits.outputs);
 
-    for (;;) {
+    for (int64_t start_ns = clock_mono_ns();;) {
         wait_begin(&set);
         if (!advance_queue(consumer))
             return;
-        if (clock_mono_ns() >= deadline_ns)
+
+        int64_t until_ns = deadline_ns;
+        if (consumer->commits.mark != 0)
+            until_ns = outputs_deadline_ns(consumer, start_ns, deadline_ns);
+        if (clock_mono_ns() >= until_ns)
             break;
 
         int64_t retry_ns = consumer->commits.retry_ns;
-        wait_sleep(&set, retry_ns != 0 && retry_ns < deadline_ns ? retry_ns : deadline_ns);
+        wait_sleep(&set, retry_ns != 0 && retry_ns < until_ns ? retry_ns : until_ns);
     }
 
     /* The deadline has passed. Fail the commits that have no response, and send none again. */

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import os
 
-from faulty import TIMEOUT, FaultyTopicsTest, harness, in_thread, shmbus
+from faulty import FAIL, HANG, TIMEOUT, FaultyTopicsTest, harness, in_thread, shmbus
 
 MANUAL = {"enable.auto.commit": False}
 SHORT = 0.3  # seconds, for a call that must not succeed
@@ -68,6 +68,25 @@ class CommitTest(FaultyTopicsTest):
         self.end_fault()
         member.commit(second)
         self.assertEqual(self.committed(), 2)
+
+    def test_an_absent_busd_ends_the_wait_as_it_ends_any_commit(self):
+        self.fill(b"input")
+        patient = {"request.timeout.ms": 900000, "reconnect.backoff.max.ms": 50}
+        producer, member = self.broker_producer(), self.member({**MANUAL, **patient})
+        results = self.create_topic()
+        producer.send(results, "first")
+        message = self.read(member, 1)[0]
+
+        self.bus.stop()
+        self.addCleanup(self.bus.start, env=self.bus.environment(f"{FAIL};{HANG}", when=self.rules))
+        producer.produce(results, "second")
+
+        with self.raises("DAEMON_UNAVAILABLE"):
+            in_thread(member.commit, message).result(TIMEOUT)
+
+        member.commit(message, asynchronous=True)
+        with self.raises("TIMED_OUT"):
+            in_thread(member.close).result(TIMEOUT)
 
     def test_what_does_not_count_delays_no_commit(self):
         """Those are a send() that is in progress, acks=1, and the producers of another bus."""
