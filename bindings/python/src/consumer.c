@@ -283,7 +283,10 @@ consumer_commit(struct consumer *self, PyObject *args)
         bus_commit_callback *callback = has_callback ? dispatch_commit : NULL;
         int rc = is_async ? bus_commit_async(self->handle, offsets, count, callback, self)
                           : commit_sync(self, offsets, count, timeout_ms);
-        if (rc == 0)
+
+        /* After OUTPUT_LOST, libbus repeats the records at its own pace. A loop that this error
+         * ends would otherwise repeat its message at once, for as long as the disk is full. */
+        if (rc == 0 || rc == -BUS_ERR_OUTPUT_LOST)
             unhandled_commit(&self->unhandled, offsets, count);
         turn_leave(self, outer);
         result = none_or_error(rc);
