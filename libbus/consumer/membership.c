@@ -387,10 +387,17 @@ membership_poll_end(struct membership *membership)
 }
 
 bool
+membership_is_polling(const struct membership *membership)
+{
+    /* Relaxed: only this thread stores the time. */
+    return membership &&
+           atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) == INT64_MAX;
+}
+
+bool
 membership_poll_suspend(struct membership *membership)
 {
-    if (!membership ||
-        atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) != INT64_MAX)
+    if (!membership_is_polling(membership))
         return false;
     membership_poll_end(membership);
     return true;

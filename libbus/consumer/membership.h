@@ -109,6 +109,9 @@ void membership_poll_begin(struct membership *membership);
 /** Marks the end of bus_poll(), which restarts the max.poll.interval.ms timer. Thread: owner. */
 void membership_poll_end(struct membership *membership);
 
+/** Returns true in a poll, except in its callbacks. `membership` may be NULL. Thread: owner. */
+bool membership_is_polling(const struct membership *membership);
+
 /**
  * Restarts the max.poll.interval.ms timer before a callback, whose time counts as the
  * application's. Returns true if a poll was in progress; then call membership_poll_begin() after

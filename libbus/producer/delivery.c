@@ -79,6 +79,13 @@ delivery_is_in_callback(const struct bus_producer *producer)
 }
 
 bool
+delivery_is_running(const struct bus_producer *producer)
+{
+    /* Relaxed: pairs with claim(), and only chooses the text of an error. */
+    return atomic_load_explicit(&producer->delivery.thread, memory_order_relaxed) != 0;
+}
+
+bool
 delivery_claim(struct delivery_queue *queue)
 {
     return claim(queue, 0);

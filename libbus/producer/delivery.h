@@ -39,6 +39,9 @@ void delivery_finish(
 /** Returns true inside the delivery callback, where waiting for the sender would deadlock. */
 bool delivery_is_in_callback(const struct bus_producer *producer);
 
+/** Returns true if any thread is running the delivery callback at present. */
+bool delivery_is_running(const struct bus_producer *producer);
+
 /** Runs the callbacks of completed batches, unless another thread is doing so. No lock held. */
 void producer_deliver(struct bus_producer *producer);
 
