@@ -8,7 +8,8 @@
  *
  * Any other worker holds an acceptance until the earlier records of its process are safe; see
  * client/outputs.h. If records have failed while the job ran, they may have been its result. The
- * acceptance then becomes a release, so that the job runs again.
+ * acceptance then becomes a release, so that the job runs again. BUS_ACCEPT_EARLY is exempt,
+ * because its job has no results yet, and must run at most once.
  *
  * Thread: any, with the worker's lock held. No function blocks.
  */

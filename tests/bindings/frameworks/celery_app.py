@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The application of celery_workers.py: its tasks, and what the test calls in a sender."""
 
+import contextlib
 import os
 from unittest import mock
 
 import journal
+import shmbus
 from celery import Celery, chord
 from celery.exceptions import Reject
 from kombu import Exchange, Queue
@@ -35,6 +37,16 @@ def echo(name, padding=""):
 
 @app.task(acks_late=True)
 def hold(name):
+    journal.hold(name)
+
+
+@app.task
+def lose_record(name):
+    """Loses a record for a reason that may pass, like a full disk, and then waits."""
+    producer = shmbus.Producer({"direct": "never", "linger.ms": 900000})
+    producer.produce("lost", name)
+    with contextlib.suppress(shmbus.Error):
+        producer.close(0)
     journal.hold(name)
 
 

@@ -94,6 +94,24 @@ def test_pools(shop, send, pool):
     assert all(shop.journal().count(name) == 1 for name in names)
 
 
+def test_failed_record(shop, send):
+    """A task that is acknowledged before its start runs once, although a record has failed."""
+    shop.bus.busctl("topic", "create", "lost")
+    send("lose_record.apply_async(['loser'], queue='once')")
+    names = send_many(send, "echo", "once", 2)
+
+    # The worker has prefetched the other tasks when the first one loses its record.
+    worker = shop.worker("once", "-P", "threads", name="once")
+    shop.wait_for("loser started")
+    shop.release("loser")
+    shop.wait_for(*names)
+
+    assert worker.stop() == 0, worker.tail()
+    assert "will be retried" not in worker.err()
+    assert shop.jobs("shop.once", "waiting") == shop.jobs("shop.once", "delayed") == []
+    assert all(shop.journal().count(name) == 1 for name in names)
+
+
 def test_wake(send):
     """An acknowledgement from the thread of a pool wakes the event loop."""
     assert send("wakes_event_loop()")
