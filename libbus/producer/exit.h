@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The flush of the producers that are still open when the process calls exit(), or returns from
- * main(). Without it, a program without direct access would lose its last records in silence.
+ * Sends the records of the producers that are still open when the process calls exit(), or returns
+ * from main(). A program without direct access would otherwise lose its last records in silence.
  */
 #ifndef PRODUCER_EXIT_H
 #define PRODUCER_EXIT_H
@@ -18,7 +18,7 @@ struct producer_exit {
     int64_t deadline_ns; /* of that wait */
 };
 
-/** Makes the exit flush the producer. Thread: any. Blocks: while the process is exiting. */
+/** Makes the exit wait for the producer. Thread: any. Blocks: while the process is exiting. */
 void exit_list_add(struct bus_producer *producer);
 
 /** Undoes exit_list_add(), if that was called. No lock held. Blocks: like exit_list_add(). */

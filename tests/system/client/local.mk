@@ -31,6 +31,7 @@ check_PROGRAMS += tests/system/client/outputs/outputs
 tests_system_client_outputs_outputs_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_system_client_outputs_outputs_LDADD = libbus.la
 tests_system_client_outputs_outputs_SOURCES = tests/system/client/outputs/outputs.c
+EXTRA_DIST += tests/system/client/outputs/plugin_host.c
 
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
