@@ -558,14 +558,6 @@ consumer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     return &self->ob_base;
 }
 
-/* The program may be ending with an exception, so even its last poll counts as unhandled. */
-static void
-rewind_unclosed(struct consumer *self)
-{
-    unhandled_abandon(&self->unhandled, NO_LOOP);
-    unhandled_rewind(self, REWIND_LOOPS);
-}
-
 /* Returns the group for which an open consumer commits automatically, or NULL. */
 static const char *
 autocommit_group(const struct consumer *self)
@@ -574,6 +566,26 @@ autocommit_group(const struct consumer *self)
     const char *group = bus_config_get(config, "group.id");
     bool is_enabled = strcmp(bus_config_get(config, "enable.auto.commit"), "true") == 0;
     return is_enabled && !self->is_worker && group && *group ? group : NULL;
+}
+
+static void
+print_warning(void *Py_UNUSED(context), enum bus_log_level level, const char *message)
+{
+    if (level <= BUS_LOG_WARNING)
+        fprintf(stderr, "shmbus: %s\n", message);
+}
+
+/* The program may be ending with an exception, so even its last poll counts as unhandled. */
+static void
+rewind_unclosed(struct consumer *self)
+{
+    unhandled_abandon(&self->unhandled, NO_LOOP);
+    unhandled_rewind(self, REWIND_LOOPS);
+
+    /* The close may warn that the group gets those records again, but the program makes no further
+     * call that would pass the warning to its logger. */
+    if (autocommit_group(self))
+        bus_on_log(((struct connection *)self->connection)->bus, print_warning, NULL);
 }
 
 static void

@@ -3,6 +3,7 @@
 
 import asyncio
 import signal
+import textwrap
 
 from support import TIMEOUT, BusTest, shmbus
 
@@ -165,6 +166,27 @@ class UnfinishedTest(BusTest):
         signal.raise_signal(signal.SIGUSR1)
         self.assertTrue(consumer.closed)
         self.assertEqual(self.next_value(), b"a")
+
+    def test_a_script_that_repeats_its_only_poll_warns(self):
+        prologue = """
+            import atexit, sys, threading
+            consumer = shmbus.Consumer({"group.id": topic})
+            consumer.subscribe([topic])
+            assert consumer.poll().offset() == 0
+        """
+        endings = (
+            "pass",
+            "atexit.register(consumer.close)",
+            "with consumer: sys.exit(0)",
+            "wait = lambda _: threading.Event().wait()\n"
+            "threading.Thread(target=wait, args=[consumer], daemon=True).start()",
+        )
+        for ending in endings:
+            errors = self.run_program(*self.script(textwrap.dedent(prologue) + ending)).stderr
+            self.assertEqual(errors.count("gets the records from offset 0 again"), 1, ending)
+
+        closes = textwrap.dedent(prologue) + "consumer.close()"
+        self.assertEqual(self.run_program(*self.script(closes)).stderr, "")
 
     def test_a_close_at_the_exit(self):
         code = """
