@@ -89,6 +89,7 @@ CLEANFILES += $(NO_DIRECT_TESTS) $(SLOW_NO_DIRECT_TESTS)
 # `make check-suites` runs the tests that are neither quick nor slow, so it includes a new test.
 # Before a test becomes a slow one, try to move its rounds to SHMBUS_ROUNDS.
 SLOW_TESTS = \
+	tests/bindings/newest_python.py \
 	tests/system/forward/slow_link.py \
 	tests/interop/kafka_clients.py \
 	tests/system/cli/slow_reader.py \
