@@ -21,7 +21,7 @@ INPUTS = [str(number) for number in range(20)]
 REWIND_INTERVAL_S = 5
 
 PROLOGUE = """
-import asyncio, logging, shmbus, sys, threading, time
+import asyncio, logging, shmbus, sys, threading
 name = sys.argv[1]
 producer = shmbus.Producer({"direct": "never"})
 
@@ -54,12 +54,12 @@ while True:
 """,
     "flushing_thread": """
 def flush_for_ever():
-    while True:
+    never = threading.Event()
+    while not never.wait(0.01):
         try:
             producer.flush()
         except shmbus.Error:
             logging.exception("the web request has failed")
-        time.sleep(0.01)
 
 threading.Thread(target=flush_for_ever, daemon=True).start()
 for message in open_consumer(True):
