@@ -129,9 +129,8 @@ def make_mistakes(bus):
     yield as_owner("consume", "-G", "slow", "-c", "1", "orders")
 
     bus.busctl("topic", "create", "closed", "-c", "access.read=self")
-    bus.busctl("group", "reset", "--execute", "mixed", "closed", "--to", "end")
-    bus.busctl("group", "reset", "--execute", "mixed", "orders", "--to", "end")
-    yield as_other_user("consume", "-G", "mixed", "-c", "1", "orders")
+    bus.busctl("group", "reset", "--execute", "private", "closed", "--to", "end")
+    yield as_other_user("consume", "-G", "private", "-c", "1", "orders")
 
     bus.busctl("topic", "create", "greetings")
     bus.busctl("produce", "greetings", stdin="hello\n")

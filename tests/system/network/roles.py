@@ -166,18 +166,28 @@ def test_monitor(host):
 
 
 def test_idle_group(host):
-    """A user that may not read one of its topics can neither join an empty group nor close it."""
+    """A user that may read none of its topics can neither join an empty group nor close it."""
     host.apply("[topic orders]\nwriters = user:web\nreaders = user:billing")
-    for topic in "orders", "open":
-        host.must("billing", f"group reset --execute idle {topic} --to end")
+    host.must("billing", "group reset --execute idle orders --to end")
 
     for user in "eve", "web", "operator":
         assert host.join(user, "idle") == GROUP_DENIED, user
-    host.deny("eve", "consume -G idle -e open")
+    host.deny("eve", "consume -G idle -e open", "group delete-offsets")
     assert host.run("eve", "group reset --execute idle eves --to end").returncode == 1
 
     host.must("web", "produce orders")
     assert host.must("billing", "consume -G idle -e orders") == "secret\n"
+
+
+def test_closed_topic(host):
+    """After one of its topics is closed to it, a group goes on reading the other."""
+    host.apply("[topic current]\n[topic former]")
+    host.must("billing", "group reset --execute moved current former --to end")
+    host.apply("[topic former]\nreaders = user:analytics")
+
+    host.must("web", "produce current")
+    assert host.must("billing", "consume -G moved -e current") == "secret\n"
+    host.deny("billing", "consume -G moved -e former")
 
 
 def test_lock(host):
