@@ -287,6 +287,25 @@ def test_cluster():
 # ---- private replies ---------------------------------------------------------------------------
 
 
+def test_private_topics_follow_service():
+    """The private topics are on the host of an unreplicated service, and get replicas with it."""
+    with cluster.Cluster(3) as brokers:
+        first, _, third = brokers
+        service = Service(first)
+        shared = f"{service.name}.replies"
+        third.busctl("topic", "create", shared, service.name, "-p", 1, "-r", 1, "--memory", "4m")
+        service.define(BOTH)
+
+        def replicas(topic):
+            return first.partitions(topic)[0]["replicas"]
+
+        private = f"{shared}.{WEB}", f"{shared}.{KIOSK}"
+        assert [replicas(topic) for topic in (shared, *private)] == [[third.node]] * 3
+
+        first.busctl("topic", "alter", shared, "-r", 3)
+        brokers.until(lambda: all(len(replicas(topic)) == 3 for topic in private), "three replicas")
+
+
 def test_private_replies(service):
     """Each listed caller has a topic that no other can read, even one with direct access."""
     callers = f"{BOTH}, user:0, user:{NAMELESS}, group:{uid_of('games')}"
