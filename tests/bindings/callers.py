@@ -122,6 +122,11 @@ class Service:
         command = self.bus.program("busctl"), *arguments
         return self.bus.run(*command, stdin=stdin, **self.options(user))
 
+    def connect(self, user):
+        """Returns a raw client, which can send what libbus would not."""
+        with harness.as_user(uid_of(user)):
+            return kafka_wire.Client(self.bus.socket)
+
     def close_gate(self):
         """Returns a file for which a request can make its server wait, until it is closed."""
         gate = (self.bus.directory / f"{self.name}.gate").open("w")
@@ -132,8 +137,7 @@ class Service:
     @contextlib.contextmanager
     def hostile_lease(self, *suffixes):
         """KIOSK retains all records of these topics, with a new lease each time."""
-        with harness.as_user(uid_of(KIOSK)):
-            client = kafka_wire.Client(str(self.bus.socket))
+        client = self.connect(KIOSK)
         ids, has_ended = itertools.count(1), threading.Event()
 
         def retain():
@@ -208,38 +212,51 @@ def test_user_in_lines(service):
 def test_forged_user(service):
     """busd rejects each form of a header with another name, and says which header it is."""
     service.define("*")
-    forge = """
-def send(topic, value, config={}, **options):
-    with shmbus.Producer(config) as producer:
-        headers = [("bus_user", each) for each in value]
-        if options:
-            producer.schedule(topic, "x", headers=headers, **options)
-        else:
-            producer.send(topic, "x" * 1000, headers=headers)
-        producer.flush()
+    name, later = service.name, f"{service.name}-jobs.later"
+    service.bus.busctl("queue", "create", f"{name}-jobs")
+    service.run(KIOSK, "with shmbus.Producer() as p: p.schedule(NAME + '-jobs', 'x', delay=3600)")
 
-send(NAME, ["nobody"])
-send(NAME + "-jobs", ["nobody"], delay=3600)
-for arguments, options in (
-    *(((NAME, value), {}) for value in (["root"], ["nobod"], ["nobody2"], [""], [None])),
-    ((NAME, ["root", "nobody"]), {}),
-    ((NAME, ["nobody", "root"]), {}),
-    ((NAME, ["root"], {"compression.type": "zstd"}), {}),
-    ((NAME + "-jobs", ["root"]), {"delay": 3600}),
-):
-    try:
-        send(*arguments, **options)
-        raise AssertionError(arguments)
-    except shmbus.Error as error:
-        assert error.name == "INVALID_RECORD" and "header bus_user" in str(error), error
-"""
-    service.bus.busctl("queue", "create", f"{service.name}-jobs")
-    service.run(KIOSK, forge)
-    assert service.bus.partitions(service.name)[0]["end_offset"] == 1
+    def send(client, topic, users, **options):
+        headers = [("bus_user", user) for user in users]
+        return client.produce_headers(topic, "x" * 1000, headers, **options)
+
+    with service.connect(KIOSK) as client:
+        assert send(client, name, [KIOSK]) is None
+        assert send(client, name, [KIOSK], is_compressed=True) is None
+
+        wrong = "root", "nobod", "nobody2", "", None
+        for users in *([user] for user in wrong), ["root", KIOSK], [KIOSK, "root"]:
+            assert "header bus_user" in send(client, name, users), users
+        assert "header bus_user" in send(client, name, ["root"], is_compressed=True)
+        assert "header bus_user" in send(client, later, ["root"])
+    assert service.bus.partitions(name)[0]["end_offset"] == 2
 
     # A server of 0.3.0 may copy the header of a request to its reply.
-    echo = "produce", "-H", f"bus_user={WEB}", f"{service.name}.replies"
-    assert service.busctl(SERVER, *echo, stdin="reply\n").returncode == 0
+    with service.connect(SERVER) as client:
+        assert send(client, f"{name}.replies", [WEB]) is None
+
+
+@pytest.mark.parametrize("user", [SERVER, "root"])
+def test_passing_headers_on(service, user):
+    """The producer of {user} drops a copied name, and keeps the other headers."""
+    pass_on = """
+name = ("bus_user", "www-data")
+with shmbus.Producer() as producer:
+    for others in 0, 1, 20:
+        headers = [name, *((f"h{i}", "v") for i in range(others)), name]
+        for _ in range(3):  # only a further record can take the short path
+            producer.send(NAME, "sent", headers=headers)
+        with producer.loan(NAME, 1, headers=headers):
+            pass
+    producer.schedule(NAME, "scheduled", headers=[name, ("h0", "v")], delay=0.001)
+"""
+    service.bus.busctl("queue", "create", service.name)
+    service.run(user, pass_on)
+
+    records = service.bus.json("consume", "-c", 13, service.name)
+    keys = [[header["key"] for header in record.get("headers") or []] for record in records]
+    assert keys[:12] == [[f"h{i}" for i in range(n)] for n in (0, 1, 20) for _ in range(4)]
+    assert "h0" in keys[12] and "bus_user" not in keys[12]
 
 
 @pytest.mark.needs("kcat")
@@ -257,7 +274,8 @@ def test_copies(service):
     bus, name = service.bus, service.name
     bus.busctl("queue", "create", name)
     bus.busctl("topic", "create", f"{name}-json")
-    service.busctl(WEB, "produce", "-H", f"bus_user={WEB}", "-H", "a=b", name, stdin="job\n")
+    with service.connect(WEB) as client:
+        assert client.produce_headers(name, "job", [("bus_user", WEB), ("a", "b")]) is None
     line = bus.busctl("consume", "-e", "-J", name).stdout
     assert "bus_user" in line
 

@@ -9,6 +9,7 @@ import subprocess
 
 import harness
 import how_to
+import kafka_wire
 import pytest
 import toolchain
 
@@ -219,7 +220,6 @@ def test_hostile_caller(host):
     assert host.expect_quiet("kiosk", host.tool, "request", "door", "status") == "the door works\n"
     for line, message in (
         ("request door open", "only the panel may"),
-        ("produce -H bus_user=panel door", "header bus_user"),
         ("consume -e door", "not authorized"),
         ("consume -e door.replies.panel", "not authorized"),
         ("request -X reply.topic=door.replies.panel door status", "not authorized"),
@@ -230,6 +230,11 @@ def test_hostile_caller(host):
     ):
         harness.expect_failure(host.busctl("kiosk", line), 1, message)
     assert "without a transaction" in host.run("kiosk", PYTHON, "-c", HOSTILE_TRANSACTION).stderr
+
+    with harness.as_user(UIDS["kiosk"], GROUPS["shmbus"]):
+        client = kafka_wire.Client(host.bus.socket)
+    with client:
+        assert "header bus_user" in client.produce_headers("door", "open", [("bus_user", "panel")])
 
     assert host.expect_quiet("panel", host.tool, "request", "door", "open") == "the door is open\n"
     for topic in "door.replies", "door.replies.kiosk":

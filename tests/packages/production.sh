@@ -56,6 +56,18 @@ as_kiosk() {
     runuser -u kiosk -G shmbus -- timeout 60 shmbusctl "$@"
 }
 
+# pose_as_panel: the kiosk sends a request with the panel's name, and prints the error. That takes
+# a raw client, because libbus would drop the header.
+pose_as_panel() {
+    top_srcdir=. top_builddir=. PYTHONPATH=tests/lib:tests/system/lib python3 -B - <<'END'
+import grp, pwd, harness, kafka_wire
+
+with harness.as_user(pwd.getpwnam("kiosk").pw_uid, grp.getgrnam("shmbus").gr_gid):
+    client = kafka_wire.Client("/run/shmbus/bus.sock")
+print(client.produce_headers("door", "open", [("bus_user", "panel")]))
+END
+}
+
 # expect_denied ARGUMENT…: shmbusctl fails for the stranger, and points to the definitions.
 expect_denied() {
     local output
@@ -129,7 +141,7 @@ first_boot() {
     echo "== a listed caller can neither pose as the panel, nor read its replies"
     [ "$(as_kiosk request door status)" = 'the door works' ]
     [[ $(as_kiosk consume -e door.replies.panel 2>&1) == *'not authorized'* ]]
-    [[ $(as_kiosk produce -H bus_user=panel door 2>&1 <<<open) == *'header bus_user'* ]]
+    [[ $(pose_as_panel) == *'header bus_user'* ]]
     [[ $(as_kiosk consume -e door.replies) != *'the door is'* ]]
 
     echo "== a reload grants a right, and revokes it"

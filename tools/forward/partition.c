@@ -429,8 +429,8 @@ copy_record(const struct topic *t, const char *source_id, const struct bus_recor
      * last one's topic is checked, so our new header would make them valid again. */
     bool keeps_origins = was_forwarded_to(headers, count, t->name);
     for (size_t i = 0; i < count; i++) {
-        /* The source's users are not those of the target. busd would reject such a name, or
-         * vouch for it if this link appends directly. */
+        /* The source's users are not those of the target, which would reject such a name. The
+         * batches for a remote target do not pass through the producer, which drops it too. */
         if (user_header_matches(headers[i].key, headers[i].key_size))
             continue;
         if (keeps_origins || !is_origin(&headers[i]))

@@ -2,12 +2,15 @@
 """The rules of docs/design/forwarding.md. Each case runs in both directions."""
 
 import json
+import os
+import pwd
 import re
 import shutil
 import time
 
 import forwarding
 import harness
+import kafka_wire
 import pytest
 import web
 from forwarding import GROUP, ONCE, REFRESH, create, expect, noise, records, send, values
@@ -193,7 +196,11 @@ def test_user_header(direction):
     with forwarding.link() as link:
         source, target = link.ends(direction)
         create(source, "t")
-        source.busctl("produce", "-H", "bus_user=root", "-H", "a=b", "t", stdin="job\n")
+        headers = [("bus_user", pwd.getpwuid(os.geteuid()).pw_name), ("a", "b")]
+        with kafka_wire.Client(source.socket) as client:  # libbus would drop the first header
+            assert client.produce_headers("t", "job", headers) is None
+        assert [each["key"] for each in records(source, "t")[0]["headers"]] == ["bus_user", "a"]
+
         link.forward(direction, "t")
         expect(target, "t", ["job"])
         assert [each["key"] for each in records(target, "t")[0]["headers"]] == ["a", "bus_origin"]

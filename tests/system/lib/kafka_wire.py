@@ -4,8 +4,10 @@
 The client in tests/interop covers every version. This one is for testing connection handling."""
 
 import contextlib
+import gzip
 import socket
 import struct
+import time
 
 import harness
 
@@ -61,8 +63,27 @@ def batch(values, producer=(-1, -1, -1)):
         record = b"\0\0" + varint(i) + varint(-1) + varint(len(value)) + value + varint(0)
         records += varint(len(record)) + record
 
-    n = len(values)
-    tail = struct.pack(">hiqqqhii", 0, n - 1, 1000, 1000, *producer, n) + records
+    return _seal(records, len(values), producer=producer)
+
+
+def batch_with_headers(value, headers, is_compressed=False):
+    """Returns a batch of one record with the current time. `headers` has pairs of a name and a
+    value, which is a string or None."""
+
+    def field(raw):
+        return varint(-1) if raw is None else varint(len(raw.encode())) + raw.encode()
+
+    record = b"\0\0\0" + field(None) + field(value) + varint(len(headers))
+    record += b"".join(field(name) + field(content) for name, content in headers)
+    records = varint(len(record)) + record
+
+    codec, records = (1, gzip.compress(records)) if is_compressed else (0, records)
+    return _seal(records, 1, codec=codec, timestamp=int(time.time() * 1000))
+
+
+def _seal(records, count, producer=(-1, -1, -1), codec=0, timestamp=1000):
+    tail = struct.pack(">hiqqqhii", codec, count - 1, timestamp, timestamp, *producer, count)
+    tail += records
     return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, crc32c(tail)) + tail
 
 
@@ -232,6 +253,19 @@ class Client:
         partition, error, offset = (response.number(fmt) for fmt in "ihq")
         assert (partition, error) == (0, 0), error
         return offset
+
+    def produce_headers(self, topic, value, headers, is_compressed=False):
+        """Sends a record with any headers, even those that libbus would drop. Returns None, or the
+        message with which busd has rejected it."""
+        records = batch_with_headers(value, headers, is_compressed)
+        response = self.request(PRODUCE, 8, produce(topic, records))
+        assert response.number("i") == 1 and response.text() == topic and response.number("i") == 1
+
+        _partition, error, *_offsets_and_time = (response.number(fmt) for fmt in "ihqqq")
+        for _ in range(response.number("i")):  # the errors of single records
+            response.number("i")
+            response.text()
+        return f"error {error}: {response.text()}" if error else None
 
     def fetch(self, topic, offset):
         """Sends a Fetch that does not wait and returns the unparsed response."""
