@@ -22,10 +22,12 @@ is_stalled(const struct share_leader *l)
                (share_read_offsets(l->table->deps, &l->key, &log) == 0 &&
                    l->state.next < log.high_watermark);
 
-    /* Without an abandoned record, the application may just have paused. */
-    for (size_t i = 0; i < l->state.range_count; i++)
-        if (l->state.ranges[i].state == SHARE_AVAILABLE && l->state.ranges[i].deaths > 0)
+    /* Unless a record was left without an answer, the application may just have paused. */
+    for (size_t i = 0; i < l->state.range_count; i++) {
+        const struct share_range *range = &l->state.ranges[i];
+        if (range->state == SHARE_AVAILABLE && (range->deaths > 0 || range->has_timed_out))
             return true;
+    }
     return false;
 }
 

@@ -47,8 +47,9 @@ struct share_range {
     /* The number of stored layers that it takes to describe these records and the finished offsets
      * directly before them, or 0 if either have changed; see layers.h. */
     uint8_t layer;
-    bool is_restored; /* the delay began before the load */
-    uint8_t deaths;   /* deliveries that have ended without an acknowledgement; saturates */
+    bool is_restored : 1;   /* the delay began before the load */
+    bool has_timed_out : 1; /* a last delivery has ended by the expiry of its lock; not stored */
+    uint8_t deaths;         /* deliveries whose holder has died; saturates */
 };
 
 /** The settings of the group. They may change between two calls. */

@@ -63,9 +63,9 @@ log_running_alone(const struct worker_context *context, struct worker_partition 
     partition->logged_alone_end = range->end;
 
     client_log(context->readers->bus, BUS_LOG_WARNING,
-        "%s-%d: the job at offset %lld runs alone, because earlier workers have died or hung with "
-        "it: this worker starts no other job of the queue meanwhile: check whether the job crashes "
-        "its workers, or whether they need more time to stop",
+        "%s-%d: the job at offset %lld runs alone, because earlier workers have died with it: "
+        "this worker starts no other job of the queue meanwhile: check whether the job crashes its "
+        "workers, or whether they need more time to stop",
         partition->topic, partition->index, (long long)range->first);
 }
 

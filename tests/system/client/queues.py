@@ -608,6 +608,18 @@ def test_few_deaths(bus):
         assert "runs alone" not in worker.process.err()
 
 
+def test_expired_lock_is_no_death(bus):
+    """A job that has hung until its lock expired runs beside others, even in its last attempt."""
+    with Queue(bus, "share.delivery.count.limit=2", "share.record.lock.duration.ms=1000") as queue:
+        queue.send("a")
+        queue.worker("max.job.duration.ms=0").take()
+        worker = queue.worker()
+        assert summary(worker.take()) == [("a", 2)]
+        assert "runs alone" not in worker.process.err()
+        queue.send("b")
+        assert summary(worker.take()) == [("b", 1)]
+
+
 @pytest.mark.parametrize("limit, deaths", [(20, 5), (5, 2), (2, 1)])
 def test_runs_alone(bus, limit, deaths):
     """With a limit of {limit}, a job runs alone after {deaths} deaths, and that is logged once."""
