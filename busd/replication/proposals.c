@@ -80,13 +80,14 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
         if (replica->loss != LOSS_PROPOSED)
             continue;
         replica->loss = rc == 0 ? LOSS_APPLIED : LOSS_FOUND;
+
+        /* A doubt is no reason for a warning, since it also follows an orderly restart. */
+        bool is_in_doubt = replica->loss_kind == REPLICA_MAY_HAVE_LOST;
         if (rc == 0)
-            trace(TRACE_WARNING,
+            trace(is_in_doubt ? TRACE_INFO : TRACE_WARNING,
                 "topic %s partition %d: reported that the replica %s; the leader is broker %d",
                 replica->topic->name, replica->index,
-                replica->loss_kind == REPLICA_MAY_HAVE_LOST
-                    ? "may have lost records"
-                    : "has lost records or cannot store any more",
+                is_in_doubt ? "may have lost records" : "has lost records or cannot store any more",
                 replica_partition(replica)->leader);
         task_wake(&replica->task);
     }
