@@ -6,7 +6,10 @@
 #include "base/err.h"
 #include "client/bus.h"
 
+#include <pwd.h>
+#include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 int
 hint_at_roles(int rc)
@@ -24,4 +27,28 @@ hint_at_definitions(const struct bus *bus, int rc)
         return rc;
     return err_hint(rc, "for the system service, define it in /etc/shmbus/definitions.d; see "
                         "shmbus-definitions(5)");
+}
+
+int
+hint_at_topic_section(int rc, const char *topic, const char *size)
+{
+    if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
+        return rc;
+
+    /* A role may have a number in place of a name. */
+    char number[16], entry_text[1024];
+    struct passwd entry, *found;
+    snprintf(number, sizeof number, "%u", (unsigned)geteuid());
+    getpwuid_r(geteuid(), &entry, entry_text, sizeof entry_text, &found);
+    const char *user = found ? found->pw_name : number;
+
+    char size_line[64] = "";
+    if (size)
+        snprintf(size_line, sizeof size_line, "memory.bytes = %.40s\n", size);
+
+    return err_hint(rc,
+        "for the system service, define the topic and its users in "
+        "/etc/shmbus/definitions.d/NAME.conf, and run systemctl reload shmbus:\n"
+        "[topic %s]\n%swriters = user:%s\nreaders = user:%s",
+        topic, size_line, user, user);
 }

@@ -16,4 +16,10 @@ int hint_at_roles(int rc);
  */
 int hint_at_definitions(const struct bus *bus, int rc);
 
+/**
+ * If `rc` is a denial for a topic, appends a section that defines the topic for this user. `size`
+ * is that of a memory topic, or NULL for one on disk. Returns `rc`.
+ */
+int hint_at_topic_section(int rc, const char *topic, const char *size);
+
 #endif

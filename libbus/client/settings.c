@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "record/codec.h"
+#include "text/memory_topic.h"
 #include "text/units.h"
 
 #include <inttypes.h>
@@ -154,6 +155,14 @@ parse(const struct setting_def *def, const char *value, struct settings *setting
     }
 }
 
+static bool
+is_valid_storage(const char *storage)
+{
+    struct memory_topic memory;
+    return strcmp(storage, SETTING_STORAGE_MEMORY) == 0 ||
+           strcmp(storage, SETTING_STORAGE_DISK) == 0 || memory_topic_init(&memory, storage) == 0;
+}
+
 /* Performs the checks that a setting's definition cannot express. */
 static int
 validate_settings(const struct settings *settings)
@@ -163,6 +172,13 @@ validate_settings(const struct settings *settings)
             "compression.type: this build of libbus does not support %s; none and zstd are always "
             "available",
             codec_name(settings->compression_type));
+
+    /* The publishers of the bindings call this setting `storage`. */
+    if (*settings->create_topics && !is_valid_storage(settings->create_topics))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "invalid storage \"%.40s\" (create.topics): expected memory, disk, or a size of memory "
+            "such as 64m, of at least %dk",
+            settings->create_topics, MEMORY_TOPIC_BYTES_MIN >> 10);
     return 0;
 }
 
