@@ -118,6 +118,26 @@ queue_warn_of_missing_dead_letter_topic(struct bus *bus, const char *queue)
         queue, err_text());
 }
 
+int
+queue_warn_of_memory_topic(struct bus *bus, const char *queue, const char *topic)
+{
+    struct bus_settings *settings;
+    int rc = bus_settings_fetch(bus, topic, &settings);
+    if (rc < 0)
+        return rc;
+
+    const char *storage = find_value(settings, "storage.type", BUS_SETTING_DEFAULT);
+    bool is_in_memory = storage && strcmp(storage, "memory") == 0;
+    bus_settings_free(&settings);
+
+    if (is_in_memory)
+        client_warn(bus,
+            "the jobs of queue %s do not survive a reboot, because topic %s is in memory: to keep "
+            "them, delete the topic, and run `" BUSCTL " queue create` before a publisher starts",
+            queue, topic);
+    return is_in_memory;
+}
+
 /** The arguments of bus_queue_ensure(). */
 struct queue {
     struct bus *bus;

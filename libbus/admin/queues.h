@@ -19,4 +19,10 @@ int queue_ensure_dead_letter_topic(
 /** Logs that the function above has failed, with this thread's error text. Thread: any. */
 void queue_warn_of_missing_dead_letter_topic(struct bus *bus, const char *queue);
 
+/**
+ * Logs a warning if the queue takes its jobs from a memory topic. Returns 1 if it has done so, 0 if
+ * the topic is on disk, or an error. Thread: any. Blocks: like bus_settings_fetch().
+ */
+int queue_warn_of_memory_topic(struct bus *bus, const char *queue, const char *topic);
+
 #endif

@@ -43,7 +43,8 @@ struct share_member {
     struct arena arena; /* holds the arrays */
     const char **topics;
     struct metadata_request_topic *queries;
-    bool *is_missing; /* that was logged */
+    bool *is_missing;         /* that was logged */
+    bool *is_storage_checked; /* see check_storage() */
     /* They make FindReaders count the worker even before it has joined and fetched. */
     struct position_entry *positions;
     int32_t topic_count;
@@ -233,6 +234,20 @@ restore_service_topics(struct share_member *member)
     return true;
 }
 
+/*
+ * Warns once if topic `i` of a queue is in memory, as it is if a publisher has created it. The
+ * requests of a service belong there.
+ */
+static void
+check_storage(struct share_member *member, int32_t i)
+{
+    if (member->purpose != SHARE_PURPOSE_QUEUE || member->is_storage_checked[i])
+        return;
+
+    int rc = queue_warn_of_memory_topic(member->bus, member->settings->group_id, member->topics[i]);
+    member->is_storage_checked[i] = !err_is_in(rc, ERRS_TRANSIENT);
+}
+
 /* Passes the metadata of topic `i` to the worker. Fails if it must be requested again. */
 static int
 pass_topic(struct share_member *member, int32_t i, const struct metadata_response_topic *found)
@@ -243,6 +258,10 @@ pass_topic(struct share_member *member, int32_t i, const struct metadata_respons
     if (is_missing && !member->is_missing[i])
         warn_of_missing_topic(member, topic);
     member->is_missing[i] = is_missing;
+
+    /* Before the worker takes jobs, so that even a program that takes only one sees the warning. */
+    if (rc == 0)
+        check_storage(member, i);
 
     if (rc == 0 || is_missing)
         return member->ops.on_topic(member->ops.context, topic, is_missing ? NULL : found);
@@ -383,7 +402,8 @@ copy_topics(struct share_member *member, const char *const *topics, size_t count
     if (!(member->topics = arena_array(arena, count, sizeof *member->topics)) ||
         !(member->queries = arena_array(arena, count, sizeof *member->queries)) ||
         !(member->positions = arena_array(arena, count, sizeof *member->positions)) ||
-        !(member->is_missing = arena_array(arena, count, sizeof *member->is_missing)))
+        !(member->is_missing = arena_array(arena, count, sizeof *member->is_missing)) ||
+        !(member->is_storage_checked = arena_array(arena, count, sizeof(bool))))
         return -BUS_ERR_NO_MEMORY;
 
     for (size_t i = 0; i < count; i++) {
