@@ -6,6 +6,7 @@ import itertools
 import pickle
 import re
 import threading
+from unittest import mock
 
 from support import TIMEOUT, BusTest, harness, in_thread, shmbus
 
@@ -209,6 +210,22 @@ class ProducerTest(BusTest):
                 call(self.topic)
         with self.raises("WRONG_STATE", "the producer is closed"):
             producer.flush()
+
+    def test_deleted_topics_are_released(self):
+        limits = {"TOPICS_BEFORE_RELEASE": 4, "RELEASE_STEP": 2}
+        with mock.patch.multiple(shmbus._producer, **limits):
+            producer = self.producer()
+            existing = [self.create_topic() for _ in range(5)]
+            for topic in existing:
+                producer.produce(topic, b"x")
+
+            for _ in range(10):
+                topic = self.create_topic()
+                producer.send(topic, b"x")
+                self.admin.delete_topic(topic)
+
+        self.assertLessEqual(set(existing), set(producer._native.topics()))
+        self.assertLessEqual(len(producer._native.topics()), len(existing) + 2)
 
     def test_threads_send_while_another_closes(self):
         producer, offsets = self.producer(), []
