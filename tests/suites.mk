@@ -47,6 +47,7 @@ NO_DIRECT_TESTS = \
 	bindings/python/tests/test_lock.no-direct \
 	bindings/python/tests/test_polls.no-direct \
 	bindings/python/tests/test_producer.no-direct \
+	bindings/python/tests/test_pubsub.no-direct \
 	bindings/python/tests/test_queue.no-direct \
 	bindings/python/tests/test_reqrep.no-direct \
 	bindings/python/tests/test_schedule.no-direct \

@@ -112,6 +112,7 @@ inline constexpr Timeout forever;                                      ///< No t
 inline constexpr std::int64_t offset_beginning = BUS_OFFSET_BEGINNING; ///< The oldest record.
 inline constexpr std::int64_t offset_end = BUS_OFFSET_END;             ///< Past the newest record.
 inline constexpr std::int64_t offset_last = BUS_OFFSET_LAST;           ///< The newest record.
+inline constexpr std::int64_t offset_stored = BUS_OFFSET_STORED;       ///< See Consumer::assign().
 inline constexpr std::int32_t all_partitions = BUS_PARTITION_ALL;      ///< See Consumer::assign().
 
 /** A type whose objects can be written to the log and read from it as they are in memory. */
