@@ -70,6 +70,7 @@ SLOW_NO_DIRECT_TESTS = \
 if WITH_DAEMON
 SLOW_NO_DIRECT_TESTS += \
 	tests/system/guides/how_to_guides.no-direct \
+	tests/system/guides/publish_subscribe.no-direct \
 	tests/system/guides/shop_tutorial.no-direct \
 	tests/system/guides/tutorials.no-direct \
 	tests/system/table/atomic.no-direct \

@@ -78,7 +78,8 @@ def test_readme(tools):
         source.write_text(text)
         programs.append(tools.compile(source, compiler=shutil.which("clang++") and ["clang++"]))
 
-    hello, consumer, worker, table = programs
+    pubsub, hello, consumer, worker, table = programs
+    assert tools.run(pubsub) == "hello\nbye\n"
     assert tools.run(table) == "arm: idle\n"
     assert tools.run(hello) == "hello\n"
     for program in consumer, worker:

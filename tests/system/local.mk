@@ -117,6 +117,7 @@ SYSTEM_TESTS = \
 	tests/system/checkers/queue_checker_test.py \
 	tests/system/guides/doc_examples.py \
 	tests/system/guides/how_to_guides.py \
+	tests/system/guides/publish_subscribe.py \
 	tests/system/guides/shop_tutorial.py \
 	tests/system/guides/tutorials.py \
 	tests/system/http/console.py \

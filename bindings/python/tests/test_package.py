@@ -140,6 +140,6 @@ class PackageTest(BusTest):
         need("numpy")
         blocks = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.S)
         output = self.run_program(sys.executable, "-c", "\n".join(blocks)).stdout
-        expected = "0 b'python' b'hello'\n7.0\nb'hello' 1\narm b'idle'\n"
+        expected = "b'hello'\n0 b'python' b'hello'\n7.0\nb'hello' 1\narm b'idle'\n"
         expected += "planning with token 0\ngreetings\nb'hello'\n"
         self.assertEqual(output, expected)

@@ -260,6 +260,15 @@ def test_safe_consumer():
     assert bus.busctl("consume", "-G", "printer", "-e", "users").stdout == ""
 
 
+def test_publish_subscribe():
+    """The publisher and the subscriber in docs/how-to/c.md."""
+    text = (harness.SOURCE / "docs/how-to/c.md").read_text()
+    compile_program(re.findall(r"```c\n(.*?)```", text, re.S)[2], "news")
+    extra = {"BUS_SOCKET": str(bus.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
+    done = bus.run(bus.directory / "news", env=bus.environment(extra=extra))
+    assert done.returncode == 0 and done.stdout == "hello\n" and not done.stderr, done
+
+
 def test_manual():
     """The C example in libbus(3)."""
     text = (harness.SOURCE / "man/libbus.3.in").read_text()

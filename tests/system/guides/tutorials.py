@@ -50,14 +50,17 @@ class TestWithPython:
         """The programs that explain the patterns."""
         _, programs = tutorial.parse((harness.SOURCE / "docs/concepts/patterns.md").read_text())
         commands = [[sys.executable, "-u", "-c", program] for program in programs]
-        *readers, server, caller, watcher = commands
+        subscriber, publisher, *readers, server, caller, watcher = commands
 
         with harness.Bus() as bus:
             bus.start()
-            bus.busctl("topic", "create", "orders")
-            bus.busctl("produce", "orders", stdin="tea\n")
             package = harness.BUILD / "uninstalled/python"
             env = bus.environment(extra={"BUS_SOCKET": bus.socket, "PYTHONPATH": package})
+
+            process = bus.spawn(subscriber, "subscriber", env=env)
+            process.wait_for_line("waits for a topic")
+            assert bus.run(*publisher, env=env).returncode == 0
+            process.wait_for_line("^b'tea'$")
 
             for command in readers:
                 bus.spawn(command, "reader", env=env).wait_for_line("^b'tea'$")
