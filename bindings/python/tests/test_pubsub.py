@@ -142,11 +142,13 @@ class SubscriberTest(PubSubTest):
         self.expect(every, "a", "b", "c")
         self.assertEqual(default.poll(TIMEOUT).value().tobytes(), b"c")
 
-    def test_a_later_topic_is_read_from_its_beginning(self):
+    def test_a_missing_topic_is_logged_once(self):
         with self.warns(f"waits for a topic: topic {self.missing}"):
-            named = self.subscriber(self.missing)
-            named.subscribe(self.topic)
-        matching = self.subscriber(f"^{self.missing}")
+            with self.subscriber(self.missing) as subscriber:
+                subscriber.subscribe(self.topic)
+
+    def test_a_later_topic_is_read_from_its_beginning(self):
+        named, matching = self.subscriber(self.missing), self.subscriber(f"^{self.missing}")
         self.assertNotIn(self.missing, self.admin.list_topics())
 
         self.publish(self.missing, "a", "b")
@@ -204,14 +206,22 @@ class SubscriberTest(PubSubTest):
         consumer.assign([self.at()])
         self.expect(consumer, "a")
 
+        # The position in a deleted topic must not be kept.
+        self.admin.delete_topic(self.topic)
+        self.publish(self.topic, "old")
+        consumer.assign([self.at()])
+        self.publish(self.topic, "new")
+        self.expect(consumer, "new")
+
     def test_a_change_keeps_the_message_of_a_cancelled_poll(self):
         subscriber = self.subscriber(self.topic)
-        self.publish(self.topic, "a", "b")
+        self.publish(self.topic, *"abc")
+        self.expect(subscriber, "a")
         consumer = subscriber._consumer
         harness.until(lambda: consumer._native.poll_ahead(consumer._on_event, 1), "a message")
 
         subscriber.subscribe(self.create_topic())
-        self.expect(subscriber, "a", "b")
+        self.expect(subscriber, "b", "c")
 
     def test_only_deleted_messages_are_lost_and_they_are_logged(self):
         behind = self.subscriber(self.topic)

@@ -131,3 +131,39 @@ def test_cluster():
         run(first, "publish.py")
         run(second, "publish.py")
         subscriber.until(lambda _: subscriber.lines() == ["b'hello'"] * 2, "both messages")
+
+
+CHANGING_SUBSCRIBER = """
+import shmbus, sys
+subscriber = shmbus.Subscriber("news", start="all", config={"direct": sys.argv[1]})
+for number, message in enumerate(subscriber):
+    print(message.value().decode())
+    (subscriber.unsubscribe if number % 2 else subscriber.subscribe)("^other")
+"""
+
+
+def test_changes_under_a_moving_leader():
+    """A subscriber that changes its topics after each message gets each once, from any broker."""
+    with cluster.Cluster(3) as brokers:
+        brokers.node(1).busctl("topic", "create", "news", "-r", "3")
+        leader = brokers.leader("news")
+        host = brokers.others(leader)[0]
+        subscribers = [
+            host.spawn(
+                [sys.executable, "-u", "-c", CHANGING_SUBSCRIBER, direct],
+                direct,
+                env=environment(host),
+            )
+            for direct in ("auto", "never")
+        ]
+
+        sent = [f"m{number}" for number in range(40)]
+        host.busctl("produce", "news", stdin="\n".join(sent[:20]) + "\n")
+        for subscriber in subscribers:
+            subscriber.wait_for_line("^m0$")
+        leader.stop()
+        host.busctl("produce", "news", stdin="\n".join(sent[20:]) + "\n")
+
+        for subscriber in subscribers:
+            subscriber.wait_for_line("^m39$")
+            assert subscriber.lines() == sent
