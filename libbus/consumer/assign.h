@@ -4,6 +4,7 @@
 #ifndef CONSUMER_ASSIGN_H
 #define CONSUMER_ASSIGN_H
 
+#include "client/bus.h"
 #include "client/local_broker.h"
 #include "client/stall.h"
 
@@ -23,7 +24,12 @@ struct whole_topics {
 void assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics);
 
 /** Returns true if a poll at `now_ns` would check for new partitions. Makes no system call. */
-bool assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns);
+static inline bool
+whole_topics_need_check(const struct whole_topics *topics, struct bus *bus, int64_t now_ns)
+{
+    return topics->first && now_ns >= topics->next_check_ns && conn_is_connected(bus->conn) &&
+           !local_broker_has_etag(bus, topics->etag);
+}
 
 /**
  * Assigns the new partitions of whole topics and patterns, and lowers `until_ns` to when it is next

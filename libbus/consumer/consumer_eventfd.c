@@ -100,7 +100,7 @@ watcher_main(void *arg)
             watcher->alarm_ns, atomic_load_explicit(&watcher->result_ns, memory_order_relaxed));
         bool can_take = watcher->awaits_pages && worker_begin_wait(consumer->worker, &set);
         if (can_take || now_ns >= alarm_ns || consumer_is_stopped(consumer) ||
-            assignment_needs_check(consumer, now_ns) ||
+            whole_topics_need_check(&consumer->whole_topics, consumer->bus, now_ns) ||
             consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(watcher);
             /* The event loop may be busy for a long time, so other servers must not rely on it. */
