@@ -40,6 +40,7 @@ check-quick:
 # pattern run a second time in that way: NAME.no-direct runs NAME.py with SHMBUS_DIRECT=no.
 NO_DIRECT_TESTS = \
 	bindings/python/tests/output/test_progress.no-direct \
+	bindings/python/tests/pubsub/test_pubsub.no-direct \
 	bindings/python/tests/test_asyncio.no-direct \
 	bindings/python/tests/test_close.no-direct \
 	bindings/python/tests/test_consumer.no-direct \
@@ -47,7 +48,6 @@ NO_DIRECT_TESTS = \
 	bindings/python/tests/test_lock.no-direct \
 	bindings/python/tests/test_polls.no-direct \
 	bindings/python/tests/test_producer.no-direct \
-	bindings/python/tests/test_pubsub.no-direct \
 	bindings/python/tests/test_queue.no-direct \
 	bindings/python/tests/test_reqrep.no-direct \
 	bindings/python/tests/test_schedule.no-direct \

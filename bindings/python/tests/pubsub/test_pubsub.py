@@ -3,10 +3,13 @@
 
 import asyncio
 import os
+import pathlib
 import re
 import select
+import sys
 
-from support import TIMEOUT, BusTest, harness, in_thread, shmbus
+sys.path.insert(0, str(pathlib.Path(__file__).parents[1]))
+from support import TIMEOUT, BusTest, harness, in_thread, shmbus  # noqa: E402
 
 USER = 70126
 
