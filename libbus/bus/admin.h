@@ -31,7 +31,7 @@ struct bus_setting {
 
 /**
  * A preset that the functions that create a topic accept as a setting, like busctl's --memory. With
- * a value such as "64m" (at least "4m"), each partition keeps only its newest records, in at most
+ * a value such as "64m" (at least "256k"), each partition keeps only its newest records, in at most
  * that much memory, and a record may have almost a quarter of that size. libbus replaces it with
  * `storage.type`, `cleanup.policy`, `retention.bytes`, `segment.bytes` and `max.message.bytes`,
  * except those that the call sets itself. bus_topic_alter() accepts it to resize a memory topic.

@@ -21,7 +21,7 @@ enum {
     MAX_MESSAGE_DEFAULT = 1048588, /* Kafka's default; used until busd reports a value */
     REQUEST_WAIT_MS = 500,         /* for a response, with the writer lock held */
     GROWTH_FACTOR = 8,             /* of batch.size */
-    GROWN_BYTES_MAX = 512 << 10,   /* below the minimum of segment.bytes */
+    GROWN_BYTES_MAX = 512 << 10,
 };
 
 int64_t
@@ -35,22 +35,30 @@ enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 /** What busd requires of a batch. A setting that busd did not report has no limit here. */
 struct broker_limits {
     uint32_t max_batch;    /* the topic's max.message.bytes, or 0 */
+    uint32_t max_segment;  /* its segment.bytes, or 0 */
     uint32_t max_request;  /* socket.request.max.bytes, or 0 */
     bool needs_key;        /* cleanup.policy includes "compact" */
     int64_t before_max_ms; /* message.timestamp.before.max.ms, or INT64_MAX */
     int64_t after_max_ms;  /* message.timestamp.after.max.ms, or INT64_MAX */
 };
 
+/* A batch cannot span segments, which may be smaller than max.message.bytes. 0 means unknown. */
+static size_t
+limit_to_segment(size_t bytes, uint32_t max_segment)
+{
+    return max_segment > BATCH_HEADER_BYTES * 2 ? min_size(bytes, max_segment) : bytes;
+}
+
 /* Sets the sizes for batches of up to `max_batch` bytes, or more before compression. */
 static void
-set_batch_sizes(struct partition_writer *writer, uint32_t max_batch)
+set_batch_sizes(struct partition_writer *writer, uint32_t max_batch, uint32_t max_segment)
 {
     const struct settings *settings = writer_settings(writer);
 
     /* `capacity` is the size at which a batch is full, and `largest` the limit for a batch of one
      * record. The topic's limit applies after compression, so a record that will be compressed may
      * be as large as buffer.memory. */
-    size_t capacity = (size_t)settings->batch_size;
+    size_t capacity = limit_to_segment((size_t)settings->batch_size, max_segment);
     size_t largest = max_batch > BATCH_HEADER_BYTES * 2 ? max_batch : BATCH_HEADER_BYTES * 2;
     if (settings->compression_type != CODEC_NONE && largest < (size_t)settings->buffer_memory)
         largest = (size_t)settings->buffer_memory;
@@ -92,6 +100,8 @@ parse_setting(const char *name, const char *value, struct broker_limits *limits)
 {
     if (strcmp(name, "max.message.bytes") == 0)
         limits->max_batch = parse_size(value);
+    else if (strcmp(name, "segment.bytes") == 0)
+        limits->max_segment = parse_size(value);
     else if (strcmp(name, "socket.request.max.bytes") == 0)
         limits->max_request = parse_size(value);
     else if (strcmp(name, "cleanup.policy") == 0)
@@ -112,7 +122,7 @@ request_limits(struct bus *bus, const char *topic, unsigned flags, int64_t deadl
     if (later_parent_name(topic, parent))
         topic = parent;
 
-    const char *topic_settings[] = {"max.message.bytes", "cleanup.policy",
+    const char *topic_settings[] = {"max.message.bytes", "segment.bytes", "cleanup.policy",
         "message.timestamp.before.max.ms", "message.timestamp.after.max.ms"};
     const char *request_size = "socket.request.max.bytes";
     struct describe_configs_request_resource resources[] = {
@@ -165,14 +175,15 @@ fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_n
 
 /* Several grown batches fit into buffer.memory, so that they can be in flight together. */
 static uint32_t
-max_grown_bytes(const struct partition_writer *writer)
+max_grown_bytes(const struct partition_writer *writer, uint32_t max_segment)
 {
     const struct settings *settings = writer_settings(writer);
     int64_t bytes = min_i64(settings->batch_size * GROWTH_FACTOR, GROWN_BYTES_MAX);
     bytes = min_i64(bytes, settings->buffer_memory / GROWTH_FACTOR);
     if (writer->limits.max_request > 0)
         bytes = min_i64(bytes, writer->limits.max_request - REQUEST_OVERHEAD_BYTES);
-    return (uint32_t)min_i64(bytes, writer->limits.max_batch);
+    bytes = min_i64(bytes, writer->limits.max_batch);
+    return (uint32_t)limit_to_segment((size_t)bytes, max_segment);
 }
 
 static void
@@ -224,9 +235,9 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
     writer->limits.checks_timestamps =
         limits.before_max_ms < INT64_MAX || limits.after_max_ms < INT64_MAX;
 
-    set_batch_sizes(writer, max);
+    set_batch_sizes(writer, max, limits.max_segment);
     if (limits.max_batch > 0) /* busd might reject each batch that grew to a guess */
-        writer->limits.max_grown = max_grown_bytes(writer);
+        writer->limits.max_grown = max_grown_bytes(writer, limits.max_segment);
     if (!writer->limits.is_stale)
         share_limits(writer);
 }
@@ -273,13 +284,14 @@ writer_read_mapped_limits(struct partition_writer *writer)
 {
     MUST_HOLD_BIASED(&writer->lock);
 
-    /* Relaxed: the limit publishes no other data, and the append checks it again. */
+    /* Relaxed: the limits publish no other data, and the append checks them again. */
     const struct shm_control *control = writer->attachment.mapping.control;
     uint32_t max = atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed);
 
     writer->limits.needs_key = writer_is_compacted(writer);
     if (!writer->limits.is_known || max != writer->limits.max_batch)
-        set_batch_sizes(writer, max);
+        set_batch_sizes(
+            writer, max, atomic_load_explicit(&control->segment_bytes, memory_order_relaxed));
 }
 
 void

@@ -6,7 +6,10 @@
 
 #include <bus/admin.h>
 
-enum { MEMORY_TOPIC_BYTES_MIN = 4 << 20, MEMORY_TOPIC_SETTINGS = 5 };
+/** The smallest bound: four segments with the lowest segment.bytes. A macro, for use in texts. */
+#define MEMORY_TOPIC_BYTES_MIN 262144
+
+enum { MEMORY_TOPIC_SETTINGS = 5 };
 
 struct memory_topic {
     struct bus_setting settings[MEMORY_TOPIC_SETTINGS];

@@ -77,7 +77,7 @@ void
 service_get_topic_settings(bool is_reply_topic, struct bus_setting settings[SERVICE_TOPIC_SETTINGS])
 {
     const struct bus_setting initial[SERVICE_TOPIC_SETTINGS] = {
-        {BUS_SETTING_MEMORY, "4m"},
+        {BUS_SETTING_MEMORY, SERVICE_MEMORY},
         {"segment.preallocate.bytes", "256k"},
         {"segment.ms", REQUEST_RETENTION},
         {"retention.ms", is_reply_topic ? REPLY_RETENTION : REQUEST_RETENTION},

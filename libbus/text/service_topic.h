@@ -8,6 +8,7 @@
 #include <bus/admin.h>
 
 #define REPLIES_SUFFIX ".replies"
+#define SERVICE_MEMORY "4m" /* the default BUS_SETTING_MEMORY of each topic */
 
 enum {
     REPLY_TOPIC_BYTES_MAX = 250, /* including the NUL */

@@ -129,6 +129,6 @@ class AdminTest(BusTest):
         topic = self.create_topic(memory_bytes="32m", config={"max.message.bytes": 1000})
         self.assertEqual(self.admin.topic_config(topic), {**expected, "max.message.bytes": "1000"})
 
-        for size in ("much", 0, (4 << 20) - 1):
-            with self.raises("INVALID_CONFIG", "memory.bytes .* at least 4m"):
+        for size in ("much", 0, (256 << 10) - 1):
+            with self.raises("INVALID_CONFIG", "memory.bytes .* at least 256k"):
                 self.create_topic(memory_bytes=size)

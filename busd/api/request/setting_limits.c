@@ -20,7 +20,7 @@
 
 #define UNBOUNDED (INT64_C(1) << 42) /* bytes; the sum for all topics cannot overflow */
 
-enum { RESERVE_DIVISOR = 10, SEGMENT_BYTES_MIN = 1 << 20 };
+enum { RESERVE_DIVISOR = 10, ROLL_BYTES_MIN = 1 << 20 };
 
 struct setting_charge {
     struct quota_charge usage;
@@ -46,7 +46,7 @@ segment_memory(const struct settings *s)
 {
     int64_t bytes = max_i64(
         settings_int(s, TOPIC_RETENTION_BYTES) / 4, settings_int(s, TOPIC_MAX_MESSAGE_BYTES));
-    return min_i64(max_i64(bytes, SEGMENT_BYTES_MIN), settings_int(s, TOPIC_SEGMENT_BYTES));
+    return min_i64(max_i64(bytes, ROLL_BYTES_MIN), settings_int(s, TOPIC_SEGMENT_BYTES));
 }
 
 /** Returns the size that a partition can reach in memory. */

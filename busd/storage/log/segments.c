@@ -38,7 +38,7 @@
 enum {
     SEGMENTS_PER_RETENTION = 4,    /* retention.bytes spans at least this many segments */
     SEGMENTS_PER_FILE_SYSTEM = 16, /* and the file system this many */
-    ROLL_BYTES_MIN = 1024 * 1024,  /* the minimum of segment.bytes */
+    ROLL_BYTES_MIN = 1024 * 1024,  /* unless segment.bytes is less */
 };
 
 struct segment *

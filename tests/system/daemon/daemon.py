@@ -131,7 +131,7 @@ def test_invalid_set_option(bus):
     for setting, words in (
         ("flush.interval.m=50", ("flush.interval.m", "flush.interval.ms")),
         ("log.segment.byte=1m", ("log.segment.byte", "log.segment.bytes")),
-        ("log.segment.bytes=1", ("log.segment.bytes", "1048576")),
+        ("log.segment.bytes=1", ("log.segment.bytes", "65536")),
         ("log.cleanup.policy=burn", ("log.cleanup.policy", "delete", "compact")),
         ("delete.topic.enable=perhaps", ("delete.topic.enable", "perhaps")),
         ("access.direct.x=1", ("access.direct.x",)),
@@ -161,7 +161,7 @@ def test_invalid_variable(bus):
         ("BUSD_log.level", "info", ["did you mean BUSD_LOG_LEVEL?"]),
         ("BUSD_", "", ["unset it", "config list"]),
         ("BUSD_" + "X" * 300, "", ["unset it"]),
-        ("BUSD_LOG_SEGMENT_BYTES", "1", ["log.segment.bytes", "1048576"]),
+        ("BUSD_LOG_SEGMENT_BYTES", "1", ["log.segment.bytes", "65536"]),
     ):
         done = bus.run(BUSD, "--check-config", env=bus.environment(extra={name: value}))
         expect_error(done, 78, f"environment variable {name[:100]}", *words)

@@ -19,6 +19,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#define QUOTE(text) #text
+#define RANGE_FROM(min) QUOTE(min) "..unlimited"
+
 enum { ROLES = USERS_DIRECT + 1, KINDS = KIND_LOCK + 1 };
 
 /*
@@ -330,7 +333,7 @@ describe_key(enum definition_kind kind, const char *key, struct setting *setting
         {.name = BUS_SETTING_MEMORY,
             .type = "long",
             .unit = "bytes",
-            .range = "4194304..unlimited"},
+            .range = RANGE_FROM(MEMORY_TOPIC_BYTES_MIN)},
     };
     const char *const *roles = kinds[kind].roles;
 
@@ -469,8 +472,10 @@ check_message_size(struct definition *definition)
     const struct definition_key *storage = definition_find(definition, "storage.type");
     bool has_default = definition->kind == KIND_SERVICE && (!storage || *storage->value == 'm');
     int64_t memory = definition_number(definition, BUS_SETTING_MEMORY);
-    if (memory == 0 && has_default)
-        memory = MEMORY_TOPIC_BYTES_MIN;
+    if (memory == 0 && has_default) {
+        bool is_valid = units_parse(SERVICE_MEMORY, "bytes", &memory);
+        MUST(is_valid);
+    }
 
     int64_t segment = definition_number(definition, "segment.bytes");
     if (segment == 0)

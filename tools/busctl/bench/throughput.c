@@ -400,9 +400,11 @@ prepare(struct throughput *throughput)
     bool in_memory = bench->memory_bytes > 0;
     int64_t segment = in_memory ? memory_topic_segment_bytes(bench->memory_bytes) : 0;
 
-    /* By default, a batch has 1000 records, or as many as fit in 1 MiB. A loan is one record. */
+    /* By default, a batch has 1000 records, or as many as fit in 1 MiB and in a segment. A loan is
+     * one record. */
     if (bench->batch == 0) {
-        int64_t fits = ((1 << 20) - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
+        int64_t max_bytes = in_memory ? min_i64(segment, 1 << 20) : 1 << 20;
+        int64_t fits = (max_bytes - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
         bench->batch = fits < 1 || bench->uses_loans ? 1 : min_i64(fits, 1000);
     }
 

@@ -22,7 +22,8 @@ static const struct opt_def options[] = {
         "replicas of each partition, 1 to 7; default: 3, or the number of brokers if less",
         OPT_NOTHING},
     {'m', "memory", "SIZE",
-        "keep only the newest records, in at most SIZE bytes of memory per partition; at least 4m",
+        "keep only the newest records, in at most SIZE bytes of memory per partition; "
+        "at least 256k",
         OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
         "set a topic setting (see 'config list -s topic'); may be repeated", OPT_TOPIC_SETTING},

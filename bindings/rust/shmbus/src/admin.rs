@@ -38,7 +38,7 @@ impl TopicOptions {
     }
 
     /// Makes a memory topic, like busctl's `--memory`: each partition keeps its newest records in
-    /// at most this much memory, at least 4 MiB. A record may have almost a quarter of that size.
+    /// at most this much memory, at least 256 KiB. A record may have almost a quarter of that size.
     pub fn memory_bytes(self, bytes: u64) -> Self {
         Self { memory_bytes: Some(bytes), ..self }
     }
