@@ -37,7 +37,8 @@ enum {
     ONE_SET_MAX = 120,          /* this many partitions fit in the consumer's own wait set */
     AWAKE_MAX = 16,             /* a sleep on this many partitions is cheap */
     STEADY_SLEEPS = 64,         /* see park_unused_readers() */
-    ALL_PARKED_SLEEP_MS = 250,
+    LONG_SLEEP_MS = 250,        /* of a consumer that is quiet, or has parked all readers */
+    QUIET_AFTER_MS = 1000,      /* see is_quiet() */
     FETCHER_READERS_PER_POLL = 64,
 };
 
@@ -474,6 +475,32 @@ add_reader(const struct bus_consumer *consumer, const struct partition_reader *r
     return wait_add(set, &reader->attachment.mapping);
 }
 
+/*
+ * Returns true if the consumer has had no records for a while, and so may sleep longer. The limit
+ * of a sleep only covers lost wake-ups. Those are likely only around a restart of busd, while the
+ * writers and the reader have different doorbells.
+ */
+static bool
+is_quiet(struct bus_consumer *consumer)
+{
+    /* A requester's leases advance only when it wakes; see read_if_ready(). */
+    struct consumer_wait *wait = &consumer->wait;
+    if (wait->has_channel)
+        return false;
+
+    const struct conn *conn = consumer->bus->conn;
+    uint64_t records = counter_get(&consumer->context.counters.direct_records) +
+                       counter_get(&consumer->context.counters.broker_records);
+    uint32_t epoch = conn_epoch(conn);
+    int64_t now_ms = clock_mono_ms();
+
+    if (records != wait->seen_records || epoch != wait->seen_epoch || !conn_is_connected(conn))
+        wait->active_ms = now_ms;
+    wait->seen_records = records;
+    wait->seen_epoch = epoch;
+    return now_ms - wait->active_ms >= QUIET_AFTER_MS;
+}
+
 void
 consumer_wait_begin(
     struct bus_consumer *consumer, const _Atomic uint32_t *word, struct wait_set *set)
@@ -487,6 +514,8 @@ consumer_wait_begin(
         wait_add_word(set, &consumer->context.fetcher.word);
 
     consumer_unpark_reported(consumer);
+    if (is_quiet(consumer))
+        set->max_sleep_ms = LONG_SLEEP_MS;
 
     /* With many partitions, park the readers once there are too many for a cheap sleep. Until then,
      * those that had records last stay awake, so that their writers wake this thread directly. */
@@ -500,7 +529,7 @@ consumer_wait_begin(
             park_readers(consumer, false);
         /* With no reader awake, the pool does all the watching, so the sleep can be longer. */
         if (consumer->wait.awake_count == 0)
-            set->max_sleep_ms = ALL_PARKED_SLEEP_MS;
+            set->max_sleep_ms = LONG_SLEEP_MS;
     } else if (consumer->wait.awake_count > AWAKE_MAX) {
         park_unused_readers(consumer);
     }

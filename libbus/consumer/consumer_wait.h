@@ -30,6 +30,11 @@ struct consumer_wait {
     uint8_t channel;
     int64_t check_second; /* wall-clock second of the last consumer_check_readers() */
 
+    /* For is_quiet(): the values that it last saw, and when one of them last changed. */
+    uint64_t seen_records;
+    uint32_t seen_epoch; /* of the connection */
+    int64_t active_ms;   /* CLOCK_MONOTONIC */
+
     /* For park_unused_readers(), as of its last call. */
     uint64_t records;       /* read in place */
     size_t unused_count;    /* awake readers that have not moved */

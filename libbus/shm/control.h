@@ -32,7 +32,7 @@ enum {
     SHM_SLOTS = 8,         /* segments tracked per page: slot = seq % SHM_SLOTS */
     SHM_CHANNELS = 256,    /* one for each value of a byte; see channel.h */
     SHM_ID_BYTES = 16,     /* topic id, boot id */
-    SHM_SLEEP_MAX_MS = 50, /* longest sleep before rechecking */
+    SHM_SLEEP_MAX_MS = 50, /* longest sleep before rechecking, except for a quiet consumer */
 };
 
 #define SHM_SEGMENT_BYTES_MAX INT64_C(0x7fffffff) /* positions are 31 bits, as in Kafka's index */

@@ -70,7 +70,7 @@ def wakeups(process, prefix):
     return total
 
 
-def expect_quiet(process, prefix=""):
+def expect_quiet(process, prefix="", per_second=WAKEUPS_MAX):
     """Waits for half a second with few wake-ups. Load on the machine can only lower the rate."""
     start_s, before = time.monotonic(), wakeups(process, prefix)
 
@@ -80,7 +80,7 @@ def expect_quiet(process, prefix=""):
         if seconds < 0.5:
             return False
         start_s, before = start_s + seconds, before + count
-        return count / seconds < WAKEUPS_MAX
+        return count / seconds < per_second
 
     harness.until(is_quiet, "the process to stop polling")
 
@@ -147,6 +147,26 @@ def test_eventfd_follows_traffic(bus):
     follows_traffic(bus, "eventfd")
 
 
+def clear_doorbells(bus):
+    for path in bus.doorbells():
+        with open(path, "r+b") as doorbell:
+            doorbell.write(bytes(128))
+
+
+@pytest.mark.usefixtures("medium_topic")
+@pytest.mark.parametrize("mode", ["block", "eventfd"])
+def test_quiet_consumer(bus, mode):
+    """A consumer without records wakes rarely, but still recovers from a lost wake-up."""
+    client = start(bus, mode, "medium")
+    exchange(client, 1)
+    expect_quiet(client, per_second=15)  # the short sleep takes 20
+
+    clear_doorbells(bus)
+    exchange(client, 1)
+    client.popen.stdin.close()
+    assert client.wait() == 0, client.tail()
+
+
 def test_hostile_reader(bus):
     """Tampering with the doorbells delays records only once.
 
@@ -154,9 +174,7 @@ def test_hostile_reader(bus):
     client = start(bus, "block")
     exchange(client, 1)
     assert len(bus.doorbells()) >= PARTITIONS
-    for path in bus.doorbells():
-        with open(path, "r+b") as doorbell:
-            doorbell.write(bytes(128))
+    clear_doorbells(bus)
     exchange(client, RECORDS)
     client.popen.stdin.close()
     assert client.wait() == 0, client.tail()
