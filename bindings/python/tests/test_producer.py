@@ -5,6 +5,7 @@ import array
 import itertools
 import pickle
 import re
+import sys
 import threading
 from unittest import mock
 
@@ -32,6 +33,54 @@ class ProducerTest(BusTest):
             producer.path(self.topic, 2).kind, "direct" if harness.DIRECT else "broker"
         )
         self.assertEqual((producer.partitions(self.topic), producer.counters()["records"]), (3, 1))
+
+    def test_a_plain_record_takes_one_native_call(self):
+        producer, calls = self.producer(), []
+        producer.produce(self.topic, b"first")
+        harness.until(lambda: len(producer) == 0, "the first record")
+
+        def on_event(frame, event, function):
+            if event == "c_call" and function.__self__ is producer._native:
+                calls.append(function.__name__)
+
+        sys.setprofile(on_event)
+        try:
+            producer.produce(self.topic, b"second", b"key")
+        finally:
+            sys.setprofile(None)
+
+        self.assertEqual(len(calls), 1, calls)
+        message = self.read(self.reader(), 2)[1]
+        self.assertEqual((message.value(), message.key()), (b"second", b"key"))
+
+    def test_a_record_after_plain_ones_keeps_each_option(self):
+        self.topic = self.create_topic(2)
+        producer, reports = self.producer(), []
+        key = next(key for key in "abcdef" if producer.send(self.topic, key=key).partition == 0)
+        reader = self.consumer()
+        reader.assign([self.at(self.admin.watermarks(self.topic, n)[1], n) for n in (0, 1)])
+
+        def produce(**options):
+            producer.produce(self.topic, b"", key, **options)
+            return reader.poll(TIMEOUT)
+
+        self.assertEqual([produce().partition(), produce().partition()], [0, 0])
+        self.assertEqual(produce(partition=1).partition(), 1)
+        self.assertEqual(produce(timestamp=7).timestamp()[1], 7)
+        self.assertEqual(produce(headers={"a": b"1"}).headers(), [("a", b"1")])
+        produce(on_delivery=lambda error, message: reports.append(error))
+        self.assertEqual((producer.flush(), reports), (0, [None]))
+
+    def test_a_program_that_only_produces_logs_a_lost_record(self):
+        producer = self.producer({"direct": "never"})
+        producer.send(self.topic, b"first")
+        self.admin.alter_topic(self.topic, {"max.message.bytes": 1000})
+
+        with self.assertLogs("shmbus", "WARNING") as logs:
+            producer.produce(self.topic, bytes(2000))
+            harness.until(lambda: producer.produce(self.topic) or logs.output, "the warning")
+        with self.raises("MESSAGE_TOO_LARGE"):
+            producer.flush()
 
     def test_kinds_of_values(self):
         producer = self.producer()
