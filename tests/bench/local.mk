@@ -24,13 +24,15 @@ EXTRA_DIST += \
 	tests/bench/bench_start.py \
 	tests/bench/compare/cases.py \
 	tests/bench/compare/client.py \
+	tests/bench/compare/device.py \
 	tests/bench/compare/plots.py \
+	tests/bench/compare/processes.py \
 	tests/bench/compare/report.py \
 	tests/bench/compare/run.py \
 	tests/bench/compare/worker.js
 
-# Only `./quickstart bench` installs the libraries of this program, so bench-programs omits it.
-EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/compare/client
+# Only `./quickstart bench` installs the libraries of these programs, so bench-programs omits them.
+EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/compare/client tests/bench/compare/device
 # iceoryx has no file for pkg-config, and its headers are in a directory named after its version.
 tests_bench_compare_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -isystem /usr/include/iceoryx/v2*
 tests_bench_compare_client_LDADD = libbus.la -lhiredis -liceoryx_binding_c -lnats -lsystemd -lzmq
@@ -44,6 +46,12 @@ tests_bench_compare_client_SOURCES = \
 	tests/bench/compare/shmbus.c \
 	tests/bench/compare/systems.h \
 	tests/bench/compare/zeromq.c
+tests_bench_compare_device_CPPFLAGS = $(tests_bench_compare_client_CPPFLAGS)
+tests_bench_compare_device_LDADD = libbus.la -lhiredis -liceoryx_binding_c -lzmq
+tests_bench_compare_device_SOURCES = \
+	tests/bench/compare/device.c \
+	tests/bench/compare/device.h \
+	tests/bench/compare/device_systems.c
 
 bench-programs: $(BENCHMARKS)
 PHONY += bench-programs

@@ -21,13 +21,14 @@ class Column:
     system: str  # as the clients name it
     storage: str
     is_direct: bool = True  # False: no client of shmbus has direct access
+    topic_bytes: int = 0  # of each topic of the device; 0: sized for its rate
 
 
 @dataclasses.dataclass(frozen=True)
 class Case:
     subject: str
     language: str  # client.c measures C, and client.py the others
-    workload: str  # see client.c and client.py
+    workload: str  # see client.c, client.py and device.py
     number: int
     columns: tuple  # the first is shmbus with its default settings
     rate: str = ""  # the label of the row with the rate, if there is one
@@ -70,6 +71,14 @@ def without_nats(columns):
 # The producer of `latency` waits for no acknowledgement, so the default topic flushes only once a
 # second, as Redis does. That of `stream` does wait, so its topic needs flush.on.ack=false.
 LATENCY, STREAM = streams(FLUSHED), streams(WRITTEN)
+DEVICE = (
+    Column("shmbus", "shmbus", MEMORY),
+    Column(VIA_BUSD, "shmbus", MEMORY, is_direct=False),
+    Column("shmbus, 4 MiB each", "shmbus", MEMORY, topic_bytes=4 << 20),
+    Column("ZeroMQ", "zeromq", MEMORY),
+    Column("Redis", "redis", MEMORY),
+    Column("iceoryx", "iceoryx", MEMORY),
+)
 BUSY = tuple(column for column in LATENCY if column.name in ("shmbus", VIA_BUSD, "ZeroMQ"))
 FRAMES = (
     Column("shmbus", "shmbus", MEMORY),
@@ -102,6 +111,7 @@ CLUSTERS = (
 TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[2:])
 
 CASES = (
+    Case("device", "C", "device", 1, DEVICE, times="delay"),
     Case("streams", "C", "stream", 1000, STREAM, rate="highest rate"),
     Case("streams", "Python", "stream", 1000, without_nats(STREAM), rate="highest rate"),
     Case("streams", "C", "latency", 1000, LATENCY, times="delay at 1,000/s"),
@@ -137,6 +147,7 @@ CASES = (
 )
 
 SUBJECTS = {
+    "device": "A device",
     "streams": "Streams",
     "busy": "A producer that never sleeps",
     "frames": "Frames",

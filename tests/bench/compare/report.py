@@ -44,6 +44,7 @@ TIME_PANELS = (
 # The table of README.md: the text of each row, and its subject and label in docs/performance.md.
 README_COLUMNS = "shmbus", VIA_BUSD, "ZeroMQ", "Redis", "NATS"
 README_ROWS = {
+    "share of a CPU for 16 programs with 60 topics": ("device", "C, CPU of all processes"),
     "messages per second, without waiting for the disk": ("streams", "C, highest rate"),
     "delay of a message, at 1,000 per second": ("streams", "C, delay at 1,000/s"),
     "time for a write that waits for the disk": ("writes", "C, one write"),
@@ -52,7 +53,7 @@ README_ROWS = {
 }
 
 
-# ---- figures: a dictionary of "rate", "p50" and "p99", or a text that says why there is none ----
+# ---- figures: a dictionary such as {"rate": 100}, or a text that says why there is none ----
 
 
 def figures_of(case, cell):
@@ -62,8 +63,7 @@ def figures_of(case, cell):
     if "runs" not in cell:
         return cell.get("unsupported", "failed")
 
-    metrics = ["rate"] if case.rate else []
-    metrics += ["p50", "p99"] if case.times else []
+    metrics = [metric for _, show in labels_of(case) for metric in METRICS[show]]
     medians = {
         metric: statistics.median(run.get(metric, math.inf) for run in cell["runs"])
         for metric in metrics
@@ -73,6 +73,8 @@ def figures_of(case, cell):
 
 def number(value):
     """Rounds to two significant digits; the runs differ by more than that."""
+    if value == 0:
+        return "0"
     rounded = float(f"{value:.2g}")
     return f"{rounded:,.0f}" if rounded >= 10 else f"{rounded:#.2g}"
 
@@ -87,9 +89,41 @@ def show_times(figures):
     return f"{number(figures['p50'])} / {number(figures['p99'])} µs"
 
 
+def show_cpu(figures):
+    return figures if isinstance(figures, str) else f"{number(figures['cpu'])}%"
+
+
+def show_memory(figures):
+    return figures if isinstance(figures, str) else f"{number(figures['memory'])} MiB"
+
+
+def show_idle(figures):
+    if isinstance(figures, str):
+        return figures
+    return f"{number(figures['wakeups'])}/s, {figures['idle_cpu']:.1f}%"
+
+
+# The figures that each kind of row shows.
+METRICS = {
+    show_rate: ("rate",),
+    show_times: ("p50", "p99"),
+    show_cpu: ("cpu",),
+    show_memory: ("memory",),
+    show_idle: ("wakeups", "idle_cpu"),
+}
+SPEEDS = show_rate, show_times, show_cpu  # the rows in which another system can be faster
+
+
 def labels_of(case):
     """Returns the label of each row of a case, and the function that shows its cells."""
     pairs = ((case.rate, show_rate), (case.times, show_times))
+    if case.workload == "device":
+        pairs = (
+            ("CPU of all processes", show_cpu),
+            (case.times, show_times),
+            ("shared memory", show_memory),
+            ("idle: wake-ups, CPU", show_idle),
+        )
     return [(f"{case.language}, {label}", show) for label, show in pairs if label]
 
 
@@ -99,7 +133,7 @@ def describe_run(case, run):
 
 
 def rows_of(data):
-    """Returns {(subject, label): (show_rate or show_times, {column: figures})}."""
+    """Returns {(subject, label): (a function of METRICS, {column: figures})}."""
     rows = {}
     for case in CASES:
         if cells := data["results"].get(case.name):
@@ -134,9 +168,11 @@ def render_table(rows, subject):
 
 
 def show_one_figure(show, figures):
-    """Returns a row's rate, or its median time. The README leaves the p99 to performance.md."""
+    """Returns a row's rate, CPU or median time. The README leaves the p99 to performance.md."""
     if isinstance(figures, str):
         return figures if figures in (BEHIND, "failed") else "not measured"
+    if show is show_cpu:
+        return show(figures)
     return number(figures["rate"]) if show is show_rate else f"{number(figures['p50'])} µs"
 
 
@@ -145,7 +181,10 @@ def render_readme(rows):
     for text, key in README_ROWS.items():
         show, columns = rows.get(key, (show_rate, {}))
         cells = {name: show_one_figure(show, figures) for name, figures in columns.items()}
-        lines.append([text, *(cells.get(name, "") for name in README_COLUMNS)])
+
+        # An empty cell says that the system lacks the feature, but NATS could run the device.
+        missing = "not measured" if show is show_cpu else ""
+        lines.append([text, *(cells.get(name, missing) for name in README_COLUMNS)])
     return markdown_table(README_COLUMNS, lines)
 
 
@@ -173,7 +212,7 @@ def best_rival(columns, our_column, metric):
 def render_losses(rows, our_column):
     lines = []
     for (subject, label), (show, columns) in rows.items():
-        metrics = ("rate",) if show is show_rate else ("p50", "p99")
+        metrics = METRICS[show] if show in SPEEDS else ()
         rivals = (best_rival(columns, our_column, metric) for metric in metrics)
         if rival := next(filter(None, rivals), None):
             ours, theirs = show(columns[our_column]), show(columns[rival])
@@ -197,8 +236,8 @@ def render_summary(data):
     )
     for update in data.get("updates", []):
         conditions += (
-            f" That file names {len(update['cases'])} cases in which all systems were measured "
-            f"again on {update['date']} at commit {update['commit']}, with {update['cpus']} CPUs "
+            " In some cases, which it lists under `updates`, all systems were measured on "
+            f"{update['date']} at commit {update['commit']}, with {update['cpus']} CPUs "
             f"({update['processor']})."
         )
     return (

@@ -18,9 +18,7 @@ import math
 import os
 import pathlib
 import re
-import signal
 import socket
-import subprocess
 import sys
 import tempfile
 
@@ -28,62 +26,35 @@ HERE = pathlib.Path(__file__).resolve().parent
 TOP = HERE.parents[2]
 sys.path.insert(0, str(TOP / "tests/lib"))
 
+import device
 import report
 import waiting
 from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SCHEDULED, SUBJECTS, WRITTEN
+from processes import Failure, failure_of, output, process_of
 
 ROUNDS, SECONDS, SMOKE_SECONDS = 3, 1, 0.1
-TIMEOUT_SECONDS = 60
 HOSTS = 3  # the brokers of a cluster, which all run on this machine
 NOBODY = 65534  # as root, the clients without direct access run as this user
-
-
-class Failure(Exception):
-    """One system could not be measured."""
 
 
 class Unsupported(Exception):
     """One system cannot give the guarantee that a case compares."""
 
 
-# ---- processes ----
+# ---- the servers, each of which yields the address for a client ----
+
+# The servers that are running, whose cost counts for the device.
+server_pids = set()
 
 
 @contextlib.contextmanager
-def process_of(command, **options):
-    """Runs a program during the block, and then kills whatever is left of it and its children."""
-    words = [str(word) for word in command]
-    try:
-        process = subprocess.Popen(words, text=True, start_new_session=True, **options)
-    except OSError as error:
-        raise Failure(f"cannot run {words[0]}: {error.strerror}") from None
-
-    with process:
+def server_process(command, log):
+    with process_of(command, stdout=log, stderr=log) as process:
+        server_pids.add(process.pid)
         try:
             yield process
         finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-
-
-def failure_of(process, what, log):
-    log.seek(0)
-    last_lines = "".join(f"\n    {line.rstrip()}" for line in log.readlines()[-8:])
-    return Failure(f"{os.path.basename(process.args[0])} {what}{last_lines}")
-
-
-def output(*command):
-    """Runs a program, and returns its standard output."""
-    with tempfile.TemporaryFile("w+", errors="replace") as log:
-        with process_of(command, stdout=subprocess.PIPE, stderr=log) as process:
-            try:
-                text, _ = process.communicate(timeout=TIMEOUT_SECONDS)
-            except subprocess.TimeoutExpired:
-                raise failure_of(process, f"has not ended in {TIMEOUT_SECONDS} s", log) from None
-
-            if process.returncode != 0:
-                raise failure_of(process, f"has exited with status {process.returncode}", log)
-            return text.strip()
+            server_pids.remove(process.pid)
 
 
 @contextlib.contextmanager
@@ -91,7 +62,7 @@ def server(address, *command):
     """Runs a server during the block, which begins when the server accepts connections."""
     family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
     with tempfile.TemporaryFile("a+", errors="replace") as log:
-        with process_of(command, stdout=log, stderr=log) as process:
+        with server_process(command, log) as process:
 
             def accepts():
                 if process.poll() is not None:
@@ -112,12 +83,9 @@ def free_addresses(count):
         return [probe.getsockname() for probe in probes]
 
 
-# ---- the servers, each of which yields the address for a client ----
-
-
-def delete_memory_topics(busctl):
+def delete_memory_topics(busctl, topics=("bench", "bench.replies")):
     """Memory topics are outside the data directory, and would outlast the server."""
-    for topic in ("bench", "bench.replies"):
+    for topic in topics:
         with contextlib.suppress(Failure):
             output(*busctl, "topic", "delete", topic, "--yes")
 
@@ -132,9 +100,16 @@ def running_busd(case, column, data, path):
         busd += ["--set", "topic.access.direct=", "--set", "socket.mode=0666"]
         os.chmod(os.path.dirname(path), 0o755)
 
-    with server(path, *busd):
+    with server(path, *busd), contextlib.ExitStack() as stack:
+        if case.workload == "device":
+            stack.callback(delete_memory_topics, busctl, [topic.name for topic in device.TOPICS])
+        elif column.storage == MEMORY:
+            stack.callback(delete_memory_topics, busctl)
+
         # The clients of the other workloads declare their own queue, service or table.
-        if case.workload in (*SCHEDULED, "stream", "write"):
+        if case.workload == "device":
+            device.create_full_topics(busctl, column.topic_bytes)
+        elif case.workload in (*SCHEDULED, "stream", "write"):
             # The first use of a page is slow, so frames must fill their topic during the warm-up.
             size = "16m" if case.workload == "64k" else "64m"
             options = ["--memory", size] if column.storage == MEMORY else []
@@ -142,11 +117,7 @@ def running_busd(case, column, data, path):
         elif not column.is_direct:
             # An ordinary user may not create topics. These are the ones that a server would create.
             output(*busctl, "topic", "create", "bench.replies", "bench", "--memory", "4m")
-        try:
-            yield path
-        finally:
-            if column.storage == MEMORY:
-                delete_memory_topics(busctl)
+        yield path
 
 
 @contextlib.contextmanager
@@ -190,13 +161,14 @@ def remove_iceoryx_files():
 @contextlib.contextmanager
 def running_iceoryx(case, column, data, path):
     """The clients wait for the daemon themselves. A machine can have only one such daemon."""
-    pools = "".join(f"[[segment.mempool]]\nsize = {n}\ncount = 32\n" for n in (64 << 10, 4 << 20))
+    sizes = device.ICEORYX_POOLS if case.workload == "device" else ((64 << 10, 32), (4 << 20, 32))
+    pools = "".join("[[segment.mempool]]\nsize = %d\ncount = %d\n" % pool for pool in sizes)
     config = pathlib.Path(data, "iceoryx.toml")
     config.write_text(f"[general]\nversion = 1\n[[segment]]\n{pools}")
     command = ["iox-roudi", "--config-file", config]
 
     with tempfile.TemporaryFile("a+", errors="replace") as log:
-        with process_of(command, stdout=log, stderr=log) as process:
+        with server_process(command, log) as process:
             try:
                 yield path
             finally:
@@ -278,6 +250,11 @@ def run_client(build, case, column, address, seconds):
         text = output("busctl", "--socket", address, "--json", "bench", "latency", *limits)
         return {name: json.loads(text)[f"{name}_ns"] / 1000 for name in ("p50", "p99")}
 
+    user = ["env", f"BENCH_UID={NOBODY}"] if not column.is_direct and os.geteuid() == 0 else []
+    if case.workload == "device":
+        command = [*user, build / "tests/bench/compare/device", column.system, address]
+        return device.run(command, server_pids, 4 * seconds)
+
     # A p99 at a low rate needs more samples, and each run should see several periodic flushes.
     if case.workload in SCHEDULED:
         seconds *= 2
@@ -285,9 +262,8 @@ def run_client(build, case, column, address, seconds):
     client = [build / "tests/bench/compare/client"]
     if case.language != "C":
         client = [sys.executable, "-B", HERE / "client.py"]
-    if not column.is_direct and os.geteuid() == 0:
-        client = ["env", f"BENCH_UID={NOBODY}", *client]
-    return json.loads(output(*client, column.system, address, case.workload, case.number, seconds))
+    arguments = column.system, address, case.workload, case.number, seconds
+    return json.loads(output(*user, *client, *arguments))
 
 
 def run_once(build, case, column, seconds):
@@ -411,7 +387,12 @@ def updated(data):
     published = json.loads((TOP / "docs/performance.json").read_text())
     results = data.pop("results")
     published["results"].update(results)
-    published.setdefault("updates", []).append({**data, "cases": list(results)})
+
+    earlier = published.get("updates", [])
+    for update in earlier:
+        update["cases"] = [name for name in update["cases"] if name not in results]
+    published["updates"] = [update for update in earlier if update["cases"]]
+    published["updates"].append({**data, "cases": list(results)})
     return published
 
 
