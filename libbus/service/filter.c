@@ -358,6 +358,42 @@ request_filter_may_block(
            needs_skew(filter, &envelope.fields[ENVELOPE_DEADLINE], now_ms);
 }
 
+/* Decides on a request by its deadline and by the receipts, which must be up to date. */
+static enum request_action
+choose_action(struct request_filter *filter, const struct bus_record *record,
+    const struct envelope *envelope, int64_t now_ms)
+{
+    uint32_t deliveries = record->private_bits;
+    struct answered_partition *partition = find_partition(filter, record->partition);
+
+    /* The receipts cannot show whether the request has run. A worker then releases it, and the
+     * leader delivers it again only if it is unfinished. */
+    if (filter->state == RECEIPTS_UNKNOWN || filter->may_lack_locks)
+        return REQUEST_DEFER;
+
+    /* A partition has no entry if the last load did not find it, and then has no receipts. */
+    if (partition) {
+        partition->next_offset = record->offset + 1;
+        partition->seen_ms = now_ms;
+        if (answered_contains(partition, record->offset, envelope))
+            return REQUEST_SKIP;
+    }
+
+    /* The request was delivered before, and its receipt may have been overwritten. Skip it, so that
+     * at worst it times out. A redelivery still runs: a group repeats a request as soon as its
+     * server fails, so a receipt would be recent and should have been found. */
+    bool may_have_lost_receipt = partition && record->offset < partition->lost_end;
+    if ((may_have_lost_receipt && deliveries <= 1) ||
+        has_expired(filter, record, &envelope->fields[ENVELOPE_DEADLINE], now_ms))
+        return REQUEST_SKIP;
+    if (may_have_lost_receipt)
+        client_log(filter->context->bus, BUS_LOG_WARNING,
+            "%s-%d: running the request at offset %lld again, because no server has accepted it; "
+            "it may have had a reply that later ones have overwritten",
+            record->topic, record->partition, (long long)record->offset);
+    return REQUEST_RUN;
+}
+
 enum request_action
 request_filter_check(struct request_filter *list, struct bus_record *record, uint64_t handovers)
 {
@@ -392,35 +428,8 @@ request_filter_check(struct request_filter *list, struct bus_record *record, uin
         now_ms = clock_wall_coarse_ms();
     }
 
-    uint32_t deliveries = record->private_bits;
-    struct answered_partition *partition = find_partition(filter, record->partition);
-    /* The receipts cannot show whether the request has run. A worker then releases it, and the
-     * leader delivers it again only if it is unfinished. */
-    if (filter->state == RECEIPTS_UNKNOWN || filter->may_lack_locks)
-        return REQUEST_DEFER;
-
-    /* A partition has no entry if the last load did not find it, and then has no receipts. */
-    if (partition) {
-        partition->next_offset = record->offset + 1;
-        partition->seen_ms = now_ms;
-        if (answered_contains(partition, record->offset, &envelope))
-            return REQUEST_SKIP;
-    }
-
-    /* The request was delivered before, and its receipt may have been overwritten. Skip it, so that
-     * at worst it times out. A redelivery still runs: a group repeats a request as soon as its
-     * server fails, so a receipt would be recent and should have been found. */
-    bool may_have_lost_receipt = partition && record->offset < partition->lost_end;
-    if ((may_have_lost_receipt && deliveries <= 1) ||
-        has_expired(filter, record, &envelope.fields[ENVELOPE_DEADLINE], now_ms))
-        return REQUEST_SKIP;
-    if (may_have_lost_receipt)
-        client_log(filter->context->bus, BUS_LOG_WARNING,
-            "%s-%d: running the request at offset %lld again, because no server has accepted it; "
-            "it may have had a reply that later ones have overwritten",
-            record->topic, record->partition, (long long)record->offset);
-
-    if (has_user && filter->user_checks[record->partition].is_enforced)
+    enum request_action action = choose_action(filter, record, &envelope, now_ms);
+    if (action == REQUEST_RUN && has_user && filter->user_checks[record->partition].is_enforced)
         record->private_bits |= RECORD_USER_IS_CHECKED;
-    return REQUEST_RUN;
+    return action;
 }

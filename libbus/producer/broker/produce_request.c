@@ -317,6 +317,19 @@ split_rejected(struct producer_batch *batch, int rc)
     return is_split;
 }
 
+/* Completes a batch that is not retried after the error `rc`. The program gets `reported_rc`. */
+static void
+fail_for_good(struct producer_batch *batch, int rc, int reported_rc, int64_t now_ns)
+{
+    producer_batch_complete(
+        batch, route_is_cluster(batch->writer) ? route_explain(reported_rc) : reported_rc);
+    if (rc == -BUS_ERR_DISK_FULL)
+        fail_unsent_batches(batch, rc);
+    idempotence_batch_failed(batch->writer);
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) /* the partition count may have fallen */
+        topic_refresh(batch->writer->topic, now_ns);
+}
+
 void
 produce_handle_response(struct producer_batch *batch, int64_t now_ns)
 {
@@ -361,13 +374,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     batch->attempts += !is_redirect(batch->writer, rc);
     bool again = idempotence_may_retry(batch, rc) && now_ns < batch->deadline_ns;
     if (!again && is_final(batch, rc, now_ns)) {
-        producer_batch_complete(
-            batch, route_is_cluster(batch->writer) ? route_explain(reported_rc) : reported_rc);
-        if (rc == -BUS_ERR_DISK_FULL)
-            fail_unsent_batches(batch, rc);
-        idempotence_batch_failed(batch->writer);
-        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) /* the partition count may have fallen */
-            topic_refresh(batch->writer->topic, now_ns);
+        fail_for_good(batch, rc, reported_rc, now_ns);
         return;
     }
 
