@@ -256,6 +256,20 @@ may_add_topic(const struct api_request *r, const struct offset_commit_request *r
     return false;
 }
 
+/** Returns the error that the client gets for the result of a check. */
+static enum bus_err
+translate_error(const struct api_request *r, enum bus_err error)
+{
+    const struct offset_commit_request *request = change_of(r)->request;
+    bool is_transactional = change_of(r)->admission != NULL;
+
+    if (error == BUS_ERR_REBALANCE_IN_PROGRESS && is_transactional)
+        return BUS_ERR_NONE; /* as in Kafka: the next owner waits for stable offsets */
+    if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
+        return unknown_group_error(r, request->group_id);
+    return error;
+}
+
 /** Checks the group and the member. Sets `*member` if that belongs to a consumer group. */
 static enum bus_err
 check_commit(const struct api_request *r, struct consumer_member **member)
@@ -265,33 +279,31 @@ check_commit(const struct api_request *r, struct consumer_member **member)
         request->group_instance_id, request->generation_id_or_member_epoch};
 
     enum bus_err error = check_claim(r, &claim);
+    if (error)
+        return translate_error(r, error);
 
     /* A transaction may name no member, even if the group has some: before KIP-447, a producer did
      * not know the member for which it committed. Such a commit needs access to the whole group. */
     bool is_transactional = change_of(r)->admission != NULL;
-    if (!error && (is_transactional || is_from_forwarder(request)) && names_no_member(&claim))
+    if ((is_transactional || is_from_forwarder(request)) && names_no_member(&claim))
         return coordinator_check_access(r, request->group_id, ACL_READ);
 
     /* A consumer group with members checks the member's own epoch. An empty one follows the classic
      * rules, which let a client commit without being a member. */
-    const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
+    const struct group *group = coordinator_find(r, request->group_id);
     if (group && group->consumer && group->consumer->first)
         return find_committer(r, group->consumer, &claim, member);
 
     /* The topics of its offsets decide which users may join an empty group. An outsider could
      * otherwise lock those users out, with an offset in a topic that they may not read. */
     bool is_empty = !group || group_member_count(group) == 0;
-    if (!error && is_empty && may_add_topic(r, request))
+    if (is_empty && may_add_topic(r, request))
         error = coordinator_check_access(r, request->group_id, ACL_READ);
 
     if (!error)
         error = group_check_commit(
             coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &claim);
-    if (error == BUS_ERR_REBALANCE_IN_PROGRESS && is_transactional)
-        return BUS_ERR_NONE; /* as in Kafka: the next owner waits for stable offsets */
-    if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
-        return unknown_group_error(r, request->group_id);
-    return error;
+    return translate_error(r, error);
 }
 
 /** Returns true if the client has named a topic id, and the topic now has another one. */

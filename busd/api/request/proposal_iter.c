@@ -295,6 +295,13 @@ limit_barrier_of_declaration(struct api_request *r)
     iter->awaits_barrier = false;
 }
 
+static bool
+can_begin_item(const struct proposal_iter *iter)
+{
+    bool has_free_slot = iter->pending_count < iter->capacity;
+    return !iter->awaits_barrier && has_free_slot && iter->error == 0 && iter->index < iter->count;
+}
+
 static int
 resume_iteration(struct api_request *r)
 {
@@ -304,8 +311,7 @@ resume_iteration(struct api_request *r)
     if (iter->awaits_barrier && iter->ops->is_declared)
         limit_barrier_of_declaration(r);
 
-    while (!iter->awaits_barrier && iter->pending_count < iter->capacity && iter->error == 0 &&
-           iter->index < iter->count) {
+    while (can_begin_item(iter)) {
         struct metadata_record record = {0};
         int rc = iter->ops->prepare(r, iter->index, &record);
         if (rc == PROPOSAL_WAIT) {

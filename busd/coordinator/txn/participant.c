@@ -656,6 +656,20 @@ txn_participant_serve_flush(
     peer_call_respond(p->deps->calls, caller, 0, NULL);
 }
 
+/** Acts on the coordinator's response to the query. */
+static int
+abort_if_orphan(struct txn_participant *p, struct txn_question *q)
+{
+    const char *owner = q->call.response.txn_query.owner;
+    if (owner && q->owner)
+        snprintf(q->owner, TXN_OWNER_BYTES, "%s", owner);
+
+    if (!q->call.response.txn_query.is_orphan)
+        return TXN_NOT_ORPHAN;
+    return write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
+        q->call.response.txn_query.history);
+}
+
 int
 txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
 {
@@ -680,15 +694,11 @@ txn_participant_abort_orphan(struct txn_participant *p, struct txn_question *q)
     if (rc == PEER_CALL_PENDING)
         return TXN_WAIT;
 
-    const char *owner = rc == 0 && has_coordinator ? q->call.response.txn_query.owner : NULL;
-    if (owner && q->owner)
-        snprintf(q->owner, TXN_OWNER_BYTES, "%s", owner);
-
-    if (rc == 0 && has_coordinator && !q->call.response.txn_query.is_orphan)
-        rc = TXN_NOT_ORPHAN;
-    if (rc == 0)
-        rc = write_marker(p, (struct peer_caller){0}, &q->partition, q->producer, 0,
-            has_coordinator ? q->call.response.txn_query.history : (struct bytes){0});
+    if (rc == 0 && has_coordinator)
+        rc = abort_if_orphan(p, q);
+    else if (rc == 0)
+        rc = write_marker(
+            p, (struct peer_caller){0}, &q->partition, q->producer, 0, (struct bytes){0});
 
     txn_question_end(q);
     q->retry_ms = txn_now_ms(p->deps) + TXN_RETRY_MS;
