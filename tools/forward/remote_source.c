@@ -686,6 +686,23 @@ needs_reset_check(const struct reader *r, const struct partition *p)
     return partition_is_stuck(p) || p->read_failure.count > 0;
 }
 
+/*
+ * Another link has committed `offset`. This gateway may have come back from repair, after that link
+ * has done its work. But in a shared group, each gateway that was offline sees the same, and needs
+ * the records. So only log it.
+ */
+static void
+warn_of_repeats(const struct link *link, const struct partition *p, int64_t offset)
+{
+    const struct reader *r = link->reader;
+    bool resumes = !p->has_start && !p->is_new && !p->is_outdated && p->position.offset >= 0;
+    if (resumes && offset > p->position.offset)
+        trace(TRACE_WARNING,
+            "%s-%d: fetching the offsets %" PRId64 " to %" PRId64 ", although another link of the "
+            "group %s has forwarded them; if that gateway has replaced this one, they are repeats",
+            p->topic->name, p->index, p->position.offset, offset - 1, r->group);
+}
+
 static void
 apply_commit(struct link *link, struct partition *p, const rd_kafka_topic_partition_t *e)
 {
@@ -695,15 +712,8 @@ apply_commit(struct link *link, struct partition *p, const rd_kafka_topic_partit
         return;
     }
 
-    /* This gateway may have come back from repair, after another has done its work. But in a shared
-     * group, each gateway that was offline sees the same, and needs the records. So only log it. */
-    bool resumes = !p->has_start && !p->is_new && !p->is_outdated && p->position.offset >= 0;
-    if (resumes && is_foreign && e->offset > p->position.offset)
-        trace(TRACE_WARNING,
-            "%s-%d: fetching the offsets %" PRId64 " to %" PRId64 ", although another link of the "
-            "group %s has forwarded them; if that gateway has replaced this one, they are repeats",
-            p->topic->name, p->index, p->position.offset, e->offset - 1,
-            ((struct reader *)link->reader)->group);
+    if (is_foreign)
+        warn_of_repeats(link, p, e->offset);
 
     if (awaits_start(link, p))
         p->read_failure = (struct failure){0};

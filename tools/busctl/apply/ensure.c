@@ -454,43 +454,65 @@ ensure_foreign_queue(
 
 /* ---- the definition -------------------------------------------------------------------------- */
 
+/** Fails if the topics that exist already do not suit the kind of the definition. */
 static int
-ensure_all(
+check_existing_topics(
     struct apply_run *run, const struct found_topic *topic, const struct found_topic *replies)
 {
     enum definition_kind kind = run->definition->kind;
+    bool is_service = replies->settings != NULL;
+
+    /* A reply topic that is left over would turn the new topic into a service. */
+    if (!topic->settings && is_service && kind != KIND_SERVICE)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "topic %s exists, which would make %s a service: delete it, or choose another name",
+            replies->name, topic->name);
+    if (!topic->settings)
+        return 0;
 
     /* A service whose reply topic was deleted still has its share group. A plain topic has no such
      * group, and a queue is listed in its topic. */
-    bool is_service = replies->settings != NULL;
-    if (!is_service && kind == KIND_SERVICE && topic->settings && !is_queue(topic)) {
+    if (!is_service && kind == KIND_SERVICE && !is_queue(topic)) {
         int found = find_share_group(run->ctl->bus, topic->name);
         if (found < 0 && found != -BUS_ERR_GROUP_ID_NOT_FOUND)
             return found;
         is_service = found == 1;
     }
+    return check_kind(kind, topic, is_service);
+}
 
-    /* A reply topic that is left over would turn the new topic into a service. */
-    int rc = 0;
-    if (topic->settings)
-        rc = check_kind(kind, topic, is_service);
-    else if (replies->settings && kind != KIND_SERVICE)
-        rc = err_set(BUS_ERR_INVALID_CONFIG,
-            "topic %s exists, which would make %s a service: delete it, or choose another name",
-            replies->name, topic->name);
+/** The reply topics come first, so that a requester that finds the service also finds those. */
+static int
+ensure_service(
+    struct apply_run *run, const struct found_topic *requests, const struct found_topic *replies)
+{
+    int rc = ensure_topic(run, replies, true);
+    if (rc < 0)
+        return rc;
 
-    /* In this order, a requester that finds the service also finds its reply topic. */
-    if (rc == 0 && kind == KIND_SERVICE)
-        rc = ensure_topic(run, replies, true);
-    if (rc == 0 && kind == KIND_SERVICE)
-        ensure_private_replies(run);
-    if (rc == 0 && !run->has_lost_busd)
-        rc = ensure_topic(run, topic, false);
+    ensure_private_replies(run);
+    if (!run->has_lost_busd)
+        rc = ensure_topic(run, requests, false);
     if (rc < 0 || run->has_lost_busd)
+        return rc;
+    return ensure_service_group(run, requests);
+}
+
+static int
+ensure_all(
+    struct apply_run *run, const struct found_topic *topic, const struct found_topic *replies)
+{
+    enum definition_kind kind = run->definition->kind;
+    int rc = check_existing_topics(run, topic, replies);
+    if (rc < 0)
         return rc;
 
     if (kind == KIND_SERVICE)
-        return ensure_service_group(run, topic);
+        return ensure_service(run, topic, replies);
+
+    rc = ensure_topic(run, topic, false);
+    if (rc < 0 || run->has_lost_busd)
+        return rc;
     return kind == KIND_QUEUE && topic->settings ? ensure_queue_group(run, topic) : 0;
 }
 

@@ -85,6 +85,27 @@ drop_new_principals(struct reservation *r, const struct bus_acls *current)
     r->is_open = false;
 }
 
+/** Turns the principals that the role names into those that the group should have. */
+static int
+adjust_principals(
+    struct reservation *r, const struct apply_run *run, const struct bus_acls *current)
+{
+    const struct definition *definition = run->definition;
+    if (run->only_revokes)
+        drop_new_principals(r, current);
+
+    /* Such a section revokes an earlier reservation, but makes none. */
+    struct bus_acl any;
+    bool has_own_topic = definition->kind == KIND_QUEUE && !definition->foreign_topic;
+    if (definition->omits_members || has_own_topic)
+        r->is_open = bus_acls_get(current, 0, &any) < 0;
+
+    /* A group is closed only while it has an ACL, and root has all rights anyway. */
+    if (r->count == 0 && !r->is_open)
+        return add_principal(r, "root");
+    return 0;
+}
+
 static struct bus_acl
 get_acl(const struct reservation *r, size_t index)
 {
@@ -165,6 +186,13 @@ remove_undeclared(const struct reservation *r)
     return rc;
 }
 
+static int
+replace_acls(const struct reservation *r, const struct bus_acls *current)
+{
+    int rc = add_declared(r, current);
+    return rc < 0 ? rc : remove_undeclared(r);
+}
+
 void
 reserved_group_name(const struct definition *definition, char name[VALUE_BYTES])
 {
@@ -191,23 +219,12 @@ reserve_group(struct apply_run *run)
     int rc = find_principals(&r, role);
     if (rc == 0)
         rc = bus_acls_fetch(r.bus, &r.filter, &current);
-
-    if (rc >= 0 && run->only_revokes)
-        drop_new_principals(&r, current);
-
-    /* Such a section revokes an earlier reservation, but makes none. */
-    struct bus_acl any;
-    bool has_own_topic = definition->kind == KIND_QUEUE && !definition->foreign_topic;
-    if (rc >= 0 && (definition->omits_members || has_own_topic))
-        r.is_open = bus_acls_get(current, 0, &any) < 0;
-
-    /* A group is closed only while it has an ACL, and root has all rights anyway. */
-    if (rc >= 0 && r.count == 0 && !r.is_open)
-        rc = add_principal(&r, "root");
+    if (rc >= 0)
+        rc = adjust_principals(&r, run, current);
 
     bool differs = rc >= 0 && !matches(&r, current);
-    if (differs && !run->is_dry && (rc = add_declared(&r, current)) >= 0)
-        rc = remove_undeclared(&r);
+    if (differs && !run->is_dry)
+        rc = replace_acls(&r, current);
     bus_acls_free(&current);
     free(r.principals);
 

@@ -105,6 +105,43 @@ connect_if_running(const struct ctl *ctl)
 }
 
 static int
+verify_backup(struct ctl *ctl, const char *backup)
+{
+    /* Without a directory, bus_restore() writes nothing. A signal then has nothing to remove, and
+     * ends the program as usual. */
+    struct problems found = {.ctl = ctl};
+    const struct bus_backup_options options = {on_problem, is_interrupted, &found};
+    int64_t bytes = bus_restore(ctl->bus, backup, NULL, &options);
+
+    /* A corrupt file fails a verification, because the user can still make another backup. */
+    if (bytes >= 0 && found.corrupt_files > 0)
+        return ctl_fail(ctl, "a restore would have only the intact records: make another backup");
+    return print(&found, "verified", backup, bytes);
+}
+
+static int
+restore_backup(struct ctl *ctl, const char *backup, const char *dir)
+{
+    struct problems found = {.ctl = ctl};
+    const struct bus_backup_options options = {on_problem, is_interrupted, &found};
+    ctl->bus = connect_if_running(ctl);
+    interrupt_catch(NULL);
+    int64_t bytes = bus_restore(ctl->bus, backup, dir, &options);
+    interrupt_release();
+
+    /* A restore keeps all intact records, and only reports that it is incomplete. */
+    if (bytes >= 0 && found.corrupt_files > 0)
+        ctl_note(ctl, "all intact records are restored; consumers must seek past any others");
+
+    /* A negative `bytes` is an error, which print() reports. The hint is for a person, not for a
+     * script that reads JSON. */
+    if (bytes >= 0 && !ctl->json)
+        ctl_note(ctl, "start the new bus with: busd --data %s", dir);
+    int code = print(&found, "data_directory", dir, bytes);
+    return code == CTL_OK && found.corrupt_files > 0 ? EXIT_INCOMPLETE : code;
+}
+
+static int
 run_restore(struct ctl *ctl, struct opts *opts)
 {
     /* --verify is the only option. */
@@ -118,31 +155,7 @@ run_restore(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK)
         return code;
 
-    /* With --verify, words[1] is NULL, so bus_restore() writes nothing. A signal then has nothing
-     * to remove, and ends the program as usual. */
-    struct problems found = {.ctl = ctl};
-    const struct bus_backup_options options = {on_problem, is_interrupted, &found};
-    if (!verifies) {
-        ctl->bus = connect_if_running(ctl);
-        interrupt_catch(NULL);
-    }
-    int64_t bytes = bus_restore(ctl->bus, words[0], words[1], &options);
-    if (!verifies)
-        interrupt_release();
-
-    /* A corrupt file fails a verification, because the user can still make another backup. A
-     * restore keeps all intact records, and only reports that it is incomplete. */
-    if (bytes >= 0 && found.corrupt_files > 0 && verifies)
-        return ctl_fail(ctl, "a restore would have only the intact records: make another backup");
-    if (bytes >= 0 && found.corrupt_files > 0)
-        ctl_note(ctl, "all intact records are restored; consumers must seek past any others");
-
-    /* A negative `bytes` is an error, which print() reports. The hint is for a person, not for a
-     * script that reads JSON. */
-    if (bytes >= 0 && !verifies && !ctl->json)
-        ctl_note(ctl, "start the new bus with: busd --data %s", words[1]);
-    code = print(&found, verifies ? "verified" : "data_directory", words[count - 1], bytes);
-    return code == CTL_OK && found.corrupt_files > 0 ? EXIT_INCOMPLETE : code;
+    return verifies ? verify_backup(ctl, words[0]) : restore_backup(ctl, words[0], words[1]);
 }
 
 static const struct opt_def restore_options[] = {

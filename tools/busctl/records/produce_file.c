@@ -200,11 +200,41 @@ send_and_fill(struct ctl *ctl, struct produce *produce, struct run *run)
     return code;
 }
 
+/** Reads the input to its end, and sends its records. */
+static int
+send_input(struct ctl *ctl, struct produce *produce, struct run *run)
+{
+    int code = CTL_OK, status = INPUT_MORE;
+
+    /* A failed delivery ends the loop, and produce_finish() reports it. A signal ends it only when
+     * more input is needed, so the complete records in the buffer are still sent. */
+    while (code == CTL_OK && !delivery_count_failed(&produce->deliveries)) {
+        char *record;
+        size_t size;
+        status = input_next(&run->input, &record, &size);
+        if (status == INPUT_END || (status == INPUT_MORE && interrupted()))
+            break;
+        if (status == INPUT_MORE)
+            code = send_and_fill(ctl, produce, run);
+        else if (collect(produce, run, record, size) < 0)
+            code = send_and_fail(ctl, produce, run);
+        else if (run->count == MESSAGES_MAX)
+            code = send_collected(ctl, produce, run);
+    }
+
+    if (code == CTL_OK && !delivery_count_failed(&produce->deliveries))
+        code = send_collected(ctl, produce, run);
+
+    /* With -w, the file is one record, so nothing is sent unless it was read to its end. */
+    if (code == CTL_OK && produce->is_whole && status == INPUT_MORE && interrupted())
+        code = ctl_fail(ctl, "interrupted: %s was not sent", produce->path);
+    return code;
+}
+
 static int
 read_file(struct ctl *ctl, struct produce *produce, int fd, bool only_checks)
 {
     struct run run = {.only_checks = only_checks};
-    int code = CTL_OK, status = INPUT_MORE;
     if (produce_is_later(produce) && !(run.ids = calloc(MESSAGES_MAX, sizeof *run.ids)))
         return ctl_no_memory(ctl);
     if (input_init(&run.input, fd, produce->separator, produce->separator_size) < 0) {
@@ -212,29 +242,7 @@ read_file(struct ctl *ctl, struct produce *produce, int fd, bool only_checks)
         return ctl_no_memory(ctl);
     }
 
-    /* A failed delivery ends the loop, and produce_finish() reports it. A signal ends it only when
-     * more input is needed, so the complete records in the buffer are still sent. */
-    while (code == CTL_OK && !delivery_count_failed(&produce->deliveries)) {
-        char *record;
-        size_t size;
-        status = input_next(&run.input, &record, &size);
-        if (status == INPUT_END || (status == INPUT_MORE && interrupted()))
-            break;
-        if (status == INPUT_MORE)
-            code = send_and_fill(ctl, produce, &run);
-        else if (collect(produce, &run, record, size) < 0)
-            code = send_and_fail(ctl, produce, &run);
-        else if (run.count == MESSAGES_MAX)
-            code = send_collected(ctl, produce, &run);
-    }
-
-    if (code == CTL_OK && !delivery_count_failed(&produce->deliveries))
-        code = send_collected(ctl, produce, &run);
-
-    /* With -w, the file is one record, so nothing is sent unless it was read to its end. */
-    if (code == CTL_OK && produce->is_whole && status == INPUT_MORE && interrupted())
-        code = ctl_fail(ctl, "interrupted: %s was not sent", produce->path);
-
+    int code = send_input(ctl, produce, &run);
     clear_collected(produce, &run);
     input_fini(&run.input);
     free(run.ids);

@@ -167,6 +167,40 @@ await_descendants(int status, int signals, int control, int64_t deadline_ms)
     return (struct supervisor_result){COMMAND_CANCELLED, 0};
 }
 
+/* Waits for the command, and ends those of its descendants that must not outlive it. */
+static struct supervisor_result
+await_and_clean_up(const struct supervised_command *command, pid_t pid, int signals, int control,
+    int64_t deadline_ms)
+{
+    struct supervisor_result result = await_command(pid, signals, control, &deadline_ms);
+    if (command->lock_token && result.kind == COMMAND_ENDED)
+        result = await_descendants(result.value, signals, control, deadline_ms);
+    if (command->lock_token)
+        end_descendants();
+
+    /* Killing a child makes its children those of the supervisor, so repeat until none is left. */
+    bool has_succeeded = result.kind == COMMAND_ENDED && result.value == 0;
+    while ((!has_succeeded || command->other_ends) && kill_children())
+        continue;
+    return result;
+}
+
+/* Runs in the forked child, and restores the signal mask `mask`. Returns only after a failure. */
+static void
+exec_command(const struct supervised_command *command, const sigset_t *mask)
+{
+    prctl(PR_SET_PDEATHSIG, (long)SIGKILL);
+    if (command->other_ends)
+        setsid();
+
+    signal(SIGPIPE, SIG_DFL); /* busctl ignores both */
+    signal(SIGXFSZ, SIG_DFL);
+    pthread_sigmask(SIG_SETMASK, mask, NULL);
+
+    if (dup2(command->input, STDIN_FILENO) >= 0 && dup2(command->output, STDOUT_FILENO) >= 0)
+        execvp(command->argv[0], command->argv);
+}
+
 static _Noreturn void
 supervise(const struct supervised_command *command, int control, int64_t deadline_ms)
 {
@@ -189,16 +223,8 @@ supervise(const struct supervised_command *command, int control, int64_t deadlin
     int signals = signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
 
     pid_t pid = signals < 0 ? -1 : fork();
-    if (pid == 0) {
-        prctl(PR_SET_PDEATHSIG, (long)SIGKILL);
-        if (command->other_ends)
-            setsid();
-        signal(SIGPIPE, SIG_DFL); /* busctl ignores both */
-        signal(SIGXFSZ, SIG_DFL);
-        pthread_sigmask(SIG_SETMASK, &old, NULL);
-        if (dup2(command->input, STDIN_FILENO) >= 0 && dup2(command->output, STDOUT_FILENO) >= 0)
-            execvp(command->argv[0], command->argv);
-    }
+    if (pid == 0)
+        exec_command(command, &old);
 
     /* Either the fork has failed, or this is the child and the command could not be executed. */
     if (pid <= 0)
@@ -219,17 +245,7 @@ supervise(const struct supervised_command *command, int control, int64_t deadlin
     if (command->lock_token)
         setpgid(0, 0);
 
-    struct supervisor_result result = await_command(pid, signals, control, &deadline_ms);
-    if (command->lock_token && result.kind == COMMAND_ENDED)
-        result = await_descendants(result.value, signals, control, deadline_ms);
-    if (command->lock_token)
-        end_descendants();
-
-    /* Killing a child makes its children those of the supervisor, so repeat until none is left. */
-    bool has_succeeded = result.kind == COMMAND_ENDED && result.value == 0;
-    while ((!has_succeeded || command->other_ends) && kill_children())
-        continue;
-    exit_with(control, result);
+    exit_with(control, await_and_clean_up(command, pid, signals, control, deadline_ms));
 }
 
 /* ---- busctl's side --------------------------------------------------------------------------- */
