@@ -39,6 +39,6 @@ abidw --no-architecture --no-comp-dir-path --no-corpus-path --no-show-locs --typ
 if [ "$mode" = record ]; then
     cp "$work/libbus.abi" "$record"
 elif ! abidiff --no-default-suppression --no-added-syms "$record" "$work/libbus.abi"; then
-    echo "$library differs from the recorded ABI: see \"The ABI\" in CONTRIBUTING.md" >&2
+    echo "$library differs from the recorded ABI: see \"The ABI\" in docs/design/releases.md" >&2
     exit 1
 fi

@@ -4,7 +4,7 @@
 usage: next_sources.py SOURCE_DIR next_NAME.c
        next_sources.py SOURCE_DIR              only checks that all patterns match
 
-Each format gains a field and a version, and its reader gains a branch, as CONTRIBUTING.md
+Each format gains a field and a version, and its reader gains a branch, as docs/design/recipes.md
 describes. A release would write the new version after `cluster upgrade`; here, WRITES_NEW of
 next_version.h decides. Each pattern is plain text that must occur once, and "@" in its replacement
 repeats it."""
