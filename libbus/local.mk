@@ -6,6 +6,7 @@
 busincludedir = $(includedir)/bus
 businclude_HEADERS = \
 	libbus/bus/admin.h \
+	libbus/bus/binding.h \
 	libbus/bus/bus.h \
 	libbus/bus/client.h \
 	libbus/bus/cluster.h \
@@ -15,6 +16,7 @@ businclude_HEADERS = \
 	libbus/bus/groups.h \
 	libbus/bus/lock.h \
 	libbus/bus/producer.h \
+	libbus/bus/queue.h \
 	libbus/bus/reqrep.h \
 	libbus/bus/security.h \
 	libbus/bus/table.h \

@@ -37,11 +37,13 @@
 #define BUS_BUS_H
 
 #include <bus/admin.h>
+#include <bus/binding.h>
 #include <bus/client.h>
 #include <bus/consumer.h>
 #include <bus/errors.h>
 #include <bus/groups.h>
 #include <bus/producer.h>
+#include <bus/queue.h>
 #include <bus/reqrep.h>
 #include <bus/security.h>
 #include <bus/transactions.h>

@@ -25,6 +25,7 @@
 
 #include <bus/consumer.h>
 #include <bus/producer.h>
+#include <bus/queue.h>
 
 #ifdef __cplusplus
 extern "C" {
@@ -176,22 +177,6 @@ int bus_reply_error(
  * poll of a server. Thread: any. Blocks: no.
  */
 int bus_request_user(const struct bus_record *request, char *user);
-
-/** The parts of a request's record that a reply needs. */
-struct bus_request_copy {
-    int32_t partition;
-    int64_t offset;
-    const struct bus_header *headers;
-    size_t header_count;
-    uint64_t reserved[4];
-};
-
-/**
- * Replies to a request whose record is no longer valid: like bus_reply() if `error` is NULL, and
- * otherwise like bus_reply_error(). Thread: any. Blocks: like bus_reply().
- */
-int bus_reply_to(struct bus_responder *responder, const struct bus_request_copy *request,
-    const struct bus_message *reply, const char *error);
 
 #ifdef __cplusplus
 }
