@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * libbus: administration of topics, settings and offsets.
  *
+ *     struct bus *bus;
+ *     struct bus_topic_options options = {.if_not_exists = true};
+ *     if (bus_open(NULL, &bus) < 0 || bus_topic_create(bus, "greetings", &options) < 0)
+ *         errx(1, "%s", bus_error());
+ *     bus_close(&bus);
+ *
  * A function that takes a `struct bus` sends a request to busd and blocks for at most
  * `request.timeout.ms` (default 30 s). The other functions read a snapshot and do not block. All
  * may be called from any thread, including concurrently on one handle.
@@ -22,6 +28,8 @@
 #ifdef __cplusplus
 extern "C" {
 #endif
+
+/* ---- creating, changing and deleting topics -------------------------------------------------- */
 
 /** A topic setting to apply. A NULL `value` restores the default. The strings are borrowed. */
 struct bus_setting {
@@ -103,6 +111,8 @@ int bus_topic_alter(
  */
 int bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions);
 
+/* ---- listing topics -------------------------------------------------------------------------- */
+
 /** A snapshot of the list of topics. */
 struct bus_topics;
 
@@ -158,6 +168,8 @@ struct bus_partition_state {
 /** Fetches the state of one partition. */
 int bus_partition_state_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_partition_state *state);
+
+/* ---- settings -------------------------------------------------------------------------------- */
 
 /** A snapshot of the settings of a topic, a group or busd. */
 struct bus_settings;
@@ -229,6 +241,8 @@ int bus_broker_settings_alter(
 int bus_group_settings_alter(
     struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count);
 
+/* ---- finding, deleting and compacting records ------------------------------------------------ */
+
 /**
  * Finds the offset of the first record whose timestamp is at or after `timestamp_ms`.
  * BUS_OFFSET_BEGINNING and BUS_OFFSET_END select the log start offset and the end offset, and
@@ -299,6 +313,8 @@ void bus_compactions_free(struct bus_compactions **compactions);
 /** Reads entry `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
 int bus_compactions_get(
     const struct bus_compactions *compactions, size_t index, struct bus_compaction *compaction);
+
+/* ---- sizes, status and health ---------------------------------------------------------------- */
 
 /** A snapshot of the log sizes of partitions. */
 struct bus_sizes;
@@ -405,6 +421,8 @@ struct bus_problem {
 
 /** Reads problem `index`; critical ones come first. Fails with INVALID_ARGUMENT if out of range. */
 int bus_health_get(const struct bus_health *health, size_t index, struct bus_problem *problem);
+
+/* ---- clients --------------------------------------------------------------------------------- */
 
 /** A snapshot of the clients of all brokers that respond. Thread: any. */
 struct bus_clients;

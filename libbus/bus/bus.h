@@ -12,6 +12,17 @@
  *     bus_producer_close(&producer, 5000);
  *     bus_close(&bus);
  *
+ * This header includes all stable ones. Each of these begins with its shortest use:
+ * - <bus/client.h>: the connection and its settings.
+ * - <bus/producer.h> and <bus/consumer.h>: sending and reading records.
+ * - <bus/queue.h>: workers and scheduled jobs.
+ * - <bus/reqrep.h>: services and their callers.
+ * - <bus/admin.h>: creating topics, and the state of the bus.
+ *
+ * <bus/groups.h>, <bus/security.h> and <bus/transactions.h> are for tools that administer a bus,
+ * and <bus/binding.h> is for language bindings. <bus/table.h>, <bus/lock.h> and <bus/cluster.h> are
+ * unstable, so a program includes them itself.
+ *
  * Conventions:
  * - Functions return 0 or a count on success and a negated `enum bus_err` on failure. "Fails with
  *   X" means that the function returns -BUS_ERR_X. bus_error() then describes the failure. A

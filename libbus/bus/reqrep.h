@@ -1,15 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: request/reply.
+ * libbus: request/reply. The server of the service "echo" is a worker with a responder:
  *
- *     bus_requester_open(bus, "resize", NULL, &requester);
- *     bus_request(requester, &request, &reply, 1000);
- *
- *     bus_responder_open(bus, "resize", NULL, &responder);
- *     bus_subscribe_shared(consumer, (const char *[]){"resize"}, 1);
- *     while (bus_poll(consumer, &request, 1, -1) > 0) {
- *         bus_reply(responder, &request, &reply);
- *         bus_ack(consumer, &request, BUS_ACCEPT);
+ *     struct bus *bus;
+ *     struct bus_responder *responder;
+ *     struct bus_consumer *server;
+ *     struct bus_config *config = bus_config_new();
+ *     if (!config || bus_config_set(config, "group.id", "echo") < 0 || bus_open(NULL, &bus) < 0 ||
+ *         bus_responder_open(bus, "echo", NULL, &responder) < 0 ||
+ *         bus_consumer_open(bus, config, &server) < 0 ||
+ *         bus_subscribe_shared(server, (const char *[]){"echo"}, 1) < 0)
+ *         errx(1, "%s", bus_error());
+ *     bus_config_free(&config);
+ *     struct bus_record request;
+ *     while (bus_poll(server, &request, 1, -1) > 0) {
+ *         struct bus_message reply = {.value = request.value, .value_size = request.value_size};
+ *         if (bus_reply(responder, &request, &reply) < 0)
+ *             warnx("%s", bus_error());
+ *         bus_ack(server, &request, BUS_ACCEPT);
  *     }
+ *     errx(1, "%s", bus_error());
+ *
+ * A caller has a requester:
+ *
+ *     struct bus *bus;
+ *     struct bus_requester *requester;
+ *     struct bus_message request = {.value = "hello", .value_size = 5};
+ *     struct bus_record reply;
+ *     if (bus_open(NULL, &bus) < 0 || bus_requester_open(bus, "echo", NULL, &requester) < 0 ||
+ *         bus_request(requester, &request, &reply, 10000) < 0)
+ *         errx(1, "%s", bus_error());
+ *     printf("%.*s\n", (int)reply.value_size, (const char *)reply.value);
+ *     bus_requester_close(&requester);
+ *     bus_close(&bus);
  *
  * A service S is two topics: S for the requests, and S.replies. A server is any consumer of S that
  * replies through a responder. Requests and replies are ordinary records with the headers that
@@ -30,6 +52,8 @@
 #ifdef __cplusplus
 extern "C" {
 #endif
+
+/* ---- calling --------------------------------------------------------------------------------- */
 
 /** The client of one service. Only one thread may use it at a time. */
 struct bus_requester;
@@ -60,6 +84,8 @@ void bus_requester_close(struct bus_requester **requester);
  */
 int bus_request(struct bus_requester *requester, const struct bus_message *request,
     struct bus_record *reply, int timeout_ms);
+
+/* ---- several calls at once ------------------------------------------------------------------- */
 
 /**
  * Sends a request without waiting for its reply. bus_request_poll() returns its result once, with
@@ -117,6 +143,8 @@ void bus_requester_wakeup(struct bus_requester *requester);
  * request is not in flight. Thread: owner. Blocks: no.
  */
 void bus_request_cancel(struct bus_requester *requester, int64_t id);
+
+/* ---- serving --------------------------------------------------------------------------------- */
 
 /** Sends the replies of one service. Any number of threads may reply through it. */
 struct bus_responder;

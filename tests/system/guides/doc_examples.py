@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples in the help texts, the manual and docs/how-to/c.md work as written.
+"""The examples in the help texts, the manual, the headers and docs/how-to/c.md work as written.
 
 The examples from busctl's help run in bash against a private busd. A wrapper at the front of
 PATH adds --socket, and the test's data directory replaces the default one. The C programs are
@@ -277,6 +277,41 @@ def test_manual():
     bus.busctl("topic", "create", "greetings")
     text = re.sub(r"^\\&", "", text, flags=re.M).replace("\\e", "\\")
     c_program(text, "manual", "hello\n")
+
+def header_programs(header):
+    """Compiles each example in the first comment of a public header, as the body of main() and with
+    no other header of libbus. Returns the paths of the programs."""
+    comment = (harness.SOURCE / f"libbus/bus/{header}.h").read_text().split("*/")[0]
+    programs = []
+    for index, lines in enumerate(re.findall(r"(?m)(?:^ \*     .*\n)+", comment)):
+        includes = f"#include <bus/{header}.h>\n#include <err.h>\n#include <stdio.h>\n"
+        body = "setvbuf(stdout, NULL, _IOLBF, 0);\n" + re.sub(r"(?m)^ \*", "", lines)
+        compile_program(f"{includes}int main(void) {{\n{body}}}\n", f"{header}{index}")
+        programs.append(bus.directory / f"{header}{index}")
+    return programs
+
+
+def test_headers():
+    """The examples at the top of the everyday headers."""
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as own:
+        own.start()
+        extra = {"BUS_SOCKET": str(own.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
+        env = own.environment(extra=extra)
+
+        for header in "client", "admin", "producer":
+            (program,) = header_programs(header)
+            done = own.run(program, env=env)
+            assert done.returncode == 0 and not done.stderr, done
+        own.spawn(header_programs("consumer"), "consumer", env=env).wait_for_line("hello")
+
+        own.busctl("queue", "create", "jobs")
+        own.busctl("produce", "jobs", stdin="work\n")
+        own.spawn(header_programs("queue"), "worker", env=env).wait_for_line("work")
+
+        server, caller = header_programs("reqrep")
+        own.spawn([server], "server", env=env)
+        harness.until(lambda: own.run(caller, env=env).stdout == "hello\n", "a reply")
+
 
 
 def recording_busd():
