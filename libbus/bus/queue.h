@@ -58,17 +58,8 @@ struct bus_producer;
  * since it would run the jobs of that topic's own queue again. Use a consumer for each queue.
  *
  * Unless the group has other settings, a record that fails is retried for about two hours, and is
- * then kept in the topic GROUP.dead. A record whose workers keep dying runs alone, with a warning:
- * it is returned only when the worker has answered all others, and no other until it is answered.
- *
- * Records are read in place if the local broker leads their partition. A new group starts according
- * to `auto.offset.reset`, unless it has `share.auto.offset.reset`. A worker waits while a topic
- * does not exist or busd is down.
- *
- * Once the worker has joined, even a poll with a timeout of 0 finds a job that has been waiting: it
- * waits beyond its timeout for each leader that may have one, for at most half a second for each
- * response. After bus_consumer_fd(), a timeout of 0 is that of an event loop: the poll then waits
- * only 1 ms, and the descriptor reports a job that takes longer.
+ * then kept in the topic GROUP.dead. A new group starts according to `auto.offset.reset`, unless it
+ * has `share.auto.offset.reset`. A worker waits while a topic does not exist or busd is down.
  *
  * bus_poll() fails if the group rejects the worker: with GROUP_ID_NOT_FOUND (it is not a share
  * group), GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, GROUP_MAX_SIZE_REACHED or
