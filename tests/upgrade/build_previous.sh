@@ -7,7 +7,7 @@
 #
 # DIRECTORY receives the packages, their unpacked files in root/, and the sources in source/.
 set -euo pipefail
-commit=8081c36f # version 0.3.0
+commit=03147ed2 # version 0.4.0
 
 top=$(cd "$(dirname "$0")/../.." && pwd)
 directory=${1:?usage: build_previous.sh DIRECTORY}

@@ -283,59 +283,30 @@ def test_old_grant_is_closed(old_bus):
     expect_closed()
 
 
-# The old server copies the headers of each request to its reply, with the name of the caller.
+# The server copies the headers of each request to its reply, with the name of the caller.
 SERVE_USER = """exec('''
 def serve():
     with shmbus.Responder("who") as responder, shmbus.Queue("who") as queue:
         for job in queue:
             request = job.message
-            user = request.user() if hasattr(request, "user") else "old"
-            responder.reply(request, str(user), headers=request.headers())
+            responder.reply(request, str(request.user()), headers=request.headers())
 threading.Thread(target=serve, daemon=True).start()
 ''')""".replace(
     "\n", "\\n"
 )
 
 
-def wait_for_reply(program, expected):
-    """Calls the service who until its reply has this value and topic."""
+def wait_for_private_reply(program, user):
+    """Calls the service who until it names this user, in that user's reply topic."""
     call = "(reply := who.request('', timeout=60)).value().decode(), reply.topic()"
-    harness.until(
-        lambda: program.evaluate(call) == str(expected), expected, detail=program.process.tail
-    )
+    expected = str((user, f"who.replies.{user}"))
+    harness.until(lambda: program.evaluate(call) == expected, expected, detail=program.process.tail)
 
 
 @pytest.mark.parametrize("server", ["old", "new"])
-def test_callers(bus, server):
-    """Old and new callers share the {server} server, and only a new busd vouches for a user."""
-    bus.start()
-    definition = bus.directory / "who.conf"
-    definition.write_text(
-        f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER},user:{STRANGER}"
-    )
-    bus.busctl("apply", definition)
-    Interpreter(bus, server, SERVER).evaluate(SERVE_USER)
-
-    new, old = Interpreter(bus, "new", CALLER), Interpreter(bus, "old", STRANGER)
-    for program in new, old:
-        program.evaluate("(who := shmbus.Requester('who'))")
-    known, unknown = (CALLER, "None") if server == "new" else ("old", "old")
-    wait_for_reply(new, (known, f"who.replies.{CALLER}"))
-    wait_for_reply(old, (unknown, "who.replies"))
-
-    switch(bus, OLD_BUSD)
-    wait_for_reply(new, (unknown, "who.replies"))
-    forge = "who.request('', headers={'bus_user': 'root'}, timeout=60).value().decode()"
-    assert old.evaluate(forge) == unknown
-
-    switch(bus, NEW_BUSD)
-    wait_for_reply(new, (known, f"who.replies.{CALLER}"))
-    assert old.evaluate(forge).startswith("INVALID_RECORD")
-
-
-def test_old_definitions(old_bus):
-    """Definitions that the old release has applied stay in force. The new release adds the private
-    reply topics, while old programs keep running, and the old tool still accepts the result."""
+def test_old_definitions(old_bus, server):
+    """Definitions that the old release has applied stay in force, and each tool accepts what the
+    other has applied. Old and new callers share the {server} server, and cannot forge a user."""
     definition = old_bus.directory / "who.conf"
     definition.write_text(
         f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER},user:{STRANGER}\n"
@@ -343,26 +314,69 @@ def test_old_definitions(old_bus):
     )
     old_busctl(old_bus, "apply", definition)
     old_busctl(old_bus, "produce", "mail", stdin="waiting\n")
-    Interpreter(old_bus, "old", SERVER).evaluate(SERVE_USER)
+    Interpreter(old_bus, server, SERVER).evaluate(SERVE_USER)
 
     new, old = Interpreter(old_bus, "new", CALLER), Interpreter(old_bus, "old", STRANGER)
     for program in new, old:
         program.evaluate("(who := shmbus.Requester('who'))")
-        wait_for_reply(program, ("old", "who.replies"))
 
+    def expect_in_force():
+        wait_for_private_reply(new, CALLER)
+        wait_for_private_reply(old, STRANGER)
+        assert old.evaluate("shmbus.Producer().send('mail', 'forged')").startswith(DENIED)
+
+        forge = "who.request('', headers={'bus_user': 'root'}, timeout=60).value().decode()"
+        assert new.evaluate(forge) == CALLER
+        assert old.evaluate(forge) != "root"
+
+    expect_in_force()
     switch(old_bus, NEW_BUSD)
-    assert old.evaluate("shmbus.Producer().send('mail', 'forged')").startswith(DENIED)
     assert not old_bus.busctl("apply", definition).stderr
-    wait_for_reply(new, ("old", f"who.replies.{CALLER}"))
-    wait_for_reply(old, ("old", "who.replies"))
+    expect_in_force()
 
     switch(old_bus, OLD_BUSD)
     assert old_busctl(old_bus, "apply", definition) == ""
-    wait_for_reply(new, ("old", "who.replies"))
+    expect_in_force()
     assert old_busctl(old_bus, "work", "-c", 1, "mail", "--", "cat").strip() == "waiting"
 
 
 # ---- new programs with the old busd ----
+
+
+def test_publish_and_subscribe(old_bus):
+    """A publisher creates its topic with the old busd, and a subscriber outlasts the upgrade."""
+    program = Interpreter(old_bus, "new")
+    program.evaluate("(subscriber := shmbus.Subscriber('news'))")
+    program.evaluate("(publisher := shmbus.Publisher('news'))")
+
+    for daemon, value in (NEW_BUSD, b"before"), (OLD_BUSD, b"after"):
+        program.evaluate(f"publisher.publish({value})")
+        switch(old_bus, daemon)
+        assert program.evaluate("subscriber.poll(60).value()") == str(value)
+
+
+def test_small_topic_in_a_mixed_cluster():
+    """A broker that has gone back leads one partition of 256k and follows two, and loses nothing."""
+    with cluster.Cluster(3) as brokers:
+        first, old = brokers.node(1), brokers.node(3)
+        first.busctl("topic", "create", "imu", "-p", 3, "-r", 3, "--memory", "256k")
+        switch(old, OLD_BUSD)
+        brokers.wait_healthy()
+        first.busctl("cluster", "rebalance")
+        brokers.until(
+            lambda: any(brokers.leader("imu", partition) is old for partition in range(3)),
+            "the old broker to lead",
+        )
+
+        # Each partition gets more than twice its size.
+        program = Interpreter(old, "new")
+        program.evaluate("(subscriber := shmbus.Subscriber('imu'))")
+        program.evaluate("(producer := shmbus.Producer())")
+        for number in range(180):
+            program.evaluate(f"producer.send('imu', b'%9999d' % {number}, partition={number % 3})")
+            assert program.evaluate("int(subscriber.poll(60).value())") == str(number)
+
+        brokers.wait_healthy()
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
