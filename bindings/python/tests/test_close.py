@@ -124,7 +124,7 @@ class UnfinishedTest(BusTest):
         async def fail():
             raise KeyError
 
-        with self.warns("(?s)a task has failed.*KeyError"):
+        with self.warns("(?s)a task has failed.*KeyError", "gets the records from offset 0 again"):
             self.close_after(fail)
         self.assertEqual(self.next_value(), b"a")
 
