@@ -691,6 +691,21 @@ plan_pause(struct partition_reader *reader, const struct reader_context *context
         reader->pause_until_ns = clock_mono_ns() + TAIL_PAUSE_NS;
 }
 
+/*
+ * Gets the range of unread batches. Returns false if it is empty, or if it needs more than
+ * reader_read_simple() does, which neither pauses, nor aligns values, nor verifies CRCs.
+ */
+static inline bool
+peek_simple(
+    struct partition_reader *reader, struct reader_context *context, struct batch_range *range)
+{
+    if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16)
+        return false;
+    if (!can_peek(reader) || !cursor_peek(&reader->cursor, range))
+        return false;
+    return range->offset >= verify_below(reader, context) && range->offset < range->end_offset;
+}
+
 int
 reader_read_simple(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max)
@@ -698,11 +713,7 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     struct cursor *cursor = &reader->cursor;
     struct batch_range range;
 
-    /* This decoder neither pauses, nor aligns values, nor verifies CRCs. */
-    if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16)
-        return 0;
-    if (!can_peek(reader) || !cursor_peek(cursor, &range) ||
-        range.offset < verify_below(reader, context) || range.offset >= range.end_offset)
+    if (!peek_simple(reader, context, &range))
         return 0;
 
     /* Pages that are not mapped yet are left to read_mapped(), which prefaults them. */

@@ -426,6 +426,18 @@ is_caught_up(const struct log_bounds *bounds, int64_t offset)
     return offset == bounds->visible_offset && offset >= bounds->start_offset;
 }
 
+/* A client that must first truncate its position, or go to a follower, gets no records. */
+static int
+check_redirection(struct api_request *r, struct cached_log *log,
+    const struct fetch_request_topic_partition *requested,
+    struct fetch_response_topic_partition *out)
+{
+    int rc = check_divergence(r, log, requested, out);
+    if (rc == 0 && !out->diverging_epoch)
+        out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
+    return rc;
+}
+
 /** Reads or redirects one authorized partition, and fills in its offsets. Returns 0 or an error. */
 static int
 read_partition(struct api_request *r, const struct topic_image *topic,
@@ -443,11 +455,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc == 0 && f->isolation == LOG_READ_STABLE)
         rc = replica_check_follower_txns(log);
     if (rc == 0)
-        rc = check_divergence(r, log, requested, out);
-
-    /* A client that must first truncate its position, or go to a follower, gets no records. */
-    if (rc == 0 && !out->diverging_epoch)
-        out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
+        rc = check_redirection(r, log, requested, out);
     bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);

@@ -160,6 +160,19 @@ update_defaults(struct ctl *ctl, const struct bus_acls *removed)
     return code;
 }
 
+/*
+ * Without a principal and a resource, the filter may match every ACL. A script cannot be prompted,
+ * so it must confirm that with --yes.
+ */
+static int
+check_wide_filter(struct ctl *ctl, const struct bus_acl *filter, const struct acl_args *plan)
+{
+    bool may_match_all = !filter->principal && !filter->name;
+    if (may_match_all && !plan->yes && !ctl_is_interactive())
+        return ctl_usage(ctl, "specify a principal or a resource, or use --yes to remove all ACLs");
+    return CTL_OK;
+}
+
 static int
 run_remove(struct ctl *ctl, struct opts *opts)
 {
@@ -169,11 +182,8 @@ run_remove(struct ctl *ctl, struct opts *opts)
     char buffer[PRINCIPAL_BYTES];
 
     int code = parse(opts, true, &plan, buffer, &filter);
-    /* Without a principal and a resource, the filter may match every ACL. A script cannot be
-     * prompted, so it must confirm that with --yes. */
-    if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_interactive())
-        code = ctl_usage(ctl, "specify a principal or a resource, or use --yes to remove all ACLs");
-
+    if (code == CTL_OK)
+        code = check_wide_filter(ctl, &filter, &plan);
     if (code == CTL_OK)
         code = ctl_connect(ctl);
     if (code == CTL_OK && !plan.open)
