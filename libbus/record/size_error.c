@@ -9,7 +9,7 @@ enum {
     KIB = 1 << 10,
     MIB = 1 << 20,
     SMALL_STEP_BYTES = 64 * KIB, /* the smallest segment */
-    LIMIT_MAX = 1 << 30, /* a higher max.message.bytes has no effect */
+    LIMIT_MAX = 1 << 30,         /* a higher max.message.bytes has no effect */
 };
 
 /* Returns a multiple of `step` that admits a batch of `bytes`. */

@@ -356,7 +356,7 @@ def test_publish_and_subscribe(old_bus):
 
 
 def test_small_topic_in_a_mixed_cluster():
-    """A broker that has gone back leads one partition of 256k and follows two, and loses nothing."""
+    """An old broker leads one partition of 256k and follows two, and loses nothing."""
     with cluster.Cluster(3) as brokers:
         first, old = brokers.node(1), brokers.node(3)
         first.busctl("topic", "create", "imu", "-p", 3, "-r", 3, "--memory", "256k")

@@ -278,6 +278,7 @@ def test_manual():
     text = re.sub(r"^\\&", "", text, flags=re.M).replace("\\e", "\\")
     c_program(text, "manual", "hello\n")
 
+
 def header_programs(header):
     """Compiles each example in the first comment of a public header, as the body of main() and with
     no other header of libbus. Returns the paths of the programs."""
@@ -311,7 +312,6 @@ def test_headers():
         server, caller = header_programs("reqrep")
         own.spawn([server], "server", env=env)
         harness.until(lambda: own.run(caller, env=env).stdout == "hello\n", "a reply")
-
 
 
 def recording_busd():
