@@ -97,6 +97,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/client/test_client_router.c \
 	tests/unit/client/test_client_settings.c \
 	tests/unit/client/test_client_short_send.c \
+	tests/unit/client/test_client_sleep.c \
 	tests/unit/client/test_member.c
 
 tests_unit_unit_SOURCES += \

@@ -2,7 +2,6 @@
  * Tests for the consumer, against a fake busd.
  */
 #include "base/clock.h"
-#include "consumer/consumer.h"
 #include "lib/fake_busd.h"
 #include "record/builder.h"
 #include "record/codec.h"
@@ -131,59 +130,6 @@ test_read(void)
 
     append(3, 17, CODEC_NONE);
     expect(17, 3, 1);
-    tear_down();
-}
-
-/* Returns the limit of the consumer's next sleep, as if `elapsed_ms` had passed since the last. */
-static int
-next_sleep_ms(int64_t elapsed_ms)
-{
-    struct wait_set set;
-    consumer->wait.active_ms -= elapsed_ms;
-    consumer_wait_begin(consumer, &consumer->wake, &set);
-    return set.max_sleep_ms;
-}
-
-static void
-await_connection(bool is_connected)
-{
-    int64_t deadline_ms = clock_mono_ms() + 30000;
-    while (conn_is_connected(bus->conn) != is_connected && clock_mono_ms() < deadline_ms)
-        sched_yield();
-    CU_ASSERT_EQUAL_FATAL(conn_is_connected(bus->conn), is_connected);
-}
-
-static void
-test_quiet_sleep(void)
-{
-    enum { QUIET_MS = 1000, LONG_SLEEP_MS = 250 };
-    set_up(NULL);
-    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
-    CU_ASSERT_EQUAL(next_sleep_ms(0), SHM_SLEEP_MAX_MS);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), LONG_SLEEP_MS);
-
-    append(1, 0, CODEC_NONE);
-    expect(0, 1, 1);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), SHM_SLEEP_MAX_MS);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), LONG_SLEEP_MS);
-
-    /* A requester. */
-    consumer->wait.has_channel = true;
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), SHM_SLEEP_MAX_MS);
-    consumer->wait.has_channel = false;
-
-    /* busd restarts within one sleep. */
-    fake_busd_stop(&fake);
-    await_connection(false);
-    CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    await_connection(true);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), SHM_SLEEP_MAX_MS);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), LONG_SLEEP_MS);
-
-    fake_busd_stop(&fake);
-    await_connection(false);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), SHM_SLEEP_MAX_MS);
-    CU_ASSERT_EQUAL(next_sleep_ms(QUIET_MS), SHM_SLEEP_MAX_MS);
     tear_down();
 }
 
@@ -1204,7 +1150,6 @@ static const struct unit_case cases[] = {
     {"closing waits for commits in flight", test_close_waits_for_commits},
     {"the fd signals new records", test_event_fd},
     {"the fd signals after a seek, resume or assignment", test_event_fd_after_changes},
-    {"sleeps longer only while it is quiet and connected", test_quiet_sleep},
     {"keeps reading while busd is down", test_busd_down},
     {"seeks while busd is down", test_seek_while_busd_is_down},
     {"reads across a roll while busd is down", test_roll_while_busd_is_down},
