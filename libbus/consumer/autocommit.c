@@ -27,11 +27,12 @@ autocommit_init(struct bus_consumer *consumer, const struct bus_config *config)
 {
     consumer->autocommit.is_chosen = settings_is_given(config, "enable.auto.commit") ||
                                      settings_is_given(consumer->bus->config, "enable.auto.commit");
+    consumer->autocommit.has_own_group =
+        settings_is_given(config, "group.id") || settings_is_given(config, "enable.auto.commit");
 
     if (!consumer->settings.enable_auto_commit || !*consumer->settings.group_id)
         consumer->autocommit.mode = AUTOCOMMIT_OFF;
-    else if (settings_is_given(config, "group.id") ||
-             settings_is_given(config, "enable.auto.commit"))
+    else if (consumer->autocommit.has_own_group)
         consumer->autocommit.mode = AUTOCOMMIT_ON;
     else /* another reader on the connection must not move the offsets of its group */
         consumer->autocommit.mode = AUTOCOMMIT_AS_MEMBER;

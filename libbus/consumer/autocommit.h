@@ -23,8 +23,9 @@ enum autocommit_mode {
 
 struct autocommit {
     enum autocommit_mode mode;
-    bool is_chosen;  /* the program has set enable.auto.commit, to either value */
-    int64_t next_ms; /* when the next commit is due */
+    bool has_own_group; /* the consumer's own settings name its group, or say who commits */
+    bool is_chosen;     /* the program has set enable.auto.commit, to either value */
+    int64_t next_ms;    /* when the next commit is due */
 };
 
 /** Chooses the mode. `config` is the consumer's own configuration, or NULL. Blocks: no. */

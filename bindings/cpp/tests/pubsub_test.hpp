@@ -74,7 +74,9 @@ TEST_F(Binding, NameStartsAtTheStoredOffset)
     consumer.assign({TopicPartition{name}});
     CHECK(consumer.position(name, 0) == 0);
 
-    Consumer inheriting(Bus({{"group.id", name}}));
-    inheriting.assign({name});
-    CHECK(inheriting.position(name, 0) == 0);
+    for (const char *commits : {"true", "false"}) {
+        Consumer inheriting(Bus({{"group.id", name}, {"enable.auto.commit", commits}}));
+        inheriting.assign({name});
+        CHECK(inheriting.position(name, 0) == 0);
+    }
 }
