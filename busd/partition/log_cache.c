@@ -356,6 +356,8 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
 
     topic_stats_invalidate(cache, topic->id.b, partition);
     int rc = log_open(cache->manager, &options, &log->log);
+    if (rc == -BUS_ERR_DISK_FULL && (options.flags & SHM_FLAG_MEMORY))
+        rc = err_hint(rc, "this is a memory topic, so check /dev/shm");
     if (rc < 0) {
         free(log);
         return rc;

@@ -44,4 +44,11 @@ int assignment_poll(struct bus_consumer *consumer, int64_t *until_ns);
  */
 int assignment_drop_match(struct bus_consumer *consumer, const struct partition_reader *deleted);
 
+/**
+ * Handles the failure of a reader whose topic the client may no longer read. A subscriber drops the
+ * topic if only a pattern has matched it, and returns 0 or NO_MEMORY. Otherwise returns
+ * TOPIC_AUTHORIZATION_FAILED, and leaves its message. Thread: owner. Blocks: no.
+ */
+int assignment_handle_denial(struct bus_consumer *consumer, const struct partition_reader *denied);
+
 #endif

@@ -317,3 +317,24 @@ def test_full():
             history.expect_valid([writer], bus.read_all("load"))
         produce(bus, "2")
         assert contents(bus) == [["1", "2"]] * 2
+
+
+def test_new_match_without_space(private_shm):
+    """A reader of a pattern waits for a new topic that does not fit, and then reads it."""
+    with running_bus() as bus:
+        command = bus.command("consume", "--from", "beginning", "^m")
+        reader = bus.spawn(command, "reader", env=bus.environment())
+        reader.wait_for_line("^1$")
+
+        filler = SHM / "filler"
+        subprocess.run(["dd", "if=/dev/zero", f"of={filler}", "bs=4k"], capture_output=True)
+        try:
+            bus.busctl("topic", "create", "m2", *MEMORY)
+            done = bus.busctl("produce", "m2", stdin="2\n", check=False)
+            assert "check /dev/shm" in done.stderr, done
+            reader.until(lambda _: "cannot open new partitions" in reader.err(), "the warning")
+        finally:
+            filler.unlink()
+
+        bus.busctl("produce", "m2", stdin="2\n")
+        reader.wait_for_line("2$")

@@ -249,6 +249,23 @@ class SubscriberTest(PubSubTest):
                 self.subscriber(closed)
             self.subscriber(f"^{closed}$")
 
+    def test_a_revoked_match_does_not_end_the_other_topics(self):
+        closed, other = f"{self.missing}.closed", f"{self.missing}.open"
+        for name in closed, other:
+            self.admin.create_topic(name)
+        with self.as_user():
+            by_pattern, by_name = self.subscriber(f"^{self.missing}"), self.subscriber(closed)
+
+        with self.assertLogs("shmbus", "WARNING") as logs:
+            self.admin.alter_topic(closed, {"access.read": "self", "access.write": "self"})
+            harness.until(lambda: by_pattern.poll(0.1) or logs.output, "the warning")
+        self.assertRegex(logs.output[0], f"{closed}: .* revoked")
+
+        self.publish(other, "a")
+        self.expect(by_pattern, "a")
+        with self.raises("TOPIC_AUTHORIZATION_FAILED"):
+            by_name.poll(TIMEOUT)
+
     def test_wrong_arguments(self):
         with self.assertRaisesRegex(ValueError, r"group\.id.*Consumer\.subscribe\(\)"):
             self.subscriber(self.topic, settings={"group.id": "g"})
