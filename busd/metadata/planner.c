@@ -212,7 +212,7 @@ static bool
 is_in_goal(const struct planner *s, const struct topic_image *topic)
 {
     const struct topic_image *only = s->goal->topic;
-    return !only || origin_shares_replicas(topic, only);
+    return !only || origin_shares_replicas(s->image, topic, only);
 }
 
 /** Returns the number of replicas that the plan gives a partition. */

@@ -323,6 +323,11 @@ def test_private_topics_follow_service():
         first.busctl("topic", "alter", shared, "-r", 3)
         brokers.until(lambda: all(len(replicas(topic)) == 3 for topic in private), "three replicas")
 
+        # Without a service, these names mean nothing.
+        first.busctl("topic", "create", "forum.replies", "forum.replies.archive", "-r", 3)
+        first.busctl("topic", "alter", "forum.replies", "-r", 1)
+        assert len(replicas("forum.replies.archive")) == 3
+
 
 def test_private_replies(service):
     """Each listed caller has a topic that no other can read, even one with direct access."""

@@ -40,7 +40,7 @@ plan_cancellation(
 {
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
-        if (only && !origin_shares_replicas(topic, only))
+        if (only && !origin_shares_replicas(image, topic, only))
             continue;
 
         for (int32_t i = 0; i < topic->partition_count; i++)
@@ -184,7 +184,7 @@ describe(struct api_request *r, const struct topic_image *only, const struct pla
 
     for (size_t t = 0, next = 0; rc == 0 && t < image->topic_count; t++) {
         const struct topic_image *topic = image_topic_at(image, t);
-        bool is_listed = !only || origin_shares_replicas(topic, only);
+        bool is_listed = !only || origin_shares_replicas(image, topic, only);
         rc = describe_topic(r, topic, is_listed, plan, &next);
     }
     return rc;
