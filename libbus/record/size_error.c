@@ -35,7 +35,7 @@ batch_size_error(enum bus_err code, size_t bytes, size_t limit)
 
     return err_set(code,
         "a batch of %zu bytes exceeds the limit of %zu: raise the topic's %s to %zu if it is on "
-        "disk, or its memory.bytes to %zu%c if it is in memory",
+        "disk, or its memory.bytes to %zu%c or more if it is in memory",
         bytes, limit, code == BUS_ERR_MESSAGE_TOO_LARGE ? "max.message.bytes" : "segment.bytes",
         needed_limit(bytes, MIB), memory / (is_whole_mib ? MIB : KIB), is_whole_mib ? 'm' : 'k');
 }

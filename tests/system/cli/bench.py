@@ -48,7 +48,7 @@ def test_suite(bus):
 
 def test_skipped_cases(bus):
     """The suite skips the cases that do not fit."""
-    done = bus.busctl("bench", "suite", "--memory", "4m", "--time-limit", 1, check=False)
+    done = bus.busctl("bench", "suite", "--memory", "256k", "--time-limit", 1, check=False)
     skipped = re.findall(r"skipping '(.*)': it needs more memory", done.stderr)
     assert len(skipped) == 3 and skipped[0] == "4 MiB, memory, loans", done
     assert "time limit of 1 s" in done.stderr, done

@@ -105,7 +105,7 @@ class SmallTopicTest(BusTest):
                 self.topic = self.create_topic(memory_bytes="256k")
                 producer = self.producer({"direct": direct})
                 producer.send(self.topic, bytes(SEGMENT_BYTES - 200))
-                with self.raises("MESSAGE_TOO_LARGE", f"memory.bytes to {needed} if"):
+                with self.raises("MESSAGE_TOO_LARGE", f"memory.bytes to {needed} or more"):
                     producer.send(self.topic, bytes(size))
 
                 self.topic = self.create_topic(memory_bytes=needed)
