@@ -322,7 +322,7 @@ def test_full():
 def test_new_match_without_space(private_shm):
     """A reader of a pattern waits for a new topic that does not fit, and then reads it."""
     with running_bus() as bus:
-        command = bus.command("consume", "--from", "beginning", "^m")
+        command = harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "^m"
         reader = bus.spawn(command, "reader", env=bus.environment())
         reader.wait_for_line("^1$")
 
