@@ -2,6 +2,7 @@
 """The rules that all handles share: settings, wake-ups, and the order and the result of closing.
 The program is handles.c."""
 
+import re
 import select
 import signal
 import subprocess
@@ -17,12 +18,13 @@ def environment(bus):
 
 
 def run(scenario, warning=None):
-    """Runs a scenario, which may print only lines that contain `warning`."""
+    """Runs a scenario, which may print only lines that match `warning`."""
     with harness.Bus() as bus:
         bus.start()
         done = bus.run(PROGRAM, scenario, "t", env=environment(bus), seconds=5 * harness.TIMEOUT_S)
         assert done.returncode == 0, done
-        assert all(warning and warning in line for line in done.stderr.splitlines()), done
+        lines = done.stderr.splitlines()
+        assert all(warning and re.search(warning, line) for line in lines), done
 
 
 def test_closing_order():
@@ -47,7 +49,8 @@ def test_snapshots():
 
 def test_wakeup_ends_poll():
     """A wake-up ends the next poll of a busy consumer."""
-    run("wakeups", warning="closes without an answer")
+    # One worker takes its jobs from the memory topic of a service, without being its server.
+    run("wakeups", warning="closes without an answer|do not survive a reboot")
 
 
 def test_wakeup_ends_request():

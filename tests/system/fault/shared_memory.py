@@ -322,19 +322,18 @@ def test_full():
 def test_new_match_without_space(private_shm):
     """A reader of a pattern waits for a new topic that does not fit, and then reads it."""
     with running_bus() as bus:
-        command = harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "^m"
-        reader = bus.spawn(command, "reader", env=bus.environment())
-        reader.wait_for_line("^1$")
+        reader = bus.worker("consume", "^new", 0, 1)
+        reader.until(lambda _: "no topic matches" in reader.err(), "the assignment")
 
         filler = SHM / "filler"
         subprocess.run(["dd", "if=/dev/zero", f"of={filler}", "bs=4k"], capture_output=True)
         try:
-            bus.busctl("topic", "create", "m2", *MEMORY)
-            done = bus.busctl("produce", "m2", stdin="2\n", check=False)
+            bus.busctl("topic", "create", "new", *MEMORY)
+            done = bus.busctl("produce", "new", stdin="lost\n", check=False)
             assert "check /dev/shm" in done.stderr, done
             reader.until(lambda _: "cannot open new partitions" in reader.err(), "the warning")
         finally:
             filler.unlink()
 
-        bus.busctl("produce", "m2", stdin="2\n")
-        reader.wait_for_line("2$")
+        assert bus.worker("produce", "new", 1, 1).wait() == 0
+        assert (reader.wait(), reader.count("read"), reader.count("error")) == (0, 1, 0)

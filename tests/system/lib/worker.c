@@ -435,10 +435,13 @@ assign(struct bus *bus, struct bus_consumer *consumer)
 {
     struct bus_topics *topics;
     struct bus_assignment assignments[256];
-    if (bus_topics_fetch(bus, options.topic, &topics) < 0)
-        die("fetch topic metadata");
-    int32_t partitions = bus_topics_partitions(topics, 0);
-    bus_topics_free(&topics);
+    int32_t partitions = 1; /* of each topic that a pattern matches */
+    if (options.topic[0] != '^') {
+        if (bus_topics_fetch(bus, options.topic, &topics) < 0)
+            die("fetch topic metadata");
+        partitions = bus_topics_partitions(topics, 0);
+        bus_topics_free(&topics);
+    }
 
     int count = 0;
     for (int32_t i = 0; i < partitions && count < 256; i++)
