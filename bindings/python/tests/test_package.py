@@ -38,8 +38,8 @@ class PackageTest(BusTest):
         self.run_program(*pip, work / "project", env=env)
 
         self.assertIn("Tag: cp39-abi3-", next(work.glob("site/*.dist-info/WHEEL")).read_text())
-        for name in ("_native.abi3.so", "_native.pyi", "py.typed"):
-            self.assertTrue((work / "site/shmbus" / name).exists(), name)
+        for name in ("_native.abi3*.so", "_native.pyi", "py.typed"):  # 3.15 adds the platform
+            self.assertTrue(list((work / "site/shmbus").glob(name)), name)
 
         # pip and make each have a list of what belongs to the package.
         for path in PROJECT.glob("shmbus/**/*.py"):
