@@ -326,10 +326,13 @@ schedule_problem(void)
     if (job_count == 0 || may_lose || may_lose_copies)
         return NULL;
 
-    /* Of two brokers, the one with the earlier clock decides, so the operator must correct it. */
-    for (int32_t node = 1; node <= cluster.size; node++)
-        if (sim_metadata()->node_count < 3)
-            sim_host(node)->wall_error_ms = 0;
+    /* Only the clocks of brokers with a role count. Of two, the earlier one decides, so the
+     * operator must correct it. */
+    size_t clocks = 0;
+    for (size_t i = 0; i < sim_metadata()->node_count; i++)
+        clocks += node_has_any_role(&sim_metadata()->nodes[i]);
+    for (int32_t node = 1; clocks < 3 && node <= cluster.size; node++)
+        sim_host(node)->wall_error_ms = 0;
 
     read_topic();
     for (int32_t i = 0; i < job_count; i++)
