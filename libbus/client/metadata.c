@@ -42,15 +42,14 @@ metadata_partition_count(const struct metadata_response_topic *topic)
 }
 
 static int
-request_metadata(struct bus *bus, const char *name, bool create, int64_t deadline_ns,
-    struct metadata_topic *topic)
+request_metadata(struct bus *bus, const char *name, bool create, unsigned flags,
+    int64_t deadline_ns, struct metadata_topic *topic)
 {
     struct metadata_request_topic request_topic = {.name = name};
     struct metadata_request request = {
         .topics = &request_topic, .topics_count = 1, .allow_auto_topic_creation = create};
     struct conn_response *response;
-    int rc = conn_call(
-        bus->conn, API_METADATA, &request, CONN_WAIT | CONN_RETRY, deadline_ns, &response);
+    int rc = conn_call(bus->conn, API_METADATA, &request, flags, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "topic %s", name);
 
@@ -82,16 +81,31 @@ request_metadata(struct bus *bus, const char *name, bool create, int64_t deadlin
     return rc;
 }
 
-int
-metadata_find(struct bus *bus, const char *name, bool create, int64_t deadline_ns,
+/* `flags` are those of conn_call(). */
+static int
+find_topic(struct bus *bus, const char *name, bool create, unsigned flags, int64_t deadline_ns,
     struct metadata_topic *topic)
 {
     for (;;) {
-        int rc = request_metadata(bus, name, create, deadline_ns, topic);
+        int rc = request_metadata(bus, name, create, flags, deadline_ns, topic);
         if (rc == 0 && topic->partitions < 1)
             rc = err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "topic %s has no partitions yet", name);
         if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
             !backoff_sleep(CREATION_POLL_MS * NS_PER_MS, deadline_ns))
             return rc;
     }
+}
+
+int
+metadata_find(struct bus *bus, const char *name, bool create, int64_t deadline_ns,
+    struct metadata_topic *topic)
+{
+    return find_topic(bus, name, create, CONN_WAIT | CONN_RETRY, deadline_ns, topic);
+}
+
+int
+metadata_find_in_poll(
+    struct bus *bus, const char *name, int64_t deadline_ns, struct metadata_topic *topic)
+{
+    return find_topic(bus, name, false, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, topic);
 }

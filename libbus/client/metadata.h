@@ -20,6 +20,13 @@ struct metadata_topic {
 int metadata_find(struct bus *bus, const char *name, bool create, int64_t deadline_ns,
     struct metadata_topic *topic);
 
+/**
+ * Like metadata_find() without `create`, but waits for an absent busd only as long as for a
+ * restart. The program may be waiting for the poll to end, and the next poll can try again.
+ */
+int metadata_find_in_poll(
+    struct bus *bus, const char *name, int64_t deadline_ns, struct metadata_topic *topic);
+
 /** Sets the error message for a topic that does not exist, with a hint, and returns the error. */
 int metadata_unknown_topic_error(const char *name);
 

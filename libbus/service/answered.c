@@ -247,8 +247,8 @@ answered_load(struct answered *answered, const struct reader_context *context, c
     struct metadata_topic requests, replies;
     answered_clear(answered);
     int rc = service_get_reply_topic(service, name);
-    if (rc < 0 || (rc = metadata_find(context->bus, service, false, deadline_ns, &requests)) < 0 ||
-        (rc = metadata_find(context->bus, name, false, deadline_ns, &replies)) < 0)
+    if (rc < 0 || (rc = metadata_find_in_poll(context->bus, service, deadline_ns, &requests)) < 0 ||
+        (rc = metadata_find_in_poll(context->bus, name, deadline_ns, &replies)) < 0)
         return rc;
 
     if (!(answered->partitions = calloc((size_t)requests.partitions, sizeof *answered->partitions)))

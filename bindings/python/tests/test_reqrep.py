@@ -4,6 +4,7 @@
 import asyncio
 import concurrent.futures
 import functools
+import signal
 import threading
 from unittest import mock
 
@@ -37,6 +38,20 @@ class RequestTest(BusTest):
 
         self.serve(shmbus.Message.value)
         self.assertEqual(early.request("b", timeout=TIMEOUT).value(), b"b")
+
+    def test_a_stop_ends_a_server_that_lost_busd_while_it_read_the_earlier_replies(self):
+        server = shmbus.Server(self.topic, self.config({"request.timeout.ms": 900000}))
+        self.addCleanup(server.close)
+        self.addCleanup(self.bus.start)
+
+        self.bus.busd.signal(signal.SIGSTOP)
+        self.bus.busd.wait_stopped()
+        running = in_thread(server.run, shmbus.Message.value)
+        concurrent.futures.wait([running], 0.2)  # its first poll queries busd meanwhile
+        self.bus.kill()
+
+        server.stop()
+        running.result(TIMEOUT)
 
     def test_a_server_survives_errors_and_malformed_requests(self):
         requester = self.serve(lambda request: b"%d" % (6 // int(request.value())))
