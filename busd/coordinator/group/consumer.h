@@ -222,6 +222,9 @@ void consumer_end_wait(struct consumer_waiter *waiter);
 /** Cancels a heartbeat without a response. Does nothing if it is not parked. */
 void consumer_cancel(struct consumer_waiter *waiter);
 
+/** Cancels a member's parked heartbeat, whose response will only say that the session goes on. */
+void consumer_cancel_renewed(struct consumer_waiter *waiter, int64_t now_ms);
+
 /**
  * Finds the member that a request names, by its instance id if it has one. Returns
  * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID if there is none.
