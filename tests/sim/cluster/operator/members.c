@@ -135,7 +135,10 @@ recover_quorum(int32_t via)
 
     if (count == 0 || !has_lost_disk) /* nothing else may cost the quorum */
         return;
-    if (status.may_be_removed && !status.has_quorum) { /* as the error of the command advises */
+
+    /* The error of the command advises this. A broker that was cut off may not know of its removal,
+     * but the operator does. */
+    if (!find_node(via) || (status.may_be_removed && !status.has_quorum)) {
         SIM_TRACE("node %d is being removed, and is stopped permanently", via);
         sim_broker_wipe(via);
         return;

@@ -204,7 +204,9 @@ sim_topics_operate(int32_t via)
     int32_t factor = topic ? reassignment_result(topic->partitions).count : 0;
     int32_t goal = possible_factor(plan->factor);
 
-    if (creates_offsets_topic && !sim_partition(OFFSETS_TOPIC))
+    /* A broker that is left alone creates that topic only at its first write. The members of the
+     * model "consumer-group" wait for the topic, so they would never start. */
+    if ((creates_offsets_topic || cluster.is_calm) && !sim_partition(OFFSETS_TOPIC))
         create_offsets_topic(via);
     else if (!topic)
         create(via, t);
