@@ -72,5 +72,7 @@ counters! {
         failed_commits,
         /// The offsets that `consume.mode=latest` skipped.
         superseded_records,
+        /// The records that were deleted before they were read; 0 with `consume.mode=latest`.
+        lost_records,
     }
 }
